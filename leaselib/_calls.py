@@ -130,7 +130,7 @@ class Sight(NamedTuple):
 
     now_ms: int
     epoch: str
-    running: int  # how many runs there are under way
+    running: int  # how many runs there are under way: in all, or of the jobs asked about
     adrift: tuple[Record, ...]  # those whose leases ran out since the time asked for, or that were released
     idle: tuple[str, ...] = ()  # of the jobs asked about, those that have no run under way, if the store looked
 

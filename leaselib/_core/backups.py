@@ -53,7 +53,9 @@ class Backups(Ask):
 
     def held(self) -> int:
         """Of how many runs this instance is a backup, as far as it knows."""
-        return min(sum(map(len, self.others.values())), max(0, self._running - len(self._core.attempts)))
+        core = self._core
+        own = sum(not core.place or attempt.job.name in self.others for attempt in core.attempts.values())
+        return min(sum(map(len, self.others.values())), max(0, self._running - own))
 
     # ---- the question ------------------------------------------------------------------------------------------------
 
@@ -84,7 +86,8 @@ class Backups(Ask):
     def answered(self, core: Core, answer: Sight, sent: int, now: int) -> None:
         core.heard(answer.now_ms, answer.epoch, None, sent, now)
         self._since_ms, self._running = answer.now_ms, answer.running
-        for name in list(self.others) if answer.running <= len(core.attempts) else answer.idle:
+        # Not by how many are this instance's own: a store that is told where to look hasn't counted those.
+        for name in answer.idle if answer.idle or answer.running else list(self.others):
             self.others.pop(name, None)
         self._again(now)
         slept = self._late or now - sent > self.heartbeat_ms

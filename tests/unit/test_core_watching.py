@@ -8,6 +8,8 @@ import itertools
 import pytest
 from harness import START_MS, Fate, Instance, JobSpec, Work, World, lost_answer, lost_request, spec
 
+from leaselib import MemoryStore
+from leaselib._calls import Look
 from leaselib._model import from_ms
 from leaselib.errors import StoreError
 
@@ -97,6 +99,33 @@ def test_a_dead_runner_is_replaced_within_its_lease_and_two_heartbeats():
     world.advance(TAKEN_OVER_MS)
     assert b.summary("start") == [("start", "takeover")]
     assert last_ms + LEASE_MS <= b.told[-1][0] <= last_ms + TAKEN_OVER_MS
+
+
+@pytest.mark.parametrize("own", [0, 1, 3])
+@pytest.mark.parametrize("place", ["", "node"], ids=["a program's own store", "a cluster"])
+def test_a_backup_with_runs_of_its_own_takes_over_in_time_where_stores_look_at_named_jobs_alone(place: str, own: int):
+    """What such a store counts leaves the instance's own runs out."""
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+
+    def answer(call):
+        (found,) = MemoryStore.trip(world.store, [call], 1)
+        if not isinstance(call, Look):
+            return found
+        adrift = tuple(record for record in found.adrift if record.job in call.jobs)
+        return found._replace(running=len(world.store.unfinished(call.jobs)), adrift=adrift)
+
+    world.store.trip = lambda calls, timeout: [answer(call) for call in calls]
+    job = spec(every=10, lease=3, heartbeat=0.5, catch_up=0)
+    a = world.instance(job, name="a", place=place)
+    b = world.instance(job, *(hourly(f"own{number}") for number in range(own)), name="b", place=place)
+    world.advance(9_990)
+    b.freeze(20)
+    world.advance(2_000)
+    assert (len(a.core.attempts), len(b.core.attempts)) == (1, own)
+    a.kill()
+    world.advance(3_000 + 2 * 500)
+    assert b.summary("start")[own:] == [("start", "takeover")]
 
 
 def test_jobs_that_are_added_to_a_running_instance_are_looked_after_as_often_as_they_need_it():
