@@ -185,8 +185,8 @@ def main() -> None:
 
     idle = Scene(instances=100 * times, jobs=10, workers=10, run_s=0.01, from_s=60, until_s=660)
     asked, seconds = count(idle), idle.until_s - idle.from_s
-    look, news, told = (asked[kind] / seconds for kind in ("Look", "Board", "Post"))
-    print(f"{idle.instances:,} idle instances")
+    look, news, told, trips = (asked[kind] / seconds for kind in ("Look", "Board", "Post", "trips"))
+    print(f"{idle.instances:,} idle instances: {trips:.1f} trips a second")
     print(f"  a second {look:.1f} questions for dead runs, {news:.1f} for news, {told:.1f} signs of life", flush=True)
 
 

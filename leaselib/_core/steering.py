@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from leaselib._calls import ASKED_MS, SEEN_MS, Board, Call, Post
-from leaselib._core.contact import LONG_MS, Ask
+from leaselib._core.contact import LONG_MS, Ask, Probe
 from leaselib._core.jobs import Want
 from leaselib.errors import StoreError
 
@@ -55,7 +55,7 @@ class Recurring(Ask):
 
 
 class News(Recurring):
-    """What people did lately."""
+    """What people did lately. The same trip tells the store's clock and epoch."""
 
     def __init__(self, core: Core) -> None:
         super().__init__(core)
@@ -63,16 +63,22 @@ class News(Recurring):
         self._since_ms = 0
         self._seen: set[str] = set()
 
+    def tick(self, now: int) -> None:
+        contact = self.core.contact
+        if now >= self.due_ms and now - contact.clock.heard_ms >= self.every_ms // 2 and not contact.runs.pause_ms:
+            contact.runs.waiting.append(Probe(write=False))
+        super().tick(now)
+
     def call(self, core: Core, now: int) -> Call | None:
         store_ms = core.contact.clock.store_ms(now) or 0
         return None if core.stopping else Board("acts", min(self._since_ms or store_ms, store_ms) - AGAIN_MS)
 
-    def answered(self, core: Core, answer: list[tuple[str, int, str]], sent: int, now: int) -> None:  # noqa: ARG002
+    def answered(self, core: Core, answer: list[tuple[str, int, str]], sent: int, now: int) -> None:
         if core.stopping:
             return
         seen = self._seen
         self._seen = {name for name, *_ in answer}
-        self._since_ms = max([core.contact.clock.store_ms(now) or 0, *(at_ms for _, at_ms, _ in answer)])
+        self._since_ms = max([core.contact.clock.store_ms(sent) or 0, *(at_ms for _, at_ms, _ in answer)])
         for name, at_ms, text in answer:
             with suppress(ValueError, TypeError, KeyError):  # whoever can write to the store may write anything
                 if name not in seen:

@@ -108,3 +108,32 @@ def test_an_instance_that_is_stopped_before_it_heard_anything_ends() -> None:
     world.mend()
     world.advance(10_000)
     assert a.core.quiet(a.core.contact.runs)
+
+
+def test_an_instance_that_was_frozen_before_it_read_an_answer_hears_what_people_did_meanwhile() -> None:
+    world = World()
+    a = hearing(world, every=3_600)
+    world.store.claim("job", from_ms(START_MS - 1), "token", "another", lease=600)
+    world.fate = lambda trip: Fate(back_ms=10)
+    while len(world.sent("board")) < 3:
+        world.advance(1)
+    a.freeze(20_000)
+    world.advance(1_000)
+    world.store.reschedule("job", "every 7 s", by="ann")
+    world.advance(19_000 + 4_000)
+    assert a.core.jobs["job"].text == "every 7 s"
+
+
+def test_one_trip_every_few_seconds_tells_an_idle_instance_the_clock_the_epoch_and_what_people_did() -> None:
+    """However long its leases are."""
+    world = World()
+    a = hearing(world, every=3_600, lease=900, heartbeat=300)
+    world.advance(1_000)
+    before = world.trips
+    world.advance(30_000)
+    assert world.trips - before == 10
+    world.store_offset_ms += 5_000
+    world.reset_store()
+    world.advance(3_000)
+    assert a.core.contact.clock.store_ms(a.boot_ms) == world.store_ms
+    assert a.summary("store_error") == [("store_error", "reset")]
