@@ -196,6 +196,23 @@ def test_a_run_for_which_there_is_no_thread_is_handed_over_and_a_later_one_start
         until(lambda: it.names() == ["interrupted", "start", "success"])
 
 
+def test_no_worker_is_made_for_a_run_that_one_is_just_bringing_from_the_store(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Any thread may look what is left to do in that moment. Under load there came ever more threads."""
+    travel = Engine._travel
+
+    def travel_and_look(engine: Engine, *trip: Any) -> None:
+        travel(engine, *trip)
+        with engine.lock:
+            engine.share(_clock.SYSTEM.boot_ms())
+
+    monkeypatch.setattr(Engine, "_travel", travel_and_look)
+    with started(MemoryStore(), max_workers=1, jitter=0) as it:
+        for number in range(20):
+            it.scheduler.add(lambda: None, Every(0.05), name=f"job{number}")
+        until(lambda: it.names().count("success") >= 40)
+        assert it.engine._hired == 1
+
+
 # ---- start, stop and removal at the same time ------------------------------------------------------------------------
 
 
