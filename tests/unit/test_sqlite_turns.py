@@ -54,6 +54,9 @@ def test_who_comes_later_writes_as_soon_as_the_others_have(files: list[int], mon
 
 
 def test_nobody_waits_long_for_a_program_that_is_frozen(files: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_line, "MOST_ASKED", 3)
+    pauses: list[float] = []
+    monkeypatch.setattr(_line, "_pause", pauses.append)
     await_turn(files[0])
+    assert pauses == []
     await_turn(files[1])
+    assert sum(pauses) == pytest.approx(0.1)
