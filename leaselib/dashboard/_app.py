@@ -97,6 +97,9 @@ class Dashboard:
             return self._say("200 OK", "No instance has used this store yet. Start your program, and it shows here.")
         except StoreError as error:
             _log.warning("the store doesn't answer the dashboard: %s", error)
+            if method == "POST":
+                words = "The store didn't confirm that. Go back to see whether it was done; it isn't tried again."
+                return self._say("503 Service Unavailable", words)
             return self._say("503 Service Unavailable", "The store doesn't answer. This page goes on once it does.")
         except Exception:  # noqa: BLE001  whatever it is, browsers are told nothing of it
             _log.exception("the dashboard failed to answer %s %r", method, path)

@@ -2,6 +2,7 @@
 // scrolling, unfolded parts and what somebody is typing stay. Without this script the pages work all the same.
 "use strict";
 (() => {
+  if (location.pathname.endsWith("/act")) return; // why an act wasn't done is said once, and has to stay
   const EVERY_MS = 1000, PATIENCE_MS = 15000, DONE_MS = 6000;
   const button = document.getElementById("live"), trouble = document.getElementById("trouble");
   let timer = 0, paused = false, since = "";

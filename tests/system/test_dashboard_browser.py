@@ -239,6 +239,20 @@ def test_a_run_is_started_and_cancelled(page: Page, tmp_path: Path) -> None:
         expect(page.locator("tbody")).to_contain_text("cancelled by ann: wrong file", timeout=5000)
 
 
+def test_why_an_act_was_not_done_stays_to_be_read(page: Page) -> None:
+    filled = Filled()
+    filled.run("sync")
+    page.clock.install()
+    page.add_init_script("window.looks = 0; window.fetch = () => new Promise(() => window.looks++)")
+    with served(filled.store, lambda *_: "ann") as address:
+        page.goto(f"{address}job?name=sync")
+        _do(page, "reschedule", schedule="every so often")
+        page.wait_for_url("**/act")
+        page.clock.run_for(3000)
+        assert page.evaluate("window.looks") == 0
+        expect(page.get_by_role("main")).to_contain_text("is no interval")
+
+
 def _do(page: Page, act: str, **fields: str) -> None:
     """Unfolds an act's form, fills it in and sends it."""
     form = page.locator(f"details.{act}")

@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import quote
 
 import pytest
-from fix_dashboard import Filled, Got, ask
+from fix_dashboard import Away, Filled, Got, ask
 from fix_wait import until
 
 from leaselib import ConfigurationError, Cron, Every, Scheduler, SQLiteStore, _clock
@@ -102,6 +102,17 @@ def test_what_cannot_be_done_is_said_in_words(filled: Filled) -> None:
     got = send(app, form_of(app, "run"))
     assert got.status == 409
     assert "No instance has begun it" in got.text
+
+
+def test_an_act_is_not_promised_for_when_the_store_is_back(filled: Filled) -> None:
+    filled.store = store = Away()
+    filled.run("sync")
+    app = dashboard(store, authorize=anybody)
+    form = form_of(app, "pause")
+    store.away = True
+    got = send(app, form)
+    assert got.status == 503
+    assert "isn't tried again" in got.text
 
 
 # ---- who may, and that he means it -----------------------------------------------------------------------------------
