@@ -189,4 +189,6 @@ def _form(environ: Mapping[str, Any]) -> dict[str, str]:
     """What a form sent; nothing if that is no form's."""
     length = _acts.number(str(environ.get("CONTENT_LENGTH")))
     is_form = str(environ.get("CONTENT_TYPE")).startswith("application/x-www-form-urlencoded") and length <= MOST_BYTES
+    if is_form and (request := environ.get("werkzeug.request")) is not None:  # a hook of Flask's may have read the body
+        return dict(request.form.items())
     return _fields(environ["wsgi.input"].read(length).decode("utf-8", "replace")) if is_form else {}

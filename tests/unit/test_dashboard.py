@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+import flask
 import pytest
 from fix_cards import appear
 from fix_dashboard import Away, Filled, Got, Reader, ask
@@ -246,10 +247,11 @@ def test_assets_may_be_kept_for_as_long_as_they_are_the_same(filled: Filled) -> 
     assert ask(app, "/", REQUEST_METHOD="DELETE").status == 405
 
 
+@pytest.mark.parametrize("read", ["args", "form", "data"])
 def test_a_view_of_flask_may_answer_with_it_and_knows_its_users(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    read: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As the page shows it."""
+    """As the page shows it, whatever of the request the application has read before."""
     monkeypatch.chdir(tmp_path)
     with closing(SQLiteStore("jobs.db")) as store:
         store.claim("sync", from_ms(int(store.now().timestamp()) * 1000), "token", "api-1")
@@ -257,6 +259,7 @@ def test_a_view_of_flask_may_answer_with_it_and_knows_its_users(
         names: dict[str, Any] = {"__name__": "__main__"}
         exec(code, names)
         names["app"].secret_key = "any"
+        names["app"].url_value_preprocessor(lambda *_: getattr(flask.request, read))
         client = names["app"].test_client()
         assert client.get("/jobs/").status_code == 403
         with client.session_transaction() as session:
