@@ -148,6 +148,11 @@ class Dashboard:
         if act not in _acts.ACTS:
             return self._say("400 Bad Request", "There is no such act.")
         if not _acts.is_own(request.environ):
+            _log.warning(
+                "an act from the origin %.200r was refused at the host %.200r. If that is your proxy, have it send "
+                "Host or X-Forwarded-Host as the browser did, with the port",
+                request.environ.get("HTTP_ORIGIN"), request.environ.get("HTTP_HOST"),
+            )  # fmt: skip
             return self._say("403 Forbidden", "This was sent from a page elsewhere, so nothing was done.")
         by = self._who(request, act, job)
         if by is None:

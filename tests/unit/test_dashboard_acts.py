@@ -188,6 +188,14 @@ def test_another_process_and_a_proxy_with_a_prefix_take_the_form(filled: Filled)
     assert send(own[1], form_of(own[0], "resume")).status == 403
 
 
+def test_the_log_tells_of_a_proxy_that_drops_the_port(filled: Filled, caplog: pytest.LogCaptureFixture) -> None:
+    app = dashboard(filled.store, authorize=anybody)
+    for host, status in (("ops.example", 403), ("ops.example:81", 303)):
+        got = ask(app, "/act", form_of(app, "pause"), HTTP_HOST=host, HTTP_ORIGIN="http://ops.example:81")
+        assert got.status == status
+    assert "'http://ops.example:81' was refused at the host 'ops.example'" in caplog.text
+
+
 def test_two_processes_that_are_first_at_once_take_one_anothers_forms(filled: Filled) -> None:
     app = dashboard(filled.store, authorize=anybody)
     form = form_of(app, "pause")
