@@ -216,4 +216,4 @@ def _field(words: str, control: Html) -> Html:
 
 def message(done: str) -> Html | None:
     """What an act that was just done has come to."""
-    return element("p", DONE[done], class_="done", role="status") if done in DONE else None
+    return element("p", DONE[done], class_="done", role="status", data_key="done") if done in DONE else None

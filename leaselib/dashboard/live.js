@@ -71,10 +71,10 @@
     }
   }
 
-  async function goOn() {
+  async function goOn(typed = false) {
     clearTimeout(timer);
     const mine = (timer = -1);
-    if (!paused && !document.hidden) await look();
+    if (typed || !(paused || document.hidden)) await look();
     if (timer === mine) timer = setTimeout(goOn, EVERY_MS);
   }
 
@@ -90,7 +90,7 @@
     const address = new URL("./", location.href);
     if (target.value) address.searchParams.set("q", target.value);
     history.replaceState(null, "", address);
-    goOn();
+    goOn(true);
   });
   setTimeout(() => {
     const address = new URL(location.href);

@@ -151,12 +151,13 @@ def test_it_tells_when_the_store_is_away_and_goes_on_when_it_is_back(page: Page)
         expect(page.get_by_role("table")).to_contain_text("report", timeout=5000)
 
 
-def test_jobs_are_found_while_one_types(page: Page) -> None:
+def test_jobs_are_found_while_one_types_though_updates_are_paused(page: Page) -> None:
     filled = Filled()
     for number in range(40):
         filled.run(f"job {number}")
     with served(filled.store) as address:
         page.goto(address)
+        page.get_by_role("button", name="Pause updates").click()
         page.get_by_role("searchbox").press_sequentially("job 17")
         expect(page.locator("tbody tr")).to_have_count(1)
         expect(page.get_by_role("searchbox")).to_be_focused()
@@ -164,14 +165,17 @@ def test_jobs_are_found_while_one_types(page: Page) -> None:
         expect(page.locator("tbody tr")).to_have_count(1)
 
 
-def test_what_somebody_types_stays_when_a_run_ends(page: Page) -> None:
+def test_what_somebody_types_stays_when_a_run_ends_and_a_message_goes(page: Page) -> None:
+    page.clock.install()
     filled = Filled()
     slot = filled.run("sync", None)
     with served(filled.store, lambda *_: "ann") as address:
-        page.goto(f"{address}job?name=sync")
+        page.goto(f"{address}job?name=sync&done=run")
         page.locator("details.reschedule summary").click()
         page.locator("details.reschedule input[name=schedule]").fill("every 7 m")
         filled.store.finish("sync", slot, "secret-0", "success")
+        page.clock.fast_forward(6000)
+        expect(page.locator(".done")).to_have_count(0)
         expect(page.get_by_label("At work")).to_have_count(0)
         expect(page.locator("details.reschedule input[name=schedule]")).to_have_value("every 7 m")
         expect(page.locator("details.reschedule input[name=schedule]")).to_be_focused()
