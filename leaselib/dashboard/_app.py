@@ -1,7 +1,7 @@
 """The WSGI application: which page an address means, what every answer has, and what happens when something fails.
 
-Each request is served by a thread of the server's; nothing is shared between them but what `_looks` remembers. Nothing
-that was raised reaches a browser: it is logged.
+Each request is served by a thread of the server's; they share what `_looks` remembers, and when trouble was logged.
+Nothing that was raised reaches a browser: it is logged.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl
 
+from leaselib import _clock
 from leaselib._names import known
 from leaselib.dashboard import _acts, _pages
 from leaselib.dashboard._html import Html, element, join
@@ -30,6 +31,8 @@ FILES = {name: (Path(__file__).parent / name).read_bytes() for name in ASSETS}
 VERSION = hashlib.sha256(b"".join(FILES.values())).hexdigest()[:12]
 MOST_BYTES = 16_384
 """Forms are smaller."""
+QUIET_MS = 60_000
+"""Each open page asks once a second; that the store fails them is logged once in so long."""
 HEADERS = {
     "Content-Security-Policy": "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; "
     "connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
@@ -69,6 +72,7 @@ class Dashboard:
         self._store, self._looks, self._authorize, self._details = store, Looks(store), authorize, details
         self._key, self._hosts = _acts.Key(store, secret), None if hosts is None else frozenset(hosts)
         self._place = f"{type(store).__name__.removesuffix('Store')}, namespace {store.namespace}"
+        self._quiet_until_ms = 0
 
     def __call__(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> list[bytes]:
         answer = self._answer(environ)
@@ -96,7 +100,9 @@ class Dashboard:
         except UnusedError:
             return self._say("200 OK", "No instance has used this store yet. Start your program, and it shows here.")
         except StoreError as error:
-            _log.warning("the store doesn't answer the dashboard: %s", error)
+            if (now_ms := _clock.SYSTEM.boot_ms()) >= self._quiet_until_ms or method == "POST":
+                self._quiet_until_ms = now_ms + QUIET_MS
+                _log.warning("the store doesn't answer the dashboard: %s", error)
             if method == "POST":
                 words = "The store didn't confirm that. Go back to see whether it was done; it isn't tried again."
                 return self._say("503 Service Unavailable", words)

@@ -5,7 +5,7 @@
   if (location.pathname.endsWith("/act")) return; // why an act wasn't done is said once, and has to stay
   const EVERY_MS = 1000, PATIENCE_MS = 15000, DONE_MS = 6000;
   const button = document.getElementById("live"), trouble = document.getElementById("trouble");
-  let timer = 0, paused = false, since = "";
+  let timer = 0, paused = false;
 
   const keyOf = (node) => (node.nodeType === Node.ELEMENT_NODE ? node.dataset.key : undefined);
   const alike = (a, b) => a.nodeType === b.nodeType && a.nodeName === b.nodeName && a.className?.baseVal === b.className?.baseVal;
@@ -48,9 +48,8 @@
   }
 
   function tell(words) {
-    since ||= new Date().toLocaleTimeString();
-    const text = words && `${words} What you see is from ${since}.`;
-    if (!words) since = "";
+    const since = document.querySelector("#clock time")?.dateTime.slice(0, 19).replace("T", " ");
+    const text = words && since ? `${words} What you see is from ${since} UTC.` : words;
     if (trouble.textContent !== text) trouble.textContent = text;
     document.documentElement.classList.toggle("stale", Boolean(words));
   }
@@ -73,9 +72,11 @@
 
   async function goOn(typed = false) {
     clearTimeout(timer);
-    const mine = (timer = -1);
+    const mine = (timer = -1), began = performance.now();
     if (typed || !(paused || document.hidden)) await look();
-    if (timer === mine) timer = setTimeout(goOn, EVERY_MS);
+    // While a store hangs, each look holds a worker that the application's own requests need.
+    const rest = trouble.textContent ? Math.min(3 * (performance.now() - began), PATIENCE_MS) : 0;
+    if (timer === mine) timer = setTimeout(goOn, EVERY_MS + rest);
   }
 
   button.hidden = false;

@@ -151,6 +151,24 @@ def test_it_tells_when_the_store_is_away_and_goes_on_when_it_is_back(page: Page)
         expect(page.get_by_role("table")).to_contain_text("report", timeout=5000)
 
 
+def test_a_store_that_hangs_is_asked_seldom_and_the_page_tells_its_age(page: Page) -> None:
+    filled = Filled()
+    for number in range(30):
+        filled.run(f"job {number}")
+    page.clock.pause_at("2100-01-01")
+    page.add_init_script("window.looks = []; window.fetch = () => new Promise((answer) => looks.push(answer))")
+    with served(filled.store) as address:
+        page.goto(address)
+        page.clock.run_for(6000)
+        page.evaluate("looks[0](new Response('', {status: 503}))")
+        expect(page.get_by_role("status")).to_contain_text(f"{page.inner_text('#clock time')} UTC")
+        page.evaluate("scrollTo(0, 9999)")
+        expect(page.get_by_role("status")).to_be_in_viewport()
+        for looks in (1, 2):
+            page.clock.run_for(10_000)
+            assert page.evaluate("looks.length") == looks
+
+
 def test_jobs_are_found_while_one_types_though_updates_are_paused(page: Page) -> None:
     filled = Filled()
     for number in range(40):

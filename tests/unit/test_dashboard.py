@@ -177,7 +177,8 @@ def test_it_says_that_the_store_is_away_and_recovers_by_itself(caplog: pytest.Lo
     assert got.status == 503
     assert "The store doesn't answer" in got.text
     assert "10.0.0.7" not in got.body
-    assert "10.0.0.7" in caplog.text
+    assert ask(app).status == 503
+    assert caplog.text.count("10.0.0.7") == 1
     store.away = False
     assert ask(app).status == 200
 
