@@ -57,7 +57,7 @@ class Looks:
 
     def __init__(self, store: Store) -> None:
         self.store = looking(store)
-        self._kept: dict[str, tuple[int, Any]] = {}
+        self._kept: dict[str, tuple[int, int, Any]] = {}
         self._histories: dict[str, tuple[object, tuple[Run, ...]]] = {}
 
     def now(self) -> datetime:
@@ -106,13 +106,13 @@ class Looks:
         return self._for_a_while("findings", 30, lambda: self.store.examine(timeout=TIMEOUT_S))
 
     def _for_a_while(self, what: str, seconds: float, ask: Callable[[], T]) -> T:
-        """The answer, no older than that, or than twenty times what it takes to ask."""
+        """The answer, no older than that, or than twenty times what it takes to ask; one slow answer doesn't count."""
         now_ms = _clock.SYSTEM.boot_ms()
-        until_ms, known = self._kept.get(what, (0, None))
+        until_ms, before_ms, known = self._kept.get(what, (0, 0, None))
         if now_ms >= until_ms:
             known = ask()
             took_ms = _clock.SYSTEM.boot_ms() - now_ms
-            self._kept[what] = now_ms + max(int(seconds * 1000), 20 * took_ms), known
+            self._kept[what] = now_ms + max(int(seconds * 1000), 20 * min(took_ms, before_ms)), took_ms, known
         return cast("T", known)
 
     def _history(self, views: Iterable[JobView]) -> dict[str, tuple[Run, ...]]:

@@ -16,7 +16,7 @@ import pytest
 from fix_cards import appear
 from fix_dashboard import Away, Filled, Got, Reader, ask
 
-from leaselib import ConfigurationError, MemoryStore, SQLiteStore
+from leaselib import ConfigurationError, MemoryStore, SQLiteStore, _clock
 from leaselib._calls import Call, States
 from leaselib._model import from_ms, to_ms
 from leaselib.dashboard import dashboard
@@ -181,6 +181,16 @@ def test_it_says_that_the_store_is_away_and_recovers_by_itself(caplog: pytest.Lo
     assert caplog.text.count("10.0.0.7") == 1
     store.away = False
     assert ask(app).status == 200
+
+
+def test_one_slow_answer_does_not_hide_new_jobs(filled: Filled, monkeypatch: pytest.MonkeyPatch) -> None:
+    passed_ms, app = [0], dashboard(filled.store)
+    monkeypatch.setattr(type(_clock.SYSTEM), "boot_ms", lambda self: sum(passed_ms))
+    with monkeypatch.context() as slow:
+        slow.setattr(MemoryStore, "jobs", lambda *_, **__: passed_ms.append(4000) or [])
+        assert ask(app).status == 200
+    filled.run("report")
+    assert "report" in ask(app).text
 
 
 class Counting(MemoryStore):
