@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import itertools
+import json
 import re
 from collections.abc import Sequence
 from datetime import datetime
@@ -16,7 +17,7 @@ from wsgiref.validate import validator
 from fix_cards import appear
 
 from leaselib import MemoryStore, StoreError
-from leaselib._calls import Call
+from leaselib._calls import Call, Post
 from leaselib._model import from_ms, to_ms
 from leaselib.dashboard._html import VOID
 
@@ -99,6 +100,10 @@ class Filled:
         if end is not None:
             self.store.finish(job, slot, token, end, error)  # type: ignore[arg-type]
         return slot
+
+    def progress(self, job: str, slot: datetime, done: float, total: float, text: str) -> None:
+        """That run's handler has told how far it is, and nothing since."""
+        self.store.trip([Post("progress", f"{to_ms(slot)} {job}", json.dumps([done, total, text, to_ms(slot)]))], 1)
 
     def appear(self, job: str, schedule: str) -> None:
         """An instance tells that it has had that job for an hour."""

@@ -47,10 +47,10 @@ def _under_way(run: Run, progress: Progress | None, now: datetime, form: Html | 
     """A run that hasn't ended: its lease, and how far it is."""
     since, far = duration_words((now - run.started_at) / SECOND), None
     if progress is not None:
-        total = "" if progress.total is None else f" of {progress.total:,g}"
+        total = "" if progress.total is None else f" of {round(progress.total, 3):,.15g}"
         left = "" if progress.left is None else f", about {duration_words(progress.left / SECOND)} left"
         words = f": {progress.text}" if progress.text and details else ""
-        far = draw.progress_bar(progress, f"{progress.done:,g}{total}{left}{words}")
+        far = draw.progress_bar(progress, f"{round(progress.done, 3):,.15g}{total}{left}{words}")
     runner = element("span", run.runner, class_="runner")
     lease, left_s = lease_of(run, now)
     how = f"; its lease has {duration_words(left_s)} left" if lease == "live" else join("; ", run_state(run, now))

@@ -293,6 +293,8 @@ def test_no_page_has_a_serious_fault_of_accessibility(scheme: Any, size: Any, pa
     filled = Filled()
     for end in ("success", "failed", None):
         filled.run("sync", end, "no route to host" if end == "failed" else None, checkpoint="[1, 2]")
+    filled.progress("sync", filled.run("sync", None), 1, 2, "W" * 200)
+    filled.appear("sync", "every 30 d")
     filled.store.pause("sync", why="the supplier is down")
     page.emulate_media(color_scheme=scheme)
     page.set_viewport_size(size)

@@ -70,6 +70,12 @@ def test_errors_progress_results_and_checkpoints_can_be_hidden(filled: Filled) -
     assert "step" not in hidden
 
 
+def test_progress_is_told_in_full_figures_and_its_words_can_be_hidden(filled: Filled) -> None:
+    filled.progress("sync", filled.run("sync", None), 1_234_567, 25_000_000, "invoices")
+    assert ask(dashboard(filled.store), "/job?name=sync").all("1,234,567 of 25,000,000[^<]*: invoices")
+    assert "invoices" not in ask(dashboard(filled.store, details=False), "/job?name=sync").body
+
+
 def test_each_page_is_there_and_names_what_it_is(filled: Filled) -> None:
     filled.run()
     app = dashboard(filled.store)
@@ -110,7 +116,7 @@ def harmless(got: Got) -> None:
 def test_names_errors_and_checkpoints_are_text_whatever_they_hold(text: str, filled: Filled) -> None:
     name = re.sub("[\x00-\x1f\x9b]", "", text)[:200] or "lines"
     filled.run(name, "failed", text, runner=name)
-    filled.run(name, None, runner=name, checkpoint='{"<script>": "<b>"}')
+    filled.progress(name, filled.run(name, None, runner=name, checkpoint='{"<script>": "<b>"}'), 1, 2, text)
     filled.store.pause(name, why=text, by=name)
     app = dashboard(filled.store, authorize=lambda environ, act, job: name)
     own = f"/job?name={quote(name)}"
