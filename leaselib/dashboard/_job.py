@@ -22,7 +22,7 @@ from leaselib.dashboard._parts import Row, facts, heading, run_state, states, su
 NEXT_SLOTS = 3
 """So many of a job's next slots are listed."""
 LINE = 120
-"""So many characters of an error's last line stand in its run's row."""
+"""So many characters of an error's first line stand in its run's row."""
 
 
 def job(view: JobView, runs: Sequence[Run], now: datetime, forms: Forms, *, details: bool) -> Html:
@@ -138,6 +138,6 @@ def _more(run: Run, now: datetime, *, details: bool) -> Html | None:
             if value is not None:
                 told.append(element("pre", f"{name}: {json.dumps(value, ensure_ascii=False)}", tabindex="0"))
         if run.error:
-            line = run.error.strip().rpartition("\n")[2][:LINE]
+            line = run.error.strip().partition("\n")[0][:LINE]
             told.append(element("pre", run.error, tabindex="0"))
     return element("details", element("summary", line), *told, data_key="more") if told else None

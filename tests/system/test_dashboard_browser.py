@@ -126,7 +126,7 @@ def test_what_somebody_is_doing_on_a_page_stays_while_it_changes(page: Page) -> 
     filled.run("sync", "failed", "no route to host\nat all")
     with served(filled.store, lambda *_: "ann") as address:
         page.goto(f"{address}job?name=sync")
-        page.get_by_text("at all").first.click()
+        page.get_by_text("no route to host").first.click()
         page.get_by_text("Pause", exact=True).first.click()
         page.locator("details.pause input[name=why]").fill("the supplier")
         for count in (2, 3):

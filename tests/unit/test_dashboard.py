@@ -76,6 +76,11 @@ def test_progress_is_told_in_full_figures_and_its_words_can_be_hidden(filled: Fi
     assert "invoices" not in ask(dashboard(filled.store, details=False), "/job?name=sync").body
 
 
+def test_an_error_of_several_lines_is_known_by_its_first(filled: Filled) -> None:
+    filled.run("sync", "failed", "UndefinedTable: orders\nLINE 1: TABLE orders\n              ^")
+    assert ask(dashboard(filled.store), "/job?name=sync").all("<summary>(.*?)<") == ["UndefinedTable: orders"]
+
+
 def test_each_page_is_there_and_names_what_it_is(filled: Filled) -> None:
     filled.run()
     app = dashboard(filled.store)
