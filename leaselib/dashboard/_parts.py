@@ -130,7 +130,7 @@ def when(instant: datetime, now: datetime) -> Html:
     """An instant as its distance from now, and to the second; programs find all of it."""
     seconds = (instant - now) / SECOND
     words = f"in {duration_words(seconds)}" if seconds >= 0 else f"{duration_words(-seconds)} ago"
-    exact = instant_words(instant.replace(microsecond=0), now).removesuffix("Z")
+    exact = instant_words(instant.replace(microsecond=0), now).replace("Z", " UTC")
     return element("time", words, " ", element("small", exact), datetime=iso(instant))
 
 

@@ -81,6 +81,11 @@ def test_an_error_of_several_lines_is_known_by_its_first(filled: Filled) -> None
     assert ask(dashboard(filled.store), "/job?name=sync").all("<summary>(.*?)<") == ["UndefinedTable: orders"]
 
 
+def test_times_name_their_zone_as_a_schedule_may_have_another(filled: Filled) -> None:
+    filled.appear("sync", "cron '0 6 * * *' Asia/Tokyo")
+    assert "21:00:00 UTC</small>" in ask(dashboard(filled.store)).body
+
+
 def test_each_page_is_there_and_names_what_it_is(filled: Filled) -> None:
     filled.run()
     app = dashboard(filled.store)
