@@ -43,7 +43,8 @@ def dashboard(
             or an application before it: else a page elsewhere could give its own name this machine's address.
 
     Raises:
-        ConfigurationError: no store is meant, or one of memory by its URL, which would be empty.
+        ConfigurationError: no store is meant, or one of memory by its URL, which would be empty; an option of a
+            wrong type.
     """
     if isinstance(store, str):
         url, store = store, open_store(store)
@@ -51,4 +52,10 @@ def dashboard(
             raise ConfigurationError("a store in memory is seen by its own program alone: give the Store itself")
     if not isinstance(store, Store):
         raise ConfigurationError(f"dashboard() needs a Store or its URL, not {store!r:.100}")
+    if not (secret is None or isinstance(secret, str)):
+        raise ConfigurationError(f"secret must be a str, such as key.hex(); this is of type {type(secret).__name__}")
+    if isinstance(hosts, str):
+        raise ConfigurationError(f"hosts is a list of names: write hosts=[{hosts!r:.100}]")
+    if authorize and not callable(authorize):
+        raise ConfigurationError(f"authorize must be a function of (environ, act, job), not {authorize!r:.100}")
     return Dashboard(store, authorize, details=details, secret=secret, hosts=hosts)

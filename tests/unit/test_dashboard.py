@@ -265,6 +265,13 @@ def test_what_is_no_store_is_refused_at_once() -> None:
             dashboard(wrong)  # type: ignore[arg-type]
 
 
+@pytest.mark.parametrize(("option", "wrong"), [("secret", b"hunter2"), ("hosts", "localhost"), ("authorize", True)])
+def test_an_option_that_would_break_pages_is_refused_at_once(option: str, wrong: Any, filled: Filled) -> None:
+    with pytest.raises(ConfigurationError, match=option) as refused:
+        dashboard(filled.store, **{option: wrong})
+    assert "hunter2" not in str(refused.value)
+
+
 def test_assets_may_be_kept_for_as_long_as_they_are_the_same(filled: Filled) -> None:
     app = dashboard(filled.store)
     (style,) = ask(app).all(r'href="(style\.css\?\w+)"')
