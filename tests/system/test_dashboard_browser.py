@@ -206,7 +206,7 @@ def test_hostile_text_does_nothing(page: Page) -> None:
     """The window's fixture fails if a script ran, or was stopped by the policy alone."""
     filled = Filled()
     filled.run(HOSTILE, "failed", HOSTILE * 40, runner=HOSTILE)
-    filled.run(HOSTILE, None, runner=HOSTILE)
+    filled.progress(HOSTILE, filled.run(HOSTILE, None, runner=HOSTILE), 1, 2, HOSTILE)
     filled.store.pause(HOSTILE, why=HOSTILE, by=HOSTILE)
     with served(filled.store, lambda *_: HOSTILE) as address:
         page.goto(address)
@@ -252,13 +252,14 @@ def test_each_act_works_and_is_refused_without_right(page: Page, tmp_path: Path)
 
 
 def test_a_run_is_started_and_cancelled(page: Page, tmp_path: Path) -> None:
-    scheduler = Scheduler(f"sqlite:///{tmp_path}/jobs.db", runner="api-1")
-    scheduler.every(seconds=1, name="import")(lambda ctx: ctx.sleep(60))
+    scheduler = Scheduler(f"sqlite:///{tmp_path}/jobs.db", runner="api-1", heartbeat=1)
+    scheduler.every(days=9000, name="import")(lambda ctx: ctx.sleep(60))
     with scheduler, served(f"sqlite:///{tmp_path}/jobs.db", lambda *_: "ann") as address:
-        until(lambda: scheduler.running, "its first run")
+        until(lambda: any(one.jobs for one in scheduler.store.instances()), "an instance that tells of its jobs")
         page.goto(f"{address}job?name=import")
+        _do(page, "run")
         _do(page, "cancel", why="wrong file")
-        expect(page.locator("tbody")).to_contain_text("cancelled by ann: wrong file", timeout=5000)
+        expect(page.locator("tbody")).to_contain_text("cancelled by ann: wrong file", timeout=20_000)
 
 
 def test_why_an_act_was_not_done_stays_to_be_read(page: Page) -> None:

@@ -60,6 +60,17 @@ def test_a_jobs_page_shows_each_attempt_and_how_the_run_went_over(filled: Filled
     assert len(got.all(r'<svg class="mark cut"')) == 2, "the mark itself, and what explains it"
 
 
+def test_a_hand_over_and_a_skipped_slot_are_marked(filled: Filled) -> None:
+    store, slot = filled.store, filled.run("import", None)
+    store.release("import", slot, "secret-0")
+    assert store.claim("import", slot, "next", "api-2", takeover_of=1, max_late=10**6).outcome == "won"
+    store.claim("import", store.now(), "later", "api-2")
+    got = ask(dashboard(store), "/job?name=import")
+    assert "attempt 1 on api-1: handed-over" in got.text
+    assert len(got.all(r'<svg class="mark gone"')) == 2, "the mark itself, and what explains it"
+    assert "skipped another run was still at work" in got.text
+
+
 def test_errors_progress_results_and_checkpoints_can_be_hidden(filled: Filled) -> None:
     filled.run("sync", "failed", "the customer's name", checkpoint='"step 7"')
     filled.run("sync", None, checkpoint='"step 8"')
