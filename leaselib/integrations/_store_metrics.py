@@ -10,7 +10,6 @@ import logging
 import threading
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from datetime import datetime
 from itertools import takewhile
 
 from prometheus_client import REGISTRY, CollectorRegistry
@@ -18,6 +17,7 @@ from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from leaselib import ConfigurationError, Instance, Run, Store, StoreError, _clock, _threads
+from leaselib._model import JobState, from_ms
 from leaselib._overview import JobView, job_names, overview
 from leaselib.schedules import schedule_of
 
@@ -93,8 +93,9 @@ def _families(samples: Iterable[Sample]) -> list[GaugeMetricFamily]:
 def _look(store: Store, timeout: float) -> Iterator[Sample]:
     now, instances = store.now(timeout=timeout), store.instances(timeout=timeout)
     yield "leaselib_instances", None, sum(instance.alive for instance in instances)
-    resumed = {act.job: act.at for act in reversed(store.acts(timeout=timeout)) if act.verb == "resume"}
-    for job in overview(store, job_names(store, instances, timeout=timeout), instances, now, timeout=timeout):
+    names = job_names(store, instances, timeout=timeout)
+    steered = dict(_steered(store, names, timeout))
+    for job in overview(store, names, instances, now, timeout=timeout):
         yield "leaselib_job_unfinished_runs", job.name, len(job.unfinished)
         yield "leaselib_job_paused", job.name, job.paused is not None
         success = _last_success(store, job, timeout)
@@ -102,9 +103,16 @@ def _look(store: Store, timeout: float) -> Iterator[Sample]:
             yield "leaselib_job_last_success_timestamp_seconds", job.name, success.ended_at.timestamp()
         if job.versions and not _is_dropped(job.name, instances):
             yield "leaselib_job_overdue", job.name, job.overdue is not None
-            due = None if job.paused else _success_due(job, success, resumed.get(job.name))
+            due = None if job.paused else _success_due(job, success, steered.get(job.name, 0))
             if due is not None:
                 yield "leaselib_job_success_due_timestamp_seconds", job.name, due
+
+
+def _steered(store: Store, names: list[str], timeout: float) -> Iterator[tuple[str, int]]:
+    """When each job's last pause ended, or a schedule was set or taken back, in milliseconds; 0 if never."""
+    for name, state in store._states(names, 0, timeout).items():
+        if isinstance(state, JobState):
+            yield name, max(state.notes.get("paused", [0])[0] or 0, state.notes.get("schedule", [0, 0])[1])
 
 
 def _is_dropped(job: str, instances: list[Instance]) -> bool:
@@ -129,12 +137,11 @@ def _last_success(store: Store, job: JobView, timeout: float) -> Run | None:
     return None
 
 
-def _success_due(job: JobView, success: Run | None, resumed: datetime | None) -> float | None:
+def _success_due(job: JobView, success: Run | None, steered_ms: int) -> float | None:
     """When the second slot after the last success has had as long as that one took. Counts from when the job was there,
     had its schedule and wasn't paused, if that was later.
     """
-    since = job.versions[0].since, job.rescheduled and job.rescheduled.since, resumed
-    slot, took = max(instant for instant in since if instant), 0.0
+    slot, took = max(job.versions[0].since, from_ms(steered_ms)), 0.0
     if success is not None and success.ended_at is not None and success.slot > slot:
         slot, took = success.slot, (success.ended_at - success.slot).total_seconds()
     with suppress(ConfigurationError, OverflowError):  # a schedule of the program's own, or one without such slots

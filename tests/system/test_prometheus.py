@@ -21,7 +21,7 @@ from fix_web import Project, examples
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
-from leaselib import Every, MemoryStore, Pong, Scheduler, SQLiteStore, Store, StoreError, integrations
+from leaselib import Every, MemoryStore, Pong, Scheduler, SQLiteStore, Store, StoreError, _clock, integrations
 from leaselib._calls import Post
 from leaselib._model import to_ms
 from leaselib.integrations.prometheus import StoreCollector, observe
@@ -141,6 +141,21 @@ def test_a_paused_job_is_due_for_nothing_and_begins_afresh_when_it_is_resumed() 
     before = store.now()
     store.resume("sync")
     assert read(store)[f"{DUE} sync"] > (before + HOUR).timestamp()
+
+
+def test_a_job_begins_afresh_however_people_ceased_to_hold_it_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    store, jobs = MemoryStore(), [str(number) for number in range(101)]  # more than the log of acts holds
+    before = store.now()
+    announce(store, "a", *jobs)
+    store.pause()
+    store.resume()
+    announce(store, "b", "until", "back")
+    store.pause("until", until=before + HOUR / 2)
+    store.reschedule("back", Every(days=7))
+    store.reschedule("back", None)
+    monkeypatch.setattr(type(_clock.SYSTEM), "wall_ms", lambda self: to_ms(before + HOUR))
+    found = read(store)
+    assert [job for job in (*jobs, "until", "back") if found[f"{DUE} {job}"] <= (before + HOUR).timestamp()] == []
 
 
 def test_a_removed_job_is_due_for_nothing_and_those_of_a_program_that_is_down_are() -> None:
