@@ -18,7 +18,7 @@ from prometheus_client.registry import Collector
 
 from leaselib import ConfigurationError, Instance, Run, Store, StoreError, _clock, _threads
 from leaselib._model import JobState, from_ms
-from leaselib._overview import JobView, job_names, overview
+from leaselib._overview import JobView, job_names, overview, recent
 from leaselib.schedules import schedule_of
 
 GAUGES = {
@@ -33,6 +33,8 @@ GAUGES = {
 }
 Sample = tuple[str, str | None, float]
 """One of GAUGES, the job, and the value."""
+RUNS_AT_ONCE = 500
+"""So many are asked for in one trip, which heartbeats may have to wait for."""
 _log = logging.getLogger("leaselib.store")
 
 
@@ -95,10 +97,12 @@ def _look(store: Store, timeout: float) -> Iterator[Sample]:
     yield "leaselib_instances", None, sum(instance.alive for instance in instances)
     names = job_names(store, instances, timeout=timeout)
     steered = dict(_steered(store, names, timeout))
-    for job in overview(store, names, instances, now, timeout=timeout):
+    jobs = overview(store, names, instances, now, timeout=timeout)
+    successes = _last_successes(store, jobs, timeout)
+    for job in jobs:
         yield "leaselib_job_unfinished_runs", job.name, len(job.unfinished)
         yield "leaselib_job_paused", job.name, job.paused is not None
-        success = _last_success(store, job, timeout)
+        success = successes.get(job.name)
         if success is not None and success.ended_at is not None:
             yield "leaselib_job_last_success_timestamp_seconds", job.name, success.ended_at.timestamp()
         if job.versions and not _is_dropped(job.name, instances):
@@ -126,15 +130,16 @@ def _is_dropped(job: str, instances: list[Instance]) -> bool:
     return any(not last.jobs.keys().isdisjoint(instance.jobs) for instance in later)
 
 
-def _last_success(store: Store, job: JobView, timeout: float) -> Run | None:
-    """Of the newest 100 runs. Mostly it is the last one or the one before."""
-    if job.last is not None and job.last.status == "success":
-        return job.last
-    for limit in (3, 100) if job.counts.get("success") else ():
-        for run in store.runs(job.name, limit, timeout=timeout):
-            if run.status == "success":
-                return run
-    return None
+def _last_successes(store: Store, jobs: list[JobView], timeout: float) -> dict[str, Run]:
+    """Of each job's newest 100 runs. Mostly it is the last one or the one before."""
+    found = {job.name: job.last for job in jobs if job.last is not None and job.last.status == "success"}
+    for limit in (3, 100):
+        names = [job.name for job in jobs if job.counts.get("success") and job.name not in found]
+        step = RUNS_AT_ONCE // limit
+        for start in range(0, len(names), step):
+            for name, runs in recent(store, names[start : start + step], limit, timeout=timeout).items():
+                found.update((name, run) for run in reversed(runs) if run.status == "success")
+    return found
 
 
 def _success_due(job: JobView, success: Run | None, steered_ms: int) -> float | None:

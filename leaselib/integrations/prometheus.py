@@ -19,17 +19,25 @@ __all__ = ["StoreCollector", "observe"]
 SECONDS = (0.1, 0.5, 1, 2, 5, 15, 60, 300, 900, 3600, 14400)
 
 
-def observe(scheduler: Scheduler, registry: CollectorRegistry = REGISTRY) -> None:
+def observe(scheduler: Scheduler, registry: CollectorRegistry = REGISTRY, *, read_store: bool = True) -> None:
     """Has that registry tell what the scheduler's instance does, and how the jobs in its store are.
 
     Call it once the jobs are registered: they are told with 0 before anything happens, as Prometheus sees no increase
     in what begins with 1.
 
+    Args:
+        read_store: with False, scrapes don't ask the store. For thousands of jobs leave that to one `StoreCollector`.
+
     Raises:
         ValueError: the registry has such metrics already; each scheduler needs one of its own.
     """
-    StoreCollector(scheduler.store, registry)
+    if read_store:
+        StoreCollector(scheduler.store, registry)
     registry.register(_Calls(scheduler))
+    _count_events(scheduler, registry)
+
+
+def _count_events(scheduler: Scheduler, registry: CollectorRegistry) -> None:
     runs = Counter("leaselib_runs", "Runs that ended here", ["job_name", "status"], registry=registry)
     starts = Counter("leaselib_run_starts", "Attempts that began here", ["job_name", "reason"], registry=registry)
     lost = Counter("leaselib_runs_lost", "Runs that this instance lost", ["job_name", "reason"], registry=registry)

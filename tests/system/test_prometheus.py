@@ -13,8 +13,10 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Literal
+from unittest import mock
 
 import pytest
+from fix_dashboard import Filled
 from fix_ports import free_port
 from fix_wait import until
 from fix_web import Project, examples
@@ -207,6 +209,21 @@ def test_scrapes_that_follow_soon_ask_once(registry: CollectorRegistry) -> None:
     number = len(asked)
     scrape(registry)
     assert len(asked) == number > 0
+
+
+def test_jobs_that_fail_cost_no_trip_each() -> None:
+    filled = Filled()
+    for number in range(200):
+        filled.run(str(number))
+        filled.run(str(number), "failed", "no route to host")
+    with mock.patch.object(filled.store, "trip", wraps=filled.store.trip) as trip:
+        assert sum("last_success" in key for key in read(filled.store)) == 200
+    assert 0 < trip.call_count < 30
+
+
+def test_an_instance_may_leave_the_store_to_another(scheduler: Scheduler, registry: CollectorRegistry) -> None:
+    observe(scheduler, registry, read_store=False)
+    assert "leaselib_store_up" not in scrape(registry)
 
 
 def test_an_unknown_store_has_no_jobs(tmp_path: Path, registry: CollectorRegistry) -> None:
