@@ -64,10 +64,12 @@ def _count_events(scheduler: Scheduler, registry: CollectorRegistry) -> None:
             if event.duration is not None:
                 duration.labels(event.job).observe(event.duration)
 
+    for reason in ("unreachable", "permanent", "malformed", "reset"):
+        errors.labels(reason)
     for job in scheduler.jobs:
         starts.labels(job, "takeover")
-        for status in ("success", "failed"):
-            runs.labels(job, status)
+        runs.labels(job, "success")
+        runs.labels(job, "failed")
     for name in ("start", "skip", "store_error", "lost", "success", "failed", "interrupted"):
         scheduler.on(name, count)
 

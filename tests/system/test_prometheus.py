@@ -27,6 +27,7 @@ from leaselib import Every, MemoryStore, Pong, Scheduler, SQLiteStore, Store, St
 from leaselib._calls import Post
 from leaselib._model import to_ms
 from leaselib.integrations.prometheus import StoreCollector, observe
+from leaselib.testing import Simulation
 
 FOLDER = Path(*integrations.__path__)
 ALERTS, BOARD = FOLDER / "prometheus_alerts.yml", FOLDER / "grafana_board.json"
@@ -93,6 +94,28 @@ def test_runs_are_counted_and_the_store_tells_the_last_success(
     assert "leaselib_job_last_success_timestamp_seconds broken" not in stored
     assert (stored["leaselib_store_up"], stored["leaselib_instances"]) == (1, 1)
     assert stored["leaselib_job_unfinished_runs broken"] == 0
+
+
+def test_takeovers_lost_runs_and_skips_are_counted(scheduler: Scheduler, registry: CollectorRegistry) -> None:
+    scheduler.every(minutes=5, name="sync", catch_up=0)(lambda ctx: ctx.check() or ctx.sleep(400))
+    observe(scheduler, registry, read_store=False)
+    with Simulation(scheduler, instances=2) as simulation:
+        simulation.at_check(1, lambda: simulation.freeze(60))
+        simulation.advance(minutes=15)
+    found = scrape(registry)
+    assert found["leaselib_run_starts_total sync takeover"] == 1
+    assert sum(value for key, value in found.items() if key.startswith("leaselib_runs_lost_total")) == 1
+    assert found["leaselib_slots_skipped_total sync overlap"] >= 1
+
+
+def test_the_first_trouble_with_the_store_is_an_increase(tmp_path: Path, registry: CollectorRegistry) -> None:
+    (tmp_path / "jobs.db").write_text("no database" * 100)
+    scheduler = Scheduler(f"sqlite:///{tmp_path}/jobs.db")
+    scheduler.every(minutes=5, name="sync")(lambda: None)
+    observe(scheduler, registry, read_store=False)
+    assert scrape(registry)["leaselib_store_errors_total permanent"] == 0
+    with scheduler:
+        until(lambda: scrape(registry)["leaselib_store_errors_total permanent"], "the trouble")
 
 
 def announce(store: Store, name: str, *jobs: str) -> None:
@@ -266,7 +289,7 @@ def exposed() -> dict[str, list[str]]:
     observe(Scheduler(MemoryStore()), registry)
     sums = ["_count", "_sum"]
     ends = {"counter": ["_total"], "histogram": ["_bucket", *sums], "summary": sums, "gauge": [""]}
-    families = text_string_to_metric_families(generate_latest(registry).decode())
+    families = registry.collect()
     return {family.name: [family.name + end for end in ends[family.type]] for family in families}
 
 
