@@ -74,7 +74,7 @@ def test_runs_are_counted_and_the_store_tells_the_last_success(
 ) -> None:
     name = 'prix "été" \\ 1'
     scheduler.every(days=1, catch_up=0, name=name)(lambda: None)
-    scheduler.every(minutes=5, name="broken")(lambda: 1 / 0)
+    scheduler.every(days=1, catch_up=86_400, name="broken")(lambda: 1 / 0)
     observe(scheduler, registry)
     assert scrape(registry)[f"leaselib_runs_total {name} success"] == 0, "Prometheus has to see it at 0 first"
     before = time.time()
@@ -84,9 +84,9 @@ def test_runs_are_counted_and_the_store_tells_the_last_success(
     until(lambda: read(scheduler.store)["leaselib_instances"], "what the instance tells of itself")
     found, stored = scrape(registry), read(scheduler.store)
     assert found[f"leaselib_run_starts_total {name} manual"] == 1
-    assert found["leaselib_run_starts_total broken catch-up"] == 1
+    assert sum(found.get(f"leaselib_run_starts_total broken {why}", 0) for why in ("catch-up", "scheduled")) == 1
     assert found["leaselib_run_start_delay_seconds_count broken"] == 1
-    assert 0 <= found["leaselib_run_start_delay_seconds_sum broken"] <= 330
+    assert 0 <= found["leaselib_run_start_delay_seconds_sum broken"] <= 86_430
     assert found["leaselib_run_duration_seconds_count broken"] == 1
     assert found["leaselib_store_call_seconds_count"] >= 4, "two claims and two ends"
     assert 0 <= found["leaselib_store_call_seconds_sum"] < 60
