@@ -42,8 +42,8 @@ DONE = {
 }  # fmt: skip
 HOURS = {"": "until resumed", "1": "for an hour", "8": "for 8 hours", "24": "for a day", "168": "for a week"}
 TOKEN_MS = 24 * 3_600_000
-TAKEN_UP_S = 5.0
-"""So long an instance has to begin a run that somebody asked for."""
+TAKEN_UP_S = 10.0
+"""So long an instance has to begin a run that somebody asked for: it looks twice in that time."""
 
 
 class Refused(Exception):

@@ -14,8 +14,9 @@ from fix_wait import until
 
 from leaselib import ConfigurationError, Cron, Every, Scheduler, SQLiteStore, _clock
 from leaselib._calls import Post
+from leaselib._engine import NEWS_MS
 from leaselib.dashboard import dashboard
-from leaselib.dashboard._acts import ACTS, typed_schedule
+from leaselib.dashboard._acts import ACTS, TAKEN_UP_S, typed_schedule
 
 
 def anybody(environ: dict[str, Any], act: str, job: str) -> str | None:
@@ -92,6 +93,10 @@ def test_a_job_runs_now_and_is_cancelled(at_work: Scheduler) -> None:
     ended = until(lambda: [run for run in store.runs("import") if run.status != "running"], "its end")
     assert ended[0].error == "cancelled by ann: wrong file"
     assert send(app, {**form_of(app, "run", "import"), "act": "cancel", "slot": "5"}).status == 409
+
+
+def test_a_request_for_a_run_outlasts_a_look_that_an_instance_misses() -> None:
+    assert TAKEN_UP_S * 1000 >= 3 * NEWS_MS
 
 
 def test_what_cannot_be_done_is_said_in_words(filled: Filled) -> None:
