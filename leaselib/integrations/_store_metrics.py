@@ -53,7 +53,7 @@ class StoreCollector(Collector):
         self._reader: threading.Thread | None = None
         self._known: list[Sample] = []
         self._known_ms = -self._cache_ms
-        self._up = True
+        self._up, self._told_slow = True, False
         registry.register(self)
 
     def describe(self) -> Iterable[GaugeMetricFamily]:
@@ -82,6 +82,12 @@ class StoreCollector(Collector):
                 _log.warning("the store can't be read for metrics: %s", error, exc_info=trace)
         self._known_ms = _clock.SYSTEM.boot_ms()
         took_s = (self._known_ms - before_ms) / 1000
+        if self._up and took_s > self._timeout and not self._told_slow:
+            self._told_slow = True
+            _log.warning(
+                "reading the store for metrics took %.1f s, so a scrape told that it is away. For many jobs write "
+                "observe(scheduler, read_store=False), and in one program StoreCollector(store, timeout=30)", took_s,
+            )  # fmt: skip
         self._known = [*found, ("leaselib_store_up", None, self._up), ("leaselib_store_read_seconds", None, took_s)]
 
 

@@ -244,6 +244,18 @@ def test_jobs_that_fail_cost_no_trip_each() -> None:
     assert 0 < trip.call_count < 30
 
 
+def test_a_store_that_is_read_too_slowly_is_told_once_with_what_helps(
+    registry: CollectorRegistry, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    passed_ms = [0]
+    monkeypatch.setattr(type(_clock.SYSTEM), "boot_ms", lambda self: sum(passed_ms))
+    monkeypatch.setattr(MemoryStore, "jobs", lambda *_, **__: passed_ms.append(61_000) or [])
+    StoreCollector(MemoryStore(), registry, timeout=60, cache=0)
+    for _ in range(2):
+        scrape(registry)
+    assert caplog.text.count("read_store=False") == 1
+
+
 def test_an_instance_may_leave_the_store_to_another(scheduler: Scheduler, registry: CollectorRegistry) -> None:
     observe(scheduler, registry, read_store=False)
     assert "leaselib_store_up" not in scrape(registry)
