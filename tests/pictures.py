@@ -12,6 +12,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+from collections.abc import Callable
 from pathlib import Path
 from wsgiref.simple_server import make_server
 
@@ -69,22 +70,22 @@ def play(store: Store, children: dict[str, subprocess.Popen[bytes]]) -> None:
     until(lambda: at_work(2, 18), "its takeover, at work", 60)
 
 
-def photograph(address: str) -> None:
-    """Each page, light and dark."""
+def photograph(address: str, stage: Callable[[], None]) -> None:
+    """Each page, light and dark. The browser is ready before `stage` is called, as its scene lasts seconds."""
     from playwright.sync_api import sync_playwright
     from test_dashboard_browser import chromium
 
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=chromium(), args=["--disable-quic", "--disable-gpu"])
+        page = browser.new_page()
+        page.goto(address)
+        stage()
         for name, (part, high) in SIZES.items():
+            page.set_viewport_size({"width": 1200, "height": high})
+            page.goto(address + part)
             for scheme in ("light", "dark"):
-                page = browser.new_page(
-                    viewport={"width": 1200, "height": high},
-                    color_scheme=scheme,  # type: ignore[arg-type]
-                )
-                page.goto(address + part)
+                page.emulate_media(color_scheme=scheme)
                 page.screenshot(path=PICTURES / f"{name}-{scheme}.png", full_page=True)
-                page.close()
         browser.close()
 
 
@@ -103,11 +104,10 @@ def main() -> None:
             children[runner] = child = subprocess.Popen([sys.executable, __file__, url, runner])
             ending.callback(child.wait)
             ending.callback(child.terminate)
-        play(store, children)
         app = dashboard(url, authorize=lambda environ, act, job: "ann")
         with make_server("127.0.0.1", free_port(), app, Server, Quiet) as server:
             threading.Thread(target=server.serve_forever, daemon=True).start()
-            photograph(f"http://127.0.0.1:{server.server_port}/")
+            photograph(f"http://127.0.0.1:{server.server_port}/", lambda: play(store, children))
             server.shutdown()
     print(*sorted(str(path.relative_to(ROOT)) for path in PICTURES.iterdir()), sep="\n")
 
