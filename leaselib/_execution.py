@@ -5,7 +5,8 @@ from __future__ import annotations
 import logging
 import sys
 import traceback
-from typing import TYPE_CHECKING, NamedTuple
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 if TYPE_CHECKING:
     from leaselib._core import Attempt
@@ -54,7 +55,11 @@ class Trace(str):
 
 def trace_of(error: BaseException) -> Trace:
     """What log records tell of it."""
-    trace = Trace("".join(traceback.format_exception(error))[-TRACE_LENGTH:].rstrip())
+    try:
+        lines = traceback.format_exception(error)
+    except Exception:  # noqa: BLE001  a __getattr__ that raises
+        lines = [*traceback.format_tb(error.__traceback__), describe(error)]
+    trace = Trace("".join(lines)[-TRACE_LENGTH:].rstrip())
     trace.raised = error
     return trace
 
@@ -64,12 +69,14 @@ def let_go(error: BaseException) -> None:
     of those that it came from, hold it. Called where it was caught, whose own frame it forgets.
     """
     if error.__traceback__ is not None:
-        error.__traceback__ = error.__traceback__.tb_next
+        error.with_traceback(error.__traceback__.tb_next)  # a frozen dataclass refuses an assignment
     chain: list[BaseException | None] = [error]
     for link in chain:  # which grows meanwhile
         if link is not None:
             traceback.clear_frames(link.__traceback__)
-            more = (link.__cause__, link.__context__, *getattr(link, "exceptions", ()))
+            more = [link.__cause__, link.__context__]
+            with suppress(Exception):  # only those of a group are sure to be there, and to be exceptions
+                more += [one for one in cast(Any, link).exceptions if isinstance(one, BaseException)]
             chain += [other for other in more if not any(other is known for known in chain)]
 
 

@@ -12,6 +12,7 @@ import sys
 import threading
 import traceback
 from collections.abc import Sequence
+from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
@@ -314,6 +315,36 @@ def test_log_records_bear_their_fields_and_their_exception_whatever_the_record_f
     assert record.exc_info is not None
     assert record.exc_info[0] is ZeroDivisionError
     assert "<lambda>" in "".join(traceback.format_tb(record.exc_info[2]))
+
+
+@dataclass(frozen=True)
+class Frozen(Exception):
+    code: int
+
+
+@dataclass
+class Several(Exception):
+    exceptions: Any
+
+
+class Answer(Exception):
+    def __getattr__(self, name: str) -> Any:
+        return self.args[0][name]
+
+
+@pytest.mark.parametrize(("kind", "given"), [(Frozen, 402), (Several, None), (Several, ["no name"]), (Answer, {})])
+def test_a_run_has_failed_whatever_its_exception_is_like(kind: type[Exception], given: object) -> None:
+    scheduler = Scheduler(MemoryStore(), catch_up=0)
+    facts = Facts(scheduler)
+
+    def job() -> None:
+        raise kind(given)
+
+    scheduler.add(job, RARELY)
+    with scheduler:
+        scheduler.run_now("job")
+        assert facts.wait("success", "failed").error == f"{kind.__name__}: {given}"
+        assert scheduler.health().internal_errors == 0
 
 
 def keyword_only(*, ctx: RunContext) -> None:
