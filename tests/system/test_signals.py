@@ -166,6 +166,26 @@ def test_a_forked_child_can_be_ended(tmp_path: Path, how: str, fork: str, said: 
     assert said in done.stdout, done.stderr
 
 
+def test_a_handler_in_a_forked_child_can_end_a_command(tmp_path: Path) -> None:
+    """As in a worker of `gunicorn --preload`. A command blocks the signals that the thread which starts it does."""
+    program = """
+import subprocess
+scheduler.start()
+if os.fork():
+    sys.exit(os.wait()[1])
+
+@scheduler.every(seconds=0.1)
+def job():
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as command:
+        command.terminate()
+    print(command.returncode, flush=True)
+    os._exit(0)
+
+time.sleep(40)
+"""
+    assert end_of(tmp_path, program) == (0, "-15\n", [])
+
+
 def threads_of(pid: int) -> list[str]:
     """Those of a process: it lives as long as any does."""
     with contextlib.suppress(FileNotFoundError):
