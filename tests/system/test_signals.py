@@ -43,6 +43,17 @@ def terminate_myself():
     os.kill(os.getpid(), signal.SIGTERM)
     time.sleep(60)
 """
+UVICORN = """
+import uvicorn
+
+async def app(scope, receive, send):
+    await receive()
+    begin()
+    threading.Thread(target=time.sleep, args=(60,)).start()
+    os.kill(os.getpid(), signal.SIGTERM)
+
+uvicorn.run(app, port=0)
+"""
 
 
 def end_of(folder: Path, program: str, *before: str) -> tuple[int, str, list[bool]]:
@@ -66,10 +77,11 @@ def end_of(folder: Path, program: str, *before: str) -> tuple[int, str, list[boo
         ("begin(); kill = os.kill; os.kill = lambda *_: setattr(os, 'kill', kill)\n"
         "kill(os.getpid(), signal.SIGTERM); time.sleep(60)"),
         "begin(); os.kill(os.getpid(), signal.SIGTERM); scheduler.run_forever()",
+        UVICORN,
     ],
     ids=[
         "waits", "holds a lock", "has ended", "is told thrice", "started again", "doesn't hear the last one at once",
-        "is about to run for ever",
+        "is about to run for ever", "is uvicorn's, beside a thread that goes on",
     ],
 )
 def test_sigterm_hands_over_and_then_ends_the_process_by_itself(tmp_path: Path, program: str) -> None:
@@ -115,8 +127,13 @@ def test_the_first_process_of_a_container_ends_too(tmp_path: Path) -> None:
             "os.kill(os.getpid(), signal.SIGTERM); os._exit(3 + (os.path.getsize('trace') == 0))"),
             (3, "", [False]),
         ),
+        (
+            ("def mine(*given): signal.signal(signal.SIGTERM, signal.SIG_IGN); before(*given); sys.exit(3)\n"
+            "begin(); before = signal.signal(signal.SIGTERM, mine); terminate_myself()"),
+            (3, "ended\n", [True]),
+        ),
     ],
-    ids=["turned off", "handled before", "handled later", "ignored", "handled in C"],
+    ids=["turned off", "handled before", "handled later", "ignored", "handled in C", "passed on once"],
 )
 def test_a_program_that_has_its_own_use_for_sigterm_is_left_alone(
     tmp_path: Path, program: str, end: tuple[int, str, list[bool]]
