@@ -91,6 +91,17 @@ def test_sigterm_hands_over_and_then_ends_the_process_by_itself(tmp_path: Path, 
     assert all(released)
 
 
+def test_sigterm_stops_all_schedulers_at_once(tmp_path: Path) -> None:
+    program = """
+told = threading.Barrier(2)
+for each in [Scheduler("memory://", catch_up=0).start() for _ in range(2)]:
+    each.every(days=300, name="job")(lambda ctx: (ctx.signal.wait(), told.wait(9), os.write(1, b"both;")))
+    each.run_now("job")
+terminate_myself()
+"""
+    assert end_of(tmp_path, program) == (-signal.SIGTERM, "both;both;", [])
+
+
 def test_the_first_process_of_a_container_ends_too(tmp_path: Path) -> None:
     """There the system ignores a signal that would end any other process. Where we may make none, that is played."""
     unshare = ["unshare", "--pid", "--fork", "--kill-child"]
