@@ -9,7 +9,8 @@ from pathlib import Path
 from leaselib import ConfigurationError
 
 SERVERS = {"cheroot", "daphne", "granian", "gunicorn", "hypercorn", "mod_wsgi", "uvicorn", "uwsgi", "waitress"}
-_LOADERS = SERVERS | {"flask"}
+_LOADERS = SERVERS | {"flask", "__main__"}
+"""Their calls last as long as the server. Of one in C, such as pyuwsgi, only its script is seen."""
 LOOK_S = 0.05
 
 

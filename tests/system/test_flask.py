@@ -22,6 +22,7 @@ SERVERS = {
     "gunicorn": "gunicorn --bind 127.0.0.1:PORT --workers 2 shop:create_app()",
     "gunicorn with preload": "gunicorn --preload --bind 127.0.0.1:PORT shop:create_app()",
     "waitress": "waitress --listen 127.0.0.1:PORT --call shop:create_app",
+    "uwsgi": "pyuwsgi_script.py --http-socket 127.0.0.1:PORT --master --die-on-term --module shop:create_app()",
 }
 
 
@@ -31,6 +32,7 @@ def project(tmp_path: Path) -> Project:
     project = Project(tmp_path)
     for name, text in examples("Flask"):
         project.write(name, text)
+    project.write("pyuwsgi_script.py", "import pyuwsgi\npyuwsgi.run()\n")
     return project
 
 
