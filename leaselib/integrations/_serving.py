@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import sys
 import threading
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any, TypeVar
 
-from leaselib import ConfigurationError
+from leaselib import ConfigurationError, Schedule, Scheduler
 
+F = TypeVar("F", bound=Callable[..., Any])
 SERVERS = {"cheroot", "daphne", "granian", "gunicorn", "hypercorn", "mod_wsgi", "uvicorn", "uwsgi", "waitress"}
 _LOADERS = SERVERS | {"flask", "__main__"}
 """Their calls last as long as the server. Of one in C, such as pyuwsgi, only its script is seen."""
@@ -29,6 +32,18 @@ def check_start(start: object) -> None:
     """
     if start not in (None, True, False):
         raise ConfigurationError(f"START must be True or False, not a text; this is {start!r:.100}")
+
+
+class HostedScheduler(Scheduler):
+    """Enters `outer` around each handler, also of a job that has an `around` of its own."""
+
+    def __init__(self, url: str, outer: Callable[[], object], options: dict[str, Any]) -> None:
+        super().__init__(url, **options)
+        self._outer, self._inner = outer, options.get("around")
+
+    def add(self, func: F, schedule: Schedule, **options: Any) -> F:
+        options["around"] = [self._outer, options.get("around", self._inner)]
+        return super().add(func, schedule, **options)
 
 
 class Loading:

@@ -81,8 +81,7 @@ class Jobs:
             )
         start, served = configured if start is None else start, _serves()
         _serving.check_start(start)
-        options["around"] = [_around(app) if served else app.app_context, options.get("around")]
-        scheduler = Scheduler(url, **options)
+        scheduler = _serving.HostedScheduler(url, _around(app) if served else app.app_context, options)
         for step in self._registered:
             step(scheduler)
         self._schedulers.add(scheduler)

@@ -157,7 +157,8 @@ def test_who_calls_init_app_may_decide_whether_jobs_start(config: bool, argument
         scheduler.stop()
 
 
-def test_what_a_project_has_around_its_handlers_is_entered_in_the_applications_context() -> None:
+@pytest.mark.parametrize("of_job", [False, True])
+def test_what_a_project_has_around_its_handlers_is_entered_in_the_applications_context(of_job: bool) -> None:
     seen: list[str] = []
 
     @contextlib.contextmanager
@@ -166,7 +167,8 @@ def test_what_a_project_has_around_its_handlers_is_entered_in_the_applications_c
         yield
 
     jobs, app = Jobs(), app_with(LEASELIB_AROUND=around)
-    jobs.every(days=1, name="sync", catch_up=0)(lambda: seen.append(current_app.name))
+    own = {"around": around} if of_job else {}
+    jobs.every(days=1, name="sync", catch_up=0, **own)(lambda: seen.append(current_app.name))
     jobs.init_app(app)
     with app.extensions["leaselib"] as scheduler:
         scheduler.run_now("sync")

@@ -19,6 +19,7 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
 from leaselib import Scheduler
+from leaselib.integrations._serving import HostedScheduler
 
 __all__ = ["scheduler"]
 
@@ -35,7 +36,7 @@ def _configured() -> Scheduler:
     if not given.get("URL"):
         raise ImproperlyConfigured("set LEASELIB = {'URL': 'sqlite:///jobs.db'}, or another store's URL")
     options = {name.lower(): value for name, value in given.items() if name not in ("URL", "START")}
-    return Scheduler(given["URL"], **{**options, "around": [_around, options.get("around")]})
+    return HostedScheduler(given["URL"], _around, options)
 
 
 scheduler = _configured()
