@@ -10,6 +10,7 @@ import contextlib
 import sys
 import weakref
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 from typing import Any, TypeVar
 
 import click
@@ -33,21 +34,25 @@ class Jobs:
 
     def __init__(self, app: Flask | None = None) -> None:
         self._registered: list[Callable[[Scheduler], object]] = []
-        self._plan = Scheduler(MemoryStore())  # never started: it refuses what is wrong where that is written
+        # Never started: it refuses what is wrong where that is written. Which heartbeat fits, an application decides.
+        self._plan = Scheduler(MemoryStore(), lease=timedelta(days=365))
         self._schedulers: weakref.WeakSet[Scheduler] = weakref.WeakSet()
         if app is not None:
             self.init_app(app)
 
     def every(self, interval: Any = None, **options: Any) -> Callable[[F], F]:
         """A decorator with the arguments of `Scheduler.every`."""
+        self._plan.every(interval, **options)  # now: a bare @jobs.every would else drop the job without a word
         return lambda func: self._register(func, lambda scheduler: scheduler.every(interval, **options)(func))
 
     def cron(self, expression: str, **options: Any) -> Callable[[F], F]:
         """A decorator with the arguments of `Scheduler.cron`."""
+        self._plan.cron(expression, **options)
         return lambda func: self._register(func, lambda scheduler: scheduler.cron(expression, **options)(func))
 
     def on(self, event: str) -> Callable[[F], F]:
         """A decorator for listeners, as `Scheduler.on`."""
+        self._plan.on(event)
         return lambda func: self._register(func, lambda scheduler: scheduler.on(event, func))
 
     def _register(self, func: F, step: Callable[[Scheduler], object]) -> F:

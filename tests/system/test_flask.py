@@ -176,6 +176,20 @@ def test_what_a_project_has_around_its_handlers_is_entered_in_the_applications_c
     assert seen == ["sync in shop", "shop"]
 
 
+def test_a_jobs_heartbeat_is_judged_by_its_applications_lease() -> None:
+    jobs = Jobs()
+    jobs.every(minutes=5, heartbeat=20)(print)
+    jobs.init_app(app_with(LEASELIB_LEASE=120))
+    with pytest.raises(ConfigurationError, match="heartbeat is 20 s and lease 30 s"):
+        jobs.init_app(app_with())
+
+
+@pytest.mark.parametrize("decorator", ["every", "cron", "on"])
+def test_a_decorator_without_its_brackets_is_refused(decorator: str) -> None:
+    with pytest.raises(ConfigurationError, match="print"):
+        getattr(Jobs(), decorator)(print)
+
+
 def test_mistakes_are_told_where_they_are_made() -> None:
     jobs = Jobs()
     jobs.every(minutes=5, name="sync")(print)
