@@ -23,6 +23,8 @@ _RELOADERS = {
     ("uvicorn.supervisors.basereload", "run"),
 }
 """Where the main thread is while it watches files for a debug reloader, and another process serves."""
+_DJANGO_LOADS = {("django.apps.registry", "populate"), ("django.core.checks.registry", "run_checks")}
+"""What calls `AppConfig.ready`, and what imports `urls.py`, for any command."""
 
 
 def why_not() -> str | None:
@@ -43,6 +45,16 @@ def start_in() -> float:
         return float("inf")  # a thread could hold the interpreter's lock when it forks
     prepares = multiprocessing is not None and getattr(multiprocessing.current_process(), "_inheriting", False)
     return HOLD_S if prepares or (_may_reload() and not is_helper()) else 0
+
+
+def loading_command() -> str | None:
+    """The command of Django that only loads or checks its project right now, unless by its name it serves."""
+    calls = {(_name(frame), frame.f_code.co_name): frame for frame in _frames(sys._getframe(1))}
+    manage = calls.get(("django.core.management", "execute"))
+    if manage is None or _DJANGO_LOADS.isdisjoint(calls):
+        return None
+    command = str(manage.f_locals.get("subcommand"))
+    return None if command.startswith("run") or "serve" in command else command
 
 
 def is_helper() -> bool:

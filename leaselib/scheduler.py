@@ -250,12 +250,16 @@ class Scheduler:
         Idempotent. At interpreter exit a scheduler that still runs is stopped; at SIGTERM too, if this is called in the
         main thread. While a stop() is under way, perhaps in the thread that calls this, another instance starts beside
         the one that ends. Does nothing, and logs that, with `LEASELIB_DISABLED=1` in the environment, in the workers of
-        a pool, and in the parent of a debug reloader. Raises RuntimeError if the system allows no threads.
+        a pool, in the parent of a debug reloader, and while Django loads its project for a command that doesn't serve.
+        Raises RuntimeError if the system allows no threads.
         """
         reason, wait_s = _purpose.why_not(), _purpose.start_in()
         if reason is not None:
             _log.info("no jobs run in process %d: %s", os.getpid(), reason)
             return self
+        if command := _purpose.loading_command():
+            _log.info("no jobs run in Django's command %r, unless it calls start() or run_now() itself", command)
+            wait_s = inf
         with self._lock:
             if self._instance is None or self._instance.stopping:
                 self._start_in(wait_s)

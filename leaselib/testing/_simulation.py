@@ -72,8 +72,8 @@ class Simulation(Moments):
                 "for tests, so that the program's own start() does nothing"
             )
         scheduler = vars(self._scheduler)
-        self._before = {name: scheduler[name] for name in ("_instance", "_store", "_owns_store")}
-        scheduler.update(_store=self.store, _owns_store=False, _start_instance=self.start)
+        self._before = {name: scheduler[name] for name in ("_instance", "_store", "_owns_store", "_resumes")}
+        scheduler.update(_store=self.store, _owns_store=False, _resumes=False, _start_instance=self.start)
         for _ in range(self._count):
             self._start(fresh=True)
         return self

@@ -204,6 +204,47 @@ def test_no_command_starts_jobs_but_the_worker(tmp_path: Path, fresh: Path) -> N
     assert project.started() == {worker.pid}
 
 
+READY = """
+from django.apps import AppConfig
+from leaselib import Scheduler
+
+scheduler = Scheduler("memory://", catch_up=0)
+scheduler.every(days=300, name="job")(lambda: None)
+
+class ShopConfig(AppConfig):
+    name = "shop"
+
+    def ready(self):
+        scheduler.start()
+"""
+COMMAND = """
+from django.core.management import BaseCommand
+from leaselib.testing import Simulation
+from shop.apps import scheduler
+
+class Command(BaseCommand):
+    def handle(self, **options):
+        print("runs jobs" if scheduler.runner else "runs none")
+        if not scheduler.runner:
+            with Simulation(scheduler) as simulation:
+                scheduler.run_now("job")
+                simulation.kill()  # its only instance
+        print(scheduler.run_now("job"))
+"""
+
+
+@pytest.mark.parametrize(("command", "said"), [("import_orders", "runs none"), ("runbot", "runs jobs")])
+def test_a_scheduler_of_the_projects_own_runs_jobs_only_in_commands_that_serve_or_ask(
+    tmp_path: Path, fresh: Path, command: str, said: str
+) -> None:
+    project = Website(tmp_path, fresh)
+    project.write("shop/apps.py", READY)
+    project.write("website/urls.py", "from shop.apps import scheduler\nscheduler.start()\nurlpatterns = []\n")
+    project.write("shop/management/__init__.py", "")
+    project.write(f"shop/management/commands/{command}.py", COMMAND)
+    assert project.run("manage.py", command).splitlines()[:2] == [said, "won"]
+
+
 @pytest.mark.parametrize("around", ["", "import contextlib\nLEASELIB['AROUND'] = contextlib.nullcontext\n"])
 def test_a_lost_database_connection_costs_one_run_at_most(
     tmp_path: Path, fresh: Path, postgres: fix_servers_postgres.PostgresServer, around: str
