@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime, timezone
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, cast, get_args
 
 from leaselib._checkpoints import checkpoint_text
 from leaselib._core import Attempt, Job
@@ -167,8 +167,8 @@ class FakeContext(Moments, SteeredContext):
         self.slept = 0.0
 
     def abort(self, reason: AbortReason = "stopping") -> None:
-        """From now on the handler should stop, for that reason: `stopping`, `refused`, `unreachable` or `timeout`."""
-        self._attempt.abort_reason = choice("reason", reason, ("stopping", "refused", "unreachable", "timeout"))
+        """From now on the handler should stop, for one of the reasons that `abort_reason` tells."""
+        self._attempt.abort_reason = choice("reason", reason, get_args(AbortReason))
 
     def finish(self, connection: Any) -> None:
         super().finish(connection)

@@ -13,6 +13,7 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, cast
 
 from leaselib import _core
+from leaselib._checkpoints import result_text
 from leaselib._execution import Execution, describe, trace_of
 from leaselib._health import Health
 from leaselib._model import EventReason, Record, from_ms
@@ -49,6 +50,17 @@ class Clock:
 
 class ConfidentStore(MemoryStore):
     """Takes it that a transaction in which a handler called `ctx.finish` was committed if the handler returns."""
+
+    def __init__(self, clock: Clock, instances: list[Instance]) -> None:
+        super().__init__(clock=clock)
+        self._simulated = instances
+
+    def reschedule(self, job: str, *given: Any, **named: Any) -> None:
+        """Instances hear of it at once: to have them ask every few seconds would make a simulated year slow."""
+        super().reschedule(job, *given, **named)
+        for instance in self._simulated:
+            if job in instance.core.jobs and not instance.gone:
+                instance.core.unloaded[job] = None
 
     def _confirm(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:  # noqa: ARG002
         run = self.get(job, from_ms(slot_ms))
@@ -149,7 +161,7 @@ class Instance:
     def _handle(self, attempt: _core.Attempt) -> None:
         around, context = attempt.job.options.around, SimulatedContext(Execution(cast("Engine", self), attempt))
         with nullcontext() if around is None else around(context):
-            attempt.job.func(context)
+            attempt.result = result_text(attempt.job.func(context))
 
     # ---- for the scheduler and for contexts --------------------------------------------------------------------------
 

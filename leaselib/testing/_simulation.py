@@ -56,10 +56,10 @@ class Simulation(Moments):
             scheduler._check_job(name)
         self._clock = Clock(instant_ms("at", at))
         self.events: list[Event] = []
-        self.store: MemoryStore = ConfidentStore(clock=self._clock)
+        self._instances: list[Instance] = []
+        self.store: MemoryStore = ConfidentStore(self._clock, self._instances)
         self._scheduler, self._jobs, self._raise_errors = scheduler, jobs, raise_errors
         self._count = whole("instances", instances, least=0, most=100)
-        self._instances: list[Instance] = []
         self._at_work: list[Instance] = []  # whose handlers and listeners are being called, the innermost last
         self._untold: deque[tuple[Instance, Event]] = deque()
         self._depth = 0
@@ -73,13 +73,13 @@ class Simulation(Moments):
             )
         scheduler = vars(self._scheduler)
         self._before = {name: scheduler[name] for name in ("_instance", "_store", "_owns_store", "_resumes")}
-        scheduler.update(_store=self.store, _owns_store=False, _resumes=False, _start_instance=self.start)
+        scheduler.update(_store=self.store, _owns_store=False, _resumes=False, start=self._start_if_none)
         for _ in range(self._count):
             self._start(fresh=True)
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
-        vars(self._scheduler).pop("_start_instance", None)
+        vars(self._scheduler).pop("start", None)
         vars(self._scheduler).update(self._before)
 
     # ---- what tests do -----------------------------------------------------------------------------------------------
@@ -144,6 +144,13 @@ class Simulation(Moments):
         return living[runner]
 
     # ---- time --------------------------------------------------------------------------------------------------------
+
+    def _start_if_none(self) -> Scheduler:
+        """In place of `scheduler.start`, which would heed LEASELIB_DISABLED and take SIGTERM over."""
+        instance = self._scheduler._instance
+        if instance is None or instance.stopping:
+            self.start()
+        return self._scheduler
 
     def _start(self, *, fresh: bool) -> None:
         instance = Instance(self, f"instance-{len(self._instances) + 1}", self._scheduler._workers)

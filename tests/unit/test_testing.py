@@ -415,3 +415,34 @@ def test_a_loop_on_the_signal_ends() -> None:
     while not ctx.signal.wait(60):
         rounds += 1
     assert (rounds, ctx.slept) == (2, 180)
+
+
+def test_a_fake_context_can_be_cancelled() -> None:
+    ctx = FakeContext()
+    ctx.abort("cancelled")
+    with pytest.raises(Aborted, match="somebody has cancelled it"):
+        ctx.check()
+
+
+def test_what_a_handler_returns_stays_with_its_run(scheduler: Scheduler, simulate: Simulate) -> None:
+    scheduler.every(days=1, name="job")(lambda: {"invoices": 3})
+    simulation = simulate(scheduler)
+    scheduler.run_now("job")
+    assert simulation.store.runs("job")[0].result == {"invoices": 3}
+
+
+def test_a_new_schedule_holds_from_its_first_slot(scheduler: Scheduler, simulate: Simulate) -> None:
+    scheduler.every(days=1, name="job")(lambda: None)
+    simulation = simulate(scheduler, instances=2)
+    scheduler.reschedule("job", leaselib.Every(minutes=1))
+    simulation.advance(minutes=3)
+    assert [run.slot.minute for run in simulation.store.runs("job")] == [3, 2, 1]
+
+
+def test_a_simulated_scheduler_starts_again_though_real_ones_are_disabled(
+    scheduler: Scheduler, simulate: Simulate, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("LEASELIB_DISABLED", "1")
+    simulate(scheduler)
+    scheduler.stop()
+    assert scheduler.start().runner == "instance-2"
