@@ -25,7 +25,7 @@ from leaselib._engine import Engine
 from leaselib._handler import Handler, handler_of, is_defined_anew, name_of
 from leaselib._health import Health
 from leaselib._model import Run, from_ms
-from leaselib._names import check_name
+from leaselib._names import check_name, known
 from leaselib._options import Duration, JobOptions, JobOptionsDict, default_workers, duration_ms, job_options, whole
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.events import Listener, Listeners
@@ -201,7 +201,7 @@ class Scheduler:
     def _check_job(self, name: str) -> None:
         with self._lock:
             if name not in self._jobs:
-                raise ConfigurationError(f"there is no job {name!r:.200}; there are {', '.join(self._jobs) or 'none'}")
+                raise ConfigurationError(f"there is no job {name!r:.200}; {known(name, self._jobs)}")
 
     @overload
     def on(self, event: str, func: L) -> L: ...

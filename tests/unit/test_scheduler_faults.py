@@ -537,6 +537,23 @@ def test_a_listener_that_cant_be_called_with_an_event_is_refused(listener: Any) 
         Scheduler(MemoryStore()).on("failed", listener)
 
 
+def test_an_unknown_job_is_told_in_a_line() -> None:
+    scheduler = Scheduler(MemoryStore())
+    for number in range(100):
+        scheduler.add(print, RARELY, name=f"report-{number}")
+    with pytest.raises(ConfigurationError, match=r"no job 'typo'; there are report-0, .* and 88 more$"):
+        scheduler.remove("typo")
+    with scheduler, pytest.raises(ConfigurationError, match="no job 'reprot-73'; do you mean 'report-73'"):
+        scheduler.run_now("reprot-73")
+
+
+@pytest.mark.parametrize("func", [lambda: None, lambda a, b: None, functools.partial(any_name, "hunter2")])
+def test_a_function_that_is_refused_is_told_by_its_file_and_line(func: Any) -> None:
+    with pytest.raises(ConfigurationError, match=r"test_scheduler_faults.py, line \d+") as caught:
+        Scheduler(MemoryStore()).add(func, RARELY)
+    assert not re.search("at 0x|hunter2", str(caught.value))
+
+
 def test_a_misspelt_word_of_an_interval_is_named() -> None:
     """Also where nothing is left of the interval without it."""
     with pytest.raises(ConfigurationError, match="unknown option 'minute'; do you mean 'minutes'"):
