@@ -537,6 +537,13 @@ def test_a_listener_that_cant_be_called_with_an_event_is_refused(listener: Any) 
         Scheduler(MemoryStore()).on("failed", listener)
 
 
+@pytest.mark.parametrize(("typed", "starts"), [("0\r", True), ('"false"', True), ("''", True), (' "1"\n', False)])
+def test_what_stands_around_the_switch_doesnt_count(typed: str, starts: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("LEASELIB_DISABLED", typed)
+    with Scheduler(MemoryStore()) as scheduler:
+        assert scheduler.health().started is starts
+
+
 def test_an_unknown_job_is_told_in_a_line() -> None:
     scheduler = Scheduler(MemoryStore())
     for number in range(100):
