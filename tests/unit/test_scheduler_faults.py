@@ -456,6 +456,7 @@ class Importer:
         (Importer.run, "Importer().run"),
         (Importer.run_with, "Importer().run_with"),
         (vars(Importer)["of_class"], "Importer.of_class"),
+        (vars(Importer)["of_class"].__func__, "Importer.of_class"),  # below @classmethod
     ],
 )
 def test_a_method_decorated_in_its_class_is_refused_with_the_bound_one_as_advice(method: Any, advice: str) -> None:
