@@ -511,6 +511,15 @@ def test_a_run_under_way_goes_on_though_its_job_is_replaced() -> None:
     assert ran == ["old", "new"]
 
 
+@pytest.mark.parametrize("decorator", [lambda func: func, behind(lambda func: lambda: func())])
+def test_a_cell_that_is_run_again_ends_its_earlier_job(tmp_path: Path, decorator: Any) -> None:
+    url, names = f"sqlite:///{tmp_path}/jobs.db", {"retried": decorator}
+    with Scheduler(url) as earlier, Scheduler(url) as later:
+        for names["scheduler"] in (earlier, later):
+            exec("@scheduler.every(days=300)\n@retried\ndef sync(): ...", names)
+        assert (list(earlier.jobs), list(later.jobs)) == ([], ["sync"])
+
+
 def test_a_notebook_says_that_an_earlier_scheduler_goes_on(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
