@@ -15,11 +15,12 @@ from typing import Any, NamedTuple
 
 from leaselib import _clock
 from leaselib._calls import Board, Runs
-from leaselib._model import JobStatus, Run, Setting, Skip, from_ms, to_ms
+from leaselib._model import JobState, JobStatus, Notes, Run, Setting, Skip, from_ms, to_ms
 from leaselib._words import SECOND
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Schedule, schedule_of
 from leaselib.stores import Store
+from leaselib.stores._base import COUNTED
 from leaselib.stores._records import soundest
 from leaselib.stores._steering import Instance
 
@@ -113,10 +114,18 @@ def overview(
     """How these jobs are. It costs what is asked for, however many others there are."""
     (told,) = store._ask_all([Board("progress")], timeout) if names else ([],)
     progress, programs = {name: text for name, _, text in told}, programs_of(instances)
-    return [_view(status, programs, progress, now) for status in store.status(names, timeout=timeout)]
+    states = store._states(names, COUNTED, timeout)
+    read_ms = to_ms(store.now(timeout=timeout)) if states else 0  # a pause may have ended since `now`
+    return [
+        _view(state.to_status(read_ms), state.notes, programs, progress, now) if isinstance(state, JobState)
+        else _view(JobStatus(job, error=str(state)), {}, programs, progress, now)
+        for job, state in states.items()
+    ]  # fmt: skip
 
 
-def _view(status: JobStatus, programs: list[list[Instance]], progress: dict[str, str], now: datetime) -> JobView:
+def _view(
+    status: JobStatus, notes: Notes, programs: list[list[Instance]], progress: dict[str, str], now: datetime
+) -> JobView:
     versions = _versions(status.job, programs)
     text = status.rescheduled.schedule if status.rescheduled else versions[0].schedule if versions else None
     schedule, next_slot, overdue, since = read_schedule(text), None, None, None
@@ -125,7 +134,8 @@ def _view(status: JobStatus, programs: list[list[Instance]], progress: dict[str,
             until = status.paused.until if status.paused else None
             next_ms = schedule.next_ms(to_ms(now) if until is None else to_ms(until) - 1)
             next_slot = None if next_ms is None else from_ms(next_ms)
-        overdue, since = _overdue(status, schedule, versions, now) if versions and not status.paused else (None, None)
+        if versions and not status.paused:
+            overdue, since = _overdue(status, notes, schedule, versions, now)
     told = soundest(lambda run: (run.slot, _progress(run, progress, now)), status.unfinished)
     return JobView(
         status.job, text, next_slot, overdue, since, versions, status.last, status.unfinished, dict(told),
@@ -166,7 +176,7 @@ def read_schedule(text: str | None) -> Schedule | None:
 
 
 def _overdue(
-    status: JobStatus, schedule: Schedule, versions: tuple[Version, ...], now: datetime
+    status: JobStatus, notes: Notes, schedule: Schedule, versions: tuple[Version, ...], now: datetime
 ) -> tuple[datetime, datetime] | tuple[None, None]:
     """The latest slot whose time is over, and the first, if nothing became of them though instances had the job."""
     late_ms = max(version.options.get("max_late_ms", DEFAULT_LATE_MS) for version in versions)
@@ -174,12 +184,13 @@ def _overdue(
     newest = versions[0]  # which may have moved the schedule
     if slot_ms is None or (newest.stopped and now - newest.until > REMOVED):
         return None, None
-    slot, known = from_ms(slot_ms), max(newest.since, status.rescheduled.since if status.rescheduled else newest.since)
-    dealt_with = [other.slot for other in (status.skipped, status.last, *status.unfinished) if other]
-    if slot < known or any(other >= slot for other in dealt_with):
+    # Nothing is due from before a pause ended, or a schedule was set or taken back.
+    known_ms = max([to_ms(newest.since), *notes.get("paused", [])[:1], *notes.get("schedule", [])[1:2]])
+    dealt_with = [to_ms(other.slot) for other in (status.skipped, status.last, *status.unfinished) if other]
+    if slot_ms < known_ms or any(other >= slot_ms for other in dealt_with):
         return None, None
-    first_ms = schedule.next_ms(to_ms(max([known - timedelta(milliseconds=1), *dealt_with])))
-    return slot, from_ms(slot_ms if first_ms is None else first_ms)
+    first_ms = schedule.next_ms(max([known_ms - 1, *dealt_with]))
+    return from_ms(slot_ms), from_ms(slot_ms if first_ms is None else first_ms)
 
 
 def _progress(run: Run, told: dict[str, str], now: datetime) -> Progress:

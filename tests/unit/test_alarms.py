@@ -113,6 +113,20 @@ def test_a_slot_that_ran_or_was_refused_or_may_still_come_is_not(place: Place) -
     assert list(place.overdue()) == ["late 1:00:00"]
 
 
+@pytest.mark.parametrize("how", ["resumed", "paused for a time", "rescheduled"])
+def test_what_people_held_up_is_not_once_that_is_over(place: Place, how: str) -> None:
+    place.seen("a", {"job": DAILY})
+    if how == "rescheduled":
+        place.store.reschedule("job", "cron '0 20 * * *' UTC")
+    else:
+        place.store.pause("job", until=None if how == "resumed" else START + timedelta(hours=7))
+    place.at(8)
+    place.store.reschedule("job", None) if how == "rescheduled" else place.store.resume("job")
+    assert place.overdue() == {}
+    place.at(31)
+    assert list(place.overdue()) == ["job 1 day, 6:00:00"]
+
+
 def test_what_was_due_before_there_was_the_job_is_not(place: Place) -> None:
     """It was added to an instance that ran, or comes at another time in a new version."""
     place.at(0, 30)
