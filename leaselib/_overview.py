@@ -186,7 +186,8 @@ def _overdue(
         return None, None
     # Nothing is due from before a pause ended, or a schedule was set or taken back.
     known_ms = max([to_ms(newest.since), *notes.get("paused", [])[:1], *notes.get("schedule", [])[1:2]])
-    dealt_with = [to_ms(other.slot) for other in (status.skipped, status.last, *status.unfinished) if other]
+    skipped = status.skipped if status.skipped and status.skipped.reason != "late" else None  # no reason of the job's
+    dealt_with = [to_ms(other.slot) for other in (skipped, status.last, *status.unfinished) if other]
     if slot_ms < known_ms or any(other >= slot_ms for other in dealt_with):
         return None, None
     first_ms = schedule.next_ms(max([known_ms - 1, *dealt_with]))

@@ -127,6 +127,14 @@ def test_what_people_held_up_is_not_once_that_is_over(place: Place, how: str) ->
     assert list(place.overdue()) == ["job 1 day, 6:00:00"]
 
 
+def test_a_slot_whose_claim_came_too_late_is_told(place: Place) -> None:
+    place.seen("a", {"job": HOURLY})
+    place.run("job")
+    place.at(1, 5)
+    assert place.store.claim("job", START + timedelta(hours=1), "token", "a").outcome == "late"
+    assert list(place.overdue()) == ["job 1:00:00"]
+
+
 def test_what_was_due_before_there_was_the_job_is_not(place: Place) -> None:
     """It was added to an instance that ran, or comes at another time in a new version."""
     place.at(0, 30)
