@@ -107,12 +107,22 @@ def find_overdue(store: Store, go_on: Callable[[], bool]) -> Iterator[Overdue]:
         old_ms = to_ms(store.now(timeout=TIMEOUT_S)) - KEPT_MS
         kept = {f"{latest[job]} {job}" for job in names if job in latest}
         gone = [Post("overdue", name, "") for name, at_ms, _ in told if at_ms < old_ms and name not in kept]
+        gone += _left_behind(store, old_ms)
         for start in range(0, len(gone), AT_ONCE):
             store._ask_all(gone[start : start + AT_ONCE], TIMEOUT_S)
     finally:
         with contextlib.suppress(IndexError):  # an instance keeps no connection for this
             while len(store._spare) > spare:
                 store._spare.pop().close()
+
+
+def _left_behind(store: Store, old_ms: int) -> list[Post]:
+    """What removes the progress of ended runs, whose runners died or lost them before they could."""
+    old = {name for name, at_ms, _ in store._ask(Board("progress"), TIMEOUT_S) if at_ms < old_ms}
+    for job, state in store._states({name.partition(" ")[2] for name in old}, 0, TIMEOUT_S).items():
+        if isinstance(state, JobState):
+            old -= {f"{run.slot_ms} {job}" for run in state.unfinished}
+    return [Post("progress", name, "") for name in sorted(old)]
 
 
 def _look_at(store: Store, names: list[str], programs: list[Program], latest: dict[str, int]) -> list[Overdue]:

@@ -19,7 +19,7 @@ from fix_wait import until
 
 from leaselib import Event, Every, MemoryStore, Scheduler, _alarms, _clock
 from leaselib._alarms import Overdue, Watch, find_overdue
-from leaselib._calls import Board, Steer
+from leaselib._calls import Board, Post, Steer
 from leaselib._model import from_ms, to_ms
 
 START = datetime(2026, 3, 2, tzinfo=timezone.utc)
@@ -220,6 +220,16 @@ def test_the_board_remembers_the_latest_slot_of_each_job_and_of_others_for_a_whi
         assert "job" in " ".join(place.overdue())
     told = [name.partition(" ")[2] for name, *_ in place.store._ask(Board("overdue"), 1)]
     assert Counter(told) == {"daily": 1, "job": 2}  # the one before the latest goes next time
+
+
+def test_the_progress_that_a_dead_runner_left_goes_once_its_run_has_ended(place: Place) -> None:
+    for job in ("is over", "goes on"):
+        place.store.claim(job, START, job, "a")
+        place.store._ask(Post("progress", f"{to_ms(START)} {job}", '[1, 2, "", 0]'), 1)
+    place.at(1)
+    place.run("is over")
+    place.overdue()
+    assert [name for name, *_ in place.store._ask(Board("progress"), 1)] == [f"{to_ms(START)} goes on"]
 
 
 def test_jobs_that_run_are_asked_about_in_few_trips(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
