@@ -38,8 +38,8 @@ class Progress:
     done: float
     total: float | None  # how much there is to do, if it told
     text: str
-    at: datetime  # when it told so
-    left: timedelta | None = None  # how long the rest takes if it goes on as before
+    at: datetime  # when the store was told so
+    left: timedelta | None = None  # how long the rest takes if it goes on as before; None once that is over
 
     @property
     def part(self) -> float | None:
@@ -113,7 +113,7 @@ def overview(
 ) -> list[JobView]:
     """How these jobs are. It costs what is asked for, however many others there are."""
     (told,) = store._ask_all([Board("progress")], timeout) if names else ([],)
-    progress, programs = {name: text for name, _, text in told}, programs_of(instances)
+    progress, programs = {name: (at_ms, text) for name, at_ms, text in told}, programs_of(instances)
     states = store._states(names, COUNTED, timeout)
     read_ms = to_ms(store.now(timeout=timeout)) if states else 0  # a pause may have ended since `now`
     return [
@@ -124,7 +124,7 @@ def overview(
 
 
 def _view(
-    status: JobStatus, notes: Notes, programs: list[list[Instance]], progress: dict[str, str], now: datetime
+    status: JobStatus, notes: Notes, programs: list[list[Instance]], progress: dict[str, tuple[int, str]], now: datetime
 ) -> JobView:
     versions = _versions(status.job, programs)
     text = status.rescheduled.schedule if status.rescheduled else versions[0].schedule if versions else None
@@ -194,13 +194,14 @@ def _overdue(
     return from_ms(slot_ms), from_ms(slot_ms if first_ms is None else first_ms)
 
 
-def _progress(run: Run, told: dict[str, str], now: datetime) -> Progress:
-    done, total, text, at_ms = json.loads(told[f"{to_ms(run.slot)} {run.job}"])
+def _progress(run: Run, told: dict[str, tuple[int, str]], now: datetime) -> Progress:
+    at_ms, words = told[f"{to_ms(run.slot)} {run.job}"]
+    done, total, text, _ = json.loads(words)  # and when, on a clock that may not be the store's
     part = done / (total or math.inf)
     at, left, begun = from_ms(at_ms), None, run.attempts[0].started_at  # what earlier attempts did counts
     with suppress(OverflowError):  # it takes for ever
-        left = max((at - begun) * (1 / part - 1) - (now - at), timedelta()) if 0 < part <= 1 else None
-    return Progress(done, total, text, at, left)
+        left = (at - begun) * (1 / part - 1) - (now - at) if 0 < part <= 1 else None
+    return Progress(done, total, text[:200], at, left if left and left > timedelta() else None)
 
 
 def recent(store: Store, names: list[str], limit: int, *, timeout: float = 10.0) -> dict[str, tuple[Run, ...]]:

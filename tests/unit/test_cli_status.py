@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from datetime import timedelta
 from typing import Any
 
 import fix_cards
@@ -12,7 +13,7 @@ from test_cli import HOSTILE, NAMES, Made
 
 from leaselib._calls import Post
 from leaselib._model import to_ms
-from leaselib.cli import _text
+from leaselib.cli import _status, _text
 
 do, made, no_url = test_cli.do, test_cli.made, test_cli.no_url
 HOUR = 3600
@@ -111,6 +112,19 @@ def test_a_run_that_tells_its_progress_has_a_bar(do: Any, made: Made, told: list
     assert shown in do("status", made.url).out
     (job,) = do("status", made.url, "--json").json()["jobs"]
     assert job["last"]["progress"][:3] == job["unfinished"][0]["progress"][:3] == told
+
+
+@pytest.mark.parametrize("ahead_s", [-HOUR, HOUR])
+def test_the_time_that_is_left_goes_by_the_stores_clock_and_is_not_told_once_it_is_over(
+    made: Made, ahead_s: int
+) -> None:
+    slot = made.run("sync", 60, None, lease=1000)
+    made.clock.held_ms = to_ms(slot) + 60_000
+    words = json.dumps([1, 3, "", made.clock.wall_ms() + ahead_s * 1000])
+    made.store._ask(Post("progress", f"{to_ms(slot)} sync", words), 5)
+    assert _status.look(made.store, 5).jobs[0].progress[slot].left == timedelta(seconds=120)
+    made.clock.offset_s = 121
+    assert _status.look(made.store, 5).jobs[0].progress[slot].left is None
 
 
 def test_a_run_that_was_cancelled_and_goes_on_is_told_apart(do: Any, made: Made) -> None:
