@@ -143,7 +143,11 @@ def reschedule(
     text = None if schedule is None else schedule_of(schedule.describe()).describe()
     act = _act("reschedule", by, why, schedule=text)
     change = {"schedule": [text, to_ms(store.now(timeout=timeout)), act["by"], act["why"]]}
-    _steer(store, [_check_known(store, job, timeout)], act, change, timeout)
+    (state,) = store.status([_check_known(store, job, timeout)], timeout=timeout)
+    if text == (state.rescheduled and state.rescheduled.schedule) and not state.error:
+        _tell(store, job, act, timeout)  # set anew, it would refuse a slot that is due already
+    else:
+        _steer(store, [job], act, change, timeout)
 
 
 def run_now(

@@ -155,3 +155,12 @@ def test_many_jobs_are_paused_at_once_and_as_many_acts_remembered_as_are_kept() 
     assert [act.job for act in store.acts()] == [f"job {number:03}" for number in range(249, 149, -1)]
     assert store.acts(1)[0].why == "caf?"
     assert all(status.paused for status in store.status())
+
+
+@pytest.mark.parametrize("schedule", [None, "every 1 min"])
+def test_the_schedule_that_holds_already_costs_no_slot(store: MemoryStore, schedule: str | None) -> None:
+    """Programs and deploy scripts say it with each start."""
+    store.reschedule("sync", schedule)
+    store._clock.advance(61)  # type: ignore[attr-defined]
+    store.reschedule("sync", schedule)
+    assert store.claim("sync", NOW + timedelta(minutes=1), "next", "api-1", schedule="every 1 min").outcome == "won"
