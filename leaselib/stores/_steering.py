@@ -20,6 +20,7 @@ from leaselib import _clock, _life, _random
 from leaselib._calls import ASKED_MS, MOST_ACTS, SEEN_MS, Board, Call, Cancel, Post, Steer
 from leaselib._model import Run, from_ms, to_ms
 from leaselib._names import check_name, known
+from leaselib._options import Duration, duration_ms
 from leaselib._words import lease_of
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Schedule, schedule_of
@@ -107,7 +108,7 @@ def pause(
     that are known. Runs under way go on, and runs by hand start. Returns the jobs' names.
     """
     now = store.now(timeout=timeout)
-    if until is not None and to_ms(_aware(until)) <= to_ms(now):
+    if until is not None and to_ms(_aware("until", until)) <= to_ms(now):
         raise ConfigurationError(f"until must be ahead of the store's clock, which shows {now}; this is {until}")
     until_ms = None if until is None else to_ms(until)
     act = _act("pause", by, why, until=until_ms)
@@ -151,7 +152,7 @@ def reschedule(
 
 
 def run_now(
-    store: Store, job: str, *, wait: float = ASKED_MS / 1000, why: str = "", by: str | None = None,
+    store: Store, job: str, *, wait: Duration = ASKED_MS / 1000, why: str = "", by: str | None = None,
     timeout: float = TIMEOUT_S,
 ) -> Run:  # fmt: skip
     """Has one instance that has the job and a free worker run it now, also while it is paused.
@@ -162,6 +163,7 @@ def run_now(
     Raises:
         StoreError: it runs already, no instance has the job, or none took it within `wait` seconds.
     """
+    wait = duration_ms("wait", wait, least_ms=0) / 1000
     slot = store.now(timeout=timeout)
     cards = [one.jobs[job] for one in store.instances(timeout=timeout) if one.alive and job in one.jobs]
     if not cards:
@@ -195,6 +197,7 @@ def cancel(
     They end as `failed`, and no other instance takes them over. Returns those runs.
     """
     _check_known(store, job, timeout)
+    slot = None if slot is None else _aware("slot", slot)
     cancelled = []
     for run in store.unfinished([job], timeout=timeout):
         if slot in (None, run.slot):
@@ -263,7 +266,7 @@ def _check_known(store: Store, job: str, timeout: float) -> str:
 
 def _act(verb: str, by: str | None, why: str, **about: Any) -> dict[str, Any]:
     by = whoever_asks() if by is None else check_name("by", by)
-    why = " ".join(str(why).replace("\0", "").split()).encode(errors="replace").decode()
+    why = " ".join(str(why or "").replace("\0", "").split()).encode(errors="replace").decode()
     return {"verb": verb, "by": by, "why": why[:WHY_LENGTH], **about}
 
 
@@ -292,9 +295,9 @@ def _instance(notice: tuple[str, int, str], now_ms: int, jobs: dict[str, Any]) -
     )  # fmt: skip
 
 
-def _aware(instant: datetime) -> datetime:
+def _aware(what: str, instant: datetime) -> datetime:
     if not isinstance(instant, datetime) or instant.utcoffset() is None or instant.year >= LAST_YEAR:
         found = f"before the year {LAST_YEAR}; this is {instant!r:.100}"
-        raise ConfigurationError(f"until must be an aware datetime {found}")
+        raise ConfigurationError(f"{what} must be an aware datetime {found}")
     return instant
 

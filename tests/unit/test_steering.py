@@ -164,3 +164,15 @@ def test_the_schedule_that_holds_already_costs_no_slot(store: MemoryStore, sched
     store._clock.advance(61)  # type: ignore[attr-defined]
     store.reschedule("sync", schedule)
     assert store.claim("sync", NOW + timedelta(minutes=1), "next", "api-1", schedule="every 1 min").outcome == "won"
+
+
+@pytest.mark.parametrize("slot", [NOW.replace(tzinfo=None), NOW.isoformat(), "wrong file"])
+def test_a_slot_that_no_run_can_have_is_not_taken_for_one_that_is_over(store: MemoryStore, slot: Any) -> None:
+    with pytest.raises(ConfigurationError, match="slot must be an aware datetime"):
+        store.cancel("sync", slot)
+
+
+def test_how_long_to_wait_for_a_run_is_a_duration_like_others(store: MemoryStore) -> None:
+    appear(store, "api-1", {"new": {}}, to_ms(NOW))
+    with pytest.raises(StoreError, match=r"within 0\.01 s"):
+        store.run_now("new", wait=timedelta(milliseconds=10))
