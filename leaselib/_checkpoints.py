@@ -37,10 +37,10 @@ def checkpoint_text(value: Any) -> str:
 def result_text(value: Any) -> str | None:
     """The JSON text of what a handler returned, if it is small and of JSON. Others return something by the way."""
     try:
-        text = None if value is None else json.dumps(value, separators=(",", ":"), allow_nan=False)
-    except (TypeError, ValueError, RecursionError):
+        text = None if value is None else checkpoint_text(value)
+    except ConfigurationError:
         return None
-    return text if text is not None and len(text) <= RESULT_BYTES else None
+    return text if text is not None and len(text.encode()) <= RESULT_BYTES else None
 
 
 def check_checkpoint(text: str | None) -> str | None:

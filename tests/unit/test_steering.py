@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import threading
 from datetime import datetime, timedelta, timezone
 from typing import Any
@@ -14,6 +15,7 @@ from fix_wait import until
 from leaselib import ConfigurationError, Every, MemoryStore, RunContext, Scheduler, StoreError
 from leaselib._alarms import find_overdue
 from leaselib._calls import Post
+from leaselib._checkpoints import result_text
 from leaselib._model import to_ms
 from leaselib._overview import overview
 from leaselib.testing import FakeContext
@@ -176,3 +178,9 @@ def test_how_long_to_wait_for_a_run_is_a_duration_like_others(store: MemoryStore
     appear(store, "api-1", {"new": {}}, to_ms(NOW))
     with pytest.raises(StoreError, match=r"within 0\.01 s"):
         store.run_now("new", wait=timedelta(milliseconds=10))
+
+
+def test_a_result_is_measured_as_a_checkpoint_is() -> None:
+    assert result_text("я" * 8000) is not None
+    assert result_text("я" * 8200) is result_text(object()) is None
+    assert result_text(json.loads("[" * 501 + "]" * 501)) is None
