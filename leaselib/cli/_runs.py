@@ -17,7 +17,7 @@ from datetime import datetime
 
 from leaselib._model import Run
 from leaselib._words import instant_words, skip_words, state_words, took_words
-from leaselib.cli._store import job_of, opened, run_json, run_row
+from leaselib.cli._store import job_of, last_words, opened, run_json, run_row
 from leaselib.cli._text import say, say_json, table
 
 
@@ -46,7 +46,6 @@ def _details(run: Run, now: datetime) -> Iterator[str]:
         yield f"attempt {attempt.number}: {state}, started {instant_words(attempt.started_at, now)} on {attempt.runner}"
     if run.checkpoint is not None:
         yield f"checkpoint: {json.dumps(run.checkpoint, ensure_ascii=False)}"
-    if run.result is not None:
-        yield f"result: {json.dumps(run.result, ensure_ascii=False)}"
+    yield from last_words(run)
     if run.error is not None:
         yield f"error: {run.error}"

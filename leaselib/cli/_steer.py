@@ -16,7 +16,7 @@ from leaselib._model import Run
 from leaselib._typed import duration, later
 from leaselib._words import instant_words, iso
 from leaselib.cli._status import run_changes
-from leaselib.cli._store import job_of, opened, run_json
+from leaselib.cli._store import job_of, last_words, opened, run_json
 from leaselib.cli._text import say, say_json, table
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Cron, Every, Schedule
@@ -106,7 +106,7 @@ def _followed(store: Store, found: Run, args: argparse.Namespace) -> Run:
     before, then = None, found.started_at
     while True:
         now = store.now(timeout=args.timeout)
-        for text in run_changes(before, found, then, now):
+        for text in (*run_changes(before, found, then, now), *last_words(found)):
             if not args.json:
                 say(f"{instant_words(now, now)}  {text}")
         if found.status != "running" or args.detach:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import json
 from collections.abc import Collection, Iterator
 from datetime import datetime
 from typing import Any
@@ -73,9 +74,9 @@ def notes(job: JobView, now: datetime) -> dict[str, str]:
     """What else there is to say of a job, by what it is about."""
     found: dict[str, str] = {}
     alive = [version for version in job.versions if version.alive]
-    if job.overdue:
+    if job.overdue_since:
         ran = f"the last run is that of {instant_words(job.last.slot, now)}" if job.last else "no run is kept"
-        found["overdue"] = f"overdue: nothing became of slot {instant_words(job.overdue, now)}; {ran}"
+        found["overdue"] = f"overdue since slot {instant_words(job.overdue_since, now)}; {ran}"
     if job.paused:
         until = f" until {instant_words(job.paused.until, now)}" if job.paused.until else ""
         found["paused"] = f"paused{until} {_set_words(job.paused, now)}"
@@ -104,10 +105,19 @@ def _version_words(version: Version) -> str:
 def progress_words(told: Progress) -> str:
     """How far a run is; with a bar, if it told how much there is to do."""
     if told.part is None:
-        return f"{told.done} {told.text}".rstrip()
+        return f"{round(told.done, 6)} {told.text}".rstrip()
     full = round(BAR * told.part)
     left = f", {duration_words(told.left / SECOND)} left" if told.left is not None else ""
-    return f"[{'#' * full}{'.' * (BAR - full)}] {told.done}/{told.total} {told.text}".rstrip() + left
+    return f"[{'#' * full}{'.' * (BAR - full)}] {round(told.done, 6)}/{told.total} {told.text}".rstrip() + left
+
+
+def last_words(run: Run) -> Iterator[str]:
+    """How far the handler of an ended run came, and what it returned."""
+    with contextlib.suppress(TypeError, ValueError, OverflowError):  # it told nothing, or others wrote there
+        done, total, text, _ = run.progress
+        yield f"progress: {progress_words(Progress(done, total, text, run.started_at))}"
+    if run.result is not None:
+        yield f"result: {json.dumps(run.result, ensure_ascii=False)}"
 
 
 def instance_json(instance: Instance) -> dict[str, Any]:

@@ -303,6 +303,7 @@ def test_a_run_by_hand_is_followed_to_its_end_and_its_exit_code_tells_that(
     out = capsys.readouterr().out
     assert "attempt 1 started on app-1: manual" in out
     assert "success after" in out
+    assert 'result: "done"' in out
     assert main(["run", place, "works", "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["result"] == "done"
     assert main(["runs", place, "works", "--attempts"]) == 0

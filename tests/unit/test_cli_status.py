@@ -11,7 +11,7 @@ import pytest
 import test_cli
 from test_cli import HOSTILE, NAMES, Made
 
-from leaselib._calls import Post
+from leaselib._calls import Finish, Post
 from leaselib._model import to_ms
 from leaselib.cli import _status, _text
 
@@ -75,7 +75,7 @@ def test_an_overdue_job_is_told_and_by_watch_only_once(do: Any, made: Made) -> N
         appear(made, "app-1", {"sync": OFTEN}, since=made.clock.offset_s)
         told += made.news()
     assert len(told) == 1
-    assert told[0].startswith("overdue: nothing became of slot ")
+    assert told[0].startswith("overdue since slot ")
     assert told[0].endswith("; no run is kept")
 
 
@@ -125,6 +125,13 @@ def test_the_time_that_is_left_goes_by_the_stores_clock_and_is_not_told_once_it_
     assert _status.look(made.store, 5).jobs[0].progress[slot].left == timedelta(seconds=120)
     made.clock.offset_s = 121
     assert _status.look(made.store, 5).jobs[0].progress[slot].left is None
+
+
+def test_how_far_a_run_came_is_shown_when_it_has_ended(do: Any, made: Made) -> None:
+    slot = made.run("sync", 60, None, lease=1000)
+    words = json.dumps({"progress": [0.1 + 0.2, 1, "invoices", 0]})
+    made.store._ask(Finish("sync", to_ms(slot), "secret-token-1", "failed", "no", words), 5)
+    assert "progress: [######..............] 0.3/1 invoices\n" in do("runs", made.url, "sync", "--attempts").out
 
 
 def test_a_run_that_was_cancelled_and_goes_on_is_told_apart(do: Any, made: Made) -> None:
