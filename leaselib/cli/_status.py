@@ -47,6 +47,8 @@ class State(NamedTuple):
 COUNTS = {"success": "ok", "failed": "failed", "interrupted": "interrupted", "open": "open"}
 OVER = {"paused": "resumed", "rescheduled": "due as its programs say, again"}
 """How it is told that something isn't noted any more."""
+SPARE = "SCHEDULE ON ATT SLOT RUNS RUNNER AGE NEXT"
+"""On a narrow screen these columns go, in this order, before names are cut."""
 FEW, MANY = 5, 100
 """So many of a job's newest runs are asked for, if several may have passed since the last look."""
 
@@ -162,7 +164,7 @@ def _lines(where: dict[str, str], state: State, *, tokens: bool) -> list[str]:
         below = [_at_work(run, job.progress.get(slot)) for slot, run in runs.items()] or [[]]
         details += [[*below[0], *notes(job, now).values()], *below[1:]]
     errors = dict.fromkeys(job.error for job in jobs if job.error)
-    lines += table(f"JOB SLOT STATE {'TOKEN' * tokens} ATT RUNNER AGE NEXT RUNS ON SCHEDULE", rows, details)
+    lines += table(f"JOB SLOT STATE {'TOKEN' * tokens} ATT RUNNER AGE NEXT RUNS ON SCHEDULE", rows, details, SPARE)
     return [*lines, *(paint(line, RED) for error in errors for line in wrapped(error, 4))]
 
 

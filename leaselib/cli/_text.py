@@ -122,13 +122,19 @@ def cut(text: str, width: int) -> str:
     return "".join(c for c, end in zip(text, accumulate(map(width_of, text)), strict=True) if end < width) + "…"
 
 
-def table(titles: str, rows: Sequence[dict[str, str]], details: Iterable[Iterable[str]] = ()) -> list[str]:
+def table(
+    titles: str, rows: Sequence[dict[str, str]], details: Iterable[Iterable[str]] = (), spare: str = ""
+) -> list[str]:
     """The lines of a table: of each row the texts, not yet escaped, that belong to these titles, or dashes; below it
-    its details. Where a terminal has no room for all columns, the last ones go.
+    its details. Where a terminal has no room for all columns, the `spare` ones go, in that order; then texts are cut,
+    and the last columns go.
     """
     names, room = titles.split(), columns()
     texts = [{name: name for name in names}, *({name: escape(row.get(name, "-")) for name in names} for row in rows)]
     widths = {name: max(width_of(row[name]) for row in texts) for name in names}
+    for name in spare.split():
+        if sum(min(width, room // 2) + 2 for width in widths.values()) - 2 > room:
+            del widths[name]
     while sum(widths.values()) + 2 * (len(widths) - 1) > room:
         long = [name for name in SHRINKING if widths.get(name, 0) > LEAST_WIDTH] or [list(widths)[-1]]
         widest = max(long, key=widths.__getitem__)

@@ -171,6 +171,15 @@ def test_what_does_not_fit_a_small_screen_is_counted(monkeypatch: pytest.MonkeyP
     assert _text.fitting(lines[:4]) == lines[:4]
 
 
+@pytest.mark.parametrize("width", [40, 80])
+def test_jobs_are_told_apart_on_a_narrow_screen(
+    do: Any, made: Made, width: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    made.run("import-orders-europe", 60, runner="a-long-host-name-20167-4c09e6")
+    monkeypatch.setattr(_text, "columns", lambda: width)
+    assert "success" in do("status", made.url).row("import-orders-europe")
+
+
 def test_watch_tells_of_instances_that_come_and_go_and_not_of_each_of_their_jobs(made: Made) -> None:
     made.news()
     appear(made, "app-1", dict.fromkeys(("sync", "import"), "every 9000 d"), since=0)
