@@ -19,6 +19,7 @@ trouble of the store's: see the output.
 from __future__ import annotations
 
 import argparse
+import math
 import sys
 from collections.abc import Iterator
 from datetime import datetime
@@ -49,6 +50,8 @@ OVER = {"paused": "resumed", "rescheduled": "due as its programs say, again"}
 """How it is told that something isn't noted any more."""
 SPARE = "SCHEDULE ON ATT SLOT RUNS RUNNER AGE NEXT"
 """On a narrow screen these columns go, in this order, before names are cut."""
+PAGE_S = 3
+"""So long at least `watch` shows each page of what doesn't fit the screen."""
 FEW, MANY = 5, 100
 """So many of a job's newest runs are asked for, if several may have passed since the last look."""
 
@@ -66,8 +69,8 @@ def watch(args: argparse.Namespace) -> int:
     On a terminal, and with the extra `cli` installed (rich), the table stays in place and changes scroll by above it.
     Otherwise, also with --plain or NO_COLOR, the table is printed once and then each change as a line of its own.
 
-    With JOB only the job of that name, or if there is none those whose names hold it: so each can be seen on a small
-    screen.
+    With JOB only the job of that name, or if there is none those whose names hold it. What doesn't fit the screen is
+    shown page after page.
 
     Exit code: 0 if the last look could read everything, also after Ctrl-C; 1 if it could not.
     """
@@ -106,7 +109,8 @@ def looks(store: Store, args: argparse.Namespace, times: int = 1, draw: Draw | N
         if args.json:
             say_json({**where, **_figures(state, tokens=args.tokens)})
         elif draw is not None:
-            draw(["", *fitting(_lines(where, state, tokens=args.tokens))])
+            turn, at = number // math.ceil(PAGE_S / args.interval), f"{state.clock.now:%H:%M:%SZ}"
+            draw(["", *fitting(_lines(where, state, tokens=args.tokens), turn, at)])
         elif before is None:
             print(*_lines(where, state, tokens=args.tokens), sep="\n", flush=True)
         before, trouble = state, ""

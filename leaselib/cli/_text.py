@@ -70,10 +70,19 @@ def drawing(*, plain: bool) -> Iterator[Draw | None]:
         yield draw
 
 
-def fitting(lines: list[str]) -> list[str]:
-    """As many of these lines as are seen at once, below an empty one; and how many more there are."""
-    room = max(2, shutil.get_terminal_size().lines - 2)
-    return lines if len(lines) <= room else [*lines[: room - 1], f"{len(lines) - room + 1} more lines: name a JOB"]
+def fitting(lines: list[str], turn: int, note: str) -> list[str]:
+    """A head, an empty line and a table, if all is seen at once. Else that page of the table whose turn it is."""
+    room = max(3, shutil.get_terminal_size().lines - 2)
+    if len(lines) <= room:
+        return lines
+    titles, *rest = lines[lines.index("") + 1 :]
+    size, pages = room - 2, list[list[str]]()
+    while rest or not pages:  # a row and its details, which are indented, stay together if they can
+        end = next((at for at in range(size, 0, -1) if at >= len(rest) or rest[at][:1] != " "), size)
+        pages.append(rest[:end])
+        del rest[:end]
+    at = turn % len(pages)
+    return [titles, *pages[at], *[""] * (size - len(pages[at])), f"page {at + 1} of {len(pages)}  {note}"]
 
 
 def say(text: str, colour: int | None = None, indent: int = 4) -> None:

@@ -156,19 +156,13 @@ def test_watch_shows_changes_until_ctrl_c_and_leaves_the_terminal_as_it_was(url:
 
 
 def test_each_job_of_many_can_be_watched_on_a_small_screen(url: str) -> None:
-    """What doesn't fit is counted; a name brings it there."""
     store = SQLiteStore(url.removeprefix("sqlite:///"))
     for number in range(40):
         claim(store, f"job-{number:02}")
     store.close()
-    for name, shown in ([], "more lines: name a JOB"), (["job-39"], "job-39"):
-        typed = Typed(*leaselib("watch", url, *name, "--count", "2", "--interval", "0.1"))
-        try:
-            typed.wait_for(shown)
-            assert typed.ended() == 0
-        finally:
-            typed.close()
-        assert ("job-39" in typed.text) == bool(name)
+    with closing(Typed(*leaselib("watch", url, "--interval", "3"), columns=40)) as typed:
+        typed.wait_for("page 2 of 2")
+    assert all(f"job-{number:02}" in typed.text for number in range(40))
 
 
 def test_status_on_a_terminal_is_coloured_and_fits(url: str) -> None:

@@ -164,11 +164,13 @@ def test_a_name_or_a_part_of_it_chooses_jobs(do: Any, made: Made, command: str) 
     assert "do you mean 'sync'?" in did.err
 
 
-def test_what_does_not_fit_a_small_screen_is_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_what_does_not_fit_a_small_screen_comes_page_after_page(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LINES", "6")
-    lines = [f"{n}" for n in range(9)]
-    assert _text.fitting(lines) == ["0", "1", "2", "6 more lines: name a JOB"]
-    assert _text.fitting(lines[:4]) == lines[:4]
+    lines = ["head", "", "JOB", "a", "b", " 1", " 2", "c"]
+    pages = [_text.fitting(lines, turn, "now") for turn in range(4)]
+    assert pages[0] == pages[3] == ["JOB", "a", "", "page 1 of 3  now"]
+    assert [page[1:3] for page in pages[1:3]] == [["b", " 1"], [" 2", "c"]]
+    assert _text.fitting(lines[:4], 1, "now") == lines[:4]
 
 
 @pytest.mark.parametrize("width", [40, 80])
