@@ -109,9 +109,16 @@ def job_names(store: Store, instances: Iterable[Instance], *, timeout: float = 1
 
 
 def overview(
-    store: Store, names: list[str], instances: list[Instance], now: datetime, *, timeout: float = 10.0
-) -> list[JobView]:
-    """How these jobs are. It costs what is asked for, however many others there are."""
+    store: Store, names: list[str] | None = None, instances: list[Instance] | None = None, now: datetime | None = None,
+    *, timeout: float = 10.0,
+) -> list[JobView]:  # fmt: skip
+    """How these jobs are, or all: what `leaselib status` shows. The store's instances and time are read unless given.
+
+    It costs what is asked for, however many others there are.
+    """
+    instances = store.instances(timeout=timeout) if instances is None else instances
+    names = job_names(store, instances, timeout=timeout) if names is None else names
+    now = now or store.now(timeout=timeout)
     (told,) = store._ask_all([Board("progress")], timeout) if names else ([],)
     progress, programs = {name: (at_ms, text) for name, at_ms, text in told}, programs_of(instances)
     states = store._states(names, COUNTED, timeout)
@@ -160,6 +167,7 @@ def _versions(job: str, programs: list[list[Instance]]) -> tuple[Version, ...]:
     versions = []
     for text, having in found.items():
         card = json.loads(text)
+        having.sort(key=lambda one: not one.alive)
         versions.append(Version(
             card.pop("schedule"), card, tuple(one.name for one in having), sum(one.alive for one in having),
             min(one.since for one in having), max(one.seen for one in having), all(one.stopped for one in having),

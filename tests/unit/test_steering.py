@@ -184,3 +184,12 @@ def test_a_result_is_measured_as_a_checkpoint_is() -> None:
     assert result_text("я" * 8000) is not None
     assert result_text("я" * 8200) is result_text(object()) is None
     assert result_text(json.loads("[" * 501 + "]" * 501)) is None
+
+
+def test_an_overview_needs_nothing_but_the_store(store: MemoryStore) -> None:
+    """It has jobs that never ran too, and of all programs the living instances first."""
+    appear(store, "a", {"new": "every 1 h"}, to_ms(NOW))
+    appear(store, "b", {"new": "every 1 h"}, to_ms(NOW), ended=True)
+    appear(store, "c", {"new": "every 1 h", "sync": "every 1 h"}, to_ms(NOW))
+    new, _ = overview(store)
+    assert (new.name, new.next, new.versions[0].instances) == ("new", NOW + timedelta(hours=1), ("a", "c", "b"))
