@@ -20,6 +20,7 @@ from harness import START_MS
 from history import liveness
 from history.processes import LAST
 
+from leaselib._alarms import find_overdue
 from leaselib._model import ClaimAnswer, Record, to_ms
 
 from .cluster import Cluster, Member, member_of, slots
@@ -36,13 +37,22 @@ def run(plan: Plan) -> tuple[Cluster, list[Problem]]:
     """Carries a plan out and judges it. Problems are (invariant, text), at most a few of each."""
     cluster = Cluster(plan).carry_out()
     problems = [*coverage(cluster), *untrue_skips(cluster), *caught_up(cluster), *going_on(cluster)]
-    problems += [*left_alone(cluster), *unfound(cluster), *watches(cluster)]
+    problems += [*left_alone(cluster), *unfound(cluster), *watches(cluster), *false_alarms(cluster)]
     cluster.shut_down()
     problems += _problems(asked_for(cluster))
     problems += [(violation.id, str(violation)) for violation in history.check(cluster.history())]
     problems += cluster.problems
     problems += [*untold(cluster), *left_over(cluster)]
     return cluster, problems
+
+
+def false_alarms(cluster: Cluster) -> Iterator[Problem]:
+    """No slot is told as overdue that the store has started or held up since the faults ended."""
+    for job, slot_ms, why in find_overdue(cluster.store, lambda: True):
+        for entry in cluster.entries[cluster.settled_index :]:
+            outcome = entry.answer.outcome if isinstance(entry.answer, ClaimAnswer) else None
+            if (entry.job, entry.slot_ms) == (job, slot_ms) and outcome in ("won", "overlap", "paused", "rescheduled"):
+                yield "L1", f"slot {slot_ms} of {job} was told as overdue ({why}), and its claim {outcome!r}"
 
 
 def coverage(cluster: Cluster) -> Iterator[Problem]:
@@ -271,7 +281,7 @@ BRANCHES = (
     "interrupted stopping", "interrupted unreachable", "interrupted max_attempts", "interrupted superseded",
     "store_error", "store_error reset", "store_ok", "failed", "success", "timeout", "failover", "slow start",
     "slept between win and start", "a copy's answer", "orphan release", "held back", "other options",
-    "paused", "rescheduled", "skip paused", "failed cancelled",
+    "paused", "rescheduled", "skip paused", "failed cancelled", "last progress",
     "people hold-up", "people resume", "people cancel", "people reschedule", "people ask",
     "abandoned", "removed", "ctx.finish, commit", "ctx.finish, roll back",
 )  # fmt: skip

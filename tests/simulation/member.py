@@ -139,9 +139,11 @@ class Member(Instance):
             world.at(until_ms, None, judge)
 
     def remember(self, attempt: Attempt, value: str, *, flush: bool) -> None:
-        """The handler calls ctx.checkpoint."""
+        """The handler calls ctx.checkpoint, and where people look ctx.progress."""
         if attempt.state == "running" and not attempt.inside:
             self.world.note("saving", self.name, attempt.record, value=json.loads(value))
+            if self.plan.peopled:
+                attempt.progress = [attempt.serial, None, value, 0]
             self.decide(lambda now_ms: attempt.remember(value, now_ms, flush=flush))
 
     def _note_saved(self, call: Call) -> None:
@@ -166,6 +168,8 @@ class Member(Instance):
                 self.pinged_ms = cluster.now_ms
             elif call.kind == "heartbeat":
                 self._judge_renewal(self.core.attempts[call.token or ""])
+            elif call.kind == "finish" and call.body.words:
+                cluster.counts["last progress"] += 1
             elif call.kind == "claim" and call.body.reason == "catch-up":
                 self._judge_catch_up(call)
             watched = self.core.jobs[call.job].watched if call.job in self.core.jobs else {}

@@ -43,7 +43,7 @@ class SimulatedStore(MemoryStore):
         elif isinstance(call, Heartbeat):
             self._tell("heartbeat", call, answer, table, checkpoint=call.checkpoint)
         elif isinstance(call, Finish):
-            self._tell("finish", call, answer, table, status=call.status, error=call.error)
+            self._tell("finish", call, answer, table, status=call.status, error=call.error, checkpoint=call.words)
         elif isinstance(call, Release):
             self._tell("release", call, answer, table, checkpoint=call.checkpoint)
         elif isinstance(call, Purge):
