@@ -28,7 +28,7 @@ from fix_servers_redis import (
 from fix_wait import until
 
 from leaselib._calls import Finish, Get, Heartbeat, States
-from leaselib._model import ClaimRequest, to_ms
+from leaselib._model import ClaimRequest, from_ms, to_ms
 from leaselib.cli import main
 from leaselib.errors import StoreError
 from leaselib.stores.redis import RedisStore
@@ -117,6 +117,21 @@ def test_malformed_records_are_the_trouble_of_their_job_alone(server: RedisServe
     assert admin.hgetall(KEYS.runs("bad")) == before
     assert store.purge("bad", force=True) == 1
     assert store.claim("bad", now, "t3", "r").outcome == "superseded"
+    store.close()
+
+
+@pytest.mark.system
+def test_ten_thousand_dead_runs_are_not_taken_for_malformed(server: RedisServer) -> None:
+    """They are more than Lua hands to a function. Each claim ends a thousand."""
+    store, admin = RedisStore(server.url()), server.client()
+    now = store.now()
+    assert store.claim("job", now, "token", "r").outcome == "won"
+    record = {**json.loads(str(admin.hget(KEYS.runs("job"), str(to_ms(now))))), "lease_end": 0}
+    dead = {str(slot): json.dumps({**record, "slot": slot}) for slot in range(to_ms(now) - 9_999, to_ms(now) + 1)}
+    admin.hset(KEYS.runs("job"), mapping={**dead, "running": " ".join(dead), "count": len(dead)})
+    answer = store.claim("job", from_ms(to_ms(now) + 1), "next", "r", overlap="allow")
+    assert (answer.outcome, len(answer.interrupted)) == ("won", 1_000)
+    assert len(store.unfinished(["job"])) == 9_001
     store.close()
 
 

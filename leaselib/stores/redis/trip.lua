@@ -370,7 +370,8 @@ function ops.claim(runs, slots, slot, token, job, seen,
     end
   end
 
-  local still, ended = { unpack(running, seen_most + 1) }, {}
+  local still, ended = {}, {}
+  for i = seen_most + 1, #running do still[#still + 1] = running[i] end -- `unpack` fails at 8,000
   others[#others + 1] = run or nil
   for _, other in ipairs(others) do
     if other.status == 'running' then
