@@ -202,6 +202,10 @@ def test_after_a_crash_of_thousands_of_runs_the_job_goes_on(bench: Bench) -> Non
     calls = [(start + timedelta(milliseconds=n), f"dead-{n}") for n in range(many)]
     for slot, token in calls:
         assert bench.store.claim(JOB, slot, token, "dead", lease=100, overlap="allow").outcome == "won"
+    last, token = calls[-1]  # the run that is asked for is seen, wherever it lies
+    assert bench.store.claim(JOB, last, "another", "backup", overlap="allow").outcome == "running"
+    assert bench.store.release(JOB, last, token)
+    assert bench.store.claim(JOB, last, "next", "backup", overlap="allow", takeover_of=1).outcome == "won"
     bench.clock.advance(200)
     outcomes = []
     for at in range(201, 206):

@@ -128,12 +128,13 @@ BEGIN
     END;
     FOR v_other IN
         (
-            SELECT r.* FROM {schema}.runs r WHERE r.namespace = p_namespace AND r.job = p_job AND r.status = 'running'
-            ORDER BY r.slot_ms LIMIT c_most_running + 2
+            SELECT r.* FROM {schema}.runs r WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms >= p_slot_ms
+                AND (r.slot_ms = p_slot_ms OR r.status <> 'running')
+            ORDER BY r.slot_ms LIMIT 2    -- the run itself, however many others are running, and a newer one
         ) UNION ALL (
             SELECT r.* FROM {schema}.runs r
-            WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms >= p_slot_ms AND r.status <> 'running'
-            ORDER BY r.slot_ms LIMIT 1
+            WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms <> p_slot_ms AND r.status = 'running'
+            ORDER BY r.slot_ms LIMIT c_most_running + 1
         )
     LOOP
         v_newer := v_newer OR v_other.slot_ms > p_slot_ms AND v_other.slot_ms <= v_now_ms + c_early_ms;
