@@ -387,14 +387,18 @@ def release(run: Record | None, token: str, checkpoint: str | None, now_ms: int)
 def purge(meta: JobMeta, slots: tuple[int, ...], stays: bool, now_ms: int) -> JobMeta | None:
     """The job's meta once these runs, all its ended ones among them, were purged. `stays`: it has others.
 
-    None if nothing is left to be remembered, as no claim can ask for those runs any more.
+    None if nothing is left to be remembered, as no claim can ask for those runs any more. That isn't known of a job
+    that only versions without `keep` ran.
     """
     meta = _note_gone(meta, slots, purged=True)._replace(ended=0)
-    return meta if stays or not forgettable(meta, now_ms) else None
+    return meta if stays or "keep" not in meta.notes or not forgettable(meta, now_ms) else None
 
 
 def forgettable(meta: JobMeta, now_ms: int) -> bool:
-    """Whether no claim can ask for any slot of the job that has run; asked of a job without runs."""
-    latest_ms = max(meta.floor_ms or 0, meta.fence)  # a fence is the time of its start, or later
-    past = now_ms - latest_ms > meta.notes.get("keep", now_ms) + LATE_TOLERANCE_MS + TRIM_MARGIN_MS
-    return past and not {"paused", "schedule"} & meta.notes.keys()
+    """Whether a job without runs is listed no more: no claim is known to come for a slot that ran or was held up."""
+    unchanged: list[Any] = [None, 0]
+    until_ms, (schedule, changed_ms, *_) = meta.notes.get("paused", [0])[0], meta.notes.get("schedule", unchanged)
+    if until_ms is None or schedule is not None:
+        return False
+    latest_ms: int = max(meta.floor_ms or 0, meta.fence, until_ms, changed_ms)  # a fence is its start's time, or later
+    return now_ms - latest_ms > meta.notes.get("keep", 0) + LATE_TOLERANCE_MS + TRIM_MARGIN_MS

@@ -195,6 +195,23 @@ def test_of_a_purged_job_nothing_is_left_once_no_claim_can_ask_for_its_runs(benc
     assert scattered or bench.store.jobs() == []
 
 
+def test_a_purged_job_is_remembered_for_what_people_set_only_while_that_counts(bench: Bench) -> None:
+    """A pause counts until no claim can ask for a slot in it."""
+    store, jobs = bench.store, ["just resumed", "paused", "rescheduled", "resumed", "taken back"]
+    for job in jobs:
+        bench.ended(job=job, max_late=0, keep=200)
+    for job in ("just resumed", "paused", "resumed"):
+        store.pause(job)
+    for job, schedule in (("rescheduled", "every 5 min"), ("taken back", "every 5 min"), ("taken back", None)):
+        store.reschedule(job, schedule)
+    store.resume("resumed")
+    bench.clock.advance(200 + 70 + 1)
+    store.resume("just resumed")
+    assert [store.purge(job) for job in jobs] == [1] * 5
+    assert store.scattered or store.jobs() == jobs[:3]
+    assert bench.claim(200, job="just resumed", max_late=200).outcome == "paused"
+
+
 def test_after_a_crash_of_thousands_of_runs_the_job_goes_on(bench: Bench) -> None:
     """A claim looks at a thousand of them at most, so that none takes long."""
     many, start = 1_100, bench.base

@@ -6,7 +6,7 @@ CREATE OR REPLACE FUNCTION {schema}.run_3(r {schema}.runs) RETURNS json LANGUAGE
 $leaselib$;
 
 -- ran_4, note_gone_4: the ranges in which all trimmed and purged slots of a job lie, and with more of them; see `_ran`
--- and `_note_gone` in leaselib/_rules.py. forgettable_4: whether a job without runs can be forgotten.
+-- and `_note_gone` in leaselib/_rules.py. forgettable_4: whether a job without runs is listed no more.
 CREATE OR REPLACE FUNCTION {schema}.ran_4(p_notes jsonb, p_floor_ms bigint) RETURNS bigint[] LANGUAGE plpgsql IMMUTABLE
 AS $leaselib$
 DECLARE
@@ -47,9 +47,10 @@ DECLARE
     c_late_tolerance_ms CONSTANT bigint := 10000;
     c_trim_margin_ms CONSTANT bigint := 60000;
 BEGIN
-    RETURN NOT j.notes ?| '{paused,schedule}'
-        AND coalesce(extract(epoch FROM clock_timestamp()) * 1000 - greatest(j.fence, j.floor_ms)
-        > (j.notes -> 'keep')::bigint + c_late_tolerance_ms + c_trim_margin_ms, false);
+    RETURN j.notes -> 'paused' -> 0 IS DISTINCT FROM 'null' AND j.notes -> 'schedule' ->> 0 IS NULL
+        AND extract(epoch FROM clock_timestamp()) * 1000
+            - greatest(j.fence, j.floor_ms, (j.notes -> 'paused' ->> 0)::bigint, (j.notes -> 'schedule' ->> 1)::bigint)
+            > coalesce((j.notes -> 'keep')::bigint, 0) + c_late_tolerance_ms + c_trim_margin_ms;
 END
 $leaselib$;
 

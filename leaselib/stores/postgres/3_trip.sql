@@ -36,7 +36,7 @@ BEGIN
         WHERE j.namespace = p_namespace AND j.job = p_job;
     END IF;
     DELETE FROM {schema}.jobs j
-    WHERE j.namespace = p_namespace AND j.job = p_job AND j.kept = 0 AND {schema}.forgettable_4(j);
+    WHERE j.namespace = p_namespace AND j.job = p_job AND j.kept = 0 AND j.notes ? 'keep' AND {schema}.forgettable_4(j);
     RETURN coalesce(cardinality(v_gone), 0);
 END
 $leaselib$;

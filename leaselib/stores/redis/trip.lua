@@ -198,10 +198,11 @@ local function note_gone(ran, slot)
   end
 end
 
--- Whether a job without runs can be forgotten, as no claim can ask for one that it had.
+-- Whether a job without runs is listed no more.
 local function forgettable(fence, floor, notes)
-  return not (notes.paused or notes.schedule)
-    and now - math.max(fence or 0, floor or 0) > (notes.keep or now) + LATE_TOLERANCE + TRIM_MARGIN
+  local paused, changed = notes.paused or { 0 }, notes.schedule or { null, 0 }
+  return paused[1] ~= null and changed[1] == null
+    and now - math.max(fence or 0, floor or 0, paused[1], changed[2]) > (notes.keep or 0) + LATE_TOLERANCE + TRIM_MARGIN
 end
 
 -- Whether the job has run for that local time, at another slot.
@@ -500,7 +501,7 @@ function ops.purge(runs, slots, force, job)
   table.sort(purged)
   if #ran == 0 and #purged > 0 then ran = { LOWEST, purged[1] } end
   for _, slot in ipairs(purged) do note_gone(ran, slot) end
-  if #stays == 0 and forgettable(fence, ran[#ran], notes) then
+  if #stays == 0 and notes.keep and forgettable(fence, ran[#ran], notes) then
     call('DEL', runs, slots)
     if shared > 0 then pcall(call, 'SREM', KEYS[2], job) end -- which an older ACL line doesn't grant
   elseif #purged > 0 or (force and got[1]) then
@@ -559,16 +560,18 @@ function ops.ping(runs, _, writing)
   return '""'
 end
 
+local function forgotten(runs)
+  local got = call('HMGET', runs, 'count', 'fence', 'floor', 'notes')
+  return (got[1] or '0') == '0' and forgettable(tonumber(got[2]), tonumber(got[3]), cjson.decode(got[4] or '{}'))
+end
+
 -- In a cluster all of them, as their own keys are elsewhere.
 function ops.jobs(jobs)
   local found, tag = {}, string.gsub(KEYS[1], '^leaselib:(.*):epoch$', 'leaselib:{%1:')
   for _, job in ipairs(call('SMEMBERS', jobs)) do
     local name = string.gsub(job, '[^%w_.~-]', function(c) return string.format('%%%02X', string.byte(c)) end)
     local runs = tag .. name .. '}:runs'
-    local got = shared > 0 and call('HGET', runs, 'count') == '0' and call('HMGET', runs, 'fence', 'floor', 'notes')
-    if not got or not forgettable(tonumber(got[1]), tonumber(got[2]), cjson.decode(got[3] or '{}')) then
-      found[#found + 1] = job
-    end
+    if shared == 0 or not forgotten(runs) then found[#found + 1] = job end
   end
   return quoted(found)
 end

@@ -207,7 +207,8 @@ class SQLiteTable:
 
     def _forgettable(self, fence: int, floor_ms: int | None, notes: str) -> bool:
         try:
-            return _rules.forgettable(JobMeta(fence, floor_ms, 0, sound_notes(notes)), self.now_ms)
+            meta = JobMeta(fence, floor_ms, 0, sound_notes(notes))
+            return any(meta) and _rules.forgettable(meta, self.now_ms)  # an empty row is none of ours, and is shown
         except (TypeError, ValueError, RecursionError):  # whoever asks for the job is told what is wrong with it
             return False
 
