@@ -150,6 +150,11 @@ def test_a_newer_layout_and_another_type_of_value_are_the_jobs_own_trouble(serve
         with pytest.raises(StoreError, match=says) as caught:
             call()
         assert (caught.value.job, caught.value.transient) == (job, False)
+    admin.hset(KEYS.runs("notes"), mapping={"version": "1", "count": "0", "notes": "x"})
+    admin.sadd(KEYS.jobs, "notes", "text", "purged by a user without SREM")
+    assert [(job.job, bool(job.error)) for job in store.status()] == [("notes", True), ("text", True)]
+    assert store.purge("notes", force=True) == 0
+    assert store.claim("notes", now, "t", "r").outcome == "won"
     assert store.purge("text", force=True) == 0
     assert store.claim("text", now.replace(microsecond=0), "t", "r").outcome == "won"
     store.close()

@@ -33,7 +33,7 @@ from leaselib._calls import (
 )
 from leaselib._model import ClaimRequest, JobState, PastAttempt, Pong, Record, cut_error, from_ms
 from leaselib.errors import StoreError
-from leaselib.stores._records import check_notes, claimed, sound, soundest
+from leaselib.stores._records import claimed, sound, sound_notes, soundest
 from leaselib.stores.redis._url import Address
 
 Whose = str | tuple[str, str]  # a job, by its name; or two of the namespace's own keys
@@ -153,7 +153,7 @@ def read(call: Call, whose: Whose, told: Any, now_ms: int, epoch: str) -> Answer
             records = [[read_record(str(whose), *row) for row in rows if row[0]] for rows in (running, newest)]
             unfinished = tuple(sorted(records[0], key=lambda record: record.slot_ms))
             last = next(iter(records[1]), None)
-            return JobState(str(whose), unfinished, check_notes(notes or {}), last, dict(counts))
+            return JobState(str(whose), unfinished, sound_notes(notes), last, dict(counts))
         case Jobs():
             return sorted(told)
         case Look():

@@ -445,7 +445,7 @@ function ops.state(runs, slots, counted)
     local status = at and string.match(record, '^%l+', at + 1) or ''
     counts[status] = (counts[status] or 0) + 1
   end
-  return '[' .. rows(runs, (without(got[1]))) .. ',' .. (got[2] or '{}') .. ',' .. quoted(counts) .. ','
+  return '[' .. rows(runs, (without(got[1]))) .. ',' .. quoted(got[2] or '{}') .. ',' .. quoted(counts) .. ','
     .. rows(runs, { found[1] }) .. ']'
 end
 
@@ -488,6 +488,7 @@ function ops.purge(runs, slots, force, job)
   call('HDEL', runs, '')
   local got = call('HMGET', runs, 'version', 'floor', 'running', 'fence', 'notes')
   check(got[1])
+  if force and not pcall(function() return ranges(cjson.decode(got[5]), now) end) then got[5] = false end
   local notes, purged, stays, is_running = got[5] and cjson.decode(got[5]) or {}, {}, without(not force and got[3])
   local ran, fence = ranges(notes, tonumber(got[2] or nil)), tonumber(got[4] or 0) or 0
   if force then call('DEL', slots) end
@@ -565,13 +566,13 @@ local function forgotten(runs)
   return (got[1] or '0') == '0' and forgettable(tonumber(got[2]), tonumber(got[3]), cjson.decode(got[4] or '{}'))
 end
 
--- In a cluster all of them, as their own keys are elsewhere.
+-- In a cluster all of them, as their own keys are elsewhere. One that can't be read hides no other.
 function ops.jobs(jobs)
   local found, tag = {}, string.gsub(KEYS[1], '^leaselib:(.*):epoch$', 'leaselib:{%1:')
   for _, job in ipairs(call('SMEMBERS', jobs)) do
     local name = string.gsub(job, '[^%w_.~-]', function(c) return string.format('%%%02X', string.byte(c)) end)
     local runs = tag .. name .. '}:runs'
-    if shared == 0 or not forgotten(runs) then found[#found + 1] = job end
+    if shared == 0 or select(2, pcall(forgotten, runs)) ~= true then found[#found + 1] = job end
   end
   return quoted(found)
 end
