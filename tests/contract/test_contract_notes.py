@@ -192,7 +192,7 @@ def test_of_a_purged_job_nothing_is_left_once_no_claim_can_ask_for_its_runs(benc
     assert bench.store.jobs() == ["before", "then"][not scattered :]
     assert bench.store.purge("then", force=True) == 1
     assert bench.store.purge("before") == 0
-    assert scattered or bench.store.jobs() == []
+    assert bench.store.jobs() == []
 
 
 def test_a_purged_job_is_remembered_for_what_people_set_only_while_that_counts(bench: Bench) -> None:
@@ -208,7 +208,7 @@ def test_a_purged_job_is_remembered_for_what_people_set_only_while_that_counts(b
     bench.clock.advance(200 + 70 + 1)
     store.resume("just resumed")
     assert [store.purge(job) for job in jobs] == [1] * 5
-    assert store.scattered or store.jobs() == jobs[:3]
+    assert store.jobs() == jobs[:3]
     assert bench.claim(200, job="just resumed", max_late=200).outcome == "paused"
 
 

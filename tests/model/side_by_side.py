@@ -123,7 +123,7 @@ class SideBySide:
         unfinished = [record.to_run() for record in self.reference.unfinished(self.jobs)]
         assert self.store.unfinished(self.jobs) == unfinished
         listed, known = self.store.jobs(), self.reference.jobs(to_ms(self.store.now()))
-        # A cluster's list of jobs has a node of its own, which isn't told that a job was forgotten.
+        # A cluster's list of jobs has a node of its own, which only a purge tells that a job was forgotten.
         assert {*known} <= {*listed} <= {*self.jobs} if self.store.scattered else listed == known
         assert self.store.status(self.jobs) == [
             self.reference.state(job).to_status(to_ms(self.store.now())) for job in self.jobs

@@ -89,6 +89,12 @@ class RedisLine:
             self._wait(scripts, calls, answers, deadline)
         if self._cluster:
             self._register(calls, answers, deadline)
+        for number, call in enumerate(calls):
+            if type(call) is Purge and type(told := parts[number][0]) is list:
+                answers[number], unlisted = told
+                if unlisted and self._cluster:
+                    self._store.registered.pop(call.job, None)
+                    self._change_list("SREM", [call.job], deadline)
         return answers
 
     def _scripts(self, calls: Sequence[Call], deadline: Deadline) -> list[Script]:
@@ -247,23 +253,26 @@ class RedisLine:
 
         Once a minute for each job, as that node may have been away, or have lost its data.
         """
-        store, now_ns, place = self._store, _clock.SYSTEM.boot_ns(), None
+        store, now_ns = self._store, _clock.SYSTEM.boot_ns()
         jobs = [a.record.job for a in answers if type(a) is ClaimAnswer and a.outcome == "won" and a.record]
         jobs += [call.job for call, told in zip(calls, answers, strict=True) if type(call) is Steer and told is True]
         new = [job for job in jobs if store.registered.get(job, 0) <= now_ns]
-        if not new:
-            return
-        store.registered.update(dict.fromkeys(new, now_ns + REGISTER_AGAIN_NS))
+        if new:
+            store.registered.update(dict.fromkeys(new, now_ns + REGISTER_AGAIN_NS))
+            self._change_list("SADD", new, deadline)
+
+    def _change_list(self, command: str, jobs: list[str], deadline: Deadline) -> None:
+        store, place = self._store, None
         share = Deadline(min(1.0, deadline.left() / 4))  # a win doesn't wait for longer
         try:
             place = self._route.nodes(share)[hash_slot(store.namespace, _script.JOBS)]
             key, _ = _script.keys(store.namespace, _script.JOBS)
-            said = self._wire(place, share).ask("SADD", key, *new, deadline=share)
+            said = self._wire(place, share).ask(command, key, *jobs, deadline=share)
             if isinstance(said, Exception):
                 raise said
         except _TROUBLE as error:  # the wins stand
             self._drop(place)
-            _log.warning("jobs could not be added to the set of jobs, so `leaselib status` may miss them: %s", error)
+            _log.warning("the set of jobs could not be changed, so `leaselib status` may list other jobs: %s", error)
 
 
 def _whole(parts: list[Any]) -> list[Any] | StoreError:

@@ -483,6 +483,7 @@ end
 
 -- The highest purged slot becomes the floor, so that no late claim starts a purged run again. With `force` whatever the
 -- records hold goes, also a key of another type. A full server lets this through, as what it does first only removes.
+-- Answer: how many runs, and whether the job is listed no more.
 function ops.purge(runs, slots, force, job)
   if force and not pcall(call, 'HDEL', runs, '') then call('DEL', runs) end
   call('HDEL', runs, '')
@@ -502,7 +503,8 @@ function ops.purge(runs, slots, force, job)
   table.sort(purged)
   if #ran == 0 and #purged > 0 then ran = { LOWEST, purged[1] } end
   for _, slot in ipairs(purged) do note_gone(ran, slot) end
-  if #stays == 0 and notes.keep and forgettable(fence, ran[#ran], notes) then
+  local unlisted = #stays == 0 and forgettable(fence, ran[#ran], notes)
+  if unlisted and notes.keep then
     call('DEL', runs, slots)
     if shared > 0 then pcall(call, 'SREM', KEYS[2], job) end -- which an older ACL line doesn't grant
   elseif #purged > 0 or (force and got[1]) then
@@ -510,7 +512,7 @@ function ops.purge(runs, slots, force, job)
     call('HSET', runs, 'version', '1', 'floor', ran[#ran] or 0, 'count', #stays, 'running', table.concat(stays, ' '),
       'fence', fence, 'notes', quoted(notes))
   end
-  return #purged
+  return quoted({ #purged, unlisted })
 end
 
 -- The namespace's epoch, which begins here if there is none: the first trip ever, or the first since the server lost its
