@@ -547,6 +547,18 @@ def test_a_trimmed_slot_never_starts_again(bench: Bench, overlap: str, outcome: 
     assert [(a.outcome, a.run) for a in answers] == [(outcome, None)] * 2
 
 
+@pytest.mark.parametrize("apart", [1, 100])
+def test_none_of_several_slots_that_one_claim_trimmed_starts_again(bench: Bench, apart: int) -> None:
+    """The highest is the floor, the first time and later: under `allow` nothing else refuses them."""
+    bench.clock.advance(10_000)
+    for first in (0, 4):
+        slots = [n * apart for n in range(first, first + 4)]
+        for at in slots:
+            bench.ended(at, overlap="allow", max_late=1e6)
+        bench.ended(9_990 + first, overlap="allow", history_size=0)
+        assert [bench.claim(at, overlap="allow", max_late=1e6).outcome for at in slots] == ["late"] * 4
+
+
 def test_the_floor_holds_after_the_clock_steps_back(bench: Bench) -> None:
     """It doesn't depend on any clock."""
     bench.clock.step(3600)
