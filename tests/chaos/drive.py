@@ -18,7 +18,7 @@ from typing import Any
 
 import history
 from changed import replace
-from cluster import BEAT_S, SLACK_S, TAKEOVER_S, Cluster, Fact, assert_all_started, slots_between, wall_ms
+from cluster import BEAT_S, LEASE_S, SLACK_S, TAKEOVER_S, Cluster, Fact, assert_all_started, slots_between, wall_ms
 from fix_clock_shim import SteppedClock
 from fix_proxy import Proxy
 from history import liveness
@@ -42,6 +42,10 @@ JOBS: list[Mapping[str, Any]] = [
 ]
 BY_HAND: Mapping[str, Any] = {"name": "by-hand", "do": "work", "seconds": 1.0, "every_ms": 10**10, "catch_up": 0}
 """Hardly ever due: it is run by hand, right before its process is killed."""
+LOCAL: Mapping[str, Any] = {"name": "local", "do": "tell_local_time", "cron": "*/2 * * 1-31 * 1"}
+"""Every other second of local time, about which instances disagree. It names days, or it would be a mere interval."""
+HANGING: Mapping[str, Any] = {"name": "hanging", "do": "deaf", "seconds": 6.0, "every_ms": 3000, "max_runtime": 0.2}
+"""Its handler never heeds its signal."""
 PATIENCE_S = 30.0
 """How long a missed bound is waited for, so that the report tells late from never."""
 
@@ -169,7 +173,7 @@ def run(store: str, seed: int, seconds: float, folder: Path) -> Result:
             metronome = Metronome()
             opened.callback(metronome.close)
             crew = opened.enter_context(members(url, server, folder))
-            nemesis = Nemesis(cluster, crew, [*JOBS, BY_HAND], server)
+            nemesis = Nemesis(cluster, crew, [*JOBS, LOCAL, HANGING, BY_HAND], server)
             opened.callback(nemesis.close)
             _carry_out(result, cluster, nemesis, metronome)
     except Exception as error:
@@ -189,6 +193,8 @@ def _carry_out(result: Result, cluster: Cluster, nemesis: Nemesis, metronome: Me
     cluster.wait_until(max(began + result.seconds, time.monotonic() + 4))
     result.problems += _no_dead_runs(cluster, ahead_ms)
     calm_end_ms = wall_ms() + ahead_ms - 1000
+    for member in nemesis.members:
+        nemesis.end_hanging(member)
     cluster.stop_all(within_s=8)
     facts = cluster.facts()
     result.problems += _coverage(facts, calm_ms, calm_end_ms)
@@ -202,6 +208,7 @@ def _carry_out(result: Result, cluster: Cluster, nemesis: Nemesis, metronome: Me
         found = replace(found, unquiet=nemesis.server.unquiet, kept=False)
         result.counts["failovers"] = len(found.unquiet)
     result.problems += history.check(found)
+    result.problems += _left_to_others(found, calm_ms, metronome)
     result.counts += _counts(found)
 
 
@@ -253,6 +260,15 @@ def _no_dead_runs(cluster: Cluster, ahead_ms: int) -> list[history.Violation]:
         time.sleep(0.1)
 
 
+def _left_to_others(found: history.History, calm_ms: int, metronome: Metronome) -> Iterator[history.Violation]:
+    """L14 in peace: a handler that hangs is renewed for its time and a lease, and that last lease runs out."""
+    allowed_ms = round((HANGING["max_runtime"] + 2 * LEASE_S + SLACK_S + metronome.late_s) * 1000)
+    for run in found.records:
+        if run.job == HANGING["name"] and (started_ms := to_ms(run.started_at)) >= calm_ms:
+            what = f"the lease of {run.job} {to_ms(run.slot)} ended"
+            yield from liveness.soon("L14", what, started_ms, to_ms(run.lease_end), allowed_ms)
+
+
 def _counts(found: history.History) -> Counter[str]:
     """How often what was reached."""
     counts: Counter[str] = Counter()
@@ -263,6 +279,8 @@ def _counts(found: history.History) -> Counter[str]:
                 counts[f"starts by {fact['reason']}"] += 1
         elif fact["fact"] == "effect":
             counts["passed checks"] += 1
+        elif (fact.get("event"), fact.get("reason")) in (("skip", "repeated"), ("lost", "timeout")):
+            counts[f"events {fact['event']} ({fact['reason']})"] += 1
         elif fact["fact"] == "event" and fact["event"] in ("lost", "interrupted", "store_error"):
             counts[f"events {fact['event']}"] += 1
     counts["runs in the store"] = len(found.records)

@@ -14,6 +14,7 @@ import math
 import os
 import signal
 import sqlite3
+import struct
 import sys
 import time
 from collections.abc import Callable, Mapping
@@ -127,7 +128,18 @@ class Nemesis:
     def _spawn(self, member: Member) -> None:
         env = {} if member.clock is None else member.clock.environment
         conf = self.cluster.configured(self.jobs, {"max_workers": 12}, then="forever", url=member.url)
-        member.instance = self.cluster.run([sys.executable, str(PROGRAM)], conf, env)
+        member.instance = self.cluster.run([sys.executable, str(PROGRAM)], conf, {**env, **self._zones(member)})
+
+    def _zones(self, member: Member) -> dict[str, str]:
+        """Time zone data of its own: for every other instance the one zone in them is a second ahead."""
+        folder = self.cluster.folder / f"zones-{member.number}"
+        folder.mkdir(exist_ok=True)
+        (folder / "Chaos").write_bytes(struct.pack(">4s32x3l2x4s", b"TZif", 1, 4, member.number % 2, b"CHA"))
+        return {"PYTHONTZPATH": str(folder)}
+
+    def end_hanging(self, member: Member) -> None:
+        """Has its handlers return that never look at their signal, for which each stop would wait."""
+        member.process.tell("go", name="hanging")
 
     def _up(self, member: Member) -> None:
         """Waits until its scheduler is started, and a signal would be heard."""
@@ -188,6 +200,7 @@ class Nemesis:
     def _terminate(self, member: Member) -> Callable[[], None]:
         self._up(member)
         process = member.process
+        self.end_hanging(member)
         process.terminate()
 
         def restart() -> None:

@@ -212,6 +212,9 @@ BAD: dict[str, tuple[set[str], History]] = {
         of([decided(1.0), decided(1.6, slot_ms=NEXT_MS), start(1.1), start(1.7, slot_ms=NEXT_MS), effect(4.0),
             effect(4.1, slot_ms=NEXT_MS)], unquiet=[(1.5, 2.5)]),
     ),
+    "two slots run for one local time": (
+        {"S30"}, of([fact("local", at, 1, slot, local="06:00", at=at) for at, slot in ((1.0, SLOT_MS), (2.0, NEXT_MS))])
+    ),
     "a slot is caught up that was refused as an overlap": (
         {"S31"}, of([{**event("skip", 1.0), "token": None, "reason": "overlap"}, start(2.0, reason="catch-up")])
     ),

@@ -10,6 +10,7 @@ a simulation's), `pid` says whose fact it is:
 - `decided` the store started an attempt just then (known in a simulation only); `overlap` is what its claim said
 - `start` a handler begins: job, slot, attempt, token, fence, resume
 - `effect` a check of a handler's has passed; `at` is when that check began
+- `local` a first attempt tells the local time that its slot stands for, after a check that began `at`
 - `saving`, `saved` a checkpoint is sent; it is known to be stored
 - `event` a listener got that event
 - `stopping` a process was told to stop; `within_s` says how long that may take, if anybody knows

@@ -124,7 +124,7 @@ def _told(attempts: dict[str, Attempt], known: Attempt | None, fact: Fact, found
 
 
 def check(history: History, attempts: dict[str, Attempt]) -> Iterator[Violation]:
-    """S1, S2, S6, S10, S17, S19, S20, S21, S25, S26, S29, S31 and L7 of these attempts and their processes."""
+    """S1, S2, S6, S10, S17, S19, S20, S21, S25, S26, S29, S30, S31 and L7 of these attempts and their processes."""
     runs: dict[Slot, list[Attempt]] = {}
     jobs: dict[str, list[Attempt]] = {}
     for attempt in attempts.values():
@@ -144,6 +144,7 @@ def check(history: History, attempts: dict[str, Attempt]) -> Iterator[Violation]
     yield from _own_names(history)
     yield from _told_of_trouble(history)
     yield from _resumed(history)
+    yield from _once_a_local_time(history)
     yield from _refused(history)
     if history.kept:
         yield from _recorded(attempts, runs, history)
@@ -306,6 +307,16 @@ def _resumed(history: History) -> Iterator[Violation]:
                 yield Violation("S21", f"{dict(fact)} resumes from what nobody sent; sent were {list(values)[-5:]}")
             elif found < least:
                 yield Violation("S21", f"{dict(fact)} resumes from {resume}, but a later value was stored")
+
+
+def _once_a_local_time(history: History) -> Iterator[Violation]:
+    """S30, within each quiet time."""
+    slots: dict[tuple[str, str, int], int] = {}
+    for fact in history.facts:
+        if fact["fact"] == "local" and (quiet := history.quiet_time(fact["at"])) is not None:
+            first_ms = slots.setdefault((fact["job"], fact["local"], quiet), fact["slot"])
+            if first_ms != fact["slot"]:
+                yield Violation("S30", f"slots {first_ms} and {fact['slot']} both ran for {fact['local']}")
 
 
 def _refused(history: History) -> Iterator[Violation]:
