@@ -73,7 +73,7 @@ def test_every_run_is_what_the_version_that_stored_it_said(old: Store, place: Pa
         assert [{name: run[name] for name in told} for run, told in zip(found, runs, strict=True)] == runs
 
 
-def test_work_goes_on_where_it_was(old: Store) -> None:
+def test_work_goes_on_where_it_was(old: Store, place: Path) -> None:
     """A living runner renews, a dead one is replaced, a run that was handed over goes on, what is over stays over."""
 
     def claim(job: str, slot: datetime, **more: Any) -> Any:
@@ -95,6 +95,12 @@ def test_work_goes_on_where_it_was(old: Store) -> None:
     assert claim("report", now).run.fence > max(run.fence for run in old.runs("report")[1:])
     forgotten = old.runs("purged")[0].slot - timedelta(seconds=50)
     assert claim("purged", forgotten).outcome == "superseded"
+
+    (died,) = old.runs("died")  # how late its claims may come, the first versions didn't note
+    assert old.purge("died") == 1
+    if place.parent.name in ("1", "2"):
+        assert "died" not in old.jobs()
+        assert claim("died", died.slot).outcome == "superseded"
 
 
 DIES_BEFORE_THE_COMMIT = """
@@ -130,7 +136,7 @@ def test_an_upgrade_that_was_killed_in_its_middle_has_changed_nothing_and_the_ne
             with pytest.raises(psycopg.OperationalError):
                 upgrading.execute("SELECT 1")
     test_every_run_is_what_the_version_that_stored_it_said(old, place)
-    test_work_goes_on_where_it_was(old)
+    test_work_goes_on_where_it_was(old, place)
 
 
 PROGRAMS = sorted(Path(__file__).parent.glob("*/program.py"))

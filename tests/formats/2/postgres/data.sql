@@ -18,7 +18,7 @@ CREATE FUNCTION leaselib.claim_1(p_namespace text, p_job text, p_slot_ms bigint,
     FROM "leaselib".once_3(p_namespace, jsonb_build_array('ClaimRequest', p_job, p_slot_ms, p_token, p_runner, p_lease_ms,
         p_max_attempts, p_overlap, p_max_late_ms, p_keep_ms, p_history_size, p_reason, p_takeover_of), p_wait_ms) AS o
 $$;
-CREATE FUNCTION leaselib.claim_4(p_namespace text, c jsonb, p_last boolean, p_locked boolean) RETURNS json
+CREATE FUNCTION leaselib.claim_3(p_namespace text, c jsonb, p_last boolean, p_locked boolean) RETURNS json
     LANGUAGE plpgsql
     AS $$
 DECLARE
@@ -27,56 +27,29 @@ DECLARE
     c_trim_margin_ms CONSTANT bigint := 60000;
     c_trim_batch CONSTANT bigint := 16;
     c_log_entries CONSTANT integer := 20;
-    c_most_running CONSTANT bigint := 1000;
-    c_lowest_ms CONSTANT bigint := -62135596800000;
-    c_least_gap_ms CONSTANT bigint := 60000;
     p_job CONSTANT text := c ->> 1;
     p_slot_ms CONSTANT bigint := c -> 2;
     p_token CONSTANT text := c ->> 3;
     p_lease_ms CONSTANT bigint := c -> 5;
     p_skip CONSTANT boolean := c ->> 7 = 'skip';
-    p_reason CONSTANT text := c ->> 11;
     p_takeover_of CONSTANT bigint := c ->> 12;
-    p_local CONSTANT text := c ->> 13;
     v_now_ms CONSTANT bigint := floor(extract(epoch FROM clock_timestamp()) * 1000);
     v_outcome text;
     v_job "leaselib".jobs;
     v_run "leaselib".runs;               -- the run that is asked for
     v_other "leaselib".runs;
-    v_live "leaselib".runs;              -- the newest other run that is alive, or stands for those that weren't looked at
-    v_latest "leaselib".runs;            -- the newest other run that is running
-    v_ran bigint[] := '{}';            -- see ran_4
-    v_skipped jsonb;                   -- the latest slot that was refused: [slot_ms, why, how many in a row]
-    v_local jsonb;                     -- the latest slot with a local time: [slot_ms, that and its zone]
-    v_notes jsonb := '{}';             -- what is new in the job's notes
-    v_gone bigint[];                   -- trimmed slots
-    v_refusal text;                    -- how a new run is refused whose slot, or local time, was dealt with
+    v_live "leaselib".runs;              -- the newest other run that is alive
     v_running bigint := 0;             -- how many others are running
     v_dead bigint[] := '{}';           -- slots of the runs that are dead
-    v_newer boolean := false;          -- whether a newer run has started
+    v_newer boolean;                   -- whether a newer run has started
     v_again boolean := false;          -- whether a lease has to be cut, or what was seen has changed
     v_fence bigint;
 BEGIN
     SELECT j.* INTO v_job FROM "leaselib".jobs j WHERE j.namespace = p_namespace AND j.job = p_job;
-    IF p_slot_ms <= v_job.floor_ms THEN
-        v_ran := "leaselib".ran_4(v_job.notes, v_job.floor_ms);
-        v_newer := EXISTS (SELECT FROM unnest(v_ran) AS edge WHERE p_slot_ms < edge AND edge <= v_now_ms + c_early_ms);
-    END IF;
-    IF (v_job.notes -> 'skipped' -> 0)::bigint <= v_now_ms + c_early_ms THEN    -- else the clock ran ahead
-        v_skipped := v_job.notes -> 'skipped';
-    END IF;
-    v_local := v_job.notes -> 'local';
-    v_refusal := CASE
-        WHEN p_reason = 'catch-up' AND v_skipped ->> 1 = 'overlap' AND p_slot_ms <= (v_skipped -> 0)::bigint THEN 'overlap'
-        WHEN split_part(p_local, ' ', 2) = split_part(v_local ->> 1, ' ', 2) AND p_slot_ms <> (v_local -> 0)::bigint
-            AND (p_local = v_local ->> 1 OR (p_slot_ms > (v_local -> 0)::bigint)
-                <> (p_local COLLATE "C" > v_local ->> 1)) THEN 'repeated'
-    END;
+    v_newer := coalesce(p_slot_ms < v_job.floor_ms AND v_job.floor_ms <= v_now_ms + c_early_ms, false);
     FOR v_other IN
-        (
-            SELECT r.* FROM "leaselib".runs r WHERE r.namespace = p_namespace AND r.job = p_job AND r.status = 'running'
-            ORDER BY r.slot_ms LIMIT c_most_running + 2
-        ) UNION ALL (
+        SELECT r.* FROM "leaselib".runs r WHERE r.namespace = p_namespace AND r.job = p_job AND r.status = 'running'
+        UNION ALL (
             SELECT r.* FROM "leaselib".runs r
             WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms >= p_slot_ms AND r.status <> 'running'
             ORDER BY r.slot_ms LIMIT 1
@@ -85,7 +58,7 @@ BEGIN
         v_newer := v_newer OR v_other.slot_ms > p_slot_ms AND v_other.slot_ms <= v_now_ms + c_early_ms;
         IF v_other.status <> 'running' THEN
             CONTINUE WHEN v_other.slot_ms > p_slot_ms;
-        ELSIF (v_other.released OR v_other.lease_end_ms <= v_now_ms) AND v_running < c_most_running THEN
+        ELSIF v_other.released OR v_other.lease_end_ms <= v_now_ms THEN
             IF p_locked THEN
                 PERFORM FROM "leaselib".runs r
                 WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = v_other.slot_ms
@@ -110,9 +83,6 @@ BEGIN
             v_run := v_other;
         ELSE
             v_running := v_running + 1;
-            IF v_other.slot_ms > coalesce(v_latest.slot_ms, v_other.slot_ms - 1) THEN
-                v_latest := v_other;
-            END IF;
             IF v_other.slot_ms <> ALL (v_dead) AND v_other.slot_ms > coalesce(v_live.slot_ms, v_other.slot_ms - 1) THEN
                 v_live := v_other;
             END IF;
@@ -122,12 +92,9 @@ BEGIN
         WHEN v_run.slot_ms IS NULL THEN CASE
             WHEN p_takeover_of IS NOT NULL THEN 'gone'
             WHEN p_slot_ms > v_now_ms + c_early_ms THEN 'early'
-            WHEN p_slot_ms <= v_ran[cardinality(v_ran)] AND (v_ran[cardinality(v_ran)] <= v_now_ms + c_early_ms
-                OR p_slot_ms BETWEEN v_ran[1] AND v_ran[2] OR p_slot_ms BETWEEN v_ran[3] AND v_ran[4])
-                THEN CASE WHEN p_skip THEN 'superseded' ELSE 'late' END
+            WHEN p_slot_ms <= v_job.floor_ms THEN CASE WHEN p_skip THEN 'superseded' ELSE 'late' END
             WHEN v_now_ms - p_slot_ms > (c -> 8)::bigint + c_late_tolerance_ms THEN 'late'
             WHEN p_skip AND v_live.slot_ms IS NOT NULL THEN 'overlap'
-            WHEN v_refusal IS NOT NULL THEN v_refusal
             WHEN p_skip AND v_newer THEN 'superseded'
             ELSE 'new'
         END
@@ -144,31 +111,25 @@ BEGIN
     IF v_outcome = 'new' AND v_running = 0 OR p_locked AND v_outcome IN ('new', 'next') THEN
         -- Where no other was running, only a claim or a purge can have changed anything, and each changes this row.
         v_fence := greatest(coalesce(v_job.fence, 0) + 1, v_now_ms);
-        IF v_outcome = 'new' AND coalesce((v_job.notes -> 'keep')::bigint < (c -> 9)::bigint, true) THEN
-            v_notes := jsonb_build_object('keep', c -> 9);
+        IF v_job.job IS NULL THEN
+            INSERT INTO "leaselib".jobs VALUES (p_namespace, p_job, v_fence, NULL, 1) ON CONFLICT DO NOTHING;
+        ELSE
+            UPDATE "leaselib".jobs j SET fence = v_fence, kept = j.kept + (v_outcome = 'new')::integer
+            WHERE j.namespace = p_namespace AND j.job = p_job AND j.fence = v_job.fence AND j.kept = v_job.kept;
         END IF;
-        IF v_outcome = 'new' AND p_local IS NOT NULL
-            AND coalesce(p_slot_ms > (v_local -> 0)::bigint OR (v_local -> 0)::bigint > v_now_ms + c_early_ms, true) THEN
-            v_notes := v_notes || jsonb_build_object('local', jsonb_build_array(p_slot_ms, c -> 13));
-        END IF;
-        INSERT INTO "leaselib".jobs AS j VALUES (p_namespace, p_job, v_fence, NULL, 1, v_notes)
-        ON CONFLICT (namespace, job) DO UPDATE SET
-            fence = v_fence, kept = j.kept + (v_outcome = 'new')::integer, notes = j.notes || v_notes
-        WHERE j.fence = v_job.fence AND j.kept = v_job.kept;
         v_again := NOT FOUND;
     ELSE
-        v_again := NOT p_locked AND (v_again OR v_running > c_most_running
-            OR v_outcome IN ('next', 'new', 'again', 'superseded run', 'spent run'));
+        v_again := NOT p_locked AND (v_again OR v_outcome IN ('next', 'new', 'again', 'superseded run', 'spent run'));
     END IF;
     IF v_again THEN
         PERFORM FROM "leaselib".jobs j WHERE j.namespace = p_namespace AND j.job = p_job FOR NO KEY UPDATE;
-        RETURN "leaselib".claim_4(p_namespace, c, p_last, true);
+        RETURN "leaselib".claim_3(p_namespace, c, p_last, true);
     END IF;
     CASE v_outcome
     WHEN 'new' THEN
         INSERT INTO "leaselib".runs VALUES (
             p_namespace, p_job, p_slot_ms, 'running', 1, 0, p_token, c ->> 4, v_fence, p_lease_ms,
-            v_now_ms + p_lease_ms, false, p_reason, v_now_ms, NULL, NULL, NULL, '[]');
+            v_now_ms + p_lease_ms, false, c ->> 11, v_now_ms, NULL, NULL, NULL, '[]');
         IF v_job.kept - v_running > (c -> 10)::bigint THEN
             WITH old AS (    -- by their places: by their slots the server would read the job's whole history
                 DELETE FROM "leaselib".runs r WHERE r.ctid = ANY (ARRAY(
@@ -177,19 +138,9 @@ BEGIN
                         AND o.slot_ms < v_now_ms - (c -> 9)::bigint - c_late_tolerance_ms - c_trim_margin_ms
                     ORDER BY o.slot_ms LIMIT least(c_trim_batch, v_job.kept - v_running - (c -> 10)::bigint)))
                 RETURNING r.slot_ms
-            ) SELECT array_agg(old.slot_ms ORDER BY old.slot_ms) INTO v_gone FROM old;
-        END IF;
-        IF v_gone[1] > v_job.floor_ms AND v_gone[cardinality(v_gone)] <= v_job.floor_ms + c_least_gap_ms THEN
-            UPDATE "leaselib".jobs j SET kept = j.kept - cardinality(v_gone), floor_ms = v_gone[cardinality(v_gone)]
-            WHERE j.namespace = p_namespace AND j.job = p_job;
-        ELSIF v_gone IS NOT NULL THEN
-            v_ran := "leaselib".note_gone_4("leaselib".ran_4(v_job.notes, v_job.floor_ms), v_gone);
-            UPDATE "leaselib".jobs j SET kept = j.kept - cardinality(v_gone), floor_ms = v_ran[cardinality(v_ran)],
-                notes = j.notes || jsonb_build_object('ran', v_ran)
-            WHERE j.namespace = p_namespace AND j.job = p_job;
-        END IF;
-        IF coalesce((v_skipped -> 0)::bigint = p_slot_ms, v_job.notes ? 'skipped') THEN    -- claimed earlier, or ahead
-            UPDATE "leaselib".jobs j SET notes = j.notes - 'skipped' WHERE j.namespace = p_namespace AND j.job = p_job;
+            ) UPDATE "leaselib".jobs j SET kept = j.kept - o.dropped, floor_ms = greatest(j.floor_ms, o.last_ms)
+            FROM (SELECT count(*) AS dropped, max(old.slot_ms) AS last_ms FROM old) AS o
+            WHERE j.namespace = p_namespace AND j.job = p_job AND o.dropped > 0;
         END IF;
     WHEN 'next' THEN
         UPDATE "leaselib".runs r SET
@@ -204,35 +155,17 @@ BEGIN
         UPDATE "leaselib".runs r SET lease_end_ms = v_now_ms + r.lease_ms
         WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms RETURNING r.* INTO v_run;
     WHEN 'superseded run', 'spent run' THEN
-        UPDATE "leaselib".runs r SET status = 'interrupted', ended_ms = v_now_ms, checkpoint = NULL,
+        UPDATE "leaselib".runs r SET status = 'interrupted', ended_ms = v_now_ms,
             error = CASE v_outcome WHEN 'spent run' THEN 'max_attempts' ELSE 'superseded' END
         WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms RETURNING r.* INTO v_run;
-    WHEN 'overlap', 'repeated', 'superseded', 'late' THEN
-        IF v_run.slot_ms IS NULL AND v_job.fence > 0 AND p_reason <> 'manual'
-            AND p_slot_ms > coalesce((v_skipped -> 0)::bigint, c_lowest_ms) THEN
-            PERFORM FROM "leaselib".jobs j WHERE j.namespace = p_namespace AND j.job = p_job
-            FOR NO KEY UPDATE SKIP LOCKED;    -- whoever holds it notes the same, or starts a run
-            IF FOUND THEN
-                UPDATE "leaselib".jobs j SET notes = j.notes || jsonb_build_object('skipped', jsonb_build_array(
-                    p_slot_ms, v_outcome, 1 + CASE WHEN EXISTS (    -- a run has started since
-                        SELECT FROM "leaselib".runs r WHERE r.namespace = p_namespace AND r.job = p_job
-                            AND r.slot_ms BETWEEN (v_skipped -> 0)::bigint AND v_now_ms + c_early_ms)
-                    THEN 0 ELSE coalesce((v_skipped -> 2)::bigint, 0) END))
-                WHERE j.namespace = p_namespace AND j.job = p_job;
-            END IF;
-        END IF;
-        IF v_live.slot_ms IS NULL AND v_refusal = v_outcome THEN
-            v_run := v_latest;
-        ELSIF v_outcome = 'overlap' THEN
-            v_run := v_live;
-        END IF;
+    WHEN 'overlap' THEN
+        v_run := v_live;
     ELSE
     END CASE;
     IF v_dead <> '{}' THEN    -- a new run ends every older dead one, and under `skip` any start ends them all
         v_dead := ARRAY(SELECT d FROM unnest(v_dead) AS d WHERE d <> p_slot_ms
-            AND (v_outcome = 'new' AND d < p_slot_ms OR p_skip AND v_outcome IN ('new', 'next')
-                OR v_running > c_most_running) ORDER BY d);    -- or a job that never overlaps could never start again
-        UPDATE "leaselib".runs r SET status = 'interrupted', ended_ms = v_now_ms, error = 'superseded', checkpoint = NULL
+            AND (v_outcome = 'new' AND d < p_slot_ms OR p_skip AND v_outcome IN ('new', 'next')) ORDER BY d);
+        UPDATE "leaselib".runs r SET status = 'interrupted', ended_ms = v_now_ms, error = 'superseded'
         WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = ANY (v_dead) AND r.status = 'running';
     END IF;
     RETURN json_build_array(CASE
@@ -250,7 +183,6 @@ CREATE FUNCTION leaselib.confirm_2(p_namespace text, p_job text, p_slot_ms bigin
     SET enable_seqscan TO 'off'
     AS $$
 BEGIN
-    PERFORM "leaselib".keepalive_4();
     PERFORM FROM "leaselib".runs r
     WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms AND r.token = p_token
     FOR KEY SHARE;
@@ -278,7 +210,7 @@ CREATE FUNCTION leaselib.finish_3(p_namespace text, p_job text, p_slot_ms bigint
     LANGUAGE plpgsql
     AS $$
 BEGIN
-    UPDATE "leaselib".runs r SET status = p_status, error = p_error, checkpoint = NULL,
+    UPDATE "leaselib".runs r SET status = p_status, error = p_error,
         ended_ms = floor(extract(epoch FROM clock_timestamp()) * 1000)
     WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
         AND r.token = p_token AND r.status = 'running' AND NOT r.released;
@@ -293,30 +225,7 @@ CREATE FUNCTION leaselib.finish_in_2(p_namespace text, p_job text, p_slot_ms big
     LANGUAGE sql
     SET enable_seqscan TO 'off'
     AS $$
-    SELECT "leaselib".keepalive_4();
     SELECT "leaselib".finish_3(p_namespace, p_job, p_slot_ms, p_token, p_status, NULL)
-$$;
-SET default_tablespace = '';
-SET default_table_access_method = heap;
-CREATE TABLE leaselib.jobs (
-    namespace text NOT NULL COLLATE pg_catalog."C",
-    job text NOT NULL COLLATE pg_catalog."C",
-    fence bigint NOT NULL,
-    floor_ms bigint,
-    kept bigint NOT NULL,
-    notes jsonb DEFAULT '{}'::jsonb NOT NULL
-)
-WITH (fillfactor='50');
-CREATE FUNCTION leaselib.forgettable_4(j leaselib.jobs) RETURNS boolean
-    LANGUAGE plpgsql
-    AS $$
-DECLARE
-    c_late_tolerance_ms CONSTANT bigint := 10000;
-    c_trim_margin_ms CONSTANT bigint := 60000;
-BEGIN
-    RETURN coalesce(extract(epoch FROM clock_timestamp()) * 1000 - greatest(j.fence, j.floor_ms)
-        > (j.notes -> 'keep')::bigint + c_late_tolerance_ms + c_trim_margin_ms, false);
-END
 $$;
 CREATE FUNCTION leaselib.get_1(p_namespace text, p_job text, p_slot_ms bigint) RETURNS SETOF json
     LANGUAGE sql STABLE
@@ -333,42 +242,13 @@ $$;
 CREATE FUNCTION leaselib.jobs_1(p_namespace text) RETURNS SETOF text
     LANGUAGE sql STABLE
     AS $$
-    SELECT j.job FROM "leaselib".jobs j
-    WHERE j.namespace = p_namespace AND (j.kept > 0 OR NOT "leaselib".forgettable_4(j)) ORDER BY j.job
-$$;
-CREATE FUNCTION leaselib.keepalive_4() RETURNS void
-    LANGUAGE sql
-    AS $$
-    SELECT set_config('tcp_keepalives_idle', '15', true), set_config('tcp_keepalives_interval', '5', true),
-        set_config('tcp_keepalives_count', '3', true)
-$$;
-CREATE FUNCTION leaselib.note_gone_4(p_ran bigint[], p_slots bigint[]) RETURNS bigint[]
-    LANGUAGE plpgsql IMMUTABLE
-    AS $$
-DECLARE
-    c_least_gap_ms CONSTANT bigint := 60000;
-    v_slot_ms bigint;
-    v_gap integer;
-BEGIN
-    FOREACH v_slot_ms IN ARRAY p_slots LOOP
-        IF v_slot_ms > p_ran[cardinality(p_ran)] AND v_slot_ms <= p_ran[cardinality(p_ran)] + c_least_gap_ms THEN
-            p_ran[cardinality(p_ran)] := v_slot_ms;
-            CONTINUE;
-        END IF;
-        p_ran := ARRAY(SELECT edge FROM unnest(p_ran || v_slot_ms || v_slot_ms) AS edge ORDER BY edge);
-        IF cardinality(p_ran) > 4 THEN
-            v_gap := CASE WHEN 2 * p_ran[3] - p_ran[2] <= 2 * p_ran[5] - p_ran[4] THEN 2 ELSE 4 END;
-            p_ran := p_ran[:v_gap - 1] || p_ran[v_gap + 2:];
-        END IF;
-    END LOOP;
-    RETURN p_ran;
-END
+    SELECT j.job FROM "leaselib".jobs j WHERE j.namespace = p_namespace ORDER BY j.job
 $$;
 CREATE FUNCTION leaselib.once_3(p_namespace text, c jsonb, p_wait_ms bigint, OUT epoch text, OUT answer json) RETURNS record
     LANGUAGE plpgsql
     AS $$
 DECLARE
-    v_told json := "leaselib".trip_4(p_namespace, jsonb_build_array(c), false, greatest(p_wait_ms, 1)::integer);
+    v_told json := "leaselib".trip_3(p_namespace, jsonb_build_array(c), false, greatest(p_wait_ms, 1)::integer);
 BEGIN
     epoch := v_told ->> 0;
     answer := v_told -> 1;
@@ -391,50 +271,14 @@ CREATE FUNCTION leaselib.purge_1(p_namespace text, p_job text, p_force boolean, 
     SELECT o.answer::text::bigint
     FROM "leaselib".once_3(p_namespace, jsonb_build_array('Purge', p_job, p_force), p_wait_ms) AS o
 $$;
-CREATE FUNCTION leaselib.purge_4(p_namespace text, p_job text, p_force boolean) RETURNS bigint
-    LANGUAGE plpgsql
-    AS $$
-DECLARE
-    c_lowest_ms CONSTANT bigint := -62135596800000;
-    v_ran bigint[];
-    v_gone bigint[];
-BEGIN
-    SELECT "leaselib".ran_4(j.notes, j.floor_ms) INTO v_ran FROM "leaselib".jobs j
-    WHERE j.namespace = p_namespace AND j.job = p_job FOR NO KEY UPDATE;
-    WITH gone AS (
-        DELETE FROM "leaselib".runs r
-        WHERE r.namespace = p_namespace AND r.job = p_job AND (p_force OR r.status <> 'running') RETURNING r.slot_ms
-    ) SELECT array_agg(gone.slot_ms ORDER BY gone.slot_ms) INTO v_gone FROM gone;
-    IF v_gone IS NOT NULL THEN
-        v_ran := "leaselib".note_gone_4(coalesce(nullif(v_ran, '{}'), ARRAY[c_lowest_ms, v_gone[1]]), v_gone);
-        UPDATE "leaselib".jobs j SET kept = j.kept - cardinality(v_gone), floor_ms = v_ran[cardinality(v_ran)],
-            notes = j.notes || jsonb_build_object('ran', v_ran)
-        WHERE j.namespace = p_namespace AND j.job = p_job;
-    END IF;
-    DELETE FROM "leaselib".jobs j
-    WHERE j.namespace = p_namespace AND j.job = p_job AND j.kept = 0 AND "leaselib".forgettable_4(j);
-    RETURN coalesce(cardinality(v_gone), 0);
-END
-$$;
-CREATE FUNCTION leaselib.ran_4(p_notes jsonb, p_floor_ms bigint) RETURNS bigint[]
-    LANGUAGE plpgsql IMMUTABLE
-    AS $$
-DECLARE
-    c_lowest_ms CONSTANT bigint := -62135596800000;
-    v_ran bigint[] := ARRAY(SELECT ran::bigint FROM jsonb_array_elements_text(p_notes -> 'ran') AS ran);
-BEGIN
-    IF p_floor_ms > coalesce(v_ran[cardinality(v_ran)], c_lowest_ms) THEN
-        RETURN coalesce(nullif(v_ran[:cardinality(v_ran) - 1], '{}'), ARRAY[c_lowest_ms]) || p_floor_ms;
-    END IF;
-    RETURN v_ran;
-END
-$$;
 CREATE FUNCTION leaselib.release_1(p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_checkpoint text, p_wait_ms bigint) RETURNS json
     LANGUAGE sql
     AS $$
     SELECT json_build_array(p_token, o.answer) FROM "leaselib".once_3(p_namespace,
         jsonb_build_array('Release', p_job, p_slot_ms, p_token, p_checkpoint), p_wait_ms) AS o
 $$;
+SET default_tablespace = '';
+SET default_table_access_method = heap;
 CREATE TABLE leaselib.runs (
     namespace text NOT NULL COLLATE pg_catalog."C",
     job text NOT NULL COLLATE pg_catalog."C",
@@ -469,26 +313,7 @@ CREATE FUNCTION leaselib.runs_1(p_namespace text, p_job text, p_limit bigint) RE
     SELECT "leaselib".run_3(r) FROM "leaselib".runs r
     WHERE r.namespace = p_namespace AND r.job = p_job ORDER BY r.slot_ms DESC LIMIT greatest(0, p_limit)
 $$;
-CREATE FUNCTION leaselib.state_4(p_namespace text, p_job text, p_counted integer) RETURNS json
-    LANGUAGE sql STABLE
-    AS $$
-    SELECT json_build_array(
-        ARRAY(SELECT "leaselib".run_3(r) FROM "leaselib".runs r
-            WHERE r.namespace = p_namespace AND r.job = p_job AND r.status = 'running' ORDER BY r.slot_ms),
-        (SELECT j.notes -> 'skipped' FROM "leaselib".jobs j WHERE j.namespace = p_namespace AND j.job = p_job),
-        (SELECT "leaselib".run_3(r) FROM "leaselib".runs r
-            WHERE r.namespace = p_namespace AND r.job = p_job ORDER BY r.slot_ms DESC LIMIT least(p_counted, 1)),
-        (SELECT coalesce(json_object_agg(t.status, t.number), '{}') FROM (
-            SELECT newest.status, count(*) AS number FROM (SELECT r.status FROM "leaselib".runs r
-                WHERE r.namespace = p_namespace AND r.job = p_job ORDER BY r.slot_ms DESC LIMIT p_counted) AS newest
-            GROUP BY newest.status) AS t))
-$$;
 CREATE FUNCTION leaselib.trip_3(p_namespace text, p_calls jsonb, p_looks boolean, p_wait_ms integer) RETURNS text
-    LANGUAGE sql
-    AS $$
-    SELECT "leaselib".trip_4(p_namespace, p_calls, p_looks, p_wait_ms)
-$$;
-CREATE FUNCTION leaselib.trip_4(p_namespace text, p_calls jsonb, p_looks boolean, p_wait_ms integer) RETURNS text
     LANGUAGE plpgsql
     SET search_path TO 'pg_catalog', 'pg_temp'
     SET plan_cache_mode TO 'force_generic_plan'
@@ -535,7 +360,7 @@ BEGIN
             END IF;
             CASE c ->> 0
             WHEN 'ClaimRequest' THEN
-                v_answer := "leaselib".claim_4(p_namespace, c, p_wait_ms > 0, false);
+                v_answer := "leaselib".claim_3(p_namespace, c, p_wait_ms > 0, false);
             WHEN 'Finish' THEN
                 v_answer := "leaselib".finish_3(p_namespace, v_job, (c -> 2)::bigint, c ->> 3, c ->> 4, c ->> 5);
             WHEN 'Heartbeat' THEN
@@ -563,12 +388,16 @@ BEGIN
                 v_answer := to_json(ARRAY(SELECT r FROM "leaselib".runs_1(p_namespace, v_job, (c -> 2)::bigint) AS r));
             WHEN 'Jobs' THEN
                 v_answer := to_json(ARRAY(SELECT j FROM "leaselib".jobs_1(p_namespace) AS j));
-            WHEN 'States' THEN
-                v_answer := to_json(ARRAY(
-                    SELECT "leaselib".state_4(p_namespace, asked.job, (c -> 2)::integer)
-                    FROM jsonb_array_elements_text(c -> 1) WITH ORDINALITY AS asked (job, n) ORDER BY asked.n));
             WHEN 'Purge' THEN
-                v_answer := "leaselib".purge_4(p_namespace, v_job, (c -> 2)::boolean);
+                PERFORM FROM "leaselib".jobs j WHERE j.namespace = p_namespace AND j.job = v_job FOR NO KEY UPDATE;
+                WITH gone AS (
+                    DELETE FROM "leaselib".runs r
+                    WHERE r.namespace = p_namespace AND r.job = v_job AND ((c -> 2)::boolean OR r.status <> 'running')
+                    RETURNING r.slot_ms
+                ) UPDATE "leaselib".jobs j SET kept = j.kept - o.dropped, floor_ms = greatest(j.floor_ms, o.last_ms)
+                FROM (SELECT count(*) AS dropped, max(gone.slot_ms) AS last_ms FROM gone) AS o
+                WHERE j.namespace = p_namespace AND j.job = v_job RETURNING o.dropped INTO v_answer;
+                v_answer := coalesce(v_answer, '0');
             WHEN 'Ping' THEN
                 IF (c -> 1)::boolean THEN
                     UPDATE "leaselib".namespaces n SET epoch = n.epoch WHERE n.namespace = p_namespace;
@@ -594,6 +423,14 @@ CREATE FUNCTION leaselib.unfinished_1(p_namespace text, p_jobs jsonb) RETURNS SE
     JOIN "leaselib".runs r ON r.namespace = p_namespace AND r.job = asked AND r.status = 'running'
     ORDER BY r.slot_ms, r.job
 $$;
+CREATE TABLE leaselib.jobs (
+    namespace text NOT NULL COLLATE pg_catalog."C",
+    job text NOT NULL COLLATE pg_catalog."C",
+    fence bigint NOT NULL,
+    floor_ms bigint,
+    kept bigint NOT NULL
+)
+WITH (fillfactor='50');
 CREATE TABLE leaselib.namespaces (
     namespace text NOT NULL COLLATE pg_catalog."C",
     epoch text NOT NULL
@@ -604,33 +441,33 @@ CREATE TABLE leaselib.schema_version (
     serves integer[] NOT NULL,
     CONSTRAINT schema_version_one_check CHECK (one)
 );
-INSERT INTO leaselib.jobs VALUES ('default', 'report', 1797921925685, NULL, 2, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1797921925699, NULL, 2, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1797921925713, NULL, 2, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'lives', 1797921925721, NULL, 1, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'handed over', 1797921925727, NULL, 1, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'died', 1797921925749, NULL, 1, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'dead', 1797921925758, NULL, 1, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'superseded', 1797921925772, NULL, 2, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'purged', 1797921926490, 1797921924000, 1, '{"ran": [-62135596800000, 1797921826000, 1797921826000, 1797921924000], "keep": 9999000}');
-INSERT INTO leaselib.namespaces VALUES ('default', '1797921925673-325ae4ac3ff1462ca2dd25d81ed0a64a');
-INSERT INTO leaselib.runs VALUES ('default', 'report', 1797921025000, 'success', 1, 0, 'report-900-1', 'api-1', 1797921925676, 30000, 1797921955676, false, 'scheduled', 1797921925676, 1797921925685, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'report', 1797921125000, 'failed', 1, 0, 'report-800-1', 'api-1', 1797921925685, 30000, 1797921955685, false, 'catch-up', 1797921925685, 1797921925692, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO leaselib.jobs VALUES ('default', 'report', 1798160683673, NULL, 2);
+INSERT INTO leaselib.jobs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798160683695, NULL, 2);
+INSERT INTO leaselib.jobs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798160683712, NULL, 2);
+INSERT INTO leaselib.jobs VALUES ('default', 'lives', 1798160683720, NULL, 1);
+INSERT INTO leaselib.jobs VALUES ('default', 'handed over', 1798160683732, NULL, 1);
+INSERT INTO leaselib.jobs VALUES ('default', 'died', 1798160683767, NULL, 1);
+INSERT INTO leaselib.jobs VALUES ('default', 'dead', 1798160683782, NULL, 1);
+INSERT INTO leaselib.jobs VALUES ('default', 'superseded', 1798160683800, NULL, 2);
+INSERT INTO leaselib.jobs VALUES ('default', 'purged', 1798160684831, 1798160682000, 1);
+INSERT INTO leaselib.namespaces VALUES ('default', '1798160683652-8508b0c2e7914a84940078b177cbf1bb');
+INSERT INTO leaselib.runs VALUES ('default', 'report', 1798159783000, 'success', 1, 0, 'report-900-1', 'api-1', 1798160683656, 30000, 1798160713656, false, 'scheduled', 1798160683656, 1798160683672, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'report', 1798159883000, 'failed', 1, 0, 'report-800-1', 'api-1', 1798160683673, 30000, 1798160713673, false, 'catch-up', 1798160683673, 1798160683685, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1797921025000, 'success', 1, 0, 'Läufer ✓ -900-1', 'api-1', 1797921925692, 30000, 1797921955692, false, 'scheduled', 1797921925692, 1797921925699, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1797921125000, 'failed', 1, 0, 'Läufer ✓ -800-1', 'api-1', 1797921925699, 30000, 1797921955699, false, 'catch-up', 1797921925699, 1797921925706, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798159783000, 'success', 1, 0, 'Läufer ✓ -900-1', 'api-1', 1798160683686, 30000, 1798160713686, false, 'scheduled', 1798160683686, 1798160683693, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798159883000, 'failed', 1, 0, 'Läufer ✓ -800-1', 'api-1', 1798160683695, 30000, 1798160713695, false, 'catch-up', 1798160683695, 1798160683702, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1797921025000, 'success', 1, 0, 'nnnnnnnnn-900-1', 'api-1', 1797921925706, 30000, 1797921955706, false, 'scheduled', 1797921925706, 1797921925712, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1797921125000, 'failed', 1, 0, 'nnnnnnnnn-800-1', 'api-1', 1797921925713, 30000, 1797921955713, false, 'catch-up', 1797921925713, 1797921925719, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798159783000, 'success', 1, 0, 'nnnnnnnnn-900-1', 'api-1', 1798160683703, 30000, 1798160713703, false, 'scheduled', 1798160683703, 1798160683711, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798159883000, 'failed', 1, 0, 'nnnnnnnnn-800-1', 'api-1', 1798160683712, 30000, 1798160713712, false, 'catch-up', 1798160683712, 1798160683719, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'lives', 1797921225000, 'running', 1, 0, 'lives-700-1', 'api-1', 1797921925721, 3000000000000, 4797921925727, false, 'scheduled', 1797921925721, NULL, NULL, '{"page": 7, "names": ["L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''", null, 1.5]}', '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'handed over', 1797921325000, 'running', 1, 1, 'handed ov-600-1', 'api-1', 1797921925727, 30000, 1797921925733, true, 'manual', 1797921925727, NULL, NULL, '[1, 2, 3]', '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'died', 1797921425000, 'interrupted', 3, 0, 'died-500-3', 'api-3', 1797921925749, 1, 1797921925750, false, 'takeover', 1797921925749, 1797921925756, 'max_attempts', NULL, '[[1, "api-1", 1797921925734, 1797921925735, "expired"], [2, "api-2", 1797921925741, 1797921925742, "expired"]]');
-INSERT INTO leaselib.runs VALUES ('default', 'dead', 1797921525000, 'running', 1, 0, 'dead-400-1', 'api-1', 1797921925758, 1, 1797921925759, false, 'scheduled', 1797921925758, NULL, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1797921625000, 'interrupted', 1, 0, 'supersede-300-1', 'api-1', 1797921925766, 1, 1797921925767, false, 'scheduled', 1797921925766, 1797921925772, 'superseded', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1797921725000, 'success', 1, 0, 'supersede-200-1', 'api-1', 1797921925772, 30000, 1797921955772, false, 'scheduled', 1797921925772, 1797921925778, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'purged', 1797921925000, 'success', 1, 0, 'purged-0-1', 'api-1', 1797921926490, 30000, 1797921956490, false, 'scheduled', 1797921926490, 1797921926497, NULL, NULL, '[]');
-INSERT INTO leaselib.schema_version VALUES (true, 4, '{1,2,3,4}');
+INSERT INTO leaselib.runs VALUES ('default', 'lives', 1798159983000, 'running', 1, 0, 'lives-700-1', 'api-1', 1798160683720, 3000000000000, 4798160683729, false, 'scheduled', 1798160683720, NULL, NULL, '{"page": 7, "names": ["L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''", null, 1.5]}', '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'handed over', 1798160083000, 'running', 1, 1, 'handed ov-600-1', 'api-1', 1798160683732, 30000, 1798160683741, true, 'manual', 1798160683732, NULL, NULL, '[1, 2, 3]', '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'died', 1798160183000, 'interrupted', 3, 0, 'died-500-3', 'api-3', 1798160683767, 1, 1798160683768, false, 'takeover', 1798160683767, 1798160683780, 'max_attempts', NULL, '[[1, "api-1", 1798160683742, 1798160683743, "expired"], [2, "api-2", 1798160683755, 1798160683756, "expired"]]');
+INSERT INTO leaselib.runs VALUES ('default', 'dead', 1798160283000, 'running', 1, 0, 'dead-400-1', 'api-1', 1798160683782, 1, 1798160683783, false, 'scheduled', 1798160683782, NULL, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798160383000, 'interrupted', 1, 0, 'supersede-300-1', 'api-1', 1798160683792, 1, 1798160683793, false, 'scheduled', 1798160683792, 1798160683800, 'superseded', NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798160483000, 'success', 1, 0, 'supersede-200-1', 'api-1', 1798160683800, 30000, 1798160713800, false, 'scheduled', 1798160683800, 1798160683807, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'purged', 1798160683000, 'success', 1, 0, 'purged-0-1', 'api-1', 1798160684831, 30000, 1798160714831, false, 'scheduled', 1798160684831, 1798160684837, NULL, NULL, '[]');
+INSERT INTO leaselib.schema_version VALUES (true, 3, '{1,2,3}');
 ALTER TABLE ONLY leaselib.jobs
     ADD CONSTRAINT jobs_pkey PRIMARY KEY (namespace, job);
 ALTER TABLE ONLY leaselib.namespaces
