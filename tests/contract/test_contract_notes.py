@@ -212,6 +212,12 @@ def test_a_purged_job_is_remembered_for_what_people_set_only_while_that_counts(b
     assert bench.claim(200, job="just resumed", max_late=200).outcome == "paused"
 
 
+def test_a_pause_until_the_last_year_that_is_allowed_can_be_ended(bench: Bench) -> None:
+    bench.ended()
+    bench.store.pause(JOB, until=bench.base.replace(year=9998, day=1))
+    assert bench.store.resume(JOB) == [JOB]
+
+
 def test_after_a_crash_of_thousands_of_runs_the_job_goes_on(bench: Bench) -> None:
     """A claim looks at a thousand of them at most, so that none takes long."""
     many, start = 1_100, bench.base

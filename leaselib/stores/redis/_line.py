@@ -207,7 +207,7 @@ class RedisLine:
                     return self._error(redis.ResponseError(told["error"]), whose)
                 raise ValueError(told["error"])
             found = _script.read(call, whose, told, now_ms, epoch)
-        except (ValueError, TypeError, KeyError, RecursionError) as error:
+        except (ValueError, TypeError, KeyError, OverflowError, RecursionError) as error:
             return StoreError(
                 f"the stored records of the job {whose!r} are malformed: {error!s:.300}. See who wrote them: a newer "
                 f"leaselib reads its own; else `leaselib purge --force URL JOB` removes all records of the job",

@@ -33,7 +33,7 @@ from leaselib._calls import (
 )
 from leaselib._model import ClaimRequest, JobState, PastAttempt, Pong, Record, cut_error, from_ms
 from leaselib.errors import StoreError
-from leaselib.stores._records import claimed, sound, sound_notes, soundest
+from leaselib.stores._records import check_notes, claimed, sound, soundest
 from leaselib.stores.redis._url import Address
 
 Whose = str | tuple[str, str]  # a job, by its name; or two of the namespace's own keys
@@ -43,6 +43,7 @@ _FIELDS = operator.itemgetter(
     "started", "ended", "error",
 )  # fmt: skip
 _encode = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode
+_read_notes = json.JSONDecoder(parse_float=lambda text: int(float(text))).decode  # Lua writes the year 9000 as 2.2e+14
 
 
 @functools.cache
@@ -153,7 +154,7 @@ def read(call: Call, whose: Whose, told: Any, now_ms: int, epoch: str) -> Answer
             records = [[read_record(str(whose), *row) for row in rows if row[0]] for rows in (running, newest)]
             unfinished = tuple(sorted(records[0], key=lambda record: record.slot_ms))
             last = next(iter(records[1]), None)
-            return JobState(str(whose), unfinished, sound_notes(notes), last, dict(counts))
+            return JobState(str(whose), unfinished, check_notes(_read_notes(notes)), last, dict(counts))
         case Jobs():
             return sorted(told)
         case Look():
