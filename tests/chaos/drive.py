@@ -218,8 +218,9 @@ def _running_again(
     """Every job passes a check within lease + two heartbeats + its interval + slack of the last fault."""
     problems, late_before_s = [], metronome.late_s
     first: dict[str, float] = {}
+    names = {job["name"] for job in JOBS}
     while len(first) < len(JOBS) and time.monotonic() < healed + PATIENCE_S:
-        for fact in cluster.facts("effect", at=lambda at: at > healed):
+        for fact in cluster.facts("effect", at=lambda at: at > healed, job=lambda name: name in names):
             first.setdefault(fact["job"], fact["at"] - healed)
         time.sleep(0.1)
     for job in JOBS:
