@@ -177,6 +177,19 @@ def install(server: PostgresServer, database: str, files: str) -> None:
         connection.execute(text.encode())
 
 
+def test_an_upgrade_waits_for_no_handler_and_a_second_one_for_no_backup(
+    server: PostgresServer, database: str, url: str
+) -> None:
+    """The claims of all instances would wait behind it."""
+    install(server, database, "*")
+    with psycopg.connect(url) as other:
+        other.execute("SELECT leaselib.finish_in_2('default', 'job', 0, 'token', 'success')")
+        other.execute("LOCK leaselib.runs IN ROW EXCLUSIVE MODE")  # as with a run of its own
+        PostgresStore(url).create_schema()
+        other.execute("SELECT FROM leaselib.jobs")
+        PostgresStore(url).create_schema()
+
+
 @pytest.mark.parametrize("files", ["0001*", "*", None], ids=["from 1", "from 2", "new"])
 def test_old_instances_and_new_ones_work_side_by_side(
     server: PostgresServer, database: str, url: str, files: str | None

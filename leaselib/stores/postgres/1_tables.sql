@@ -71,8 +71,17 @@ END
 $leaselib$;
 
 -- From earlier versions. `notes`: what else there is to remember of a job, as `Notes` in leaselib/_model.py.
-ALTER TABLE {schema}.jobs ADD COLUMN IF NOT EXISTS notes jsonb NOT NULL DEFAULT '{}';
-CREATE INDEX IF NOT EXISTS runs_running ON {schema}.runs (namespace, job, slot_ms) WHERE status = 'running';
+-- IF NOT EXISTS would lock the table before it looks, and all claims would wait behind that.
+DO $leaselib$
+BEGIN
+    IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '{schema}.jobs'::regclass AND attname = 'notes') THEN
+        ALTER TABLE {schema}.jobs ADD COLUMN notes jsonb NOT NULL DEFAULT '{}';
+    END IF;
+    IF to_regclass('{schema}.runs_running') IS NULL THEN
+        CREATE INDEX runs_running ON {schema}.runs (namespace, job, slot_ms) WHERE status = 'running';
+    END IF;
+END
+$leaselib$;
 -- What instances and people tell one another; see Post and Board in leaselib/_calls.py.
 CREATE TABLE IF NOT EXISTS {schema}.board (
     namespace text COLLATE "C" NOT NULL, kind text COLLATE "C" NOT NULL, name text COLLATE "C" NOT NULL,
