@@ -35,7 +35,8 @@ class Pair:
         before: Any = sentinel.sentinel_get_master_addr_by_name("jobs")
         with contextlib.suppress(redis.ResponseError):
             sentinel.execute_command("SENTINEL", "FAILOVER", "jobs")
-            until(lambda: sentinel.sentinel_get_master_addr_by_name("jobs") != before, "the failover")
+            until(lambda: "failover_in_progress" not in sentinel.sentinel_master("jobs")["flags"], "the failover's end")
+        if sentinel.sentinel_get_master_addr_by_name("jobs") != before:  # else it has refused, or given up
             self.unquiet.append((since, time.monotonic() + LEASE_S + SLACK_S))
 
 
