@@ -25,7 +25,7 @@ from history import liveness
 
 from leaselib._model import to_ms
 
-from . import plan
+from . import people, plan
 from .nemesis import Member, Nemesis
 
 STORES = ("sqlite", "redis", "postgres")
@@ -173,7 +173,7 @@ def run(store: str, seed: int, seconds: float, folder: Path) -> Result:
             metronome = Metronome()
             opened.callback(metronome.close)
             crew = opened.enter_context(members(url, server, folder))
-            nemesis = Nemesis(cluster, crew, [*JOBS, LOCAL, HANGING, BY_HAND], server)
+            nemesis = Nemesis(cluster, crew, [*JOBS, LOCAL, HANGING, people.JOB, BY_HAND], server)
             opened.callback(nemesis.close)
             _carry_out(result, cluster, nemesis, metronome)
     except Exception as error:
@@ -185,8 +185,9 @@ def run(store: str, seed: int, seconds: float, folder: Path) -> Result:
 def _carry_out(result: Result, cluster: Cluster, nemesis: Nemesis, metronome: Metronome) -> None:
     began = time.monotonic()
     nemesis.boot()
-    healed = nemesis.carry_out(result.faults)
-    result.problems += _running_again(result, cluster, healed, metronome)
+    with contextlib.closing(people.People(cluster, nemesis.clock)) as steering:
+        healed = nemesis.carry_out(result.faults)
+        result.problems += _running_again(result, cluster, healed, metronome)
     ahead_ms = 0 if nemesis.clock is None else nemesis.clock.step_ms
     calm_ms = wall_ms() + ahead_ms + 1000
     result.problems += _no_dead_runs(cluster, ahead_ms)
@@ -207,9 +208,9 @@ def _carry_out(result: Result, cluster: Cluster, nemesis: Nemesis, metronome: Me
         assert nemesis.server is not None
         found = replace(found, unquiet=nemesis.server.unquiet, kept=False)
         result.counts["failovers"] = len(found.unquiet)
-    result.problems += history.check(found)
+    result.problems += steering.check(found)
     result.problems += _left_to_others(found, calm_ms, metronome)
-    result.counts += _counts(found)
+    result.counts += _counts(found) + steering.counts
 
 
 def _running_again(

@@ -276,7 +276,7 @@ def test_the_folders_of_the_tests_are_those_that_there_are_and_the_commands_for_
     assert table == {path.parent.name for path in (ROOT / "tests").glob("*/*.py")}
     shell = "".join(text for language, text in BLOCKS if language == "shell")
     commands = re.findall(r"^python -m tests\.(\w+)", shell, re.MULTILINE)
-    assert commands == ["simulation", "chaos", "mutants"]
+    assert commands == ["simulation", "chaos", "chaos", "mutants"]
     assert all((ROOT / "tests" / name / "__main__.py").exists() for name in commands)
 
 
