@@ -67,7 +67,9 @@ class Job:
             self.text = text or self.own.describe()
             self.core.port.tell("rescheduled", job=self.name, error=f"{said}; the program says {self.own.describe()}")
             if self.begun:
-                self.core.await_slot(self, self.schedule.next_ms(store_ms))
+                latest_ms = self.schedule.latest_ms(store_ms) or LOWEST_MS
+                came = LOWEST_MS < changed_ms < latest_ms  # after the change, before this instance heard of it
+                self.core.await_slot(self, latest_ms if came else self.schedule.next_ms(store_ms))
         return max(changed_ms, store_ms if until_ms is None else until_ms) - 1
 
     def in_trouble(self, where: str, error: StoreError, slot_ms: int | None = None) -> None:

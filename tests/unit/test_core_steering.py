@@ -137,3 +137,12 @@ def test_one_trip_every_few_seconds_tells_an_idle_instance_the_clock_the_epoch_a
     world.advance(3_000)
     assert a.core.contact.clock.store_ms(a.boot_ms) == world.store_ms
     assert a.summary("store_error") == [("store_error", "reset")]
+
+
+def test_the_first_slot_of_a_new_schedule_runs_also_if_it_comes_before_anybody_has_heard() -> None:
+    world = World()
+    hearing(world, every=7)
+    world.advance(MINUTE_MS - 1)
+    world.store.reschedule("job", "every 1 min", by="ann")
+    world.advance(10_000)
+    assert world.store.get("job", from_ms(START_MS + MINUTE_MS)) is not None
