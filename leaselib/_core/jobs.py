@@ -109,6 +109,8 @@ class Want(Ask):
     def max_late_ms(self) -> int:
         """How long after its slot it may be claimed. One that came in time isn't late for having been put off."""
         options = self.job.options
+        if self.until_ms:
+            return max(options.max_late_ms, self.until_ms - self.slot_ms)
         put_off_ms = 2 * options.heartbeat_ms + PUT_OFF_MS if self.held else 0
         return (options.catch_up_ms if self.reason == "catch-up" else options.max_late_ms) + put_off_ms
 

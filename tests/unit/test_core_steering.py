@@ -146,3 +146,15 @@ def test_the_first_slot_of_a_new_schedule_runs_also_if_it_comes_before_anybody_h
     world.store.reschedule("job", "every 1 min", by="ann")
     world.advance(10_000)
     assert world.store.get("job", from_ms(START_MS + MINUTE_MS)) is not None
+
+
+def test_a_request_waits_for_a_worker_as_long_as_whoever_asked() -> None:
+    world = World()
+    world.instance(spec(every=10**9), spec("long", every=10**9), workers=Crew(1, news_ms=3_000))
+    world.work = lambda instance, attempt: Work(2 * MINUTE_MS)
+    for job in ("long", "job"):
+        world.advance(5_000)
+        act = _steering._act("run", "ann", "", slot_ms=world.now_ms, wanted_ms=world.now_ms + 10 * MINUTE_MS)
+        _steering._tell(world.store, job, act, 1)
+    world.advance(3 * MINUTE_MS)
+    assert [run.reason for run in world.store.runs("job")] == ["manual"]
