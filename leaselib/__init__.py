@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from leaselib._health import Health
 from leaselib._model import Attempt, ClaimAnswer, JobStatus, Pong, Run, Setting, Skip
+from leaselib._overview import JobView, overview
 from leaselib.context import RunContext
 from leaselib.errors import Aborted, ConfigurationError, LeaselibError, StoreError
 from leaselib.events import Event
@@ -29,9 +30,9 @@ if TYPE_CHECKING:
 
 __all__ = [
     "Aborted", "Act", "Attempt", "ClaimAnswer", "ConfigurationError", "Cron", "Event", "Every", "Finding", "Health",
-    "Instance", "Job", "JobStatus", "LeaselibError", "MemoryStore", "Pong", "PostgresStore", "RedisStore", "Run",
-    "RunContext", "RunningAttempt", "SQLiteStore", "Schedule", "Scheduler", "Setting", "Skip", "Store", "StoreError",
-    "open_store",
+    "Instance", "Job", "JobStatus", "JobView", "LeaselibError", "MemoryStore", "Pong", "PostgresStore",
+    "RedisStore", "Run", "RunContext", "RunningAttempt", "SQLiteStore", "Schedule", "Scheduler", "Setting", "Skip",
+    "Store", "StoreError", "open_store", "overview",
 ]  # fmt: skip
 __version__ = "0.1.0"
 _LATER = {"PostgresStore": "leaselib.stores.postgres", "RedisStore": "leaselib.stores.redis"}

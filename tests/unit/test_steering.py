@@ -12,12 +12,11 @@ from fix_cards import appear
 from fix_stores import ManualClock
 from fix_wait import until
 
-from leaselib import ConfigurationError, Every, MemoryStore, RunContext, Scheduler, StoreError
+from leaselib import ConfigurationError, Every, MemoryStore, RunContext, Scheduler, StoreError, overview
 from leaselib._alarms import find_overdue
 from leaselib._calls import Post
 from leaselib._checkpoints import result_text
 from leaselib._model import to_ms
-from leaselib._overview import overview
 from leaselib.testing import FakeContext
 
 NOW = datetime(2026, 3, 2, 12, tzinfo=timezone.utc)
