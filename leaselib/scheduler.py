@@ -410,11 +410,11 @@ class Scheduler:
         """Whether another instance lives that has the job."""
         return any(other.alive and name in other.jobs for other in self._store.instances() if other.name != runner)
 
-    def pause(self, name: str, *, until: datetime | None = None, why: str = "") -> None:
+    def pause(self, name: str | None = None, *, until: datetime | None = None, why: str = "") -> None:
         """Has no instance start the job's slots, until that time or until somebody resumes it. See Store.pause."""
         self._store.pause(name, until=until, why=why, by=self.runner)
 
-    def resume(self, name: str, *, why: str = "") -> None:
+    def resume(self, name: str | None = None, *, why: str = "") -> None:
         """Ends the pause. Slots that were due in it don't start any more."""
         self._store.resume(name, why=why, by=self.runner)
 

@@ -192,3 +192,10 @@ def test_an_overview_needs_nothing_but_the_store(store: MemoryStore) -> None:
     appear(store, "c", {"new": "every 1 h", "sync": "every 1 h"}, to_ms(NOW))
     new, _ = overview(store)
     assert (new.name, new.next, new.versions[0].instances) == ("new", NOW + timedelta(hours=1), ("a", "c", "b"))
+
+
+def test_a_scheduler_pauses_all_jobs(store: MemoryStore) -> None:
+    scheduler = Scheduler(store)
+    scheduler.pause()
+    scheduler.resume()
+    assert {act.verb for act in store.acts()} == {"pause", "resume"}
