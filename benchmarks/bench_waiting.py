@@ -1,6 +1,8 @@
 """What an instance costs while all of its jobs wait, on each store, and how many connections it has then and at work.
 
-python benchmarks/bench_waiting.py [--jobs 10000] [--seconds 10]
+python benchmarks/bench_waiting.py [--jobs 10000] [--seconds 150]
+
+That is long enough for what it does once a minute.
 """
 
 from __future__ import annotations
@@ -62,7 +64,7 @@ def main() -> None:
     """Prints a line for each store."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--jobs", type=int, default=10_000)
-    parser.add_argument("--seconds", type=float, default=10.0)
+    parser.add_argument("--seconds", type=float, default=150.0)
     options = parser.parse_args()
     for kind in BARE:
         with place(kind) as url:

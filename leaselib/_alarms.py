@@ -6,16 +6,18 @@ first on the store's board looks. `find_overdue` does so, on a thread of its own
 A job that no living instance has is told once, for the first slot that it misses, and not again until an instance has
 it. If its last instance was stopped in order, and others of that program (which have another of its jobs) go on, it was
 removed, and isn't told at all.
+
+Jobs that only wait cost next to nothing: each search leaves a notice, and the next looks at what was due since.
 """
 
 from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from datetime import datetime
-from functools import cache
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from leaselib import _clock
@@ -28,9 +30,11 @@ from leaselib.stores._records import soundest
 
 if TYPE_CHECKING:
     from leaselib._core import Core
+    from leaselib.errors import StoreError
     from leaselib.stores import Store
     from leaselib.stores._steering import Instance
 
+Notice = tuple[str, int, str]
 LATE_MS = 5_000
 """An instance that looks so much later than it was to has slept."""
 TIMEOUT_S = 10.0
@@ -39,6 +43,8 @@ AT_ONCE = 500
 GIVE_UP_MS, KEPT_MS = 60_000, 600_000
 """So long an instance looks at most; so long the board remembers a slot that was told, and the latest of each job for
 ever."""
+WHOLE_MS = 3_600_000
+"""So often all jobs are looked at, whatever was due."""
 
 
 class Watch(Recurring):
@@ -82,6 +88,7 @@ class Program:
         self.jobs, self.living = instances[0].jobs, sum(instance.alive for instance in instances)
         self.last = max(instances, key=lambda instance: instance.seen)
         self.since_ms = min(to_ms(instance.since) for instance in instances)
+        self.newest_ms = max(to_ms(instance.since) for instance in instances)
         self.living_ms = min((to_ms(one.since) for one in instances if one.alive), default=-LOWEST_MS)
         self.added_ms = min(cards.get(one.name, {}).get("added", to_ms(one.since)) for one in instances)
         self.as_one = replace(self.last, since=from_ms(self.since_ms), alive=self.living > 0)
@@ -91,25 +98,32 @@ def find_overdue(store: Store, go_on: Callable[[], bool]) -> Iterator[Overdue]:
     """Those that nobody has told yet. From then on they count as told."""
     spare = len(store._spare)
     try:
-        cards, told = store._ask_all([Board("instances"), Board("overdue")], TIMEOUT_S)
+        boards = [Board(kind) for kind in ("instances", "overdue", "searched", "acts")]
+        cards, told, searched, acts = store._ask_all(boards, TIMEOUT_S)
         notes = dict(soundest(lambda card: (card[0], json.loads(card[2])), cards))
         programs = [Program(together, notes) for together in programs_of(store.instances(timeout=TIMEOUT_S))]
         slots = soundest(lambda notice: (notice[0].split(" ", 1)[1], int(notice[0].split(" ")[0])), told)
         latest = dict(sorted(slots))  # that was told, by job
         names = sorted({job for program in programs for job in program.jobs})
-        for start in range(0, len(names), AT_ONCE):
+        now_ms, again = to_ms(store.now(timeout=TIMEOUT_S)), list[str]()
+        unsure = _unsure(searched, acts, programs, now_ms)
+        unsure = names if unsure is None else unsure
+        for start in range(0, len(unsure), AT_ONCE):
             if not go_on():
                 return
-            found = _look_at(store, names[start : start + AT_ONCE], programs, latest)
+            states = store._states(unsure[start : start + AT_ONCE], 1, TIMEOUT_S)
+            again += [job for job, its in states.items() if not isinstance(its, JobState) or "schedule" in its.notes]
+            found = _look_at(store, states, programs, latest, now_ms)
             posts = [Post("overdue", f"{each.slot_ms} {each.job}", "-") for each in found]
             before = store._ask_all(posts, TIMEOUT_S) if posts and go_on() else [True] * len(posts)
             yield from (each for each, known in zip(found, before, strict=True) if not known)
-        old_ms = to_ms(store.now(timeout=TIMEOUT_S)) - KEPT_MS
+        old_ms = now_ms - KEPT_MS
         kept = {f"{latest[job]} {job}" for job in names if job in latest}
         gone = [Post("overdue", name, "") for name, at_ms, _ in told if at_ms < old_ms and name not in kept]
-        gone += _left_behind(store, old_ms)
-        for start in range(0, len(gone), AT_ONCE):
-            store._ask_all(gone[start : start + AT_ONCE], TIMEOUT_S)
+        done = [Post("searched", "last", json.dumps([now_ms, again]))] if go_on() else []
+        posts = [*gone, *_left_behind(store, old_ms), *done]
+        for start in range(0, len(posts), AT_ONCE):
+            store._ask_all(posts[start : start + AT_ONCE], TIMEOUT_S)
     finally:
         with contextlib.suppress(IndexError):  # an instance keeps no connection for this
             while len(store._spare) > spare:
@@ -125,24 +139,43 @@ def _left_behind(store: Store, old_ms: int) -> list[Post]:
     return [Post("progress", name, "") for name in sorted(old)]
 
 
-def _look_at(store: Store, names: list[str], programs: list[Program], latest: dict[str, int]) -> list[Overdue]:
-    """Which of these jobs are overdue, and weren't told. Most have run, which little work shows."""
-    now = store.now(timeout=TIMEOUT_S)
+@lru_cache(maxsize=1_000)
+def _over_ms(text: str, at_ms: int) -> int:
+    schedule = read_schedule(text)
+    return (schedule and schedule.latest_ms(at_ms)) or LOWEST_MS
 
-    @cache
-    def due_ms(text: str, late_ms: int) -> int | None:
-        schedule = read_schedule(text)
-        return None if schedule is None else schedule.latest_ms(to_ms(now) - late_ms - GRACE_MS)
 
-    def has_run(state: JobState) -> bool:
-        having = [card for program in programs if (card := program.jobs.get(state.job)) is not None]
-        slots = [due_ms(card["schedule"], card.get("max_late_ms", DEFAULT_LATE_MS)) for card in having]
-        newest_ms = LOWEST_MS if state.newest is None else state.newest.slot_ms
-        return "schedule" not in state.notes and all(slot_ms is None or newest_ms >= slot_ms for slot_ms in slots)
+def _due_ms(card: Mapping[str, Any], now_ms: int) -> int:
+    """The job's latest slot whose time is over."""
+    return _over_ms(card["schedule"], now_ms - card.get("max_late_ms", DEFAULT_LATE_MS) - GRACE_MS)
 
-    states = store._states(names, 1, TIMEOUT_S)
-    suspects = [job for job, state in states.items() if isinstance(state, JobState) and not has_run(state)]
-    views = overview(store, suspects, [program.as_one for program in programs], now, timeout=TIMEOUT_S)
+
+def _unsure(searched: list[Notice], acts: list[Notice], programs: list[Program], now_ms: int) -> list[str] | None:
+    """The jobs that may have become overdue since the last search; None: any. Its notice names those whose slots their
+    cards don't tell, and those that couldn't be read.
+    """
+    changed_ms = max([0, *(at_ms for _, at_ms, _ in acts), *(program.newest_ms for program in programs)])
+    with contextlib.suppress(IndexError, ValueError, TypeError):  # there was none; and anybody may write anything
+        then_ms, again = json.loads(searched[0][2])
+        if max(changed_ms, now_ms - now_ms % WHOLE_MS) < then_ms <= now_ms:
+            named, cards = set(again), (pair for program in programs for pair in program.jobs.items())
+            return sorted({job for job, its in cards if job in named or _due_ms(its, now_ms) > _due_ms(its, then_ms)})
+    return None
+
+
+def _look_at(
+    store: Store, states: dict[str, JobState | StoreError], programs: list[Program], latest: dict[str, int], now_ms: int
+) -> list[Overdue]:
+    """Which of these jobs are overdue, and weren't told. Most have run or weren't due, which little work shows."""
+
+    def is_well(state: JobState) -> bool:
+        having = [program for program in programs if state.job in program.jobs]
+        due_ms = max(_due_ms(program.jobs[state.job], now_ms) for program in having)
+        ran = state.newest is not None and state.newest.slot_ms >= due_ms
+        return "schedule" not in state.notes and (ran or all(due_ms < program.since_ms for program in having))
+
+    suspects = [job for job, state in states.items() if isinstance(state, JobState) and not is_well(state)]
+    views = overview(store, suspects, [program.as_one for program in programs], from_ms(now_ms), timeout=TIMEOUT_S)
     found = []
     for view in views:
         having = [program for program in programs if view.name in program.jobs]

@@ -248,12 +248,33 @@ def test_jobs_that_run_are_asked_about_in_few_trips(place: Place, monkeypatch: p
     assert len(trips) <= 10
 
 
+def test_a_search_asks_only_about_what_was_due_since_the_last(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also by a schedule that somebody has set."""
+    jobs = {"waits": DAILY, "often": "every 10 min", "moved": DAILY}
+    asked, states = set[str](), place.store._states
+    monkeypatch.setattr(place.store, "_states", lambda jobs, *rest: asked.update(jobs) or states(jobs, *rest))
+
+    def search(minute: int) -> tuple[set[str], list[str]]:
+        place.at(0, minute)
+        place.seen("a", jobs)
+        asked.clear()
+        return asked, list(place.overdue())
+
+    place.seen("a", jobs)
+    assert search(2) == (set(jobs), [])
+    assert search(3) == (set(), [])
+    assert search(12) == ({"often"}, ["often 0:10:00"])
+    place.store.reschedule("moved", "every 15 min")
+    assert search(13) == (set(jobs), [])
+    assert search(17) == ({"moved"}, ["moved 0:15:00"])
+
+
 def test_who_is_to_stop_tells_nothing_more(place: Place) -> None:
     place.seen("a", {"job": HOURLY})
     place.at(2, 5)
     assert list(find_overdue(place.store, lambda: False)) == []
     go_on = iter([True, False])
-    assert list(find_overdue(place.store, lambda: next(go_on))) == []
+    assert list(find_overdue(place.store, lambda: next(go_on, False))) == []
     assert list(place.overdue()) == ["job 2:00:00"]
 
 
