@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from datetime import datetime
 from functools import lru_cache
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from leaselib import _clock
@@ -82,15 +83,18 @@ class Overdue(NamedTuple):
 
 
 class Program:
-    """The instances that have the same jobs. There are few, however many instances there are."""
+    """The instances that have the same jobs. There are few, however many instances there are.
 
-    def __init__(self, instances: list[Instance], cards: dict[str, dict[str, Any]]) -> None:
+    `added`: by when an instance started, when it got its last job.
+    """
+
+    def __init__(self, instances: list[Instance], added: dict[int, int]) -> None:
         self.jobs, self.living = instances[0].jobs, sum(instance.alive for instance in instances)
         self.last = max(instances, key=lambda instance: instance.seen)
         self.since_ms = min(to_ms(instance.since) for instance in instances)
         self.newest_ms = max(to_ms(instance.since) for instance in instances)
         self.living_ms = min((to_ms(one.since) for one in instances if one.alive), default=-LOWEST_MS)
-        self.added_ms = min(cards.get(one.name, {}).get("added", to_ms(one.since)) for one in instances)
+        self.added_ms = min(added.get(to_ms(one.since), to_ms(one.since)) for one in instances)
         self.as_one = replace(self.last, since=from_ms(self.since_ms), alive=self.living > 0)
 
 
@@ -100,8 +104,8 @@ def find_overdue(store: Store, go_on: Callable[[], bool]) -> Iterator[Overdue]:
     try:
         boards = [Board(kind) for kind in ("instances", "overdue", "searched", "acts")]
         cards, told, searched, acts = store._ask_all(boards, TIMEOUT_S)
-        notes = dict(soundest(lambda card: (card[0], json.loads(card[2])), cards))
-        programs = [Program(together, notes) for together in programs_of(store.instances(timeout=TIMEOUT_S))]
+        added = dict(soundest(lambda card: itemgetter("since", "added")(json.loads(card[2])), cards))
+        programs = [Program(together, added) for together in programs_of(store.instances(timeout=TIMEOUT_S))]
         slots = soundest(lambda notice: (notice[0].split(" ", 1)[1], int(notice[0].split(" ")[0])), told)
         latest = dict(sorted(slots))  # that was told, by job
         names = sorted({job for program in programs for job in program.jobs})

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from itertools import takewhile
 from typing import Any, NamedTuple
 
 from leaselib import _clock
@@ -192,8 +193,9 @@ def _overdue(
     newest = versions[0]  # which may have moved the schedule
     if slot_ms is None or (newest.stopped and now - newest.until > REMOVED):
         return None, None
+    since = min(version.since for version in takewhile(lambda version: version.schedule == newest.schedule, versions))
     # Nothing is due from before a pause ended, or a schedule was set or taken back.
-    known_ms = max([to_ms(newest.since), *notes.get("paused", [])[:1], *notes.get("schedule", [])[1:2]])
+    known_ms = max([to_ms(since), *notes.get("paused", [])[:1], *notes.get("schedule", [])[1:2]])
     skipped = status.skipped if status.skipped and status.skipped.reason != "late" else None  # no reason of the job's
     dealt_with = [to_ms(other.slot) for other in (skipped, status.last, *status.unfinished) if other]
     if slot_ms < known_ms or any(other >= slot_ms for other in dealt_with):

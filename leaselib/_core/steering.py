@@ -136,7 +136,9 @@ class Presence(Recurring):
         if self._about_jobs:
             return Post("code", self._digest, None if self._told == self._digest else self._text, MOST_VERSIONS)
         card = (core.crew.card or {}) | {"jobs": self._digest} | ({"ended": True} if core.stopping else {})
-        return Post("instances", core.runner, json.dumps(card), MOST_INSTANCES)
+        # One that comes back under the same name leaves what is known of the one before: which slots were due since.
+        key = f"{card.get('since')} {core.runner}"
+        return Post("instances", key, json.dumps(card | {"name": core.runner}), MOST_INSTANCES)
 
     def answered(self, core: Core, answer: bool, sent: int, now: int) -> None:  # noqa: ARG002
         if not self._about_jobs:

@@ -12,7 +12,7 @@ import json
 import socket
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
@@ -230,7 +230,10 @@ def instances(store: Store, *, timeout: float = TIMEOUT_S) -> list[Instance]:
     cards, versions = store._ask_all([Board("instances"), Board("code")], timeout)
     now_ms = to_ms(store.now(timeout=timeout))
     jobs = dict(soundest(lambda version: (version[0], json.loads(version[2])), versions))
-    return list(soundest(lambda card: _instance(card, now_ms, jobs), reversed(cards)))
+    found = list(soundest(lambda card: _instance(card, now_ms, jobs), reversed(cards)))
+    back = dict(sorted((one.name, one.since) for one in found))  # when one of each name started last
+    return [replace(one, alive=False) if back[one.name] > max(one.since, one.seen) else one for one in found]
+
 
 # ---- how it is done --------------------------------------------------------------------------------------------------
 
@@ -285,12 +288,12 @@ def _read_act(notice: tuple[str, int, str]) -> Act:
 
 
 def _instance(notice: tuple[str, int, str], now_ms: int, jobs: dict[str, Any]) -> Instance:
-    name, at_ms, text = notice
+    key, at_ms, text = notice
     card = json.loads(text)
     stopped = bool(card.get("ended"))
     alive = not stopped and now_ms - at_ms < 3 * SEEN_MS
     return Instance(
-        name, card["version"], card["workers"], from_ms(card["since"]), from_ms(at_ms), alive,
+        str(card.get("name", key)), card["version"], card["workers"], from_ms(card["since"]), from_ms(at_ms), alive,
         jobs.get(card["jobs"], {}), stopped,
     )  # fmt: skip
 

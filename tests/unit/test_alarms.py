@@ -16,10 +16,12 @@ from typing import Any
 import pytest
 from fix_cards import appear
 from fix_wait import until
+from harness import START_MS, Instance, World, spec
 
 from leaselib import Event, Every, MemoryStore, Scheduler, _alarms, _clock
 from leaselib._alarms import Overdue, Watch, find_overdue
 from leaselib._calls import Board, Post, Steer
+from leaselib._core import Crew
 from leaselib._model import from_ms, to_ms
 
 START = datetime(2026, 3, 2, tzinfo=timezone.utc)
@@ -150,13 +152,31 @@ def test_what_was_due_before_there_was_the_job_is_not(place: Place) -> None:
     assert list(place.overdue()) == ["moved 1 day, 6:00:00", "new 1 day, 6:00:00", "old 1 day, 6:00:00"]
 
 
-def test_a_slot_at_which_no_instance_was_there_is_told_by_the_next(place: Place) -> None:
+@pytest.mark.parametrize("options", [{}, {"lease_ms": 90_000}])
+def test_a_slot_at_which_no_instance_was_there_is_told_by_the_next(place: Place, options: dict[str, int]) -> None:
     place.seen("a", {"job": DAILY})
     place.at(5)
     place.seen("a", {"job": DAILY}, ended=True)
     place.at(7)
-    place.seen("b", {"job": DAILY})
+    place.seen("b", {"job": {"schedule": DAILY, **options}})
     assert place.overdue() == {"job 6:00:00": "no instance had the job then; one has it since 2026-03-02 07:00:00 UTC"}
+
+
+@pytest.mark.parametrize(("away_ms", "missed"), [(2_000, []), (4_000_000, [START_MS + 3_600_000])])
+def test_an_instance_that_is_back_under_its_name_tells_what_was_missed(away_ms: int, missed: list[int]) -> None:
+    world = World()
+
+    def start() -> Instance:
+        card = {"version": "1", "workers": 4, "since": world.now_ms}
+        instance = world.instance(spec(every=3_600), name="api-0", workers=Crew(4, card=card))
+        world.advance(2_000)
+        return instance
+
+    start().kill()
+    world.advance(away_ms)
+    start()
+    assert [(one.name, one.alive) for one in world.store.instances()] == [("api-0", True), ("api-0", False)]
+    assert [overdue.slot_ms for overdue in find_overdue(world.store, lambda: True)] == missed
 
 
 # ---- jobs that no instance has any more ------------------------------------------------------------------------------
