@@ -98,6 +98,8 @@ class Core:
         job.removed = True
         job.trouble.intersection_update(self.attempts)
         self._leave(job, now)
+        if len(self._slots) > 2 * len(self.jobs):  # each would keep its job, and its handler, until it is due
+            self._slots = sorted(entry for entry in self._slots if not entry[2].over)
 
     def _tell_of_jobs(self) -> None:
         for each in self.crew.cores[0].steering:

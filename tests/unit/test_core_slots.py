@@ -372,3 +372,15 @@ def test_an_idle_instance_hears_the_store_so_often_that_it_notices_an_outage_whi
     world.advance(3_600_000)
     gaps = [later.sent_ms - earlier.sent_ms for earlier, later in itertools.pairwise(world.calls)]
     assert max(gaps) <= lease * 500 + 1_000
+
+
+def test_jobs_that_are_removed_long_before_they_are_due_are_let_go():
+    world = World()
+    a = world.instance(spec(catch_up=0))
+    for number in range(200):
+        a.add(spec(f"job{number}", every=86_400, catch_up=0))
+        world.advance(1)
+        a.remove(f"job{number}")
+    assert len(a.core._slots) <= 2
+    world.advance(60_000)
+    assert [event.job for event in a.events("success")] == ["job"]
