@@ -353,6 +353,7 @@ class Engine:
                     self._idle.append(worker)
                 self.share(now)
         if worker.attempt is not None:
+            worker.failed = "leaselib met an error of its own, which it has logged", None  # if the next line raises
             worker.failed = self._call(worker.attempt) if started else (None, None)
         elif sent:
             self._travel(core, core.contact.runs, sent, worker)

@@ -157,6 +157,14 @@ def test_the_answer_to_another_claim_starts_nothing() -> None:
     assert it.names() == []
 
 
+def test_a_run_in_which_leaselib_itself_fails_is_no_success(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("leaselib._engine.describe", lambda error: 1 / 0)
+    with started(MemoryStore()) as it:
+        it.run(lambda: int("no number"))
+        until(lambda: len(it.events) == 2)
+        assert (it.names(), it.engine.internal_errors) == (["start", "failed"], 1)
+
+
 # ---- too few threads -----------------------------------------------------------------------------------------------
 
 
