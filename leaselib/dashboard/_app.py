@@ -10,7 +10,7 @@ import hashlib
 import logging
 import re
 from collections.abc import Callable, Iterable, Mapping
-from pathlib import Path
+from importlib import resources
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl
 
@@ -27,7 +27,7 @@ from leaselib.stores._base import UnusedError
 
 _log = logging.getLogger("leaselib.dashboard")
 ASSETS = {"style.css": "text/css", "live.js": "text/javascript", "icon.svg": "image/svg+xml"}
-FILES = {name: (Path(__file__).parent / name).read_bytes() for name in ASSETS}
+FILES = {name: (resources.files("leaselib.dashboard") / name).read_bytes() for name in ASSETS}
 VERSION = hashlib.sha256(b"".join(FILES.values())).hexdigest()[:12]
 MOST_BYTES = 16_384
 """Forms are smaller."""
