@@ -26,7 +26,7 @@ SECONDS = 20.0
 def test_no_rule_is_broken_under_faults_and_all_jobs_run_again_afterwards(
     store: str, effort: int, tmp_path: Path
 ) -> None:
-    """Four instances, five jobs, faults from one seed in the first two thirds of the time."""
+    """Four instances, nine jobs, faults from one seed in the first two thirds of the time."""
     result = drive.run(store, drive.DEFAULT_SEEDS[store], SECONDS * effort, tmp_path)
     print(result.summary)
     result.require()
