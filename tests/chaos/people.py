@@ -64,6 +64,9 @@ class People:
         if found.kept:
             problems += self._problems
             problems += [each for each in history.check(part(True)) if each.id != "S6"]  # cancelled before it began
+            for run in part(True).records:
+                if run.status == "success" and run.token not in (run.progress or ()):
+                    problems.append(history.Violation("run", f"{run} hasn't the progress of the attempt that ended it"))
             for run in self._cancelled:
                 starts = (f for f in found.facts if f["fact"] == "start" and f["job"] == NAME)
                 if any(f["slot"] == to_ms(run.slot) and f["attempt"] > run.attempt for f in starts):

@@ -163,6 +163,8 @@ def work(ctx: leaselib.RunContext, job: dict[str, Any], *, saves: bool = False) 
         ctx.check()
         number += 1
         note("effect", **who(ctx), at=began)
+        if job["name"] == "steered":  # of the chaos, where people look how far it is
+            ctx.progress(number, text=ctx.token)
         if saves:
             save(ctx, [ctx.attempt, number], flush=True)
         time.sleep(0.05)
