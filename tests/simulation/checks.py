@@ -284,6 +284,8 @@ BRANCHES = (
     "paused", "rescheduled", "skip paused", "failed cancelled", "last progress",
     "people hold-up", "people resume", "people cancel", "people reschedule", "people ask",
     "abandoned", "removed", "ctx.finish, commit", "ctx.finish, roll back",
+    "unconfirmed claim", "unconfirmed finish", "stale claim", "stale heartbeat", "stale look",
+    "refused by the old primary",
 )  # fmt: skip
 """Rare and less rare branches. A whole session of seeds must reach each of them."""
 

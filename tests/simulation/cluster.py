@@ -26,7 +26,8 @@ from leaselib.schedules import Every
 from leaselib.stores import _steering
 
 from .member import THAW_MS, Member
-from .plan import PEOPLE, RUNNER, WINDOWS, Fault, JobPlan, Plan, spec_of
+from .plan import PEOPLE, RUNNER, SPLIT, WINDOWS, Fault, JobPlan, Plan, spec_of
+from .split import OldPrimary
 from .store import SimulatedStore
 
 
@@ -41,6 +42,9 @@ class Cluster(World):
         unquiet: from when to when leases can't be relied on; see `history.History`.
         counts: how often each branch was reached, of those that are seen only while it runs.
         settled_index: how many decisions there were when the bounds of liveness began to hold.
+        old: the primary before `store`, while some instances still reach that one.
+        misled: the tokens whose heartbeat or release an old primary took. No replica is asked to confirm those, so such
+            a handler may go on beside its successor, and its checkpoint is lost: it is excused from S1, S17 and S21.
     """
 
     def __init__(self, plan: Plan) -> None:
@@ -56,6 +60,8 @@ class Cluster(World):
         self.handlers: set[str] = set()  # tokens
         self.asked: Counter[str] = Counter()  # by job: how many runs were asked for
         self.everyone: list[Member] = []  # also those that are gone
+        self.old: OldPrimary | None = None
+        self.misled: set[str] = set()
         self._stores = 0
         self._thaw = random.Random(f"{plan.seed}-thaw")
         self.store = self._new_store()
@@ -140,6 +146,8 @@ class Cluster(World):
                     continue
                 if attempt.inside:  # it may have ended its run itself
                     continue
+                if mine.token in self.misled:
+                    continue
                 if mine.token not in member.signals and not attempt.expired(member.boot_ms):
                     self.note("effect", member.name, mine, at=self.now_ms)
 
@@ -203,6 +211,8 @@ class Cluster(World):
         kind, who = fault.kind, self.instances.get(fault.who or "")
         if fault.for_ms and kind in WINDOWS:
             self.active.append(fault)
+            if kind == SPLIT:
+                self.old = OldPrimary(self, fault)
             self.at(self.now_ms + fault.for_ms, None, lambda: self._over(fault))
         elif kind == "failover":
             self._fail_over(fault)
@@ -266,6 +276,8 @@ class Cluster(World):
     def _over(self, fault: Fault) -> None:
         """The end of what lasted for a time."""
         self.active.remove(fault)
+        if fault.kind == SPLIT:
+            self.old = None
         since_ms = self.now_ms - START_MS + 1
         if fault.kind == "outage" and self.plan.calm_from(since_ms, since_ms + 1_000):
             first = len(self.calls)

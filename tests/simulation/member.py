@@ -149,7 +149,7 @@ class Member(Instance):
     def _note_saved(self, call: Call) -> None:
         """The store is known to have the checkpoint that went along."""
         attempt = self.core.attempts.get(call.token or "")
-        if attempt is not None and call.body.checkpoint is not None:
+        if attempt is not None and call.body.checkpoint is not None and call.token not in self.world.misled:
             self.world.note("saved", self.name, attempt.record, value=json.loads(call.body.checkpoint))
 
     def manual_if_it_can(self, job: str) -> None:

@@ -15,6 +15,7 @@ from harness import START_MS, Fate, Trip, away
 if TYPE_CHECKING:
     from .cluster import Cluster
     from .member import Member
+    from .split import OldPrimary
 
 LATENCY_MS = 12
 """A message travels for up to so long when nothing is wrong."""
@@ -58,7 +59,9 @@ class Sent:
     def _arrive(self, copy: int, back_ms: int | None) -> None:
         cluster = self._cluster
         frozen = cluster.faces("freeze-store")
-        if frozen is not None:
+        if cluster.old is not None and self._member.place in cluster.old.places:
+            self._arrive_at(cluster.old, copy, back_ms)
+        elif frozen is not None:
             thawed_ms = START_MS + frozen.at_ms + frozen.for_ms + 1
             cluster.at(thawed_ms + (back_ms or 0), None, lambda: self._arrive(copy, back_ms))
         elif cluster.faces("outage") is not None:
@@ -67,6 +70,14 @@ class Sent:
             self._fail(copy, back_ms, "out of memory")
         else:
             self._reply(copy, back_ms, cluster.store.trip([call.body for call in self._trip.calls], 1))
+
+    def _arrive_at(self, old: OldPrimary, copy: int, back_ms: int | None) -> None:
+        if self._trip.writes and self._cluster.now_ms >= old.refuses_ms:
+            self._cluster.counts["refused by the old primary"] += 1
+            self._fail(copy, back_ms, "not enough good replicas to write")
+        else:
+            answers, waited_ms = old.answer(self._trip)
+            self._reply(copy, None if back_ms is None else back_ms + waited_ms, answers)
 
 
 class Way:

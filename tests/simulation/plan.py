@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import random
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Any
 
 from changed import replace
@@ -33,6 +34,9 @@ INSTANCE_FAULTS = (
 )  # fmt: skip
 """`pause-after-win` begins as soon as the instance wins a claim. `remove` takes a job from an instance for a time."""
 FAULTS = STORE_FAULTS + INSTANCE_FAULTS
+SPLIT = "split"
+"""A failover after which some instances stay with the old primary, which takes writes for `amount` ms more. It is drawn
+by itself: one more kind in FAULTS would give every seed another history."""
 PEOPLE = ("hold-up", "resume", "cancel", "reschedule", "ask")
 """What people do to a job through the store, in one of five histories. These are no faults: nothing is lost by them."""
 LAST_FAULTS = ("die", "leave")
@@ -43,7 +47,7 @@ AHEAD_MS = 100_000
 """So long after its start a run may be trimmed that could be claimed for two seconds, and a bit."""
 AGES = ("store-step", "failover", "reset", "purge")
 """These change what a store takes for past."""
-WINDOWS = ("outage", "freeze-store", "refuse-writes", "cut", "drop-answers", "delay", "duplicate", "hold")
+WINDOWS = ("outage", "freeze-store", "refuse-writes", "cut", "drop-answers", "delay", "duplicate", "hold", SPLIT)
 """These last for a time; the others happen at an instant."""
 
 
@@ -115,7 +119,7 @@ class Plan:
 
         besides: kind and amount of one fault that doesn't count.
         """
-        there = self._on(since_ms, until_ms, {*FAULTS} - {"crash", "stop", "manual", "purge"})
+        there = self._on(since_ms, until_ms, {*FAULTS, SPLIT} - {"crash", "stop", "manual", "purge"})
         return len(there) == 0 if besides is None else [(fault.kind, fault.amount) for fault in there] == [besides]
 
     @property
@@ -131,7 +135,8 @@ class Plan:
 
     def away(self, since_ms: int, until_ms: int) -> bool:
         """Whether an instance may have been without the store between these."""
-        return bool(self._on(since_ms, until_ms, {"outage", "freeze-store", "refuse-writes", "cut", "drop-answers"}))
+        kinds = {"outage", "freeze-store", "refuse-writes", "cut", "drop-answers", SPLIT}
+        return bool(self._on(since_ms, until_ms, kinds))
 
     def _on(self, since_ms: int, until_ms: int, kinds: set[str]) -> list[Fault]:
         faults = [fault for fault in self.faults if fault.kind in kinds]
@@ -174,6 +179,7 @@ def plan(seed: int) -> Plan:
     elif seed % 8 == 6:
         made = _ran_ahead(made)
     made = _by_hand(made) if seed % 4 == 0 and 2 < count < CROWD else made
+    made = _split(made) if seed % 9 == 7 and not crowd else made
     return _with_people(made) if seed % 5 == 3 and not crowd else made
 
 
@@ -235,6 +241,18 @@ def _by_hand(made: Plan) -> Plan:
     at_ms = chance.randrange(500, 2_000) * len(jobs) - 1  # which job is run by hand follows from the time
     died = Fault("die", at_ms + 1_000, name)
     return replace(made, jobs=jobs, faults=tuple(sorted((*made.faults, Fault("manual", at_ms, name), died), key=_at)))
+
+
+def _split(made: Plan) -> Plan:
+    """The same with three failovers, one after the other, that leave the old primary reachable by some."""
+    chance = random.Random(f"split-{made.seed}")
+    lease_ms = max(round(job.options["lease"] * 1000) for job in made.jobs)
+    splits: list[Fault] = []
+    for at_ms, next_ms in pairwise([*sorted(chance.sample(range(500, made.calm_ms - 1, 2), 3)), made.calm_ms]):
+        for_ms = min(next_ms - at_ms - 1, chance.choice((lease_ms // 2, lease_ms, 2 * lease_ms, 5 * lease_ms)))
+        who = chance.choice((RUNNER, chance.choice(made.instances)))
+        splits.append(Fault(SPLIT, at_ms, who, for_ms, chance.choice((0, for_ms // 2, for_ms))))
+    return replace(made, faults=tuple(sorted((*made.faults, *splits), key=_at)))
 
 
 def _with_people(made: Plan) -> Plan:

@@ -71,6 +71,12 @@ class SimulatedStore(MemoryStore):
         """Everything that is stored: what a replica has that hears nothing more from here on."""
         return _copied(self._jobs)
 
+    def twin(self) -> SimulatedStore:
+        """Another server with all that this one has now, which tells nobody of its decisions."""
+        other = SimulatedStore(self._clock, self.epoch, lambda _: None, self.place)
+        other._jobs, other._board = self.snapshot(), {kind: dict(notices) for kind, notices in self._board.items()}
+        return other
+
     def restore(self, snapshot: dict[str, Any]) -> bool:
         """A failover: what was written after the snapshot is lost; what another failover lost since may be back.
 

@@ -25,10 +25,11 @@ from leaselib._core.contact import Contact
 from leaselib._core.jobs import Load
 from leaselib._model import JobMeta, Record, from_ms
 from leaselib._options import job_options
+from leaselib.stores.redis import _line
 from tests.mutants import mutant_patches
 
 from . import checks, pairs, runner, shown
-from .plan import FAULTS, LAST_FAULTS, PEOPLE, SLOTS, plan
+from .plan import FAULTS, LAST_FAULTS, PEOPLE, SLOTS, SPLIT, Fault, plan
 from .store import SimulatedStore
 
 FIRST = 10_000
@@ -58,7 +59,8 @@ def test_the_margin_and_a_heartbeats_time_out_are_drawn_by_every_branch_of_their
 
 def test_every_kind_of_fault_is_drawn() -> None:
     """None is left out for good."""
-    assert {fault.kind for seed in range(200) for fault in plan(seed).faults} == {*FAULTS, *LAST_FAULTS, *PEOPLE}
+    drawn = {fault.kind for seed in range(200) for fault in plan(seed).faults}
+    assert drawn == {*FAULTS, SPLIT, *LAST_FAULTS, *PEOPLE}
 
 
 def test_one_seed_gives_one_history_to_the_byte() -> None:
@@ -101,6 +103,17 @@ def test_a_failover_that_brings_back_what_an_earlier_one_lost_says_so() -> None:
         ("loss", "job", 0),
         ("loss", "job", 1),
     ]
+
+
+def test_both_sides_of_a_split_start_one_slot_unless_lines_wait_for_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
+    """And the invariants notice: a split excuses no second start, as a loss of data does."""
+    made = replace(pairs.base(), faults=(Fault(SPLIT, pairs.EVERY_MS - 500, "i0", for_ms=4_000, amount=2_000),))
+    cluster, problems = checks.run(made)
+    assert problems == []
+    assert cluster.counts["unconfirmed claim"]
+    assert cluster.counts["refused by the old primary"]
+    monkeypatch.setattr(_line, "_matters", _never)
+    assert any(name == "S2" and "two tokens for one attempt" in text for name, text in checks.run(made)[1])
 
 
 def _no_overlap(running: Any, now_ms: int) -> None:
