@@ -286,6 +286,21 @@ def test_a_malformed_record_stops_its_own_job_only(store: PostgresStore, damage:
     line.close()
 
 
+@pytest.mark.parametrize("damage", ["fence = -5", f"fence = {2**54}", "lease_ms = -5"])
+def test_a_takeover_does_not_overwrite_numbers_that_nobody_can_read(store: PostgresStore, damage: str) -> None:
+    """As on SQLite: its answer would show the next attempt alone, which is sound."""
+    slot = store.now().replace(microsecond=0)
+    store.claim("bad", slot, "t", "r")
+    store.release("bad", slot, "t")
+    with admin() as other:
+        other.execute(f"UPDATE {store.schema}.runs SET {damage} WHERE job = 'bad'".encode())
+    with pytest.raises(StoreError, match="malformed") as refused:
+        store.claim("bad", slot, "t2", "r", takeover_of=1)
+    assert (refused.value.job, refused.value.transient) == ("bad", False)
+    with pytest.raises(StoreError, match="malformed"):
+        store.get("bad", slot)
+
+
 def test_a_trigger_that_objects_is_quoted(store: PostgresStore) -> None:
     """In a permanent error that isn't too long; nothing was changed."""
     slot = store.now().replace(microsecond=0)

@@ -121,6 +121,25 @@ def test_malformed_records_are_the_trouble_of_their_job_alone(server: RedisServe
 
 
 @pytest.mark.system
+def test_a_takeover_does_not_overwrite_numbers_that_nobody_can_read(server: RedisServer) -> None:
+    """As on SQLite: its answer would show the next attempt alone, which is sound."""
+    store, admin = RedisStore(server.url()), server.client()
+    slot = store.now().replace(microsecond=0)
+    store.claim("bad", slot, "t", "r")
+    store.release("bad", slot, "t")
+    key, field = KEYS.runs("bad"), str(to_ms(slot))
+    record = str(admin.hget(key, field))
+    for how in ('{"fence": -5}', '{"fence": 1e17}', '{"fence": null}', '{"lease": -5}'):
+        admin.hset(key, field, spoilt(record, how))
+        before = admin.hgetall(key)
+        with pytest.raises(StoreError, match="malformed") as refused:
+            store.claim("bad", slot, "t2", "r", takeover_of=1)
+        assert (refused.value.job, refused.value.transient) == ("bad", False)
+        assert admin.hgetall(key) == before
+    store.close()
+
+
+@pytest.mark.system
 def test_ten_thousand_dead_runs_are_not_taken_for_malformed(server: RedisServer) -> None:
     """They are more than Lua hands to a function. Each claim ends a thousand."""
     store, admin = RedisStore(server.url()), server.client()

@@ -139,6 +139,13 @@ def test_a_malformed_run_is_an_error_that_names_its_job_and_changes_nothing(
         scene.restore()
 
 
+def test_a_takeover_does_not_overwrite_numbers_that_nobody_can_read(scene: Scene) -> None:
+    scene.store.release("running", SLOT, "token")
+    scene.tamper("running", "fence", "-5")
+    with pytest.raises(StoreError, match="malformed"):
+        scene.store.claim("running", SLOT, "other", "runner", takeover_of=1)
+
+
 def test_one_trip_carries_the_calls_of_sound_jobs_past_those_of_a_malformed_one(scene: Scene) -> None:
     scene.tamper("running", "lease_ms", "'x'")
     jobs = ("good", "running", "ended")

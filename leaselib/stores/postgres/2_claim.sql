@@ -250,7 +250,11 @@ BEGIN
         IF coalesce((v_skipped -> 0)::bigint = p_slot_ms, v_job.notes ? 'skipped') THEN    -- claimed earlier, or ahead
             UPDATE {schema}.jobs j SET notes = j.notes - 'skipped' WHERE j.namespace = p_namespace AND j.job = p_job;
         END IF;
-    WHEN 'next' THEN
+    WHEN 'next' THEN    -- what is overwritten here never reaches `sound` in _records.py
+        IF least(v_run.fence, v_run.lease_ms) < 0 OR greatest(v_run.fence, v_run.lease_ms) > 1::bigint << 53 THEN
+            RAISE data_corrupted USING MESSAGE = 'what is stored is malformed: the run of slot ' || p_slot_ms
+                || ' has fence ' || v_run.fence || ' and lease ' || v_run.lease_ms;
+        END IF;
         UPDATE {schema}.runs r SET
             attempt = r.attempt + 1, token = p_token, runner = c ->> 4, fence = v_fence,
             lease_ms = p_lease_ms, lease_end_ms = v_now_ms + p_lease_ms, released = false,

@@ -331,7 +331,10 @@ function ops.claim(runs, slots, slot, token, job, seen,
       lease = lease, lease_end = now + lease, released = false, reason = reason, started = now, ended = null,
       error = null, changed = true,
     }
-    if run then
+    if run then -- what is overwritten here never reaches `sound` in _records.py
+      if math.min(run.fence, run.lease) < 0 or math.max(run.fence, run.lease) > 2 ^ 53 then
+        error('the run of slot ' .. slot .. ' has fence ' .. run.fence .. ' and lease ' .. run.lease, 0)
+      end
       shown.attempt, shown.handovers = run.attempt + 1, run.handovers
       shown.reason = run.released and 'hand-over' or 'takeover'
       write[field .. ':past'] = logged(call('HGET', runs, field .. ':past'), run)
