@@ -29,7 +29,7 @@ from leaselib.stores.redis import _line
 from tests.mutants import mutant_patches
 
 from . import checks, pairs, runner, shown
-from .plan import FAULTS, LAST_FAULTS, PEOPLE, SLOTS, SPLIT, Fault, plan
+from .plan import FAULTS, LAST_FAULTS, PEOPLE, SLOTS, SPLIT, Fault, Plan, plan
 from .store import SimulatedStore
 
 FIRST = 10_000
@@ -336,6 +336,27 @@ MUTANTS: dict[str, tuple[list[tuple[Any, str, Any]], set[str]]] = {
         [_wrapped(Contact, "reached", _back_at_once), (contact, "Ping", lambda write, job: Ping(job=job))], {"S29"}
     ),
 }
+SHOWN_BY: dict[str, tuple[int, list[int]]] = {
+    "a local time has a run for each version of the time zone data": (6, [3]),
+    "refused slots are forgotten": (42, [12]),
+    "a job stands still until time has passed what ran ahead": (6, [1, 13]),
+    "handlers aren't told that trust has ended": (6, [9]),
+    "a handler that hangs keeps its run": (48, []),
+    "a handler starts late": (13, [12]),
+    "missed slots are caught up right before the next": (10, [0, 4, 8, 9, 10, 11]),
+    "backups that never look": (44, [2]),
+    "backups are impatient after an outage": (38, [12]),
+    "steps of the clock aren't noticed": (5, [4]),
+    "claims don't care for pauses": (3, [1]),
+    "claims don't care for schedules": (18, [9, 10, 12]),
+    "a pause doesn't end": (3, [5]),
+    "cancelled runs are taken over": (258, [10, 13, 19]),
+    "each instance heeds a request": (13, [3]),
+    "handlers aren't told that they were cancelled": (3, [3, 16]),
+    "any answer ends any trouble": (3, [4]),
+}
+"""A seed, and those of its faults, that are tried first; `pytest -rP` prints them. The other mistakes show in the first
+few seeds, and are shrunk from all their faults."""
 
 
 def test_each_invariant_has_a_mutant_of_the_product_that_is_caught_under_its_name() -> None:
@@ -355,17 +376,23 @@ def test_wrong_decisions_are_caught_and_shrunk(name: str, monkeypatch: pytest.Mo
     patches, wanted = MUTANTS[name]
     for where, what, instead in patches:
         monkeypatch.setattr(where, what, instead)
-    seed = _first(lambda found: bool(found & wanted))
-    judge: Callable[..., set[str]] = lambda made: runner.broken(made) & wanted  # noqa: E731
-    made, kept = runner.shrunk(plan(seed), judge)
+    judged: dict[tuple[int, tuple[Fault, ...]], set[str]] = {}
+
+    def judge(made: Plan) -> set[str]:
+        key = made.seed, made.faults
+        if key not in judged:
+            judged[key] = runner.broken(made) & wanted
+        return judged[key]
+
+    seed, faults = SHOWN_BY.get(name, (0, []))
+    found = next(filter(judge, map(plan, (seed, *range(300)))), None)
+    assert found is not None, "no seed showed it"
+    fewer = found.keeping([index for index in faults if index < len(found.faults)])
+    if name in SHOWN_BY and judge(fewer):
+        found = fewer
+    made, kept = runner.shrunk(found, judge)
+    print(f"for SHOWN_BY: {made.seed}, {[plan(made.seed).faults.index(fault) for fault in made.faults]}")
     assert judge(made)
-    assert judge(plan(seed).keeping(kept))
+    assert runner.broken(found.keeping(kept)) & wanted, "it doesn't replay"
     for index in range(len(kept)):
-        assert not judge(plan(seed).keeping(kept[:index] + kept[index + 1 :])), "it could be shrunk further"
-
-
-def _first(wrong: Callable[[set[str]], bool]) -> int:
-    for seed in range(300):
-        if wrong(runner.broken(plan(seed))):
-            return seed
-    pytest.fail("no seed showed it")
+        assert not judge(found.keeping(kept[:index] + kept[index + 1 :])), "it could be shrunk further"
