@@ -167,6 +167,7 @@ def left_alone(cluster: Cluster) -> Iterator[Problem]:
     offset_ms, plan = cluster.store_offset_ms, cluster.plan
     allowed_ms = {job.name: round(2_000 * job.options["heartbeat"]) + EPSILON_MS for job in plan.jobs}
     since_ms, told = START_MS + plan.settled_ms + offset_ms, _told_of(cluster)
+    hung = {(it, e.token) for it in cluster.everyone for _, e in it.told if (e.name, e.reason) == ("lost", "timeout")}
 
     def late(record: Record, over_ms: int, decided_ms: int) -> bool:
         within_ms = allowed_ms[record.job]
@@ -176,6 +177,7 @@ def left_alone(cluster: Cluster) -> Iterator[Problem]:
             and any(
                 member.had_a_worker(max(over_ms, first_ms) - offset_ms, decided_ms - offset_ms, within_ms)
                 for member, first_ms in told.get((record.job, record.slot_ms), ())
+                if (member, record.token) not in hung  # nobody starts a run again beside its own handler that hangs
             )
         )
 

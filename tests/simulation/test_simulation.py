@@ -43,6 +43,11 @@ def test_every_invariant_holds_in_a_history(seed: int) -> None:
     assert not result.problems, runner.report(result)
 
 
+def test_the_last_instance_need_not_take_over_from_its_own_handler_that_hangs() -> None:
+    """It had watched that run before it took it over, so L2 took it for a backup."""
+    assert runner.one(3931).problems == []
+
+
 def test_a_history_has_two_hundred_slots_or_more() -> None:
     """Over all its jobs."""
     for seed in range(50):
