@@ -26,7 +26,7 @@ def files(tmp_path: Path) -> Iterator[list[int]]:
 
 
 def test_who_comes_later_writes_as_soon_as_the_others_have(files: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_line, "MOST_ASKED", 100_000)
+    monkeypatch.setattr(_line, "MOST_ASKED_S", 50)
     asked, came = threading.Semaphore(0), list[int]()
     pause = _line._pause
 
@@ -55,8 +55,12 @@ def test_who_comes_later_writes_as_soon_as_the_others_have(files: list[int], mon
 
 def test_nobody_waits_long_for_a_program_that_is_frozen(files: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
     pauses: list[float] = []
+    eager: list[float] = []
     monkeypatch.setattr(_line, "_pause", pauses.append)
+    monkeypatch.setattr(os, "sched_yield", lambda: eager.append(0.00001))
+    monkeypatch.setattr(_line, "_now_s", lambda: sum(pauses) + sum(eager))
     await_turn(files[0])
     assert pauses == []
     await_turn(files[1])
-    assert sum(pauses) == pytest.approx(0.1)
+    assert _line._now_s() == pytest.approx(0.1, abs=0.003)
+    assert 0 < sum(eager) < sum(pauses) / 5, "it mostly leaves the processor to others"

@@ -40,9 +40,10 @@ if TYPE_CHECKING:
 
 MOST_HELD_S = 0.025
 """A trip that takes longer is divided into several transactions: heartbeats and other programs come between."""
-ASK_S, MOST_ASKED = 0.0005, 200
-"""Who writes asks again after so long whether it is this program's turn, and so many times: a program that keeps the
-others waiting for longer is frozen, or writes more than an instance does."""
+EAGER_S, ASK_S, MOST_ASKED_S = 0.0003, 0.002, 0.1
+"""Who writes asks for this program's turn again and again for as long as a short write takes, since to wake up takes as
+long; then pauses; and so for so long in all: a program that keeps the others waiting for longer is frozen, or writes
+more than an instance does."""
 LEAST_PAUSE_S, MOST_PAUSE_S, PATIENCE_S2 = 0.001, 0.020, 0.0004
 """Who finds the file locked asks again after a random time, up to the last number divided by the time waited so far."""
 SLOW_S, LEFT_PART, MOST_LEFT_S = 0.005, 1 / 16, 0.005
@@ -62,12 +63,17 @@ def _pause(seconds: float) -> None:
 def await_turn(wal: int) -> None:
     """Waits until no other program writes, or for a while. `wal`: the file's -wal, or -1 on Windows."""
     if sys.platform != "win32":
-        for _ in range(MOST_ASKED):
+        began_s = woke_s = _now_s()
+        while woke_s - began_s < MOST_ASKED_S:
             try:
                 flock(wal, LOCK_EX | LOCK_NB)
                 break
             except BlockingIOError:
-                _pause(ASK_S)
+                if _now_s() - woke_s < EAGER_S:
+                    os.sched_yield()
+                else:
+                    _pause(ASK_S)
+                    woke_s = _now_s()
             except OSError:  # not every file system has such locks
                 break
 
