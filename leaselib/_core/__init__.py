@@ -16,6 +16,7 @@ A slot's way, from its due time to its handler and back:
 | `slots` | has `Core`: which slot of which job is due, which claims are made, and what their answers mean |
 | `backups` | which runs of others nobody is at work on any more |
 | `attempts` | what becomes of a won run: heartbeats, its own deadline, its last word |
+| `steering` | what people's acts on the board mean here, and what this instance tells of itself |
 | `contact` | whether the store can be reached, what time it is there, and what waits on each lane |
 
 Every method is told the time: `now`, in milliseconds on the boot clock. What is to be done goes out through a `Port`.
