@@ -95,7 +95,7 @@ def test_a_win_stands_if_the_set_of_jobs_is_out_of_reach(
     job = job_on(cluster, other)
     home.client().set(KEYS.jobs, "no set")
     run = win(store, slot, job)
-    assert "could not be added to the set of jobs" in caplog.text
+    assert "the set of jobs could not be changed" in caplog.text
     with pytest.raises(StoreError, match="WRONGTYPE"):
         store.jobs()
     home.client().delete(KEYS.jobs)
