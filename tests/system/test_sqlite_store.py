@@ -160,7 +160,7 @@ def _slow_writer(pipe: Connection, path: str, seconds: float, each_s: float) -> 
 def test_eight_processes_whose_writes_take_long_take_turns(path: Path) -> None:
     """Whoever had waited for a second asked more seldom than the others, and waited on, up to any time-out."""
     with ExitStack() as stack:
-        pipes = [stack.enter_context(child(_slow_writer, str(path), 3.0, 0.04))[0] for _ in range(8)]
+        pipes = [stack.enter_context(child(_slow_writer, str(path), 6.0, 0.04))[0] for _ in range(8)]
         for pipe in pipes:
             assert answer(pipe) == "ready"
         for pipe in pipes:

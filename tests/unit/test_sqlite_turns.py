@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import os
+import sqlite3
 import sys
 import threading
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from leaselib import SQLiteStore
 from leaselib.stores.sqlite import _line
 from leaselib.stores.sqlite._line import await_turn, end_turn
 
@@ -64,3 +67,21 @@ def test_nobody_waits_long_for_a_program_that_is_frozen(files: list[int], monkey
     await_turn(files[1])
     assert _line._now_s() == pytest.approx(0.1, abs=0.003)
     assert 0 < sum(eager) < sum(pauses) / 5, "it mostly leaves the processor to others"
+
+
+def test_who_found_the_file_locked_waits_for_no_turn_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Turns go by chance: on a slow disk some programs waited three times as long as others."""
+    path, turns, pauses = tmp_path / "jobs.db", [], []
+    with closing(SQLiteStore(path)) as store, closing(sqlite3.connect(path, isolation_level=None)) as other:
+
+        def pause(seconds: float) -> None:
+            pauses.append(seconds)
+            if len(pauses) == 5:
+                other.execute("ROLLBACK")
+
+        store.ping()
+        other.execute("BEGIN IMMEDIATE")
+        monkeypatch.setattr(_line, "await_turn", turns.append)
+        monkeypatch.setattr(_line, "_pause", pause)
+        store.probe()
+    assert (len(turns), len(pauses)) == (1, 5)

@@ -123,11 +123,11 @@ class SQLiteLine:
 
     def _carry(self, calls: Sequence[Call], end_s: float, *, write: bool) -> list[Answer | StoreError]:
         """Carries these calls, or the first of them, in one transaction, as soon as the file is free."""
-        began_s = _now_s()
+        began_s, first = _now_s(), True
         while True:
             try:
                 with self._in_use:
-                    return self._transaction(calls, write)
+                    return self._transaction(calls, write, first)
             except sqlite3.Error as error:
                 now_s = _now_s()
                 if not str(error).startswith(LOCKED):
@@ -136,16 +136,17 @@ class SQLiteLine:
                     # Perhaps a handler lost a connection amid a transaction; since Python 3.11 nothing else closes it.
                     gc.collect()
                     raise
-            waited_s = now_s - began_s
+            waited_s, first = now_s - began_s, False
             most_s = max(LEAST_PAUSE_S, min(MOST_PAUSE_S, PATIENCE_S2 / max(waited_s, 1e-9)))
             _pause(min(end_s - now_s, _random.SYSTEM.uniform(0, most_s)))
 
-    def _transaction(self, calls: Sequence[Call], write: bool) -> list[Answer | StoreError]:
+    def _transaction(self, calls: Sequence[Call], write: bool, first: bool) -> list[Answer | StoreError]:
+        """Only a `first` try waits for its turn, which goes by chance; from then on who has waited longer is ahead."""
         store = self._store
         opened = self._opened = self._opened or open_file(store)
         raw = opened.raw
         try:
-            if write:
+            if write and first:
                 await_turn(opened.wal)
             raw.execute("BEGIN IMMEDIATE" if write else "BEGIN")
             if file_id(store.path) == opened.file:
@@ -161,7 +162,7 @@ class SQLiteLine:
                 end_turn(opened.wal)
             raise
         self._let_go()  # the file was deleted or replaced: on with what is there now
-        return self._transaction(calls, write)
+        return self._transaction(calls, write, first)
 
     def _carried(self, opened: Opened, calls: Sequence[Call], write: bool) -> list[Answer | StoreError]:
         """What a transaction is for, and its end."""
