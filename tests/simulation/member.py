@@ -43,7 +43,7 @@ class Member(Instance):
         busy: since when it has had a free worker and a store, or not, as (the world's time, whether it has both); the
             first is its start.
         yes_ms: token: when the store's last yes to its claim or heartbeat was heard, in the world's time.
-        pinged_ms: when it last asked the store for the time, in the world's.
+        pinged_ms: whenever it asked the store for the time, in the world's.
         pauses_until_ms: it is paused as soon as a claim of its is won, until then in the world's time.
     """
 
@@ -64,7 +64,7 @@ class Member(Instance):
         self.busy: list[tuple[int, bool]] = [(cluster.now_ms, True)]
         self.pauses_until_ms = 0
         self.yes_ms: dict[str, int] = {}
-        self.pinged_ms = 0
+        self.pinged_ms: list[int] = []
         self._caught_up: set[str | None] = set()  # the tokens of claims of missed slots
         self._net = random.Random(f"{plan.seed}-net-{self.name}")
 
@@ -131,7 +131,7 @@ class Member(Instance):
 
         def judge() -> None:
             if contact.since_ms is None and not self.dead and not self.core.stopping:
-                asked_ms = self.pinged_ms if self.pinged_ms >= stepped_ms else until_ms
+                asked_ms = next((at_ms for at_ms in self.pinged_ms if at_ms >= stepped_ms), until_ms)
                 what = f"{self.name} asked for the time after its clock was stepped by {ms} ms, if at all,"
                 world.blame(liveness.soon("L11", what, stepped_ms, asked_ms, liveness.NOTICE_MS))
 
@@ -165,7 +165,7 @@ class Member(Instance):
         cluster, sent_ms = self.world, self.boot_ms
         for call in trip.calls:
             if call.kind in ("ping", "probe"):
-                self.pinged_ms = cluster.now_ms
+                self.pinged_ms.append(cluster.now_ms)
             elif call.kind == "heartbeat":
                 self._judge_renewal(self.core.attempts[call.token or ""])
             elif call.kind == "finish" and call.body.words:
