@@ -107,13 +107,13 @@ def test_malformed_records_are_the_trouble_of_their_job_alone(server: RedisServe
         States(("good",)), Heartbeat("good", slot_ms, "token", 30_000), Finish("good", slot_ms, "token", "success"),
     ]  # fmt: skip
     answers = store.line().trip(calls, 5)
+    assert answers[7:] == [True, True]
     assert answers[5][0].unfinished == answers[6][0].unfinished
     for answer in [*answers[:5], answers[5][1]]:
         assert isinstance(answer, StoreError)
         assert (answer.job, answer.transient) == ("bad", False)
         assert "purge --force" in str(answer)
     assert [run.job for run in answers[6][0].unfinished] == ["good"]
-    assert answers[7:] == [True, True]
     assert admin.hgetall(KEYS.runs("bad")) == before
     assert store.purge("bad", force=True) == 1
     assert store.claim("bad", now, "t3", "r").outcome == "superseded"

@@ -260,6 +260,7 @@ def test_a_silence_begins_when_the_store_was_last_heard_not_when_somebody_asked_
     world.mend()
     world.advance(20_000)
     assert a.events("lost") == b.events("interrupted") == []
+    assert b.core.contact._silence_ms >= 20_500
 
 
 @pytest.mark.parametrize("heartbeat", [5, 14])

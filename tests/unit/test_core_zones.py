@@ -58,7 +58,9 @@ def test_a_run_longer_than_its_interval_goes_on_after_a_restart(catch_up: int, o
     world.advance(1_000)
     a.kill()
     world.instance(job, name="z")
-    world.advance(40_000)
+    world.advance(1_000)
+    assert world.store.get("job", first).attempt == 2, "at its start, not when it first looks for dead runs"
+    world.advance(39_000)
     run = world.store.get("job", first)
     assert run is not None
     assert (run.attempt, run.reason, run.status) == (2, "hand-over", "running")

@@ -12,6 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 from fix_stores import ManualClock
+from history import liveness
 
 from leaselib import _clock, _random
 from leaselib._calls import Finish, Get, Heartbeat
@@ -129,6 +130,7 @@ def test_who_waits_for_the_file_asks_the_more_often_the_longer_it_has_waited(sto
     with pytest.raises(StoreError, match="database is locked"):
         store.purge("job", timeout=0.9)
     other.close()
+    assert liveness.waits([round(pause * 1000) for pause in clock.pauses], most_ms=20, usual_ms=20) == []
     assert clock.pauses[:-1] == sorted(clock.pauses[:-1], reverse=True)
     assert clock.pauses[0] == _line.MOST_PAUSE_S
     assert clock.pauses[-2] == _line.LEAST_PAUSE_S
