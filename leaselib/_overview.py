@@ -79,6 +79,7 @@ class JobView:
     paused: Setting | None
     rescheduled: Setting | None
     error: str | None
+    steered_ms: int  # when its last pause ends or ended, or a schedule was set or taken back; 0 if never
 
 
 class Clock(NamedTuple):
@@ -135,6 +136,7 @@ def _view(
     status: JobStatus, notes: Notes, programs: list[list[Instance]], progress: dict[str, tuple[int, str]], now: datetime
 ) -> JobView:
     versions = _versions(status.job, programs)
+    steered_ms = max(notes.get("paused", [0])[0] or 0, notes.get("schedule", [0, 0])[1])
     text = status.rescheduled.schedule if status.rescheduled else versions[0].schedule if versions else None
     schedule, next_slot, overdue, since = read_schedule(text), None, None, None
     if schedule is not None and not (status.paused and status.paused.until is None):
@@ -143,11 +145,11 @@ def _view(
             next_ms = schedule.next_ms(to_ms(now) if until is None else to_ms(until) - 1)
             next_slot = None if next_ms is None else from_ms(next_ms)
         if versions and not status.paused:
-            overdue, since = _overdue(status, notes, schedule, versions, now)
+            overdue, since = _overdue(status, steered_ms, schedule, versions, now)
     told = soundest(lambda run: (run.slot, _progress(run, progress, now)), status.unfinished)
     return JobView(
         status.job, text, next_slot, overdue, since, versions, status.last, status.unfinished, dict(told),
-        dict(status.counts), status.skipped, status.paused, status.rescheduled, status.error,
+        dict(status.counts), status.skipped, status.paused, status.rescheduled, status.error, steered_ms,
     )  # fmt: skip
 
 
@@ -185,7 +187,7 @@ def read_schedule(text: str | None) -> Schedule | None:
 
 
 def _overdue(
-    status: JobStatus, notes: Notes, schedule: Schedule, versions: tuple[Version, ...], now: datetime
+    status: JobStatus, steered_ms: int, schedule: Schedule, versions: tuple[Version, ...], now: datetime
 ) -> tuple[datetime, datetime] | tuple[None, None]:
     """The latest slot whose time is over, and the first, if nothing became of them though instances had the job."""
     late_ms = max(version.options.get("max_late_ms", DEFAULT_LATE_MS) for version in versions)
@@ -195,7 +197,7 @@ def _overdue(
         return None, None
     since = min(version.since for version in takewhile(lambda version: version.schedule == newest.schedule, versions))
     # Nothing is due from before a pause ended, or a schedule was set or taken back.
-    known_ms = max([to_ms(since), *notes.get("paused", [])[:1], *notes.get("schedule", [])[1:2]])
+    known_ms = max(to_ms(since), steered_ms)
     skipped = status.skipped if status.skipped and status.skipped.reason != "late" else None  # no reason of the job's
     dealt_with = [to_ms(other.slot) for other in (skipped, status.last, *status.unfinished) if other]
     if slot_ms < known_ms or any(other >= slot_ms for other in dealt_with):

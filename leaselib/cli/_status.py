@@ -122,7 +122,7 @@ def _figures(state: State, *, tokens: bool) -> dict[str, Any]:
     told = [
         {
             "job": job.name,
-            **{name: value for name, value in fields(job).items() if name not in ("name", "progress")},
+            **{name: value for name, value in fields(job).items() if name not in ("name", "progress", "steered_ms")},
             "last": job.last and run_json(job.last, clock.now, job.progress.get(job.last.slot), tokens=tokens),
             "unfinished": [
                 run_json(run, clock.now, job.progress.get(run.slot), tokens=tokens) for run in job.unfinished

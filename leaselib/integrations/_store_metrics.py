@@ -17,7 +17,7 @@ from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from leaselib import ConfigurationError, Instance, Run, Store, StoreError, _clock, _threads
-from leaselib._model import JobState, from_ms
+from leaselib._model import from_ms
 from leaselib._overview import JobView, job_names, overview, recent
 from leaselib.schedules import schedule_of
 
@@ -102,7 +102,6 @@ def _look(store: Store, timeout: float) -> Iterator[Sample]:
     now, instances = store.now(timeout=timeout), store.instances(timeout=timeout)
     yield "leaselib_instances", None, sum(instance.alive for instance in instances)
     names = job_names(store, instances, timeout=timeout)
-    steered = dict(_steered(store, names, timeout))
     jobs = overview(store, names, instances, now, timeout=timeout)
     successes = _last_successes(store, jobs, timeout)
     for job in jobs:
@@ -113,16 +112,9 @@ def _look(store: Store, timeout: float) -> Iterator[Sample]:
             yield "leaselib_job_last_success_timestamp_seconds", job.name, success.ended_at.timestamp()
         if job.versions and not _is_dropped(job.name, instances):
             yield "leaselib_job_overdue", job.name, job.overdue is not None
-            due = None if job.paused else _success_due(job, success, steered.get(job.name, 0))
+            due = None if job.paused else _success_due(job, success)
             if due is not None:
                 yield "leaselib_job_success_due_timestamp_seconds", job.name, due
-
-
-def _steered(store: Store, names: list[str], timeout: float) -> Iterator[tuple[str, int]]:
-    """When each job's last pause ended, or a schedule was set or taken back, in milliseconds; 0 if never."""
-    for name, state in store._states(names, 0, timeout).items():
-        if isinstance(state, JobState):
-            yield name, max(state.notes.get("paused", [0])[0] or 0, state.notes.get("schedule", [0, 0])[1])
 
 
 def _is_dropped(job: str, instances: list[Instance]) -> bool:
@@ -148,11 +140,11 @@ def _last_successes(store: Store, jobs: list[JobView], timeout: float) -> dict[s
     return found
 
 
-def _success_due(job: JobView, success: Run | None, steered_ms: int) -> float | None:
+def _success_due(job: JobView, success: Run | None) -> float | None:
     """When the second slot after the last success has had as long as that one took. Counts from when the job was there,
     had its schedule and wasn't paused, if that was later.
     """
-    slot, took = max(job.versions[0].since, from_ms(steered_ms)), 0.0
+    slot, took = max(job.versions[0].since, from_ms(job.steered_ms)), 0.0
     if success is not None and success.ended_at is not None and success.slot > slot:
         slot, took = success.slot, (success.ended_at - success.slot).total_seconds()
     with suppress(ConfigurationError, OverflowError):  # a schedule of the program's own, or one without such slots
