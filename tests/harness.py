@@ -17,6 +17,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from leaselib import _calls
 from leaselib._calls import READS, Ping, States
 from leaselib._core import Ask, Attempt, Core, Crew, Job, Lane, Want
 from leaselib._model import ClaimRequest, Record, Run, from_ms
@@ -27,6 +28,23 @@ from leaselib.stores import MemoryStore
 
 START_MS = 1_699_999_200_000
 """The world begins at a whole hour."""
+REQUEST_KINDS = {
+    ClaimRequest: "claim",
+    _calls.Heartbeat: "heartbeat",
+    _calls.Finish: "finish",
+    _calls.Release: "release",
+    _calls.Get: "get",
+    _calls.Runs: "runs",
+    _calls.Jobs: "jobs",
+    _calls.Purge: "purge",
+    _calls.Ping: "ping",
+    _calls.Look: "look",
+    _calls.Cancel: "cancel",
+    _calls.Steer: "steer",
+    _calls.Post: "post",
+    _calls.Board: "board",
+    _calls.States: "states",
+}
 
 
 class SeededChance:
@@ -476,7 +494,7 @@ class Instance:
             self._send(trip, lambda found: self._turn(lane, out, found, sent_boot_ms))
 
     def _call(self, body: Any) -> Call:
-        kind = "claim" if isinstance(body, ClaimRequest) else type(body).__name__.lower()
+        kind = REQUEST_KINDS[type(body)]
         if isinstance(body, Ping) and body.write:
             kind = "probe"
         return Call(self.name, kind, getattr(body, "job", ""), getattr(body, "token", None), self.world.now_ms, body)

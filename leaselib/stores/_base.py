@@ -33,6 +33,16 @@ STATES, COUNTED = 50, 100
 """So many jobs are asked about in one trip, as Redis serves nobody else meanwhile; so many of a job's newest runs are
 counted."""
 
+LEGACY_HOOKS: dict[type, str] = {
+    _calls.Heartbeat: "_heartbeat",
+    _calls.Finish: "_finish",
+    _calls.Release: "_release",
+    _calls.Get: "_get",
+    _calls.Runs: "_runs",
+    _calls.Purge: "_purge",
+}
+"""The methods that a custom store written for 0.1.0 implements. Their names must never change."""
+
 
 class UnusedError(StoreError):
     """The place is there, but nobody has used it yet: what leaselib keeps there is still to be made."""
@@ -99,7 +109,7 @@ class OneByOne:
         if isinstance(call, _calls.Steer | _calls.Cancel):
             raise StoreError(f"{type(self._store).__name__} can't be steered: it is for versions before that")
         given = call[:5] if isinstance(call, _calls.Finish) else call
-        return getattr(self._store, f"_{type(call).__name__.lower()}")(*given, timeout)
+        return getattr(self._store, LEGACY_HOOKS[type(call)])(*given, timeout)
 
     def _state(self, job: str, counted: int, timeout: float) -> JobState | StoreError:
         try:

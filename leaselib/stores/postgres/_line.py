@@ -12,7 +12,26 @@ from typing import TYPE_CHECKING, Any
 
 from psycopg import Error
 
-from leaselib._calls import READS, Answer, Board, Call, Finish, Get, Heartbeat, Look, Ping, Runs, Sight, States
+from leaselib._calls import (
+    READS,
+    Answer,
+    Board,
+    Call,
+    Cancel,
+    Finish,
+    Get,
+    Heartbeat,
+    Jobs,
+    Look,
+    Ping,
+    Post,
+    Purge,
+    Release,
+    Runs,
+    Sight,
+    States,
+    Steer,
+)
 from leaselib._model import ClaimRequest, JobState, PastAttempt, Pong, Record, cut_error, from_ms
 from leaselib.errors import StoreError
 from leaselib.stores._base import Deadline
@@ -26,6 +45,23 @@ if TYPE_CHECKING:
 ALONE_S, TOGETHER_S = 0.5, 0.1
 """How long a call waits for whoever holds its job, most often another instance that commits: if it is the only one of
 its trip, and if others in it wait for their answers meanwhile."""
+OPERATION_NAMES: dict[type, str] = {
+    ClaimRequest: "ClaimRequest",
+    Heartbeat: "Heartbeat",
+    Finish: "Finish",
+    Release: "Release",
+    Get: "Get",
+    Runs: "Runs",
+    Jobs: "Jobs",
+    Purge: "Purge",
+    Ping: "Ping",
+    Look: "Look",
+    Cancel: "Cancel",
+    Steer: "Steer",
+    Post: "Post",
+    Board: "Board",
+}
+"""The operation names that the SQL functions dispatch on. They must never change."""
 _UNSTORABLE = re.compile("[\0\ud800-\udfff]")
 
 
@@ -150,7 +186,7 @@ def _words(call: Call) -> list[Any]:
     if type(call) is States:
         return ["Glances", [_UNSTORABLE.sub("\x7f", job) for job in call.jobs], call.counted]
     more = [True] if type(call) is Heartbeat else []  # it may be told who cancelled the run
-    return [type(call).__name__, *(_UNSTORABLE.sub("\x7f", v) if type(v) is str else v for v in call), *more]
+    return [OPERATION_NAMES[type(call)], *(_UNSTORABLE.sub("\x7f", v) if type(v) is str else v for v in call), *more]
 
 
 def _record(run: list[Any]) -> Record:

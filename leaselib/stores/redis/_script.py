@@ -125,8 +125,12 @@ def asks(call: Call, cluster: bool) -> Iterator[tuple[Whose, tuple[Any, ...]]]: 
             yield JOBS, ("jobs",)
         case Look(since_ms, jobs):
             yield from [(job, ("look_at", since_ms)) for job in jobs] if cluster else [(EPOCH, ("look", since_ms))]
-        case _:
-            yield call.job, (type(call).__name__.lower(), *call[1:])
+        case Heartbeat(job, slot_ms, token, lease_ms, checkpoint):
+            yield job, ("heartbeat", slot_ms, token, lease_ms, checkpoint)
+        case Release(job, slot_ms, token, checkpoint):
+            yield job, ("release", slot_ms, token, checkpoint)
+        case Get(job, slot_ms):
+            yield job, ("get", slot_ms)
 
 
 def read(call: Call, whose: Whose, told: Any, now_ms: int, epoch: str) -> Answer:
