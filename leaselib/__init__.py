@@ -1,10 +1,10 @@
 """leaselib: scheduled jobs for programs that are not async, each run exactly one instance's, by leases in a store.
 
-    scheduler = Scheduler("sqlite:///jobs.db").start()
+scheduler = Scheduler("sqlite:///jobs.db").start()
 
-    @scheduler.every(minutes=5)
-    def sync(ctx):
-        ...
+@scheduler.every(minutes=5)
+def sync(ctx):
+    ...
 """
 
 from __future__ import annotations
@@ -29,11 +29,38 @@ if TYPE_CHECKING:
     from leaselib.stores.redis import RedisStore
 
 __all__ = [
-    "Aborted", "Act", "Attempt", "ClaimAnswer", "ConfigurationError", "Cron", "Event", "Every", "Finding", "Health",
-    "Instance", "Job", "JobStatus", "JobView", "LeaselibError", "MemoryStore", "Pong", "PostgresStore",
-    "RedisStore", "Run", "RunContext", "RunningAttempt", "SQLiteStore", "Schedule", "Scheduler", "Setting", "Skip",
-    "Store", "StoreError", "open_store", "overview",
-]  # fmt: skip
+    "Aborted",
+    "Act",
+    "Attempt",
+    "ClaimAnswer",
+    "ConfigurationError",
+    "Cron",
+    "Event",
+    "Every",
+    "Finding",
+    "Health",
+    "Instance",
+    "Job",
+    "JobStatus",
+    "JobView",
+    "LeaselibError",
+    "MemoryStore",
+    "Pong",
+    "PostgresStore",
+    "RedisStore",
+    "Run",
+    "RunContext",
+    "RunningAttempt",
+    "SQLiteStore",
+    "Schedule",
+    "Scheduler",
+    "Setting",
+    "Skip",
+    "Store",
+    "StoreError",
+    "open_store",
+    "overview",
+]
 __version__ = "0.1.0"
 _LATER = {"PostgresStore": "leaselib.stores.postgres", "RedisStore": "leaselib.stores.redis"}
 

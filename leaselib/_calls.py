@@ -136,9 +136,22 @@ class Sight(NamedTuple):
 
 
 Call = (
-    ClaimRequest | Heartbeat | Finish | Release | States | Get | Runs | Jobs | Purge | Ping | Look
-    | Cancel | Steer | Post | Board
-)  # fmt: skip
+    ClaimRequest
+    | Heartbeat
+    | Finish
+    | Release
+    | States
+    | Get
+    | Runs
+    | Jobs
+    | Purge
+    | Ping
+    | Look
+    | Cancel
+    | Steer
+    | Post
+    | Board
+)
 Answer = Any
 READS = frozenset((States, Get, Runs, Jobs, Look, Board))
 """The calls that write nothing. A Ping may: the first one begins a namespace."""

@@ -135,9 +135,7 @@ class Engine:
         want.outcome = answer
         self.changed.notify_all()
 
-    def tell(
-        self, name: str, record: Record | None = None, *, reason: EventReason | None = None, **about: Any
-    ) -> None:
+    def tell(self, name: str, record: Record | None = None, *, reason: EventReason | None = None, **about: Any) -> None:
         if name in ("start", "success", "failed") and record is not None:
             self._ping(name, record)
         if not self.events.wanted(name, reason, about.get("error")):
@@ -466,8 +464,10 @@ class Engine:
         if isinstance(error, StoreError):
             raise StoreError(
                 f"job {name!r} was not run by hand: {error}",
-                transient=error.transient, job=error.job, unreplicated=error.unreplicated,
-            )  # fmt: skip
+                transient=error.transient,
+                job=error.job,
+                unreplicated=error.unreplicated,
+            )
         return str(error)
 
     def _claim_by_hand(self, name: str) -> Want:
@@ -543,8 +543,10 @@ class Engine:
                 _log.warning(
                     "job %r, slot %s: its handler still runs after stop() waited for it; it keeps its lease of %s s "
                     "until that runs out, and then another instance takes over",
-                    attempt.job.name, from_ms(attempt.record.slot_ms), attempt.record.lease_ms / 1000,
-                )  # fmt: skip
+                    attempt.job.name,
+                    from_ms(attempt.record.slot_ms),
+                    attempt.record.lease_ms / 1000,
+                )
         return self.all_ended
 
     def _join(self) -> None:

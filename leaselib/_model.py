@@ -20,9 +20,19 @@ Status = Literal["running", "success", "failed", "interrupted"]
 Overlap = Literal["skip", "allow"]
 Reason = Literal["scheduled", "catch-up", "takeover", "hand-over", "manual"]
 Outcome = Literal[
-    "won", "running", "finished", "interrupted", "overlap", "superseded", "repeated", "late", "early", "gone",
-    "paused", "rescheduled",
-]  # fmt: skip
+    "won",
+    "running",
+    "finished",
+    "interrupted",
+    "overlap",
+    "superseded",
+    "repeated",
+    "late",
+    "early",
+    "gone",
+    "paused",
+    "rescheduled",
+]
 AbortReason = Literal["stopping", "refused", "unreachable", "timeout", "cancelled"]
 SkipReason = Literal["overlap", "late", "missed", "busy", "superseded", "repeated", "paused"]
 StoreTrouble = Literal["unreachable", "permanent", "malformed", "reset"]
@@ -88,11 +98,26 @@ class Record(NamedTuple):
         words = kept if ended_at and isinstance(kept, dict) else {}
         past = (Attempt(a.number, a.runner, from_ms(a.started_ms), from_ms(a.ended_ms), a.outcome) for a in self.past)
         return Run(
-            self.job, from_ms(self.slot_ms), self.status, self.attempt, self.handovers, self.token, self.runner,
-            self.fence, self.lease_ms / 1000, from_ms(self.lease_end_ms), self.released, self.reason, latest.started_at,
-            ended_at, self.error, None if ended_at else kept, (*past, latest), words.get("progress"),
+            self.job,
+            from_ms(self.slot_ms),
+            self.status,
+            self.attempt,
+            self.handovers,
+            self.token,
+            self.runner,
+            self.fence,
+            self.lease_ms / 1000,
+            from_ms(self.lease_end_ms),
+            self.released,
+            self.reason,
+            latest.started_at,
+            ended_at,
+            self.error,
+            None if ended_at else kept,
+            (*past, latest),
+            words.get("progress"),
             words.get("result"),
-        )  # fmt: skip
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -238,11 +263,15 @@ class JobState(NamedTuple):
         until = None if until_ms is None else from_ms(until_ms)
         slot_ms, reason, count = self.notes.get("skipped", (None, "", 0))
         return JobStatus(
-            self.job, self.newest and self.newest.to_run(), tuple(record.to_run() for record in self.unfinished),
-            self.counts, None if slot_ms is None else Skip(from_ms(slot_ms), reason, count), None,
+            self.job,
+            self.newest and self.newest.to_run(),
+            tuple(record.to_run() for record in self.unfinished),
+            self.counts,
+            None if slot_ms is None else Skip(from_ms(slot_ms), reason, count),
+            None,
             Setting(from_ms(paused_ms), paused_by, paused_why, until) if until is None or until_ms > now_ms else None,
             None if text is None else Setting(from_ms(changed_ms), changed_by, changed_why, None, text),
-        )  # fmt: skip
+        )
 
 
 class ClaimRequest(NamedTuple):
@@ -267,9 +296,20 @@ class ClaimRequest(NamedTuple):
 def first_attempt(request: ClaimRequest, now_ms: int, fence: int) -> Record:
     """What a won claim of a new run makes. Stores that answer with the fence alone leave the rest to this."""
     return Record(
-        request.job, request.slot_ms, "running", 1, 0, request.token, request.runner, fence, request.lease_ms,
-        now_ms + request.lease_ms, False, request.reason, now_ms,
-    )  # fmt: skip
+        request.job,
+        request.slot_ms,
+        "running",
+        1,
+        0,
+        request.token,
+        request.runner,
+        fence,
+        request.lease_ms,
+        now_ms + request.lease_ms,
+        False,
+        request.reason,
+        now_ms,
+    )
 
 
 @dataclass(frozen=True, slots=True)

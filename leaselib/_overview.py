@@ -111,9 +111,13 @@ def job_names(store: Store, instances: Iterable[Instance], *, timeout: float = 1
 
 
 def overview(
-    store: Store, names: list[str] | None = None, instances: list[Instance] | None = None, now: datetime | None = None,
-    *, timeout: float = 10.0,
-) -> list[JobView]:  # fmt: skip
+    store: Store,
+    names: list[str] | None = None,
+    instances: list[Instance] | None = None,
+    now: datetime | None = None,
+    *,
+    timeout: float = 10.0,
+) -> list[JobView]:
     """How these jobs are, or all: what `leaselib status` shows. The store's instances and time are read unless given.
 
     It costs what is asked for, however many others there are.
@@ -126,10 +130,11 @@ def overview(
     states = store._states(names, COUNTED, timeout)
     read_ms = to_ms(store.now(timeout=timeout)) if states else 0  # a pause may have ended since `now`
     return [
-        _view(state.to_status(read_ms), state.notes, programs, progress, now) if isinstance(state, JobState)
+        _view(state.to_status(read_ms), state.notes, programs, progress, now)
+        if isinstance(state, JobState)
         else _view(JobStatus(job, error=str(state)), {}, programs, progress, now)
         for job, state in states.items()
-    ]  # fmt: skip
+    ]
 
 
 def _view(
@@ -148,9 +153,22 @@ def _view(
             overdue, since = _overdue(status, steered_ms, schedule, versions, now)
     told = soundest(lambda run: (run.slot, _progress(run, progress, now)), status.unfinished)
     return JobView(
-        status.job, text, next_slot, overdue, since, versions, status.last, status.unfinished, dict(told),
-        dict(status.counts), status.skipped, status.paused, status.rescheduled, status.error, steered_ms,
-    )  # fmt: skip
+        status.job,
+        text,
+        next_slot,
+        overdue,
+        since,
+        versions,
+        status.last,
+        status.unfinished,
+        dict(told),
+        dict(status.counts),
+        status.skipped,
+        status.paused,
+        status.rescheduled,
+        status.error,
+        steered_ms,
+    )
 
 
 def programs_of(instances: list[Instance]) -> list[list[Instance]]:
@@ -171,10 +189,17 @@ def _versions(job: str, programs: list[list[Instance]]) -> tuple[Version, ...]:
     for text, having in found.items():
         card = json.loads(text)
         having.sort(key=lambda one: not one.alive)
-        versions.append(Version(
-            card.pop("schedule"), card, tuple(one.name for one in having), sum(one.alive for one in having),
-            min(one.since for one in having), max(one.seen for one in having), all(one.stopped for one in having),
-        ))  # fmt: skip
+        versions.append(
+            Version(
+                card.pop("schedule"),
+                card,
+                tuple(one.name for one in having),
+                sum(one.alive for one in having),
+                min(one.since for one in having),
+                max(one.seen for one in having),
+                all(one.stopped for one in having),
+            )
+        )
     return tuple(sorted(versions, key=lambda version: (version.alive > 0, version.since), reverse=True))
 
 

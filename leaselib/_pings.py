@@ -137,8 +137,11 @@ class Host:
             self._silent.add(ping.job)
             _log.warning(
                 "job %r: its ping (%s) did not arrive at %s: %s; this is told again once one has arrived",
-                ping.job, ping.event, self._name, error,
-            )  # fmt: skip
+                ping.job,
+                ping.event,
+                self._name,
+                error,
+            )
 
     def _pause(self, seconds: float) -> None:
         with self._changed:

@@ -21,7 +21,7 @@ from leaselib._model import (
     SkipReason,
     cut_error,
     first_attempt,
-)  # fmt: skip
+)
 
 LATE_TOLERANCE_MS = 10_000
 """Rule 6: how far over its allowed lateness a claim may be when the store judges it."""
@@ -177,10 +177,17 @@ def _start(view: JobView, request: ClaimRequest, now_ms: int) -> Record:
     outcome: Literal["handed-over", "expired"] = "handed-over" if run.released else "expired"
     ended = PastAttempt(run.attempt, run.runner, run.started_ms, run.lease_end_ms, outcome)
     return run._replace(
-        attempt=run.attempt + 1, token=request.token, runner=request.runner, fence=fence, lease_ms=request.lease_ms,
-        lease_end_ms=now_ms + request.lease_ms, released=False, reason="hand-over" if run.released else "takeover",
-        started_ms=now_ms, past=(*run.past, ended)[-LOG_ENTRIES:],
-    )  # fmt: skip
+        attempt=run.attempt + 1,
+        token=request.token,
+        runner=request.runner,
+        fence=fence,
+        lease_ms=request.lease_ms,
+        lease_end_ms=now_ms + request.lease_ms,
+        released=False,
+        reason="hand-over" if run.released else "takeover",
+        started_ms=now_ms,
+        past=(*run.past, ended)[-LOG_ENTRIES:],
+    )
 
 
 def _dooms(started: Record, other: Record, request: ClaimRequest, now_ms: int) -> bool:

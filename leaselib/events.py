@@ -25,9 +25,18 @@ from leaselib._words import escape
 from leaselib.errors import ConfigurationError
 
 EVENT_NAMES = (
-    "start", "success", "failed", "lost", "interrupted", "skip", "rescheduled", "overdue", "store_error", "store_ok",
+    "start",
+    "success",
+    "failed",
+    "lost",
+    "interrupted",
+    "skip",
+    "rescheduled",
+    "overdue",
+    "store_error",
+    "store_ok",
     "stopped",
-)  # fmt: skip
+)
 QUEUE_SIZE = 10_000
 
 

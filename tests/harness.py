@@ -250,7 +250,12 @@ class World:
         return self.now_ms + self.store_offset_ms
 
     def instance(
-        self, *specs: JobSpec, name: str = "a", workers: int | Crew = 4, share: float | None = 0.5, start: bool = True,
+        self,
+        *specs: JobSpec,
+        name: str = "a",
+        workers: int | Crew = 4,
+        share: float | None = 0.5,
+        start: bool = True,
         place: str = "",
     ) -> Instance:
         """A new instance with these jobs. `share` fixes its chance, None seeds it. One whose store has several places

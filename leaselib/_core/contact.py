@@ -45,9 +45,7 @@ class Port(Protocol):
     def abort(self, attempt: Attempt) -> None:
         """Sets its signal: `attempt.abort_reason` says why."""
 
-    def tell(
-        self, name: str, record: Record | None = None, *, reason: EventReason | None = None, **about: Any
-    ) -> None:
+    def tell(self, name: str, record: Record | None = None, *, reason: EventReason | None = None, **about: Any) -> None:
         """Tells listeners and the log of an event, of the attempt in `record` if it is about one."""
 
     def outcome(self, want: Want, answer: str | StoreError) -> None:
@@ -185,9 +183,7 @@ class Contact:
             self.since_ms = now
         if not self.told and error.job is None:
             self.told = True
-            self._port.tell(
-                "store_error", reason="unreachable" if error.transient else "permanent", error=str(error)
-            )
+            self._port.tell("store_error", reason="unreachable" if error.transient else "permanent", error=str(error))
         if lane is self.runs and not lane.retry_ms and not now - self.back_ms < RELAPSE_MS < self._silence_ms:
             self._silent_ms = lane.heard_ms
         self.error = str(error)

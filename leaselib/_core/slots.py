@@ -281,9 +281,7 @@ class Core:
         self.later(want, due)
         want.due_ms = due
 
-    def await_slot(
-        self, job: Job, slot_ms: int | None, earliest_ms: int = 0, reason: Reason = "scheduled"
-    ) -> None:
+    def await_slot(self, job: Job, slot_ms: int | None, earliest_ms: int = 0, reason: Reason = "scheduled") -> None:
         """That slot is the job's next, if there is one; its claim comes after a random delay of up to its jitter."""
         if job.want is not None:
             job.want.over, job.want = True, None
@@ -345,10 +343,21 @@ class Core:
             return None
         want.token = want.token or self.chance.token()
         return ClaimRequest(
-            job.name, want.slot_ms, want.token, self.runner, options.lease_ms, options.max_attempts, options.overlap,
-            want.max_late_ms, options.keep_ms, options.history_size, want.reason, want.takeover_of,
-            job.schedule.local(want.slot_ms) if want is job.want else None, job.text,
-        )  # fmt: skip
+            job.name,
+            want.slot_ms,
+            want.token,
+            self.runner,
+            options.lease_ms,
+            options.max_attempts,
+            options.overlap,
+            want.max_late_ms,
+            options.keep_ms,
+            options.history_size,
+            want.reason,
+            want.takeover_of,
+            job.schedule.local(want.slot_ms) if want is job.want else None,
+            job.text,
+        )
 
     def _gives_way(self, want: Want, store_ms: int) -> bool:
         """Whether it is too late to catch that slot up: the job's next one is due, or as good as."""
@@ -444,7 +453,10 @@ class Core:
                 self.port.tell("failed", record, reason="cancelled", error=record.error)
             elif outcome == "interrupted" and record is not None:
                 self.port.tell(
-                    "interrupted", job=job.name, slot_ms=want.slot_ms, attempt=record.attempt,
+                    "interrupted",
+                    job=job.name,
+                    slot_ms=want.slot_ms,
+                    attempt=record.attempt,
                     reason="max_attempts" if record.error == "max_attempts" else "superseded",
                 )
             elif outcome == "repeated":

@@ -72,7 +72,10 @@ ARGUMENTS: dict[str, Any] = {
     "--why": {"metavar": "TEXT", "default": "", "help": "the reason, which others are shown"},
     "--by": {"metavar": "NAME", "help": "who does it (default: this user and machine)"},
     "--wait": {
-        "type": seconds, "default": 30, "metavar": "S", "help": "seconds for an instance to take the run (default: 30)"
+        "type": seconds,
+        "default": 30,
+        "metavar": "S",
+        "help": "seconds for an instance to take the run (default: 30)",
     },
     "--detach": "don't wait for the run's end",
     "--every": {"metavar": "5min", "help": "due at whole multiples of that since 1970"},

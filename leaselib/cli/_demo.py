@@ -213,8 +213,10 @@ def _picture(it: Evidence, now: datetime) -> list[str]:
         bar = progress_words(Progress(it.steps, STEPS, "", now))
         doing = dict.fromkeys(RUNNERS, "backup of report") | {it.report.runner: f"attempt {it.report.attempt}  {bar}"}
         doing, lease = doing | dict.fromkeys(gone, ""), state_words(it.report, now)
-    rows = [{"INSTANCE": runner, "STATE": gone.get(runner, "up"), "TICKS": str(ticks[runner]), "DOES": doing[runner]}
-            for runner in RUNNERS]  # fmt: skip
+    rows = [
+        {"INSTANCE": runner, "STATE": gone.get(runner, "up"), "TICKS": str(ticks[runner]), "DOES": doing[runner]}
+        for runner in RUNNERS
+    ]
     return ["", *table("INSTANCE STATE TICKS DOES", rows), "", f"report: {lease}"]
 
 

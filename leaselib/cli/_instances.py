@@ -32,12 +32,16 @@ def run(args: argparse.Namespace) -> int:
         return 0
     rows = [
         {
-            "INSTANCE": instance.name, "STATE": "up" if instance.alive else "gone", "VERSION": instance.version,
-            "WORKERS": str(instance.workers), "JOBS": str(len(instance.jobs)),
-            "SINCE": instant_words(instance.since, now), "SEEN": duration_words((now - instance.seen) / SECOND),
+            "INSTANCE": instance.name,
+            "STATE": "up" if instance.alive else "gone",
+            "VERSION": instance.version,
+            "WORKERS": str(instance.workers),
+            "JOBS": str(len(instance.jobs)),
+            "SINCE": instant_words(instance.since, now),
+            "SEEN": duration_words((now - instance.seen) / SECOND),
         }
         for instance in shown
-    ]  # fmt: skip
+    ]
     print(*table("INSTANCE STATE VERSION WORKERS JOBS SINCE SEEN", rows), sep="\n")
     if len(shown) < len(instances):
         print(f"{len(instances) - len(shown)} more; --limit shows them")

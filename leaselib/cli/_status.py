@@ -133,11 +133,15 @@ def _figures(state: State, *, tokens: bool) -> dict[str, Any]:
         for job in jobs
     ]
     return {
-        "reachable": True, "now": clock.now, "clock_offset": round(clock.offset, 4),
-        "clock_offset_error": round(clock.error, 4), "epoch": clock.epoch or None,
-        "malformed": sum(job.error is not None for job in jobs), "jobs": told,
+        "reachable": True,
+        "now": clock.now,
+        "clock_offset": round(clock.offset, 4),
+        "clock_offset_error": round(clock.error, 4),
+        "epoch": clock.epoch or None,
+        "malformed": sum(job.error is not None for job in jobs),
+        "jobs": told,
         "instances": [instance_json(instance) for instance in instances],
-    }  # fmt: skip
+    }
 
 
 def _lines(where: dict[str, str], state: State, *, tokens: bool) -> list[str]:
@@ -146,9 +150,11 @@ def _lines(where: dict[str, str], state: State, *, tokens: bool) -> list[str]:
     alive = sum(instance.alive for instance in instances)
     began = f"since {instant_words(from_ms(epoch_ms(epoch)), now)}" if epoch else "nobody has used this namespace yet"
     head = (
-        f"store  {where['store']}  namespace {where['namespace']}", f"clock  {now:%Y-%m-%d %H:%M:%SZ}, {clock}",
-        f"epoch  {began}", f"alive  {alive or 'no'} instance{'s' * (alive != 1)}",
-    )  # fmt: skip
+        f"store  {where['store']}  namespace {where['namespace']}",
+        f"clock  {now:%Y-%m-%d %H:%M:%SZ}, {clock}",
+        f"epoch  {began}",
+        f"alive  {alive or 'no'} instance{'s' * (alive != 1)}",
+    )
     lines = [*(line for text in head for line in wrapped(text, 7)), ""]
     if not jobs:
         return [*lines, "no job has started a run here yet"]
@@ -162,8 +168,9 @@ def _lines(where: dict[str, str], state: State, *, tokens: bool) -> list[str]:
         own[0] |= {
             "NEXT": instant_words(job.next, now) if job.next else "paused" if job.paused else "-",
             "RUNS": ", ".join(f"{counts[name]} {word}" for name, word in COUNTS.items() if counts.get(name)) or "-",
-            "ON": on_words(job), "SCHEDULE": job.schedule or "-",
-        }  # fmt: skip
+            "ON": on_words(job),
+            "SCHEDULE": job.schedule or "-",
+        }
         rows += own
         below = [_at_work(run, job.progress.get(slot)) for slot, run in runs.items()] or [[]]
         details += [[*below[0], *notes(job, now).values()], *below[1:]]

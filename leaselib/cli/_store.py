@@ -128,11 +128,18 @@ def instance_json(instance: Instance) -> dict[str, Any]:
 def run_row(run: Run, now: datetime) -> dict[str, str]:
     """What tables may show of a run, by their titles."""
     return {
-        "JOB": run.job, "SLOT": instant_words(run.slot, now), "STATE": state_words(run, now), "TOKEN": run.token,
-        "ATT": str(run.attempt), "REASON": run.reason, "RUNNER": run.runner,
-        "STARTED": f"+{duration_words((run.started_at - run.slot) / SECOND)}", "TOOK": took_words(run),
-        "AGE": duration_words((now - (run.ended_at or run.started_at)) / SECOND), "ERROR": run.error or "",
-    }  # fmt: skip
+        "JOB": run.job,
+        "SLOT": instant_words(run.slot, now),
+        "STATE": state_words(run, now),
+        "TOKEN": run.token,
+        "ATT": str(run.attempt),
+        "REASON": run.reason,
+        "RUNNER": run.runner,
+        "STARTED": f"+{duration_words((run.started_at - run.slot) / SECOND)}",
+        "TOOK": took_words(run),
+        "AGE": duration_words((now - (run.ended_at or run.started_at)) / SECOND),
+        "ERROR": run.error or "",
+    }
 
 
 def run_json(run: Run, now: datetime, told: Progress | None = None, *, tokens: bool) -> dict[str, Any]:

@@ -25,10 +25,21 @@ SHRINKING, LEAST_WIDTH = ("JOB", "RUNNER", "ERROR", "FOUND", "BY", "DID", "WHY",
 """Columns that are cut first where the terminal is narrow, and what stays of them."""
 RED, GREEN, YELLOW, CYAN = 31, 32, 33, 36
 STATES = {
-    "success": GREEN, "fine": GREEN, "up": GREEN, "running,": CYAN,
-    "interrupted": YELLOW, "expired": YELLOW, "released": YELLOW, "note": YELLOW, "stopped": YELLOW, "gone": YELLOW,
-    "failed": RED, "unreadable": RED, "trouble": RED, "killed": RED,
-}  # fmt: skip
+    "success": GREEN,
+    "fine": GREEN,
+    "up": GREEN,
+    "running,": CYAN,
+    "interrupted": YELLOW,
+    "expired": YELLOW,
+    "released": YELLOW,
+    "note": YELLOW,
+    "stopped": YELLOW,
+    "gone": YELLOW,
+    "failed": RED,
+    "unreadable": RED,
+    "trouble": RED,
+    "killed": RED,
+}
 """The colours of what stands in a column STATE, by its first word."""
 
 

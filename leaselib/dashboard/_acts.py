@@ -37,9 +37,13 @@ Authorize = Callable[[dict[str, Any], str, str], "str | None"]
 """Given a request's environ, an act of `ACTS` and a job: the user's name, or None if he may not."""
 ACTS = ("run", "pause", "resume", "reschedule", "cancel", "purge")
 DONE = {
-    "run": "An instance has started it.", "pause": "Paused.", "resume": "Resumed.", "reschedule": "Rescheduled.",
-    "cancel": "Cancelled: its handler is told to stop.", "purge": "The history is gone.",
-}  # fmt: skip
+    "run": "An instance has started it.",
+    "pause": "Paused.",
+    "resume": "Resumed.",
+    "reschedule": "Rescheduled.",
+    "cancel": "Cancelled: its handler is told to stop.",
+    "purge": "The history is gone.",
+}
 HOURS = {"": "until resumed", "1": "for an hour", "8": "for 8 hours", "24": "for a day", "168": "for a week"}
 TOKEN_MS = 24 * 3_600_000
 TAKEN_UP_S = 10.0
@@ -183,14 +187,20 @@ class Forms:
         options = (element("option", words, value=hours) for hours, words in HOURS.items())
         forms = [
             self._form("run", "Run now", "Run it now"),
-            self._form("resume", "Resume", "Resume") if view.paused
+            self._form("resume", "Resume", "Resume")
+            if view.paused
             else self._form("pause", "Pause", "Pause", _field("How long", element("select", *options, name="hours"))),
-            self._form("reschedule", "Change schedule", "Change", _field(
-                "Such as every 5 min, or 0 6 * * 1-5 Europe/Paris. Empty: as the program says",
-                element("input", name="schedule", value=typed, autocomplete="off", spellcheck="false"),
-            )),
+            self._form(
+                "reschedule",
+                "Change schedule",
+                "Change",
+                _field(
+                    "Such as every 5 min, or 0 6 * * 1-5 Europe/Paris. Empty: as the program says",
+                    element("input", name="schedule", value=typed, autocomplete="off", spellcheck="false"),
+                ),
+            ),
             self._form("purge", "Remove history", "Remove all ended runs"),
-        ]  # fmt: skip
+        ]
         found = [form for form in forms if form is not None]
         return element("section", *found, class_="acts", aria_label="Acts", data_key="acts") if found else None
 

@@ -66,9 +66,14 @@ class Dashboard:
     """See `leaselib.dashboard.dashboard`."""
 
     def __init__(
-        self, store: Store, authorize: _acts.Authorize | None, *, details: bool, secret: str | None,
+        self,
+        store: Store,
+        authorize: _acts.Authorize | None,
+        *,
+        details: bool,
+        secret: str | None,
         hosts: Iterable[str] | None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._store, self._looks, self._authorize, self._details = store, Looks(store), authorize, details
         self._key, self._hosts = _acts.Key(store, secret), None if hosts is None else frozenset(hosts)
         self._place = f"{type(store).__name__.removesuffix('Store')}, namespace {store.namespace}"
@@ -157,8 +162,9 @@ class Dashboard:
             _log.warning(
                 "an act from the origin %.200r was refused at the host %.200r. If that is your proxy, have it send "
                 "Host or X-Forwarded-Host as the browser did, with the port",
-                request.environ.get("HTTP_ORIGIN"), request.environ.get("HTTP_HOST"),
-            )  # fmt: skip
+                request.environ.get("HTTP_ORIGIN"),
+                request.environ.get("HTTP_HOST"),
+            )
             return self._say("403 Forbidden", "This was sent from a page elsewhere, so nothing was done.")
         by = self._who(request, act, job)
         if by is None:

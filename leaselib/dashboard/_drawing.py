@@ -92,10 +92,14 @@ def sparkline(runs: Sequence[Run], now: datetime) -> Html | None:
     ends = ", ".join(f"{number} {status}" for status, number in Counter(run.status for run in runs).items())
     usual, wide = duration_words(statistics.median(times)), len(runs) * (BAR + GAP) - GAP
     return element(
-        "svg", *(element("path", class_=kind, d=path) for kind, path in bars.items()),
-        class_="spark", width=wide, height=HIGH + 5, role="img",
+        "svg",
+        *(element("path", class_=kind, d=path) for kind, path in bars.items()),
+        class_="spark",
+        width=wide,
+        height=HIGH + 5,
+        role="img",
         aria_label=f"newest {len(runs)} runs: {ends}; mostly {usual}, at most {duration_words(longest)}",
-    )  # fmt: skip
+    )
 
 
 def span_s(runs: Sequence[Run], now: datetime) -> float:
@@ -107,8 +111,16 @@ def span_s(runs: Sequence[Run], now: datetime) -> float:
 def mark(outcome: str, **place: Any) -> Html:
     """What stands where a run went over to another instance: a cross after a lease that ran out, else an arrow."""
     path = element("path", d=SHAPES["failed" if outcome == "expired" else "released"])
-    return element("svg", path, class_=f"mark {TOOK[outcome]}", width=10, height=10, viewBox="0 0 12 12",
-                   aria_hidden="true", **place)  # fmt: skip
+    return element(
+        "svg",
+        path,
+        class_=f"mark {TOOK[outcome]}",
+        width=10,
+        height=10,
+        viewBox="0 0 12 12",
+        aria_hidden="true",
+        **place,
+    )
 
 
 def attempt_words(run: Run, now: datetime) -> list[str]:

@@ -129,4 +129,3 @@ class Looks:
 def _mark(view: JobView) -> object:
     """What changes whenever a run of the job starts or ends."""
     return [(run.slot, run.status, run.attempt) for run in (view.last, *view.unfinished) if run], view.counts
-

@@ -16,9 +16,13 @@ from leaselib.stores._finding import WORST_FIRST, Finding
 from leaselib.stores._steering import Act, Instance
 
 VERBS = {
-    "pause": "paused", "resume": "resumed", "run": "ran", "cancel": "cancelled a run of", "reschedule": "rescheduled",
+    "pause": "paused",
+    "resume": "resumed",
+    "run": "ran",
+    "cancel": "cancelled a run of",
+    "reschedule": "rescheduled",
     "purge": "removed the history of",
-}  # fmt: skip
+}
 
 
 def jobs(listed: Listed, search: str, now: datetime) -> Html:
@@ -28,8 +32,10 @@ def jobs(listed: Listed, search: str, now: datetime) -> Html:
         element("label", "Search", for_="q"),
         element("input", type="search", id="q", name="q", value=search, autocomplete="off", spellcheck="false"),
         element("button", "Search"),
-        role="search", method="get", action="./",
-    )  # fmt: skip
+        role="search",
+        method="get",
+        action="./",
+    )
     head = heading("Jobs", f"{listed.found:,} of {listed.total:,}" if search else f"{listed.total:,}", box)
     if not listed.jobs:
         hint = "No job has that in its name." if search else "No instance has told of a job yet. Start your program."
@@ -81,10 +87,7 @@ def instances(found: Sequence[Instance], now: datetime) -> Html:
         shared = () if one.jobs is newest or not one.alive else one.jobs.keys() & newest.keys()
         return any(one.jobs[job] != newest[job] for job in shared)
 
-    rows = (
-        _instance(one, now, differs=differs(one))
-        for one in sorted(found, key=lambda instance: not instance.alive)
-    )
+    rows = (_instance(one, now, differs=differs(one)) for one in sorted(found, key=lambda instance: not instance.alive))
     titles = ("Name", "State", "Started", "Last seen", "Workers", "Jobs", "leaselib")
     return join(head, table("Instances", titles, rows, "instances"))
 
@@ -109,10 +112,13 @@ def store(place: str, clock: Clock, answers_ms: float, findings: Sequence[Findin
         state = draw.badge(finding.level, finding.level)
         rows.append((finding.what, (finding.what, state, join(finding.found, advice))))
     return join(
-        heading("Store"), facts(told.items()), element("h2", "Settings"),
-        table("Settings", ("What", "State", "Found"), rows, "findings") if rows
+        heading("Store"),
+        facts(told.items()),
+        element("h2", "Settings"),
+        table("Settings", ("What", "State", "Found"), rows, "findings")
+        if rows
         else element("p", "This store has none that could endanger leases.", class_="empty"),
-    )  # fmt: skip
+    )
 
 
 def log(acts: Sequence[Act], now: datetime) -> Html:

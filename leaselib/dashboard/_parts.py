@@ -142,8 +142,9 @@ def table(caption: str, titles: Sequence[str], rows: Iterable[Row], kind: str) -
         element("caption", caption),
         element("thead", element("tr", *heads, role="row"), role="rowgroup"),
         element("tbody", *(_row(titles, *row) for row in rows), role="rowgroup"),
-        class_=kind, role="table",
-    )  # fmt: skip
+        class_=kind,
+        role="table",
+    )
 
 
 def _row(titles: Sequence[str], key: str, cells: Sequence[object]) -> Html:

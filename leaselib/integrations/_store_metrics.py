@@ -86,8 +86,9 @@ class StoreCollector(Collector):
             self._told_slow = True
             _log.warning(
                 "reading the store for metrics took %.1f s, so a scrape told that it is away. For many jobs write "
-                "observe(scheduler, read_store=False), and in one program StoreCollector(store, timeout=30)", took_s,
-            )  # fmt: skip
+                "observe(scheduler, read_store=False), and in one program StoreCollector(store, timeout=30)",
+                took_s,
+            )
         self._known = [*found, ("leaselib_store_up", None, self._up), ("leaselib_store_read_seconds", None, took_s)]
 
 

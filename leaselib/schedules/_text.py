@@ -22,4 +22,4 @@ def schedule_of(text: str) -> Schedule:
         return Every(int(every[1]) * UNITS_MS[every[2]] / 1000)
     if cron := _CRON.fullmatch(text):
         return Cron(cron[1], cron[2])
-    raise ConfigurationError(f"a schedule is stored as \"every 5 min\" or \"cron '0 6 * * *' UTC\", not {text!r:.200}")
+    raise ConfigurationError(f'a schedule is stored as "every 5 min" or "cron \'0 6 * * *\' UTC", not {text!r:.200}')

@@ -13,8 +13,20 @@ from leaselib.schedules._cron_search import EVERY_HOUR, Walls
 from leaselib.schedules._every import Every
 
 UNITS = {"d": "day", "h": "hour", "min": "minute", "s": "second", "ms": "millisecond"}
-MONTHS = ("January", "February", "March", "April", "May", "June", "July", "August", "September", "October",
-          "November", "December")  # fmt: skip
+MONTHS = (
+    "January",
+    "February",
+    "March",
+    "April",
+    "May",
+    "June",
+    "July",
+    "August",
+    "September",
+    "October",
+    "November",
+    "December",
+)
 WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
 NTHS = ("first", "second", "third", "fourth", "fifth", "last")
 MOST_TIMES = 6

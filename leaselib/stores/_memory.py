@@ -116,8 +116,9 @@ class MemoryTable:
         return tuple(slot for slot in data.slots if not ended_only or slot not in data.running)
 
     def jobs(self) -> list[str]:
-        return sorted(job for job, data in self._jobs.items()
-                      if data.runs or not _rules.forgettable(data.meta, self.now_ms))  # fmt: skip
+        return sorted(
+            job for job, data in self._jobs.items() if data.runs or not _rules.forgettable(data.meta, self.now_ms)
+        )
 
     def put(self, record: Record) -> None:
         data = self._jobs.setdefault(record.job, _Job())

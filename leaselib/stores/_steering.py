@@ -101,9 +101,14 @@ def whoever_asks() -> str:
 
 
 def pause(
-    store: Store, job: str | None = None, *, until: datetime | None = None, why: str = "", by: str | None = None,
+    store: Store,
+    job: str | None = None,
+    *,
+    until: datetime | None = None,
+    why: str = "",
+    by: str | None = None,
     timeout: float = TIMEOUT_S,
-) -> list[str]:  # fmt: skip
+) -> list[str]:
     """Has no instance start the job's slots, until that time or until somebody resumes it; without a name all jobs
     that are known. Runs under way go on, and runs by hand start. Returns the jobs' names.
     """
@@ -130,9 +135,14 @@ def resume(
 
 
 def reschedule(
-    store: Store, job: str, schedule: Schedule | str | None, *, why: str = "", by: str | None = None,
+    store: Store,
+    job: str,
+    schedule: Schedule | str | None,
+    *,
+    why: str = "",
+    by: str | None = None,
     timeout: float = TIMEOUT_S,
-) -> None:  # fmt: skip
+) -> None:
     """Has all instances run the job by that schedule, also those that start later; None takes it back.
 
     The change itself starts nothing: the first run comes with the next slot.
@@ -152,9 +162,14 @@ def reschedule(
 
 
 def run_now(
-    store: Store, job: str, *, wait: Duration = ASKED_MS / 1000, why: str = "", by: str | None = None,
+    store: Store,
+    job: str,
+    *,
+    wait: Duration = ASKED_MS / 1000,
+    why: str = "",
+    by: str | None = None,
     timeout: float = TIMEOUT_S,
-) -> Run:  # fmt: skip
+) -> Run:
     """Has one instance that has the job and a free worker run it now, also while it is paused.
 
     Returns the run as soon as an instance has it: `get(run.job, run.slot)` tells later how it ended. If the job never
@@ -189,9 +204,14 @@ def run_now(
 
 
 def cancel(
-    store: Store, job: str, slot: datetime | None = None, *, why: str = "", by: str | None = None,
+    store: Store,
+    job: str,
+    slot: datetime | None = None,
+    *,
+    why: str = "",
+    by: str | None = None,
     timeout: float = TIMEOUT_S,
-) -> list[Run]:  # fmt: skip
+) -> list[Run]:
     """Has the handler of that run told to stop (`abort_reason` is `cancelled`), or of all unfinished runs of the job.
 
     They end as `failed`, and no other instance takes them over. Returns those runs.
@@ -281,10 +301,15 @@ def _read_act(notice: tuple[str, int, str]) -> Act:
     at_ms, told = notice[1], json.loads(notice[2])
     slot_ms, until_ms = told.get("slot_ms"), told.get("until")
     return Act(
-        from_ms(at_ms), told["by"], told["verb"], told["job"], told.get("why", ""),
-        None if slot_ms is None else from_ms(slot_ms), None if until_ms is None else from_ms(until_ms),
+        from_ms(at_ms),
+        told["by"],
+        told["verb"],
+        told["job"],
+        told.get("why", ""),
+        None if slot_ms is None else from_ms(slot_ms),
+        None if until_ms is None else from_ms(until_ms),
         told.get("schedule"),
-    )  # fmt: skip
+    )
 
 
 def _instance(notice: tuple[str, int, str], now_ms: int, jobs: dict[str, Any]) -> Instance:
@@ -293,9 +318,15 @@ def _instance(notice: tuple[str, int, str], now_ms: int, jobs: dict[str, Any]) -
     stopped = bool(card.get("ended"))
     alive = not stopped and now_ms - at_ms < 3 * SEEN_MS
     return Instance(
-        str(card.get("name", key)), card["version"], card["workers"], from_ms(card["since"]), from_ms(at_ms), alive,
-        jobs.get(card["jobs"], {}), stopped,
-    )  # fmt: skip
+        str(card.get("name", key)),
+        card["version"],
+        card["workers"],
+        from_ms(card["since"]),
+        from_ms(at_ms),
+        alive,
+        jobs.get(card["jobs"], {}),
+        stopped,
+    )
 
 
 def _aware(what: str, instant: datetime) -> datetime:
@@ -303,4 +334,3 @@ def _aware(what: str, instant: datetime) -> datetime:
         found = f"before the year {LAST_YEAR}; this is {instant!r:.100}"
         raise ConfigurationError(f"{what} must be an aware datetime {found}")
     return instant
-

@@ -155,9 +155,21 @@ class FakeContext(Moments, SteeredContext):
         slot_ms = instant_ms("slot", slot)
         reason: Reason = "scheduled" if attempt == 1 else "takeover"
         record = Record(
-            job, slot_ms, "running", attempt, 0, "0" * 32, "test", attempt, 30_000, slot_ms + 30_000, False,
-            reason, slot_ms, checkpoint=None if resume is None else checkpoint_text(resume),
-        )  # fmt: skip
+            job,
+            slot_ms,
+            "running",
+            attempt,
+            0,
+            "0" * 32,
+            "test",
+            attempt,
+            30_000,
+            slot_ms + 30_000,
+            False,
+            reason,
+            slot_ms,
+            checkpoint=None if resume is None else checkpoint_text(resume),
+        )
         made = Attempt(Job(job, Cron("@daily", tz), job_options({})), record, state="running")
         nobody = _Nobody()
         Moments.__init__(self)

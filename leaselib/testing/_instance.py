@@ -106,9 +106,7 @@ class Instance:
     def outcome(self, want: _core.Want, answer: str | StoreError) -> None:
         want.outcome = answer
 
-    def tell(
-        self, name: str, record: Record | None = None, *, reason: EventReason | None = None, **about: Any
-    ) -> None:
+    def tell(self, name: str, record: Record | None = None, *, reason: EventReason | None = None, **about: Any) -> None:
         """See Port. Listeners are called when the core has done what it is at."""
         trace = about.pop("trace", None)
         event = event_of(name, record, runner=self.runner, at=from_ms(self.now_ms), reason=reason, **about)

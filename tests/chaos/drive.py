@@ -213,9 +213,7 @@ def _carry_out(result: Result, cluster: Cluster, nemesis: Nemesis, metronome: Me
     result.counts += _counts(found) + steering.counts
 
 
-def _running_again(
-    result: Result, cluster: Cluster, healed: float, metronome: Metronome
-) -> list[history.Violation]:
+def _running_again(result: Result, cluster: Cluster, healed: float, metronome: Metronome) -> list[history.Violation]:
     """Every job passes a check within lease + two heartbeats + its interval + slack of the last fault."""
     problems, late_before_s = [], metronome.late_s
     first: dict[str, float] = {}

@@ -230,7 +230,7 @@ def _belongs(first: Record | None, record: Record | None) -> bool:
 
 _NEW = ", ".join(f"NEW.{name}" for name in COLUMNS)
 _SQLITE = f"""
-CREATE TABLE IF NOT EXISTS audit_changes (seq INTEGER PRIMARY KEY, kind, job_id, {', '.join(COLUMNS)});
+CREATE TABLE IF NOT EXISTS audit_changes (seq INTEGER PRIMARY KEY, kind, job_id, {", ".join(COLUMNS)});
 CREATE TRIGGER IF NOT EXISTS audit_new AFTER INSERT ON leaselib_runs BEGIN
     INSERT INTO audit_changes VALUES (NULL, 'put', NEW.job_id, {_NEW});
 END;

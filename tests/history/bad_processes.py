@@ -264,12 +264,23 @@ GOOD: dict[str, History] = {
     ),
     "an attempt that never began owes no last event": of([decided(1.0), ended(PID)]),
     "a process goes on with another scheduler after it stopped one": of(
-        [start(1.0, runner="a"), event("success", 1.1), _stopped(2.0, runner="a"),
-         start(3.0, slot_ms=NEXT_MS, runner="b"), {**effect(3.1, slot_ms=NEXT_MS), "runner": "b"}]
+        [
+            start(1.0, runner="a"),
+            event("success", 1.1),
+            _stopped(2.0, runner="a"),
+            start(3.0, slot_ms=NEXT_MS, runner="b"),
+            {**effect(3.1, slot_ms=NEXT_MS), "runner": "b"},
+        ]
     ),
     "a store is lost, comes back, has lost its data, and one job's records are in trouble": of(
-        [_store("store_error", 1.0), _store("store_error", 1.1, job="job"), _store("store_error", 1.2, "reset"),
-         _store("store_error", 1.3, token="a"), _store("store_ok", 1.4), _store("store_error", 1.5, pid=OTHER)]
+        [
+            _store("store_error", 1.0),
+            _store("store_error", 1.1, job="job"),
+            _store("store_error", 1.2, "reset"),
+            _store("store_error", 1.3, token="a"),
+            _store("store_ok", 1.4),
+            _store("store_error", 1.5, pid=OTHER),
+        ]
     ),
     "claims were sent before a process was told to stop": of(
         [fact("asked", 0.9), {"t": 1.0, "fact": "stopping", "pid": PID}, fact("asked", 1.0, pid=OTHER)]
@@ -307,8 +318,6 @@ def decisions(checkpoint: str | None = None, status: str | None = None, fence: i
         run = replace(run, status=end, ended_ms=SLOT_MS + 1200, checkpoint=None)
         other("finish", run, SLOT_MS + 1200, status=status)
     return entries
-
-
 
 
 BAD_BOTH: dict[str, tuple[set[str], History]] = {

@@ -332,9 +332,7 @@ def _refused(history: History) -> Iterator[Violation]:
 # ---- the store's records --------------------------------------------------------------------------------------------
 
 
-def _recorded(
-    attempts: dict[str, Attempt], runs: dict[Slot, list[Attempt]], history: History
-) -> Iterator[Violation]:
+def _recorded(attempts: dict[str, Attempt], runs: dict[Slot, list[Attempt]], history: History) -> Iterator[Violation]:
     def began(token: str) -> bool:
         return token in attempts and attempts[token].began
 

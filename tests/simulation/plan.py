@@ -343,9 +343,7 @@ def _faults(
     return tuple(sorted(made, key=_at))
 
 
-def _late_copies(
-    chance: random.Random, names: tuple[str, ...], jobs: tuple[JobPlan, ...], calm_ms: int
-) -> list[Fault]:
+def _late_copies(chance: random.Random, names: tuple[str, ...], jobs: tuple[JobPlan, ...], calm_ms: int) -> list[Fault]:
     """Copies of claims arrive when the runner is gone, and so is who took over then, and everybody else."""
     faults: list[Fault] = []
     lease_ms, beat_ms = (max(round(1_000 * job.options[name]) for job in jobs) for name in ("lease", "heartbeat"))

@@ -338,7 +338,8 @@ MUTANTS: dict[str, tuple[list[tuple[Any, str, Any]], set[str]]] = {
         {"L17"},
     ),
     "any answer ends any trouble": (
-        [_wrapped(Contact, "reached", _back_at_once), (contact, "Ping", lambda write, job: Ping(job=job))], {"S29"}
+        [_wrapped(Contact, "reached", _back_at_once), (contact, "Ping", lambda write, job: Ping(job=job))],
+        {"S29"},
     ),
 }
 SHOWN_BY: dict[str, tuple[int, list[int]]] = {

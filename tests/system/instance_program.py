@@ -467,8 +467,7 @@ def mp(scheduler: leaselib.Scheduler) -> None:
 
 
 THEN = {
-    f.__name__: f
-    for f in (forever, end, stop_and_end, outlived, fork, fork_and_work, fork_often, subprocesses, mp)
+    f.__name__: f for f in (forever, end, stop_and_end, outlived, fork, fork_and_work, fork_often, subprocesses, mp)
 }
 
 

@@ -123,9 +123,7 @@ def test_whatever_a_handler_raises_is_recorded_as_failed_once(cluster_url: str) 
         assert len(recorder.events("start", job=name)) == 1
 
 
-def test_a_handler_that_swallows_aborted_is_lost_whatever_it_returns(
-    scheduler: Scheduler, recorder: Recorder
-) -> None:
+def test_a_handler_that_swallows_aborted_is_lost_whatever_it_returns(scheduler: Scheduler, recorder: Recorder) -> None:
     """Somebody else ended the run meanwhile; late calls of its context raise as well."""
     contexts: list[RunContext] = []
     go_on = threading.Event()

@@ -76,9 +76,7 @@ def pythons() -> dict[str, dict[str, Any]]:
 
 
 @pytest.fixture
-def clusters(
-    pythons: dict[str, dict[str, Any]], cluster_store: str, tmp_path: Path
-) -> Iterator[dict[str, Cluster]]:
+def clusters(pythons: dict[str, dict[str, Any]], cluster_store: str, tmp_path: Path) -> Iterator[dict[str, Cluster]]:
     """By Python's version: a cluster whose `spawn` uses it. Stores with drivers run on this one only."""
     with contextlib.ExitStack() as opened:
         found: dict[str, Cluster] = {}
@@ -237,9 +235,7 @@ def test_young_runs_get_heartbeats_after_the_main_thread_has_ended(clusters: dic
 
 @pytest.mark.parametrize("method", ["fork", "spawn", "forkserver"])
 @pytest.mark.long
-def test_a_child_of_multiprocessing_hands_its_runs_over_when_it_ends(
-    clusters: dict[str, Cluster], method: str
-) -> None:
+def test_a_child_of_multiprocessing_hands_its_runs_over_when_it_ends(clusters: dict[str, Cluster], method: str) -> None:
     """Though some Pythons run no atexit there. A forked child starts afresh, with a name of its own."""
     for cluster in clusters.values():
         job = {**SLEEPER, "every_ms": 250, "overlap": "allow", "catch_up": 0, "max_late": 0.2}

@@ -261,7 +261,7 @@ def test_a_roles_own_settings_change_nothing(store: PostgresStore, url: str) -> 
         "checkpoint = 'no json'",
         "past = '{}', lease_end_ms = 0",
         "past = '[1, 2]'",
-        "past = '[[1, \"r\", 0, 0, \"flew away\"]]'",
+        'past = \'[[1, "r", 0, 0, "flew away"]]\'',
         "status = 'success'",
     ],
 )

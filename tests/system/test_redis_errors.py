@@ -191,7 +191,10 @@ def test_a_server_of_another_kind_than_the_url_says_is_a_permanent_error(server:
         limited = cluster.url().replace("://", "://limited:s3cret@")
         cases: list[tuple[Callable[[], Any], str]] = [
             (RedisStore(f"redis+cluster://{place}").ping, "is no Redis Cluster; write redis://"),
-            (RedisStore(f"redis+cluster://127.0.0.1:{free_port()},{place}").ping, "is no Redis Cluster; write redis://"),
+            (
+                RedisStore(f"redis+cluster://127.0.0.1:{free_port()},{place}").ping,
+                "is no Redis Cluster; write redis://",
+            ),
             (RedisStore(f"redis+sentinel://{place}/jobs").ping, "is no sentinel"),
             (lambda: node.claim("job", SLOT, "t", "r"), "is a node of a Redis Cluster; write redis.cluster://"),
             (RedisStore(limited).ping, "ACL SETUSER"),

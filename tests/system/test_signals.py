@@ -72,16 +72,26 @@ def end_of(folder: Path, program: str, *before: str) -> tuple[int, str, list[boo
         "begin()\nwith lock: os.kill(os.getpid(), signal.SIGTERM); time.sleep(0.5)\ntime.sleep(60)",
         "begin(); os.kill(os.getpid(), signal.SIGTERM)",
         "begin(); [os.kill(os.getpid(), signal.SIGTERM) for _ in range(3)]; time.sleep(60)",
-        ("begin(); scheduler.stop(); scheduler.start(); begun.clear(); scheduler.run_now('work'); begun.wait(20)\n"
-        "terminate_myself()"),
-        ("begin(); kill = os.kill; os.kill = lambda *_: setattr(os, 'kill', kill)\n"
-        "kill(os.getpid(), signal.SIGTERM); time.sleep(60)"),
+        (
+            "begin(); scheduler.stop(); scheduler.start(); begun.clear(); scheduler.run_now('work'); begun.wait(20)\n"
+            "terminate_myself()"
+        ),
+        (
+            "begin(); kill = os.kill; os.kill = lambda *_: setattr(os, 'kill', kill)\n"
+            "kill(os.getpid(), signal.SIGTERM); time.sleep(60)"
+        ),
         "begin(); os.kill(os.getpid(), signal.SIGTERM); scheduler.run_forever()",
         UVICORN,
     ],
     ids=[
-        "waits", "holds a lock", "has ended", "is told thrice", "started again", "doesn't hear the last one at once",
-        "is about to run for ever", "is uvicorn's, beside a thread that goes on",
+        "waits",
+        "holds a lock",
+        "has ended",
+        "is told thrice",
+        "started again",
+        "doesn't hear the last one at once",
+        "is about to run for ever",
+        "is uvicorn's, beside a thread that goes on",
     ],
 )
 def test_sigterm_hands_over_and_then_ends_the_process_by_itself(tmp_path: Path, program: str) -> None:
@@ -120,13 +130,17 @@ def test_the_first_process_of_a_container_ends_too(tmp_path: Path) -> None:
             (-signal.SIGTERM, "", [False]),
         ),
         (
-            ("signal.signal(signal.SIGTERM, lambda *_: print('mine', flush=True)); begin()\n"
-            "os.kill(os.getpid(), signal.SIGTERM); os._exit(3)"),
+            (
+                "signal.signal(signal.SIGTERM, lambda *_: print('mine', flush=True)); begin()\n"
+                "os.kill(os.getpid(), signal.SIGTERM); os._exit(3)"
+            ),
             (3, "mine\n", [False]),
         ),
         (
-            ("begin(); signal.signal(signal.SIGTERM, lambda *_: print('mine', flush=True))\n"
-            "os.kill(os.getpid(), signal.SIGTERM); os._exit(3)"),
+            (
+                "begin(); signal.signal(signal.SIGTERM, lambda *_: print('mine', flush=True))\n"
+                "os.kill(os.getpid(), signal.SIGTERM); os._exit(3)"
+            ),
             (3, "mine\n", [False]),
         ),
         (
@@ -134,13 +148,17 @@ def test_the_first_process_of_a_container_ends_too(tmp_path: Path) -> None:
             (3, "", [False]),
         ),
         (
-            ("import faulthandler; faulthandler.register(signal.SIGTERM, open('trace', 'w')); begin()\n"
-            "os.kill(os.getpid(), signal.SIGTERM); os._exit(3 + (os.path.getsize('trace') == 0))"),
+            (
+                "import faulthandler; faulthandler.register(signal.SIGTERM, open('trace', 'w')); begin()\n"
+                "os.kill(os.getpid(), signal.SIGTERM); os._exit(3 + (os.path.getsize('trace') == 0))"
+            ),
             (3, "", [False]),
         ),
         (
-            ("def mine(*given): signal.signal(signal.SIGTERM, signal.SIG_IGN); before(*given); sys.exit(3)\n"
-            "begin(); before = signal.signal(signal.SIGTERM, mine); terminate_myself()"),
+            (
+                "def mine(*given): signal.signal(signal.SIGTERM, signal.SIG_IGN); before(*given); sys.exit(3)\n"
+                "begin(); before = signal.signal(signal.SIGTERM, mine); terminate_myself()"
+            ),
             (3, "ended\n", [True]),
         ),
     ],
@@ -169,18 +187,24 @@ scheduler.run_forever()
     ("fork", "said"),
     [
         (
-            ("with multiprocessing.get_context('fork').Pool(1) as pool: "
-            "print(pool.map(signal.getsignal, [15, 2]) == [signal.SIG_DFL, signal.default_int_handler])"),
+            (
+                "with multiprocessing.get_context('fork').Pool(1) as pool: "
+                "print(pool.map(signal.getsignal, [15, 2]) == [signal.SIG_DFL, signal.default_int_handler])"
+            ),
             "True",
         ),
         (
-            ("child = multiprocessing.get_context('fork').Process(target=time.sleep, args=(60,)); child.start(); "
-            "child.terminate(); child.join(20); print(child.exitcode)"),
+            (
+                "child = multiprocessing.get_context('fork').Process(target=time.sleep, args=(60,)); child.start(); "
+                "child.terminate(); child.join(20); print(child.exitcode)"
+            ),
             "-15",
         ),
         (
-            ("child = multiprocessing.get_context('fork').Process(target=time.sleep, args=(60,)); child.start(); "
-            "time.sleep(1.5); child.terminate(); child.join(20); print(child.exitcode)"),
+            (
+                "child = multiprocessing.get_context('fork').Process(target=time.sleep, args=(60,)); child.start(); "
+                "time.sleep(1.5); child.terminate(); child.join(20); print(child.exitcode)"
+            ),
             "-15",
         ),
     ],

@@ -543,9 +543,7 @@ def test_tokens_are_shown_only_if_asked_for(do: Any, made: Made) -> None:
 
 
 @pytest.mark.parametrize("width", [20, 40, 80, 200])
-def test_tables_stay_usable_with_any_name(
-    do: Any, made: Made, width: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_tables_stay_usable_with_any_name(do: Any, made: Made, width: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """On a terminal no line is wider than it, and the columns stay in line; in a pipe every name is there in full."""
     for name in NAMES:
         made.run(name, 50, runner=name)
@@ -672,9 +670,7 @@ def test_purge_removes_ended_runs_and_says_how_many(do: Any, made: Made) -> None
     assert do("purge", made.url, "sync", "--json").json() == {"job": "sync", "removed": 0, "unfinished": 1}
 
 
-def test_purge_with_force_does_not_ask_without_a_terminal(
-    do: Any, made: Made, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_purge_with_force_does_not_ask_without_a_terminal(do: Any, made: Made, monkeypatch: pytest.MonkeyPatch) -> None:
     made.run("sync", 40, None, lease=1000)
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
     did = do("purge", made.url, "sync", "--force", "--json")

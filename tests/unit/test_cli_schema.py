@@ -28,8 +28,6 @@ def test_with_a_role_the_grants_follow(capsys: pytest.CaptureFixture[str], read_
     ("arguments", "words"),
     [(["sqlite:///x.db"], "postgresql://"), (["redis://h"], "postgresql://"), ([URL, "--read-only"], "--grant ROLE")],
 )
-def test_what_it_is_not_for_is_wrong_use(
-    capsys: pytest.CaptureFixture[str], arguments: list[str], words: str
-) -> None:
+def test_what_it_is_not_for_is_wrong_use(capsys: pytest.CaptureFixture[str], arguments: list[str], words: str) -> None:
     assert main(["schema", *arguments]) == 2
     assert words in capsys.readouterr().err

@@ -108,9 +108,7 @@ def test_without_a_name_all_jobs_are_paused_and_named(do: Any, made: Made) -> No
 @pytest.mark.parametrize(
     "command", ["pause", "resume", "run", "cancel", "reschedule --back"], ids=lambda command: command.split()[0]
 )
-def test_a_misspelt_job_is_trouble_and_the_one_that_is_meant_is_named(
-    do: Any, made: Made, command: str
-) -> None:
+def test_a_misspelt_job_is_trouble_and_the_one_that_is_meant_is_named(do: Any, made: Made, command: str) -> None:
     """Nothing was done, also not to another job."""
     made.run("report", 60)
     name, *options = command.split()
@@ -161,9 +159,7 @@ def test_one_run_or_all_of_a_job_are_cancelled(do: Any, made: Made) -> None:
         (["--cron", "0 6 * * *", "--tz", "Europe/Paris"], "cron '0 6 * * *' Europe/Paris"),
     ],
 )
-def test_another_schedule_holds_until_it_is_taken_back(
-    do: Any, made: Made, options: list[str], schedule: str
-) -> None:
+def test_another_schedule_holds_until_it_is_taken_back(do: Any, made: Made, options: list[str], schedule: str) -> None:
     made.run("sync", 60)
     assert f"sync is now due {schedule}, next at " in do("reschedule", made.url, "sync", *options).out
     (state,) = made.store.status(["sync"])

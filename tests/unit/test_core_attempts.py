@@ -161,9 +161,7 @@ def test_a_run_that_was_won_and_taken_over_meanwhile_is_lost_without_a_start():
     ],
 )
 def test_the_end_follows_from_why_the_handler_should_stop_and_whether_it_raised(why, raises, told):
-    world, a, attempt = running(
-        Work(26_000, "boom" if raises else None), max_runtime=20 if why == "timeout" else None
-    )
+    world, a, attempt = running(Work(26_000, "boom" if raises else None), max_runtime=20 if why == "timeout" else None)
     if why == "unreachable":
         world.cut()
         world.advance(25_500)

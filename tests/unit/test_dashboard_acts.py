@@ -186,7 +186,11 @@ def test_a_token_is_good_for_one_user_and_one_day(filled: Filled, monkeypatch: p
 
 def test_another_process_and_a_proxy_with_a_prefix_take_the_form(filled: Filled) -> None:
     first, second = (dashboard(filled.store, authorize=anybody) for _ in range(2))
-    proxied = {"HTTP_HOST": "10.0.0.2:8000", "HTTP_X_FORWARDED_HOST": "ops.example", "HTTP_ORIGIN": "https://ops.example"}
+    proxied = {
+        "HTTP_HOST": "10.0.0.2:8000",
+        "HTTP_X_FORWARDED_HOST": "ops.example",
+        "HTTP_ORIGIN": "https://ops.example",
+    }
     got = ask(second, "/act", form_of(first, "pause"), **proxied)
     assert (got.status, got.headers["Location"]) == (303, "job?name=sync&done=pause")
     own = [dashboard(filled.store, authorize=anybody, secret=secret) for secret in ("one", "two")]

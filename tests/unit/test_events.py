@@ -57,8 +57,17 @@ def emit(dispatcher: Dispatcher, event: Event, trace: str | None = None) -> None
 
 def test_the_event_names_are_the_documented_ones():
     assert EVENT_NAMES == (
-        "start", "success", "failed", "lost", "interrupted", "skip", "rescheduled", "overdue", "store_error",
-        "store_ok", "stopped",
+        "start",
+        "success",
+        "failed",
+        "lost",
+        "interrupted",
+        "skip",
+        "rescheduled",
+        "overdue",
+        "store_error",
+        "store_ok",
+        "stopped",
     )
 
 
@@ -154,9 +163,7 @@ def test_a_run_that_goes_from_one_instance_to_another_is_logged_as_information(
     assert records[0].levelno == logging.INFO
 
 
-def test_a_record_has_every_field_and_its_text_has_no_token(
-    listeners: Listeners, records: list[logging.LogRecord]
-):
+def test_a_record_has_every_field_and_its_text_has_no_token(listeners: Listeners, records: list[logging.LogRecord]):
     given = event("skip", reason="missed", count=7, error="why")
     emit(Dispatcher(listeners), given)
     (record,) = records
@@ -181,9 +188,7 @@ def test_a_text_from_the_store_cant_forge_log_lines(listeners: Listeners, record
     assert "a\\nsuccess" in records[0].getMessage()
 
 
-def test_a_long_error_is_cut_in_the_log_and_whole_in_the_record(
-    listeners: Listeners, records: list[logging.LogRecord]
-):
+def test_a_long_error_is_cut_in_the_log_and_whole_in_the_record(listeners: Listeners, records: list[logging.LogRecord]):
     emit(Dispatcher(listeners), event("failed", error="x" * 4_096))
     assert len(records[0].getMessage()) < 500
     assert len(records[0].error) == 4_096
@@ -229,9 +234,7 @@ def test_what_is_told_after_close_reaches_listeners_too(listeners: Listeners):
     assert over.wait(10)
 
 
-def test_where_no_thread_can_be_made_events_are_told_at_the_end(
-    listeners: Listeners, monkeypatch: pytest.MonkeyPatch
-):
+def test_where_no_thread_can_be_made_events_are_told_at_the_end(listeners: Listeners, monkeypatch: pytest.MonkeyPatch):
     def refuse(name: str, target: object) -> None:
         raise RuntimeError("can't start new thread")
 

@@ -72,7 +72,8 @@ def test_what_stands_around_a_url_names_no_other_place(url: str, around: str):
 
 
 @pytest.mark.parametrize(
-    "url", ["sqlite:///jobs.db", "unix:///run/redis.sock", "redis://h/1", "redis+sentinel://h/jobs", "postgresql://h/shop"]
+    "url",
+    ["sqlite:///jobs.db", "unix:///run/redis.sock", "redis://h/1", "redis+sentinel://h/jobs", "postgresql://h/shop"],
 )
 def test_blanks_around_a_part_of_a_url_name_no_other_place(url: str):
     found = []

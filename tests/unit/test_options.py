@@ -22,21 +22,22 @@ def test_the_defaults_are_those_of_the_table():
     assert (options.history_size, options.max_runtime_ms, options.around) == (100, None, None)
 
 
-@pytest.mark.parametrize(
-    ("lease", "heartbeat_ms"), [(30, 5_000), (600, 5_000), (12, 2_000), (0.6, 100), (0.01, 1)]
-)
+@pytest.mark.parametrize(("lease", "heartbeat_ms"), [(30, 5_000), (600, 5_000), (12, 2_000), (0.6, 100), (0.01, 1)])
 def test_the_default_heartbeat_is_five_seconds_or_a_sixth_of_a_smaller_lease(lease: float, heartbeat_ms: int):
     assert job_options({"lease": lease}).heartbeat_ms == heartbeat_ms
 
 
-@pytest.mark.parametrize(("jitter", "gap_ms", "most_ms"), [
-    (None, 60_000, 1_000),
-    (None, 5_000, 500),
-    (None, 1, 0),
-    (0, 60_000, 0),
-    (8, 60_000, 8_000),
-    (8, 5_000, 5_000),
-])
+@pytest.mark.parametrize(
+    ("jitter", "gap_ms", "most_ms"),
+    [
+        (None, 60_000, 1_000),
+        (None, 5_000, 500),
+        (None, 1, 0),
+        (0, 60_000, 0),
+        (8, 60_000, 8_000),
+        (8, 5_000, 5_000),
+    ],
+)
 def test_jitter_is_a_second_or_a_tenth_of_the_gap_unless_set_and_never_over_the_gap(
     jitter: float | None, gap_ms: int, most_ms: int
 ):
@@ -75,7 +76,11 @@ def test_runs_are_kept_for_the_latest_claim_that_may_come():
 @pytest.mark.parametrize(
     ("value", "ms"),
     [
-        (1, 1_000), (0.25, 250), (0, 0), (1.0004, 1_000), (Decimal("1.5"), 1_500),
+        (1, 1_000),
+        (0.25, 250),
+        (0, 0),
+        (1.0004, 1_000),
+        (Decimal("1.5"), 1_500),
         (timedelta(minutes=1, microseconds=500), 60_000),
     ],
 )
@@ -167,8 +172,11 @@ def test_what_is_just_allowed_is_allowed(given: dict[str, Any]):
 
 
 def test_a_value_of_any_size_makes_a_short_message():
-    for make in (lambda v: duration_ms("lease", v, least_ms=0), lambda v: whole("n", v, least=0),
-                 lambda v: choice("overlap", v, ("skip",))):
+    for make in (
+        lambda v: duration_ms("lease", v, least_ms=0),
+        lambda v: whole("n", v, least=0),
+        lambda v: choice("overlap", v, ("skip",)),
+    ):
         with pytest.raises(ConfigurationError) as caught:
             make("x" * 100_000)
         assert len(str(caught.value)) < 400

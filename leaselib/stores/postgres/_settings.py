@@ -66,6 +66,8 @@ def _dangers(s: Mapping[str, str]) -> Iterator[tuple[str, Level, str]]:
 def judge_way(hosts: Sequence[str], sslmode: str) -> Finding:
     """See `judge_network`."""
     return judge_network(
-        f"sslmode={sslmode}", is_local=all(map(is_this_machine, hosts)), is_verified=sslmode == "verify-full",
+        f"sslmode={sslmode}",
+        is_local=all(map(is_this_machine, hosts)),
+        is_verified=sslmode == "verify-full",
         remedy="add ?sslmode=verify-full",
-    )  # fmt: skip
+    )

@@ -48,8 +48,12 @@ class RedisStore(Store):
     ) -> None:
         self.target = Target(url)
         self.scattered = self.target.kind == "cluster"
-        arguments = {"namespace": namespace, "wait_replicas": wait_replicas, "wait_timeout": wait_timeout,
-                     "max_connections": max_connections}  # fmt: skip
+        arguments = {
+            "namespace": namespace,
+            "wait_replicas": wait_replicas,
+            "wait_timeout": wait_timeout,
+            "max_connections": max_connections,
+        }
         given: dict[str, Any] = {"namespace": "default", "wait_replicas": 0, "wait_timeout": 1.0, "max_connections": 64}
         given |= self.target.given | {name: value for name, value in arguments.items() if value is not None}
         self.max_connections = whole("max_connections", given["max_connections"], least=1, most=10_000)

@@ -83,8 +83,9 @@ class RedisLine:
         for script in scripts:
             self._read(script, calls, parts)
         whole = {States: _whole, Look: _script.seen}
-        answers = [whole.get(type(call), operator.itemgetter(0))(found)
-                   for call, found in zip(calls, parts, strict=True)]  # fmt: skip
+        answers = [
+            whole.get(type(call), operator.itemgetter(0))(found) for call, found in zip(calls, parts, strict=True)
+        ]
         if self._store.wait_replicas:
             self._wait(scripts, calls, answers, deadline)
         if self._cluster:

@@ -39,9 +39,21 @@ from leaselib.stores.redis._url import Address
 Whose = str | tuple[str, str]  # a job, by its name; or two of the namespace's own keys
 EPOCH, JOBS, EPOCH_AND_JOBS = ("epoch", "epoch"), ("jobs", "jobs"), ("epoch", "jobs")
 _FIELDS = operator.itemgetter(
-    "slot", "status", "attempt", "handovers", "token", "runner", "fence", "lease", "lease_end", "released", "reason",
-    "started", "ended", "error",
-)  # fmt: skip
+    "slot",
+    "status",
+    "attempt",
+    "handovers",
+    "token",
+    "runner",
+    "fence",
+    "lease",
+    "lease_end",
+    "released",
+    "reason",
+    "started",
+    "ended",
+    "error",
+)
 _encode = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode
 _read_notes = json.JSONDecoder(parse_float=lambda text: int(float(text))).decode  # Lua writes the year 9000 as 2.2e+14
 

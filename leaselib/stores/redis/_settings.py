@@ -23,9 +23,14 @@ if TYPE_CHECKING:
 NEARLY_FULL = 0.9  # the part of its memory limit from which on a server counts as nearly full
 LONGEST_LAG_S = 5  # replicas answer their primary once a second; one that hasn't for so long is frozen, or cut off
 NOT_SHOWN = {
-    "redis_version": "?", "role": "?", "maxmemory": "0", "maxmemory_policy": "?", "used_memory": "0",
-    "aof_enabled": "?", "connected_slaves": "0",
-}  # fmt: skip
+    "redis_version": "?",
+    "role": "?",
+    "maxmemory": "0",
+    "maxmemory_policy": "?",
+    "used_memory": "0",
+    "aof_enabled": "?",
+    "connected_slaves": "0",
+}
 """Managed servers leave things out."""
 APART_S = 1  # clocks of a cluster's nodes that are set by the network are closer than this
 
@@ -62,10 +67,12 @@ def _judge_databases(store: RedisStore, ask: Callable[..., Any]) -> Iterator[Fin
     epoch = ask("GET", key)
     if isinstance(epoch, bytes) and ask("SELECT", other) == b"OK" and ask("GET", key) == epoch:
         yield Finding(
-            "trouble" if mine else "note", "databases", f"/{mine} and /{other} are one place",
+            "trouble" if mine else "note",
+            "databases",
+            f"/{mine} and /{other} are one place",
             "Programs that name different databases share their jobs here, and each run is started by one of them. "
             "Write /0 into their URLs, and a ?namespace= of its own for each.",
-        )  # fmt: skip
+        )
 
 
 def judge_servers(servers: Mapping[str, Sequence[Any]], wait_replicas: int) -> list[Finding]:

@@ -72,9 +72,11 @@ class Target:
             checks = query.get("ssl_check_hostname", "").lower() not in ("false", "0", "no")
             tls["ssl_check_hostname"] = checks and query.get("ssl_cert_reqs") != "none"
         self.options: dict[str, Any] = {  # what the driver's connections to servers take
-            **tls, "db": int(db),
-            "username": user or query.get("username"), "password": password or query.get("password"),
-        }  # fmt: skip
+            **tls,
+            "db": int(db),
+            "username": user or query.get("username"),
+            "password": password or query.get("password"),
+        }
         self.sentinel_options = {**tls, "username": query.get(_SENTINELS[0]), "password": query.get(_SENTINELS[1])}
         self.given = {  # what the query says of the store itself
             name: query[name] if name == "namespace" else _number(query[name]) for name in _STORES if name in query

@@ -26,28 +26,22 @@ ANSWER_HOLDS_NS, SILENCE_HOLDS_NS = 100_000_000, 2_000_000_000
 """After so long sentinels are asked again who is the primary. They leave an old one as it is for 10 s after they have
 named another, also in a planned failover: it would go on taking claims."""
 _ADVICE = {
-    "unknown command .sentinel":
-        "is no sentinel; write the sentinels' own host:port into the URL, or redis:// to go to the server itself",
-    r"unknown (\w+ )?command|unsupported command|not support|command is not available|bad lua script":
-        "refuses a command that leaselib needs: it was renamed or switched off, or a proxy on the way doesn't know it; "
-        "allow it, or write a server into the URL that has it",
+    "unknown command .sentinel": "is no sentinel; write the sentinels' own host:port into the URL, or redis:// to go to the server itself",
+    r"unknown (\w+ )?command|unsupported command|not support|command is not available|bad lua script": "refuses a command that leaselib needs: it was renamed or switched off, or a proxy on the way doesn't know it; "
+    "allow it, or write a server into the URL that has it",
     "non deterministic": "replicates whole scripts; send it CONFIG SET lua-replicate-commands yes, then CONFIG REWRITE",
-    "(noperm|no permission).*sentinel":
-        "has sentinels that don't let their user ask for the primary; send each of them "
-        "ACL SETUSER <user> +sentinel|get-master-addr-by-name",
-    "noauth|wrongpass|authenticat|authorizat|password":
-        "refused the user or the password; mend the URL (for sentinels ?sentinel_username= and ?sentinel_password=) "
-        "or the server's ACL",
-    "noperm|no permission|acl failure|executing the script can't":
-        "doesn't allow this user what leaselib needs; grant it with the ACL SETUSER line of leaselib's page on stores",
+    "(noperm|no permission).*sentinel": "has sentinels that don't let their user ask for the primary; send each of them "
+    "ACL SETUSER <user> +sentinel|get-master-addr-by-name",
+    "noauth|wrongpass|authenticat|authorizat|password": "refused the user or the password; mend the URL (for sentinels ?sentinel_username= and ?sentinel_password=) "
+    "or the server's ACL",
+    "noperm|no permission|acl failure|executing the script can't": "doesn't allow this user what leaselib needs; grant it with the ACL SETUSER line of leaselib's page on stores",
     r"\bmoved|crossslot": "is a node of a Redis Cluster; write redis+cluster:// into the URL",
     "cluster support disabled": "is no Redis Cluster; write redis:// into the URL",
     "db index|in cluster mode|invalid database": "has no such database; write another number into the URL",
-    "certificate_verify_failed":
-        "has a certificate that was refused; connect by a name that it holds (a cluster's nodes announce theirs by "
-        "cluster-announce-hostname and cluster-preferred-endpoint-type hostname), and name the authority that signed "
-        "it with ?ssl_ca_certs=FILE",
-}  # fmt: skip
+    "certificate_verify_failed": "has a certificate that was refused; connect by a name that it holds (a cluster's nodes announce theirs by "
+    "cluster-announce-hostname and cluster-preferred-endpoint-type hostname), and name the authority that signed "
+    "it with ?ssl_ca_certs=FILE",
+}
 """What doesn't pass by itself, by words of the server or of the driver's classes, and what helps. The first counts, as
 what the server quotes of an unknown command may hold any of the others."""
 _PLACES = re.compile(r"\S+:[0-9]+|\S*/\S+|the name '\S+'")  # hosts and files may have such words as names
