@@ -19,8 +19,8 @@ from datetime import timedelta
 from bare import BARE, Run
 from turns import claim, place, versions
 
-from leaselib._calls import Finish
-from leaselib._model import to_ms
+from leaselib._model.records import to_ms
+from leaselib._model.requests import Finish
 from leaselib.stores import Store, open_store
 
 JOBS, LEASE_S, LATE_S = 100, 600, 1e5

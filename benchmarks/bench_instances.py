@@ -16,13 +16,13 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from leaselib._calls import Call, ClaimRequest
+from leaselib._config.options import job_options
 from leaselib._core import Ask, Attempt, Core, Crew, Job, Lane, Want
 from leaselib._core.contact import LONG_MS
-from leaselib._engine import NEWS_MS
-from leaselib._model import Record
-from leaselib._options import job_options
-from leaselib._random import Chance
+from leaselib._model.records import Record
+from leaselib._model.requests import Call, ClaimRequest
+from leaselib._runtime.engine import NEWS_MS
+from leaselib._util.randomness import Chance
 from leaselib.errors import StoreError
 from leaselib.schedules import Every
 from leaselib.stores import MemoryStore

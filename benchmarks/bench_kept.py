@@ -17,8 +17,8 @@ import redis
 from bare import BARE
 from turns import claim, place, versions
 
-from leaselib._calls import Finish
-from leaselib._model import to_ms
+from leaselib._model.records import to_ms
+from leaselib._model.requests import Finish
 from leaselib.stores import Store, open_store
 
 TABLES = "SELECT coalesce(sum(pg_total_relation_size(oid)), 0) FROM pg_class WHERE relkind = 'r' AND relname IN"

@@ -20,8 +20,8 @@ from typing import Any
 from bare import BARE, Run
 from turns import claim, place, versions
 
-from leaselib._calls import Finish
-from leaselib._model import to_ms
+from leaselib._model.records import to_ms
+from leaselib._model.requests import Finish
 from leaselib.stores import open_store
 
 PATIENCE_S = 60

@@ -12,22 +12,22 @@ from collections.abc import Iterator, Mapping
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
-from leaselib._model import ClaimRequest
+from leaselib._model.records import ClaimRequest
 
 
 @contextlib.contextmanager
 def place(kind: str, url: str | None = None) -> Iterator[str]:
     """The URL of that kind of store: the given one, or of a file or server of our own, which flushes each commit."""
-    sys.path.append(str(Path(__file__).parents[1] / "tests"))
+    sys.path.append(str(Path(__file__).parents[1]))
     with contextlib.ExitStack() as stack:
         if url is None and kind == "sqlite":
             url = f"sqlite:///{stack.enter_context(tempfile.TemporaryDirectory())}/bench.db"
         elif url is None and kind == "redis":
-            from fix_servers_redis import RedisServer
+            from tests.support.redis_servers import RedisServer
 
             url = stack.enter_context(RedisServer()).url()
         elif url is None and kind == "postgres":
-            from fix_servers_postgres import postgres_server
+            from tests.support.postgres_servers import postgres_server
 
             url = stack.enter_context(postgres_server(options={"fsync": "on"})).url()
         yield url or "memory://"

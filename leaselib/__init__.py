@@ -12,17 +12,17 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from leaselib._health import Health
-from leaselib._model import Attempt, ClaimAnswer, JobStatus, Pong, Run, Setting, Skip
-from leaselib._overview import JobView, overview
+from leaselib._model.records import Attempt, ClaimAnswer, JobStatus, Pong, Run, Setting, Skip
+from leaselib._monitoring.overview import JobView, overview
+from leaselib._runtime.health import Health
 from leaselib.context import RunContext
 from leaselib.errors import Aborted, ConfigurationError, LeaselibError, StoreError
 from leaselib.events import Event
 from leaselib.scheduler import Job, RunningAttempt, Scheduler
 from leaselib.schedules import Cron, Every, Schedule
 from leaselib.stores import MemoryStore, SQLiteStore, Store, open_store
+from leaselib.stores._admin import Act, Instance
 from leaselib.stores._finding import Finding
-from leaselib.stores._steering import Act, Instance
 
 if TYPE_CHECKING:
     from leaselib.stores.postgres import PostgresStore

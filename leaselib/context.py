@@ -14,17 +14,17 @@ from datetime import datetime
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from leaselib import _clock
-from leaselib._checkpoints import checkpoint_text
-from leaselib._model import AbortReason, from_ms
-from leaselib._options import number
+from leaselib._config.options import number
+from leaselib._model.checkpoints import checkpoint_text
+from leaselib._model.records import AbortReason, from_ms
+from leaselib._util import clock
 from leaselib.errors import Aborted, ConfigurationError, StoreError
 
 if TYPE_CHECKING:
-    from leaselib._execution import Execution
+    from leaselib._runtime.executor import Execution
 
 LOOK_MS = 60_000
-boot_ms = _clock.SYSTEM.boot_ms
+boot_ms = clock.SYSTEM.boot_ms
 _WORDS = {
     "stopping": "its scheduler is stopping",
     "refused": "the run is over, or another attempt holds it now",
@@ -152,7 +152,7 @@ class RunContext:
             text: what it is at; 200 characters at most are kept.
         """
         told = [_amount(done), None if total is None else _amount(total)]
-        self._attempt.progress = [*told, str(text)[:200], _clock.SYSTEM.wall_ms()]
+        self._attempt.progress = [*told, str(text)[:200], clock.SYSTEM.wall_ms()]
 
     def confirm(self, connection: Any) -> None:
         """Makes sure, inside your own open transaction, that this attempt holds the run until that transaction ends.

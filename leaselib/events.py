@@ -17,11 +17,11 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
-from leaselib import _threads
-from leaselib._execution import Trace, describe
-from leaselib._handler import refuse_method, takes
-from leaselib._model import EventReason, Record, from_ms
-from leaselib._words import escape
+from leaselib._config.handlers import refuse_method, takes
+from leaselib._model.records import EventReason, Record, from_ms
+from leaselib._runtime.executor import Trace, describe
+from leaselib._util import threads
+from leaselib._util.formatting import escape
 from leaselib.errors import ConfigurationError
 
 EVENT_NAMES = (
@@ -166,7 +166,7 @@ class Dispatcher:
             if self._closed:  # of a handler that outlasted stop()
                 self._queue.put(None)
             with contextlib.suppress(RuntimeError):  # no more threads, as when the interpreter ends: `close` tells it
-                self._thread = _threads.spawn("events", self._run)
+                self._thread = threads.spawn("events", self._run)
 
     def close(self, timeout_ms: int) -> None:
         """Waits until listeners have got what was handed on, for that time at most. Called by a listener: doesn't."""

@@ -20,13 +20,23 @@ from math import inf
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from leaselib import _clock, _core, _life, _purpose, _random, _threads
-from leaselib._engine import Engine
-from leaselib._handler import Handler, handler_of, is_defined_anew, name_of
-from leaselib._health import Health
-from leaselib._model import Run, from_ms
-from leaselib._names import check_name, known
-from leaselib._options import Duration, JobOptions, JobOptionsDict, default_workers, duration_ms, job_options, whole
+from leaselib import _core
+from leaselib._config.handlers import Handler, handler_of, is_defined_anew, name_of
+from leaselib._config.options import (
+    Duration,
+    JobOptions,
+    JobOptionsDict,
+    default_workers,
+    duration_ms,
+    job_options,
+    whole,
+)
+from leaselib._model.records import Run, from_ms
+from leaselib._process import detection, lifecycle
+from leaselib._runtime.engine import Engine
+from leaselib._runtime.health import Health
+from leaselib._util import clock, randomness, threads
+from leaselib._util.validation import check_name, known
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.events import Listener, Listeners
 from leaselib.schedules import Cron, Every, Schedule
@@ -101,7 +111,7 @@ class Scheduler:
         self._stop_result = True
         self._forked = False
         self._resumes = False  # it was started, and begins a little later, or in a process that is forked from this one
-        _life.track(self)
+        lifecycle.track(self)
 
     def every(
         self,
@@ -183,7 +193,7 @@ class Scheduler:
         return func
 
     def _others_with(self, name: str) -> list[Scheduler]:
-        others = [other for other in _life.schedulers() if other is not self and other._place() == self._place()]
+        others = [other for other in lifecycle.schedulers() if other is not self and other._place() == self._place()]
         return [other for other in others if other._instance is not None and name in other._jobs]
 
     def _place(self) -> object:
@@ -253,11 +263,11 @@ class Scheduler:
         a pool, in the parent of a debug reloader, and while Django loads its project for a command that doesn't serve.
         Raises RuntimeError if the system allows no threads.
         """
-        reason, wait_s = _purpose.why_not(), _purpose.start_in()
+        reason, wait_s = detection.why_not(), detection.start_in()
         if reason is not None:
             _log.info("no jobs run in process %d: %s", os.getpid(), reason)
             return self
-        if command := _purpose.loading_command():
+        if command := detection.loading_command():
             _log.info("no jobs run in Django's command %r, unless it calls start() or run_now() itself", command)
             wait_s = inf
         with self._lock:
@@ -268,7 +278,7 @@ class Scheduler:
     def _start_in(self, wait_s: float) -> None:
         """Starts after that time, on a thread of its own, if this process turns out to be there for it."""
         if self._handles_sigterm and wait_s < inf:
-            _life.heed_sigterm()
+            lifecycle.heed_sigterm()
         if not wait_s:
             self._start_instance()
             return
@@ -276,28 +286,28 @@ class Scheduler:
         gunicorn = sys.modules.get("gunicorn.workers.ggevent")
 
         def resume() -> None:
-            _clock.pause(wait_s)
+            clock.pause(wait_s)
             if gunicorn is not None:  # it has made greenlets of threads since the fork, and other locks belong to them
                 self._store._after_fork()
                 self._lock = threading.RLock()
-            reason = _purpose.why_not()
+            reason = detection.why_not()
             with self._lock:
                 self._resumes &= reason is None
                 if self._resumes:
                     self._start_instance()
-            _life.end_with_its_threads()
+            lifecycle.end_with_its_threads()
 
         if gunicorn is not None:
             gunicorn.gevent.spawn(resume)
         elif wait_s < inf:
-            _threads.spawn("later", resume)
+            threads.spawn("later", resume)
 
     def _start_instance(self) -> None:
         self._resumes = False
         version = str(sys.modules["leaselib"].__version__)
         instance = Engine(self._store, self._runner_name(), self._workers, self._listeners, version)
         self._instance = instance  # until a signal handler stops it, perhaps right here
-        _life.at_exit(self.stop)
+        lifecycle.at_exit(self.stop)
         for job, options, handler in self._jobs.values():
             instance.add(_core.Job(job.name, job.schedule, options, handler))
         if _log.isEnabledFor(logging.INFO):
@@ -309,7 +319,7 @@ class Scheduler:
         jobs = f"{len(schedules)} job{'s' * (len(schedules) != 1)}"
         if not 0 < len(schedules) <= MOST_LOOKED_AT:
             return jobs
-        now_ms = _clock.SYSTEM.wall_ms()
+        now_ms = clock.SYSTEM.wall_ms()
         slots = [slot_ms for schedule in schedules if (slot_ms := schedule.next_ms(now_ms)) is not None]
         return f"{jobs}, the next slot is {from_ms(min(slots))}" if slots else jobs
 
@@ -317,7 +327,7 @@ class Scheduler:
         if self._named is not None and not self._forked:
             return self._named
         base = socket.gethostname() if self._named is None else self._named
-        return f"{base[:150] or 'host'}-{os.getpid()}-{_random.SYSTEM.token()[:6]}"
+        return f"{base[:150] or 'host'}-{os.getpid()}-{randomness.SYSTEM.token()[:6]}"
 
     def stop(self, timeout: Duration | None = None) -> bool:
         """Claims no more, sets every handler's signal, and waits for handlers. Returns whether all ended in time.
@@ -358,11 +368,11 @@ class Scheduler:
         """
         self.start()
         told: list[object] = []
-        numbers = _life.SIGNALS if threading.current_thread() is threading.main_thread() else ()
-        heard = [_life.Heard(number, lambda *given: told.append(given)) for number in numbers]
+        numbers = lifecycle.SIGNALS if threading.current_thread() is threading.main_thread() else ()
+        heard = [lifecycle.Heard(number, lambda *given: told.append(given)) for number in numbers]
         try:
             while not told and (self._instance is not None or self._resumes):
-                _clock.pause(LOOK_S)
+                clock.pause(LOOK_S)
             if told:
                 self.stop()
         finally:
@@ -374,11 +384,11 @@ class Scheduler:
         was, self._instance = self._instance, None
         self._lock, self._forked = threading.RLock(), True
         self._resumes |= was is not None and not was.stopping
-        if _purpose.is_helper():
+        if detection.is_helper():
             self._resumes = False
         if self._resumes:
             try:
-                self._start_in(_purpose.HOLD_S)
+                self._start_in(detection.HOLD_S)
             except RuntimeError as error:
                 _log.warning("no thread can be started in this forked child, so no jobs run in it: %s", error)
 
@@ -397,7 +407,9 @@ class Scheduler:
                 self._start_instance()
             instance = self._instance
         if instance is None:
-            raise ConfigurationError(f"run_now needs a started scheduler: {_purpose.why_not() or 'call start() first'}")
+            raise ConfigurationError(
+                f"run_now needs a started scheduler: {detection.why_not() or 'call start() first'}"
+            )
         self._check_job(name)
         outcome = instance.run_now(name)
         with contextlib.suppress(StoreError):

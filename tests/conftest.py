@@ -8,20 +8,21 @@ from __future__ import annotations
 import multiprocessing
 import os
 import signal
-import sys
 import threading
 import time
 from collections.abc import Iterator
 from multiprocessing import forkserver, resource_tracker
 from pathlib import Path
 
-import fix_stores
 import pytest
-from fix_stores import clock, store, sut  # noqa: F401  fixtures live in the conftest that names them
 from hypothesis import settings
 
-# Most test folders are no packages; the reference of this one is used by the tests of `history` as well.
-sys.path.insert(0, str(Path(__file__).parent / "model"))
+from tests.support import store_registry
+from tests.support.store_registry import (
+    clock,  # noqa: F401
+    store,  # noqa: F401
+    sut,  # noqa: F401
+)
 
 # An example that took long says something about the machine.
 settings.register_profile("without a deadline", settings.default, deadline=None)
@@ -39,7 +40,7 @@ def pytest_configure(config: pytest.Config) -> None:
     Raises:
         pytest.UsageError: `--stores` names one that can't be tested. Said here, it is said once, and not for each file.
     """
-    fix_stores.chosen_stores(config.getoption("--stores"))
+    store_registry.chosen_stores(config.getoption("--stores"))
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     hang_up = getattr(signal, "SIGHUP", None)
@@ -54,7 +55,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         metavar="LIST",
         help=f"the stores, as memory,sqlite, on which the tests of `contract` and `model` run (default: all that are "
         f"found), and those of clusters in `system` (default: sqlite). Others don't heed it. To choose from: "
-        f"{', '.join(fix_stores.STORES)}. All but memory and sqlite are servers; tests on them count as `system`",
+        f"{', '.join(store_registry.STORES)}. All but memory and sqlite are servers; tests on them count as `system`",
     )
     parser.addoption(
         "--long",
@@ -75,7 +76,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """Without --long, leaves out what takes long, unless it was asked for by name."""
     if config.getoption("--long") or any("::" in argument for argument in config.args):
         return
-    further = fix_stores.further_servers() - set((config.getoption("--stores") or "").split(","))
+    further = store_registry.further_servers() - set((config.getoption("--stores") or "").split(","))
 
     def is_long(item: pytest.Item) -> bool:
         values = item.callspec.params.values() if hasattr(item, "callspec") else ()
@@ -88,8 +89,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 def pytest_report_header(config: pytest.Config) -> str:
     """Names the stores that this session tests, and why others are left out."""
-    chosen = fix_stores.chosen_stores(config.getoption("--stores"))
-    left_out = {name: kind.missing() or "not chosen" for name, kind in fix_stores.STORES.items() if name not in chosen}
+    chosen = store_registry.chosen_stores(config.getoption("--stores"))
+    left_out = {
+        name: kind.missing() or "not chosen" for name, kind in store_registry.STORES.items() if name not in chosen
+    }
     notes = "".join(f"; without {name} ({why})" for name, why in left_out.items())
     return f"leaselib stores: {', '.join(chosen)}{notes}"
 
@@ -98,15 +101,17 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """A test that uses a store runs once on each chosen one."""
     if "store_name" not in metafunc.fixturenames:
         return
-    chosen = fix_stores.chosen_stores(metafunc.config.getoption("--stores"))
-    names = [name for name in chosen if fix_stores.STORES[name].runs(metafunc.definition.path)]
-    params = [pytest.param(name, marks=pytest.mark.system if fix_stores.STORES[name].server else ()) for name in names]
+    chosen = store_registry.chosen_stores(metafunc.config.getoption("--stores"))
+    names = [name for name in chosen if store_registry.STORES[name].runs(metafunc.definition.path)]
+    params = [
+        pytest.param(name, marks=pytest.mark.system if store_registry.STORES[name].server else ()) for name in names
+    ]
     metafunc.parametrize("store_name", params)
 
 
 def pytest_unconfigure() -> None:
     """Stops the servers that lived for the whole session."""
-    fix_stores.at_session_end.close()
+    store_registry.at_session_end.close()
 
 
 @pytest.fixture
@@ -129,7 +134,7 @@ def no_leaks() -> Iterator[None]:
         thread.join(max(0.0, deadline - time.monotonic()))
     left = sorted(t.name for t in started if t.is_alive())
     assert not left, f"the test left threads running: {left}. Stop the scheduler or store that started them"
-    children = _children() - children_before - fix_stores.kept_processes()
+    children = _children() - children_before - store_registry.kept_processes()
     assert not children, (
         f"the test left child processes {sorted(children)}. End and wait for them, or call fix_stores.keep_process"
     )

@@ -17,7 +17,6 @@ from pathlib import Path
 from wsgiref.simple_server import make_server
 
 ROOT = Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(ROOT), str(ROOT / "tests"), str(ROOT / "tests" / "system")]
 
 from leaselib import Every, RunContext, Scheduler, Store, open_store  # noqa: E402
 
@@ -57,7 +56,7 @@ def instance(url: str, runner: str) -> None:
 
 def play(store: Store, children: dict[str, subprocess.Popen[bytes]]) -> None:
     """Until there is something to see."""
-    from fix_wait import until
+    from tests.support.waiting import until
 
     def at_work(attempt: int, step: int) -> str | None:
         runs = [run for run in store.unfinished(["import catalogue"]) if run.attempt == attempt]
@@ -73,7 +72,8 @@ def play(store: Store, children: dict[str, subprocess.Popen[bytes]]) -> None:
 def photograph(address: str, stage: Callable[[], None]) -> None:
     """Each page, light and dark. The browser is ready before `stage` is called, as its scene lasts seconds."""
     from playwright.sync_api import sync_playwright
-    from test_dashboard_browser import chromium
+
+    from tests.system.test_dashboard_browser import chromium
 
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=chromium(), args=["--disable-quic", "--disable-gpu"])
@@ -90,10 +90,9 @@ def photograph(address: str, stage: Callable[[], None]) -> None:
 
 
 def main() -> None:
-    from fix_ports import free_port
-    from test_dashboard_browser import Quiet, Server
-
     from leaselib.dashboard import dashboard
+    from tests.support.ports import free_port
+    from tests.system.test_dashboard_browser import Quiet, Server
 
     PICTURES.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as ending:

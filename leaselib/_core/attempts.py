@@ -10,10 +10,10 @@ import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
-from leaselib._calls import Call, Finish, Heartbeat, Release
 from leaselib._core.contact import LONG_MS, Ask
 from leaselib._core.steering import Progress
-from leaselib._model import AbortReason, EventReason, Record, cut_error
+from leaselib._model.records import AbortReason, EventReason, Record, cut_error
+from leaselib._model.requests import Call, Finish, Heartbeat, Release
 from leaselib.errors import ConfigurationError, StoreError
 
 if TYPE_CHECKING:

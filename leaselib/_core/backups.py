@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from leaselib._calls import Call, Look, Sight
 from leaselib._core.contact import LONG_MS, Ask
 from leaselib._core.jobs import Job, Want
-from leaselib._model import Record
+from leaselib._model.records import Record
+from leaselib._model.requests import Call, Look, Sight
 
 if TYPE_CHECKING:
     from leaselib._core.slots import Core

@@ -10,9 +10,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Protocol
 
-from leaselib._calls import Answer, Call, Ping
-from leaselib._model import EventReason, Pong, Record, epoch_ms, to_ms
-from leaselib._random import Chance
+from leaselib._model.records import EventReason, Pong, Record, epoch_ms, to_ms
+from leaselib._model.requests import Answer, Call, Ping
+from leaselib._util.randomness import Chance
 from leaselib.errors import StoreError
 
 if TYPE_CHECKING:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from leaselib import _rules
-from leaselib._calls import Call, Release, States
+from leaselib._config.options import JobOptions
 from leaselib._core.contact import STEP_MS, Ask
-from leaselib._model import ClaimAnswer, JobState, Notes, Reason, Record, StoreTrouble
-from leaselib._options import JobOptions
-from leaselib._rules import LOWEST_MS
+from leaselib._model import rules
+from leaselib._model.records import ClaimAnswer, JobState, Notes, Reason, Record, StoreTrouble
+from leaselib._model.requests import Call, Release, States
+from leaselib._model.rules import LOWEST_MS
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Schedule, schedule_of
 
@@ -153,7 +153,7 @@ class Unclaimed(Ask):
         return States(tuple(want.job.name for want in self.wants), 1)
 
     def answered(self, core: Core, answer: list[JobState | StoreError], sent: int, now: int) -> None:  # noqa: ARG002
-        horizon_ms = _rules.horizon_ms(core.contact.clock.store_ms(now) or 0)  # later runs: the clock was set back
+        horizon_ms = rules.horizon_ms(core.contact.clock.store_ms(now) or 0)  # later runs: the clock was set back
         for want, state in zip(self.wants, answer, strict=True):
             runs = [] if isinstance(state, StoreError) else [state.newest, *state.unfinished]
             slots = [run.slot_ms for run in runs if run is not None and run.reason != "manual"]
@@ -187,7 +187,7 @@ class Load(Ask):
             job.untroubled("questions")
             others = [record for record in state.unfinished if record.token not in core.attempts]
             slot_ms, reason, _ = state.notes.get("skipped", (0, "", 0))
-            ahead = slot_ms > _rules.horizon_ms(core.contact.clock.store_ms(now) or 0)  # the clock was set back since
+            ahead = slot_ms > rules.horizon_ms(core.contact.clock.store_ms(now) or 0)  # the clock was set back since
             refused_ms = slot_ms if reason == "overlap" and not ahead else 0  # it isn't due any more, and wasn't missed
             refused_ms = max(refused_ms, job.heed(state.notes, now))
             if others:
@@ -209,7 +209,7 @@ class Load(Ask):
         """
         store_ms, options = core.contact.clock.store_ms(now) or 0, job.options
         latest_ms = job.schedule.latest_ms(store_ms)
-        horizon_ms = _rules.horizon_ms(store_ms)
+        horizon_ms = rules.horizon_ms(store_ms)
         newest = max((r for r in runs if r.slot_ms <= horizon_ms), key=lambda r: r.slot_ms, default=None)
         in_doubt = core.contact.in_doubt(options.lease_ms, options.heartbeat_ms, now)
         for record in runs:

@@ -11,15 +11,15 @@ import itertools
 from collections import deque
 from typing import Any
 
-from leaselib import _rules
-from leaselib._calls import Call
 from leaselib._core.attempts import Attempt, Attempts
 from leaselib._core.backups import Backups
 from leaselib._core.contact import LEAST_QUIET_MS, LONG_MS, LONGEST_PAUSE_MS, STEP_MS, Ask, Contact, Lane, Port, Probe
 from leaselib._core.jobs import Crew, Job, Load, Orphan, Unclaimed, Want
 from leaselib._core.steering import News, Presence, Recurring
-from leaselib._model import ClaimAnswer, ClaimRequest, Reason, Record, SkipReason, from_ms
-from leaselib._random import Chance
+from leaselib._model import rules
+from leaselib._model.records import ClaimAnswer, ClaimRequest, Reason, Record, SkipReason, from_ms
+from leaselib._model.requests import Call
+from leaselib._util.randomness import Chance
 from leaselib.errors import StoreError
 
 MISSED_LIMIT = 1000
@@ -469,7 +469,7 @@ class Core:
 
     def _advance(self, want: Want, store_ms: int) -> None:
         """The job's slot is dealt with; on to the next one."""
-        job, early = want.job, want.slot_ms > _rules.horizon_ms(store_ms)  # the store's clock was set back
+        job, early = want.job, want.slot_ms > rules.horizon_ms(store_ms)  # the store's clock was set back
         self.await_slot(job, job.schedule.next_ms(store_ms) if early else job.following_ms)
 
     def claim_failed(self, want: Want, error: StoreError, now: int) -> None:

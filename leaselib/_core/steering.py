@@ -11,9 +11,9 @@ import json
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from leaselib._calls import ASKED_MS, SEEN_MS, Board, Call, Post
 from leaselib._core.contact import LONG_MS, Ask, Probe
 from leaselib._core.jobs import Want
+from leaselib._model.requests import ASKED_MS, SEEN_MS, Board, Call, Post
 from leaselib.errors import StoreError
 
 if TYPE_CHECKING:

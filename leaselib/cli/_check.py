@@ -22,9 +22,9 @@ from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
-from leaselib import _clock
-from leaselib._options import BEATS_IN_LEASE, DEFAULT_LEASE_S
-from leaselib._overview import Clock, clock_of
+from leaselib._config.options import BEATS_IN_LEASE, DEFAULT_LEASE_S
+from leaselib._monitoring.overview import Clock, clock_of
+from leaselib._util import clock as _clock
 from leaselib.cli._store import opened
 from leaselib.cli._text import say_json, table
 from leaselib.errors import StoreError

@@ -18,7 +18,7 @@ from typing import Any
 from leaselib.cli._store import opened
 from leaselib.dashboard import dashboard
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.stores._steering import whoever_asks
+from leaselib.stores._admin import whoever_asks
 from leaselib.stores._urls import is_this_machine
 
 THREADS = 8

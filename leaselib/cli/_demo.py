@@ -30,10 +30,11 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from leaselib import RunContext, Scheduler, SQLiteStore, _clock
-from leaselib._model import Run, from_ms, to_ms
-from leaselib._overview import Progress
-from leaselib._words import SECOND, state_words
+from leaselib import RunContext, Scheduler, SQLiteStore
+from leaselib._model.records import Run, from_ms, to_ms
+from leaselib._monitoring.overview import Progress
+from leaselib._util import clock
+from leaselib._util.formatting import SECOND, state_words
 from leaselib.cli._status import run_changes
 from leaselib.cli._store import progress_words
 from leaselib.cli._text import GREEN, RED, drawing, say, say_json, table
@@ -160,12 +161,12 @@ def _play(*, plain: bool) -> tuple[Evidence, float]:
     """Until `report` has ended, or can't, or took too long; returns how many seconds that took, too."""
 
     def seconds() -> float:
-        return (_clock.SYSTEM.boot_ms() - began_ms) / 1000
+        return (clock.SYSTEM.boot_ms() - began_ms) / 1000
 
     def tell(text: str, colour: int) -> None:
         say(f"{seconds():5.1f} s  {text}", colour, indent=9)
 
-    it, began_ms, now = Evidence(), _clock.SYSTEM.boot_ms(), from_ms(_clock.SYSTEM.wall_ms())
+    it, began_ms, now = Evidence(), clock.SYSTEM.boot_ms(), from_ms(clock.SYSTEM.wall_ms())
     due = now + DUE_S * SECOND
     with (
         _instances(due) as (folder, children),
@@ -174,7 +175,7 @@ def _play(*, plain: bool) -> tuple[Evidence, float]:
     ):
         tell(f"started: {', '.join(f'{runner} (pid {child.pid})' for runner, child in children.items())}", GREEN)
         while seconds() < LIMIT_S and any(child.poll() is None for child in children.values()):
-            _clock.pause(0.1)
+            clock.pause(0.1)
             before, then = it.report, now
             it.ticks, it.report, now = store.runs("tick"), store.get("report", due), store.now()
             it.log = (folder / "log").read_text("utf-8", "replace").splitlines()

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import argparse
 
-from leaselib._overview import job_names
-from leaselib._words import SECOND, duration_words, instant_words
+from leaselib._monitoring.overview import job_names
+from leaselib._util.formatting import SECOND, duration_words, instant_words
 from leaselib.cli._store import chosen, instance_json, opened
 from leaselib.cli._text import say_json, table
 

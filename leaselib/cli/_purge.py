@@ -16,10 +16,10 @@ from __future__ import annotations
 import argparse
 import sys
 
-from leaselib._words import lease_of
+from leaselib._util.formatting import lease_of
 from leaselib.cli._store import job_of, opened
 from leaselib.cli._text import complain, say, say_json
-from leaselib.stores import _steering
+from leaselib.stores import _admin
 
 
 def run(args: argparse.Namespace) -> int:
@@ -33,7 +33,7 @@ def run(args: argparse.Namespace) -> int:
             if sys.stdin.readline().strip().lower() not in ("y", "yes"):
                 complain("nothing was removed")
                 return 1
-        removed = _steering.purge(store, args.job, force=args.force, timeout=args.timeout)
+        removed = _admin.purge(store, args.job, force=args.force, timeout=args.timeout)
         (left,) = store.status([args.job], timeout=args.timeout)
     if args.json:
         say_json({"job": args.job, "removed": removed, "unfinished": None if left.error else len(left.unfinished)})

@@ -15,8 +15,8 @@ import json
 from collections.abc import Iterator
 from datetime import datetime
 
-from leaselib._model import Run
-from leaselib._words import instant_words, skip_words, state_words, took_words
+from leaselib._model.records import Run
+from leaselib._util.formatting import instant_words, skip_words, state_words, took_words
 from leaselib.cli._store import job_of, last_words, opened, run_json, run_row
 from leaselib.cli._text import say, say_json, table
 

@@ -25,15 +25,15 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import Any, NamedTuple, get_args
 
-from leaselib import _clock
-from leaselib._model import Run, Status, epoch_ms, from_ms
-from leaselib._overview import Clock, JobView, Progress, clock_of, job_names, overview
-from leaselib._words import instant_words, lease_of, took_words
+from leaselib._model.records import Run, Status, epoch_ms, from_ms
+from leaselib._monitoring.overview import Clock, JobView, Progress, clock_of, job_names, overview
+from leaselib._util import clock as _clock
+from leaselib._util.formatting import instant_words, lease_of, took_words
 from leaselib.cli._store import chosen, instance_json, notes, on_words, opened, progress_words, run_json, run_row
 from leaselib.cli._text import RED, Draw, complain, drawing, fields, fitting, paint, say, say_json, table, wrapped
 from leaselib.errors import StoreError
 from leaselib.stores import Store
-from leaselib.stores._steering import Instance
+from leaselib.stores._admin import Instance
 from leaselib.stores._urls import mask
 
 

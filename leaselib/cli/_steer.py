@@ -11,17 +11,17 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import Any
 
-from leaselib import _clock
-from leaselib._model import Run
-from leaselib._typed import duration, later
-from leaselib._words import instant_words, iso
+from leaselib._model.records import Run
+from leaselib._util import clock
+from leaselib._util.formatting import instant_words, iso
+from leaselib._util.timeparse import duration, later
 from leaselib.cli._status import run_changes
 from leaselib.cli._store import job_of, last_words, opened, run_json
 from leaselib.cli._text import say, say_json, table
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Cron, Every, Schedule
 from leaselib.stores import Store
-from leaselib.stores._steering import Act
+from leaselib.stores._admin import Act
 
 LOOK_S = 0.5
 """So often a run is looked at until it ends."""
@@ -111,7 +111,7 @@ def _followed(store: Store, found: Run, args: argparse.Namespace) -> Run:
                 say(f"{instant_words(now, now)}  {text}")
         if found.status != "running" or args.detach:
             return found
-        _clock.pause(LOOK_S)
+        clock.pause(LOOK_S)
         before, then = found, now
         look = store.get(found.job, found.slot, timeout=args.timeout)
         if look is None:

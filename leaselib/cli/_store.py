@@ -9,15 +9,23 @@ from collections.abc import Collection, Iterator
 from datetime import datetime
 from typing import Any
 
-from leaselib._model import JobStatus, Run, Setting, to_ms
-from leaselib._names import known
-from leaselib._overview import JobView, Progress, Version, job_names
-from leaselib._words import SECOND, duration_words, instant_words, lease_of, skip_words, state_words, took_words
+from leaselib._model.records import JobStatus, Run, Setting, to_ms
+from leaselib._monitoring.overview import JobView, Progress, Version, job_names
+from leaselib._util.formatting import (
+    SECOND,
+    duration_words,
+    instant_words,
+    lease_of,
+    skip_words,
+    state_words,
+    took_words,
+)
+from leaselib._util.validation import known
 from leaselib.cli._text import fields
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import MemoryStore, SQLiteStore, Store, open_store
+from leaselib.stores._admin import Instance
 from leaselib.stores._base import UnusedError
-from leaselib.stores._steering import Instance
 
 BAR = 20
 """So many characters long is a run's progress."""

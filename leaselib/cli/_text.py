@@ -18,7 +18,7 @@ from datetime import datetime
 from itertools import accumulate, chain, repeat
 from typing import Any
 
-from leaselib._words import escape, iso
+from leaselib._util.formatting import escape, iso
 
 Draw = Callable[[list[str]], None]
 SHRINKING, LEAST_WIDTH = ("JOB", "RUNNER", "ERROR", "FOUND", "BY", "DID", "WHY", "INSTANCE", "SCHEDULE"), 8

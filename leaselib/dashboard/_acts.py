@@ -22,16 +22,16 @@ from datetime import datetime, timedelta
 from typing import Any
 from urllib.parse import urlsplit
 
-from leaselib import _clock, _random
-from leaselib._calls import Board, Post
-from leaselib._model import from_ms, to_ms
-from leaselib._overview import JobView, read_schedule
-from leaselib._typed import duration
-from leaselib._words import lease_of
+from leaselib._model.records import from_ms, to_ms
+from leaselib._model.requests import Board, Post
+from leaselib._monitoring.overview import JobView, read_schedule
+from leaselib._util import clock, randomness
+from leaselib._util.formatting import lease_of
+from leaselib._util.timeparse import duration
 from leaselib.dashboard._html import Html, element
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Cron, Every, Schedule, schedule_of
-from leaselib.stores import Store, _steering
+from leaselib.stores import Store, _admin
 
 Authorize = Callable[[dict[str, Any], str, str], "str | None"]
 """Given a request's environ, an act of `ACTS` and a job: the user's name, or None if he may not."""
@@ -67,13 +67,13 @@ class Key:
 
     def sign(self, name: str) -> str:
         """A token for that user's forms."""
-        at_ms = _clock.SYSTEM.wall_ms()
+        at_ms = clock.SYSTEM.wall_ms()
         return f"{at_ms}-{_mac(self._keys()[0], name, at_ms)}"
 
     def holds(self, token: str, name: str) -> bool:
         """Whether it was signed for that user, less than a day ago."""
         at, _, mac = token.partition("-")
-        if abs(_clock.SYSTEM.wall_ms() - number(at)) >= TOKEN_MS:  # machines' clocks may differ
+        if abs(clock.SYSTEM.wall_ms() - number(at)) >= TOKEN_MS:  # machines' clocks may differ
             return False
         return any(hmac.compare_digest(_mac(key, name, number(at)).encode(), mac.encode()) for key in self._keys())
 
@@ -82,11 +82,11 @@ class Key:
         if self._secret is not None:
             return [self._secret]
         for _ in range(2):
-            (notices,) = self._store._ask_all([Board("dashboard")], _steering.TIMEOUT_S)
+            (notices,) = self._store._ask_all([Board("dashboard")], _admin.TIMEOUT_S)
             if notices:
                 return [text for _, _, text in notices]
-            fresh = Post("dashboard", _random.SYSTEM.token(), _random.SYSTEM.token())
-            self._store._ask_all([fresh], _steering.TIMEOUT_S)
+            fresh = Post("dashboard", randomness.SYSTEM.token(), randomness.SYSTEM.token())
+            self._store._ask_all([fresh], _admin.TIMEOUT_S)
         raise StoreError("this store has no board, so that nobody can act from a dashboard")
 
 
@@ -127,7 +127,7 @@ def do(store: Store, act: str, job: str, by: str, given: Mapping[str, str]) -> N
             if not store.cancel(job, from_ms(number(given.get("slot", ""))), why=why, by=by):
                 raise Refused("That run has ended meanwhile.")
         elif act == "purge":
-            _steering.purge(store, job, why=why, by=by)
+            _admin.purge(store, job, why=why, by=by)
         else:
             _run(store, job, by, why)
     except ConfigurationError as error:
@@ -214,7 +214,7 @@ class Forms:
             return None
         known = {"act": act, "job": self._job, "token": self._tokens[act]}.items()
         hidden = (element("input", type="hidden", name=name, value=value) for name, value in known)
-        reason = element("input", name="why", maxlength=_steering.WHY_LENGTH, autocomplete="off")
+        reason = element("input", name="why", maxlength=_admin.WHY_LENGTH, autocomplete="off")
         parts = *hidden, *fields, _field("Reason, for the log", reason), element("button", button)
         form = element("form", *parts, method="post", action="act")
         return element("details", element("summary", title), form, class_=f"act {act}", name="act", data_key=act)

@@ -14,8 +14,8 @@ from importlib import resources
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl
 
-from leaselib import _clock
-from leaselib._names import known
+from leaselib._util import clock as _clock
+from leaselib._util.validation import known
 from leaselib.dashboard import _acts, _pages
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._job import job as job_page

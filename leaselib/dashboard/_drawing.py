@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Any
 
-from leaselib._model import Attempt, Run
-from leaselib._overview import Progress
-from leaselib._words import SECOND, duration_words, lease_of
+from leaselib._model.records import Attempt, Run
+from leaselib._monitoring.overview import Progress
+from leaselib._util.formatting import SECOND, duration_words, lease_of
 from leaselib.dashboard._html import Html, element
 
 SHAPES = {

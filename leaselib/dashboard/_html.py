@@ -9,7 +9,7 @@ from __future__ import annotations
 import html
 from typing import Any
 
-from leaselib._words import escape
+from leaselib._util.formatting import escape
 
 VOID = {"input", "link", "meta"}
 """Elements that have no end tag."""

@@ -10,9 +10,9 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime
 
-from leaselib._model import Run, Setting
-from leaselib._overview import JobView, Progress, read_schedule
-from leaselib._words import SECOND, WHY, duration_words, iso, lease_of
+from leaselib._model.records import Run, Setting
+from leaselib._monitoring.overview import JobView, Progress, read_schedule
+from leaselib._util.formatting import SECOND, WHY, duration_words, iso, lease_of
 from leaselib.dashboard import _drawing as draw
 from leaselib.dashboard._acts import Forms
 from leaselib.dashboard._html import Html, element, join

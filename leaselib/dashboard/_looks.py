@@ -14,12 +14,13 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, TypeVar, cast
 
-from leaselib import _clock, _life
-from leaselib._model import Run
-from leaselib._overview import Clock, JobView, clock_of, job_names, overview, recent
+from leaselib._model.records import Run
+from leaselib._monitoring.overview import Clock, JobView, clock_of, job_names, overview, recent
+from leaselib._process import lifecycle
+from leaselib._util import clock as _clock
 from leaselib.stores import MemoryStore, Store
+from leaselib.stores._admin import Act, Instance
 from leaselib.stores._finding import Finding
-from leaselib.stores._steering import Act, Instance
 
 T = TypeVar("T")
 TIMEOUT_S = 5.0
@@ -47,7 +48,7 @@ def looking(store: Store) -> Store:
         return store
     store = copy.copy(store)
     store._begin()
-    _life.track(store)
+    lifecycle.track(store)
     store.only_looks = True
     return store
 

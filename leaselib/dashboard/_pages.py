@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from datetime import datetime
 from urllib.parse import urlencode
 
-from leaselib._model import Run
-from leaselib._overview import Clock, JobView
+from leaselib._model.records import Run
+from leaselib._monitoring.overview import Clock, JobView
 from leaselib.dashboard import _drawing as draw
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._looks import Listed
 from leaselib.dashboard._parts import Row, at_work, facts, heading, job_link, states, success, table, when, words_of
+from leaselib.stores._admin import Act, Instance
 from leaselib.stores._finding import WORST_FIRST, Finding
-from leaselib.stores._steering import Act, Instance
 
 VERBS = {
     "pause": "paused",

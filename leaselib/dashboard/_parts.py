@@ -10,9 +10,9 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 from urllib.parse import urlencode
 
-from leaselib._model import Run
-from leaselib._overview import JobView, read_schedule
-from leaselib._words import SECOND, duration_words, instant_words, iso, lease_of
+from leaselib._model.records import Run
+from leaselib._monitoring.overview import JobView, read_schedule
+from leaselib._util.formatting import SECOND, duration_words, instant_words, iso, lease_of
 from leaselib.dashboard import _drawing as draw
 from leaselib.dashboard._html import Html, element, join
 from leaselib.schedules._words import in_words

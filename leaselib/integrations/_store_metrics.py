@@ -16,9 +16,10 @@ from prometheus_client import REGISTRY, CollectorRegistry
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from leaselib import ConfigurationError, Instance, Run, Store, StoreError, _clock, _threads
-from leaselib._model import from_ms
-from leaselib._overview import JobView, job_names, overview, recent
+from leaselib import ConfigurationError, Instance, Run, Store, StoreError
+from leaselib._model.records import from_ms
+from leaselib._monitoring.overview import JobView, job_names, overview, recent
+from leaselib._util import clock, threads
 from leaselib.schedules import schedule_of
 
 GAUGES = {
@@ -62,15 +63,15 @@ class StoreCollector(Collector):
 
     def collect(self) -> Iterable[GaugeMetricFamily]:
         if self._reader is None or not self._reader.is_alive():
-            if _clock.SYSTEM.boot_ms() < self._known_ms + self._cache_ms:
+            if clock.SYSTEM.boot_ms() < self._known_ms + self._cache_ms:
                 return _families(self._known)
-            self._reader = _threads.spawn("metrics", self._read)
+            self._reader = threads.spawn("metrics", self._read)
         reader = self._reader
         reader.join(self._timeout)
         return _families([("leaselib_store_up", None, 0)] if reader.is_alive() else self._known)
 
     def _read(self) -> None:
-        before_ms = _clock.SYSTEM.boot_ms()
+        before_ms = clock.SYSTEM.boot_ms()
         was_up, found = self._up, []
         try:
             found = list(_look(self._store, self._timeout))
@@ -80,7 +81,7 @@ class StoreCollector(Collector):
             if was_up:
                 trace = None if isinstance(error, StoreError) else error
                 _log.warning("the store can't be read for metrics: %s", error, exc_info=trace)
-        self._known_ms = _clock.SYSTEM.boot_ms()
+        self._known_ms = clock.SYSTEM.boot_ms()
         took_s = (self._known_ms - before_ms) / 1000
         if self._up and took_s > self._timeout and not self._told_slow:
             self._told_slow = True

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from urllib.parse import parse_qsl, unquote
 
-from leaselib._names import plain
+from leaselib._util.validation import plain
 from leaselib.errors import ConfigurationError
 from leaselib.stores._base import Store
 from leaselib.stores._memory import MemoryStore

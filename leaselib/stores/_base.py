@@ -17,15 +17,28 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import Any, Literal, Protocol, cast, get_args
 
-from leaselib import _calls, _clock, _life
-from leaselib._checkpoints import check_checkpoint
-from leaselib._model import ClaimAnswer, ClaimRequest, JobState, JobStatus, Overlap, Pong, Reason, Record, Run, to_ms
-from leaselib._names import check_name
-from leaselib._options import choice, duration_ms, whole
+from leaselib._config.options import choice, duration_ms, whole
+from leaselib._model import requests
+from leaselib._model.checkpoints import check_checkpoint
+from leaselib._model.records import (
+    ClaimAnswer,
+    ClaimRequest,
+    JobState,
+    JobStatus,
+    Overlap,
+    Pong,
+    Reason,
+    Record,
+    Run,
+    to_ms,
+)
+from leaselib._process import lifecycle
+from leaselib._util import clock
+from leaselib._util.validation import check_name
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.stores import _steering
+from leaselib.stores import _admin
 from leaselib.stores._finding import Finding
-from leaselib.stores._records import EXACT
+from leaselib.stores._validation import EXACT
 
 DEFAULT_TIMEOUT_S = 10.0
 SPARE_LINES = 4  # so many lie ready for the next questions
@@ -34,12 +47,12 @@ STATES, COUNTED = 50, 100
 counted."""
 
 LEGACY_HOOKS: dict[type, str] = {
-    _calls.Heartbeat: "_heartbeat",
-    _calls.Finish: "_finish",
-    _calls.Release: "_release",
-    _calls.Get: "_get",
-    _calls.Runs: "_runs",
-    _calls.Purge: "_purge",
+    requests.Heartbeat: "_heartbeat",
+    requests.Finish: "_finish",
+    requests.Release: "_release",
+    requests.Get: "_get",
+    requests.Runs: "_runs",
+    requests.Purge: "_purge",
 }
 """The methods that a custom store written for 0.1.0 implements. Their names must never change."""
 
@@ -51,7 +64,7 @@ class UnusedError(StoreError):
 class Line(Protocol):
     """One connection to a store. Opens nothing before its first trip."""
 
-    def trip(self, calls: Sequence[_calls.Call], timeout: float) -> list[_calls.Answer | StoreError]:
+    def trip(self, calls: Sequence[requests.Call], timeout: float) -> list[requests.Answer | StoreError]:
         """Carries all calls at once, those of one job in this order. Each gets its own answer or error; never raises.
 
         If the trip fails as a whole, or takes longer than `timeout` seconds, each call gets a StoreError: its fate is
@@ -67,11 +80,11 @@ class Deadline:
 
     def __init__(self, seconds: float) -> None:
         self.seconds = min(seconds, 1e6)  # more is as good as none, and more than some waits can count
-        self._end_ns = _clock.SYSTEM.boot_ns() + int(self.seconds * 1e9)
+        self._end_ns = clock.SYSTEM.boot_ns() + int(self.seconds * 1e9)
 
     def left(self) -> float:
         """Seconds until then; a moment if there are none, in which an answer that has arrived can still be read."""
-        return max(0.001, (self._end_ns - _clock.SYSTEM.boot_ns()) / 1e9)
+        return max(0.001, (self._end_ns - clock.SYSTEM.boot_ns()) / 1e9)
 
 
 class OneByOne:
@@ -82,8 +95,8 @@ class OneByOne:
     def __init__(self, store: Any) -> None:
         self._store = store
 
-    def trip(self, calls: Sequence[_calls.Call], timeout: float) -> list[_calls.Answer | StoreError]:
-        answers: list[_calls.Answer | StoreError] = []
+    def trip(self, calls: Sequence[requests.Call], timeout: float) -> list[requests.Answer | StoreError]:
+        answers: list[requests.Answer | StoreError] = []
         for call in calls:
             try:
                 answers.append(self._carry(call, timeout))
@@ -91,24 +104,24 @@ class OneByOne:
                 answers.append(error)
         return answers
 
-    def _carry(self, call: _calls.Call, timeout: float) -> _calls.Answer:
+    def _carry(self, call: requests.Call, timeout: float) -> requests.Answer:
         if isinstance(call, ClaimRequest):
             return self._store._claim(call, timeout)
-        if isinstance(call, _calls.States):
+        if isinstance(call, requests.States):
             return [self._state(job, call.counted, timeout) for job in call.jobs]
-        if isinstance(call, _calls.Ping):
+        if isinstance(call, requests.Ping):
             return self._store.probe(timeout=timeout) if call.write else self._store.ping(timeout=timeout)
-        if isinstance(call, _calls.Look):
+        if isinstance(call, requests.Look):
             now_ms, epoch = to_ms((pong := self._store.ping(timeout=timeout)).now), pong.epoch
             running = self._store._unfinished(list(call.jobs), timeout) if call.jobs else []
-            return _calls.Sight(now_ms, epoch, len(running), tuple(r for r in running if not r.live(now_ms)))
-        if isinstance(call, _calls.Jobs):
+            return requests.Sight(now_ms, epoch, len(running), tuple(r for r in running if not r.live(now_ms)))
+        if isinstance(call, requests.Jobs):
             return self._store.jobs(timeout=timeout)
-        if isinstance(call, _calls.Board | _calls.Post):  # without a board nobody is told anything
-            return [] if isinstance(call, _calls.Board) else False
-        if isinstance(call, _calls.Steer | _calls.Cancel):
+        if isinstance(call, requests.Board | requests.Post):  # without a board nobody is told anything
+            return [] if isinstance(call, requests.Board) else False
+        if isinstance(call, requests.Steer | requests.Cancel):
             raise StoreError(f"{type(self._store).__name__} can't be steered: it is for versions before that")
-        given = call[:5] if isinstance(call, _calls.Finish) else call
+        given = call[:5] if isinstance(call, requests.Finish) else call
         return getattr(self._store, LEGACY_HOOKS[type(call)])(*given, timeout)
 
     def _state(self, job: str, counted: int, timeout: float) -> JobState | StoreError:
@@ -143,7 +156,7 @@ class Store:
     def __init__(self, namespace: str = "default") -> None:
         self.namespace = check_name("namespace", namespace)
         self._begin()
-        _life.track(self)
+        lifecycle.track(self)
 
     def _begin(self) -> None:
         """What belongs to this process alone."""
@@ -187,11 +200,11 @@ class Store:
         """A line for an instance."""
         return self._open_line()
 
-    def _ask(self, call: _calls.Call, timeout: float) -> Any:
+    def _ask(self, call: requests.Call, timeout: float) -> Any:
         """Carries one call, or raises the StoreError that answers it."""
         return self._ask_all([call], timeout)[0]
 
-    def _ask_all(self, calls: Sequence[_calls.Call], timeout: float) -> list[Any]:
+    def _ask_all(self, calls: Sequence[requests.Call], timeout: float) -> list[Any]:
         """Carries these calls in one trip, or raises the first StoreError that answers one."""
         answers = self._ask_each(calls, timeout)
         for answer in answers:
@@ -199,7 +212,7 @@ class Store:
                 raise answer
         return answers
 
-    def _ask_each(self, calls: Sequence[_calls.Call], timeout: float) -> list[Any]:
+    def _ask_each(self, calls: Sequence[requests.Call], timeout: float) -> list[Any]:
         """Carries these calls in one trip, and returns what answers each, also if that is a StoreError."""
         deadline = Deadline(timeout)
         if not self._free.acquire(timeout=deadline.left()):
@@ -221,8 +234,8 @@ class Store:
 
     # ---- what people do --------------------------------------------------------------------------------------------
 
-    pause, resume, reschedule = _steering.pause, _steering.resume, _steering.reschedule
-    run_now, cancel, acts, instances = _steering.run_now, _steering.cancel, _steering.acts, _steering.instances
+    pause, resume, reschedule = _admin.pause, _admin.resume, _admin.reschedule
+    run_now, cancel, acts, instances = _admin.run_now, _admin.cancel, _admin.acts, _admin.instances
 
     # ---- what callers see ------------------------------------------------------------------------------------------
 
@@ -299,7 +312,7 @@ class Store:
         A lease that ran out but that nobody took over is renewed. `checkpoint`: JSON text; None leaves what is stored.
         """
         lease_ms, text = duration_ms("lease", lease, least_ms=1), check_checkpoint(checkpoint)
-        return bool(self._ask(_calls.Heartbeat(*_run(job, slot), token, lease_ms, text), timeout))
+        return bool(self._ask(requests.Heartbeat(*_run(job, slot), token, lease_ms, text), timeout))
 
     def finish(
         self,
@@ -316,13 +329,13 @@ class Store:
         The same finish sent again is true again. `error` is cut at 4 KiB.
         """
         status = choice("status", status, ("success", "failed"))
-        return bool(self._ask(_calls.Finish(*_run(job, slot), token, status, error), timeout))
+        return bool(self._ask(requests.Finish(*_run(job, slot), token, status, error), timeout))
 
     def release(
         self, job: str, slot: datetime, token: str, checkpoint: str | None = None, *, timeout: float = DEFAULT_TIMEOUT_S
     ) -> bool:
         """Rule 4: ends the lease now, as a hand-over, which doesn't count as an attempt. Sent again: true again."""
-        return bool(self._ask(_calls.Release(*_run(job, slot), token, check_checkpoint(checkpoint)), timeout))
+        return bool(self._ask(requests.Release(*_run(job, slot), token, check_checkpoint(checkpoint)), timeout))
 
     def unfinished(self, jobs: Iterable[str], *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Run]:
         """The runs of these jobs that are `running`, whether their leases are live or not; oldest slot first."""
@@ -349,37 +362,37 @@ class Store:
         names = tuple(dict.fromkeys(jobs))
         for start in range(0, len(names), STATES):
             part = names[start : start + STATES]
-            found.update(zip(part, self._ask(_calls.States(part, counted), timeout), strict=True))
+            found.update(zip(part, self._ask(requests.States(part, counted), timeout), strict=True))
         return found
 
     def get(self, job: str, slot: datetime, *, timeout: float = DEFAULT_TIMEOUT_S) -> Run | None:
         """The run of that job and slot, or None."""
-        record: Record | None = self._ask(_calls.Get(job, _slot_ms(slot)), timeout)
+        record: Record | None = self._ask(requests.Get(job, _slot_ms(slot)), timeout)
         return None if record is None else record.to_run()
 
     def runs(self, job: str, limit: int = 100, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Run]:
         """The job's runs, newest slot first, `limit` of them at most."""
         limit = min(max(whole("limit", limit, least=-EXACT, most=EXACT), 0), EXACT)
-        return [record.to_run() for record in self._ask(_calls.Runs(job, limit), timeout)]
+        return [record.to_run() for record in self._ask(requests.Runs(job, limit), timeout)]
 
     def purge(self, job: str, *, force: bool = False, timeout: float = DEFAULT_TIMEOUT_S) -> int:
         """Removes the job's ended runs, with `force` all; none of them starts again. Returns how many there were."""
-        return int(self._ask(_calls.Purge(check_name("job", job), force), timeout))
+        return int(self._ask(requests.Purge(check_name("job", job), force), timeout))
 
     def jobs(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[str]:
         """The names of all jobs that ever started a run here, sorted.
 
         A job whose runs were all purged is forgotten once no claim can ask for one of them any more.
         """
-        return list(self._ask(_calls.Jobs(), timeout))
+        return list(self._ask(requests.Jobs(), timeout))
 
     def ping(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> Pong:
         """The store's clock and epoch, in one round trip where all is well."""
-        return cast("Pong", self._ask(_calls.Ping(), timeout))
+        return cast("Pong", self._ask(requests.Ping(), timeout))
 
     def probe(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> Pong:
         """A ping that writes too, what is there already: it fails while the store takes no writes."""
-        return cast("Pong", self._ask(_calls.Ping(write=True), timeout))
+        return cast("Pong", self._ask(requests.Ping(write=True), timeout))
 
     def now(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> datetime:
         """The store's clock, as an aware UTC datetime."""

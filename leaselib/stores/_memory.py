@@ -9,9 +9,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice, takewhile
 
-from leaselib import _clock, _random, _rules
-from leaselib._calls import Answer, Call
-from leaselib._model import ClaimRequest, JobMeta, JobState, Record
+from leaselib._model import rules
+from leaselib._model.records import ClaimRequest, JobMeta, JobState, Record
+from leaselib._model.requests import Answer, Call
+from leaselib._util import clock as _clock
+from leaselib._util import randomness
 from leaselib.errors import StoreError
 from leaselib.stores._base import Line, Store
 from leaselib.stores._table import carry_out
@@ -44,7 +46,7 @@ class MemoryStore(Store):
         self._clock = clock
         self._jobs: dict[str, _Job] = {}
         self._board: dict[str, Notices] = {}
-        self._epoch = f"{clock.wall_ms()}-{_random.SYSTEM.token()}"
+        self._epoch = f"{clock.wall_ms()}-{randomness.SYSTEM.token()}"
 
     def _begin(self) -> None:
         super()._begin()
@@ -71,17 +73,17 @@ class MemoryTable:
     def _job(self, job: str) -> _Job:
         return self._jobs.get(job) or _Job()
 
-    def view(self, request: ClaimRequest) -> _rules.JobView:
+    def view(self, request: ClaimRequest) -> rules.JobView:
         data, slot_ms = self._job(request.job), request.slot_ms
-        before_ms = _rules.trim_before_ms(request, self.now_ms)
+        before_ms = rules.trim_before_ms(request, self.now_ms)
         old = (slot for slot in takewhile(lambda slot: slot < before_ms, data.slots) if slot not in data.running)
-        index = bisect(data.slots, _rules.horizon_ms(self.now_ms))
-        return _rules.JobView(
+        index = bisect(data.slots, rules.horizon_ms(self.now_ms))
+        return rules.JobView(
             meta=data.meta,
             run=data.runs.get(slot_ms),
-            running=tuple(data.runs[slot] for slot in sorted(data.running - {slot_ms})[: _rules.MOST_RUNNING + 1]),
+            running=tuple(data.runs[slot] for slot in sorted(data.running - {slot_ms})[: rules.MOST_RUNNING + 1]),
             newest_ms=data.slots[index - 1] if index else None,
-            trimmable=tuple(islice(old, _rules.trim_limit(request, data.meta))),
+            trimmable=tuple(islice(old, rules.trim_limit(request, data.meta))),
         )
 
     def meta(self, job: str) -> JobMeta:
@@ -117,7 +119,7 @@ class MemoryTable:
 
     def jobs(self) -> list[str]:
         return sorted(
-            job for job, data in self._jobs.items() if data.runs or not _rules.forgettable(data.meta, self.now_ms)
+            job for job, data in self._jobs.items() if data.runs or not rules.forgettable(data.meta, self.now_ms)
         )
 
     def put(self, record: Record) -> None:
@@ -145,7 +147,7 @@ class MemoryTable:
             notices[name] = self.now_ms, text
         oldest = sorted(notices, key=notices.__getitem__)[:-keep] if keep else ()
         for other in oldest:
-            if notices[other][0] < self.now_ms - _rules.YOUNG_MS:
+            if notices[other][0] < self.now_ms - rules.YOUNG_MS:
                 del notices[other]
         return before is not None
 

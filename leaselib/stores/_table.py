@@ -5,59 +5,59 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
-from leaselib import _calls, _rules
-from leaselib._model import ClaimAnswer, ClaimRequest, Pong, from_ms
+from leaselib._model import requests, rules
+from leaselib._model.records import ClaimAnswer, ClaimRequest, Pong, from_ms
 
 if TYPE_CHECKING:
     from leaselib.stores._memory import MemoryTable
     from leaselib.stores.sqlite._table import SQLiteTable
 
 
-def carry_out(table: MemoryTable | SQLiteTable, call: _calls.Call) -> _calls.Answer:  # noqa: C901  a case for each kind of call
+def carry_out(table: MemoryTable | SQLiteTable, call: requests.Call) -> requests.Answer:  # noqa: C901  a case for each kind of call
     """Reads all that the call needs before it writes, so that what can't be read stays as it is."""
     match call:
         case ClaimRequest():
             return _claim(table, call)
-        case _calls.Heartbeat(job, slot_ms, token, lease_ms, checkpoint):
-            written = _rules.heartbeat(table.get(job, slot_ms), token, lease_ms, checkpoint, table.now_ms)
+        case requests.Heartbeat(job, slot_ms, token, lease_ms, checkpoint):
+            written = rules.heartbeat(table.get(job, slot_ms), token, lease_ms, checkpoint, table.now_ms)
             accepted = written is not None and (written.error or True)
-        case _calls.Finish(job, slot_ms, token, status, error, words):
-            accepted, written = _rules.finish(table.get(job, slot_ms), token, status, error, table.now_ms, words)
-        case _calls.Release(job, slot_ms, token, checkpoint):
-            accepted, written = _rules.release(table.get(job, slot_ms), token, checkpoint, table.now_ms)
-        case _calls.Cancel(job, slot_ms, error):
-            accepted, written = _rules.cancel(table.get(job, slot_ms), error, table.now_ms)
-        case _calls.Steer(job, notes):
-            table.set_meta(job, _rules.steer(table.known(job), json.loads(notes)))
+        case requests.Finish(job, slot_ms, token, status, error, words):
+            accepted, written = rules.finish(table.get(job, slot_ms), token, status, error, table.now_ms, words)
+        case requests.Release(job, slot_ms, token, checkpoint):
+            accepted, written = rules.release(table.get(job, slot_ms), token, checkpoint, table.now_ms)
+        case requests.Cancel(job, slot_ms, error):
+            accepted, written = rules.cancel(table.get(job, slot_ms), error, table.now_ms)
+        case requests.Steer(job, notes):
+            table.set_meta(job, rules.steer(table.known(job), json.loads(notes)))
             return True
-        case _calls.Post():
+        case requests.Post():
             return table.post(*call)
-        case _calls.Board(kind, since_ms):
+        case requests.Board(kind, since_ms):
             return table.board(kind, since_ms)
-        case _calls.Purge(job, force):
+        case requests.Purge(job, force):
             slots = table.slots(job, not force)
             stays = len(slots) < len(table.slots(job, False))
-            left = _rules.purge(table.meta(job), slots, stays, table.now_ms)
+            left = rules.purge(table.meta(job), slots, stays, table.now_ms)
             table.drop(job, slots)
             if left is None:
                 table.forget(job)
             elif slots:
                 table.set_meta(job, left)
             return len(slots)
-        case _calls.Ping(write, _):
+        case requests.Ping(write, _):
             if write:
                 table.touch()
             return Pong(from_ms(table.now_ms), table.epoch)
-        case _calls.Get(job, slot_ms):
+        case requests.Get(job, slot_ms):
             return table.get(job, slot_ms)
-        case _calls.States(jobs, counted):
+        case requests.States(jobs, counted):
             return [table.state(job, counted) for job in jobs]
-        case _calls.Look(since_ms, _):
+        case requests.Look(since_ms, _):
             running, adrift = table.adrift(since_ms)
-            return _calls.Sight(table.now_ms, table.epoch, running, adrift)
-        case _calls.Runs(job, limit):
+            return requests.Sight(table.now_ms, table.epoch, running, adrift)
+        case requests.Runs(job, limit):
             return table.newest(job, limit)
-        case _calls.Jobs():
+        case requests.Jobs():
             return table.jobs()
     if written is not None:
         if written.status != "running":
@@ -68,7 +68,7 @@ def carry_out(table: MemoryTable | SQLiteTable, call: _calls.Call) -> _calls.Ans
 
 
 def _claim(table: MemoryTable | SQLiteTable, request: ClaimRequest) -> ClaimAnswer:
-    decision = _rules.claim(table.view(request), request, table.now_ms, table.epoch)
+    decision = rules.claim(table.view(request), request, table.now_ms, table.epoch)
     for record in decision.puts:
         table.put(record)
     if decision.drop:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection
 from typing import Any
 
-from leaselib._names import meant, plain
+from leaselib._util.validation import meant, plain
 from leaselib.errors import ConfigurationError
 
 URL_LENGTH = 10_000

@@ -13,17 +13,17 @@ from dataclasses import dataclass
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any, cast, get_args
 
-from leaselib._checkpoints import checkpoint_text
+from leaselib._config.options import choice, job_options, whole
 from leaselib._core import Attempt, Job
-from leaselib._execution import Execution
-from leaselib._model import AbortReason, Reason, Record, to_ms
-from leaselib._options import choice, job_options, whole
+from leaselib._model.checkpoints import checkpoint_text
+from leaselib._model.records import AbortReason, Reason, Record, to_ms
+from leaselib._runtime.executor import Execution
 from leaselib.context import RunContext, Signal
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron
 
 if TYPE_CHECKING:
-    from leaselib._engine import Engine
+    from leaselib._runtime.engine import Engine
 
 START = datetime(2026, 1, 1, tzinfo=timezone.utc)
 LONGEST_WAIT_S = 86_400

@@ -13,19 +13,19 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, cast
 
 from leaselib import _core
-from leaselib._checkpoints import result_text
-from leaselib._execution import Execution, describe, trace_of
-from leaselib._health import Health
-from leaselib._model import EventReason, Record, from_ms
-from leaselib._options import duration_ms
-from leaselib._random import Chance
+from leaselib._config.options import duration_ms
+from leaselib._model.checkpoints import result_text
+from leaselib._model.records import EventReason, Record, from_ms
+from leaselib._runtime.executor import Execution, describe, trace_of
+from leaselib._runtime.health import Health
+from leaselib._util.randomness import Chance
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.events import event_of, log_event
 from leaselib.stores import MemoryStore
 from leaselib.testing._context import SteeredContext
 
 if TYPE_CHECKING:
-    from leaselib._engine import Engine
+    from leaselib._runtime.engine import Engine
     from leaselib.testing._simulation import Simulation
 
 LOOK_MS = 3_600_000

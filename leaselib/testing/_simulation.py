@@ -14,8 +14,8 @@ from datetime import datetime, timedelta
 from functools import partial
 
 from leaselib import _core
-from leaselib._model import from_ms
-from leaselib._options import Duration, duration_ms, whole
+from leaselib._config.options import Duration, duration_ms, whole
+from leaselib._model.records import from_ms
 from leaselib.errors import Aborted, ConfigurationError
 from leaselib.events import Event
 from leaselib.scheduler import Scheduler

@@ -5,13 +5,3 @@ loses the answer of each operation once. All of it runs in the test's thread, bu
 threads and a metronome. The same seed gives the same faults in the same order; what the processes make of them is as
 real as the machine. `python -m tests.chaos --help` from the project's root.
 """
-
-from __future__ import annotations
-
-import sys
-from pathlib import Path
-
-_TESTS = Path(__file__).resolve().parents[1]
-for _folder in (_TESTS, _TESTS / "system"):  # test folders are no packages; their shared modules are found by path
-    if str(_folder) not in sys.path:
-        sys.path.insert(0, str(_folder))

@@ -13,9 +13,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-import fix_stores
-
-from . import drive
+from tests.chaos import drive
+from tests.support import store_registry
 
 
 def main() -> int:
@@ -63,5 +62,5 @@ if __name__ == "__main__":
     try:
         status = main()
     finally:
-        fix_stores.at_session_end.close()
+        store_registry.at_session_end.close()
     sys.exit(status)

@@ -16,17 +16,25 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import history
-from changed import replace
-from cluster import BEAT_S, LEASE_S, SLACK_S, TAKEOVER_S, Cluster, Fact, assert_all_started, slots_between, wall_ms
-from fix_clock_shim import SteppedClock
-from fix_proxy import Proxy
-from history import liveness
-
-from leaselib._model import to_ms
-
-from . import people, plan
-from .nemesis import Member, Nemesis
+from leaselib._model.records import to_ms
+from tests.chaos import people, plan
+from tests.chaos.nemesis import Member, Nemesis
+from tests.support import history
+from tests.support.clock_shim import SteppedClock
+from tests.support.history import liveness
+from tests.support.proxy import Proxy
+from tests.support.values import replace
+from tests.system.cluster import (
+    BEAT_S,
+    LEASE_S,
+    SLACK_S,
+    TAKEOVER_S,
+    Cluster,
+    Fact,
+    assert_all_started,
+    slots_between,
+    wall_ms,
+)
 
 STORES = ("sqlite", "redis", "postgres")
 FAILS_OVER = "sentinel"
@@ -125,17 +133,17 @@ def place(store: str, folder: Path) -> Iterator[tuple[str, Any | None]]:
     if store == "sqlite":
         yield f"sqlite:///{folder / 'leases.db'}", None
     elif store == "sentinel":
-        from .pair import pair
+        from tests.chaos.pair import pair
 
         with pair() as servers:
             yield f"redis+sentinel://127.0.0.1:{servers.port}/jobs?{namespace}", servers
     elif store == "redis":
-        from fix_servers_redis import RedisServer
+        from tests.support.redis_servers import RedisServer
 
         with RedisServer({"appendonly": "yes", "appendfsync": "always"}) as redis:
             yield f"{redis.url()}?{namespace}", redis
     else:
-        from fix_servers_postgres import postgres_server
+        from tests.support.postgres_servers import postgres_server
 
         with postgres_server() as postgres:
             yield f"{postgres.url()}?{namespace}", postgres

@@ -21,11 +21,10 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
-from cluster import Cluster, Instance
-from fix_clock_shim import SteppedClock
-from fix_proxy import Direction, Proxy
-
-from .plan import EVERYBODY, PROCESS, Fault
+from tests.chaos.plan import EVERYBODY, PROCESS, Fault
+from tests.support.clock_shim import SteppedClock
+from tests.support.proxy import Direction, Proxy
+from tests.system.cluster import Cluster, Instance
 
 PROGRAM = Path(__file__).with_name("program.py")
 EXIT_S = 4 + 4.0

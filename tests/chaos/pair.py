@@ -12,9 +12,10 @@ from collections.abc import Iterator
 from typing import Any
 
 import redis
-from cluster import LEASE_S, SLACK_S
-from fix_servers_redis import RedisServer, knows_replica, replica_of, sentinel
-from fix_wait import until
+
+from tests.support.redis_servers import RedisServer, knows_replica, replica_of, sentinel
+from tests.support.waiting import until
+from tests.system.cluster import LEASE_S, SLACK_S
 
 
 class Pair:

@@ -13,14 +13,14 @@ from collections.abc import Callable, Mapping
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
-import history
-from changed import replace
-from cluster import Cluster, wall_ms
-from fix_clock_shim import SteppedClock
-from fix_wait import until
-
-from leaselib import Every, Run, SQLiteStore, StoreError, _clock, open_store
-from leaselib._model import to_ms
+from leaselib import Every, Run, SQLiteStore, StoreError, open_store
+from leaselib._model.records import to_ms
+from leaselib._util import clock as _clock
+from tests.support import history
+from tests.support.clock_shim import SteppedClock
+from tests.support.values import replace
+from tests.support.waiting import until
+from tests.system.cluster import Cluster, wall_ms
 
 NAME, OWN_MS, OTHER_MS = "steered", 800, 1300
 JOB: Mapping[str, Any] = {"name": NAME, "do": "work", "seconds": 0.6, "every_ms": OWN_MS}

@@ -8,9 +8,8 @@ import time
 from typing import Any
 from zoneinfo import ZoneInfo
 
-import instance_program
-
 import leaselib
+from tests.system import instance_program
 
 ZONE = "Chaos"  # which the nemesis writes
 add_interval = instance_program.add

@@ -11,11 +11,9 @@ import sys
 import tempfile
 from pathlib import Path
 
-from cluster import Cluster, Instance, assert_started_once, wall_ms
-
 from leaselib import Every
-
-from . import drive
+from tests.chaos import drive
+from tests.system.cluster import Cluster, Instance, assert_started_once, wall_ms
 
 JOBS = [
     {"name": "tick", "do": "quick", "every_ms": 500},

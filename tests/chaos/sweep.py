@@ -14,13 +14,12 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
-from cluster import Recorder, due_in, tap
-from fix_proxy import Proxy
-from fix_wait import until
-
 import leaselib
-from leaselib._calls import Finish, Heartbeat, Release
-from leaselib._model import ClaimRequest
+from leaselib._model.records import ClaimRequest
+from leaselib._model.requests import Finish, Heartbeat, Release
+from tests.support.proxy import Proxy
+from tests.support.waiting import until
+from tests.system.cluster import Recorder, due_in, tap
 
 KINDS = {"claim": ClaimRequest, "heartbeat": Heartbeat, "finish": Finish, "release": Release}
 OPERATIONS = tuple(KINDS)

@@ -12,10 +12,9 @@ from contextlib import contextmanager
 from datetime import datetime, timedelta
 from typing import Any, Literal
 
-from fix_stores import StoreUnderTest
-
-from leaselib._model import ClaimAnswer, Run
+from leaselib._model.records import ClaimAnswer, Run
 from leaselib.errors import StoreError
+from tests.support.store_registry import StoreUnderTest
 
 JOB = "job"
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from bench import Bench
-from fix_stores import StoreUnderTest
+
+from tests.contract.bench import Bench
+from tests.support.store_registry import StoreUnderTest
 
 
 @pytest.fixture

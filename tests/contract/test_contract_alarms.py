@@ -5,11 +5,10 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 
-from bench import Bench
-
-from leaselib._alarms import find_overdue
-from leaselib._calls import Post
-from leaselib._model import to_ms
+from leaselib._model.records import to_ms
+from leaselib._model.requests import Post
+from leaselib._monitoring.overdue import find_overdue
+from tests.contract.bench import Bench
 
 
 def test_an_overdue_slot_is_found_by_one_alone(bench: Bench) -> None:

@@ -7,10 +7,10 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
-from bench import JOB, Bench, ms, run_in
 
-from leaselib._model import Attempt, Run, epoch_ms
+from leaselib._model.records import Attempt, Run, epoch_ms
 from leaselib.errors import ConfigurationError
+from tests.contract.bench import JOB, Bench, ms, run_in
 
 # ---- arguments -------------------------------------------------------------------------------------------------------
 

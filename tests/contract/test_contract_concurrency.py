@@ -8,9 +8,9 @@ from collections.abc import Callable
 from typing import TypeVar
 
 import pytest
-from bench import JOB, Bench, run_in
 
 from leaselib.stores._base import Store
+from tests.contract.bench import JOB, Bench, run_in
 
 THREADS = 8
 T = TypeVar("T")

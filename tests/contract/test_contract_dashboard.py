@@ -5,14 +5,13 @@ from __future__ import annotations
 import re
 from datetime import timedelta
 
-from fix_dashboard import ask
-from fix_stores import StoreUnderTest
-
 from leaselib import Store
-from leaselib._calls import Board
+from leaselib._model.requests import Board
 from leaselib.dashboard import dashboard
 from leaselib.dashboard._looks import looking
 from leaselib.stores._base import UnusedError
+from tests.support.dashboard import ask
+from tests.support.store_registry import StoreUnderTest
 
 
 def epoch(store: Store) -> str:

@@ -7,7 +7,8 @@ import time
 from itertools import pairwise
 
 import pytest
-from bench import JOB, Bench, ms
+
+from tests.contract.bench import JOB, Bench, ms
 
 TRIM_AGE_S = 70
 """Runs younger than the largest lateness + 10 s + 60 s are never trimmed."""

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from datetime import timedelta
 
 import pytest
-from bench import JOB, Bench, run_in
 
-from leaselib._model import ClaimAnswer, cut_error
+from leaselib._model.records import ClaimAnswer, cut_error
 from leaselib.errors import ConfigurationError
+from tests.contract.bench import JOB, Bench, run_in
 
 # ---- the states in which an attempt may find its run -----------------------------------------------------------------
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from bench import Bench, run_in
 
-from leaselib._calls import Look, Sight
-from leaselib._model import ClaimAnswer, to_ms
+from leaselib._model.records import ClaimAnswer, to_ms
+from leaselib._model.requests import Look, Sight
+from tests.contract.bench import Bench, run_in
 
 JOBS = ("live", "dead {x}:y", "released", "ended", "forgötten")
 AGO_MS = 90_000

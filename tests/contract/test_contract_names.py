@@ -7,10 +7,10 @@ from collections.abc import Callable
 from contextlib import suppress
 
 import pytest
-from bench import JOB, Bench
 
 from leaselib.errors import ConfigurationError
 from leaselib.stores._base import Store
+from tests.contract.bench import JOB, Bench
 
 HOSTILE = [
     "*",

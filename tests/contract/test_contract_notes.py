@@ -6,10 +6,10 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
-from bench import JOB, Bench, run_in
 
 from leaselib import Store
-from leaselib._model import Skip
+from leaselib._model.records import Skip
+from tests.contract.bench import JOB, Bench, run_in
 
 SIX = "2026-11-05T06:00:00 America/Vancouver"
 

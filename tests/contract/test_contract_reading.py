@@ -6,10 +6,10 @@ from datetime import datetime, timedelta, timezone
 from zoneinfo import ZoneInfo
 
 import pytest
-from bench import JOB, Bench, ms, run_in
 
-from leaselib._model import Pong, epoch_ms
+from leaselib._model.records import Pong, epoch_ms
 from leaselib.errors import ConfigurationError
+from tests.contract.bench import JOB, Bench, ms, run_in
 
 PARIS = ZoneInfo("Europe/Paris")
 

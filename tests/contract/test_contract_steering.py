@@ -7,10 +7,10 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
-from bench import JOB, Bench, run_in
 
-from leaselib._calls import Board, Cancel, Finish, Get, Heartbeat, Post, States, Steer
-from leaselib._model import ClaimAnswer, to_ms
+from leaselib._model.records import ClaimAnswer, to_ms
+from leaselib._model.requests import Board, Cancel, Finish, Get, Heartbeat, Post, States, Steer
+from tests.contract.bench import JOB, Bench, run_in
 
 BY, WHY = "ann", 'a "quoted" ünicode\nreason'
 HOURLY, DAILY = "every 1 h", "cron '0 6 * * *' Europe/Paris"

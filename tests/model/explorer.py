@@ -13,11 +13,10 @@ import random
 from dataclasses import dataclass, field
 from typing import Literal, Protocol
 
-from history.base import Entry
-from history.decisions import Report, check
-from reference import Reference
-
-from leaselib._model import ClaimAnswer, ClaimRequest, Overlap, from_ms
+from leaselib._model.records import ClaimAnswer, ClaimRequest, Overlap, from_ms
+from tests.model.reference import Reference
+from tests.support.history.base import Entry
+from tests.support.history.decisions import Report, check
 
 JOB = "job"
 START_MS = 1_000_000

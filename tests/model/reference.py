@@ -10,10 +10,9 @@ from collections import Counter
 from dataclasses import replace
 from typing import Any, Literal
 
-from history.base import Entry
-
-from leaselib import _rules
-from leaselib._model import ClaimAnswer, ClaimRequest, JobMeta, JobState, Record
+from leaselib._model import rules
+from leaselib._model.records import ClaimAnswer, ClaimRequest, JobMeta, JobState, Record
+from tests.support.history.base import Entry
 
 
 class Reference:
@@ -32,7 +31,7 @@ class Reference:
     def jobs(self, now_ms: int) -> list[str]:
         """The names of the jobs that it remembers."""
         return sorted(
-            job for job, meta in self.metas.items() if self.of_job(job) or not _rules.forgettable(meta, now_ms)
+            job for job, meta in self.metas.items() if self.of_job(job) or not rules.forgettable(meta, now_ms)
         )
 
     def unfinished(self, jobs: list[str]) -> list[Record]:
@@ -47,27 +46,27 @@ class Reference:
         unfinished, notes = tuple(self.unfinished([job])), self._meta(job).notes
         return JobState(job, unfinished, notes, newest[0] if newest else None, counts)
 
-    def view(self, request: ClaimRequest, now_ms: int) -> _rules.JobView:
+    def view(self, request: ClaimRequest, now_ms: int) -> rules.JobView:
         """What the rules want to know, by brute force."""
         mine = self.of_job(request.job)
         ended = [r.slot_ms for r in mine if r.status != "running"]
         meta = self._meta(request.job)
         run = self.records.get((request.job, request.slot_ms))
-        limit = _rules.trim_limit(request, meta) if run is None else 0
-        before_ms = _rules.trim_before_ms(request, now_ms)
-        return _rules.JobView(
+        limit = rules.trim_limit(request, meta) if run is None else 0
+        before_ms = rules.trim_before_ms(request, now_ms)
+        return rules.JobView(
             meta=meta,
             run=run,
             running=tuple(r for r in mine if r.status == "running" and r.slot_ms != request.slot_ms)[
-                : _rules.MOST_RUNNING + 1
+                : rules.MOST_RUNNING + 1
             ],
-            newest_ms=max((r.slot_ms for r in mine if r.slot_ms <= _rules.horizon_ms(now_ms)), default=None),
+            newest_ms=max((r.slot_ms for r in mine if r.slot_ms <= rules.horizon_ms(now_ms)), default=None),
             trimmable=tuple(slot for slot in ended if slot < before_ms)[:limit],
         )
 
     def claim(self, request: ClaimRequest, now_ms: int) -> ClaimAnswer:
         """See Store.claim."""
-        decision = _rules.claim(self.view(request, now_ms), request, now_ms, self.epoch)
+        decision = rules.claim(self.view(request, now_ms), request, now_ms, self.epoch)
         for record in decision.puts:
             self.records[record.job, record.slot_ms] = record
         for slot_ms in decision.drop:
@@ -95,7 +94,7 @@ class Reference:
         self, job: str, slot_ms: int, token: str, lease_ms: int, checkpoint: str | None, now_ms: int
     ) -> bool | str:
         """See Heartbeat."""
-        renewed = _rules.heartbeat(self.records.get((job, slot_ms)), token, lease_ms, checkpoint, now_ms)
+        renewed = rules.heartbeat(self.records.get((job, slot_ms)), token, lease_ms, checkpoint, now_ms)
         entry = Entry("heartbeat", job, now_ms, renewed is not None, slot_ms=slot_ms, token=token)
         return self._write(replace(entry, checkpoint=checkpoint), renewed) and ((renewed and renewed.error) or True)
 
@@ -110,25 +109,25 @@ class Reference:
         words: str | None = None,
     ) -> bool:
         """See Finish."""
-        accepted, ended = _rules.finish(self.records.get((job, slot_ms)), token, status, error, now_ms, words)
+        accepted, ended = rules.finish(self.records.get((job, slot_ms)), token, status, error, now_ms, words)
         entry = Entry("finish", job, now_ms, accepted, slot_ms=slot_ms, token=token)
         return self._write(replace(entry, status=status, error=error, checkpoint=words), ended)
 
     def release(self, job: str, slot_ms: int, token: str, checkpoint: str | None, now_ms: int) -> bool:
         """See Store.release."""
-        accepted, released = _rules.release(self.records.get((job, slot_ms)), token, checkpoint, now_ms)
+        accepted, released = rules.release(self.records.get((job, slot_ms)), token, checkpoint, now_ms)
         entry = Entry("release", job, now_ms, accepted, slot_ms=slot_ms, token=token)
         return self._write(replace(entry, checkpoint=checkpoint), released)
 
     def cancel(self, job: str, slot_ms: int, error: str, now_ms: int) -> bool:
         """See Cancel."""
-        accepted, written = _rules.cancel(self.records.get((job, slot_ms)), error, now_ms)
+        accepted, written = rules.cancel(self.records.get((job, slot_ms)), error, now_ms)
         entry = Entry("cancel", job, now_ms, accepted, slot_ms=slot_ms)
         return self._write(replace(entry, error=error), written)
 
     def steer(self, job: str, notes: dict[str, Any], now_ms: int) -> None:
         """See Steer."""
-        self.metas[job] = _rules.steer(self._meta(job), notes)
+        self.metas[job] = rules.steer(self._meta(job), notes)
         self._log(Entry("steer", job, now_ms, True, notes=notes))
 
     def purge(self, job: str, force: bool, now_ms: int) -> int:
@@ -137,7 +136,7 @@ class Reference:
         meta = self._meta(job)
         for slot_ms in slots:
             del self.records[job, slot_ms]
-        purged = _rules.purge(meta, slots, bool(self.of_job(job)), now_ms)
+        purged = rules.purge(meta, slots, bool(self.of_job(job)), now_ms)
         if purged is None:
             self.metas.pop(job, None)
         elif slots:

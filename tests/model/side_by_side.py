@@ -11,11 +11,10 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import Any, Literal
 
-from fix_stores import StoreUnderTest
-from reference import Reference
-
-from leaselib._calls import Call, Cancel, Finish, Heartbeat, Steer
-from leaselib._model import ClaimAnswer, ClaimRequest, Run, from_ms, to_ms
+from leaselib._model.records import ClaimAnswer, ClaimRequest, Run, from_ms, to_ms
+from leaselib._model.requests import Call, Cancel, Finish, Heartbeat, Steer
+from tests.model.reference import Reference
+from tests.support.store_registry import StoreUnderTest
 
 TOLERANCE = timedelta(milliseconds=1)
 """Two readings of a server's clock may be rounded apart."""

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from explorer import Walk
-from wrong_rules import MUTANTS, Mutant
 
-from leaselib._model import ClaimAnswer
+from leaselib._model.records import ClaimAnswer
+from tests.model.explorer import Walk
+from tests.model.wrong_rules import MUTANTS, Mutant
 
 WALKS = 1_500
 

@@ -12,10 +12,6 @@ from datetime import timedelta
 from typing import Any, Literal
 
 import pytest
-from explorer import GAP_MS, JOB, Walk
-from fix_stores import StoreUnderTest
-from history.base import Entry
-from history.decisions import check
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import (
@@ -26,9 +22,13 @@ from hypothesis.stateful import (
     rule,
     run_state_machine_as_test,
 )
-from side_by_side import SideBySide, options_of
 
-from leaselib._model import ClaimAnswer, ClaimRequest, Record, from_ms, to_ms
+from leaselib._model.records import ClaimAnswer, ClaimRequest, Record, from_ms, to_ms
+from tests.model.explorer import GAP_MS, JOB, Walk
+from tests.model.side_by_side import SideBySide, options_of
+from tests.support.history.base import Entry
+from tests.support.history.decisions import check
+from tests.support.store_registry import StoreUnderTest
 
 EXAMPLES = 300
 STEPS = 50

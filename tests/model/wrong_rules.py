@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from leaselib import _rules
-from leaselib._model import Record
+from leaselib._model import rules
+from leaselib._model.records import Record
 
 Patch = Callable[[pytest.MonkeyPatch], None]
 
@@ -43,9 +43,9 @@ def mutant(*caught_by: str, walks: int = 400) -> Callable[[Patch], Patch]:
 
 def _wrap(patch: pytest.MonkeyPatch, name: str, wrapper: Callable[..., Any]) -> None:
     """Replaces a function of the rules by `wrapper(original, *arguments)`, the arguments in their order."""
-    original = getattr(_rules, name)
+    original = getattr(rules, name)
     signature = inspect.signature(original)
-    patch.setattr(_rules, name, lambda *args, **named: wrapper(original, *signature.bind(*args, **named).args))
+    patch.setattr(rules, name, lambda *args, **named: wrapper(original, *signature.bind(*args, **named).args))
 
 
 def _any_token(run: Record | None, token: str) -> str:
@@ -76,7 +76,7 @@ def won_again_after_a_release(patch: pytest.MonkeyPatch) -> None:
 @mutant("S1")
 def no_overlap_check(patch: pytest.MonkeyPatch) -> None:
     """Nobody is in the way."""
-    patch.setattr(_rules, "_live_one", lambda running, now_ms: None)
+    patch.setattr(rules, "_live_one", lambda running, now_ms: None)
 
 
 @mutant("S1")
@@ -88,7 +88,7 @@ def overlap_forgets_runs_near_their_lease_end(patch: pytest.MonkeyPatch) -> None
 @mutant("S1")
 def dead_runs_are_left_running(patch: pytest.MonkeyPatch) -> None:
     """A start doesn't interrupt the dead ones, and their slow runners renew."""
-    patch.setattr(_rules, "_dooms", lambda *_: False)
+    patch.setattr(rules, "_dooms", lambda *_: False)
 
 
 @mutant("S3")
@@ -106,14 +106,14 @@ def takeover_while_the_lease_is_live(patch: pytest.MonkeyPatch) -> None:
 @mutant("S7", walks=2_000)
 def no_superseded(patch: pytest.MonkeyPatch) -> None:
     """Slots may start out of order."""
-    patch.setattr(_rules, "_newer_started", lambda *_: False)
+    patch.setattr(rules, "_newer_started", lambda *_: False)
 
 
 @mutant("S8", walks=2_000)
 def dead_runs_are_left_running_and_may_be_taken_over(patch: pytest.MonkeyPatch) -> None:
     """Two rules that cover each other, both left out."""
-    patch.setattr(_rules, "_dooms", lambda *_: False)
-    patch.setattr(_rules, "_newer_started", lambda *_: False)
+    patch.setattr(rules, "_dooms", lambda *_: False)
+    patch.setattr(rules, "_newer_started", lambda *_: False)
 
 
 @mutant("S10")
@@ -152,31 +152,31 @@ def a_release_counts_twice(patch: pytest.MonkeyPatch) -> None:
 @mutant("S9", walks=2_000)
 def no_floor(patch: pytest.MonkeyPatch) -> None:
     """What was trimmed or purged is forgotten."""
-    patch.setattr(_rules, "_may_have_run", lambda *_: False)
+    patch.setattr(rules, "_may_have_run", lambda *_: False)
 
 
 @mutant("S9", walks=2_000)
 def purge_forgets_its_floor(patch: pytest.MonkeyPatch) -> None:
     """A purge leaves no trace of the slots that it removed."""
-    patch.setattr(_rules, "purge", lambda meta, *_: meta._replace(ended=0))
+    patch.setattr(rules, "purge", lambda meta, *_: meta._replace(ended=0))
 
 
 @mutant("S11")
 def no_lateness(patch: pytest.MonkeyPatch) -> None:
     """Claims that travelled for long start stale runs."""
-    patch.setattr(_rules, "LATE_TOLERANCE_MS", 10**9)
+    patch.setattr(rules, "LATE_TOLERANCE_MS", 10**9)
 
 
 @mutant("S11", walks=2_000)
 def a_millisecond_too_late(patch: pytest.MonkeyPatch) -> None:
     """Off by one at the edge."""
-    patch.setattr(_rules, "LATE_TOLERANCE_MS", _rules.LATE_TOLERANCE_MS + 1)
+    patch.setattr(rules, "LATE_TOLERANCE_MS", rules.LATE_TOLERANCE_MS + 1)
 
 
 @mutant("S12")
 def no_early(patch: pytest.MonkeyPatch) -> None:
     """An instance whose clock is fast starts slots that aren't due."""
-    patch.setattr(_rules, "EARLY_MS", 10**9)
+    patch.setattr(rules, "EARLY_MS", 10**9)
 
 
 @mutant("S13")
@@ -249,7 +249,7 @@ def answers_to_another_question(patch: pytest.MonkeyPatch) -> None:
 @mutant("S22")
 def trims_too_young(patch: pytest.MonkeyPatch) -> None:
     """A run goes although a late claim could still ask for it."""
-    patch.setattr(_rules, "trim_before_ms", lambda request, now_ms: now_ms)
+    patch.setattr(rules, "trim_before_ms", lambda request, now_ms: now_ms)
 
 
 @mutant("S22", walks=2_000)

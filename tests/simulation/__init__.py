@@ -6,12 +6,3 @@
 there changes every history. Nothing here starts a thread, sleeps, or reads a clock but to measure itself; the same
 seed gives the same history, to the byte. `python -m tests.simulation --help` from the project's root.
 """
-
-from __future__ import annotations
-
-import sys
-from pathlib import Path
-
-_TESTS = Path(__file__).resolve().parents[1]
-if str(_TESTS) not in sys.path:  # the folder of all tests is no package; what they share is found by path
-    sys.path.insert(0, str(_TESTS))

@@ -13,9 +13,9 @@ import sys
 import time
 from collections.abc import Iterable
 
-from . import checks, pairs, runner, shown
-from .plan import crowded, plan
-from .shown import since_start
+from tests.simulation import checks, pairs, runner, shown
+from tests.simulation.plan import crowded, plan
+from tests.simulation.shown import since_start
 
 
 def main() -> int:

@@ -15,16 +15,14 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 
-import history
-from harness import START_MS
-from history import liveness
-from history.processes import LAST
-
-from leaselib._alarms import find_overdue
-from leaselib._model import ClaimAnswer, Record, to_ms
-
-from .cluster import Cluster, Member, member_of, slots
-from .plan import Plan, spec_of
+from leaselib._model.records import ClaimAnswer, Record, to_ms
+from leaselib._monitoring.overdue import find_overdue
+from tests.simulation.cluster import Cluster, Member, member_of, slots
+from tests.simulation.plan import Plan, spec_of
+from tests.support import history
+from tests.support.harness import START_MS
+from tests.support.history import liveness
+from tests.support.history.processes import LAST
 
 Problem = tuple[str, str]
 NOT_MISSED_MS = 1_000

@@ -16,19 +16,17 @@ from collections.abc import Hashable, Iterable
 from functools import partial
 from typing import Any
 
-from changed import replace
-from harness import START_MS, Instance, StoreClock, Work, World
-from history import Entry, Fact, History, JobProfile, Violation, liveness
-
 from leaselib._core import Attempt
-from leaselib._model import ClaimAnswer, Record, from_ms
+from leaselib._model.records import ClaimAnswer, Record, from_ms
 from leaselib.schedules import Every
-from leaselib.stores import _steering
-
-from .member import THAW_MS, Member
-from .plan import PEOPLE, RUNNER, SPLIT, WINDOWS, Fault, JobPlan, Plan, spec_of
-from .split import OldPrimary
-from .store import SimulatedStore
+from leaselib.stores import _admin
+from tests.simulation.member import THAW_MS, Member
+from tests.simulation.plan import PEOPLE, RUNNER, SPLIT, WINDOWS, Fault, JobPlan, Plan, spec_of
+from tests.simulation.split import OldPrimary
+from tests.simulation.store import SimulatedStore
+from tests.support.harness import START_MS, Instance, StoreClock, Work, World
+from tests.support.history import Entry, Fact, History, JobProfile, Violation, liveness
+from tests.support.values import replace
 
 
 class Cluster(World):
@@ -246,7 +244,7 @@ class Cluster(World):
             store.reschedule(name, Every(fault.amount / 1_000) if fault.amount else None, by="ann")
         elif kind == "ask":
             self.asked[name] += 1
-            _steering._tell(store, name, _steering._act("run", "ann", "", slot_ms=self.store_ms), 1)
+            _admin._tell(store, name, _admin._act("run", "ann", "", slot_ms=self.store_ms), 1)
         else:
             for run in store.cancel(name, by="ann"):
                 self.at(self.now_ms, None, partial(self._judge_cancelled, run.token, self.now_ms))

@@ -12,20 +12,18 @@ from collections.abc import Callable, Iterator
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
-from harness import START_MS, Call, Instance, JobSpec, Trip
-from history import Fact, liveness
-
-from leaselib._calls import Finish
 from leaselib._core import Attempt, Crew
-from leaselib._engine import NEWS_MS
-from leaselib._model import Record
+from leaselib._model.records import Record
+from leaselib._model.requests import Finish
+from leaselib._runtime.engine import NEWS_MS
 from leaselib.errors import StoreError
-
-from .network import LATENCY_MS, Sent, Way
-from .plan import JobPlan, spec_of
+from tests.simulation.network import LATENCY_MS, Sent, Way
+from tests.simulation.plan import JobPlan, spec_of
+from tests.support.harness import START_MS, Call, Instance, JobSpec, Trip
+from tests.support.history import Fact, liveness
 
 if TYPE_CHECKING:
-    from .cluster import Cluster
+    from tests.simulation.cluster import Cluster
 
 THAW_MS = 20
 """What became due while a process was paused happens within this, in any order."""

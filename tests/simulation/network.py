@@ -10,12 +10,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from harness import START_MS, Fate, Trip, away
+from tests.support.harness import START_MS, Fate, Trip, away
 
 if TYPE_CHECKING:
-    from .cluster import Cluster
-    from .member import Member
-    from .split import OldPrimary
+    from tests.simulation.cluster import Cluster
+    from tests.simulation.member import Member
+    from tests.simulation.split import OldPrimary
 
 LATENCY_MS = 12
 """A message travels for up to so long when nothing is wrong."""

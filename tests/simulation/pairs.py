@@ -8,12 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from changed import replace
-from harness import START_MS
-
-from .checks import run
-from .cluster import Cluster
-from .plan import FAULTS, STORE_FAULTS, Fault, JobPlan, Plan, bound_ms
+from tests.simulation.checks import run
+from tests.simulation.cluster import Cluster
+from tests.simulation.plan import FAULTS, STORE_FAULTS, Fault, JobPlan, Plan, bound_ms
+from tests.support.harness import START_MS
+from tests.support.values import replace
 
 EVERY_MS = 5_000
 LONG_MS = 4_500

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
-from changed import replace
-from harness import JobSpec, LocalTimes, spec
+from tests.support.harness import JobSpec, LocalTimes, spec
+from tests.support.values import replace
 
 SLOTS = 200
 """A history has at least so many slots, over all its jobs."""

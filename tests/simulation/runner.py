@@ -13,9 +13,9 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
-from . import checks
-from .plan import Plan, plan
-from .shown import since_start
+from tests.simulation import checks
+from tests.simulation.plan import Plan, plan
+from tests.simulation.shown import since_start
 
 TRIES = 200
 """A shrink tries at most so many histories."""

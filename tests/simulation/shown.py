@@ -10,12 +10,10 @@ from collections.abc import Mapping
 from dataclasses import fields
 from datetime import datetime
 
-from harness import START_MS, Told
-
-from leaselib._model import to_ms
-
-from .cluster import Cluster
-from .plan import Fault
+from leaselib._model.records import to_ms
+from tests.simulation.cluster import Cluster
+from tests.simulation.plan import Fault
+from tests.support.harness import START_MS, Told
 
 _INSTANT = re.compile(r"\b1[67]\d{11}\b|\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?\+00:00")
 """Milliseconds since 1970 not far from START_MS, or the same as ISO 8601 writes it."""

@@ -9,15 +9,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from harness import Trip
-
 from leaselib.errors import StoreError
 from leaselib.stores.redis import _line
-
-from .plan import Fault
+from tests.simulation.plan import Fault
+from tests.support.harness import Trip
 
 if TYPE_CHECKING:
-    from .cluster import Cluster
+    from tests.simulation.cluster import Cluster
 
 WAIT_MS = 1_000
 """The default of `wait_timeout`."""

@@ -9,14 +9,13 @@ import json
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
-from changed import replace
-from history import Entry
-
-from leaselib import _clock
-from leaselib._calls import Call, Cancel, Finish, Heartbeat, Purge, Release, Steer
-from leaselib._model import ClaimAnswer, ClaimRequest, Record
+from leaselib._model.records import ClaimAnswer, ClaimRequest, Record
+from leaselib._model.requests import Call, Cancel, Finish, Heartbeat, Purge, Release, Steer
+from leaselib._util import clock as _clock
 from leaselib.stores._memory import MemoryStore, MemoryTable, Notices
 from leaselib.stores._table import carry_out
+from tests.support.history import Entry
+from tests.support.values import replace
 
 Told = Callable[[Entry], None]
 

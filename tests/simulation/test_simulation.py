@@ -11,26 +11,25 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-import wrong_rules
-from changed import replace
-from harness import START_MS, StoreClock, World
-from history import INVARIANTS, Entry
 
-from leaselib import _rules
-from leaselib._calls import Ping
+from leaselib._config.options import job_options
 from leaselib._core import Attempt, Core, Job, Lane, Want, contact, slots
 from leaselib._core.attempts import NEVER_MS, Attempts, Beat
 from leaselib._core.backups import Backups
 from leaselib._core.contact import Contact
 from leaselib._core.jobs import Load
-from leaselib._model import JobMeta, Record, from_ms
-from leaselib._options import job_options
+from leaselib._model import rules
+from leaselib._model.records import JobMeta, Record, from_ms
+from leaselib._model.requests import Ping
 from leaselib.stores.redis import _line
+from tests.model import wrong_rules
 from tests.mutants import mutant_patches
-
-from . import checks, pairs, runner, shown
-from .plan import FAULTS, LAST_FAULTS, PEOPLE, SLOTS, SPLIT, Fault, Plan, plan
-from .store import SimulatedStore
+from tests.simulation import checks, pairs, runner, shown
+from tests.simulation.plan import FAULTS, LAST_FAULTS, PEOPLE, SLOTS, SPLIT, Fault, Plan, plan
+from tests.simulation.store import SimulatedStore
+from tests.support.harness import START_MS, StoreClock, World
+from tests.support.history import INVARIANTS, Entry
+from tests.support.values import replace
 
 FIRST = 10_000
 """Other seeds than those of the gate."""
@@ -300,12 +299,12 @@ def _asked_for_by_each(right: Any, self: Core, want: Want, now: int) -> Any:
 
 
 MUTANTS: dict[str, tuple[list[tuple[Any, str, Any]], set[str]]] = {
-    "no overlap check": ([(_rules, "_live_one", _no_overlap)], {"S1"}),
-    "live runs are told finished": ([_wrapped(_rules, "claim", _ended_too_soon)], {"L1"}),
-    "a local time has a run for each version of the time zone data": ([(_rules, "_repeats", _never)], {"S30"}),
-    "refused slots are forgotten": ([(_rules, "_note_skip", lambda view, *_: view.meta)], {"S31"}),
-    "a job stands still until time has passed what ran ahead": ([(_rules, "_may_have_run", _below_the_floor)], {"L16"}),
-    "ends without a time": ([(_rules, "_end", _endless)], {"S27"}),
+    "no overlap check": ([(rules, "_live_one", _no_overlap)], {"S1"}),
+    "live runs are told finished": ([_wrapped(rules, "claim", _ended_too_soon)], {"L1"}),
+    "a local time has a run for each version of the time zone data": ([(rules, "_repeats", _never)], {"S30"}),
+    "refused slots are forgotten": ([(rules, "_note_skip", lambda view, *_: view.meta)], {"S31"}),
+    "a job stands still until time has passed what ran ahead": ([(rules, "_may_have_run", _below_the_floor)], {"L16"}),
+    "ends without a time": ([(rules, "_end", _endless)], {"S27"}),
     "no own deadline": ([(Attempt, "renewed", _trusted_for_ever)], {"S17"}),
     "trust counts from the answer": (
         [_wrapped(Beat, "answered", lambda right, self, core, answer, sent, now: right(self, core, answer, now, now))],
@@ -328,10 +327,10 @@ MUTANTS: dict[str, tuple[list[tuple[Any, str, Any]], set[str]]] = {
     "claims are sent without a worker": ([_wrapped(Core, "_add_claims", _without_a_worker)], {"S23"}),
     "workers are lost": ([_wrapped(Core, "claim_failed", _worker_lost)], {"L12"}),
     "claims after stop": ([_wrapped(Core, "stop", _goes_on)], {"S25"}),
-    "claims don't care for pauses": ([_wrapped(_rules, "_held_up", _not_held_up("paused"))], {"S32"}),
-    "claims don't care for schedules": ([_wrapped(_rules, "_held_up", _not_held_up("rescheduled"))], {"S33"}),
-    "a pause doesn't end": ([_wrapped(_rules, "_held_up", _paused_for_ever)], {"L1"}),
-    "cancelled runs are taken over": ([_wrapped(_rules, "_decide", _cancellation_forgotten)], {"S34"}),
+    "claims don't care for pauses": ([_wrapped(rules, "_held_up", _not_held_up("paused"))], {"S32"}),
+    "claims don't care for schedules": ([_wrapped(rules, "_held_up", _not_held_up("rescheduled"))], {"S33"}),
+    "a pause doesn't end": ([_wrapped(rules, "_held_up", _paused_for_ever)], {"L1"}),
+    "cancelled runs are taken over": ([_wrapped(rules, "_decide", _cancellation_forgotten)], {"S34"}),
     "each instance heeds a request": ([_wrapped(Core, "claim", _asked_for_by_each)], {"S35"}),
     "handlers aren't told that they were cancelled": (
         [_wrapped(Beat, "answered", lambda right, self, core, answer, *rest: right(self, core, bool(answer), *rest))],

@@ -25,14 +25,13 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any, ClassVar
 
-import history
-from fix_wait import until
-from history import audit, processes
-
 import leaselib
-from leaselib._model import from_ms, to_ms
-from leaselib._options import JobOptions, JobOptionsDict, job_options
+from leaselib._config.options import JobOptions, JobOptionsDict, job_options
+from leaselib._model.records import from_ms, to_ms
 from leaselib.events import EVENT_NAMES
+from tests.support import history
+from tests.support.history import audit, processes
+from tests.support.waiting import until
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
@@ -67,17 +66,17 @@ def sqlite(folder: Path) -> Iterator[str]:
 @contextmanager
 def redis(folder: Path) -> Iterator[str]:
     """A namespace of its own on the session's Redis."""
-    import fix_servers_redis
+    from tests.support import redis_servers
 
-    yield _named(fix_servers_redis.session_url(), folder)
+    yield _named(redis_servers.session_url(), folder)
 
 
 @contextmanager
 def postgres(folder: Path) -> Iterator[str]:
     """A namespace of its own on the session's PostgreSQL."""
-    import fix_servers_postgres
+    from tests.support import postgres_servers
 
-    yield _named(fix_servers_postgres.session_url(), folder)
+    yield _named(postgres_servers.session_url(), folder)
 
 
 def _named(url: str, folder: Path) -> str:

@@ -11,7 +11,8 @@ from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
-from cluster import (
+
+from tests.system.cluster import (
     CLUSTER_STORES,
     DEFAULT_STORES,
     Cluster,

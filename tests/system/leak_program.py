@@ -27,10 +27,9 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-from fix_wait import until
-
 from leaselib import Event, Every, RunContext, Scheduler
 from leaselib.events import EVENT_NAMES
+from tests.support.waiting import until
 
 logging.getLogger("leaselib").setLevel(logging.ERROR)  # the troubles that a test makes are no news
 

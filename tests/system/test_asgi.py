@@ -5,9 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from fix_ports import free_port
-from fix_wait import until
-from fix_web import Project, examples
+
+from tests.support.ports import free_port
+from tests.support.waiting import until
+from tests.support.web import Project, examples
 
 
 @pytest.mark.system

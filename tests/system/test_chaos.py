@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from chaos import drive, plan, sweep
-from cluster import Cluster
+
+from tests.chaos import drive, plan, sweep
+from tests.system.cluster import Cluster
 
 pytestmark = pytest.mark.system
 

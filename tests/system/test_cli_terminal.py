@@ -23,12 +23,12 @@ from datetime import datetime, timezone
 from pathlib import Path
 
 import pytest
-from cluster import CLUSTER_STORES
-from fix_wait import until
 
 from leaselib import PostgresStore, RunContext, Scheduler, SQLiteStore, open_store
 from leaselib.cli import main
 from leaselib.stores.postgres._schema import grants_sql
+from tests.support.waiting import until
+from tests.system.cluster import CLUSTER_STORES
 
 pytestmark = pytest.mark.system
 
@@ -329,9 +329,9 @@ def test_nobody_takes_a_run_where_no_instance_lives(url: str, capsys: pytest.Cap
 @contextmanager
 def reader_on_redis() -> Iterator[tuple[str, str]]:
     """The owner's URL, and that of a user who may only read."""
-    import fix_servers_redis
+    from tests.support import redis_servers
 
-    with fix_servers_redis.RedisServer() as server:
+    with redis_servers.RedisServer() as server:
         reading = "eval evalsha time get hget hmget smembers zrevrangebyscore"
         rights = [f"+{command}" for command in reading.split()]
         server.client().execute_command("ACL", "SETUSER", "reader", "on", ">pw", "~leaselib:*", "-@all", *rights)
@@ -341,9 +341,9 @@ def reader_on_redis() -> Iterator[tuple[str, str]]:
 @contextmanager
 def reader_on_postgres() -> Iterator[tuple[str, str]]:
     """The same, with the grants that `leaselib schema --read-only` prints."""
-    import fix_servers_postgres
+    from tests.support import postgres_servers
 
-    with fix_servers_postgres.postgres_server() as server:
+    with postgres_servers.postgres_server() as server:
         PostgresStore(server.url()).create_schema()
         server.sql("CREATE ROLE reader LOGIN", grants_sql("leaselib", "reader", read_only=True))
         yield server.url(), server.url("reader")

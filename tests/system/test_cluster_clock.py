@@ -7,8 +7,18 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from cluster import LEASE_S, SLACK_S, Cluster, Fact, Instance, assert_all_started, assert_started_once, due_in
-from fix_clock_shim import SteppedClock
+
+from tests.support.clock_shim import SteppedClock
+from tests.system.cluster import (
+    LEASE_S,
+    SLACK_S,
+    Cluster,
+    Fact,
+    Instance,
+    assert_all_started,
+    assert_started_once,
+    due_in,
+)
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(40)]
 

@@ -7,11 +7,11 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from cluster import LEASE_S, OPTIONS, SLACK_S, Cluster, Recorder, due_in, tap, wall_ms
 
 import leaselib
-from leaselib._calls import Finish, Heartbeat, Release
-from leaselib._model import from_ms
+from leaselib._model.records import from_ms
+from leaselib._model.requests import Finish, Heartbeat, Release
+from tests.system.cluster import LEASE_S, OPTIONS, SLACK_S, Cluster, Recorder, due_in, tap, wall_ms
 
 pytestmark = pytest.mark.system
 

@@ -13,11 +13,11 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Any
 
 import pytest
-from cluster import OPTIONS, Recorder, due_in
-from fix_wait import until
 
 import leaselib
 from leaselib import ConfigurationError, Every, RunContext, Scheduler
+from tests.support.waiting import until
+from tests.system.cluster import OPTIONS, Recorder, due_in
 
 pytestmark = pytest.mark.timeout(30)
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from cluster import BEAT_S, SLACK_S, Cluster, due_in
+
+from tests.system.cluster import BEAT_S, SLACK_S, Cluster, due_in
 
 pytestmark = pytest.mark.system
 

@@ -10,7 +10,11 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from cluster import (
+
+from leaselib import ConfigurationError, Every, RunContext, Scheduler
+from leaselib._model.records import from_ms, to_ms
+from tests.support.waiting import until
+from tests.system.cluster import (
     BEAT_S,
     LEASE_S,
     OPTIONS,
@@ -24,10 +28,6 @@ from cluster import (
     slots_between,
     wall_ms,
 )
-from fix_wait import until
-
-from leaselib import ConfigurationError, Every, RunContext, Scheduler
-from leaselib._model import from_ms, to_ms
 
 pytestmark = pytest.mark.timeout(40)
 

@@ -7,9 +7,9 @@ import time
 from typing import Any
 
 import pytest
-from cluster import Cluster, assert_all_started, assert_started_once, due_in, slots_between, wall_ms
 
-from leaselib._model import from_ms
+from leaselib._model.records import from_ms
+from tests.system.cluster import Cluster, assert_all_started, assert_started_once, due_in, slots_between, wall_ms
 
 pytestmark = pytest.mark.system
 

@@ -16,15 +16,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import BEAT_S, OPTIONS, SLACK_S, Recorder, due_in, sqlite
-from fix_wait import until
-from history import liveness
 
 from leaselib import Aborted, Every, RunContext, Scheduler, StoreError
-from leaselib._calls import Call, Heartbeat
-from leaselib._model import ClaimRequest
-from leaselib._options import default_workers
+from leaselib._config.options import default_workers
+from leaselib._model.records import ClaimRequest
+from leaselib._model.requests import Call, Heartbeat
 from leaselib.stores._base import Line
+from tests.support.history import liveness
+from tests.support.waiting import until
+from tests.system.cluster import BEAT_S, OPTIONS, SLACK_S, Recorder, due_in, sqlite
 
 pytestmark = pytest.mark.timeout(30)
 

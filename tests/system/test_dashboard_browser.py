@@ -17,14 +17,14 @@ from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
 
 import axe_playwright_python
 import pytest
-from cluster import Cluster, due_in
-from fix_dashboard import Away, Filled
-from fix_ports import free_port
-from fix_wait import until
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from leaselib import Scheduler, Store
 from leaselib.dashboard import dashboard
+from tests.support.dashboard import Away, Filled
+from tests.support.ports import free_port
+from tests.support.waiting import until
+from tests.system.cluster import Cluster, due_in
 
 pytestmark = pytest.mark.system
 HOSTILE = "<img src=x onerror=\"document.title='hit'\"><script>document.title='hit'</script>'\" &amp;"

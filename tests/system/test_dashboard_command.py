@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 import waitress
-from fix_ports import free_port
 
 from leaselib import SQLiteStore
 from leaselib.cli import main
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.system
 

@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from test_cli_terminal import Typed, environment
 
 from leaselib import Run
-from leaselib._model import Attempt, from_ms
+from leaselib._model.records import Attempt, from_ms
 from leaselib.cli._demo import ALLOWANCE_S, HANDOVER, LEASE_S, RUNNERS, STEPS, TAKEOVER, Evidence, judge
+from tests.system.test_cli_terminal import Typed, environment
 
 T_MS = 1_800_000_000_000
 ALL = ["instances", "once", "takeover", "hand-over", "finish"]

@@ -7,13 +7,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import django
-import fix_servers_postgres
 import pytest
-from fix_ports import free_port
-from fix_wait import until
-from fix_web import Project, answers, examples
 
 from leaselib import open_store
+from tests.support import postgres_servers
+from tests.support.ports import free_port
+from tests.support.waiting import until
+from tests.support.web import Project, answers, examples
 
 pytestmark = pytest.mark.system
 SERVERS = [
@@ -67,13 +67,13 @@ class Website(Project):
 
 
 @pytest.fixture(scope="module")
-def postgres() -> Iterator[fix_servers_postgres.PostgresServer]:
+def postgres() -> Iterator[postgres_servers.PostgresServer]:
     """A server whose connections may be ended."""
-    with fix_servers_postgres.postgres_server() as server:
+    with postgres_servers.postgres_server() as server:
         yield server
 
 
-def on_postgres(server: fix_servers_postgres.PostgresServer, **options: object) -> str:
+def on_postgres(server: postgres_servers.PostgresServer, **options: object) -> str:
     """Settings with which both Django and leaselib use that server."""
     database = {
         "ENGINE": "django.db.backends.postgresql", "HOST": "127.0.0.1", "PORT": server.port, "USER": "postgres",
@@ -247,7 +247,7 @@ def test_a_scheduler_of_the_projects_own_runs_jobs_only_in_commands_that_serve_o
 
 @pytest.mark.parametrize("around", ["", "import contextlib\nLEASELIB['AROUND'] = contextlib.nullcontext\n"])
 def test_a_lost_database_connection_costs_one_run_at_most(
-    tmp_path: Path, fresh: Path, postgres: fix_servers_postgres.PostgresServer, around: str
+    tmp_path: Path, fresh: Path, postgres: postgres_servers.PostgresServer, around: str
 ) -> None:
     """Also with an `around` of the project's own."""
     options = {"CONN_MAX_AGE": None, "OPTIONS": {"application_name": "website"}}
@@ -273,7 +273,7 @@ def test_a_lost_database_connection_costs_one_run_at_most(
 
 @pytest.mark.parametrize("database", ["sqlite", "postgresql"])
 def test_effect_and_record_are_one_transaction_on_djangos_connection(
-    database: str, tmp_path: Path, fresh: Path, postgres: fix_servers_postgres.PostgresServer
+    database: str, tmp_path: Path, fresh: Path, postgres: postgres_servers.PostgresServer
 ) -> None:
     settings = on_postgres(postgres) if database == "postgresql" else ""
     project = Website(tmp_path, fresh, CHAPTERS[1], settings)

@@ -21,7 +21,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import CLUSTER_STORES, ROOT, Cluster, due_in, gone
+
+from tests.system.cluster import CLUSTER_STORES, ROOT, Cluster, due_in, gone
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(90)]
 

@@ -7,14 +7,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from fix_ports import free_port
-from fix_wait import until
-from fix_web import Project, answers, examples
 from flask import Flask, current_app
 
 from leaselib import ConfigurationError, Every, RunContext
 from leaselib.integrations import _serving
 from leaselib.integrations.flask import Jobs
+from tests.support.ports import free_port
+from tests.support.waiting import until
+from tests.support.web import Project, answers, examples
 
 SERVERS = {
     "flask run": "flask --app shop run --port PORT",

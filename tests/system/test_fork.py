@@ -14,7 +14,8 @@ import time
 from pathlib import Path
 
 import pytest
-from cluster import Cluster, assert_all_started, assert_started_once, due_in, gone, slots_between, wall_ms
+
+from tests.system.cluster import Cluster, assert_all_started, assert_started_once, due_in, gone, slots_between, wall_ms
 
 pytestmark = pytest.mark.system
 

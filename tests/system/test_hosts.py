@@ -16,9 +16,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from cluster import HERE, KEEP, ROOT, Cluster, Instance, gone, slots_between, wall_ms
-from fix_ports import free_port
-from fix_web import answers
+
+from tests.support.ports import free_port
+from tests.support.web import answers
+from tests.system.cluster import HERE, KEEP, ROOT, Cluster, Instance, gone, slots_between, wall_ms
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(120)]
 

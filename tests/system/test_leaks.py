@@ -19,11 +19,11 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-import fix_servers_postgres
-import fix_servers_redis
 import pytest
-from fix_proxy import Proxy
-from history import liveness
+
+from tests.support import postgres_servers, redis_servers
+from tests.support.history import liveness
+from tests.support.proxy import Proxy
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 
@@ -98,7 +98,7 @@ def sqlite(folder: Path) -> Iterator[tuple[str, Outage]]:
 @contextmanager
 def redis(folder: Path) -> Iterator[tuple[str, Outage]]:
     """A namespace of its own on the session's Redis, through a proxy."""
-    url = fix_servers_redis.session_url()
+    url = redis_servers.session_url()
     with through_proxy(f"{url}{'&' if '?' in url else '?'}namespace=leaks-{secrets.token_hex(4)}", 6379) as found:
         yield found
 
@@ -106,7 +106,7 @@ def redis(folder: Path) -> Iterator[tuple[str, Outage]]:
 @contextmanager
 def postgres(folder: Path) -> Iterator[tuple[str, Outage]]:
     """A schema of its own on the session's PostgreSQL, through a proxy."""
-    with fix_servers_postgres.place(folder) as url, through_proxy(url, 5432) as found:
+    with postgres_servers.place(folder) as url, through_proxy(url, 5432) as found:
         yield found
 
 

@@ -10,8 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fix_wait import until
-from fix_web import examples
 from opentelemetry import trace
 from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
@@ -19,6 +17,8 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 from leaselib import RunContext, Scheduler
 from leaselib.integrations.opentelemetry import span
+from tests.support.waiting import until
+from tests.support.web import examples
 
 exporter = InMemorySpanExporter()
 

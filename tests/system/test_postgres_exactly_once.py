@@ -20,15 +20,15 @@ from typing import Any
 
 import psycopg
 import pytest
-from fix_claims import due, win
-from fix_servers_postgres import PostgresServer, postgres_server
-from fix_wait import until
 from psycopg.rows import dict_row
 
-from leaselib._model import to_ms
+from leaselib._model.records import to_ms
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores.postgres import PostgresStore
 from leaselib.stores.postgres._schema import grants_sql
+from tests.support.claims import due, win
+from tests.support.postgres_servers import PostgresServer, postgres_server
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 ROOT = Path(__file__).resolve().parents[2]

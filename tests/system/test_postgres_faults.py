@@ -13,15 +13,15 @@ from typing import Any
 
 import psycopg
 import pytest
-from fix_claims import due
-from fix_proxy import Proxy
-from fix_servers_postgres import Heard, PostgresServer, pgbouncer, postgres_server
-from fix_wait import until
 
 from leaselib import Every, Scheduler
 from leaselib.errors import StoreError
 from leaselib.stores.postgres import PostgresStore
 from leaselib.stores.postgres._schema import grants_sql
+from tests.support.claims import due
+from tests.support.postgres_servers import Heard, PostgresServer, pgbouncer, postgres_server
+from tests.support.proxy import Proxy
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 numbers = itertools.count(1)

@@ -9,17 +9,17 @@ import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-import fix_servers_postgres
 import psycopg
 import pytest
 import sqlalchemy
-from fix_sqlalchemy import transaction
-from fix_wait import until
 from psycopg.conninfo import conninfo_to_dict
 from sqlalchemy.orm import Session
 
 from leaselib import ConfigurationError, Event, Every, PostgresStore, RunContext, Scheduler
 from leaselib.errors import StoreError
+from tests.support import postgres_servers
+from tests.support.orm import transaction
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 
@@ -30,7 +30,7 @@ class Bench:
     def __init__(self, url: str) -> None:
         self.store = PostgresStore.from_url(url)
         self.store.create_schema()
-        self.base = fix_servers_postgres.session_url()
+        self.base = postgres_servers.session_url()
         self.schema = self.store.schema
         self.execute(f"CREATE TABLE {self.schema}.effects (slot text)")
 
@@ -69,7 +69,7 @@ class Bench:
 
 @pytest.fixture
 def bench(tmp_path: Path) -> Iterator[Bench]:
-    with fix_servers_postgres.place(tmp_path) as url:
+    with postgres_servers.place(tmp_path) as url:
         made = Bench(url)
         yield made
         made.store.close()

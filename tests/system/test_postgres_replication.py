@@ -12,12 +12,12 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from datetime import datetime, timedelta
 
 import pytest
-from fix_servers_postgres import Heard, PostgresServer, postgres_server, server_folder
-from fix_wait import until
 
 from leaselib import Every, Scheduler
 from leaselib.errors import StoreError
 from leaselib.stores.postgres import PostgresStore
+from tests.support.postgres_servers import Heard, PostgresServer, postgres_server, server_folder
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 PRIMARY = {"wal_level": "replica", "max_wal_senders": "5", "hot_standby": "on"}

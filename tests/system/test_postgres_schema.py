@@ -11,15 +11,15 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from fix_claims import can_look_and_not_steer
-from fix_servers_postgres import PostgresServer, pgbouncer, postgres_server
-from fix_wait import until
 
-from leaselib._model import to_ms
+from leaselib._model.records import to_ms
 from leaselib.cli import main
 from leaselib.errors import StoreError
 from leaselib.stores.postgres import PostgresStore
 from leaselib.stores.postgres._schema import VERSION, grants_sql, schema_sql
+from tests.support.claims import can_look_and_not_steer
+from tests.support.postgres_servers import PostgresServer, pgbouncer, postgres_server
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 VERSION_2 = Path(__file__).with_name("postgres_version_2")

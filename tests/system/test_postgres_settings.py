@@ -6,12 +6,12 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 
 import pytest
-from fix_servers_postgres import Binaries, PostgresServer, majors, postgres_server, server_folder
-from fix_wait import until
 
 from leaselib.cli import main
 from leaselib.stores.postgres import PostgresStore
 from leaselib.stores.postgres._schema import grants_sql
+from tests.support.postgres_servers import Binaries, PostgresServer, majors, postgres_server, server_folder
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 SOUND = {

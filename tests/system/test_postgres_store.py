@@ -15,8 +15,12 @@ from urllib.parse import urlsplit
 
 import psycopg
 import pytest
-from fix_proxy import Proxy
-from fix_servers_postgres import (
+
+from leaselib._model.records import ClaimRequest, to_ms
+from leaselib._model.requests import Call, Finish, Get, Heartbeat, Ping, Release, Runs, States
+from leaselib.errors import StoreError
+from leaselib.stores.postgres import PostgresStore
+from tests.support.postgres_servers import (
     PostgresServer,
     majors,
     need_binaries,
@@ -24,13 +28,9 @@ from fix_servers_postgres import (
     place,
     postgres_server,
     session_url,
-)  # fmt: skip
-from fix_wait import until
-
-from leaselib._calls import Call, Finish, Get, Heartbeat, Ping, Release, Runs, States
-from leaselib._model import ClaimRequest, to_ms
-from leaselib.errors import StoreError
-from leaselib.stores.postgres import PostgresStore
+)
+from tests.support.proxy import Proxy
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 

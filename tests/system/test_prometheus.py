@@ -16,18 +16,19 @@ from typing import Literal
 from unittest import mock
 
 import pytest
-from fix_dashboard import Filled
-from fix_ports import free_port
-from fix_wait import until
-from fix_web import Project, examples
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
-from leaselib import Every, MemoryStore, Pong, Scheduler, SQLiteStore, Store, StoreError, _clock, integrations
-from leaselib._calls import Post
-from leaselib._model import to_ms
+from leaselib import Every, MemoryStore, Pong, Scheduler, SQLiteStore, Store, StoreError, integrations
+from leaselib._model.records import to_ms
+from leaselib._model.requests import Post
+from leaselib._util import clock
 from leaselib.integrations.prometheus import StoreCollector, observe
 from leaselib.testing import Simulation
+from tests.support.dashboard import Filled
+from tests.support.ports import free_port
+from tests.support.waiting import until
+from tests.support.web import Project, examples
 
 FOLDER = Path(*integrations.__path__)
 ALERTS, BOARD = FOLDER / "prometheus_alerts.yml", FOLDER / "grafana_board.json"
@@ -178,7 +179,7 @@ def test_a_job_begins_afresh_however_people_ceased_to_hold_it_up(monkeypatch: py
     store.pause("until", until=before + HOUR / 2)
     store.reschedule("back", Every(days=7))
     store.reschedule("back", None)
-    monkeypatch.setattr(type(_clock.SYSTEM), "wall_ms", lambda self: to_ms(before + HOUR))
+    monkeypatch.setattr(type(clock.SYSTEM), "wall_ms", lambda self: to_ms(before + HOUR))
     found = read(store)
     assert [job for job in (*jobs, "until", "back") if found[f"{DUE} {job}"] <= (before + HOUR).timestamp()] == []
 
@@ -248,7 +249,7 @@ def test_a_store_that_is_read_too_slowly_is_told_once_with_what_helps(
     registry: CollectorRegistry, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     passed_ms = [0]
-    monkeypatch.setattr(type(_clock.SYSTEM), "boot_ms", lambda self: sum(passed_ms))
+    monkeypatch.setattr(type(clock.SYSTEM), "boot_ms", lambda self: sum(passed_ms))
     monkeypatch.setattr(MemoryStore, "jobs", lambda *_, **__: passed_ms.append(61_000) or [])
     StoreCollector(MemoryStore(), registry, timeout=60, cache=0)
     for _ in range(2):

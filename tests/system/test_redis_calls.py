@@ -13,12 +13,12 @@ from datetime import datetime, timedelta
 from typing import Any
 
 import pytest
-from fix_claims import claim, due
-from fix_servers_redis import LABELS, RedisServer, program
-from fix_wait import until
 
 from leaselib.errors import StoreError
 from leaselib.stores.redis import RedisStore
+from tests.support.claims import claim, due
+from tests.support.redis_servers import LABELS, RedisServer, program
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 SLACK_S = 3.0

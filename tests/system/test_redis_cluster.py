@@ -9,13 +9,13 @@ from datetime import datetime, timedelta, timezone
 
 import pytest
 import redis
-from fix_claims import claim, due, win
-from fix_servers_redis import ALL_LABELS, Keys, RedisCluster, RedisServer, program
-from fix_wait import until
 
-from leaselib._model import epoch_ms, to_ms
+from leaselib._model.records import epoch_ms, to_ms
 from leaselib.errors import StoreError
 from leaselib.stores.redis import RedisStore, _line
+from tests.support.claims import claim, due, win
+from tests.support.redis_servers import ALL_LABELS, Keys, RedisCluster, RedisServer, program
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 KEYS = Keys("default")

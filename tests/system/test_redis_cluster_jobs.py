@@ -9,13 +9,13 @@ import threading
 from collections.abc import Iterator
 
 import pytest
-from fix_servers_redis import LABELS, RedisCluster, RedisServer, program
-from fix_wait import until
-from test_redis_cluster import KEYS, cluster_is_well, job_on, move_slot
-from test_redis_scheduler import Facts, assert_each_slot_started_once, instances
 
 from leaselib import Event
 from leaselib.stores.redis import RedisStore
+from tests.support.redis_servers import LABELS, RedisCluster, RedisServer, program
+from tests.support.waiting import until
+from tests.system.test_redis_cluster import KEYS, cluster_is_well, job_on, move_slot
+from tests.system.test_redis_scheduler import Facts, assert_each_slot_started_once, instances
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(120)]
 

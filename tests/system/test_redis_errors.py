@@ -10,8 +10,15 @@ from typing import Any
 
 import pytest
 import redis
-from fix_ports import free_port
-from fix_servers_redis import (
+
+from leaselib._model.records import ClaimRequest, from_ms, to_ms
+from leaselib._model.requests import Finish, Get, Heartbeat, States
+from leaselib.cli import main
+from leaselib.errors import StoreError
+from leaselib.stores.redis import RedisStore
+from leaselib.stores.redis._wire import to_store_error
+from tests.support.ports import free_port
+from tests.support.redis_servers import (
     ALL_LABELS,
     LABELS,
     Certificates,
@@ -25,14 +32,7 @@ from fix_servers_redis import (
     sentinel,
     tls_server,
 )
-from fix_wait import until
-
-from leaselib._calls import Finish, Get, Heartbeat, States
-from leaselib._model import ClaimRequest, from_ms, to_ms
-from leaselib.cli import main
-from leaselib.errors import StoreError
-from leaselib.stores.redis import RedisStore
-from leaselib.stores.redis._wire import to_store_error
+from tests.support.waiting import until
 
 SLOT = datetime(2026, 1, 1, tzinfo=timezone.utc)
 KEYS = Keys()

@@ -14,14 +14,14 @@ from typing import Any
 
 import pytest
 import redis
-from fix_claims import assert_transient, claim, due, win
-from fix_proxy import Proxy
-from fix_servers_redis import ALL_LABELS, Keys, RedisServer, program, replica_of
-from fix_wait import until
 
-from leaselib._model import Run, epoch_ms, to_ms
+from leaselib._model.records import Run, epoch_ms, to_ms
 from leaselib.errors import StoreError
 from leaselib.stores.redis import RedisStore
+from tests.support.claims import assert_transient, claim, due, win
+from tests.support.proxy import Proxy
+from tests.support.redis_servers import ALL_LABELS, Keys, RedisServer, program, replica_of
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 

@@ -10,14 +10,14 @@ from contextlib import closing
 from datetime import timedelta
 
 import pytest
-from fix_claims import assert_transient, claim, due, tokens, win
-from fix_ports import free_port
-from fix_proxy import Proxy
-from fix_servers_redis import LABELS, RedisServer, in_sync, knows_replica, program, replica_of, sentinel
-from fix_wait import until
 
 from leaselib.errors import StoreError
 from leaselib.stores.redis import RedisStore
+from tests.support.claims import assert_transient, claim, due, tokens, win
+from tests.support.ports import free_port
+from tests.support.proxy import Proxy
+from tests.support.redis_servers import LABELS, RedisServer, in_sync, knows_replica, program, replica_of, sentinel
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 

@@ -10,25 +10,16 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import pytest
-from fix_proxy import Proxy
-from fix_servers_redis import (
-    LABELS,
-    Keys,
-    RedisServer,
-    in_sync,
-    knows_replica,
-    program,
-    replica_of,
-    sentinel,
-)
-from fix_wait import until
-from test_redis_replicas import Link
 
 from leaselib import Aborted, Event, RunContext, Scheduler
-from leaselib._model import to_ms
+from leaselib._model.records import to_ms
 from leaselib.events import EVENT_NAMES
 from leaselib.schedules import Schedule
 from leaselib.stores.redis import RedisStore
+from tests.support.proxy import Proxy
+from tests.support.redis_servers import LABELS, Keys, RedisServer, in_sync, knows_replica, program, replica_of, sentinel
+from tests.support.waiting import until
+from tests.system.test_redis_replicas import Link
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(120)]
 

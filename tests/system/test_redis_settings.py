@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from fix_servers_redis import ALL_LABELS, RedisCluster, RedisServer, acl_setuser, program, replica_of
 
 import leaselib
 from leaselib.cli import main
 from leaselib.stores.redis import RedisStore
+from tests.support.redis_servers import ALL_LABELS, RedisCluster, RedisServer, acl_setuser, program, replica_of
 
 pytestmark = pytest.mark.system
 PAGE = Path(leaselib.__file__).with_name("stores") / "README.md"

@@ -11,10 +11,10 @@ import sys
 from pathlib import Path
 
 import pytest
-from cluster import gone
-from fix_wait import until
 
 from leaselib import SQLiteStore
+from tests.support.waiting import until
+from tests.system.cluster import gone
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(60)]
 

@@ -18,13 +18,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fix_wait import until
-from history import liveness
 
-from leaselib import Event, Every, Scheduler, _life
-from leaselib._model import Record
+from leaselib import Event, Every, Scheduler
+from leaselib._model.records import Record
+from leaselib._process import lifecycle
 from leaselib.errors import StoreError
 from leaselib.stores.sqlite import SQLiteStore, _table
+from tests.support.history import liveness
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 
@@ -398,7 +399,7 @@ def test_a_child_that_uwsgi_forked_opens_its_own_connection_and_leaves_its_paren
     if pid == 0:
 
         def work() -> str:
-            _life.after_fork()
+            lifecycle.after_fork()
             outcome = claim(store, "job", slot(1), "1", overlap="allow")
             inherited.raw.total_changes  # noqa: B018  raises if it was closed
             return f"{outcome} {store._spare[0]._opened is inherited}"  # type: ignore[attr-defined]
@@ -662,7 +663,7 @@ def test_missing_rights_are_told_with_what_to_do(tmp_path: Path) -> None:
 
 def test_history_and_file_stop_growing(path: Path) -> None:
     """And no connection stays behind."""
-    from fix_stores import ManualClock
+    from tests.support.store_registry import ManualClock
 
     clock = ManualClock()
     store = SQLiteStore(path, synchronous="NORMAL", clock=clock)

@@ -14,15 +14,17 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import pytest
-from fix_cards import appear
-from fix_wait import until
-from harness import START_MS, Instance, World, spec
 
-from leaselib import Event, Every, MemoryStore, Scheduler, _alarms, _clock
-from leaselib._alarms import Overdue, Watch, find_overdue
-from leaselib._calls import Board, Post, Steer
+from leaselib import Event, Every, MemoryStore, Scheduler
 from leaselib._core import Crew
-from leaselib._model import from_ms, to_ms
+from leaselib._model.records import from_ms, to_ms
+from leaselib._model.requests import Board, Post, Steer
+from leaselib._monitoring import overdue as _alarms
+from leaselib._monitoring.overdue import Overdue, Watch, find_overdue
+from leaselib._util import clock as _clock
+from tests.support.harness import START_MS, Instance, World, spec
+from tests.support.instance_info import appear
+from tests.support.waiting import until
 
 START = datetime(2026, 3, 2, tzinfo=timezone.utc)
 HOURLY, DAILY = "every 1 h", "cron '0 6 * * *' UTC"
@@ -367,7 +369,7 @@ def test_a_search_that_fails_harms_nobody_and_comes_again(
             raise ValueError("boom")
         return find(*given)
 
-    monkeypatch.setattr("leaselib._engine.find_overdue", fails_first)
+    monkeypatch.setattr("leaselib._runtime.engine.find_overdue", fails_first)
     with Scheduler(dead, catch_up=0) as scheduler:
         scheduler.on("overdue", lambda event: told.set())
         scheduler.add(lambda ctx: None, Every(days=36_500), name="own")

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from leaselib._checkpoints import CHECKPOINT_BYTES, check_checkpoint, checkpoint_text
+from leaselib._model.checkpoints import CHECKPOINT_BYTES, check_checkpoint, checkpoint_text
 from leaselib.errors import ConfigurationError
 
 ANY_TEXT = st.text(st.characters(codec=None))  # lone surrogates too

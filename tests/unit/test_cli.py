@@ -14,19 +14,21 @@ from typing import Any, NamedTuple, get_args
 from unittest import mock
 
 import pytest
-from fix_ports import free_port
 from hypothesis import given
 from hypothesis import strategies as st
 
 import leaselib
-from leaselib import SQLiteStore, _clock, _words
-from leaselib._model import SkipReason, from_ms
-from leaselib._overview import Clock
-from leaselib._words import WHY
+from leaselib import SQLiteStore
+from leaselib._model.records import SkipReason, from_ms
+from leaselib._monitoring.overview import Clock
+from leaselib._util import clock as _clock
+from leaselib._util import formatting
+from leaselib._util.formatting import WHY
 from leaselib.cli import COMMANDS, VARIABLE, _check, _text, main
 from leaselib.cli._status import State, changes, look
 from leaselib.stores._base import COUNTED
 from leaselib.stores._finding import Finding
+from tests.support.ports import free_port
 
 CANARY = "c4n4ry"
 NOW = from_ms(1_800_000_000_000)
@@ -454,7 +456,7 @@ def test_status_counts_a_jobs_newest_runs_and_lists_older_unfinished_ones(do: An
     assert found["counted"] == COUNTED
     assert sum(found["counts"].values()) == COUNTED
     assert found["counts"]["failed"] == 10
-    assert [run["slot"] for run in found["unfinished"]] == [_words.iso(old)]
+    assert [run["slot"] for run in found["unfinished"]] == [formatting.iso(old)]
     did = do("status", made.url)
     assert "90 ok, 10 failed, 1 open" in did.out
     newest, older = did.out.splitlines()[-2:]
@@ -470,7 +472,7 @@ def test_status_json_has_every_figure(do: Any, made: Made) -> None:
     assert found["clock_offset"] == pytest.approx(0, abs=0.5)
     assert abs(datetime.fromisoformat(found["now"].replace("Z", "+00:00")).timestamp() - time.time()) < 30
     run = found["jobs"][0]["last"]
-    assert run["slot"] == _words.iso(slot)
+    assert run["slot"] == formatting.iso(slot)
     assert (run["status"], run["attempt"], run["runner"], run["lease"]) == ("running", 1, "api-7", 100)
     assert run["lease_state"] == "live"
     assert 60 < run["lease_left"] <= 91
@@ -548,7 +550,7 @@ def test_tables_stay_usable_with_any_name(do: Any, made: Made, width: int, monke
     for name in NAMES:
         made.run(name, 50, runner=name)
     did = do("status", made.url)
-    assert all(_words.escape(name) in did.out for name in NAMES)
+    assert all(formatting.escape(name) in did.out for name in NAMES)
     monkeypatch.setattr(_text, "columns", lambda: width)
     lines = [line.replace("\u2068", "").replace("\u2069", "") for line in do("status", made.url).out.splitlines()]
     assert max(map(_text.width_of, lines)) <= width
@@ -564,7 +566,7 @@ def test_tables_stay_usable_with_any_name(do: Any, made: Made, width: int, monke
 
 def test_runs_are_newest_first_and_at_most_limit(do: Any, made: Made) -> None:
     """Twenty unless told otherwise."""
-    slots = [_words.iso(made.run("sync", 100 - n)) for n in range(25)]
+    slots = [formatting.iso(made.run("sync", 100 - n)) for n in range(25)]
     found = do("runs", made.url, "sync", "--json").json()["runs"]
     assert [run["slot"] for run in found] == slots[:4:-1]
     found = do("runs", made.url, "sync", "--json", "--limit", "3").json()["runs"]
@@ -622,11 +624,11 @@ def test_why_a_slot_did_not_run_is_told(do: Any, made: Made, refused: int, words
         late = made.store.claim("import", first + timedelta(seconds=n), f"late-{n}", "api-2", max_late=10**6)
         assert late.outcome == "overlap"
     slot = first + timedelta(seconds=refused)
-    told = f"skipped slot {_words.instant_words(slot, made.store.now())}{words}: another run was still at work"
+    told = f"skipped slot {formatting.instant_words(slot, made.store.now())}{words}: another run was still at work"
     assert made.news() == [told]
     made.run("import", 10)
     assert "skipped" not in " ".join(made.news())
-    known = {"slot": _words.iso(slot), "reason": "overlap", "count": refused}
+    known = {"slot": formatting.iso(slot), "reason": "overlap", "count": refused}
     assert told in do("status", made.url).out
     assert told in do("runs", made.url, "import").out
     assert do("status", made.url, "--json").json()["jobs"][0]["skipped"] == known
@@ -741,7 +743,7 @@ def test_watch_goes_on_when_the_store_is_away_and_says_when_it_is_back(
     away = made.path.with_name("away.db")
     moves = iter([lambda: made.path.rename(away), lambda: None, lambda: away.rename(made.path)])
 
-    monkeypatch.setattr("leaselib._clock.pause", lambda seconds: next(moves)())
+    monkeypatch.setattr("leaselib._util.clock.pause", lambda seconds: next(moves)())
     did = do("watch", made.url, "--count", "4")
     assert did.code == 0
     assert did.err.count("no file") == 1
@@ -821,7 +823,7 @@ def test_changes_tell_a_reset_and_a_malformed_record_once(made: Made) -> None:
 @given(st.text())
 def test_escaped_text_is_one_line_that_a_terminal_only_prints(text: str) -> None:
     """Whatever it was; what prints is left alone."""
-    shown = _words.escape(text)
+    shown = formatting.escape(text)
     assert shown.isprintable()
     if text.isprintable():
         assert shown == text
@@ -830,7 +832,7 @@ def test_escaped_text_is_one_line_that_a_terminal_only_prints(text: str) -> None
 @given(st.text(), st.integers(1, 30))
 def test_a_cut_text_is_never_wider_than_wanted(text: str, width: int) -> None:
     """A text that fits is left alone."""
-    shown = _words.escape(text)
+    shown = formatting.escape(text)
     short = _text.cut(shown, width)
     assert _text.width_of(short) <= width
     if _text.width_of(shown) <= width:
@@ -866,10 +868,10 @@ def test_a_right_to_left_text_is_isolated_on_a_terminal_only(monkeypatch: pytest
      (7200, "2 h"), (172_800, "2 d"), (1e11, "1157407 d")],
 )  # fmt: skip
 def test_durations_are_in_words_that_fit(seconds: float, words: str) -> None:
-    assert _words.duration_words(seconds) == words
+    assert formatting.duration_words(seconds) == words
 
 
 def test_a_date_is_shown_unless_it_is_todays() -> None:
     """And milliseconds only where there are some."""
-    assert _words.instant_words(NOW, NOW) == "08:00:00Z"
-    assert _words.instant_words(NOW - timedelta(days=1, milliseconds=5), NOW) == "2027-01-14 07:59:59.995Z"
+    assert formatting.instant_words(NOW, NOW) == "08:00:00Z"
+    assert formatting.instant_words(NOW - timedelta(days=1, milliseconds=5), NOW) == "2027-01-14 07:59:59.995Z"

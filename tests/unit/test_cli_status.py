@@ -6,14 +6,14 @@ import json
 from datetime import timedelta
 from typing import Any
 
-import fix_cards
 import pytest
-import test_cli
-from test_cli import HOSTILE, NAMES, Made
 
-from leaselib._calls import Finish, Post
-from leaselib._model import to_ms
+from leaselib._model.records import to_ms
+from leaselib._model.requests import Finish, Post
 from leaselib.cli import _status, _text
+from tests.support import instance_info
+from tests.unit import test_cli
+from tests.unit.test_cli import HOSTILE, NAMES, Made
 
 do, made, no_url = test_cli.do, test_cli.made, test_cli.no_url
 HOUR = 3600
@@ -24,7 +24,7 @@ def appear(made: Made, name: str, jobs: dict[str, Any], *, since: float = HOUR, 
     """An instance tells that it has these jobs, as so many seconds ago."""
     started_ms = made.clock.wall_ms() - since * 1000
     made.clock.offset_s -= seen
-    fix_cards.appear(made.store, name, jobs, round(started_ms))
+    instance_info.appear(made.store, name, jobs, round(started_ms))
     made.clock.offset_s += seen
 
 

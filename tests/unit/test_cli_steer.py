@@ -9,13 +9,13 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import pytest
-import test_cli
-from test_cli import HOSTILE, Made
 
-from leaselib._typed import duration, later
-from leaselib._words import iso
+from leaselib._util.formatting import iso
+from leaselib._util.timeparse import duration, later
 from leaselib.cli import VARIABLE
 from leaselib.errors import ConfigurationError
+from tests.unit import test_cli
+from tests.unit.test_cli import HOSTILE, Made
 
 do, made, no_url = test_cli.do, test_cli.made, test_cli.no_url
 NOON = datetime(2026, 12, 22, 12, tzinfo=timezone.utc)

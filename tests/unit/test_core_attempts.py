@@ -6,11 +6,11 @@ import itertools
 from typing import Any
 
 import pytest
-from harness import START_MS, Fate, Instance, Work, World, lost_answer, lost_request, spec
 
 from leaselib._core import Attempt
-from leaselib._model import from_ms
+from leaselib._model.records import from_ms
 from leaselib.errors import ConfigurationError
+from tests.support.harness import START_MS, Fate, Instance, Work, World, lost_answer, lost_request, spec
 
 LEASE_MS, HEARTBEAT_MS = 30_000, 5_000
 TRUSTED_MS = LEASE_MS - HEARTBEAT_MS

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from harness import START_MS, Fate, Work, World, lost_answer, spec
 
 from leaselib.errors import StoreError
+from tests.support.harness import START_MS, Fate, Work, World, lost_answer, spec
 
 
 def test_a_claim_by_hand_is_of_a_slot_that_is_now_and_tells_its_outcome():

@@ -6,11 +6,23 @@ import itertools
 import random
 
 import pytest
-from harness import START_MS, Fate, Instance, JobSpec, Trip, Work, World, away, lost_answer, lost_request, spec
 
 from leaselib._core import Attempt, Crew
 from leaselib._core.slots import OLDER_THAN_DATA
 from leaselib.errors import StoreError
+from tests.support.harness import (
+    START_MS,
+    Fate,
+    Instance,
+    JobSpec,
+    Trip,
+    Work,
+    World,
+    away,
+    lost_answer,
+    lost_request,
+    spec,
+)
 
 SLOT_MS = START_MS + 60_000
 LEASE_MS = 30_000

@@ -6,11 +6,11 @@ import itertools
 from typing import Any
 
 import pytest
-from harness import START_MS, Fate, JobSpec, Work, World, lost_answer, spec
 
-from leaselib._model import from_ms
-from leaselib._options import job_options
+from leaselib._config.options import job_options
+from leaselib._model.records import from_ms
 from leaselib.schedules import Every
+from tests.support.harness import START_MS, Fate, JobSpec, Work, World, lost_answer, spec
 
 SLOT_MS = START_MS + 60_000
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from harness import START_MS, Fate, Work, World, spec
 
-from leaselib._model import from_ms
+from leaselib._model.records import from_ms
 from leaselib.errors import StoreError
+from tests.support.harness import START_MS, Fate, Work, World, spec
 
 LEASE_MS = 30_000
 

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from harness import START_MS, Fate, Instance, Trip, Work, World, away, lost_answer, spec
-
 from leaselib._core import Crew
-from leaselib._model import from_ms
-from leaselib.stores import _steering
+from leaselib._model.records import from_ms
+from leaselib.stores import _admin
+from tests.support.harness import START_MS, Fate, Instance, Trip, Work, World, away, lost_answer, spec
 
 MINUTE_MS = 60_000
 
@@ -38,7 +37,7 @@ def test_an_instance_that_stops_takes_up_no_request() -> None:
     world.advance(MINUTE_MS + 500)
     world.fate = lambda trip: Fate(back_ms=300 if any(call.kind == "board" for call in trip.calls) else 0)
     slot_ms = world.now_ms
-    _steering._tell(world.store, "job", _steering._act("run", "ann", "", slot_ms=slot_ms), 1)
+    _admin._tell(world.store, "job", _admin._act("run", "ann", "", slot_ms=slot_ms), 1)
     while not any(call.kind == "board" and call.sent_ms >= slot_ms for call in world.calls):
         world.advance(1)
     a.stop()
@@ -154,7 +153,7 @@ def test_a_request_waits_for_a_worker_as_long_as_whoever_asked() -> None:
     world.work = lambda instance, attempt: Work(2 * MINUTE_MS)
     for job in ("long", "job"):
         world.advance(5_000)
-        act = _steering._act("run", "ann", "", slot_ms=world.now_ms, wanted_ms=world.now_ms + 10 * MINUTE_MS)
-        _steering._tell(world.store, job, act, 1)
+        act = _admin._act("run", "ann", "", slot_ms=world.now_ms, wanted_ms=world.now_ms + 10 * MINUTE_MS)
+        _admin._tell(world.store, job, act, 1)
     world.advance(3 * MINUTE_MS)
     assert [run.reason for run in world.store.runs("job")] == ["manual"]

@@ -6,9 +6,9 @@ import itertools
 from collections.abc import Callable
 
 import pytest
-from harness import START_MS, Call, Fate, Instance, Work, World, spec
 
 from leaselib.errors import StoreError
+from tests.support.harness import START_MS, Call, Fate, Instance, Work, World, spec
 
 ONE_TROUBLE = [("store_error", "unreachable"), ("store_ok", None)]
 

@@ -6,12 +6,12 @@ import collections
 import itertools
 
 import pytest
-from harness import START_MS, Fate, Instance, JobSpec, Work, World, lost_answer, lost_request, spec
 
 from leaselib import MemoryStore
-from leaselib._calls import Look
-from leaselib._model import from_ms
+from leaselib._model.records import from_ms
+from leaselib._model.requests import Look
 from leaselib.errors import StoreError
+from tests.support.harness import START_MS, Fate, Instance, JobSpec, Work, World, lost_answer, lost_request, spec
 
 HEARTBEAT_MS, LEASE_MS = 5_000, 30_000
 TAKEN_OVER_MS = LEASE_MS + 2 * HEARTBEAT_MS

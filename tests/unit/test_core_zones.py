@@ -5,9 +5,9 @@ from __future__ import annotations
 from datetime import timedelta
 
 import pytest
-from harness import START_MS, LocalTimes, Work, World, spec
 
-from leaselib._model import from_ms
+from leaselib._model.records import from_ms
+from tests.support.harness import START_MS, LocalTimes, Work, World, spec
 
 HOUR_MS = 3_600_000
 

@@ -6,7 +6,6 @@ import time
 from contextlib import suppress
 from datetime import datetime, timezone
 
-import cron_oracle
 import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
@@ -14,6 +13,7 @@ from hypothesis import strategies as st
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron
 from leaselib.schedules._cron_parse import parse
+from tests.unit import cron_oracle
 
 UTC = timezone.utc
 

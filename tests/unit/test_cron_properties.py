@@ -10,13 +10,13 @@ import itertools
 from datetime import datetime, timedelta, timezone
 from zoneinfo import ZoneInfo
 
-import cron_oracle
 from cronsim import CronSim
 from hypothesis import HealthCheck, assume, given, settings
 from hypothesis import strategies as st
 
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron
+from tests.unit import cron_oracle
 
 UTC = timezone.utc
 

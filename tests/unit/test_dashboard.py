@@ -13,14 +13,15 @@ from urllib.parse import quote
 
 import flask
 import pytest
-from fix_cards import appear
-from fix_dashboard import Away, Filled, Got, Reader, ask
 
-from leaselib import ConfigurationError, MemoryStore, SQLiteStore, _clock
-from leaselib._calls import Call, States
-from leaselib._model import from_ms, to_ms
+from leaselib import ConfigurationError, MemoryStore, SQLiteStore
+from leaselib._model.records import from_ms, to_ms
+from leaselib._model.requests import Call, States
+from leaselib._util import clock
 from leaselib.dashboard import dashboard
 from leaselib.dashboard._looks import PAGE
+from tests.support.dashboard import Away, Filled, Got, Reader, ask
+from tests.support.instance_info import appear
 
 PAGE_OF_IT = Path(__file__).parents[2] / "leaselib" / "DASHBOARD.md"
 HOSTILE = "</td><script>alert(1)</script><img src=x onerror='alert(2)'>\"'&amp;"
@@ -212,7 +213,7 @@ def test_it_says_that_the_store_is_away_and_recovers_by_itself(caplog: pytest.Lo
 
 def test_one_slow_answer_does_not_hide_new_jobs(filled: Filled, monkeypatch: pytest.MonkeyPatch) -> None:
     passed_ms, app = [0], dashboard(filled.store)
-    monkeypatch.setattr(type(_clock.SYSTEM), "boot_ms", lambda self: sum(passed_ms))
+    monkeypatch.setattr(type(clock.SYSTEM), "boot_ms", lambda self: sum(passed_ms))
     with monkeypatch.context() as slow:
         slow.setattr(MemoryStore, "jobs", lambda *_, **__: passed_ms.append(4000) or [])
         assert ask(app).status == 200

@@ -9,14 +9,15 @@ from typing import Any
 from urllib.parse import quote
 
 import pytest
-from fix_dashboard import Away, Filled, Got, ask
-from fix_wait import until
 
-from leaselib import ConfigurationError, Cron, Every, Scheduler, SQLiteStore, _clock
-from leaselib._calls import Post
-from leaselib._engine import NEWS_MS
+from leaselib import ConfigurationError, Cron, Every, Scheduler, SQLiteStore
+from leaselib._model.requests import Post
+from leaselib._runtime.engine import NEWS_MS
+from leaselib._util import clock
 from leaselib.dashboard import dashboard
 from leaselib.dashboard._acts import ACTS, TAKEN_UP_S, typed_schedule
+from tests.support.dashboard import Away, Filled, Got, ask
+from tests.support.waiting import until
 
 
 def anybody(environ: dict[str, Any], act: str, job: str) -> str | None:
@@ -177,8 +178,8 @@ def test_a_token_is_good_for_one_user_and_one_day(filled: Filled, monkeypatch: p
     assert send(app, form, HTTP_X_USER="bob").status == 403, "whoever may look can't use his own for somebody else"
     for token in ("", "-", "x-y", "9" * 30, form["token"][:-1], "²-" + form["token"], form["token"] + "²"):
         assert send(app, {**form, "token": token}).status == 403
-    now_ms = _clock.SYSTEM.wall_ms()
-    monkeypatch.setattr(type(_clock.SYSTEM), "wall_ms", lambda self: now_ms + 25 * 3_600_000)
+    now_ms = clock.SYSTEM.wall_ms()
+    monkeypatch.setattr(type(clock.SYSTEM), "wall_ms", lambda self: now_ms + 25 * 3_600_000)
     got = send(app, form)
     assert (got.status, "too old" in got.text) == (403, True)
     assert filled.store.acts() == []

@@ -14,13 +14,14 @@ from contextlib import contextmanager
 from typing import Any
 
 import pytest
-from changed import replace
-from fix_wait import until
 
-from leaselib import ConfigurationError, Event, Every, MemoryStore, RunContext, Scheduler, StoreError, _clock
-from leaselib._calls import Heartbeat, Ping, States
-from leaselib._engine import Engine
-from leaselib._model import ClaimRequest
+from leaselib import ConfigurationError, Event, Every, MemoryStore, RunContext, Scheduler, StoreError
+from leaselib._model.records import ClaimRequest
+from leaselib._model.requests import Heartbeat, Ping, States
+from leaselib._runtime.engine import Engine
+from leaselib._util import clock as _clock
+from tests.support.values import replace
+from tests.support.waiting import until
 
 RARELY = Every(days=36_500)
 WAIT_S = 10.0
@@ -158,7 +159,7 @@ def test_the_answer_to_another_claim_starts_nothing() -> None:
 
 
 def test_a_run_in_which_leaselib_itself_fails_is_no_success(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("leaselib._engine.describe", lambda error: 1 / 0)
+    monkeypatch.setattr("leaselib._runtime.engine.describe", lambda error: 1 / 0)
     with started(MemoryStore()) as it:
         it.run(lambda: int("no number"))
         until(lambda: len(it.events) == 2)

@@ -12,9 +12,10 @@ from typing import Any
 
 import pytest
 
-from leaselib import _threads, events
-from leaselib._execution import trace_of
-from leaselib._model import from_ms
+from leaselib import events
+from leaselib._model.records import from_ms
+from leaselib._runtime.executor import trace_of
+from leaselib._util import threads
 from leaselib.errors import ConfigurationError
 from leaselib.events import EVENT_NAMES, Dispatcher, Event, Listeners
 
@@ -240,7 +241,7 @@ def test_where_no_thread_can_be_made_events_are_told_at_the_end(listeners: Liste
 
     heard: list[str] = []
     listeners.add("success", lambda e: heard.append(e.name))
-    monkeypatch.setattr(_threads, "spawn", refuse)
+    monkeypatch.setattr(threads, "spawn", refuse)
     emit(Dispatcher(listeners), event())
     assert heard == ["success"]
 

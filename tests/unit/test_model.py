@@ -5,11 +5,10 @@ from __future__ import annotations
 from datetime import datetime, timedelta, timezone
 
 import pytest
-from changed import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from leaselib._model import (
+from leaselib._model.records import (
     ERROR_BYTES,
     ClaimAnswer,
     JobMeta,
@@ -21,6 +20,7 @@ from leaselib._model import (
     to_ms,
 )
 from leaselib.errors import Aborted, ConfigurationError, LeaselibError, StoreError
+from tests.support.values import replace
 
 RECORD = Record(
     job="job",

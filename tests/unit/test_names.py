@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from leaselib._names import NAME_LENGTH, check_name, known, meant, plain
+from leaselib._util.validation import NAME_LENGTH, check_name, known, meant, plain
 from leaselib.errors import ConfigurationError
 
 

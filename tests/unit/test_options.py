@@ -10,7 +10,15 @@ from typing import Any
 import numpy as np
 import pytest
 
-from leaselib._options import LONGEST_MS, JobOptionsDict, choice, default_workers, duration_ms, job_options, whole
+from leaselib._config.options import (
+    LONGEST_MS,
+    JobOptionsDict,
+    choice,
+    default_workers,
+    duration_ms,
+    job_options,
+    whole,
+)
 from leaselib.errors import ConfigurationError, LeaselibError
 
 

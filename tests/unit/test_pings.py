@@ -18,14 +18,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fix_wait import until
 
-from leaselib import ConfigurationError, Every, MemoryStore, RunContext, Scheduler, _pings
-from leaselib._calls import Board
-from leaselib._options import job_options
-from leaselib._ping_urls import PingURLs, ping_urls
-from leaselib._pings import Pings
+from leaselib import ConfigurationError, Every, MemoryStore, RunContext, Scheduler
+from leaselib._config.options import job_options
+from leaselib._config.ping_urls import PingURLs, ping_urls
+from leaselib._model.requests import Board
+from leaselib._runtime import pings as _pings
+from leaselib._runtime.pings import Pings
 from leaselib.testing import Simulation
+from tests.support.waiting import until
 
 RARELY = Every(days=36_500)
 ROOT = Path(__file__).parents[2]
@@ -295,7 +296,7 @@ def test_a_host_that_refuses_is_told_and_harms_nobody(
 def test_a_host_that_hangs_delays_no_run_no_other_host_and_stop_only_for_a_moment(
     switch: Switch, scheduler: Scheduler, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("leaselib._engine.LAST_WORDS_MS", 100)
+    monkeypatch.setattr("leaselib._runtime.engine.LAST_WORDS_MS", 100)
     switch.answers["/1/start"] = ["hang"]
     ended = threading.Semaphore(0)
     scheduler.on("success", lambda event: ended.release())
@@ -390,7 +391,8 @@ scheduler.run_now("child")
 
 IMPORTS = """
 import ssl, sys
-from leaselib import MemoryStore, Scheduler, _pings
+from leaselib import MemoryStore, Scheduler
+from leaselib._runtime import pings as _pings
 
 Scheduler(MemoryStore(), ping=sys.argv[1] + "/1")
 before = set(sys.modules)

@@ -18,14 +18,16 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any, get_args
 
-import fix_servers_postgres
 import pytest
 
 import leaselib
-from leaselib import _model, _options, context, events, scheduler
+from leaselib import context, events, scheduler
+from leaselib._config import options as _options
+from leaselib._model import records
 from leaselib.cli import COMMANDS
 from leaselib.stores.postgres._schema import grants_sql
 from leaselib.testing import Simulation
+from tests.support import postgres_servers
 
 ROOT = Path(__file__).resolve().parents[2]
 TOPS = ("leaselib", "tests", "benchmarks")
@@ -137,7 +139,7 @@ def test_the_effect_in_one_postgresql_transaction_is_recorded_with_its_run(tmp_p
     (block,) = (text for text in PYTHON if SERVER_MARK in text)
     (tmp_path / "block.py").write_text(block, "utf-8")
     (tmp_path / "driver.py").write_text(DRIVER, "utf-8")
-    with fix_servers_postgres.postgres_server() as server:
+    with postgres_servers.postgres_server() as server:
         environment = {**os.environ, "PYTHONPATH": str(ROOT), "DATABASE_URL": server.url()}
         command = [sys.executable, "driver.py", "block.py"]
         subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, timeout=2 * WAIT_S, check=True)
@@ -289,21 +291,21 @@ def test_each_cron_expression_that_is_given_instead_of_anothers_is_one() -> None
 
 
 def test_the_table_of_outcomes_is_complete() -> None:
-    assert [words(row[0])[0] for row in rows("outcome", "when")] == list(get_args(_model.Outcome))
+    assert [words(row[0])[0] for row in rows("outcome", "when")] == list(get_args(records.Outcome))
 
 
 def test_the_table_of_events_is_complete_and_so_are_its_reasons() -> None:
     table = {words(row[0])[0]: words(row[2]) for row in rows("event", "when")}
     assert list(table) == list(events.EVENT_NAMES)
-    known = {reason for part in get_args(_model.EventReason) for reason in (get_args(part) or (part,))}
-    assert table["start"] == list(get_args(_model.Reason))
+    known = {reason for part in get_args(records.EventReason) for reason in (get_args(part) or (part,))}
+    assert table["start"] == list(get_args(records.Reason))
     assert {reason for reasons in table.values() for reason in reasons} == known
     doc = " ".join((events.Event.__doc__ or "").split())
     for name in ("skip", "lost", "interrupted"):
         described = re.search(rf"for `{name}` (?:one of )?([\w, ]+)", doc)
         assert described is not None
         assert set(table[name]) == set(re.findall(r"\w+", described.group(1))) - {"or"}, name
-    assert set(table["store_error"]) == set(get_args(_model.StoreTrouble))
+    assert set(table["store_error"]) == set(get_args(records.StoreTrouble))
     fields = [field.name for field in dataclasses.fields(events.Event)]
     told = re.search(r"get a frozen `Event`: ([^.]*)\.", README)
     assert told is not None
@@ -320,7 +322,7 @@ def test_the_table_of_the_context_has_every_public_member() -> None:
     (abort,) = (row for row in table if row[0] == "`abort_reason`")
     assert set(words(abort[1])) - {"None"} == set(context._WORDS)
     (reason,) = (row for row in table if row[0] == "`reason`")
-    assert words(reason[1]) == list(get_args(_model.Reason))
+    assert words(reason[1]) == list(get_args(records.Reason))
 
 
 @pytest.mark.parametrize("url", [url for row in rows("URL", "store") for url in words(row[0])])

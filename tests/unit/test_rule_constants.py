@@ -7,19 +7,19 @@ from importlib import resources
 
 import pytest
 
-from leaselib import _rules
+from leaselib._model import rules
 
 STORES = resources.files("leaselib.stores")
 RULES = {
-    "most_running": _rules.MOST_RUNNING,
-    "least_gap_ms": _rules.LEAST_GAP_MS,
-    "lowest_ms": _rules.LOWEST_MS,
-    "late_tolerance_ms": _rules.LATE_TOLERANCE_MS,
-    "early_ms": _rules.EARLY_MS,
-    "trim_margin_ms": _rules.TRIM_MARGIN_MS,
-    "trim_batch": _rules.TRIM_BATCH,
-    "log_entries": _rules.LOG_ENTRIES,
-    "young_ms": _rules.YOUNG_MS,
+    "most_running": rules.MOST_RUNNING,
+    "least_gap_ms": rules.LEAST_GAP_MS,
+    "lowest_ms": rules.LOWEST_MS,
+    "late_tolerance_ms": rules.LATE_TOLERANCE_MS,
+    "early_ms": rules.EARLY_MS,
+    "trim_margin_ms": rules.TRIM_MARGIN_MS,
+    "trim_batch": rules.TRIM_BATCH,
+    "log_entries": rules.LOG_ENTRIES,
+    "young_ms": rules.YOUNG_MS,
 }
 
 

@@ -28,10 +28,10 @@ from leaselib import (
     Scheduler,
     SQLiteStore,
     StoreError,
-    _clock,
     open_store,
 )
-from leaselib._model import ClaimRequest
+from leaselib._model.records import ClaimRequest
+from leaselib._util import clock as _clock
 
 RARELY = Every(days=300)
 

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 import sqlalchemy
-from fix_sqlalchemy import transaction
 from sqlalchemy.orm import Session
 
 from leaselib import ConfigurationError, Event, Every, RunContext, Scheduler, SQLiteStore
+from tests.support.orm import transaction
 
 INSERT = sqlalchemy.text("INSERT INTO effects VALUES ('x')")
 

@@ -6,10 +6,9 @@ import sqlite3
 from datetime import timedelta
 from pathlib import Path
 
-from fix_stores import ManualClock
-
-from leaselib._model import from_ms
+from leaselib._model.records import from_ms
 from leaselib.stores.sqlite import SQLiteStore
+from tests.support.store_registry import ManualClock
 
 
 def test_the_fence_grows_through_everything_that_may_happen_to_a_run(tmp_path: Path) -> None:

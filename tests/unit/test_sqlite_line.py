@@ -11,15 +11,16 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from fix_stores import ManualClock
-from history import liveness
 
-from leaselib import _clock, _random
-from leaselib._calls import Finish, Get, Heartbeat
-from leaselib._model import ClaimRequest
+from leaselib._model.records import ClaimRequest
+from leaselib._model.requests import Finish, Get, Heartbeat
+from leaselib._util import clock as _clock
+from leaselib._util import randomness
 from leaselib.errors import StoreError
 from leaselib.stores.sqlite import SQLiteStore, _line
 from leaselib.stores.sqlite._table import SQLiteTable
+from tests.support.history import liveness
+from tests.support.store_registry import ManualClock
 
 NOW_MS = 1_800_000_000_000
 JOBS = [f"job-{number}" for number in range(5)]
@@ -118,7 +119,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     made = Clock()
     monkeypatch.setattr(_clock, "SYSTEM", made)
     monkeypatch.setattr(_clock, "pause", made.pause)
-    monkeypatch.setattr(_random, "SYSTEM", SimpleNamespace(uniform=lambda low, high: high, token=lambda: "ab"))
+    monkeypatch.setattr(randomness, "SYSTEM", SimpleNamespace(uniform=lambda low, high: high, token=lambda: "ab"))
     return made
 
 

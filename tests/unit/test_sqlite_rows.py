@@ -8,12 +8,12 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from fix_stores import ManualClock
 
-from leaselib._calls import Heartbeat, States
-from leaselib._model import from_ms
+from leaselib._model.records import from_ms
+from leaselib._model.requests import Heartbeat, States
 from leaselib.errors import StoreError
 from leaselib.stores.sqlite import SQLiteStore
+from tests.support.store_registry import ManualClock
 
 NOW_MS = 1_800_000_000_000
 SLOT = from_ms(NOW_MS)

@@ -5,10 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from fix_wait import until
 
-from leaselib import Every, Scheduler, SQLiteStore, _clock
-from leaselib._overview import clock_of
+from leaselib import Every, Scheduler, SQLiteStore
+from leaselib._monitoring.overview import clock_of
+from leaselib._util import clock
+from tests.support.waiting import until
 
 RARELY = Every(days=300)
 
@@ -29,7 +30,7 @@ def test_stop_closes_the_store_that_was_made_from_a_url_and_no_other(tmp_path: P
     assert len(list(tmp_path.iterdir())) == 1
 
 
-class OtherClock(_clock.SystemClock):
+class OtherClock(clock.SystemClock):
     """A machine's clocks, whose time of day is another one."""
 
     def __init__(self, ahead_ms: int) -> None:

@@ -8,16 +8,16 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import pytest
-from fix_cards import appear
-from fix_stores import ManualClock
-from fix_wait import until
 
 from leaselib import ConfigurationError, Every, MemoryStore, RunContext, Scheduler, StoreError, overview
-from leaselib._alarms import find_overdue
-from leaselib._calls import Post
-from leaselib._checkpoints import result_text
-from leaselib._model import to_ms
+from leaselib._model.checkpoints import result_text
+from leaselib._model.records import to_ms
+from leaselib._model.requests import Post
+from leaselib._monitoring.overdue import find_overdue
 from leaselib.testing import FakeContext
+from tests.support.instance_info import appear
+from tests.support.store_registry import ManualClock
+from tests.support.waiting import until
 
 NOW = datetime(2026, 3, 2, 12, tzinfo=timezone.utc)
 

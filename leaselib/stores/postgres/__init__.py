@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import closing
 from typing import Any
 
-from leaselib._options import choice, whole
+from leaselib._config.options import choice, whole
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, SPARE_LINES, Deadline, Line, Store, UnusedError
 from leaselib.stores._finding import Finding

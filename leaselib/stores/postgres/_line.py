@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 from psycopg import Error
 
-from leaselib._calls import (
+from leaselib._model.records import ClaimRequest, JobState, PastAttempt, Pong, Record, cut_error, from_ms
+from leaselib._model.requests import (
     READS,
     Answer,
     Board,
@@ -32,10 +33,9 @@ from leaselib._calls import (
     States,
     Steer,
 )
-from leaselib._model import ClaimRequest, JobState, PastAttempt, Pong, Record, cut_error, from_ms
 from leaselib.errors import StoreError
 from leaselib.stores._base import Deadline
-from leaselib.stores._records import check_notes, claimed, sound, soundest
+from leaselib.stores._validation import check_notes, claimed, sound, soundest
 from leaselib.stores.postgres._schema import quoted
 from leaselib.stores.postgres._wire import HELD, MISSING, READ_ONLY, Connection, server_error, store_error
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
-from leaselib._options import duration_ms, whole
+from leaselib._config.options import duration_ms, whole
 from leaselib.errors import ConfigurationError
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._finding import Finding

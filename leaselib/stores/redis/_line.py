@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Any
 import redis
 from redis.crc import key_slot
 
-from leaselib import _clock, _random
-from leaselib._calls import READS, Answer, Call, Finish, Look, Ping, Purge, States, Steer
-from leaselib._model import ClaimAnswer
+from leaselib._model.records import ClaimAnswer
+from leaselib._model.requests import READS, Answer, Call, Finish, Look, Ping, Purge, States, Steer
+from leaselib._util import clock, randomness
 from leaselib.errors import StoreError
 from leaselib.stores._base import Deadline
 from leaselib.stores.redis import _script
@@ -78,7 +78,7 @@ class RedisLine:
         writes = not kinds <= {Ping} or any(type(call) is Ping and call.write for call in calls)
         begins = bool(kinds) and (writes or not self._store.only_looks)
         scripts = self._scripts(calls, deadline)
-        self._carry(scripts, _random.SYSTEM.token() if begins else "", writes, deadline)
+        self._carry(scripts, randomness.SYSTEM.token() if begins else "", writes, deadline)
         parts: list[list[Any]] = [[] for _ in calls]
         for script in scripts:
             self._read(script, calls, parts)
@@ -254,7 +254,7 @@ class RedisLine:
 
         Once a minute for each job, as that node may have been away, or have lost its data.
         """
-        store, now_ns = self._store, _clock.SYSTEM.boot_ns()
+        store, now_ns = self._store, clock.SYSTEM.boot_ns()
         jobs = [a.record.job for a in answers if type(a) is ClaimAnswer and a.outcome == "won" and a.record]
         jobs += [call.job for call, told in zip(calls, answers, strict=True) if type(call) is Steer and told is True]
         new = [job for job in jobs if store.registered.get(job, 0) <= now_ns]

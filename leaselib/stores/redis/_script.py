@@ -12,7 +12,8 @@ from importlib import resources
 from typing import Any
 from urllib.parse import quote, unquote
 
-from leaselib._calls import (
+from leaselib._model.records import ClaimRequest, JobState, PastAttempt, Pong, Record, cut_error, from_ms
+from leaselib._model.requests import (
     Answer,
     Board,
     Call,
@@ -31,9 +32,8 @@ from leaselib._calls import (
     States,
     Steer,
 )
-from leaselib._model import ClaimRequest, JobState, PastAttempt, Pong, Record, cut_error, from_ms
 from leaselib.errors import StoreError
-from leaselib.stores._records import check_notes, claimed, sound, soundest
+from leaselib.stores._validation import check_notes, claimed, sound, soundest
 from leaselib.stores.redis._url import Address
 
 Whose = str | tuple[str, str]  # a job, by its name; or two of the namespace's own keys

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import parse_qsl, unquote
 
-from leaselib._names import plain
+from leaselib._util.validation import plain
 from leaselib.errors import ConfigurationError
 from leaselib.stores._urls import mask, plain_url, unknown_parameter
 

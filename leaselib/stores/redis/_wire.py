@@ -16,7 +16,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from leaselib import _clock, _threads
+from leaselib._util import clock, threads
 from leaselib.errors import StoreError
 from leaselib.stores._base import Deadline
 from leaselib.stores.redis._url import Address, Target
@@ -111,7 +111,7 @@ class Route:
         """A new connection: to that node of a cluster, else to the primary."""
         if self._target.kind != "sentinel":
             return self._open(address or self._addresses[0], self._target.options, deadline)
-        holds_ns, primary = _clock.SYSTEM.boot_ns() + ANSWER_HOLDS_NS, self._primary(deadline)
+        holds_ns, primary = clock.SYSTEM.boot_ns() + ANSWER_HOLDS_NS, self._primary(deadline)
         wire = self._open(primary, self._target.options, deadline)
         wire.primary, wire.ask_again_ns = primary, holds_ns
         role = wire.ask("ROLE", deadline=deadline)
@@ -122,14 +122,14 @@ class Route:
 
     def leads_to(self, wire: Wire, deadline: Deadline) -> bool:
         """Whether sentinels have named no other primary since. If none of them can be asked, it goes on being it."""
-        now_ns = _clock.SYSTEM.boot_ns()
+        now_ns = clock.SYSTEM.boot_ns()
         if wire.primary is None or now_ns < wire.ask_again_ns:
             return True
         try:
             wire.ask_again_ns = now_ns + ANSWER_HOLDS_NS
             return self._primary(Deadline(deadline.left() / 4)) == wire.primary
         except (redis.RedisError, OSError):
-            wire.ask_again_ns = _clock.SYSTEM.boot_ns() + SILENCE_HOLDS_NS
+            wire.ask_again_ns = clock.SYSTEM.boot_ns() + SILENCE_HOLDS_NS
             return True
 
     def _primary(self, deadline: Deadline) -> Address:
@@ -175,7 +175,7 @@ class Route:
         thread = self._lookups.get(host)
         if thread is None or not thread.is_alive():
             with suppress(RuntimeError):  # no more threads, as while the interpreter ends: the driver asks alone
-                thread = self._lookups[host] = _threads.spawn(f"lookup-{host}", resolve)
+                thread = self._lookups[host] = threads.spawn(f"lookup-{host}", resolve)
         if thread is not None:
             thread.join(wait_s)
             if thread.is_alive():

@@ -7,10 +7,11 @@ import sqlite3
 import threading
 from typing import Any
 
-from leaselib import _clock, _rules
-from leaselib._calls import Finish, Get
-from leaselib._names import plain
-from leaselib._options import choice
+from leaselib._config.options import choice
+from leaselib._model import rules
+from leaselib._model.requests import Finish, Get
+from leaselib._util import clock as _clock
+from leaselib._util.validation import plain
 from leaselib.errors import ConfigurationError
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Line, Store
 from leaselib.stores._finding import Finding
@@ -73,7 +74,7 @@ class SQLiteStore(Store):
 
     def _confirm(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:
         run = self._inside(connection).carry(Get(job, slot_ms))
-        return run is not None and _rules.holds(run, token)
+        return run is not None and rules.holds(run, token)
 
     def _finish_inside(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:
         return bool(self._inside(connection).carry(Finish(job, slot_ms, token, "success")))

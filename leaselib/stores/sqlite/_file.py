@@ -16,7 +16,7 @@ import threading
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from leaselib import _random
+from leaselib._util import randomness
 from leaselib.errors import StoreError
 from leaselib.stores._base import UnusedError
 from leaselib.stores.sqlite import _table
@@ -124,7 +124,7 @@ def _prepare(raw: sqlite3.Connection, store: SQLiteStore) -> None:
         if _lacks_tables(raw):  # nobody was quicker
             for statement in _table.TABLES:
                 raw.execute(statement)
-            raw.execute(_table.ADD_META, (_table.VERSION, f"{store.clock.wall_ms()}-{_random.SYSTEM.token()}"))
+            raw.execute(_table.ADD_META, (_table.VERSION, f"{store.clock.wall_ms()}-{randomness.SYSTEM.token()}"))
         if _lacks_notes(raw):
             raw.execute(_table.ADD_NOTES)
         raw.execute(_table.BOARD)

@@ -26,8 +26,8 @@ import weakref
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from leaselib import _clock, _random
-from leaselib._calls import READS, Answer, Call, Ping
+from leaselib._model.requests import READS, Answer, Call, Ping
+from leaselib._util import clock, randomness
 from leaselib.errors import StoreError
 from leaselib.stores.sqlite._file import FULL, LOCKED, Opened, clear_stale, file_id, open_file, store_error
 from leaselib.stores.sqlite._table import SQLiteTable
@@ -52,12 +52,12 @@ FORK_WAIT_S = 5.0  # so long may the transactions under way delay a fork
 
 
 def _now_s() -> float:
-    return _clock.SYSTEM.boot_ns() / 1e9
+    return clock.SYSTEM.boot_ns() / 1e9
 
 
 def _pause(seconds: float) -> None:
     if seconds > 0:
-        _clock.pause(seconds)
+        clock.pause(seconds)
 
 
 def await_turn(wal: int) -> None:
@@ -138,7 +138,7 @@ class SQLiteLine:
                     raise
             waited_s, first = now_s - began_s, False
             most_s = max(LEAST_PAUSE_S, min(MOST_PAUSE_S, PATIENCE_S2 / max(waited_s, 1e-9)))
-            _pause(min(end_s - now_s, _random.SYSTEM.uniform(0, most_s)))
+            _pause(min(end_s - now_s, randomness.SYSTEM.uniform(0, most_s)))
 
     def _transaction(self, calls: Sequence[Call], write: bool, first: bool) -> list[Answer | StoreError]:
         """Only a `first` try waits for its turn, which goes by chance; from then on who has waited longer is ahead."""

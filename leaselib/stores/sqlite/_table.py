@@ -12,12 +12,12 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from leaselib import _rules
-from leaselib._calls import Answer, Call, Finish
-from leaselib._model import ClaimRequest, JobMeta, JobState, PastAttempt, Record, check_epoch, cut_error
+from leaselib._model import rules
+from leaselib._model.records import ClaimRequest, JobMeta, JobState, PastAttempt, Record, check_epoch, cut_error
+from leaselib._model.requests import Answer, Call, Finish
 from leaselib.errors import StoreError
-from leaselib.stores._records import EXACT, LAST_MS, sound, sound_notes
 from leaselib.stores._table import carry_out
+from leaselib.stores._validation import EXACT, LAST_MS, sound, sound_notes
 
 if TYPE_CHECKING:
     from leaselib.stores.sqlite import SQLiteStore
@@ -140,20 +140,20 @@ class SQLiteTable:
             self._execute(_COUNT_END, (call.slot_ms, *whose))
         return done.rowcount == 1
 
-    def view(self, request: ClaimRequest) -> _rules.JobView:
+    def view(self, request: ClaimRequest) -> rules.JobView:
         """Mostly one statement, since a claim's cost is that of its statements."""
-        job, slot_ms, horizon_ms = request.job, request.slot_ms, _rules.horizon_ms(self.now_ms)
-        rows, running = self._read(job, _RUNNING, horizon_ms, _rules.MOST_RUNNING + 2)
+        job, slot_ms, horizon_ms = request.job, request.slot_ms, rules.horizon_ms(self.now_ms)
+        rows, running = self._read(job, _RUNNING, horizon_ms, rules.MOST_RUNNING + 2)
         meta, newest_ms = self._meta, rows[0][-1] if rows else None
         run = next((r for r in running if r.slot_ms == slot_ms), None)
         if run is None and (slot_ms > horizon_ms or (newest_ms is not None and slot_ms <= newest_ms)):
             run = self.get(job, slot_ms)
         trimmable: tuple[int, ...] = ()
-        if run is None and (limit := _rules.trim_limit(request, meta)):
-            trimmable = self._slots(_rules.trim_before_ms(request, self.now_ms), False, limit)
+        if run is None and (limit := rules.trim_limit(request, meta)):
+            trimmable = self._slots(rules.trim_before_ms(request, self.now_ms), False, limit)
         self._meta, self._kept = meta, meta[1:]
-        others = tuple(r for r in running if r.slot_ms != slot_ms)[: _rules.MOST_RUNNING + 1]
-        return _rules.JobView(meta, run, others, newest_ms, trimmable)
+        others = tuple(r for r in running if r.slot_ms != slot_ms)[: rules.MOST_RUNNING + 1]
+        return rules.JobView(meta, run, others, newest_ms, trimmable)
 
     def known(self, job: str) -> JobMeta:
         self._rows(job, _LAST_FENCE)
@@ -208,7 +208,7 @@ class SQLiteTable:
     def _forgettable(self, fence: int, floor_ms: int | None, notes: str) -> bool:
         try:
             meta = JobMeta(fence, floor_ms, 0, sound_notes(notes))
-            return any(meta) and _rules.forgettable(meta, self.now_ms)  # an empty row is none of ours, and is shown
+            return any(meta) and rules.forgettable(meta, self.now_ms)  # an empty row is none of ours, and is shown
         except (TypeError, ValueError, RecursionError):  # whoever asks for the job is told what is wrong with it
             return False
 
@@ -235,7 +235,7 @@ class SQLiteTable:
         elif row is not None:
             self._execute(_UNPOST, (self._namespace, kind, name))
         if keep:
-            self._execute(_CLEAR, (self._namespace, kind, self.now_ms - _rules.YOUNG_MS, keep))
+            self._execute(_CLEAR, (self._namespace, kind, self.now_ms - rules.YOUNG_MS, keep))
         return row is not None
 
     def board(self, kind: str, since_ms: int) -> list[tuple[str, int, str]]:

@@ -1,0 +1,1 @@
+"""Validation of job options and handlers."""

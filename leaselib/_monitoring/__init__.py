@@ -1,0 +1,1 @@
+"""Read-only views of a store: the job overview and overdue detection."""

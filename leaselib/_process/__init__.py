@@ -1,0 +1,1 @@
+"""Process-wide concerns: forks, signals, interpreter exit and host detection."""

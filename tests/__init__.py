@@ -1,0 +1,1 @@
+"""The leaselib test suite."""

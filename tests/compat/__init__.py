@@ -1,0 +1,1 @@
+"""Compatibility with programs and data from earlier releases."""

@@ -1,0 +1,1 @@
+"""Tests of one store, framework or user interface against the real thing."""

@@ -1,0 +1,1 @@
+"""Random operations on every store, compared with the lease rules."""

@@ -1,0 +1,1 @@
+"""Tests with real processes: kills, freezes, forks, signals and application servers."""
