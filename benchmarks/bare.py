@@ -32,7 +32,7 @@ class Memory:
     def __init__(self, url: str) -> None:
         """There is nothing to connect to."""
 
-    def trip(self, ends: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
+    def execute(self, ends: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
         """See the module's text."""
         with self.lock:
             for run in ends:
@@ -53,7 +53,7 @@ class SQLite:
         self.connection.execute("PRAGMA synchronous = FULL")
         self.connection.execute("CREATE TABLE IF NOT EXISTS bare (job TEXT PRIMARY KEY, slot, token, lease_end)")
 
-    def trip(self, ends: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
+    def execute(self, ends: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
         """See the module's text."""
         ask, now = self.connection.execute, time.time()
         ask("BEGIN IMMEDIATE")
@@ -92,7 +92,7 @@ class Redis:
         self.client = redis.Redis.from_url(url)
         self.sha = self.client.script_load(self.SCRIPT)
 
-    def trip(self, ends: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
+    def execute(self, ends: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
         """See the module's text."""
         words = [word for run in (*ends, *claims) for word in run]
         won: Any = self.client.evalsha(self.sha, 0, len(ends), *words)
@@ -122,7 +122,7 @@ class Postgres:
             "(job text PRIMARY KEY, slot bigint, token text, lease_end timestamptz)"
         )
 
-    def trip(self, ends: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
+    def execute(self, ends: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
         """See the module's text."""
         columns = [list(column) for runs in (ends, claims) for column in zip(*runs, strict=True)]
         sql = (self.END if ends else "") + (self.CLAIM if claims else "")

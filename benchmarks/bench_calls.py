@@ -19,8 +19,8 @@ from datetime import timedelta
 from bare import BARE, Run
 from turns import claim, place, versions
 
-from leaselib._model.records import to_ms
 from leaselib._model.requests import Finish
+from leaselib._util.clock import to_ms
 from leaselib.stores import Store, open_store
 
 JOBS, LEASE_S, LATE_S = 100, 600, 1e5
@@ -61,12 +61,12 @@ def compare(kind: str, url: str, pairs: int) -> None:
         assert ask(next(numbers), "another") == "running"
 
     slots = itertools.count()
-    ratio("a claim that wins / a bare one", win, lambda: bare.trip([], [_run(next(slots), token)]), pairs)
+    ratio("a claim that wins / a bare one", win, lambda: bare.execute([], [_run(next(slots), token)]), pairs)
     held = itertools.cycle([_run(slot, token) for slot in range(next(slots) - JOBS, next(slots) - 1)])
     numbers = itertools.count()
-    ratio("a heartbeat / a bare UPDATE", heartbeat, lambda: bare.trip([next(held)], []), pairs)
+    ratio("a heartbeat / a bare UPDATE", heartbeat, lambda: bare.execute([next(held)], []), pairs)
     numbers = itertools.count()
-    ratio("a claim told `running`, of a backup / a bare UPDATE", refused, lambda: bare.trip([next(held)], []), pairs)
+    ratio("a claim told `running`, of a backup / a bare UPDATE", refused, lambda: bare.execute([next(held)], []), pairs)
     long, short = _lives(store, "long", 10_000), _lives(store, "short", 10)
     ratio("claim + finish with 10,000 ended runs / with 10 to 210", long, short, min(pairs, 200))
     store.close()
@@ -79,11 +79,11 @@ def _run(number: int, token: str) -> Run:
 def _lives(store: Store, job: str, history: int) -> Callable[[], None]:
     """A job with so many ended runs. Each call starts and ends another."""
     start = store.now().replace(microsecond=0) - timedelta(hours=1)
-    first_ms, line = to_ms(start), store.line()
+    first_ms, line = to_ms(start), store.open_connection()
     for at in range(0, history, 50):  # many a trip: one by one it would take minutes
         slots = range(first_ms + at, first_ms + min(at + 50, history))
         calls = [call for slot in slots for call in (claim(job, slot, "t"), Finish(job, slot, "t", "success"))]
-        assert line.trip(calls, 60)[-1] is True
+        assert line.execute(calls, 60)[-1] is True
     line.close()
     slots_to_come = (start + timedelta(milliseconds=number) for number in itertools.count(history))
 

@@ -20,9 +20,9 @@ from leaselib._config.options import job_options
 from leaselib._core import Ask, Attempt, Core, Crew, Job, Lane, Want
 from leaselib._core.contact import LONG_MS
 from leaselib._model.records import Record
-from leaselib._model.requests import Call, ClaimRequest
+from leaselib._model.requests import ClaimRequest, Request
 from leaselib._runtime.engine import NEWS_MS
-from leaselib._util.randomness import Chance
+from leaselib._util.randomness import RandomSource
 from leaselib.errors import StoreError
 from leaselib.schedules import Every
 from leaselib.stores import MemoryStore
@@ -46,7 +46,7 @@ class Scene(NamedTuple):
     until_s: int
 
 
-class Dice(Chance):
+class Dice(RandomSource):
     """Chance that a seed decides."""
 
     def __init__(self, seed: int) -> None:
@@ -76,9 +76,9 @@ class World:
             self.clock.now_ms, _, happen = heapq.heappop(self._events)
             happen()
 
-    def trip(self, calls: list[Call]) -> list[Any]:
+    def execute(self, calls: list[Request]) -> list[Any]:
         """Asks the store, and counts."""
-        answers = self.store.trip(calls, 1)
+        answers = self.store.execute(calls, 1)
         self.asked["trips"] += 1
         self.asked.update(type(call).__name__ for call in calls)
         self.asked["won"] += sum(
@@ -144,8 +144,8 @@ class Instance:
         if self.world.clock.now_ms == self._alarm_ms:  # else an earlier one was set since
             self.turn()
 
-    def _arrive(self, lane: Lane, sent: list[tuple[Ask, Call]], sent_ms: int) -> None:
-        answers = self.world.trip([call for _, call in sent])
+    def _arrive(self, lane: Lane, sent: list[tuple[Ask, Request]], sent_ms: int) -> None:
+        answers = self.world.execute([call for _, call in sent])
 
         def back() -> None:
             self.core.answered(lane, sent, answers, sent_ms, self.world.clock.now_ms)

@@ -17,8 +17,8 @@ import redis
 from bare import BARE
 from turns import claim, place, versions
 
-from leaselib._model.records import to_ms
 from leaselib._model.requests import Finish
+from leaselib._util.clock import to_ms
 from leaselib.stores import Store, open_store
 
 TABLES = "SELECT coalesce(sum(pg_total_relation_size(oid)), 0) FROM pg_class WHERE relkind = 'r' AND relname IN"
@@ -26,14 +26,14 @@ TABLES = "SELECT coalesce(sum(pg_total_relation_size(oid)), 0) FROM pg_class WHE
 
 def fill(store: Store, jobs: int, runs: int) -> None:
     """As an instance does: claims of a second travel together, and so do the ends."""
-    line, start_ms = store.line(), to_ms(store.now()) - runs * 1000
+    line, start_ms = store.open_connection(), to_ms(store.now()) - runs * 1000
     for number in range(runs):
         slot_ms = start_ms + number * 1000
         for first in range(0, jobs, 100):
             jobs_now = range(first, min(first + 100, jobs))
             asked = [claim(f"import-orders-{job}", slot_ms, f"{number:08x}{job:024x}") for job in jobs_now]
-            assert {answer.outcome for answer in line.trip(asked, 60)} == {"won"}
-            assert all(line.trip([Finish(c.job, c.slot_ms, c.token, "success") for c in asked], 60))
+            assert {answer.outcome for answer in line.execute(asked, 60)} == {"won"}
+            assert all(line.execute([Finish(c.job, c.slot_ms, c.token, "success") for c in asked], 60))
     line.close()
 
 

@@ -20,8 +20,8 @@ from typing import Any
 from bare import BARE, Run
 from turns import claim, place, versions
 
-from leaselib._model.records import to_ms
 from leaselib._model.requests import Finish
+from leaselib._util.clock import to_ms
 from leaselib.stores import open_store
 
 PATIENCE_S = 60
@@ -31,12 +31,12 @@ HOUR_MS = 3_600_000
 def ours(url: str, jobs: list[str]) -> Callable[[int], None]:
     """Starts run n of these jobs, and ends it. Each has 100 ended runs at most, as by default."""
     store = open_store(url)
-    line, start_ms = store.line(), to_ms(store.now()) - HOUR_MS
+    line, start_ms = store.open_connection(), to_ms(store.now()) - HOUR_MS
 
     def life(n: int) -> None:
         asked = [claim(job, start_ms + n, "t")._replace(keep_ms=0, history_size=100) for job in jobs]
-        assert {answer.outcome for answer in line.trip(asked, PATIENCE_S)} == {"won"}
-        assert all(line.trip([Finish(each.job, each.slot_ms, "t", "success") for each in asked], PATIENCE_S))
+        assert {answer.outcome for answer in line.execute(asked, PATIENCE_S)} == {"won"}
+        assert all(line.execute([Finish(each.job, each.slot_ms, "t", "success") for each in asked], PATIENCE_S))
 
     return life
 
@@ -46,11 +46,11 @@ def refused(url: str, jobs: list[str]) -> Callable[[int], None]:
     ours(url, jobs)(0)
     store = open_store(url)
     (run,) = store.runs(jobs[0])
-    line = store.line()
+    line = store.open_connection()
     asked = [claim(job, to_ms(run.slot), "another") for job in jobs]
 
     def life(_: int) -> None:
-        assert {answer.outcome for answer in line.trip(asked, PATIENCE_S)} == {"finished"}
+        assert {answer.outcome for answer in line.execute(asked, PATIENCE_S)} == {"finished"}
 
     return life
 
@@ -58,7 +58,7 @@ def refused(url: str, jobs: list[str]) -> Callable[[int], None]:
 def theirs(url: str, jobs: list[str]) -> Callable[[int], None]:
     """Starts and ends runs by hand."""
     kind = next(kind for kind in BARE if url.startswith(kind))
-    trip = BARE[kind](url).trip
+    trip = BARE[kind](url).execute
 
     def life(n: int) -> None:
         runs = [Run(job, n, "t") for job in jobs]

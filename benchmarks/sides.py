@@ -73,7 +73,7 @@ def pool(kind: str, url: str, due: int) -> None:
                 note(int(run.job), run.slot)
                 _alone(turn, lambda run=run: trip([run], []))
 
-    for trip in [BARE[kind](url).trip for _ in range(WORKERS)]:
+    for trip in [BARE[kind](url).execute for _ in range(WORKERS)]:
         threading.Thread(target=work, args=(trip,), daemon=True).start()
     threading.Thread(target=lambda: collections.deque(map(waiting.put, slots(due)), 0), daemon=True).start()
 
@@ -87,7 +87,7 @@ def _alone(turn: threading.Lock | None, call: Callable[[], list[Run]]) -> list[R
 
 def batches(kind: str, url: str, due: int) -> None:
     """See the module's text."""
-    trip = BARE[kind](url).trip
+    trip = BARE[kind](url).execute
     won: queue.SimpleQueue[Run] = queue.SimpleQueue()
     news: queue.SimpleQueue[Run | None] = queue.SimpleQueue()  # runs that ended; None: slots are due
     waiting: collections.deque[Run] = collections.deque()

@@ -12,7 +12,8 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from leaselib._model.records import Attempt, ClaimAnswer, JobStatus, Pong, Run, Setting, Skip
+from leaselib._model.records import ClaimResponse, Pong
+from leaselib._model.views import Attempt, JobStatus, Override, Run, Skip
 from leaselib._monitoring.overview import JobView, overview
 from leaselib._runtime.health import Health
 from leaselib.context import RunContext
@@ -21,18 +22,25 @@ from leaselib.events import Event
 from leaselib.scheduler import Job, RunningAttempt, Scheduler
 from leaselib.schedules import Cron, Every, Schedule
 from leaselib.stores import MemoryStore, SQLiteStore, Store, open_store
-from leaselib.stores._admin import Act, Instance
+from leaselib.stores._admin import AuditEntry, Instance
 from leaselib.stores._finding import Finding
 
 if TYPE_CHECKING:
     from leaselib.stores.postgres import PostgresStore
     from leaselib.stores.redis import RedisStore
 
+# Names from earlier releases.
+Act = AuditEntry
+ClaimAnswer = ClaimResponse
+Setting = Override
+
 __all__ = [
     "Aborted",
     "Act",
     "Attempt",
+    "AuditEntry",
     "ClaimAnswer",
+    "ClaimResponse",
     "ConfigurationError",
     "Cron",
     "Event",
@@ -45,6 +53,7 @@ __all__ = [
     "JobView",
     "LeaselibError",
     "MemoryStore",
+    "Override",
     "Pong",
     "PostgresStore",
     "RedisStore",

@@ -14,10 +14,11 @@ from datetime import datetime
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from leaselib._config.options import number
-from leaselib._model.checkpoints import checkpoint_text
-from leaselib._model.records import AbortReason, from_ms
+from leaselib._model.checkpoints import encode_checkpoint
+from leaselib._model.enums import AbortReason
 from leaselib._util import clock
+from leaselib._util.clock import from_ms
+from leaselib._util.validation import to_float
 from leaselib.errors import Aborted, ConfigurationError, StoreError
 
 if TYPE_CHECKING:
@@ -129,7 +130,7 @@ class RunContext:
             Aborted: with `flush`: the run is lost.
             StoreError: with `flush`: it could not be stored yet. It is kept, and goes with the next heartbeat.
         """
-        text = checkpoint_text(value)
+        text = encode_checkpoint(value)
         if self._forked():
             self.check()
         attempt, engine = self._attempt, self._engine
@@ -226,7 +227,7 @@ class RunContext:
 def _amount(given: Any) -> float:
     """How much of a progress that is; a whole number as an int."""
     try:
-        amount = number(given)
+        amount = to_float(given)
     except (TypeError, ValueError, OverflowError):
         amount = math.nan
     if not math.isfinite(amount):

@@ -18,9 +18,11 @@ from datetime import datetime
 from typing import Any
 
 from leaselib._config.handlers import refuse_method, takes
-from leaselib._model.records import EventReason, Record, from_ms
+from leaselib._model.enums import EventReason
+from leaselib._model.records import Record
 from leaselib._runtime.executor import Trace, describe
 from leaselib._util import threads
+from leaselib._util.clock import from_ms
 from leaselib._util.formatting import escape
 from leaselib.errors import ConfigurationError
 

@@ -22,21 +22,14 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from leaselib import _core
 from leaselib._config.handlers import Handler, handler_of, is_defined_anew, name_of
-from leaselib._config.options import (
-    Duration,
-    JobOptions,
-    JobOptionsDict,
-    default_workers,
-    duration_ms,
-    job_options,
-    whole,
-)
-from leaselib._model.records import Run, from_ms
+from leaselib._config.options import JobOptions, JobOptionsDict, default_workers, job_options
+from leaselib._model.views import Run
 from leaselib._process import detection, lifecycle
 from leaselib._runtime.engine import Engine
 from leaselib._runtime.health import Health
 from leaselib._util import clock, randomness, threads
-from leaselib._util.validation import check_name, known
+from leaselib._util.clock import from_ms
+from leaselib._util.validation import Duration, check_int, check_name, duration_ms, suggest_name
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.events import Listener, Listeners
 from leaselib.schedules import Cron, Every, Schedule
@@ -99,8 +92,8 @@ class Scheduler:
         self._store: Store = store if isinstance(store, Store) else open_store(store)
         self._named = None if runner is None else check_name("runner", runner)
         workers = default_workers() if max_workers is None else max_workers
-        self._workers = whole("max_workers", workers, least=1, most=4096)
-        self._stop_timeout_ms = duration_ms("stop_timeout", stop_timeout, least_ms=0)
+        self._workers = check_int("max_workers", workers, minimum=1, maximum=4096)
+        self._stop_timeout_ms = duration_ms("stop_timeout", stop_timeout, min_ms=0)
         self._handles_sigterm = handle_sigterm
         self._defaults: dict[str, Any] = dict(options)
         job_options(self._defaults, Scheduler.__init__)
@@ -211,7 +204,7 @@ class Scheduler:
     def _check_job(self, name: str) -> None:
         with self._lock:
             if name not in self._jobs:
-                raise ConfigurationError(f"there is no job {name!r:.200}; {known(name, self._jobs)}")
+                raise ConfigurationError(f"there is no job {name!r:.200}; {suggest_name(name, self._jobs)}")
 
     @overload
     def on(self, event: str, func: L) -> L: ...
@@ -286,7 +279,7 @@ class Scheduler:
         gunicorn = sys.modules.get("gunicorn.workers.ggevent")
 
         def resume() -> None:
-            clock.pause(wait_s)
+            clock.sleep(wait_s)
             if gunicorn is not None:  # it has made greenlets of threads since the fork, and other locks belong to them
                 self._store._after_fork()
                 self._lock = threading.RLock()
@@ -340,7 +333,7 @@ class Scheduler:
             timeout: seconds; by default `stop_timeout`. If the store doesn't answer, what is on its way to it is waited
                 for up to 2 s longer.
         """
-        timeout_ms = self._stop_timeout_ms if timeout is None else duration_ms("timeout", timeout, least_ms=0)
+        timeout_ms = self._stop_timeout_ms if timeout is None else duration_ms("timeout", timeout, min_ms=0)
         with self._lock:
             instance, self._resumes = self._instance, False
         if instance is None:
@@ -372,7 +365,7 @@ class Scheduler:
         heard = [lifecycle.Heard(number, lambda *given: told.append(given)) for number in numbers]
         try:
             while not told and (self._instance is not None or self._resumes):
-                clock.pause(LOOK_S)
+                clock.sleep(LOOK_S)
             if told:
                 self.stop()
         finally:

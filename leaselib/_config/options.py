@@ -5,28 +5,27 @@ Durations come in as seconds or timedelta and go on as whole milliseconds.
 
 from __future__ import annotations
 
-import operator
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
-from datetime import timedelta
-from decimal import Decimal
-from numbers import Real
 from typing import Any, Literal, TypedDict
 
 from leaselib._config.handlers import handler_of
 from leaselib._config.ping_urls import PingURLs, ping_urls
-from leaselib._model.records import MILLISECOND, Overlap
-from leaselib._util.validation import meant
+from leaselib._model.enums import Overlap
+from leaselib._util.validation import (
+    Duration,
+    check_choice,
+    check_int,
+    closest_name,
+    duration_ms,
+)
 from leaselib.errors import ConfigurationError
 
-Duration = int | float | timedelta
 Around = Callable[..., AbstractContextManager[Any]]
 OnStoreLoss = Literal["abort", "continue"]
 
-LONGEST_MS = 100 * 365 * 86_400_000
-"""No duration may be longer than about a hundred years."""
 DEFAULT_LEASE_S = 30
 BEATS_IN_LEASE = 6
 """So many heartbeats fit into a lease, by default and by the time that each may take."""
@@ -105,70 +104,6 @@ class JobOptions:
         return max(50, min(self.heartbeat_ms, self.lease_ms // BEATS_IN_LEASE))
 
 
-def number(value: Any) -> float:
-    """A number of any library as a float; TypeError, ValueError or OverflowError if it is none or too large."""
-    if isinstance(value, bool) or not isinstance(value, (Real, Decimal)) or _is_timedelta64(value):
-        raise TypeError
-    return float(value)
-
-
-def to_timedelta(value: Any) -> timedelta:
-    """A number of seconds or a timedelta, of any library, as a timedelta. Raises as `number` does."""
-    if _is_timedelta64(value) and value.dtype.name != "timedelta64":  # that one has no unit
-        value = value.astype("m8[us]", casting="same_kind").item()
-    return value if isinstance(value, timedelta) else timedelta(seconds=number(value))
-
-
-def _is_timedelta64(value: Any) -> bool:
-    """NumPy's, which counts as one of its whole numbers."""
-    return getattr(getattr(value, "dtype", None), "kind", "") == "m"
-
-
-def duration_ms(what: str, value: object, *, least_ms: int) -> int:
-    """A duration as whole milliseconds, at least `least_ms`.
-
-    Raises:
-        ConfigurationError: not a number of seconds or a timedelta, or out of range.
-    """
-    ms = -1
-    with suppress(TypeError, ValueError, OverflowError):
-        ms = round(to_timedelta(value) / MILLISECOND)
-    if not least_ms <= ms <= LONGEST_MS:
-        raise ConfigurationError(
-            f"{what} must be a number of seconds or a timedelta, such as {what}=30 or {what}=timedelta(minutes=1), "
-            f"from {least_ms / 1000:g} to {LONGEST_MS / 1000:g} seconds; this is {value!r:.100}"
-        )
-    return ms
-
-
-def whole(what: str, value: object, *, least: int, most: int = 10**9) -> int:
-    """The value as an int from `least` to `most`; a whole number of any library will do.
-
-    Raises:
-        ConfigurationError: it isn't one.
-    """
-    found = least - 1
-    if not (type(value).__name__ in ("bool", "bool_") or _is_timedelta64(value)):  # the second is numpy's
-        with suppress(TypeError):
-            found = operator.index(value)  # type: ignore[arg-type]
-    if not least <= found <= most:
-        raise ConfigurationError(
-            f"{what} must be a whole number of at least {least} and at most {most}; this is {value!r:.100}"
-        )
-    return found
-
-
-def choice(what: str, value: object, allowed: tuple[str, ...]) -> Any:
-    """The value itself, if it is one of the allowed words.
-
-    Raises:
-        ConfigurationError: it isn't.
-    """
-    if value not in allowed:
-        raise ConfigurationError(f"{what} must be {' or '.join(map(repr, allowed))}; this is {value!r:.100}")
-    return value
-
-
 def default_workers() -> int:
     """min(32, cpus + 4): handlers that run at once unless `max_workers` says otherwise."""
     return min(32, (os.cpu_count() or 1) + 4)
@@ -217,12 +152,12 @@ def job_options(given: Mapping[str, Any], asked: Callable[..., Any] | None = Non
     for name in given:
         if name not in _KNOWN:
             words = (*(getattr(asked, "__kwdefaults__", None) or ()), *_KNOWN)
-            near = meant(str(name), words)
+            near = closest_name(str(name), words)
             advice = f"do you mean {near!r}?" if near else f"there are {', '.join(words)}"
             raise ConfigurationError(f"unknown option {name!r:.100}; {advice}")
-    lease_ms = duration_ms("lease", given.get("lease", DEFAULT_LEASE_S), least_ms=10)
+    lease_ms = duration_ms("lease", given.get("lease", DEFAULT_LEASE_S), min_ms=10)
     usual_ms = max(1, min(5000, lease_ms // BEATS_IN_LEASE))
-    heartbeat_ms = duration_ms("heartbeat", given.get("heartbeat", usual_ms / 1000), least_ms=1)
+    heartbeat_ms = duration_ms("heartbeat", given.get("heartbeat", usual_ms / 1000), min_ms=1)
     if heartbeat_ms * 2 >= lease_ms:
         raise ConfigurationError(
             f"heartbeat must be under half of lease, so that a missed one doesn't end it: heartbeat is "
@@ -233,14 +168,14 @@ def job_options(given: Mapping[str, Any], asked: Callable[..., Any] | None = Non
     return JobOptions(
         lease_ms=lease_ms,
         heartbeat_ms=heartbeat_ms,
-        max_attempts=whole("max_attempts", given.get("max_attempts", 3), least=1),
-        overlap=choice("overlap", given.get("overlap", "skip"), ("skip", "allow")),
-        jitter_ms=None if jitter is None else duration_ms("jitter", jitter, least_ms=0),
-        catch_up_ms=duration_ms("catch_up", given.get("catch_up", 300), least_ms=0),
-        max_late_ms=duration_ms("max_late", given.get("max_late", 60), least_ms=0),
-        history_size=whole("history_size", given.get("history_size", 100), least=0),
-        max_runtime_ms=None if max_runtime is None else duration_ms("max_runtime", max_runtime, least_ms=1),
-        on_store_loss=choice("on_store_loss", given.get("on_store_loss", "abort"), ("abort", "continue")),
+        max_attempts=check_int("max_attempts", given.get("max_attempts", 3), minimum=1),
+        overlap=check_choice("overlap", given.get("overlap", "skip"), ("skip", "allow")),
+        jitter_ms=None if jitter is None else duration_ms("jitter", jitter, min_ms=0),
+        catch_up_ms=duration_ms("catch_up", given.get("catch_up", 300), min_ms=0),
+        max_late_ms=duration_ms("max_late", given.get("max_late", 60), min_ms=0),
+        history_size=check_int("history_size", given.get("history_size", 100), minimum=0),
+        max_runtime_ms=None if max_runtime is None else duration_ms("max_runtime", max_runtime, min_ms=1),
+        on_store_loss=check_choice("on_store_loss", given.get("on_store_loss", "abort"), ("abort", "continue")),
         around=_around(given.get("around")),
         ping=ping_urls(given.get("ping")),
     )

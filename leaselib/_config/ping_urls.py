@@ -12,7 +12,7 @@ from functools import cache
 from typing import TYPE_CHECKING
 from urllib.parse import SplitResult, quote, urlsplit
 
-from leaselib._util.validation import plain
+from leaselib._util.validation import clean_text
 from leaselib.errors import ConfigurationError
 
 if TYPE_CHECKING:
@@ -84,7 +84,7 @@ def _usual(parts: SplitResult) -> PingURLs:
 
 def _read(what: str, url: object) -> SplitResult:
     """A URL's parts."""
-    text = plain(url) if isinstance(url, str) else ""
+    text = clean_text(url) if isinstance(url, str) else ""
     try:
         parts = urlsplit(text)._replace(fragment="")
         usable = parts.port != 0 and _HOST.fullmatch(parts.netloc)  # reading a port that there can't be raises

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from leaselib._core.contact import LONG_MS, Ask
 from leaselib._core.steering import Progress
-from leaselib._model.records import AbortReason, EventReason, Record, cut_error
-from leaselib._model.requests import Call, Finish, Heartbeat, Release
+from leaselib._model.enums import AbortReason, EventReason
+from leaselib._model.records import Record, truncate_error
+from leaselib._model.requests import Finish, Heartbeat, Release, Request
 from leaselib.errors import ConfigurationError, StoreError
 
 if TYPE_CHECKING:
@@ -131,7 +132,7 @@ class Attempt(Ask):
 
     # ---- the last word -----------------------------------------------------------------------------------------------
 
-    def call(self, core: Core, now: int) -> Call | None:  # noqa: ARG002
+    def call(self, core: Core, now: int) -> Request | None:  # noqa: ARG002
         record = self.record
         if self.state == "over":  # given up by stop()
             return None
@@ -250,7 +251,7 @@ class Attempts(dict[str, Attempt]):
         attempt.look_ms = attempt.end_ms = NEVER_MS
         attempt.duration_ms = now - attempt.started_ms if ran else 0
         attempt.job.brief = ran and attempt.duration_ms <= 1
-        attempt.error = None if error is None else cut_error(error)
+        attempt.error = None if error is None else truncate_error(error)
         if attempt.abort_reason == "refused" and attempt.lost:
             self.over(attempt, now)
             return
@@ -289,7 +290,7 @@ class Beat(Ask):
     def __init__(self, attempt: Attempt) -> None:
         self.attempt, self.serial, self.written = attempt, 0, 0
 
-    def call(self, core: Core, now: int) -> Call | None:  # noqa: ARG002
+    def call(self, core: Core, now: int) -> Request | None:  # noqa: ARG002
         attempt, record = self.attempt, self.attempt.record
         if attempt.state == "over" or attempt.hung or core.abandoned:
             return None

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from leaselib._core.contact import LONG_MS, Ask
 from leaselib._core.jobs import Job, Want
 from leaselib._model.records import Record
-from leaselib._model.requests import Call, Look, Sight
+from leaselib._model.requests import ExpiredRuns, Request, ScanExpired
 
 if TYPE_CHECKING:
     from leaselib._core.slots import Core
@@ -73,17 +73,17 @@ class Backups(Ask):
     def _again(self, now: int) -> None:
         self.due_ms = now + max(1, round(self._core.chance.uniform(self.heartbeat_ms, 2 * self.heartbeat_ms)))
 
-    def call(self, core: Core, now: int) -> Call | None:
+    def call(self, core: Core, now: int) -> Request | None:
         if core.stopping or (core.place and not self.others):
             self._again(now)
             return None
         store_ms = core.contact.clock.store_ms(now) or 0
-        return Look(min(self._since_ms or store_ms, store_ms) - AGAIN_MS, tuple(self.others))
+        return ScanExpired(min(self._since_ms or store_ms, store_ms) - AGAIN_MS, tuple(self.others))
 
     def patience_ms(self) -> int:
         return self.timeout_ms
 
-    def answered(self, core: Core, answer: Sight, sent: int, now: int) -> None:
+    def answered(self, core: Core, answer: ExpiredRuns, sent: int, now: int) -> None:
         core.heard(answer.now_ms, answer.epoch, None, sent, now)
         self._since_ms, self._running = answer.now_ms, answer.running
         # Not by how many are this instance's own: a store that is told where to look hasn't counted those.
@@ -91,7 +91,7 @@ class Backups(Ask):
             self.others.pop(name, None)
         self._again(now)
         slept = self._late or now - sent > self.heartbeat_ms
-        for record in answer.adrift:
+        for record in answer.expired:
             job = core.jobs.get(record.job)
             if job is not None:
                 self.watch(job, record, now, now + core.pause_ms(job) if slept else now)

@@ -10,9 +10,11 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Protocol
 
-from leaselib._model.records import EventReason, Pong, Record, epoch_ms, to_ms
-from leaselib._model.requests import Answer, Call, Ping
-from leaselib._util.randomness import Chance
+from leaselib._model.enums import EventReason
+from leaselib._model.records import Pong, Record, epoch_ms
+from leaselib._model.requests import Ping, Request, Response
+from leaselib._util.clock import to_ms
+from leaselib._util.randomness import RandomSource
 from leaselib.errors import StoreError
 
 if TYPE_CHECKING:
@@ -57,7 +59,7 @@ class Ask:
 
     about_board = False  # which a cluster has on a node of its own, whatever the place that is asked about jobs
 
-    def call(self, core: Core, now: int) -> Call | None:
+    def call(self, core: Core, now: int) -> Request | None:
         """What to send now, or None if there is no need any more."""
         raise NotImplementedError
 
@@ -65,7 +67,7 @@ class Ask:
         """How long a trip that carries this may take."""
         return 5_000
 
-    def answered(self, core: Core, answer: Answer, sent: int, now: int) -> None:
+    def answered(self, core: Core, answer: Response, sent: int, now: int) -> None:
         """The store's answer to what was sent at `sent`."""
 
     def failed(self, core: Core, error: StoreError, now: int) -> None:
@@ -84,7 +86,7 @@ class Probe(Ask):
     def __init__(self, write: bool) -> None:
         self.write = write
 
-    def call(self, core: Core, now: int) -> Call | None:  # noqa: ARG002
+    def call(self, core: Core, now: int) -> Request | None:  # noqa: ARG002
         well = (name for name, job in core.jobs.items() if not job.trouble)
         # While a place is away all of its jobs may be in trouble: any of them tells when it is back.
         return Ping(self.write, next(well, next(iter(core.jobs), "") if self.write and core.place else ""))
@@ -159,7 +161,7 @@ class Contact:
         quiet_ms: the store is asked for the time when nothing was heard for so long.
     """
 
-    def __init__(self, port: Port, chance: Chance) -> None:
+    def __init__(self, port: Port, chance: RandomSource) -> None:
         self._port, self._chance = port, chance
         self.runs, self.beats = Lane("runs"), Lane("beats")
         self.clock = StoreClock()

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Any
 from leaselib._config.options import JobOptions
 from leaselib._core.contact import STEP_MS, Ask
 from leaselib._model import rules
-from leaselib._model.records import ClaimAnswer, JobState, Notes, Reason, Record, StoreTrouble
-from leaselib._model.requests import Call, Release, States
-from leaselib._model.rules import LOWEST_MS
+from leaselib._model.enums import Reason, StoreErrorReason
+from leaselib._model.records import ClaimResponse, JobMetadata, JobState, Record
+from leaselib._model.requests import GetJobStates, Release, Request
+from leaselib._model.rules import MIN_TIME_MS
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Schedule, schedule_of
 
@@ -52,10 +53,10 @@ class Job:
         self.own, self.text = self.schedule, self.schedule.describe()
         self.card = {"schedule": self.text, **self.options.unusual()}
 
-    def heed(self, notes: Notes, now: int) -> int:
+    def heed(self, notes: JobMetadata, now: int) -> int:
         """Goes by what people have set for the job. Returns up to when no slot is to be caught up because of that."""
-        text, changed_ms, by, _ = notes.get("schedule", (None, LOWEST_MS, "", ""))
-        until_ms, *_ = notes.get("paused", (LOWEST_MS,))
+        text, changed_ms, by, _ = notes.get("schedule", (None, MIN_TIME_MS, "", ""))
+        until_ms, *_ = notes.get("paused", (MIN_TIME_MS,))
         store_ms = self.core.contact.clock.store_ms(now) or 0
         if text != self.text and (text is not None or self.schedule is not self.own):
             why = f"{by} changed that" if by else "what was set is gone from the store"
@@ -67,15 +68,15 @@ class Job:
             self.text = text or self.own.describe()
             self.core.port.tell("rescheduled", job=self.name, error=f"{said}; the program says {self.own.describe()}")
             if self.begun:
-                latest_ms = self.schedule.latest_ms(store_ms) or LOWEST_MS
-                came = LOWEST_MS < changed_ms < latest_ms  # after the change, before this instance heard of it
+                latest_ms = self.schedule.latest_ms(store_ms) or MIN_TIME_MS
+                came = MIN_TIME_MS < changed_ms < latest_ms  # after the change, before this instance heard of it
                 self.core.await_slot(self, latest_ms if came else self.schedule.next_ms(store_ms))
         return max(changed_ms, store_ms if until_ms is None else until_ms) - 1
 
     def in_trouble(self, where: str, error: StoreError, slot_ms: int | None = None) -> None:
         """Its records alone can't be used there."""
         if not self.trouble:
-            reason: StoreTrouble = "unreachable" if error.transient else "malformed"
+            reason: StoreErrorReason = "unreachable" if error.transient else "malformed"
             self.core.port.tell("store_error", job=self.name, slot_ms=slot_ms, reason=reason, error=str(error))
         self.trouble.add(where)
 
@@ -114,13 +115,13 @@ class Want(Ask):
         put_off_ms = 2 * options.heartbeat_ms + PUT_OFF_MS if self.held else 0
         return (options.catch_up_ms if self.reason == "catch-up" else options.max_late_ms) + put_off_ms
 
-    def call(self, core: Core, now: int) -> Call | None:
+    def call(self, core: Core, now: int) -> Request | None:
         return core.claim(self, now)
 
     def patience_ms(self) -> int:
         return self.job.options.call_timeout_ms
 
-    def answered(self, core: Core, answer: ClaimAnswer, sent: int, now: int) -> None:
+    def answered(self, core: Core, answer: ClaimResponse, sent: int, now: int) -> None:
         core.claimed(self, answer, sent, now)
 
     def failed(self, core: Core, error: StoreError, now: int) -> None:
@@ -134,7 +135,7 @@ class Orphan(Ask):
         options = want.job.options
         self.want, self.until_ms = want, now + options.lease_ms + options.call_timeout_ms
 
-    def call(self, core: Core, now: int) -> Call | None:  # noqa: ARG002
+    def call(self, core: Core, now: int) -> Request | None:  # noqa: ARG002
         want = self.want
         return Release(want.job.name, want.slot_ms, want.token) if now < self.until_ms else None
 
@@ -149,8 +150,8 @@ class Unclaimed(Ask):
     def __init__(self, wants: list[Want]) -> None:
         self.wants = wants
 
-    def call(self, core: Core, now: int) -> Call | None:  # noqa: ARG002
-        return States(tuple(want.job.name for want in self.wants), 1)
+    def call(self, core: Core, now: int) -> Request | None:  # noqa: ARG002
+        return GetJobStates(tuple(want.job.name for want in self.wants), 1)
 
     def answered(self, core: Core, answer: list[JobState | StoreError], sent: int, now: int) -> None:  # noqa: ARG002
         horizon_ms = rules.horizon_ms(core.contact.clock.store_ms(now) or 0)  # later runs: the clock was set back
@@ -167,9 +168,9 @@ class Load(Ask):
     def __init__(self, names: list[str]) -> None:
         self.names = names
 
-    def call(self, core: Core, now: int) -> Call | None:  # noqa: ARG002
+    def call(self, core: Core, now: int) -> Request | None:  # noqa: ARG002
         self.names = [name for name in self.names if name in core.jobs]
-        return States(tuple(self.names)) if self.names and not core.stopping else None
+        return GetJobStates(tuple(self.names)) if self.names and not core.stopping else None
 
     def answered(self, core: Core, answer: list[JobState | StoreError], sent: int, now: int) -> None:  # noqa: ARG002
         away: list[str] = []

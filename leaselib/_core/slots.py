@@ -17,9 +17,11 @@ from leaselib._core.contact import LEAST_QUIET_MS, LONG_MS, LONGEST_PAUSE_MS, ST
 from leaselib._core.jobs import Crew, Job, Load, Orphan, Unclaimed, Want
 from leaselib._core.steering import News, Presence, Recurring
 from leaselib._model import rules
-from leaselib._model.records import ClaimAnswer, ClaimRequest, Reason, Record, SkipReason, from_ms
-from leaselib._model.requests import Call
-from leaselib._util.randomness import Chance
+from leaselib._model.enums import Reason, SkipReason
+from leaselib._model.records import ClaimRequest, ClaimResponse, Record
+from leaselib._model.requests import Request
+from leaselib._util.clock import from_ms
+from leaselib._util.randomness import RandomSource
 from leaselib.errors import StoreError
 
 MISSED_LIMIT = 1000
@@ -53,7 +55,7 @@ class Core:
         bell, alarm_ms: the port's: how it wakes the thread that waits for what is due, and until when that sleeps.
     """
 
-    def __init__(self, runner: str, crew: Crew, port: Port, chance: Chance, place: str = "") -> None:
+    def __init__(self, runner: str, crew: Crew, port: Port, chance: RandomSource, place: str = "") -> None:
         self.runner, self.crew, self.place, self.port, self.chance = runner, crew, place, port, chance
         self.contact = Contact(port, chance)
         self.jobs: dict[str, Job] = {}
@@ -114,7 +116,7 @@ class Core:
 
     # ---- a lane's trips ----------------------------------------------------------------------------------------------
 
-    def trip(self, lane: Lane, now: int, wall: int) -> list[tuple[Ask, Call]]:
+    def trip(self, lane: Lane, now: int, wall: int) -> list[tuple[Ask, Request]]:
         """What that lane is to send now: nothing while a trip is under way. `due` says when to ask again."""
         contact = self.contact
         if lane is contact.beats:
@@ -123,7 +125,7 @@ class Core:
             self.tick(now, wall)
         if lane.travelling or now < lane.retry_ms:
             return []
-        sending: list[tuple[Ask, Call]] = []
+        sending: list[tuple[Ask, Request]] = []
         if lane.retry_ms:  # the next try in an outage: claims wait until it gets through
             probe = Probe(write=True)
             sending.append((probe, probe.call(self, now)))  # type: ignore[arg-type]
@@ -137,7 +139,7 @@ class Core:
             lane.timeout_ms = min([10_000, *(ask.patience_ms() for ask, _ in sending)])
         return sending
 
-    def _add_claims(self, lane: Lane, sending: list[tuple[Ask, Call]], now: int) -> None:
+    def _add_claims(self, lane: Lane, sending: list[tuple[Ask, Request]], now: int) -> None:
         """A claim for each free worker. After an outage the first goes alone: a full disk takes all but claims."""
         crew, ready = self.crew, self.ready
         if self.contact.clock.offset_ms is None or (lane.pause_ms and sending):
@@ -179,7 +181,7 @@ class Core:
             due.append(beats.retry_ms)
         return min(due, default=now + LONG_MS)
 
-    def answered(self, lane: Lane, sent: list[tuple[Ask, Call]], answers: list[Any], sent_ms: int, now: int) -> None:
+    def answered(self, lane: Lane, sent: list[tuple[Ask, Request]], answers: list[Any], sent_ms: int, now: int) -> None:
         """The answers to a trip that left at `sent_ms`."""
         lane.travelling = False
         error = self._away(sent, answers)
@@ -200,7 +202,7 @@ class Core:
         elif lane.pause_ms and (lane is self.contact.beats or any(isinstance(ask, Want) for ask, _ in sent)):
             self.contact.well(lane)
 
-    def _away(self, sent: list[tuple[Ask, Call]], answers: list[Any]) -> StoreError | None:
+    def _away(self, sent: list[tuple[Ask, Request]], answers: list[Any]) -> StoreError | None:
         """The error which says that the store can't be reached, or this place of it; None if it can."""
         if self.place:
             pairs = [pair for pair in zip(sent, answers, strict=True) if not pair[0][0].about_board]
@@ -390,7 +392,7 @@ class Core:
         self.set_timer(want, due)
         return True
 
-    def claimed(self, want: Want, answer: ClaimAnswer, sent: int, now: int) -> None:
+    def claimed(self, want: Want, answer: ClaimResponse, sent: int, now: int) -> None:
         """The store answered a claim."""
         job, outcome = want.job, answer.outcome
         want.unknown = False
@@ -432,7 +434,7 @@ class Core:
         else:
             self.port.begin(attempt)
 
-    def _refused(self, want: Want, answer: ClaimAnswer, now: int) -> None:
+    def _refused(self, want: Want, answer: ClaimResponse, now: int) -> None:
         job, record, outcome = want.job, answer.record, answer.outcome
         if outcome in ("running", "gone") and record is not None:
             self.backups.watch(job, record, now, want=want)

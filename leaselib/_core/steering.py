@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from leaselib._core.contact import LONG_MS, Ask, Probe
 from leaselib._core.jobs import Want
-from leaselib._model.requests import ASKED_MS, SEEN_MS, Board, Call, Post
+from leaselib._model.requests import PRESENCE_INTERVAL_MS, RUN_REQUEST_TTL_MS, ListEntries, PutEntry, Request
 from leaselib.errors import StoreError
 
 if TYPE_CHECKING:
@@ -69,9 +69,9 @@ class News(Recurring):
             contact.runs.waiting.append(Probe(write=False))
         super().tick(now)
 
-    def call(self, core: Core, now: int) -> Call | None:
+    def call(self, core: Core, now: int) -> Request | None:
         store_ms = core.contact.clock.store_ms(now) or 0
-        return None if core.stopping else Board("acts", min(self._since_ms or store_ms, store_ms) - AGAIN_MS)
+        return None if core.stopping else ListEntries("acts", min(self._since_ms or store_ms, store_ms) - AGAIN_MS)
 
     def answered(self, core: Core, answer: list[tuple[str, int, str]], sent: int, now: int) -> None:
         if core.stopping:
@@ -91,7 +91,7 @@ class News(Recurring):
             job, verb, store_ms = core.jobs.get(act["job"]), act["verb"], core.contact.clock.store_ms(now)
             if job is None or core.stopping:
                 continue
-            until_ms = int(act.get("wanted_ms", at_ms + ASKED_MS)) if verb == "run" else 0
+            until_ms = int(act.get("wanted_ms", at_ms + RUN_REQUEST_TTL_MS)) if verb == "run" else 0
             if store_ms is not None and store_ms < until_ms:
                 core.ready.append(Want(job, int(act["slot_ms"]), "manual", until_ms=until_ms))
             elif verb == "cancel":
@@ -105,7 +105,7 @@ class News(Recurring):
 class Presence(Recurring):
     """That this instance lives, and which jobs it has."""
 
-    every_ms = SEEN_MS
+    every_ms = PRESENCE_INTERVAL_MS
 
     def __init__(self, core: Core) -> None:
         super().__init__(core)
@@ -130,15 +130,15 @@ class Presence(Recurring):
             self._jobs, self._text = jobs, json.dumps(jobs, sort_keys=True)
             self._digest = hashlib.sha256(self._text.encode()).hexdigest()[:16]
 
-    def call(self, core: Core, now: int) -> Call | None:  # noqa: ARG002
+    def call(self, core: Core, now: int) -> Request | None:  # noqa: ARG002
         self._describe()
         self._about_jobs &= not core.stopping
         if self._about_jobs:
-            return Post("code", self._digest, None if self._told == self._digest else self._text, MOST_VERSIONS)
+            return PutEntry("code", self._digest, None if self._told == self._digest else self._text, MOST_VERSIONS)
         card = (core.crew.card or {}) | {"jobs": self._digest} | ({"ended": True} if core.stopping else {})
         # One that comes back under the same name leaves what is known of the one before: which slots were due since.
         key = f"{card.get('since')} {core.runner}"
-        return Post("instances", key, json.dumps(card | {"name": core.runner}), MOST_INSTANCES)
+        return PutEntry("instances", key, json.dumps(card | {"name": core.runner}), MOST_INSTANCES)
 
     def answered(self, core: Core, answer: bool, sent: int, now: int) -> None:  # noqa: ARG002
         if not self._about_jobs:
@@ -158,10 +158,10 @@ class Progress(Ask):
     def __init__(self, attempt: Attempt) -> None:
         self.attempt = attempt
 
-    def call(self, core: Core, now: int) -> Call | None:  # noqa: ARG002
+    def call(self, core: Core, now: int) -> Request | None:  # noqa: ARG002
         attempt, record = self.attempt, self.attempt.record
         running = attempt.state == "running"
-        return Post("progress", f"{record.slot_ms} {record.job}", json.dumps(attempt.progress) if running else "")
+        return PutEntry("progress", f"{record.slot_ms} {record.job}", json.dumps(attempt.progress) if running else "")
 
     def patience_ms(self) -> int:
         return self.attempt.job.options.beat_timeout_ms

@@ -11,47 +11,22 @@ import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta, timezone
+from datetime import datetime
 from typing import Any, Literal, NamedTuple, TypedDict
 
+from leaselib._model.enums import (
+    Outcome,
+    Overlap,
+    Reason,
+    Status,
+)
+from leaselib._model.views import Attempt, JobStatus, Override, Run, Skip
+from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 
-Status = Literal["running", "success", "failed", "interrupted"]
-Overlap = Literal["skip", "allow"]
-Reason = Literal["scheduled", "catch-up", "takeover", "hand-over", "manual"]
-Outcome = Literal[
-    "won",
-    "running",
-    "finished",
-    "interrupted",
-    "overlap",
-    "superseded",
-    "repeated",
-    "late",
-    "early",
-    "gone",
-    "paused",
-    "rescheduled",
-]
-AbortReason = Literal["stopping", "refused", "unreachable", "timeout", "cancelled"]
-SkipReason = Literal["overlap", "late", "missed", "busy", "superseded", "repeated", "paused"]
-StoreTrouble = Literal["unreachable", "permanent", "malformed", "reset"]
-EventReason = Reason | AbortReason | SkipReason | StoreTrouble | Literal["max_attempts"]
-EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
-MILLISECOND = timedelta(milliseconds=1)
-ERROR_BYTES = 4096
+MAX_ERROR_BYTES = 4096
 """Error texts are cut to this many bytes of UTF-8."""
 _EPOCH = re.compile(r"[0-9]{1,15}-[^\s]{1,80}")
-
-
-def to_ms(instant: datetime) -> int:
-    """The whole milliseconds since 1970-01-01T00:00:00Z at or before an aware datetime."""
-    return (instant - EPOCH) // MILLISECOND
-
-
-def from_ms(ms: int) -> datetime:
-    """The aware UTC datetime of so many milliseconds since the epoch."""
-    return EPOCH + timedelta(milliseconds=ms)
 
 
 class PastAttempt(NamedTuple):
@@ -120,54 +95,7 @@ class Record(NamedTuple):
         )
 
 
-@dataclass(frozen=True, slots=True)
-class Attempt:
-    """One execution of a run. Instants are aware UTC datetimes on the store's clock.
-
-    `outcome` is None while it runs, then `success`, `failed`, `interrupted`, `expired` (the lease ran out and another
-    attempt began) or `handed-over`. For `expired`, `ended_at` is the lease's end.
-    """
-
-    number: int
-    runner: str
-    started_at: datetime
-    ended_at: datetime | None
-    outcome: str | None
-
-
-@dataclass(frozen=True, slots=True)
-class Run:
-    """A run of a job, as the store recorded it. Instants are aware UTC datetimes on the store's clock.
-
-    `attempt`, `token`, `runner`, `fence`, `reason` and `started_at` are the latest attempt's. `lease` is in seconds.
-    `attempts` lists the latest 20 or so ended attempts and the current one, oldest first.
-    An `interrupted` run says in `error` why: `max_attempts` or `superseded`; a `running` one who has cancelled it.
-    Of a run that has ended, `progress` is what its handler told last (done, total, text, when in milliseconds since
-    1970), and `result` what it returned, if that was a small JSON value.
-    """
-
-    job: str
-    slot: datetime
-    status: Status
-    attempt: int
-    handovers: int
-    token: str
-    runner: str
-    fence: int
-    lease: float
-    lease_end: datetime
-    released: bool
-    reason: Reason
-    started_at: datetime
-    ended_at: datetime | None
-    error: str | None
-    checkpoint: Any
-    attempts: tuple[Attempt, ...]
-    progress: Any = None
-    result: Any = None
-
-
-class Notes(TypedDict, total=False):
+class JobMetadata(TypedDict, total=False):
     """What else a store remembers of a job: one JSON object, in which keys of later versions stay as they are."""
 
     ran: list[int]
@@ -185,66 +113,13 @@ class Notes(TypedDict, total=False):
     before the change starts because of it."""
 
 
-@dataclass(frozen=True, slots=True)
-class Skip:
-    """The latest slot of a job that was asked for in vain: why, and how many such slots there were in a row."""
-
-    slot: datetime
-    reason: str
-    count: int
-
-
-@dataclass(frozen=True, slots=True)
-class Setting:
-    """What somebody has set for a job: a pause, or another schedule.
-
-    Attributes:
-        since: when it was set.
-        by: by whom.
-        why: the reason given.
-        until: when the pause ends by itself.
-        schedule: the schedule that holds instead of the programs' own.
-    """
-
-    since: datetime
-    by: str
-    why: str = ""
-    until: datetime | None = None
-    schedule: str | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class JobStatus:
-    """How a job is, as its store knows it; for this no instance has to run.
-
-    Attributes:
-        job: its name.
-        last: the newest run.
-        unfinished: the runs that are `running`, whether their leases are live or not; oldest slot first.
-        counts: how many of the newest 100 runs have each status.
-        skipped: the latest slot that was refused, if one was since the job exists.
-        paused: by whom the job is paused, if it is.
-        rescheduled: who has set another schedule, if one holds.
-        error: why what is stored of the job can't be read; then the rest is empty.
-    """
-
-    job: str
-    last: Run | None = None
-    unfinished: tuple[Run, ...] = ()
-    counts: Mapping[str, int] = field(default_factory=dict)
-    skipped: Skip | None = None
-    error: str | None = None
-    paused: Setting | None = None
-    rescheduled: Setting | None = None
-
-
-class JobMeta(NamedTuple):
+class JobRecord(NamedTuple):
     """What a store remembers of a job beside its runs. Nobody changes its notes: they are replaced."""
 
     fence: int = 0  # the last one handed out
     floor_ms: int | None = None  # the highest slot ever trimmed or purged
     ended: int = 0  # how many ended runs are kept
-    notes: Notes = {}  # noqa: RUF012
+    notes: JobMetadata = {}  # noqa: RUF012
 
 
 class JobState(NamedTuple):
@@ -252,7 +127,7 @@ class JobState(NamedTuple):
 
     job: str
     unfinished: tuple[Record, ...] = ()  # oldest slot first
-    notes: Notes = {}  # noqa: RUF012  nobody changes them
+    notes: JobMetadata = {}  # noqa: RUF012  nobody changes them
     newest: Record | None = None  # without its past attempts, if the store saves work by that
     counts: Mapping[str, int] = {}  # of the newest runs, how many have each status
 
@@ -269,8 +144,8 @@ class JobState(NamedTuple):
             self.counts,
             None if slot_ms is None else Skip(from_ms(slot_ms), reason, count),
             None,
-            Setting(from_ms(paused_ms), paused_by, paused_why, until) if until is None or until_ms > now_ms else None,
-            None if text is None else Setting(from_ms(changed_ms), changed_by, changed_why, None, text),
+            Override(from_ms(paused_ms), paused_by, paused_why, until) if until is None or until_ms > now_ms else None,
+            None if text is None else Override(from_ms(changed_ms), changed_by, changed_why, None, text),
         )
 
 
@@ -313,7 +188,7 @@ def first_attempt(request: ClaimRequest, now_ms: int, fence: int) -> Record:
 
 
 @dataclass(frozen=True, slots=True)
-class ClaimAnswer:
+class ClaimResponse:
     """The store's answer to a claim."""
 
     outcome: Outcome  # README.md beside this file has a table of them
@@ -375,7 +250,7 @@ def epoch_ms(epoch: str) -> int:
     return int(epoch.partition("-")[0])
 
 
-def cut_error(error: str) -> str:
+def truncate_error(error: str) -> str:
     """An error text as stores keep it: no NUL, no lone surrogate, at most ERROR_BYTES bytes of UTF-8."""
-    raw = error[:ERROR_BYTES].replace("\0", "\\x00").encode("utf-8", "backslashreplace")
-    return raw[:ERROR_BYTES].decode("utf-8", "ignore")
+    raw = error[:MAX_ERROR_BYTES].replace("\0", "\\x00").encode("utf-8", "backslashreplace")
+    return raw[:MAX_ERROR_BYTES].decode("utf-8", "ignore")

@@ -51,14 +51,14 @@ class Cancel(NamedTuple):
     error: str
 
 
-class Steer(NamedTuple):
+class UpdateJobMetadata(NamedTuple):
     """Has a store remember these notes of a job, a JSON object, and forget those that are null in it."""
 
     job: str
     notes: str
 
 
-class Post(NamedTuple):
+class PutEntry(NamedTuple):
     """Puts a notice on the namespace's board, for instances and people. Answered by whether it was there before."""
 
     kind: str
@@ -67,40 +67,40 @@ class Post(NamedTuple):
     keep: int = 0  # so many of its kind stay, the newest, and with 0 all; and all that are younger than two minutes
 
 
-class Board(NamedTuple):
+class ListEntries(NamedTuple):
     """Answered by the notices of a kind that were posted since then, oldest first: name, when, text."""
 
     kind: str
     since_ms: int = 0
 
 
-MOST_ACTS, SEEN_MS, ASKED_MS = 100, 30_000, 30_000
+MAX_AUDIT_ENTRIES, PRESENCE_INTERVAL_MS, RUN_REQUEST_TTL_MS = 100, 30_000, 30_000
 """On the board: so many acts of people stay. An instance says so often that it lives, and takes up a request for a run
 for so long."""
 
 
-class States(NamedTuple):
+class GetJobStates(NamedTuple):
     """Answered by a list: for each of these jobs its JobState, or the StoreError that says why it can't be read."""
 
     jobs: tuple[str, ...]
     counted: int = 0  # so many of the newest runs are counted; with 0 the newest isn't told either
 
 
-class Get(NamedTuple):
+class GetRun(NamedTuple):
     """Answered by the record of that run, or None."""
 
     job: str
     slot_ms: int
 
 
-class Runs(NamedTuple):
+class ListRuns(NamedTuple):
     """Answered by the job's records, newest slot first."""
 
     job: str
     limit: int
 
 
-class Jobs(NamedTuple):
+class ListJobs(NamedTuple):
     """Answered by the names of all jobs that ever started a run, sorted, but for those that are forgotten."""
 
 
@@ -118,40 +118,40 @@ class Ping(NamedTuple):
     job: str = ""  # whose place is asked, for a store that has several (see Store.places)
 
 
-class Look(NamedTuple):
+class ScanExpired(NamedTuple):
     """Answered by a Sight. `jobs`: those that have runs under way, for a store that has to be told where to look."""
 
     since_ms: int
     jobs: tuple[str, ...] = ()
 
 
-class Sight(NamedTuple):
+class ExpiredRuns(NamedTuple):
     """What whoever may take runs over has to know of a store."""
 
     now_ms: int
     epoch: str
     running: int  # how many runs there are under way: in all, or of the jobs asked about
-    adrift: tuple[Record, ...]  # those whose leases ran out since the time asked for, or that were released
+    expired: tuple[Record, ...]  # those whose leases ran out since the time asked for, or that were released
     idle: tuple[str, ...] = ()  # of the jobs asked about, those that have no run under way, if the store looked
 
 
-Call = (
+Request = (
     ClaimRequest
     | Heartbeat
     | Finish
     | Release
-    | States
-    | Get
-    | Runs
-    | Jobs
+    | GetJobStates
+    | GetRun
+    | ListRuns
+    | ListJobs
     | Purge
     | Ping
-    | Look
+    | ScanExpired
     | Cancel
-    | Steer
-    | Post
-    | Board
+    | UpdateJobMetadata
+    | PutEntry
+    | ListEntries
 )
-Answer = Any
-READS = frozenset((States, Get, Runs, Jobs, Look, Board))
+Response = Any
+READ_REQUESTS = frozenset((GetJobStates, GetRun, ListRuns, ListJobs, ScanExpired, ListEntries))
 """The calls that write nothing. A Ping may: the first one begins a namespace."""

@@ -11,16 +11,15 @@ from __future__ import annotations
 
 from typing import Any, Literal, NamedTuple, get_args
 
+from leaselib._model.enums import Outcome, SkipReason
 from leaselib._model.records import (
-    ClaimAnswer,
     ClaimRequest,
-    JobMeta,
-    Outcome,
+    ClaimResponse,
+    JobRecord,
     PastAttempt,
     Record,
-    SkipReason,
-    cut_error,
     first_attempt,
+    truncate_error,
 )
 
 LATE_TOLERANCE_MS = 10_000
@@ -39,14 +38,14 @@ LEAST_GAP_MS = 60_000
 """Shorter gaps between what ran are not remembered, which saves frequent jobs a part of each claim."""
 YOUNG_MS = 120_000
 """Notices that are younger stay on the board, however many there are: some instances may not have read them."""
-LOWEST_MS = -62_135_596_800_000
+MIN_TIME_MS = -62_135_596_800_000
 """No slot comes before: the year 1."""
 
 
-class JobView(NamedTuple):
+class ClaimSnapshot(NamedTuple):
     """What a claim has to know of a job; bounded, whatever the length of its history."""
 
-    meta: JobMeta
+    meta: JobRecord
     run: Record | None  # the one that is asked for
     running: tuple[Record, ...]  # every other one whose status is running, but no more than MOST_RUNNING + 1
     newest_ms: int | None  # the highest slot of the job's runs at or before `horizon_ms(now)`
@@ -56,9 +55,9 @@ class JobView(NamedTuple):
 class Decision(NamedTuple):
     """A claim's answer, and what has to be written in the same step."""
 
-    answer: ClaimAnswer
+    answer: ClaimResponse
     puts: tuple[Record, ...]
-    meta: JobMeta | None  # None if it stays as it is
+    meta: JobRecord | None  # None if it stays as it is
     drop: tuple[int, ...]  # trimmed slots
 
 
@@ -72,12 +71,12 @@ def trim_before_ms(request: ClaimRequest, now_ms: int) -> int:
     return now_ms - request.keep_ms - LATE_TOLERANCE_MS - TRIM_MARGIN_MS
 
 
-def trim_limit(request: ClaimRequest, meta: JobMeta) -> int:
+def trim_limit(request: ClaimRequest, meta: JobRecord) -> int:
     """How many runs this claim may trim, if it starts a new run."""
     return max(0, min(TRIM_BATCH, meta.ended - request.history_size))
 
 
-def claim(view: JobView, request: ClaimRequest, now_ms: int, epoch: str) -> Decision:
+def claim(view: ClaimSnapshot, request: ClaimRequest, now_ms: int, epoch: str) -> Decision:
     """Rules 1, 3, 5 and 6: decides a claim, atomically with respect to every other operation on the job."""
     puts = {  # lease ends further away than the lease is long: the store's clock was set back
         run.slot_ms: run._replace(lease_end_ms=now_ms + run.lease_ms)
@@ -98,7 +97,7 @@ def claim(view: JobView, request: ClaimRequest, now_ms: int, epoch: str) -> Deci
             drop = view.trimmable
             meta = _note_start(_note_gone(meta, drop), request, now_ms)
         dead = [other for other in view.running[:MOST_RUNNING] if _dooms(run, other, request, now_ms)]
-        meta = JobMeta(run.fence, meta.floor_ms, meta.ended - len(drop), meta.notes)
+        meta = JobRecord(run.fence, meta.floor_ms, meta.ended - len(drop), meta.notes)
     elif outcome == "interrupted":
         meta = meta._replace(ended=meta.ended + 1)
     elif view.run is None and outcome in get_args(SkipReason):
@@ -113,11 +112,11 @@ def claim(view: JobView, request: ClaimRequest, now_ms: int, epoch: str) -> Deci
     puts |= {written.slot_ms: written for written in doomed}
     wait_ms = request.slot_ms - now_ms if outcome == "early" else 0
     interrupted = [ended.slot_ms for ended in doomed]
-    answer = ClaimAnswer(outcome, request.token, now_ms, epoch, run, wait_ms, tuple(interrupted))
+    answer = ClaimResponse(outcome, request.token, now_ms, epoch, run, wait_ms, tuple(interrupted))
     return Decision(answer, tuple(puts.values()), None if meta is view.meta else meta, drop)
 
 
-def _decide_new(view: JobView, request: ClaimRequest, now_ms: int) -> tuple[Outcome, Record | None]:
+def _decide_new(view: ClaimSnapshot, request: ClaimRequest, now_ms: int) -> tuple[Outcome, Record | None]:
     """What becomes of a claim for a run with no state, and the run in its way. `won`: the first attempt starts."""
     slot_ms, skip, unfinished = request.slot_ms, request.overlap == "skip", view.running[-1] if view.running else None
     if request.takeover_of is not None:
@@ -141,7 +140,7 @@ def _decide_new(view: JobView, request: ClaimRequest, now_ms: int) -> tuple[Outc
     return "won", None  # rule 1
 
 
-def _decide(view: JobView, run: Record, request: ClaimRequest, now_ms: int) -> tuple[Outcome, Record | None]:
+def _decide(view: ClaimSnapshot, run: Record, request: ClaimRequest, now_ms: int) -> tuple[Outcome, Record | None]:
     """The same for a run that is known: it is told as it is from now on. `won` without one: the next attempt starts."""
     if run.status != "running":
         return "finished", run
@@ -169,7 +168,7 @@ def _decide(view: JobView, run: Record, request: ClaimRequest, now_ms: int) -> t
     return "won", None  # rule 3
 
 
-def _start(view: JobView, request: ClaimRequest, now_ms: int) -> Record:
+def _start(view: ClaimSnapshot, request: ClaimRequest, now_ms: int) -> Record:
     """The run with its first or next attempt. The fence grows also after the store has lost the last one."""
     run, fence = view.run, max(view.meta.fence + 1, now_ms)
     if run is None:
@@ -217,7 +216,7 @@ def _live_one(running: tuple[Record, ...], now_ms: int) -> Record | None:
     return max((r for r in running if r.live(now_ms)), key=lambda r: r.slot_ms, default=None)
 
 
-def _newer_started(view: JobView, slot_ms: int, now_ms: int) -> bool:
+def _newer_started(view: ClaimSnapshot, slot_ms: int, now_ms: int) -> bool:
     """Rule 3: whether a newer run of the job, not in the store's future, has started; it may be trimmed by now."""
     if view.newest_ms is not None and view.newest_ms > slot_ms:
         return True
@@ -227,15 +226,15 @@ def _newer_started(view: JobView, slot_ms: int, now_ms: int) -> bool:
 # ---- what is remembered of a job -------------------------------------------------------------------------------------
 
 
-def _ran(meta: JobMeta) -> list[int]:
+def _ran(meta: JobRecord) -> list[int]:
     """The ranges in which all trimmed and purged slots lie. Versions that don't know of them raise the floor alone."""
     ran, floor_ms = meta.notes.get("ran", []), meta.floor_ms
     if floor_ms is not None and (not ran or ran[-1] < floor_ms):
-        return [*(ran[:-1] or [LOWEST_MS]), floor_ms]
+        return [*(ran[:-1] or [MIN_TIME_MS]), floor_ms]
     return ran
 
 
-def _may_have_run(meta: JobMeta, slot_ms: int, now_ms: int) -> bool:
+def _may_have_run(meta: JobRecord, slot_ms: int, now_ms: int) -> bool:
     """Whether a slot without state may have had one: none up to the highest that was trimmed or purged is started.
 
     Unless that one lies in the future, since the store's clock ran ahead and was set back: then the job goes on with
@@ -248,7 +247,7 @@ def _may_have_run(meta: JobMeta, slot_ms: int, now_ms: int) -> bool:
     return in_range or meta.floor_ms <= horizon_ms(now_ms)
 
 
-def _note_gone(meta: JobMeta, slots: tuple[int, ...], purged: bool = False) -> JobMeta:
+def _note_gone(meta: JobRecord, slots: tuple[int, ...], purged: bool = False) -> JobRecord:
     """These runs are trimmed or purged: no late claim may start one of them again.
 
     Of two gaps between what ran the one stays to which the clock may yet come back: that is as long after a gap as the
@@ -258,8 +257,8 @@ def _note_gone(meta: JobMeta, slots: tuple[int, ...], purged: bool = False) -> J
         return meta
     first_ms, last_ms, floor_ms = min(slots), max(slots), meta.floor_ms
     if floor_ms is not None and floor_ms < first_ms and last_ms <= floor_ms + LEAST_GAP_MS:
-        return JobMeta(meta.fence, last_ms, meta.ended, meta.notes)  # which ends the last range
-    ran = _ran(meta) or ([LOWEST_MS, first_ms] if purged else [])
+        return JobRecord(meta.fence, last_ms, meta.ended, meta.notes)  # which ends the last range
+    ran = _ran(meta) or ([MIN_TIME_MS, first_ms] if purged else [])
     for slot_ms in sorted(slots):
         if ran and ran[-1] < slot_ms <= ran[-1] + LEAST_GAP_MS:
             ran = [*ran[:-1], slot_ms]
@@ -271,7 +270,7 @@ def _note_gone(meta: JobMeta, slots: tuple[int, ...], purged: bool = False) -> J
     return meta._replace(floor_ms=ran[-1], notes={**meta.notes, "ran": ran})
 
 
-def _note_start(meta: JobMeta, request: ClaimRequest, now_ms: int) -> JobMeta:
+def _note_start(meta: JobRecord, request: ClaimRequest, now_ms: int) -> JobRecord:
     """A new run starts."""
     notes, slot_ms = meta.notes, request.slot_ms
     if request.local is None and "skipped" not in notes and notes.get("keep", -1) >= request.keep_ms:
@@ -279,20 +278,20 @@ def _note_start(meta: JobMeta, request: ClaimRequest, now_ms: int) -> JobMeta:
     notes = notes.copy()
     if "skipped" in notes and (notes["skipped"][0] == slot_ms or _skipped(meta, now_ms) is None):
         del notes["skipped"]  # another claim of this slot came earlier, or the clock ran ahead
-    latest_ms = notes["local"][0] if "local" in notes else LOWEST_MS
+    latest_ms = notes["local"][0] if "local" in notes else MIN_TIME_MS
     if request.local is not None and (latest_ms < slot_ms or latest_ms > horizon_ms(now_ms)):
         notes["local"] = [slot_ms, request.local]
     notes["keep"] = max(request.keep_ms, notes.get("keep", 0))
     return meta._replace(notes=notes)
 
 
-def _skipped(meta: JobMeta, now_ms: int) -> list[Any] | None:
+def _skipped(meta: JobRecord, now_ms: int) -> list[Any] | None:
     """See Notes. One in the store's future tells nothing: its clock ran ahead, and was set back."""
     last = meta.notes.get("skipped")
     return last if last and last[0] <= horizon_ms(now_ms) else None
 
 
-def _note_skip(view: JobView, request: ClaimRequest, reason: Outcome, now_ms: int) -> JobMeta:
+def _note_skip(view: ClaimSnapshot, request: ClaimRequest, reason: Outcome, now_ms: int) -> JobRecord:
     """A slot won't run, unless another claim of it still wins."""
     meta, last = view.meta, _skipped(view.meta, now_ms)
     if not meta.fence or request.reason == "manual" or (last and request.slot_ms <= last[0]):
@@ -301,13 +300,13 @@ def _note_skip(view: JobView, request: ClaimRequest, reason: Outcome, now_ms: in
     return meta._replace(notes={**meta.notes, "skipped": [request.slot_ms, reason, in_a_row]})
 
 
-def _was_refused(meta: JobMeta, request: ClaimRequest, now_ms: int) -> bool:
+def _was_refused(meta: JobRecord, request: ClaimRequest, now_ms: int) -> bool:
     """Whether the slot to be caught up was asked for in time and refused as an overlap: then it wasn't missed."""
     last = _skipped(meta, now_ms)
     return bool(last and last[1] == "overlap" and request.reason == "catch-up" and request.slot_ms <= last[0])
 
 
-def _repeats(meta: JobMeta, request: ClaimRequest) -> bool:
+def _repeats(meta: JobRecord, request: ClaimRequest) -> bool:
     """Whether the job has run for the slot's local time, at another slot: the time zone data of two instances differ.
 
     Slots and the local times that they stand for have the same order, or one of the two is wrong.
@@ -320,7 +319,7 @@ def _repeats(meta: JobMeta, request: ClaimRequest) -> bool:
     return zone == zone_before and not in_order and bool(request.slot_ms != before_ms)
 
 
-def _held_up(meta: JobMeta, request: ClaimRequest, now_ms: int) -> Outcome | None:
+def _held_up(meta: JobRecord, request: ClaimRequest, now_ms: int) -> Outcome | None:
     """How people hold up a new run, other than one by hand: the job is paused, or its schedule was changed since
     whoever asks heard of it. What was due before a pause or a schedule ended doesn't start afterwards, unless that was
     while the store's clock ran ahead.
@@ -336,7 +335,7 @@ def _held_up(meta: JobMeta, request: ClaimRequest, now_ms: int) -> Outcome | Non
     return None
 
 
-def steer(meta: JobMeta, notes: dict[str, Any]) -> JobMeta:
+def steer(meta: JobRecord, notes: dict[str, Any]) -> JobRecord:
     """The job with these notes; those that are None go."""
     kept = {name: value for name, value in {**meta.notes, **notes}.items() if value is not None}
     return meta._replace(notes=kept)  # type: ignore[arg-type]
@@ -359,7 +358,7 @@ def cancel(run: Record | None, error: str, now_ms: int) -> tuple[bool, Record | 
     """Whether the run was under way, and the record to write: its runner is told, and if it has none it has failed."""
     if run is None or run.status != "running":
         return False, None
-    run = run._replace(error=cut_error(error))
+    run = run._replace(error=truncate_error(error))
     return True, run if run.live(now_ms) else _lay_down(run, now_ms, "")
 
 
@@ -376,7 +375,7 @@ def finish(
         return False, None
     if not holds(run, token):
         return run.status == status, None  # sent again
-    return True, _end(run, status, now_ms, None if error is None else cut_error(error))._replace(checkpoint=words)
+    return True, _end(run, status, now_ms, None if error is None else truncate_error(error))._replace(checkpoint=words)
 
 
 def release(run: Record | None, token: str, checkpoint: str | None, now_ms: int) -> tuple[bool, Record | None]:
@@ -391,7 +390,7 @@ def release(run: Record | None, token: str, checkpoint: str | None, now_ms: int)
     return True, run._replace(released=True, lease_end_ms=now_ms, handovers=run.handovers + 1, checkpoint=checkpoint)
 
 
-def purge(meta: JobMeta, slots: tuple[int, ...], stays: bool, now_ms: int) -> JobMeta | None:
+def purge(meta: JobRecord, slots: tuple[int, ...], stays: bool, now_ms: int) -> JobRecord | None:
     """The job's meta once these runs, all its ended ones among them, were purged. `stays`: it has others.
 
     None if nothing is left to be remembered, as no claim can ask for those runs any more. That isn't known of a job
@@ -401,7 +400,7 @@ def purge(meta: JobMeta, slots: tuple[int, ...], stays: bool, now_ms: int) -> Jo
     return meta if stays or "keep" not in meta.notes or not forgettable(meta, now_ms) else None
 
 
-def forgettable(meta: JobMeta, now_ms: int) -> bool:
+def forgettable(meta: JobRecord, now_ms: int) -> bool:
     """Whether a job without runs is listed no more: no claim is known to come for a slot that ran or was held up."""
     unchanged: list[Any] = [None, 0]
     until_ms, (schedule, changed_ms, *_) = meta.notes.get("paused", [0])[0], meta.notes.get("schedule", unchanged)

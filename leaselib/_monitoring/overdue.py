@@ -22,12 +22,13 @@ from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from leaselib._core.steering import Recurring
-from leaselib._model.records import JobState, from_ms, to_ms
-from leaselib._model.requests import Board, Call, Post
-from leaselib._model.rules import LOWEST_MS
+from leaselib._model.records import JobState
+from leaselib._model.requests import ListEntries, PutEntry, Request
+from leaselib._model.rules import MIN_TIME_MS
 from leaselib._monitoring.overview import DEFAULT_LATE_MS, GRACE_MS, JobView, overview, programs_of, read_schedule
 from leaselib._util import clock
-from leaselib.stores._validation import soundest
+from leaselib._util.clock import from_ms, to_ms
+from leaselib.stores._validation import skip_invalid
 
 if TYPE_CHECKING:
     from leaselib._core import Core
@@ -64,9 +65,9 @@ class Watch(Recurring):
             self.again(now)
         super().tick(now)
 
-    def call(self, core: Core, now: int) -> Call | None:
+    def call(self, core: Core, now: int) -> Request | None:
         turn = (core.contact.clock.store_ms(now) or 0) // self.every_ms
-        return None if core.stopping else Post("watch", str(turn), "-", 1)
+        return None if core.stopping else PutEntry("watch", str(turn), "-", 1)
 
     def answered(self, core: Core, answer: bool, sent: int, now: int) -> None:  # noqa: ARG002
         self.again(now)
@@ -93,7 +94,7 @@ class Program:
         self.last = max(instances, key=lambda instance: instance.seen)
         self.since_ms = min(to_ms(instance.since) for instance in instances)
         self.newest_ms = max(to_ms(instance.since) for instance in instances)
-        self.living_ms = min((to_ms(one.since) for one in instances if one.alive), default=-LOWEST_MS)
+        self.living_ms = min((to_ms(one.since) for one in instances if one.alive), default=-MIN_TIME_MS)
         self.added_ms = min(added.get(to_ms(one.since), to_ms(one.since)) for one in instances)
         self.as_one = replace(self.last, since=from_ms(self.since_ms), alive=self.living > 0)
 
@@ -102,11 +103,11 @@ def find_overdue(store: Store, go_on: Callable[[], bool]) -> Iterator[Overdue]:
     """Those that nobody has told yet. From then on they count as told."""
     spare = len(store._spare)
     try:
-        boards = [Board(kind) for kind in ("instances", "overdue", "searched", "acts")]
-        cards, told, searched, acts = store._ask_all(boards, TIMEOUT_S)
-        added = dict(soundest(lambda card: itemgetter("since", "added")(json.loads(card[2])), cards))
+        boards = [ListEntries(kind) for kind in ("instances", "overdue", "searched", "acts")]
+        cards, told, searched, acts = store.send_requests(boards, TIMEOUT_S)
+        added = dict(skip_invalid(lambda card: itemgetter("since", "added")(json.loads(card[2])), cards))
         programs = [Program(together, added) for together in programs_of(store.instances(timeout=TIMEOUT_S))]
-        slots = soundest(lambda notice: (notice[0].split(" ", 1)[1], int(notice[0].split(" ")[0])), told)
+        slots = skip_invalid(lambda notice: (notice[0].split(" ", 1)[1], int(notice[0].split(" ")[0])), told)
         latest = dict(sorted(slots))  # that was told, by job
         names = sorted({job for program in programs for job in program.jobs})
         now_ms, again = to_ms(store.now(timeout=TIMEOUT_S)), list[str]()
@@ -115,38 +116,38 @@ def find_overdue(store: Store, go_on: Callable[[], bool]) -> Iterator[Overdue]:
         for start in range(0, len(unsure), AT_ONCE):
             if not go_on():
                 return
-            states = store._states(unsure[start : start + AT_ONCE], 1, TIMEOUT_S)
+            states = store.job_states(unsure[start : start + AT_ONCE], 1, TIMEOUT_S)
             again += [job for job, its in states.items() if not isinstance(its, JobState) or "schedule" in its.notes]
             found = _look_at(store, states, programs, latest, now_ms)
-            posts = [Post("overdue", f"{each.slot_ms} {each.job}", "-") for each in found]
-            before = store._ask_all(posts, TIMEOUT_S) if posts and go_on() else [True] * len(posts)
+            posts = [PutEntry("overdue", f"{each.slot_ms} {each.job}", "-") for each in found]
+            before = store.send_requests(posts, TIMEOUT_S) if posts and go_on() else [True] * len(posts)
             yield from (each for each, known in zip(found, before, strict=True) if not known)
         old_ms = now_ms - KEPT_MS
         kept = {f"{latest[job]} {job}" for job in names if job in latest}
-        gone = [Post("overdue", name, "") for name, at_ms, _ in told if at_ms < old_ms and name not in kept]
-        done = [Post("searched", "last", json.dumps([now_ms, again]))] if go_on() else []
+        gone = [PutEntry("overdue", name, "") for name, at_ms, _ in told if at_ms < old_ms and name not in kept]
+        done = [PutEntry("searched", "last", json.dumps([now_ms, again]))] if go_on() else []
         posts = [*gone, *_left_behind(store, old_ms), *done]
         for start in range(0, len(posts), AT_ONCE):
-            store._ask_all(posts[start : start + AT_ONCE], TIMEOUT_S)
+            store.send_requests(posts[start : start + AT_ONCE], TIMEOUT_S)
     finally:
         with contextlib.suppress(IndexError):  # an instance keeps no connection for this
             while len(store._spare) > spare:
                 store._spare.pop().close()
 
 
-def _left_behind(store: Store, old_ms: int) -> list[Post]:
+def _left_behind(store: Store, old_ms: int) -> list[PutEntry]:
     """What removes the progress of ended runs, whose runners died or lost them before they could."""
-    old = {name for name, at_ms, _ in store._ask(Board("progress"), TIMEOUT_S) if at_ms < old_ms}
-    for job, state in store._states({name.partition(" ")[2] for name in old}, 0, TIMEOUT_S).items():
+    old = {name for name, at_ms, _ in store.send_request(ListEntries("progress"), TIMEOUT_S) if at_ms < old_ms}
+    for job, state in store.job_states({name.partition(" ")[2] for name in old}, 0, TIMEOUT_S).items():
         if isinstance(state, JobState):
             old -= {f"{run.slot_ms} {job}" for run in state.unfinished}
-    return [Post("progress", name, "") for name in sorted(old)]
+    return [PutEntry("progress", name, "") for name in sorted(old)]
 
 
 @lru_cache(maxsize=1_000)
 def _over_ms(text: str, at_ms: int) -> int:
     schedule = read_schedule(text)
-    return (schedule and schedule.latest_ms(at_ms)) or LOWEST_MS
+    return (schedule and schedule.latest_ms(at_ms)) or MIN_TIME_MS
 
 
 def _due_ms(card: Mapping[str, Any], now_ms: int) -> int:
@@ -183,8 +184,8 @@ def _look_at(
     found = []
     for view in views:
         having = [program for program in programs if view.name in program.jobs]
-        slot_ms = LOWEST_MS if view.overdue is None else to_ms(view.overdue)
-        told_ms = latest.get(view.name, LOWEST_MS)
+        slot_ms = MIN_TIME_MS if view.overdue is None else to_ms(view.overdue)
+        told_ms = latest.get(view.name, MIN_TIME_MS)
         if slot_ms > told_ms and slot_ms >= _known_ms(view, having):
             why = _why(slot_ms, having, programs, told_ms)
             found += [] if why is None else [Overdue(view.name, slot_ms, why)]
@@ -194,7 +195,7 @@ def _look_at(
 def _known_ms(view: JobView, having: list[Program]) -> int:
     """Since when instances have the job with this schedule. If it never ran, it may have come later than they."""
     same = [program for program in having if program.jobs[view.name]["schedule"] == view.schedule]
-    return min((each.added_ms if view.last is None else each.since_ms for each in same), default=LOWEST_MS)
+    return min((each.added_ms if view.last is None else each.since_ms for each in same), default=MIN_TIME_MS)
 
 
 def _why(slot_ms: int, having: list[Program], programs: list[Program], told_ms: int) -> str | None:

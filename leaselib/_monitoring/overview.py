@@ -14,16 +14,18 @@ from datetime import datetime, timedelta
 from itertools import takewhile
 from typing import Any, NamedTuple
 
-from leaselib._model.records import JobState, JobStatus, Notes, Run, Setting, Skip, from_ms, to_ms
-from leaselib._model.requests import Board, Runs
+from leaselib._model.records import JobMetadata, JobState
+from leaselib._model.requests import ListEntries, ListRuns
+from leaselib._model.views import JobStatus, Override, Run, Skip
 from leaselib._util import clock
+from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.formatting import SECOND
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Schedule, schedule_of
 from leaselib.stores import Store
 from leaselib.stores._admin import Instance
 from leaselib.stores._base import COUNTED
-from leaselib.stores._validation import soundest
+from leaselib.stores._validation import skip_invalid
 
 GRACE_MS = 15_000
 """A slot is overdue once nothing has become of it for so long, and for as long as its claim may be late."""
@@ -76,8 +78,8 @@ class JobView:
     progress: dict[datetime, Progress]  # of the unfinished runs that tell, by slot
     counts: dict[str, int]
     skipped: Skip | None
-    paused: Setting | None
-    rescheduled: Setting | None
+    paused: Override | None
+    rescheduled: Override | None
     error: str | None
     steered_ms: int  # when its last pause ends or ended, or a schedule was set or taken back; 0 if never
 
@@ -125,9 +127,9 @@ def overview(
     instances = store.instances(timeout=timeout) if instances is None else instances
     names = job_names(store, instances, timeout=timeout) if names is None else names
     now = now or store.now(timeout=timeout)
-    (told,) = store._ask_all([Board("progress")], timeout) if names else ([],)
+    (told,) = store.send_requests([ListEntries("progress")], timeout) if names else ([],)
     progress, programs = {name: (at_ms, text) for name, at_ms, text in told}, programs_of(instances)
-    states = store._states(names, COUNTED, timeout)
+    states = store.job_states(names, COUNTED, timeout)
     read_ms = to_ms(store.now(timeout=timeout)) if states else 0  # a pause may have ended since `now`
     return [
         _view(state.to_status(read_ms), state.notes, programs, progress, now)
@@ -138,7 +140,11 @@ def overview(
 
 
 def _view(
-    status: JobStatus, notes: Notes, programs: list[list[Instance]], progress: dict[str, tuple[int, str]], now: datetime
+    status: JobStatus,
+    notes: JobMetadata,
+    programs: list[list[Instance]],
+    progress: dict[str, tuple[int, str]],
+    now: datetime,
 ) -> JobView:
     versions = _versions(status.job, programs)
     steered_ms = max(notes.get("paused", [0])[0] or 0, notes.get("schedule", [0, 0])[1])
@@ -151,7 +157,7 @@ def _view(
             next_slot = None if next_ms is None else from_ms(next_ms)
         if versions and not status.paused:
             overdue, since = _overdue(status, steered_ms, schedule, versions, now)
-    told = soundest(lambda run: (run.slot, _progress(run, progress, now)), status.unfinished)
+    told = skip_invalid(lambda run: (run.slot, _progress(run, progress, now)), status.unfinished)
     return JobView(
         status.job,
         text,
@@ -244,7 +250,7 @@ def _progress(run: Run, told: dict[str, tuple[int, str]], now: datetime) -> Prog
 def recent(store: Store, names: list[str], limit: int, *, timeout: float = 10.0) -> dict[str, tuple[Run, ...]]:
     """The newest runs of each of these jobs, newest slot first, in one trip. Of a job at fault there are none."""
     found: dict[str, tuple[Run, ...]] = {}
-    for name, answer in zip(names, store._ask_each([Runs(name, limit) for name in names], timeout), strict=True):
+    for name, answer in zip(names, store.send_batch([ListRuns(name, limit) for name in names], timeout), strict=True):
         if isinstance(answer, StoreError) and answer.job is None:
             raise answer
         found[name] = () if isinstance(answer, StoreError) else tuple(record.to_run() for record in answer)

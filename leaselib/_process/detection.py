@@ -13,7 +13,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
-from leaselib._util.validation import plain
+from leaselib._util.validation import clean_text
 
 HOLD_S = 1.0
 """Where it can't be told yet, a scheduler waits so long before it begins: by then it can."""
@@ -31,7 +31,7 @@ _DJANGO_LOADS = {("django.apps.registry", "populate"), ("django.core.checks.regi
 
 def why_not() -> str | None:
     """Why no jobs are to run in this process, if that is so."""
-    if plain(os.environ.get("LEASELIB_DISABLED", "")).lower() not in ("", "0", "false", "no", "off"):
+    if clean_text(os.environ.get("LEASELIB_DISABLED", "")).lower() not in ("", "0", "false", "no", "off"):
         return "LEASELIB_DISABLED is set"
     if is_helper() and not _is_asked_to():
         return "it works for a pool; where the work itself calls start(), they do"

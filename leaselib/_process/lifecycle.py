@@ -138,14 +138,14 @@ class Leaving:
             os.kill(os.getpid(), signal.SIGTERM)
             # Python hears one that comes just when the main thread begins to wait only after that wait.
             while isinstance(signal.getsignal(signal.SIGTERM), Heard):
-                clock.pause(LOOK_S)
+                clock.sleep(LOOK_S)
                 os.kill(os.getpid(), signal.SIGTERM)
             self._pid = 0  # a later handler had passed the first one on: how the process ends is up to that
 
     def _wait(self) -> None:
         """The main thread has ended before: the process ends by the signal all the same."""
         while self._pid == os.getpid():
-            clock.pause(LOOK_S)
+            clock.sleep(LOOK_S)
 
 
 def _nobody_handles(number: signal.Signals) -> bool:

@@ -30,15 +30,17 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from leaselib._core import Ask, Attempt, Contact, Core, Crew, Job, Lane, Want
-from leaselib._model.checkpoints import result_text
-from leaselib._model.records import ClaimAnswer, EventReason, Record, from_ms
-from leaselib._model.requests import Call
+from leaselib._model.checkpoints import encode_result
+from leaselib._model.enums import EventReason
+from leaselib._model.records import ClaimResponse, Record
+from leaselib._model.requests import Request
 from leaselib._monitoring.overdue import GIVE_UP_MS, Watch, find_overdue
 from leaselib._process import lifecycle
 from leaselib._runtime.executor import Execution, Trace, describe, exit_status, let_go, tidy_django, trace_of
 from leaselib._runtime.health import Health
 from leaselib._runtime.pings import Pings
 from leaselib._util import clock, randomness
+from leaselib._util.clock import from_ms
 from leaselib._util.threads import Bell, spawn
 from leaselib.context import RunContext
 from leaselib.errors import ConfigurationError, StoreError
@@ -113,7 +115,7 @@ class Engine:
         core = Core(self.runner, self.crew, self, randomness.SYSTEM, place)
         core.bell = Bell()
         for lane in (core.contact.runs, core.contact.beats):
-            lane.line = self.store.line()
+            lane.line = self.store.open_connection()
         if core is self.crew.cores[0]:
             core.steering.append(Watch(core, self._watch))
         try:
@@ -175,12 +177,12 @@ class Engine:
 
     # ---- lanes -------------------------------------------------------------------------------------------------------
 
-    def _travel(self, core: Core, lane: Lane, sent: list[tuple[Ask, Call]], worker: Worker | None = None) -> None:
+    def _travel(self, core: Core, lane: Lane, sent: list[tuple[Ask, Request]], worker: Worker | None = None) -> None:
         """Carries that to the store, and hands the answers to the core."""
         sent_ms = boot_ms()
         try:
-            answers = list(lane.line.trip([call for _, call in sent], lane.timeout_ms / 1000))
-            claims = (pair for pair in zip(sent, answers, strict=True) if type(pair[1]) is ClaimAnswer)
+            answers = list(lane.line.execute([call for _, call in sent], lane.timeout_ms / 1000))
+            claims = (pair for pair in zip(sent, answers, strict=True) if type(pair[1]) is ClaimResponse)
             if any(answer.token != call.token for (_, call), answer in claims):  # type: ignore[union-attr]
                 lane.line.close()  # what else comes over it is no answer to what is asked next, either
                 error = StoreError("the store answered another claim than the one that was sent", transient=True)
@@ -242,7 +244,7 @@ class Engine:
                 if sent:
                     self._travel(core, lane, sent)
                 elif wake_ms > now:
-                    core.bell.wait(clock.SYSTEM.left_s(wake_ms))
+                    core.bell.wait(clock.SYSTEM.seconds_until(wake_ms))
             except Exception:  # noqa: BLE001  a fault of leaselib's own costs what was on its way, and never the lane
                 self.internal_error("the scheduler thread")
         for each in (lane, core.contact.beats):
@@ -295,7 +297,7 @@ class Engine:
         self.internal_errors += 1
         if os.getpid() == self.pid:
             _log.exception("internal error in %s; it goes on", where)
-            clock.pause(ERROR_PAUSE_S)
+            clock.sleep(ERROR_PAUSE_S)
 
     # ---- workers -----------------------------------------------------------------------------------------------------
 
@@ -373,7 +375,7 @@ class Engine:
             tidy_django()
             context = RunContext(Execution(self, attempt))
             with nullcontext() if around is None else around(context):
-                attempt.result = result_text(attempt.job.func(context))
+                attempt.result = encode_result(attempt.job.func(context))
         except BaseException as error:  # noqa: BLE001  SystemExit and KeyboardInterrupt are failures like any other
             error_text, trace, status = describe(error), trace_of(error), exit_status(error)
             let_go(error)

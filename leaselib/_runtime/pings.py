@@ -147,7 +147,7 @@ class Host:
         with self._changed:
             hurry = self._changed.wait_for(lambda: self._closing, seconds)
         if hurry:
-            clock.pause(HURRY_S)
+            clock.sleep(HURRY_S)
 
 
 def _ask(url: str) -> tuple[str | None, bool]:

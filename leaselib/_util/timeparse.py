@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from datetime import datetime, time, timedelta, timezone
 
-from leaselib._config.options import LONGEST_MS
+from leaselib._util.validation import MAX_DURATION_MS
 from leaselib.errors import ConfigurationError
 
 _PART = r"(\d+(?:\.\d+)?) ?([a-z]+) ?"
@@ -13,7 +13,7 @@ _UNITS = {"seconds": 1, "minutes": 60, "hours": 3600, "days": 86_400, "weeks": 6
 """Each may be cut short: `s`, `min`. `m` are minutes, and `ms` is no plural of that."""
 
 
-def duration(text: str) -> timedelta | None:
+def parse_duration(text: str) -> timedelta | None:
     """How long `2h`, `5 min` and `1h30min` are; None if it is no duration."""
     typed = text.strip().lower()
     if not re.fullmatch(f"(?:{_PART})+", typed):
@@ -25,10 +25,10 @@ def duration(text: str) -> timedelta | None:
         if unit is None:
             return None
         seconds += float(number) * _UNITS[unit]
-    return timedelta(seconds=seconds) if 0 < seconds * 1000 <= LONGEST_MS else None
+    return timedelta(seconds=seconds) if 0 < seconds * 1000 <= MAX_DURATION_MS else None
 
 
-def later(text: str, now: datetime) -> datetime:
+def parse_time(text: str, now: datetime) -> datetime:
     """The time that is meant: so long from now, the next time that clocks show it, or with a date that one.
 
     It is this machine's local time, unless a zone stands behind it: `18:00Z`, `18:00+01:00`.
@@ -36,7 +36,7 @@ def later(text: str, now: datetime) -> datetime:
     Raises:
         ConfigurationError: it can't be read; says what to write.
     """
-    long = duration(text)
+    long = parse_duration(text)
     typed = re.sub(r"(?<!\d)(\d:)", r"0\1", text.strip()).replace("Z", "+00:00")
     try:
         if long is not None:

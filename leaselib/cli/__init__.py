@@ -21,7 +21,7 @@ import leaselib
 from leaselib.cli import _check, _dashboard, _demo, _instances, _purge, _runs, _schema, _status, _steer
 from leaselib.cli._text import complain, say_json
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.stores._urls import mask
+from leaselib.stores._urls import mask_url
 
 __all__ = ["main"]
 
@@ -155,7 +155,7 @@ def _parse(argv: Sequence[str]) -> argparse.Namespace:
 def _masked(message: str, argv: Sequence[str]) -> str:
     """The message without the passwords of what was typed, wherever in the command line that was."""
     for text in sorted((text for text in argv if "://" in text), key=len, reverse=True):
-        message = message.replace(text, mask(text)).replace(repr(text)[1:-1], mask(text))
+        message = message.replace(text, mask_url(text)).replace(repr(text)[1:-1], mask_url(text))
     return message
 
 

@@ -29,9 +29,9 @@ from leaselib.cli._store import opened
 from leaselib.cli._text import say_json, table
 from leaselib.errors import StoreError
 from leaselib.stores import Store
-from leaselib.stores._base import UnusedError
+from leaselib.stores._connection import NotInitializedError
 from leaselib.stores._finding import WORST_FIRST, Finding, fine, note, trouble
-from leaselib.stores._urls import mask
+from leaselib.stores._urls import mask_url
 
 MOST_WRITES = 20
 LONG_ENOUGH_S = 2.0
@@ -48,7 +48,7 @@ def run(args: argparse.Namespace) -> int:
     counts = Counter[str](finding.level for finding in findings)
     if args.json:
         told = [{"level": f.level, "what": f.what, "found": f.found, "advice": f.advice or None} for f in findings]
-        where = {"store": mask(args.url), "namespace": store.namespace}
+        where = {"store": mask_url(args.url), "namespace": store.namespace}
         say_json({**where, "troubles": counts["trouble"], "findings": told})
     else:
         rows = [{"STATE": finding.level, "WHAT": finding.what, "FOUND": finding.found} for finding in findings]
@@ -74,7 +74,7 @@ def _tried(store: Store, timeout: float) -> list[Finding]:
             store.probe(timeout=timeout)
             took_s.append((_clock.SYSTEM.boot_ns() - before_ns) / 1e9)
         return [judge_writes(took_s), clock]
-    except UnusedError as error:
+    except NotInitializedError as error:
         return [note("writes", "nobody has used this store yet", str(error))]
     except StoreError as error:
         return [trouble("writes", "one failed, so no job can start", f"{str(error).rstrip('.')}.")]

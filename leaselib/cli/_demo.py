@@ -31,10 +31,12 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from leaselib import RunContext, Scheduler, SQLiteStore
-from leaselib._model.records import Run, from_ms, to_ms
+from leaselib._model.views import Run
+from leaselib._monitoring.display import format_state
 from leaselib._monitoring.overview import Progress
 from leaselib._util import clock
-from leaselib._util.formatting import SECOND, state_words
+from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.formatting import SECOND
 from leaselib.cli._status import run_changes
 from leaselib.cli._store import progress_words
 from leaselib.cli._text import GREEN, RED, drawing, say, say_json, table
@@ -175,7 +177,7 @@ def _play(*, plain: bool) -> tuple[Evidence, float]:
     ):
         tell(f"started: {', '.join(f'{runner} (pid {child.pid})' for runner, child in children.items())}", GREEN)
         while seconds() < LIMIT_S and any(child.poll() is None for child in children.values()):
-            clock.pause(0.1)
+            clock.sleep(0.1)
             before, then = it.report, now
             it.ticks, it.report, now = store.runs("tick"), store.get("report", due), store.now()
             it.log = (folder / "log").read_text("utf-8", "replace").splitlines()
@@ -213,7 +215,7 @@ def _picture(it: Evidence, now: datetime) -> list[str]:
     if it.report is not None:
         bar = progress_words(Progress(it.steps, STEPS, "", now))
         doing = dict.fromkeys(RUNNERS, "backup of report") | {it.report.runner: f"attempt {it.report.attempt}  {bar}"}
-        doing, lease = doing | dict.fromkeys(gone, ""), state_words(it.report, now)
+        doing, lease = doing | dict.fromkeys(gone, ""), format_state(it.report, now)
     rows = [
         {"INSTANCE": runner, "STATE": gone.get(runner, "up"), "TICKS": str(ticks[runner]), "DOES": doing[runner]}
         for runner in RUNNERS

@@ -11,7 +11,7 @@ from __future__ import annotations
 import argparse
 
 from leaselib._monitoring.overview import job_names
-from leaselib._util.formatting import SECOND, duration_words, instant_words
+from leaselib._util.formatting import SECOND, format_duration, format_time
 from leaselib.cli._store import chosen, instance_json, opened
 from leaselib.cli._text import say_json, table
 
@@ -37,8 +37,8 @@ def run(args: argparse.Namespace) -> int:
             "VERSION": instance.version,
             "WORKERS": str(instance.workers),
             "JOBS": str(len(instance.jobs)),
-            "SINCE": instant_words(instance.since, now),
-            "SEEN": duration_words((now - instance.seen) / SECOND),
+            "SINCE": format_time(instance.since, now),
+            "SEEN": format_duration((now - instance.seen) / SECOND),
         }
         for instance in shown
     ]

@@ -16,7 +16,7 @@ from __future__ import annotations
 import argparse
 import sys
 
-from leaselib._util.formatting import lease_of
+from leaselib._monitoring.display import lease_state
 from leaselib.cli._store import job_of, opened
 from leaselib.cli._text import complain, say, say_json
 from leaselib.stores import _admin
@@ -27,7 +27,7 @@ def run(args: argparse.Namespace) -> int:
         unfinished = job_of(store, args).unfinished
         if unfinished and args.force and not args.yes and sys.stdin.isatty():
             now = store.now(timeout=args.timeout)
-            live = sum(lease_of(run, now)[0] == "live" for run in unfinished)
+            live = sum(lease_state(run, now)[0] == "live" for run in unfinished)
             question = f"unfinished runs: {len(unfinished)}, {live} with a live lease. Remove them as well? [y/N] "
             print(question, end="", file=sys.stderr, flush=True)
             if sys.stdin.readline().strip().lower() not in ("y", "yes"):

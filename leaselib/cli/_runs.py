@@ -15,8 +15,9 @@ import json
 from collections.abc import Iterator
 from datetime import datetime
 
-from leaselib._model.records import Run
-from leaselib._util.formatting import instant_words, skip_words, state_words, took_words
+from leaselib._model.views import Run
+from leaselib._monitoring.display import format_run_duration, format_skip, format_state
+from leaselib._util.formatting import format_time
 from leaselib.cli._store import job_of, last_words, opened, run_json, run_row
 from leaselib.cli._text import say, say_json, table
 
@@ -36,14 +37,14 @@ def run(args: argparse.Namespace) -> int:
         details = (_details(run, now) for run in runs if args.attempts)
         print(*table(titles, [run_row(run, now) for run in runs], details), sep="\n")
     if skipped is not None:
-        say(skip_words(skipped, now))
+        say(format_skip(skipped, now))
     return 0
 
 
 def _details(run: Run, now: datetime) -> Iterator[str]:
     for attempt in run.attempts:
-        state = f"{attempt.outcome} after {took_words(attempt)}" if attempt.outcome else state_words(run, now)
-        yield f"attempt {attempt.number}: {state}, started {instant_words(attempt.started_at, now)} on {attempt.runner}"
+        state = f"{attempt.outcome} after {format_run_duration(attempt)}" if attempt.outcome else format_state(run, now)
+        yield f"attempt {attempt.number}: {state}, started {format_time(attempt.started_at, now)} on {attempt.runner}"
     if run.checkpoint is not None:
         yield f"checkpoint: {json.dumps(run.checkpoint, ensure_ascii=False)}"
     yield from last_words(run)

@@ -25,16 +25,20 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import Any, NamedTuple, get_args
 
-from leaselib._model.records import Run, Status, epoch_ms, from_ms
+from leaselib._model.enums import Status
+from leaselib._model.records import epoch_ms
+from leaselib._model.views import Run
+from leaselib._monitoring.display import format_run_duration, lease_state
 from leaselib._monitoring.overview import Clock, JobView, Progress, clock_of, job_names, overview
 from leaselib._util import clock as _clock
-from leaselib._util.formatting import instant_words, lease_of, took_words
+from leaselib._util.clock import from_ms
+from leaselib._util.formatting import format_time
 from leaselib.cli._store import chosen, instance_json, notes, on_words, opened, progress_words, run_json, run_row
 from leaselib.cli._text import RED, Draw, complain, drawing, fields, fitting, paint, say, say_json, table, wrapped
 from leaselib.errors import StoreError
 from leaselib.stores import Store
 from leaselib.stores._admin import Instance
-from leaselib.stores._urls import mask
+from leaselib.stores._urls import mask_url
 
 
 class State(NamedTuple):
@@ -88,12 +92,12 @@ def look(store: Store, timeout: float, text: str | None = None) -> State:
 
 def looks(store: Store, args: argparse.Namespace, times: int = 1, draw: Draw | None = None) -> int:
     """Shows what the store holds, then what changed; for programs all of it each time. Returns the last exit code."""
-    where = {"store": mask(args.url), "namespace": store.namespace}
+    where = {"store": mask_url(args.url), "namespace": store.namespace}
     before: State | None = None
     trouble = ""
     for number in range(times):
         if number > 0:
-            _clock.pause(args.interval)
+            _clock.sleep(args.interval)
         try:
             state = look(store, args.timeout, args.jobs)
             news = list(changes(store, before, state, args.timeout)) if before and not args.json else []
@@ -105,7 +109,7 @@ def looks(store: Store, args: argparse.Namespace, times: int = 1, draw: Draw | N
             trouble = str(error)
             continue
         for text in [*["the store answers again"] * bool(trouble and not args.json), *news]:
-            say(f"{instant_words(state.clock.now, state.clock.now)}  {text}")
+            say(f"{format_time(state.clock.now, state.clock.now)}  {text}")
         if args.json:
             say_json({**where, **_figures(state, tokens=args.tokens)})
         elif draw is not None:
@@ -148,7 +152,7 @@ def _lines(where: dict[str, str], state: State, *, tokens: bool) -> list[str]:
     clock, jobs, instances = state
     now, epoch = clock.now, clock.epoch
     alive = sum(instance.alive for instance in instances)
-    began = f"since {instant_words(from_ms(epoch_ms(epoch)), now)}" if epoch else "nobody has used this namespace yet"
+    began = f"since {format_time(from_ms(epoch_ms(epoch)), now)}" if epoch else "nobody has used this namespace yet"
     head = (
         f"store  {where['store']}  namespace {where['namespace']}",
         f"clock  {now:%Y-%m-%d %H:%M:%SZ}, {clock}",
@@ -166,7 +170,7 @@ def _lines(where: dict[str, str], state: State, *, tokens: bool) -> list[str]:
         own = own or [{"JOB": job.name, "STATE": "unreadable" if job.error else "no runs"}]
         counts = {**job.counts, "open": len(job.unfinished)}
         own[0] |= {
-            "NEXT": instant_words(job.next, now) if job.next else "paused" if job.paused else "-",
+            "NEXT": format_time(job.next, now) if job.next else "paused" if job.paused else "-",
             "RUNS": ", ".join(f"{counts[name]} {word}" for name, word in COUNTS.items() if counts.get(name)) or "-",
             "ON": on_words(job),
             "SCHEDULE": job.schedule or "-",
@@ -208,7 +212,7 @@ def changes(store: Store, before: State, after: State, timeout: float) -> Iterat
         olds = _shown(old)
         for slot, run in sorted({**_passed(store, old, job, timeout), **_shown(job)}.items()):
             for text in run_changes(olds.get(slot), run, then, now):
-                yield f"{job.name}  slot {instant_words(slot, now)}  {text}"
+                yield f"{job.name}  slot {format_time(slot, now)}  {text}"
         yield from (f"{job.name}  {text}" for text in _news(notes(old, now) if old else {}, notes(job, now)))
 
 
@@ -250,8 +254,8 @@ def run_changes(old: Run | None, new: Run, then: datetime, now: datetime) -> Ite
 
 def _last_of(run: Run, now: datetime) -> str:
     """What happened to the latest attempt since it started; nothing while it is well."""
-    lease = lease_of(run, now)[0]
+    lease = lease_state(run, now)[0]
     if lease is None:
-        return f"{run.status} after {took_words(run)} on {run.runner}{f': {run.error}' if run.error else ''}"
+        return f"{run.status} after {format_run_duration(run)} on {run.runner}{f': {run.error}' if run.error else ''}"
     words = {"released": "released by {}, which is stopping", "expired": "the lease of {} ran out"}
     return words.get(lease, "").format(run.runner)

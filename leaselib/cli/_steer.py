@@ -11,17 +11,17 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import Any
 
-from leaselib._model.records import Run
+from leaselib._model.views import Run
 from leaselib._util import clock
-from leaselib._util.formatting import instant_words, iso
-from leaselib._util.timeparse import duration, later
+from leaselib._util.formatting import format_iso, format_time
+from leaselib._util.timeparse import parse_duration, parse_time
 from leaselib.cli._status import run_changes
 from leaselib.cli._store import job_of, last_words, opened, run_json
 from leaselib.cli._text import say, say_json, table
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Cron, Every, Schedule
 from leaselib.stores import Store
-from leaselib.stores._admin import Act
+from leaselib.stores._admin import AuditEntry
 
 LOOK_S = 0.5
 """So often a run is looked at until it ends."""
@@ -51,12 +51,12 @@ def pause(args: argparse.Namespace) -> int:
     """
     with _store(args) as store:
         now = store.now(timeout=args.timeout)
-        until = None if args.until is None else later(args.until, now)
+        until = None if args.until is None else parse_time(args.until, now)
         jobs = store.pause(args.job, until=until, **_by(args))
     if args.json:
         say_json({"paused": jobs, "until": until})
         return 0
-    end = f" until {until.astimezone():%Y-%m-%d %H:%M:%S %Z} ({instant_words(until, now)})" if until else ""
+    end = f" until {until.astimezone():%Y-%m-%d %H:%M:%S %Z} ({format_time(until, now)})" if until else ""
     for job in jobs:
         say(f"paused {job}{end}")
     if not jobs:
@@ -108,10 +108,10 @@ def _followed(store: Store, found: Run, args: argparse.Namespace) -> Run:
         now = store.now(timeout=args.timeout)
         for text in (*run_changes(before, found, then, now), *last_words(found)):
             if not args.json:
-                say(f"{instant_words(now, now)}  {text}")
+                say(f"{format_time(now, now)}  {text}")
         if found.status != "running" or args.detach:
             return found
-        clock.pause(LOOK_S)
+        clock.sleep(LOOK_S)
         before, then = found, now
         look = store.get(found.job, found.slot, timeout=args.timeout)
         if look is None:
@@ -136,7 +136,7 @@ def cancel(args: argparse.Namespace) -> int:
         say_json({"cancelled": [run_json(run, now, tokens=False) for run in runs]})
         return 0
     for run in runs:
-        say(f"cancelled {run.job}, slot {instant_words(run.slot, now)}, on {run.runner}")
+        say(f"cancelled {run.job}, slot {format_time(run.slot, now)}, on {run.runner}")
     if not runs:
         say(f"no run of {args.job} is under way")
     return 0
@@ -146,9 +146,9 @@ def _slot(store: Store, args: argparse.Namespace, now: datetime) -> datetime:
     """The slot that is meant, of the runs under way: as tables, JSON or Python show it."""
     slots = [run.slot for run in store.unfinished([args.job], timeout=args.timeout)]
     for slot in slots:
-        if args.slot in (instant_words(slot, now), iso(slot), str(slot)):
+        if args.slot in (format_time(slot, now), format_iso(slot), str(slot)):
             return slot
-    there_are = ", ".join(instant_words(slot, now) for slot in slots) or "none"
+    there_are = ", ".join(format_time(slot, now) for slot in slots) or "none"
     raise StoreError(f"no run of slot {args.slot!r:.100} is under way; write one of those that are: {there_are:.500}")
 
 
@@ -170,7 +170,7 @@ def reschedule(args: argparse.Namespace) -> int:
     elif schedule is None or next_slot is None:
         say(f"{args.job} is due as its programs say")
     else:
-        say(f"{args.job} is now due {schedule.describe()}, next at {instant_words(next_slot, now)}")
+        say(f"{args.job} is now due {schedule.describe()}, next at {format_time(next_slot, now)}")
     return 0
 
 
@@ -181,7 +181,7 @@ def _schedule(args: argparse.Namespace) -> Schedule | None:
         return Cron(args.cron, args.tz or "UTC")
     if args.back:
         return None
-    if (interval := duration(args.every)) is None:
+    if (interval := parse_duration(args.every)) is None:
         raise ConfigurationError(f"--every {args.every!r:.100} is no interval: write one such as 30s, 5min or 1h30min")
     return Every(interval)
 
@@ -201,15 +201,15 @@ def log(args: argparse.Namespace) -> int:
         print("nobody has done anything to the jobs yet")
     else:
         rows = [
-            {"AT": instant_words(act.at, now), "BY": act.by, "JOB": act.job, "DID": _did(act, now), "WHY": act.why}
+            {"AT": format_time(act.at, now), "BY": act.by, "JOB": act.job, "DID": _did(act, now), "WHY": act.why}
             for act in acts
         ]
         print(*table("AT BY JOB DID WHY", rows), sep="\n")
     return 0
 
 
-def _did(act: Act, now: datetime) -> str:
+def _did(act: AuditEntry, now: datetime) -> str:
     if act.verb == "reschedule":
         return f"reschedule: {act.schedule or 'as its programs say'}"
-    about = f" until {instant_words(act.until, now)}" if act.until else ""
-    return act.verb + about + (f" slot {instant_words(act.slot, now)}" if act.slot and act.verb == "cancel" else "")
+    about = f" until {format_time(act.until, now)}" if act.until else ""
+    return act.verb + about + (f" slot {format_time(act.slot, now)}" if act.slot and act.verb == "cancel" else "")

@@ -9,23 +9,17 @@ from collections.abc import Collection, Iterator
 from datetime import datetime
 from typing import Any
 
-from leaselib._model.records import JobStatus, Run, Setting, to_ms
+from leaselib._model.views import JobStatus, Override, Run
+from leaselib._monitoring.display import format_run_duration, format_skip, format_state, lease_state
 from leaselib._monitoring.overview import JobView, Progress, Version, job_names
-from leaselib._util.formatting import (
-    SECOND,
-    duration_words,
-    instant_words,
-    lease_of,
-    skip_words,
-    state_words,
-    took_words,
-)
-from leaselib._util.validation import known
+from leaselib._util.clock import to_ms
+from leaselib._util.formatting import SECOND, format_duration, format_time
+from leaselib._util.validation import suggest_name
 from leaselib.cli._text import fields
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import MemoryStore, SQLiteStore, Store, open_store
 from leaselib.stores._admin import Instance
-from leaselib.stores._base import UnusedError
+from leaselib.stores._connection import NotInitializedError
 
 BAR = 20
 """So many characters long is a run's progress."""
@@ -43,7 +37,9 @@ def opened(args: argparse.Namespace) -> Iterator[Store]:
             try:
                 store.ping(timeout=args.timeout)
             except StoreError as error:
-                if isinstance(error, UnusedError):  # any other is met by the command, which tells of it in its own way
+                if isinstance(
+                    error, NotInitializedError
+                ):  # any other is met by the command, which tells of it in its own way
                     raise
         yield store
 
@@ -59,7 +55,7 @@ def job_of(store: Store, args: argparse.Namespace) -> JobStatus:
 
 
 def unknown_job(name: str, names: Collection[str]) -> StoreError:
-    return StoreError(f"this store knows no job {name!r:.100} from any run or instance; {known(name, names)}")
+    return StoreError(f"this store knows no job {name!r:.100} from any run or instance; {suggest_name(name, names)}")
 
 
 def chosen(text: str | None, names: list[str]) -> list[str]:
@@ -83,10 +79,10 @@ def notes(job: JobView, now: datetime) -> dict[str, str]:
     found: dict[str, str] = {}
     alive = [version for version in job.versions if version.alive]
     if job.overdue_since:
-        ran = f"the last run is that of {instant_words(job.last.slot, now)}" if job.last else "no run is kept"
-        found["overdue"] = f"overdue since slot {instant_words(job.overdue_since, now)}; {ran}"
+        ran = f"the last run is that of {format_time(job.last.slot, now)}" if job.last else "no run is kept"
+        found["overdue"] = f"overdue since slot {format_time(job.overdue_since, now)}; {ran}"
     if job.paused:
-        until = f" until {instant_words(job.paused.until, now)}" if job.paused.until else ""
+        until = f" until {format_time(job.paused.until, now)}" if job.paused.until else ""
         found["paused"] = f"paused{until} {_set_words(job.paused, now)}"
     if job.rescheduled:
         found["rescheduled"] = f"due {job.rescheduled.schedule}, as set {_set_words(job.rescheduled, now)}"
@@ -94,14 +90,14 @@ def notes(job: JobView, now: datetime) -> dict[str, str]:
         found["versions"] = f"instances differ: {'; '.join(map(_version_words, alive))}"
     if job.versions and not alive:
         gone = max(version.until for version in job.versions)
-        found["nobody"] = f"no instance that lives has it, since {instant_words(gone, now)}"
+        found["nobody"] = f"no instance that lives has it, since {format_time(gone, now)}"
     if job.skipped:
-        found["skipped"] = skip_words(job.skipped, now)
+        found["skipped"] = format_skip(job.skipped, now)
     return found
 
 
-def _set_words(setting: Setting, now: datetime) -> str:
-    return f"by {setting.by} at {instant_words(setting.since, now)}{f': {setting.why}' if setting.why else ''}"
+def _set_words(setting: Override, now: datetime) -> str:
+    return f"by {setting.by} at {format_time(setting.since, now)}{f': {setting.why}' if setting.why else ''}"
 
 
 def _version_words(version: Version) -> str:
@@ -115,7 +111,7 @@ def progress_words(told: Progress) -> str:
     if told.part is None:
         return f"{round(told.done, 6)} {told.text}".rstrip()
     full = round(BAR * told.part)
-    left = f", {duration_words(told.left / SECOND)} left" if told.left is not None else ""
+    left = f", {format_duration(told.left / SECOND)} left" if told.left is not None else ""
     return f"[{'#' * full}{'.' * (BAR - full)}] {round(told.done, 6)}/{told.total} {told.text}".rstrip() + left
 
 
@@ -137,22 +133,22 @@ def run_row(run: Run, now: datetime) -> dict[str, str]:
     """What tables may show of a run, by their titles."""
     return {
         "JOB": run.job,
-        "SLOT": instant_words(run.slot, now),
-        "STATE": state_words(run, now),
+        "SLOT": format_time(run.slot, now),
+        "STATE": format_state(run, now),
         "TOKEN": run.token,
         "ATT": str(run.attempt),
         "REASON": run.reason,
         "RUNNER": run.runner,
-        "STARTED": f"+{duration_words((run.started_at - run.slot) / SECOND)}",
-        "TOOK": took_words(run),
-        "AGE": duration_words((now - (run.ended_at or run.started_at)) / SECOND),
+        "STARTED": f"+{format_duration((run.started_at - run.slot) / SECOND)}",
+        "TOOK": format_run_duration(run),
+        "AGE": format_duration((now - (run.ended_at or run.started_at)) / SECOND),
         "ERROR": run.error or "",
     }
 
 
 def run_json(run: Run, now: datetime, told: Progress | None = None, *, tokens: bool) -> dict[str, Any]:
     """A run for programs, with its progress; its token only if asked for: who has it can end the run."""
-    (lease, left_s), age_s = lease_of(run, now), (now - (run.ended_at or run.started_at)) / SECOND
+    (lease, left_s), age_s = lease_state(run, now), (now - (run.ended_at or run.started_at)) / SECOND
     more: dict[str, Any] = {"lease_state": lease, "lease_left": round(left_s, 3) if lease else None}
     more["age"] = round(age_s, 3)
     if told is not None:

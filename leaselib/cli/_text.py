@@ -18,7 +18,7 @@ from datetime import datetime
 from itertools import accumulate, chain, repeat
 from typing import Any
 
-from leaselib._util.formatting import escape, iso
+from leaselib._util.formatting import escape, format_iso
 
 Draw = Callable[[list[str]], None]
 SHRINKING, LEAST_WIDTH = ("JOB", "RUNNER", "ERROR", "FOUND", "BY", "DID", "WHY", "INSTANCE", "SCHEDULE"), 8
@@ -119,7 +119,7 @@ def complain(text: str) -> None:
 
 
 def say_json(value: object) -> None:
-    print(json.dumps(value, default=lambda v: iso(v) if isinstance(v, datetime) else fields(v)), flush=True)
+    print(json.dumps(value, default=lambda v: format_iso(v) if isinstance(v, datetime) else fields(v)), flush=True)
 
 
 def fields(value: Any) -> dict[str, Any]:

@@ -22,12 +22,12 @@ from datetime import datetime, timedelta
 from typing import Any
 from urllib.parse import urlsplit
 
-from leaselib._model.records import from_ms, to_ms
-from leaselib._model.requests import Board, Post
+from leaselib._model.requests import ListEntries, PutEntry
+from leaselib._monitoring.display import lease_state
 from leaselib._monitoring.overview import JobView, read_schedule
 from leaselib._util import clock, randomness
-from leaselib._util.formatting import lease_of
-from leaselib._util.timeparse import duration
+from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.timeparse import parse_duration
 from leaselib.dashboard._html import Html, element
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Cron, Every, Schedule, schedule_of
@@ -82,11 +82,11 @@ class Key:
         if self._secret is not None:
             return [self._secret]
         for _ in range(2):
-            (notices,) = self._store._ask_all([Board("dashboard")], _admin.TIMEOUT_S)
+            (notices,) = self._store.send_requests([ListEntries("dashboard")], _admin.TIMEOUT_S)
             if notices:
                 return [text for _, _, text in notices]
-            fresh = Post("dashboard", randomness.SYSTEM.token(), randomness.SYSTEM.token())
-            self._store._ask_all([fresh], _admin.TIMEOUT_S)
+            fresh = PutEntry("dashboard", randomness.SYSTEM.token(), randomness.SYSTEM.token())
+            self._store.send_requests([fresh], _admin.TIMEOUT_S)
         raise StoreError("this store has no board, so that nobody can act from a dashboard")
 
 
@@ -140,7 +140,7 @@ def _run(store: Store, job: str, by: str, why: str) -> None:
     except StoreError as error:
         (state,) = store.status([job])  # if that fails too, it is the store that is away
         now = store.now()
-        if any(lease_of(run, now)[0] == "live" for run in state.unfinished):
+        if any(lease_state(run, now)[0] == "live" for run in state.unfinished):
             raise Refused("No instance has begun another run so far: one of this job is at work.") from error
         raise Refused("No instance has begun it so far: none that runs has this job, or all are busy.") from error
 
@@ -156,7 +156,7 @@ def typed_schedule(text: str) -> Schedule | None:
         return None
     if text.startswith("cron "):
         return schedule_of(text)
-    if (interval := duration(text.removeprefix("every "))) is not None:
+    if (interval := parse_duration(text.removeprefix("every "))) is not None:
         return Every(interval)
     if text.startswith("every "):
         raise ConfigurationError(f"{text!r:.100} is no interval: write one such as every 30 s or every 1h30min")

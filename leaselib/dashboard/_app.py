@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from urllib.parse import parse_qsl
 
 from leaselib._util import clock as _clock
-from leaselib._util.validation import known
+from leaselib._util.validation import suggest_name
 from leaselib.dashboard import _acts, _pages
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._job import job as job_page
@@ -23,7 +23,7 @@ from leaselib.dashboard._looks import Looks
 from leaselib.dashboard._parts import PAGES, heading, layout, link_to
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import Store
-from leaselib.stores._base import UnusedError
+from leaselib.stores._connection import NotInitializedError
 
 _log = logging.getLogger("leaselib.dashboard")
 ASSETS = {"style.css": "text/css", "live.js": "text/javascript", "icon.svg": "image/svg+xml"}
@@ -102,7 +102,7 @@ class Dashboard:
             if request.page in ASSETS:
                 return _asset(request.page, environ.get("QUERY_STRING", ""))
             return self._page(request)
-        except UnusedError:
+        except NotInitializedError:
             return self._say("200 OK", "No instance has used this store yet. Start your program, and it shows here.")
         except StoreError as error:
             if (now_ms := _clock.SYSTEM.boot_ms()) >= self._quiet_until_ms or method == "POST":
@@ -125,7 +125,7 @@ class Dashboard:
         elif request.page == "job":
             name = given.get("name", "")
             if name not in (names := looks.names()):
-                return self._say("404 Not Found", f"This store knows no job {name!r:.200}; {known(name, names)}")
+                return self._say("404 Not Found", f"This store knows no job {name!r:.200}; {suggest_name(name, names)}")
             link, title, body = "./", name, self._job(request, name)
         elif request.page == "instances":
             body = _pages.instances(looks.instances(), now)

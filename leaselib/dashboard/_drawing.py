@@ -11,9 +11,10 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Any
 
-from leaselib._model.records import Attempt, Run
+from leaselib._model.views import Attempt, Run
+from leaselib._monitoring.display import lease_state
 from leaselib._monitoring.overview import Progress
-from leaselib._util.formatting import SECOND, duration_words, lease_of
+from leaselib._util.formatting import SECOND, format_duration
 from leaselib.dashboard._html import Html, element
 
 SHAPES = {
@@ -55,8 +56,8 @@ def badge(state: str, words: object) -> Html:
 
 def lease_bar(run: Run, now: datetime) -> Html:
     """What is left of a live lease. It shrinks, and is whole again with each heartbeat."""
-    left_s = lease_of(run, now)[1]
-    words = f"lease: {duration_words(left_s)} of {run.lease:g} s left"
+    left_s = lease_state(run, now)[1]
+    words = f"lease: {format_duration(left_s)} of {run.lease:g} s left"
     return _bar("lease", 4, left_s / run.lease if run.lease else 0, words)
 
 
@@ -90,7 +91,7 @@ def sparkline(runs: Sequence[Run], now: datetime) -> Html | None:
         foot = f"M{x} {HIGH + 2}h{BAR}v3h-{BAR}z" if kind in ("bad", "cut") else ""
         bars[kind] = f"{bars.get(kind, '')}M{x} {HIGH}h{BAR}v-{high:.1f}h-{BAR}z{foot}"
     ends = ", ".join(f"{number} {status}" for status, number in Counter(run.status for run in runs).items())
-    usual, wide = duration_words(statistics.median(times)), len(runs) * (BAR + GAP) - GAP
+    usual, wide = format_duration(statistics.median(times)), len(runs) * (BAR + GAP) - GAP
     return element(
         "svg",
         *(element("path", class_=kind, d=path) for kind, path in bars.items()),
@@ -98,7 +99,7 @@ def sparkline(runs: Sequence[Run], now: datetime) -> Html | None:
         width=wide,
         height=HIGH + 5,
         role="img",
-        aria_label=f"newest {len(runs)} runs: {ends}; mostly {usual}, at most {duration_words(longest)}",
+        aria_label=f"newest {len(runs)} runs: {ends}; mostly {usual}, at most {format_duration(longest)}",
     )
 
 
@@ -126,7 +127,7 @@ def mark(outcome: str, **place: Any) -> Html:
 def attempt_words(run: Run, now: datetime) -> list[str]:
     """Each attempt in words, oldest first."""
     return [
-        f"attempt {one.number} on {one.runner}: {one.outcome or 'running'} after {duration_words(took_s(one, now))}"
+        f"attempt {one.number} on {one.runner}: {one.outcome or 'running'} after {format_duration(took_s(one, now))}"
         for one in run.attempts
     ]
 

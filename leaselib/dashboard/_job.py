@@ -10,9 +10,10 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime
 
-from leaselib._model.records import Run, Setting
+from leaselib._model.views import Override, Run
+from leaselib._monitoring.display import SKIP_REASONS, lease_state
 from leaselib._monitoring.overview import JobView, Progress, read_schedule
-from leaselib._util.formatting import SECOND, WHY, duration_words, iso, lease_of
+from leaselib._util.formatting import SECOND, format_duration, format_iso
 from leaselib.dashboard import _drawing as draw
 from leaselib.dashboard._acts import Forms
 from leaselib.dashboard._html import Html, element, join
@@ -45,17 +46,17 @@ def job(view: JobView, runs: Sequence[Run], now: datetime, forms: Forms, *, deta
 
 def _under_way(run: Run, progress: Progress | None, now: datetime, form: Html | None, *, details: bool) -> Html:
     """A run that hasn't ended: its lease, and how far it is."""
-    since, far = duration_words((now - run.started_at) / SECOND), None
+    since, far = format_duration((now - run.started_at) / SECOND), None
     if progress is not None:
         total = "" if progress.total is None else f" of {round(progress.total, 3):,.15g}"
-        left = "" if progress.left is None else f", about {duration_words(progress.left / SECOND)} left"
+        left = "" if progress.left is None else f", about {format_duration(progress.left / SECOND)} left"
         words = f": {progress.text}" if progress.text and details else ""
         far = draw.progress_bar(progress, f"{round(progress.done, 3):,.15g}{total}{left}{words}")
     runner = element("span", run.runner, class_="runner")
-    lease, left_s = lease_of(run, now)
-    how = f"; its lease has {duration_words(left_s)} left" if lease == "live" else join("; ", run_state(run, now))
+    lease, left_s = lease_state(run, now)
+    how = f"; its lease has {format_duration(left_s)} left" if lease == "live" else join("; ", run_state(run, now))
     told = element("p", f"Attempt {run.attempt} is at work for {since} on ", runner, how)
-    return element("div", told, draw.lease_bar(run, now), far, form, class_="work", data_key=iso(run.slot))
+    return element("div", told, draw.lease_bar(run, now), far, form, class_="work", data_key=format_iso(run.slot))
 
 
 def _facts(view: JobView, runs: Sequence[Run], now: datetime) -> Iterable[tuple[str, object]]:
@@ -80,10 +81,10 @@ def _facts(view: JobView, runs: Sequence[Run], now: datetime) -> Iterable[tuple[
 
 def _option(name: str, value: object) -> str:
     is_duration = name.endswith("_ms") and isinstance(value, int)
-    return f"{name.removesuffix('_ms')} {duration_words(int(str(value)) / 1000) if is_duration else value}"
+    return f"{name.removesuffix('_ms')} {format_duration(int(str(value)) / 1000) if is_duration else value}"
 
 
-def _by(setting: Setting, now: datetime) -> Html:
+def _by(setting: Override, now: datetime) -> Html:
     """Who has set it, when and why."""
     why = join(": “", element("bdi", setting.why), "”") if setting.why else None
     return join("by ", element("bdi", setting.by), ", ", when(setting.since, now), why)
@@ -105,10 +106,12 @@ def _history(view: JobView, runs: Sequence[Run], now: datetime, *, details: bool
     rows = [(run.slot, _run(run, now, span_s, details=details)) for run in runs]
     if (skip := view.skipped) is not None:
         again = f"; {skip.count} slots in a row" if skip.count > 1 else ""
-        told = join(draw.badge("skipped", "skipped"), element("small", f"{WHY.get(skip.reason, skip.reason)}{again}"))
-        rows.append((skip.slot, (f"skip {iso(skip.slot)}", (when(skip.slot, now), told, None, None, None))))
+        told = join(
+            draw.badge("skipped", "skipped"), element("small", f"{SKIP_REASONS.get(skip.reason, skip.reason)}{again}")
+        )
+        rows.append((skip.slot, (f"skip {format_iso(skip.slot)}", (when(skip.slot, now), told, None, None, None))))
         rows.sort(key=lambda row: row[0], reverse=True)
-    titles = ("Slot", "State", f"Attempts within {duration_words(span_s)}", "Took", "Runner")
+    titles = ("Slot", "State", f"Attempts within {format_duration(span_s)}", "Took", "Runner")
     went_over = any(len(run.attempts) > 1 for run in runs)
     taken = join(draw.mark("expired"), " its lease ran out, and another instance took it over")
     handed = join(draw.mark("handed-over"), " its instance was stopped, and handed it over")
@@ -122,8 +125,8 @@ def _history(view: JobView, runs: Sequence[Run], now: datetime, *, details: bool
 def _run(run: Run, now: datetime, span_s: float, *, details: bool) -> Row:
     why = None if run.reason == "scheduled" else element("span", run.reason, class_="count")
     state = join(run_state(run, now), why, _more(run, now, details=details))
-    took, runner = duration_words(draw.took_s(run, now)), element("span", run.runner, class_="runner")
-    return f"run {iso(run.slot)}", (when(run.slot, now), state, draw.lanes(run, now, span_s), took, runner)
+    took, runner = format_duration(draw.took_s(run, now)), element("span", run.runner, class_="runner")
+    return f"run {format_iso(run.slot)}", (when(run.slot, now), state, draw.lanes(run, now, span_s), took, runner)
 
 
 def _more(run: Run, now: datetime, *, details: bool) -> Html | None:

@@ -14,12 +14,12 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, TypeVar, cast
 
-from leaselib._model.records import Run
+from leaselib._model.views import Run
 from leaselib._monitoring.overview import Clock, JobView, clock_of, job_names, overview, recent
 from leaselib._process import lifecycle
 from leaselib._util import clock as _clock
 from leaselib.stores import MemoryStore, Store
-from leaselib.stores._admin import Act, Instance
+from leaselib.stores._admin import AuditEntry, Instance
 from leaselib.stores._finding import Finding
 
 T = TypeVar("T")
@@ -71,7 +71,7 @@ class Looks:
         """Of all jobs."""
         return self._for_a_while("names", 1, lambda: job_names(self.store, self.instances(), timeout=TIMEOUT_S))
 
-    def acts(self) -> list[Act]:
+    def acts(self) -> list[AuditEntry]:
         return self.store.acts(timeout=TIMEOUT_S)
 
     def jobs(self, search: str, page: int, now: datetime) -> Listed:

@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from datetime import datetime
 from urllib.parse import urlencode
 
-from leaselib._model.records import Run
+from leaselib._model.views import Run
 from leaselib._monitoring.overview import Clock, JobView
 from leaselib.dashboard import _drawing as draw
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._looks import Listed
 from leaselib.dashboard._parts import Row, at_work, facts, heading, job_link, states, success, table, when, words_of
-from leaselib.stores._admin import Act, Instance
+from leaselib.stores._admin import AuditEntry, Instance
 from leaselib.stores._finding import WORST_FIRST, Finding
 
 VERBS = {
@@ -121,7 +121,7 @@ def store(place: str, clock: Clock, answers_ms: float, findings: Sequence[Findin
     )
 
 
-def log(acts: Sequence[Act], now: datetime) -> Html:
+def log(acts: Sequence[AuditEntry], now: datetime) -> Html:
     if not acts:
         hint = "Nobody has paused, run, cancelled or rescheduled a job yet."
         return join(heading("Log"), element("p", hint, class_="empty"))
@@ -129,12 +129,12 @@ def log(acts: Sequence[Act], now: datetime) -> Html:
     return join(heading("Log"), table("What people did", titles, (_act(act, now) for act in acts), "log"))
 
 
-def _act(act: Act, now: datetime) -> Row:
+def _act(act: AuditEntry, now: datetime) -> Row:
     why = element("bdi", act.why) if act.why else None
     return f"{act.at} {act.job}", (when(act.at, now), element("bdi", act.by), _did(act, now), why)
 
 
-def _did(act: Act, now: datetime) -> Html:
+def _did(act: AuditEntry, now: datetime) -> Html:
     more: object = None
     if act.verb == "reschedule":
         more = f": {words_of(act.schedule)}" if act.schedule else ": back to the program's schedule"

@@ -10,9 +10,10 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 from urllib.parse import urlencode
 
-from leaselib._model.records import Run
+from leaselib._model.views import Run
+from leaselib._monitoring.display import lease_state
 from leaselib._monitoring.overview import JobView, read_schedule
-from leaselib._util.formatting import SECOND, duration_words, instant_words, iso, lease_of
+from leaselib._util.formatting import SECOND, format_duration, format_iso, format_time
 from leaselib.dashboard import _drawing as draw
 from leaselib.dashboard._html import Html, element, join
 from leaselib.schedules._words import in_words
@@ -28,7 +29,9 @@ def layout(page: str, title: str, where: str, now: datetime | None, version: str
         element("li", element("a", name, href=href, aria_current="page" if href == page else None))
         for href, name in PAGES.items()
     ]
-    clock = join("store's clock ", element("time", f"{now:%H:%M:%S}", datetime=iso(now)), " UTC") if now else None
+    clock = (
+        join("store's clock ", element("time", f"{now:%H:%M:%S}", datetime=format_iso(now)), " UTC") if now else None
+    )
     live = element("button", "Pause updates", type="button", id="live", hidden=True)
     head = element(
         "head",
@@ -77,7 +80,7 @@ def link_to(job: str) -> str:
 
 def at_work(view: JobView, now: datetime) -> Run | None:
     """The latest run whose lease is live."""
-    return next((run for run in reversed(view.unfinished) if lease_of(run, now)[0] == "live"), None)
+    return next((run for run in reversed(view.unfinished) if lease_state(run, now)[0] == "live"), None)
 
 
 def states(view: JobView, now: datetime) -> list[Html]:
@@ -92,7 +95,7 @@ def states(view: JobView, now: datetime) -> list[Html]:
     else:
         found.append(draw.badge("waiting", "no run yet"))
     if view.overdue_since:
-        found.append(draw.badge("overdue", f"overdue {duration_words((now - view.overdue_since) / SECOND)}"))
+        found.append(draw.badge("overdue", f"overdue {format_duration((now - view.overdue_since) / SECOND)}"))
     if view.paused:
         found.append(draw.badge("paused", "paused"))
     if view.rescheduled:
@@ -102,13 +105,13 @@ def states(view: JobView, now: datetime) -> list[Html]:
 
 def run_state(run: Run, now: datetime) -> Html:
     """How a run is, or ended."""
-    lease, left_s = lease_of(run, now)
+    lease, left_s = lease_state(run, now)
     if lease is None:
         return draw.badge(run.status, run.status)
     if lease == "live":
         return draw.badge("running", "running")
     what = "lease ran out" if lease == "expired" else "handed over"
-    return draw.badge(lease, f"{what} {duration_words(-left_s)} ago")
+    return draw.badge(lease, f"{what} {format_duration(-left_s)} ago")
 
 
 def success(view: JobView) -> object:
@@ -129,9 +132,9 @@ def words_of(schedule: str | None) -> str:
 def when(instant: datetime, now: datetime) -> Html:
     """An instant as its distance from now, and to the second; programs find all of it."""
     seconds = (instant - now) / SECOND
-    words = f"in {duration_words(seconds)}" if seconds >= 0 else f"{duration_words(-seconds)} ago"
-    exact = instant_words(instant.replace(microsecond=0), now).replace("Z", " UTC")
-    return element("time", words, " ", element("small", exact), datetime=iso(instant))
+    words = f"in {format_duration(seconds)}" if seconds >= 0 else f"{format_duration(-seconds)} ago"
+    exact = format_time(instant.replace(microsecond=0), now).replace("Z", " UTC")
+    return element("time", words, " ", element("small", exact), datetime=format_iso(instant))
 
 
 def table(caption: str, titles: Sequence[str], rows: Iterable[Row], kind: str) -> Html:

@@ -17,9 +17,9 @@ from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from leaselib import ConfigurationError, Instance, Run, Store, StoreError
-from leaselib._model.records import from_ms
 from leaselib._monitoring.overview import JobView, job_names, overview, recent
 from leaselib._util import clock, threads
+from leaselib._util.clock import from_ms
 from leaselib.schedules import schedule_of
 
 GAUGES = {

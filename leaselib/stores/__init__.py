@@ -8,11 +8,11 @@ from __future__ import annotations
 import re
 from urllib.parse import parse_qsl, unquote
 
-from leaselib._util.validation import plain
+from leaselib._util.validation import clean_text
 from leaselib.errors import ConfigurationError
 from leaselib.stores._base import Store
 from leaselib.stores._memory import MemoryStore
-from leaselib.stores._urls import mask, plain_url, unknown_parameter
+from leaselib.stores._urls import clean_url, mask_url, unknown_parameter
 from leaselib.stores.sqlite import SQLiteStore
 
 __all__ = ["MemoryStore", "SQLiteStore", "Store", "open_store"]
@@ -30,9 +30,9 @@ def open_store(url: str) -> Store:
     `redis+sentinel://host:port,host:port/master-name/db`, `redis+cluster://`, `postgresql://`; `valkey://` and
     `valkeys://` are the Redis ones. Each takes `?namespace=NAME`.
     """
-    url = plain_url(url)
+    url = clean_url(url)
     if not isinstance(url, str) or ":" not in url:
-        raise ConfigurationError(f"a store's URL is one of {_FORMS}; this is {mask(url) if url else url!r:.200}")
+        raise ConfigurationError(f"a store's URL is one of {_FORMS}; this is {mask_url(url) if url else url!r:.200}")
     scheme = url.partition(":")[0].lower()
     match scheme.partition("+")[0]:  # SQLAlchemy names a driver behind it, and we a kind of Redis
         case "memory":
@@ -41,7 +41,7 @@ def open_store(url: str) -> Store:
             path, namespace = _read(url)
             if path:
                 return SQLiteStore(path, namespace)
-            raise ConfigurationError(f"write sqlite:///relative.db or sqlite:////absolute.db; this is {mask(url)}")
+            raise ConfigurationError(f"write sqlite:///relative.db or sqlite:////absolute.db; this is {mask_url(url)}")
         case "redis" | "rediss" | "valkey" | "valkeys" | "unix":
             from leaselib.stores.redis import RedisStore
 
@@ -60,9 +60,9 @@ def _read(url: str) -> tuple[str, str]:
     place, _, query = rest.partition("?")
     host, _, path = place.partition("/")
     if host:
-        raise ConfigurationError(f"{scheme}:// takes no host; write {scheme}:///path; this is {mask(url)}")
+        raise ConfigurationError(f"{scheme}:// takes no host; write {scheme}:///path; this is {mask_url(url)}")
     options = parse_qsl(query, keep_blank_values=True)
     if [name for name, _ in options] not in ([], ["namespace"]):
         what = unknown_parameter(query, ["namespace"]) or "twice"
         raise ConfigurationError(f"{scheme}:// knows no parameter {what}; it has only namespace, once")
-    return plain(unquote(path)), dict(options).get("namespace", "default")
+    return clean_text(unquote(path)), dict(options).get("namespace", "default")

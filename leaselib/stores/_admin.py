@@ -16,16 +16,25 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
-from leaselib._config.options import Duration, duration_ms
-from leaselib._model.records import Run, from_ms, to_ms
-from leaselib._model.requests import ASKED_MS, MOST_ACTS, SEEN_MS, Board, Call, Cancel, Post, Steer
+from leaselib._model.requests import (
+    MAX_AUDIT_ENTRIES,
+    PRESENCE_INTERVAL_MS,
+    RUN_REQUEST_TTL_MS,
+    Cancel,
+    ListEntries,
+    PutEntry,
+    Request,
+    UpdateJobMetadata,
+)
+from leaselib._model.views import Run
+from leaselib._monitoring.display import lease_state
 from leaselib._process import lifecycle
 from leaselib._util import clock, randomness
-from leaselib._util.formatting import lease_of
-from leaselib._util.validation import check_name, known
+from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.validation import Duration, check_name, duration_ms, suggest_name
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Schedule, schedule_of
-from leaselib.stores._validation import soundest
+from leaselib.stores._validation import skip_invalid
 
 if TYPE_CHECKING:
     from leaselib.stores._base import Store
@@ -39,7 +48,7 @@ WHY_LENGTH, LAST_YEAR = 500, 9999
 
 
 @dataclass(frozen=True, slots=True)
-class Act:
+class AuditEntry:
     """What somebody did to a job.
 
     Attributes:
@@ -166,7 +175,7 @@ def run_now(
     store: Store,
     job: str,
     *,
-    wait: Duration = ASKED_MS / 1000,
+    wait: Duration = RUN_REQUEST_TTL_MS / 1000,
     why: str = "",
     by: str | None = None,
     timeout: float = TIMEOUT_S,
@@ -179,7 +188,7 @@ def run_now(
     Raises:
         StoreError: it runs already, no instance has the job, or none took it within `wait` seconds.
     """
-    wait = duration_ms("wait", wait, least_ms=0) / 1000
+    wait = duration_ms("wait", wait, min_ms=0) / 1000
     slot = store.now(timeout=timeout)
     cards = [one.jobs[job] for one in store.instances(timeout=timeout) if one.alive and job in one.jobs]
     if not cards:
@@ -187,7 +196,7 @@ def run_now(
         raise StoreError(f"no instance that runs has the job {job!r:.200}: start the program that registers it")
     overlaps = cards[0].get("overlap") == "allow"
     for other in store.unfinished([job], timeout=timeout):
-        if lease_of(other, slot)[0] == "live" and not overlaps:
+        if lease_state(other, slot)[0] == "live" and not overlaps:
             raise StoreError(f"job {job!r:.200} runs already: that of {other.slot} is at work on {other.runner}")
     wanted_ms = to_ms(slot) + int((wait - ANSWER_S) * 1000)
     _tell(store, job, _act("run", by, why, slot_ms=to_ms(slot), wanted_ms=wanted_ms), timeout)
@@ -197,7 +206,7 @@ def run_now(
         for run in found:
             if run is not None and run.started_at >= slot:
                 return run
-        clock.pause(LOOK_S)
+        clock.sleep(LOOK_S)
     raise StoreError(
         f"no instance has taken up job {job!r:.200} within {wait:.3g} s: those that have it are busy, or ended unsaid",
         transient=True,
@@ -224,7 +233,7 @@ def cancel(
         if slot in (None, run.slot):
             act = _act("cancel", by, why, slot_ms=to_ms(run.slot))
             error = f"cancelled by {act['by']}" + (f": {act['why']}" if act["why"] else "")
-            if store._ask_all([Cancel(job, act["slot_ms"], error)], timeout)[0]:
+            if store.send_requests([Cancel(job, act["slot_ms"], error)], timeout)[0]:
                 cancelled.append(run)
                 _tell(store, job, act, timeout)
     return cancelled
@@ -240,18 +249,18 @@ def purge(
     return removed
 
 
-def acts(store: Store, limit: int = MOST_ACTS, *, timeout: float = TIMEOUT_S) -> list[Act]:
+def acts(store: Store, limit: int = MAX_AUDIT_ENTRIES, *, timeout: float = TIMEOUT_S) -> list[AuditEntry]:
     """What people did last, newest first."""
-    (notices,) = store._ask_all([Board("acts")], timeout)
-    return list(soundest(_read_act, reversed(notices)))[:limit]
+    (notices,) = store.send_requests([ListEntries("acts")], timeout)
+    return list(skip_invalid(_read_act, reversed(notices)))[:limit]
 
 
 def instances(store: Store, *, timeout: float = TIMEOUT_S) -> list[Instance]:
     """Those that run, and those that ran lately, the newest first."""
-    cards, versions = store._ask_all([Board("instances"), Board("code")], timeout)
+    cards, versions = store.send_requests([ListEntries("instances"), ListEntries("code")], timeout)
     now_ms = to_ms(store.now(timeout=timeout))
-    jobs = dict(soundest(lambda version: (version[0], json.loads(version[2])), versions))
-    found = list(soundest(lambda card: _instance(card, now_ms, jobs), reversed(cards)))
+    jobs = dict(skip_invalid(lambda version: (version[0], json.loads(version[2])), versions))
+    found = list(skip_invalid(lambda card: _instance(card, now_ms, jobs), reversed(cards)))
     back = dict(sorted((one.name, one.since) for one in found))  # when one of each name started last
     return [replace(one, alive=False) if back[one.name] > max(one.since, one.seen) else one for one in found]
 
@@ -263,14 +272,14 @@ def _steer(store: Store, names: list[str], act: dict[str, Any], change: dict[str
     """Changes the notes of these jobs."""
     for start in range(0, len(names), AT_ONCE):
         part = names[start : start + AT_ONCE]
-        calls: list[Call] = [Steer(name, json.dumps(change)) for name in part]
-        told = names[max(start, len(names) - MOST_ACTS) : start + AT_ONCE]  # no more are remembered
-        store._ask_all([*calls, *(_notice(name, act) for name in told)], timeout)
+        calls: list[Request] = [UpdateJobMetadata(name, json.dumps(change)) for name in part]
+        told = names[max(start, len(names) - MAX_AUDIT_ENTRIES) : start + AT_ONCE]  # no more are remembered
+        store.send_requests([*calls, *(_notice(name, act) for name in told)], timeout)
     return names
 
 
 def _tell(store: Store, job: str, act: dict[str, Any], timeout: float) -> None:
-    store._ask_all([_notice(job, act)], timeout)
+    store.send_requests([_notice(job, act)], timeout)
 
 
 def _known(store: Store, timeout: float) -> list[str]:
@@ -284,7 +293,7 @@ def _check_known(store: Store, job: str, timeout: float) -> str:
     """The name itself, or a ConfigurationError that says which one may be meant."""
     names = _known(store, timeout)
     if check_name("job", job) not in names:
-        raise ConfigurationError(f"this store knows no job {job!r:.200}; {known(job, names)}")
+        raise ConfigurationError(f"this store knows no job {job!r:.200}; {suggest_name(job, names)}")
     return job
 
 
@@ -294,14 +303,14 @@ def _act(verb: str, by: str | None, why: str, **about: Any) -> dict[str, Any]:
     return {"verb": verb, "by": by, "why": why[:WHY_LENGTH], **about}
 
 
-def _notice(job: str, act: dict[str, Any]) -> Post:
-    return Post("acts", randomness.SYSTEM.token()[:16], json.dumps({"job": job, **act}), MOST_ACTS)
+def _notice(job: str, act: dict[str, Any]) -> PutEntry:
+    return PutEntry("acts", randomness.SYSTEM.token()[:16], json.dumps({"job": job, **act}), MAX_AUDIT_ENTRIES)
 
 
-def _read_act(notice: tuple[str, int, str]) -> Act:
+def _read_act(notice: tuple[str, int, str]) -> AuditEntry:
     at_ms, told = notice[1], json.loads(notice[2])
     slot_ms, until_ms = told.get("slot_ms"), told.get("until")
-    return Act(
+    return AuditEntry(
         from_ms(at_ms),
         told["by"],
         told["verb"],
@@ -317,7 +326,7 @@ def _instance(notice: tuple[str, int, str], now_ms: int, jobs: dict[str, Any]) -
     key, at_ms, text = notice
     card = json.loads(text)
     stopped = bool(card.get("ended"))
-    alive = not stopped and now_ms - at_ms < 3 * SEEN_MS
+    alive = not stopped and now_ms - at_ms < 3 * PRESENCE_INTERVAL_MS
     return Instance(
         str(card.get("name", key)),
         card["version"],

@@ -2,7 +2,7 @@
 
 A store is a place. A line is one connection to it, used by one thread at a time: it carries a list of calls in one
 trip and gives each its own answer or error. An instance has lines of its own; what people ask of a store goes over
-lines that lie ready in between. All that a store has to bring is `_open_line`.
+lines that lie ready in between. All that a store has to bring is `_open_connection`.
 
 Every method may be called from any thread, at any time, also after `close()` (which only lets connections go: the next
 call opens new ones) and in the child of a fork (where nothing of the parent's is used or closed).
@@ -15,30 +15,21 @@ import threading
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from datetime import datetime
-from typing import Any, Literal, Protocol, cast, get_args
+from typing import Any, Literal, cast, get_args
 
-from leaselib._config.options import choice, duration_ms, whole
 from leaselib._model import requests
 from leaselib._model.checkpoints import check_checkpoint
-from leaselib._model.records import (
-    ClaimAnswer,
-    ClaimRequest,
-    JobState,
-    JobStatus,
-    Overlap,
-    Pong,
-    Reason,
-    Record,
-    Run,
-    to_ms,
-)
+from leaselib._model.enums import Overlap, Reason
+from leaselib._model.records import ClaimRequest, ClaimResponse, JobState, Pong, Record
+from leaselib._model.views import JobStatus, Run
 from leaselib._process import lifecycle
-from leaselib._util import clock
-from leaselib._util.validation import check_name
+from leaselib._util.clock import to_ms
+from leaselib._util.validation import check_choice, check_int, check_name, duration_ms
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import _admin
+from leaselib.stores._connection import Connection, Deadline
 from leaselib.stores._finding import Finding
-from leaselib.stores._validation import EXACT
+from leaselib.stores._validation import MAX_SAFE_INTEGER
 
 DEFAULT_TIMEOUT_S = 10.0
 SPARE_LINES = 4  # so many lie ready for the next questions
@@ -50,41 +41,11 @@ LEGACY_HOOKS: dict[type, str] = {
     requests.Heartbeat: "_heartbeat",
     requests.Finish: "_finish",
     requests.Release: "_release",
-    requests.Get: "_get",
-    requests.Runs: "_runs",
+    requests.GetRun: "_get",
+    requests.ListRuns: "_runs",
     requests.Purge: "_purge",
 }
 """The methods that a custom store written for 0.1.0 implements. Their names must never change."""
-
-
-class UnusedError(StoreError):
-    """The place is there, but nobody has used it yet: what leaselib keeps there is still to be made."""
-
-
-class Line(Protocol):
-    """One connection to a store. Opens nothing before its first trip."""
-
-    def trip(self, calls: Sequence[requests.Call], timeout: float) -> list[requests.Answer | StoreError]:
-        """Carries all calls at once, those of one job in this order. Each gets its own answer or error; never raises.
-
-        If the trip fails as a whole, or takes longer than `timeout` seconds, each call gets a StoreError: its fate is
-        unknown. An error with `job` set concerns that call's job alone.
-        """
-
-    def close(self) -> None:
-        """Lets the connection go. The next trip opens another."""
-
-
-class Deadline:
-    """The one moment, on the clock that can't be set, by which all that belongs to an operation has to end."""
-
-    def __init__(self, seconds: float) -> None:
-        self.seconds = min(seconds, 1e6)  # more is as good as none, and more than some waits can count
-        self._end_ns = clock.SYSTEM.boot_ns() + int(self.seconds * 1e9)
-
-    def left(self) -> float:
-        """Seconds until then; a moment if there are none, in which an answer that has arrived can still be read."""
-        return max(0.001, (self._end_ns - clock.SYSTEM.boot_ns()) / 1e9)
 
 
 class OneByOne:
@@ -95,8 +56,8 @@ class OneByOne:
     def __init__(self, store: Any) -> None:
         self._store = store
 
-    def trip(self, calls: Sequence[requests.Call], timeout: float) -> list[requests.Answer | StoreError]:
-        answers: list[requests.Answer | StoreError] = []
+    def execute(self, calls: Sequence[requests.Request], timeout: float) -> list[requests.Response | StoreError]:
+        answers: list[requests.Response | StoreError] = []
         for call in calls:
             try:
                 answers.append(self._carry(call, timeout))
@@ -104,22 +65,22 @@ class OneByOne:
                 answers.append(error)
         return answers
 
-    def _carry(self, call: requests.Call, timeout: float) -> requests.Answer:
+    def _carry(self, call: requests.Request, timeout: float) -> requests.Response:
         if isinstance(call, ClaimRequest):
             return self._store._claim(call, timeout)
-        if isinstance(call, requests.States):
+        if isinstance(call, requests.GetJobStates):
             return [self._state(job, call.counted, timeout) for job in call.jobs]
         if isinstance(call, requests.Ping):
             return self._store.probe(timeout=timeout) if call.write else self._store.ping(timeout=timeout)
-        if isinstance(call, requests.Look):
+        if isinstance(call, requests.ScanExpired):
             now_ms, epoch = to_ms((pong := self._store.ping(timeout=timeout)).now), pong.epoch
             running = self._store._unfinished(list(call.jobs), timeout) if call.jobs else []
-            return requests.Sight(now_ms, epoch, len(running), tuple(r for r in running if not r.live(now_ms)))
-        if isinstance(call, requests.Jobs):
+            return requests.ExpiredRuns(now_ms, epoch, len(running), tuple(r for r in running if not r.live(now_ms)))
+        if isinstance(call, requests.ListJobs):
             return self._store.jobs(timeout=timeout)
-        if isinstance(call, requests.Board | requests.Post):  # without a board nobody is told anything
-            return [] if isinstance(call, requests.Board) else False
-        if isinstance(call, requests.Steer | requests.Cancel):
+        if isinstance(call, requests.ListEntries | requests.PutEntry):  # without a board nobody is told anything
+            return [] if isinstance(call, requests.ListEntries) else False
+        if isinstance(call, requests.UpdateJobMetadata | requests.Cancel):
             raise StoreError(f"{type(self._store).__name__} can't be steered: it is for versions before that")
         given = call[:5] if isinstance(call, requests.Finish) else call
         return getattr(self._store, LEGACY_HOOKS[type(call)])(*given, timeout)
@@ -160,12 +121,12 @@ class Store:
 
     def _begin(self) -> None:
         """What belongs to this process alone."""
-        self._spare: list[Line] = []
+        self._spare: list[Connection] = []
         self._free = threading.Semaphore(self.max_connections or sys.maxsize)
 
     # ---- what a store brings ---------------------------------------------------------------------------------------
 
-    def _open_line(self) -> Line:
+    def _open_connection(self) -> Connection:
         """Another line to this place."""
         return OneByOne(self)
 
@@ -196,23 +157,23 @@ class Store:
 
     # ---- ways to the store -----------------------------------------------------------------------------------------
 
-    def line(self) -> Line:
+    def open_connection(self) -> Connection:
         """A line for an instance."""
-        return self._open_line()
+        return self._open_connection()
 
-    def _ask(self, call: requests.Call, timeout: float) -> Any:
+    def send_request(self, call: requests.Request, timeout: float) -> Any:
         """Carries one call, or raises the StoreError that answers it."""
-        return self._ask_all([call], timeout)[0]
+        return self.send_requests([call], timeout)[0]
 
-    def _ask_all(self, calls: Sequence[requests.Call], timeout: float) -> list[Any]:
+    def send_requests(self, calls: Sequence[requests.Request], timeout: float) -> list[Any]:
         """Carries these calls in one trip, or raises the first StoreError that answers one."""
-        answers = self._ask_each(calls, timeout)
+        answers = self.send_batch(calls, timeout)
         for answer in answers:
             if isinstance(answer, StoreError):
                 raise answer
         return answers
 
-    def _ask_each(self, calls: Sequence[requests.Call], timeout: float) -> list[Any]:
+    def send_batch(self, calls: Sequence[requests.Request], timeout: float) -> list[Any]:
         """Carries these calls in one trip, and returns what answers each, also if that is a StoreError."""
         deadline = Deadline(timeout)
         if not self._free.acquire(timeout=deadline.left()):
@@ -221,9 +182,9 @@ class Store:
         try:
             line = self._spare.pop()
         except IndexError:
-            line = self._open_line()
+            line = self._open_connection()
         try:
-            answers: list[Any] = line.trip(calls, deadline.left())
+            answers: list[Any] = line.execute(calls, deadline.left())
             if len(self._spare) < SPARE_LINES:
                 self._spare.append(line)
             else:
@@ -257,7 +218,7 @@ class Store:
         local: str | None = None,
         schedule: str | None = None,
         timeout: float = DEFAULT_TIMEOUT_S,
-    ) -> ClaimAnswer:
+    ) -> ClaimResponse:
         """Asks for a run, or for its next attempt. Rules 1, 3, 5 and 6.
 
         Args:
@@ -278,24 +239,24 @@ class Store:
             schedule: by which it is due, as `Schedule.describe` has it. If another was set for the job, only that
                 one starts new runs.
         """
-        max_late_ms = duration_ms("max_late", max_late, least_ms=0)
-        keep_ms = max_late_ms if keep is None else max(max_late_ms, duration_ms("keep", keep, least_ms=0))
+        max_late_ms = duration_ms("max_late", max_late, min_ms=0)
+        keep_ms = max_late_ms if keep is None else max(max_late_ms, duration_ms("keep", keep, min_ms=0))
         request = ClaimRequest(
             *_run(job, slot),
             token=check_name("token", token),
             runner=check_name("runner", runner),
-            lease_ms=duration_ms("lease", lease, least_ms=1),
-            max_attempts=whole("max_attempts", max_attempts, least=1),
-            overlap=choice("overlap", overlap, ("skip", "allow")),
+            lease_ms=duration_ms("lease", lease, min_ms=1),
+            max_attempts=check_int("max_attempts", max_attempts, minimum=1),
+            overlap=check_choice("overlap", overlap, ("skip", "allow")),
             max_late_ms=max_late_ms,
             keep_ms=keep_ms,
-            history_size=whole("history_size", history_size, least=0),
-            reason=choice("reason", reason, get_args(Reason)),
-            takeover_of=None if takeover_of is None else whole("takeover_of", takeover_of, least=0),
+            history_size=check_int("history_size", history_size, minimum=0),
+            reason=check_choice("reason", reason, get_args(Reason)),
+            takeover_of=None if takeover_of is None else check_int("takeover_of", takeover_of, minimum=0),
             local=None if local is None else check_name("local", local),
             schedule=schedule,
         )
-        return cast("ClaimAnswer", self._ask(request, timeout))
+        return cast("ClaimResponse", self.send_request(request, timeout))
 
     def heartbeat(
         self,
@@ -311,8 +272,8 @@ class Store:
 
         A lease that ran out but that nobody took over is renewed. `checkpoint`: JSON text; None leaves what is stored.
         """
-        lease_ms, text = duration_ms("lease", lease, least_ms=1), check_checkpoint(checkpoint)
-        return bool(self._ask(requests.Heartbeat(*_run(job, slot), token, lease_ms, text), timeout))
+        lease_ms, text = duration_ms("lease", lease, min_ms=1), check_checkpoint(checkpoint)
+        return bool(self.send_request(requests.Heartbeat(*_run(job, slot), token, lease_ms, text), timeout))
 
     def finish(
         self,
@@ -328,19 +289,19 @@ class Store:
 
         The same finish sent again is true again. `error` is cut at 4 KiB.
         """
-        status = choice("status", status, ("success", "failed"))
-        return bool(self._ask(requests.Finish(*_run(job, slot), token, status, error), timeout))
+        status = check_choice("status", status, ("success", "failed"))
+        return bool(self.send_request(requests.Finish(*_run(job, slot), token, status, error), timeout))
 
     def release(
         self, job: str, slot: datetime, token: str, checkpoint: str | None = None, *, timeout: float = DEFAULT_TIMEOUT_S
     ) -> bool:
         """Rule 4: ends the lease now, as a hand-over, which doesn't count as an attempt. Sent again: true again."""
-        return bool(self._ask(requests.Release(*_run(job, slot), token, check_checkpoint(checkpoint)), timeout))
+        return bool(self.send_request(requests.Release(*_run(job, slot), token, check_checkpoint(checkpoint)), timeout))
 
     def unfinished(self, jobs: Iterable[str], *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Run]:
         """The runs of these jobs that are `running`, whether their leases are live or not; oldest slot first."""
         found: list[Record] = []
-        for state in self._states(jobs, 0, timeout).values():
+        for state in self.job_states(jobs, 0, timeout).values():
             if isinstance(state, StoreError):
                 raise state
             found += state.unfinished
@@ -348,51 +309,53 @@ class Store:
 
     def status(self, jobs: Iterable[str] | None = None, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[JobStatus]:
         """How these jobs are, or all of them, in the order of their names."""
-        states = self._states(self.jobs(timeout=timeout) if jobs is None else jobs, COUNTED, timeout)
+        states = self.job_states(self.jobs(timeout=timeout) if jobs is None else jobs, COUNTED, timeout)
         now_ms = to_ms(self.now(timeout=timeout)) if states else 0
         return [
             JobStatus(job, error=str(state)) if isinstance(state, StoreError) else state.to_status(now_ms)
             for job, state in states.items()
         ]
 
-    def _states(self, jobs: Iterable[str], counted: int, timeout: float) -> dict[str, JobState | StoreError]:
+    def job_states(self, jobs: Iterable[str], counted: int, timeout: float) -> dict[str, JobState | StoreError]:
         if isinstance(jobs, str):
             raise ConfigurationError(f"jobs must be a list of names, such as [{jobs!r:.100}]; this is one name")
         found: dict[str, JobState | StoreError] = {}
         names = tuple(dict.fromkeys(jobs))
         for start in range(0, len(names), STATES):
             part = names[start : start + STATES]
-            found.update(zip(part, self._ask(requests.States(part, counted), timeout), strict=True))
+            found.update(zip(part, self.send_request(requests.GetJobStates(part, counted), timeout), strict=True))
         return found
 
     def get(self, job: str, slot: datetime, *, timeout: float = DEFAULT_TIMEOUT_S) -> Run | None:
         """The run of that job and slot, or None."""
-        record: Record | None = self._ask(requests.Get(job, _slot_ms(slot)), timeout)
+        record: Record | None = self.send_request(requests.GetRun(job, _slot_ms(slot)), timeout)
         return None if record is None else record.to_run()
 
     def runs(self, job: str, limit: int = 100, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Run]:
         """The job's runs, newest slot first, `limit` of them at most."""
-        limit = min(max(whole("limit", limit, least=-EXACT, most=EXACT), 0), EXACT)
-        return [record.to_run() for record in self._ask(requests.Runs(job, limit), timeout)]
+        limit = min(
+            max(check_int("limit", limit, minimum=-MAX_SAFE_INTEGER, maximum=MAX_SAFE_INTEGER), 0), MAX_SAFE_INTEGER
+        )
+        return [record.to_run() for record in self.send_request(requests.ListRuns(job, limit), timeout)]
 
     def purge(self, job: str, *, force: bool = False, timeout: float = DEFAULT_TIMEOUT_S) -> int:
         """Removes the job's ended runs, with `force` all; none of them starts again. Returns how many there were."""
-        return int(self._ask(requests.Purge(check_name("job", job), force), timeout))
+        return int(self.send_request(requests.Purge(check_name("job", job), force), timeout))
 
     def jobs(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[str]:
         """The names of all jobs that ever started a run here, sorted.
 
         A job whose runs were all purged is forgotten once no claim can ask for one of them any more.
         """
-        return list(self._ask(requests.Jobs(), timeout))
+        return list(self.send_request(requests.ListJobs(), timeout))
 
     def ping(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> Pong:
         """The store's clock and epoch, in one round trip where all is well."""
-        return cast("Pong", self._ask(requests.Ping(), timeout))
+        return cast("Pong", self.send_request(requests.Ping(), timeout))
 
     def probe(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> Pong:
         """A ping that writes too, what is there already: it fails while the store takes no writes."""
-        return cast("Pong", self._ask(requests.Ping(write=True), timeout))
+        return cast("Pong", self.send_request(requests.Ping(write=True), timeout))
 
     def now(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> datetime:
         """The store's clock, as an aware UTC datetime."""

@@ -10,12 +10,13 @@ from dataclasses import dataclass, field
 from itertools import islice, takewhile
 
 from leaselib._model import rules
-from leaselib._model.records import ClaimRequest, JobMeta, JobState, Record
-from leaselib._model.requests import Answer, Call
+from leaselib._model.records import ClaimRequest, JobRecord, JobState, Record
+from leaselib._model.requests import Request, Response
 from leaselib._util import clock as _clock
 from leaselib._util import randomness
 from leaselib.errors import StoreError
-from leaselib.stores._base import Line, Store
+from leaselib.stores._base import Store
+from leaselib.stores._connection import Connection
 from leaselib.stores._table import carry_out
 
 Notices = dict[str, tuple[int, str]]  # by name: when they were posted, and the text
@@ -23,7 +24,7 @@ Notices = dict[str, tuple[int, str]]  # by name: when they were posted, and the 
 
 @dataclass
 class _Job:
-    meta: JobMeta = field(default_factory=JobMeta)
+    meta: JobRecord = field(default_factory=JobRecord)
     runs: dict[int, Record] = field(default_factory=dict)
     slots: list[int] = field(default_factory=list)  # the keys of `runs`, sorted
     running: set[int] = field(default_factory=set)
@@ -52,10 +53,10 @@ class MemoryStore(Store):
         super()._begin()
         self._lock = threading.Lock()
 
-    def _open_line(self) -> Line:
+    def _open_connection(self) -> Connection:
         return self  # there is nothing to connect to
 
-    def trip(self, calls: Sequence[Call], timeout: float) -> list[Answer | StoreError]:  # noqa: ARG002
+    def execute(self, calls: Sequence[Request], timeout: float) -> list[Response | StoreError]:  # noqa: ARG002
         with self._lock:
             table = MemoryTable(self._jobs, self._board, self._clock.wall_ms(), self._epoch)
             return [carry_out(table, call) for call in calls]
@@ -73,12 +74,12 @@ class MemoryTable:
     def _job(self, job: str) -> _Job:
         return self._jobs.get(job) or _Job()
 
-    def view(self, request: ClaimRequest) -> rules.JobView:
+    def view(self, request: ClaimRequest) -> rules.ClaimSnapshot:
         data, slot_ms = self._job(request.job), request.slot_ms
         before_ms = rules.trim_before_ms(request, self.now_ms)
         old = (slot for slot in takewhile(lambda slot: slot < before_ms, data.slots) if slot not in data.running)
         index = bisect(data.slots, rules.horizon_ms(self.now_ms))
-        return rules.JobView(
+        return rules.ClaimSnapshot(
             meta=data.meta,
             run=data.runs.get(slot_ms),
             running=tuple(data.runs[slot] for slot in sorted(data.running - {slot_ms})[: rules.MOST_RUNNING + 1]),
@@ -86,12 +87,12 @@ class MemoryTable:
             trimmable=tuple(islice(old, rules.trim_limit(request, data.meta))),
         )
 
-    def meta(self, job: str) -> JobMeta:
+    def meta(self, job: str) -> JobRecord:
         return self._job(job).meta
 
     known = meta  # in SQLite what was read last counts
 
-    def set_meta(self, job: str, meta: JobMeta) -> None:
+    def set_meta(self, job: str, meta: JobRecord) -> None:
         self._jobs.setdefault(job, _Job()).meta = meta
 
     def get(self, job: str, slot_ms: int) -> Record | None:
@@ -103,7 +104,7 @@ class MemoryTable:
         counts = Counter[str](record.status for record in newest)
         return JobState(job, unfinished, data.meta.notes, newest[0] if newest else None, counts)
 
-    def adrift(self, since_ms: int) -> tuple[int, tuple[Record, ...]]:
+    def expired(self, since_ms: int) -> tuple[int, tuple[Record, ...]]:
         """How many runs are running, and those among them whose leases ended since then."""
         running = [data.runs[slot] for data in self._jobs.values() for slot in data.running]
         return len(running), tuple(run for run in running if since_ms <= run.lease_end_ms <= self.now_ms)

@@ -6,14 +6,15 @@ import json
 from typing import TYPE_CHECKING
 
 from leaselib._model import requests, rules
-from leaselib._model.records import ClaimAnswer, ClaimRequest, Pong, from_ms
+from leaselib._model.records import ClaimRequest, ClaimResponse, Pong
+from leaselib._util.clock import from_ms
 
 if TYPE_CHECKING:
     from leaselib.stores._memory import MemoryTable
     from leaselib.stores.sqlite._table import SQLiteTable
 
 
-def carry_out(table: MemoryTable | SQLiteTable, call: requests.Call) -> requests.Answer:  # noqa: C901  a case for each kind of call
+def carry_out(table: MemoryTable | SQLiteTable, call: requests.Request) -> requests.Response:  # noqa: C901  a case for each kind of call
     """Reads all that the call needs before it writes, so that what can't be read stays as it is."""
     match call:
         case ClaimRequest():
@@ -27,12 +28,12 @@ def carry_out(table: MemoryTable | SQLiteTable, call: requests.Call) -> requests
             accepted, written = rules.release(table.get(job, slot_ms), token, checkpoint, table.now_ms)
         case requests.Cancel(job, slot_ms, error):
             accepted, written = rules.cancel(table.get(job, slot_ms), error, table.now_ms)
-        case requests.Steer(job, notes):
+        case requests.UpdateJobMetadata(job, notes):
             table.set_meta(job, rules.steer(table.known(job), json.loads(notes)))
             return True
-        case requests.Post():
+        case requests.PutEntry():
             return table.post(*call)
-        case requests.Board(kind, since_ms):
+        case requests.ListEntries(kind, since_ms):
             return table.board(kind, since_ms)
         case requests.Purge(job, force):
             slots = table.slots(job, not force)
@@ -48,16 +49,16 @@ def carry_out(table: MemoryTable | SQLiteTable, call: requests.Call) -> requests
             if write:
                 table.touch()
             return Pong(from_ms(table.now_ms), table.epoch)
-        case requests.Get(job, slot_ms):
+        case requests.GetRun(job, slot_ms):
             return table.get(job, slot_ms)
-        case requests.States(jobs, counted):
+        case requests.GetJobStates(jobs, counted):
             return [table.state(job, counted) for job in jobs]
-        case requests.Look(since_ms, _):
-            running, adrift = table.adrift(since_ms)
-            return requests.Sight(table.now_ms, table.epoch, running, adrift)
-        case requests.Runs(job, limit):
+        case requests.ScanExpired(since_ms, _):
+            running, adrift = table.expired(since_ms)
+            return requests.ExpiredRuns(table.now_ms, table.epoch, running, adrift)
+        case requests.ListRuns(job, limit):
             return table.newest(job, limit)
-        case requests.Jobs():
+        case requests.ListJobs():
             return table.jobs()
     if written is not None:
         if written.status != "running":
@@ -67,7 +68,7 @@ def carry_out(table: MemoryTable | SQLiteTable, call: requests.Call) -> requests
     return accepted
 
 
-def _claim(table: MemoryTable | SQLiteTable, request: ClaimRequest) -> ClaimAnswer:
+def _claim(table: MemoryTable | SQLiteTable, request: ClaimRequest) -> ClaimResponse:
     decision = rules.claim(table.view(request), request, table.now_ms, table.epoch)
     for record in decision.puts:
         table.put(record)

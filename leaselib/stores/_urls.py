@@ -6,27 +6,27 @@ import re
 from collections.abc import Collection
 from typing import Any
 
-from leaselib._util.validation import meant, plain
+from leaselib._util.validation import clean_text, closest_name
 from leaselib.errors import ConfigurationError
 
 URL_LENGTH = 10_000
 _HOST = re.compile(r"(?!:|[0-9]+$)(?:\[[0-9A-Fa-f:.]*)?[^:;]*(?::([0-9]{0,9}))?")
 
 
-def plain_url(url: Any) -> Any:
+def clean_url(url: Any) -> Any:
     """The URL without what stands around it; a ConfigurationError if it is longer than any. What is no text stays."""
     if not isinstance(url, str):
         return url
     if len(url) > URL_LENGTH:
         raise ConfigurationError(f"a store's URL may have {URL_LENGTH} characters; this has {len(url)}")
-    return plain(url)
+    return clean_text(url)
 
 
 def unknown_parameter(query: str, known: Collection[str]) -> str:
     """The first unknown parameter, with advice; empty if it may be the rest of a password, having no name or an @."""
     for name, equals, value in (pair.partition("=") for pair in query.split("&")):
         if name not in known and equals and "@" not in value and re.fullmatch("[A-Za-z_]+", name):
-            near = meant(name, known)
+            near = closest_name(name, known)
             return f"{name!r}; " + (f"do you mean {near!r}?" if near else "leave it out, if it is another program's")
     return ""
 
@@ -43,7 +43,7 @@ def is_this_machine(host: str) -> bool:
     return bool(re.fullmatch(r"|(.+\.)?localhost|::1|127\.[0-9.]+|[/@].*", name))
 
 
-def mask(url: str) -> str:
+def mask_url(url: str) -> str:
     """The URL without its secrets and parameters, for messages.
 
     Everything between the user's name and the last @ may be a password: an unescaped / or ? in one is a common mistake.

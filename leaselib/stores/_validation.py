@@ -13,22 +13,14 @@ from datetime import datetime, timezone
 from itertools import product
 from typing import Any, TypeVar, get_args
 
-from leaselib._model.records import (
-    ClaimAnswer,
-    ClaimRequest,
-    Notes,
-    PastAttempt,
-    Reason,
-    Record,
-    Status,
-    first_attempt,
-    to_ms,
-)
+from leaselib._model.enums import Reason, Status
+from leaselib._model.records import ClaimRequest, ClaimResponse, JobMetadata, PastAttempt, Record, first_attempt
+from leaselib._util.clock import to_ms
 
 Read = TypeVar("Read")
 FIRST_MS = to_ms(datetime.min.replace(tzinfo=timezone.utc))
 LAST_MS = to_ms(datetime.max.replace(tzinfo=timezone.utc))
-EXACT = 2**53  # whole numbers up to this are the same in every store: Lua has no other numbers than floats
+MAX_SAFE_INTEGER = 2**53  # whole numbers up to this are the same in every store: Lua has no other numbers than floats
 _STATUSES, _REASONS = frozenset(get_args(Status)), frozenset(get_args(Reason))
 _FIRST_TYPES = (str, int, str, int, int, str, str, int, int, int, bool, str, int)
 _MAYBE_TEXT = (str, type(None))
@@ -38,16 +30,16 @@ _TYPES = {(*_FIRST_TYPES, *last, tuple) for last in product((int, type(None)), _
 """The types that a record's fields may have together."""
 
 
-def claimed(
+def build_claim_response(
     call: ClaimRequest, outcome: Any, now_ms: int, epoch: str, ended: Iterable[int], run: Any, job_epoch: Any = None
-) -> ClaimAnswer:
+) -> ClaimResponse:
     """What a server answered to a claim. Of a first attempt it tells the fence alone: the rest is known."""
     record = first_attempt(call, now_ms, run) if type(run) is int else run
     wait_ms = call.slot_ms - now_ms if outcome == "early" else 0
-    return ClaimAnswer(outcome, call.token, now_ms, epoch, record, wait_ms, tuple(sorted(ended)), job_epoch=job_epoch)
+    return ClaimResponse(outcome, call.token, now_ms, epoch, record, wait_ms, tuple(sorted(ended)), job_epoch=job_epoch)
 
 
-def sound(record: Record) -> Record:
+def validate_record(record: Record) -> Record:
     """The record itself, or a ValueError that shows it if this library wouldn't write it."""
     r = record
     if (
@@ -55,9 +47,9 @@ def sound(record: Record) -> Record:
         and FIRST_MS <= r.slot_ms <= LAST_MS
         and FIRST_MS <= r.started_ms <= LAST_MS
         and FIRST_MS <= r.lease_end_ms <= LAST_MS
-        and 0 <= r.lease_ms <= EXACT
-        and 0 <= r.fence <= EXACT
-        and 0 <= r.handovers <= r.attempt <= EXACT
+        and 0 <= r.lease_ms <= MAX_SAFE_INTEGER
+        and 0 <= r.fence <= MAX_SAFE_INTEGER
+        and 0 <= r.handovers <= r.attempt <= MAX_SAFE_INTEGER
         and r.attempt > 0
         and r.status in _STATUSES
         and r.reason in _REASONS
@@ -70,7 +62,7 @@ def sound(record: Record) -> Record:
     raise ValueError(f"no run that leaselib writes: {tuple(record._replace(token='***'))!r:.300}")  # noqa: S106
 
 
-def soundest(read: Callable[[Any], Read], rows: Iterable[Any]) -> Iterator[Read]:
+def skip_invalid(read: Callable[[Any], Read], rows: Iterable[Any]) -> Iterator[Read]:
     """Those of what several wrote that can be read. Whoever asks for one alone is told what is wrong with it."""
     for row in rows:
         with suppress(ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError):
@@ -78,12 +70,12 @@ def soundest(read: Callable[[Any], Read], rows: Iterable[Any]) -> Iterator[Read]
 
 
 @functools.lru_cache(maxsize=10_000)  # between two starts of a job they mostly stay as they are
-def sound_notes(text: str) -> Notes:
+def decode_metadata(text: str) -> JobMetadata:
     """What a job's notes say, which nobody may change; or a ValueError, as above."""
-    return check_notes(json.loads(text))
+    return validate_metadata(json.loads(text))
 
 
-def check_notes(notes: Any) -> Notes:
+def validate_metadata(notes: Any) -> JobMetadata:
     """These notes themselves; or a ValueError, as above."""
     if type(notes) is dict:
         ran, (_, reason, _), (_, local), keep = (notes.get(name, value) for name, value in _NO_NOTES.items())
@@ -97,13 +89,13 @@ def check_notes(notes: Any) -> Notes:
 
 
 def _is_exact(number: object) -> bool:
-    return type(number) is int and abs(number) <= EXACT
+    return type(number) is int and abs(number) <= MAX_SAFE_INTEGER
 
 
 def _is_sound_attempt(a: PastAttempt) -> bool:
     return (
         tuple(map(type, a)) == (int, str, int, int, str)
-        and 0 < a.number <= EXACT
+        and 0 < a.number <= MAX_SAFE_INTEGER
         and FIRST_MS <= a.started_ms <= LAST_MS
         and FIRST_MS <= a.ended_ms <= LAST_MS
         and a.outcome in ("expired", "handed-over")

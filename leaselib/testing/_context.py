@@ -13,11 +13,14 @@ from dataclasses import dataclass
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any, cast, get_args
 
-from leaselib._config.options import choice, job_options, whole
+from leaselib._config.options import job_options
 from leaselib._core import Attempt, Job
-from leaselib._model.checkpoints import checkpoint_text
-from leaselib._model.records import AbortReason, Reason, Record, to_ms
+from leaselib._model.checkpoints import encode_checkpoint
+from leaselib._model.enums import AbortReason, Reason
+from leaselib._model.records import Record
 from leaselib._runtime.executor import Execution
+from leaselib._util.clock import to_ms
+from leaselib._util.validation import check_choice, check_int
 from leaselib.context import RunContext, Signal
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron
@@ -62,7 +65,7 @@ class Moments:
                 f"the action must be something to call later, such as simulation.kill (without calling it) or "
                 f"lambda: ctx.abort('refused'); this is {action!r:.100}"
             )
-        self._plans.append(Plan(what, whole("number", number, least=1), action))
+        self._plans.append(Plan(what, check_int("number", number, minimum=1), action))
 
     def _reached(self, what: str) -> None:
         """A handler has got there."""
@@ -168,7 +171,7 @@ class FakeContext(Moments, SteeredContext):
             False,
             reason,
             slot_ms,
-            checkpoint=None if resume is None else checkpoint_text(resume),
+            checkpoint=None if resume is None else encode_checkpoint(resume),
         )
         made = Attempt(Job(job, Cron("@daily", tz), job_options({})), record, state="running")
         nobody = _Nobody()
@@ -180,7 +183,7 @@ class FakeContext(Moments, SteeredContext):
 
     def abort(self, reason: AbortReason = "stopping") -> None:
         """From now on the handler should stop, for one of the reasons that `abort_reason` tells."""
-        self._attempt.abort_reason = choice("reason", reason, get_args(AbortReason))
+        self._attempt.abort_reason = check_choice("reason", reason, get_args(AbortReason))
 
     def finish(self, connection: Any) -> None:
         super().finish(connection)

@@ -13,12 +13,14 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, cast
 
 from leaselib import _core
-from leaselib._config.options import duration_ms
-from leaselib._model.checkpoints import result_text
-from leaselib._model.records import EventReason, Record, from_ms
+from leaselib._model.checkpoints import encode_result
+from leaselib._model.enums import EventReason
+from leaselib._model.records import Record
 from leaselib._runtime.executor import Execution, describe, trace_of
 from leaselib._runtime.health import Health
-from leaselib._util.randomness import Chance
+from leaselib._util.clock import from_ms
+from leaselib._util.randomness import RandomSource
+from leaselib._util.validation import duration_ms
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.events import event_of, log_event
 from leaselib.stores import MemoryStore
@@ -69,7 +71,7 @@ class ConfidentStore(MemoryStore):
     _finish_inside = _confirm
 
 
-class Steady(Chance):
+class Steady(RandomSource):
     """Chance without chance: runs start at their very slot."""
 
     def uniform(self, low: float, high: float) -> float:  # noqa: ARG002
@@ -134,7 +136,7 @@ class Instance:
         """Carries what that lane has to send, if anything."""
         sent = self.core.trip(lane, self.now_ms, self.now_ms)
         if sent:
-            answers = self.store.trip([call for _, call in sent], 1)
+            answers = self.store.execute([call for _, call in sent], 1)
             self.core.answered(lane, sent, answers, self.now_ms, self.now_ms)
         return bool(sent)
 
@@ -159,7 +161,7 @@ class Instance:
     def _handle(self, attempt: _core.Attempt) -> None:
         around, context = attempt.job.options.around, SimulatedContext(Execution(cast("Engine", self), attempt))
         with nullcontext() if around is None else around(context):
-            attempt.result = result_text(attempt.job.func(context))
+            attempt.result = encode_result(attempt.job.func(context))
 
     # ---- for the scheduler and for contexts --------------------------------------------------------------------------
 
@@ -222,7 +224,7 @@ class SimulatedContext(SteeredContext):
 
     def _let_pass(self, seconds: float) -> None:
         attempt, instance = self._attempt, self._instance
-        length_ms = duration_ms("seconds", seconds, least_ms=0)
+        length_ms = duration_ms("seconds", seconds, min_ms=0)
         instance.simulation._let_pass(length_ms, lambda: attempt.abort_reason or instance.dead)
 
     def _should_stop(self) -> bool:

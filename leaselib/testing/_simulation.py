@@ -14,8 +14,8 @@ from datetime import datetime, timedelta
 from functools import partial
 
 from leaselib import _core
-from leaselib._config.options import Duration, duration_ms, whole
-from leaselib._model.records import from_ms
+from leaselib._util.clock import from_ms
+from leaselib._util.validation import Duration, check_int, duration_ms
 from leaselib.errors import Aborted, ConfigurationError
 from leaselib.events import Event
 from leaselib.scheduler import Scheduler
@@ -59,7 +59,7 @@ class Simulation(Moments):
         self._instances: list[Instance] = []
         self.store: MemoryStore = ConfidentStore(self._clock, self._instances)
         self._scheduler, self._jobs, self._raise_errors = scheduler, jobs, raise_errors
-        self._count = whole("instances", instances, least=0, most=100)
+        self._count = check_int("instances", instances, minimum=0, maximum=100)
         self._at_work: list[Instance] = []  # whose handlers and listeners are being called, the innermost last
         self._untold: deque[tuple[Instance, Event]] = deque()
         self._depth = 0
@@ -97,7 +97,7 @@ class Simulation(Moments):
         `advance(minutes=5)`, `advance(300)`, `advance(timedelta(minutes=5))`. `advance()` runs what is due right now.
         """
         more = timedelta(seconds=seconds, minutes=minutes, hours=hours, days=days)
-        length_ms = duration_ms("duration", duration, least_ms=0) + duration_ms("duration", more, least_ms=0)
+        length_ms = duration_ms("duration", duration, min_ms=0) + duration_ms("duration", more, min_ms=0)
         self._let_pass(length_ms, lambda: False)
 
     def advance_to(self, instant: datetime) -> None:

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from leaselib._model.records import to_ms
+from leaselib._util.clock import to_ms
 from tests.chaos import people, plan
 from tests.chaos.nemesis import Member, Nemesis
 from tests.support import history

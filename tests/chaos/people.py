@@ -14,8 +14,8 @@ from types import SimpleNamespace
 from typing import Any, TypeVar
 
 from leaselib import Every, Run, SQLiteStore, StoreError, open_store
-from leaselib._model.records import to_ms
 from leaselib._util import clock as _clock
+from leaselib._util.clock import to_ms
 from tests.support import history
 from tests.support.clock_shim import SteppedClock
 from tests.support.values import replace

@@ -22,7 +22,7 @@ import pytest
 import redis
 
 from leaselib import MemoryStore, Scheduler, SQLiteStore, Store, open_store
-from leaselib._model.requests import Finish, Get, Heartbeat, Release, Runs, States
+from leaselib._model.requests import Finish, GetJobStates, GetRun, Heartbeat, ListRuns, Release
 from tests.support.postgres_servers import postgres_server
 from tests.support.redis_servers import RedisServer
 
@@ -161,25 +161,25 @@ class Own(Store):
         self._kept = MemoryStore()
 
     def _claim(self, request: Any, timeout: float) -> Any:
-        return self._kept._ask(request, timeout)
+        return self._kept.send_request(request, timeout)
 
     def _heartbeat(self, job: str, slot_ms: int, token: str, lease_ms: int, checkpoint: Any, timeout: float) -> bool:
-        return self._kept._ask(Heartbeat(job, slot_ms, token, lease_ms, checkpoint), timeout)
+        return self._kept.send_request(Heartbeat(job, slot_ms, token, lease_ms, checkpoint), timeout)
 
     def _finish(self, job: str, slot_ms: int, token: str, status: Any, error: Any, timeout: float) -> bool:
-        return self._kept._ask(Finish(job, slot_ms, token, status, error), timeout)
+        return self._kept.send_request(Finish(job, slot_ms, token, status, error), timeout)
 
     def _release(self, job: str, slot_ms: int, token: str, checkpoint: Any, timeout: float) -> bool:
-        return self._kept._ask(Release(job, slot_ms, token, checkpoint), timeout)
+        return self._kept.send_request(Release(job, slot_ms, token, checkpoint), timeout)
 
     def _unfinished(self, jobs: list[str], timeout: float) -> Any:
-        return [run for state in self._kept._ask(States(tuple(jobs)), timeout) for run in state.unfinished]
+        return [run for state in self._kept.send_request(GetJobStates(tuple(jobs)), timeout) for run in state.unfinished]
 
     def _get(self, job: str, slot_ms: int, timeout: float) -> Any:
-        return self._kept._ask(Get(job, slot_ms), timeout)
+        return self._kept.send_request(GetRun(job, slot_ms), timeout)
 
     def _runs(self, job: str, limit: int, timeout: float) -> Any:
-        return self._kept._ask(Runs(job, limit), timeout)
+        return self._kept.send_request(ListRuns(job, limit), timeout)
 
     def ping(self, *, timeout: float = 10) -> Any:
         return self._kept.ping(timeout=timeout)

@@ -12,7 +12,8 @@ from contextlib import contextmanager
 from datetime import datetime, timedelta
 from typing import Any, Literal
 
-from leaselib._model.records import ClaimAnswer, Run
+from leaselib._model.records import ClaimResponse
+from leaselib._model.views import Run
 from leaselib.errors import StoreError
 from tests.support.store_registry import StoreUnderTest
 
@@ -57,7 +58,7 @@ class Bench:
         else:
             self.clock.step(delta)
 
-    def expire(self, answer: ClaimAnswer) -> None:
+    def expire(self, answer: ClaimResponse) -> None:
         """Lets time pass until the stored lease of that answer's run has just run out."""
         self.set_now(self.run_of(answer).lease_end)
 
@@ -69,7 +70,7 @@ class Bench:
 
     def claim(
         self, at: float = 0.0, *, token: str | None = None, job: str = JOB, runner: str = "runner-1", **options: Any
-    ) -> ClaimAnswer:
+    ) -> ClaimResponse:
         """Claims the slot `at` seconds after the test began."""
         token = self.token() if token is None else token
         with readable():
@@ -77,32 +78,32 @@ class Bench:
         assert answer.token == token, "an answer names the token that it answers"
         return answer
 
-    def win(self, at: float = 0.0, **options: Any) -> ClaimAnswer:
+    def win(self, at: float = 0.0, **options: Any) -> ClaimResponse:
         """A claim that must be won."""
         answer = self.claim(at, **options)
         assert answer.outcome == "won", answer
         return answer
 
-    def again(self, answer: ClaimAnswer, **options: Any) -> ClaimAnswer:
+    def again(self, answer: ClaimResponse, **options: Any) -> ClaimResponse:
         """Sends that answer's claim once more."""
         run = run_in(answer)
         return self.store.claim(run.job, run.slot, answer.token, run.runner, **{"lease": run.lease, **options})
 
-    def beat(self, answer: ClaimAnswer, lease: float = 30.0, checkpoint: str | None = None) -> bool:
+    def beat(self, answer: ClaimResponse, lease: float = 30.0, checkpoint: str | None = None) -> bool:
         """A heartbeat with that answer's token."""
         return self.store.heartbeat(run_in(answer).job, run_in(answer).slot, answer.token, lease, checkpoint)
 
     def finish(
-        self, answer: ClaimAnswer, status: Literal["success", "failed"] = "success", error: str | None = None
+        self, answer: ClaimResponse, status: Literal["success", "failed"] = "success", error: str | None = None
     ) -> bool:
         """A finish with that answer's token."""
         return self.store.finish(run_in(answer).job, run_in(answer).slot, answer.token, status, error)
 
-    def release(self, answer: ClaimAnswer, checkpoint: str | None = None) -> bool:
+    def release(self, answer: ClaimResponse, checkpoint: str | None = None) -> bool:
         """A release with that answer's token."""
         return self.store.release(run_in(answer).job, run_in(answer).slot, answer.token, checkpoint)
 
-    def ended(self, at: float = 0.0, **options: Any) -> ClaimAnswer:
+    def ended(self, at: float = 0.0, **options: Any) -> ClaimResponse:
         """A run that was won and finished."""
         answer = self.win(at, **options)
         assert self.finish(answer)
@@ -117,7 +118,7 @@ class Bench:
         assert run is not None, f"no run of {job!r} at {at}"
         return run
 
-    def run_of(self, answer: ClaimAnswer) -> Run:
+    def run_of(self, answer: ClaimResponse) -> Run:
         """The stored run of that answer, which must exist."""
         with readable():
             run = self.store.get(run_in(answer).job, run_in(answer).slot)
@@ -142,7 +143,7 @@ class Bench:
         assert {job: self.runs(job) for job in names} == before, "what is stored has changed"
 
 
-def run_in(answer: ClaimAnswer) -> Run:
+def run_in(answer: ClaimResponse) -> Run:
     """The run that an answer carries, which must be there."""
     run = answer.run
     assert run is not None, answer

@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 
-from leaselib._model.records import to_ms
-from leaselib._model.requests import Post
+from leaselib._model.requests import PutEntry
 from leaselib._monitoring.overdue import find_overdue
+from leaselib._util.clock import to_ms
 from tests.contract.bench import Bench
 
 
@@ -15,7 +15,7 @@ def test_an_overdue_slot_is_found_by_one_alone(bench: Bench) -> None:
     now_ms = to_ms(bench.store.now())
     jobs = json.dumps({"job": {"schedule": "every 1 h"}, "schönes 'job'": {"schedule": "every 1 h"}})
     card = json.dumps({"version": "1", "workers": 1, "since": now_ms, "jobs": "digest"})
-    bench.store._ask_all([Post("code", "digest", jobs), Post("instances", "died", card)], 10)
+    bench.store.send_requests([PutEntry("code", "digest", jobs), PutEntry("instances", "died", card)], 10)
     bench.clock.advance(7200)
     found: list[list[str]] = []
 

@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from leaselib._model.records import Attempt, Run, epoch_ms
+from leaselib._model.records import epoch_ms
+from leaselib._model.views import Attempt, Run
 from leaselib.errors import ConfigurationError
 from tests.contract.bench import JOB, Bench, ms, run_in
 

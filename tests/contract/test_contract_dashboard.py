@@ -6,10 +6,10 @@ import re
 from datetime import timedelta
 
 from leaselib import Store
-from leaselib._model.requests import Board
+from leaselib._model.requests import ListEntries
 from leaselib.dashboard import dashboard
 from leaselib.dashboard._looks import looking
-from leaselib.stores._base import UnusedError
+from leaselib.stores._connection import NotInitializedError
 from tests.support.dashboard import ask
 from tests.support.store_registry import StoreUnderTest
 
@@ -18,7 +18,7 @@ def epoch(store: Store) -> str:
     """The store's, or an empty one if nobody has used it."""
     try:
         return looking(store).ping().epoch
-    except UnusedError:
+    except NotInitializedError:
         return ""
 
 
@@ -34,7 +34,7 @@ def test_it_shows_a_store_without_beginning_it_and_acts_there(sut: StoreUnderTes
     for page in ("/", "/job?name=sync", "/instances", "/store", "/log"):
         assert ask(looks, page).status == 200, page
     assert "api-1" in ask(looks).text
-    assert store._ask_all([Board("dashboard")], 5) == [[]], "only whoever may act needs a key"
+    assert store.send_requests([ListEntries("dashboard")], 5) == [[]], "only whoever may act needs a key"
     app = dashboard(store, authorize=lambda environ, act, job: "ann")
     (form,) = re.findall(r'class="act pause".*?</form>', ask(app, "/job?name=sync").body)
     assert ask(app, "/act", dict(re.findall(r'type="hidden" name="(.*?)" value="(.*?)"', form))).status == 303

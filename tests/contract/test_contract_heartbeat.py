@@ -8,88 +8,88 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib._model.records import ClaimAnswer, cut_error
+from leaselib._model.records import ClaimResponse, truncate_error
 from leaselib.errors import ConfigurationError
 from tests.contract.bench import JOB, Bench, run_in
 
 # ---- the states in which an attempt may find its run -----------------------------------------------------------------
 
 
-def _live(bench: Bench) -> ClaimAnswer:
+def _live(bench: Bench) -> ClaimResponse:
     return bench.win()
 
 
-def _ran_out(bench: Bench) -> ClaimAnswer:
+def _ran_out(bench: Bench) -> ClaimResponse:
     answer = bench.win(lease=5)
     bench.clock.advance(1000)
     return answer
 
 
-def _released(bench: Bench) -> ClaimAnswer:
+def _released(bench: Bench) -> ClaimResponse:
     answer = bench.win()
     assert bench.release(answer)
     return answer
 
 
-def _taken_over(bench: Bench) -> ClaimAnswer:
+def _taken_over(bench: Bench) -> ClaimResponse:
     answer = bench.win()
     bench.expire(answer)
     bench.win(takeover_of=1)
     return answer
 
 
-def _handed_over(bench: Bench) -> ClaimAnswer:
+def _handed_over(bench: Bench) -> ClaimResponse:
     answer = _released(bench)
     bench.win(takeover_of=1)
     return answer
 
 
-def _success(bench: Bench) -> ClaimAnswer:
+def _success(bench: Bench) -> ClaimResponse:
     answer = bench.win()
     assert bench.finish(answer, "success")
     return answer
 
 
-def _failed(bench: Bench) -> ClaimAnswer:
+def _failed(bench: Bench) -> ClaimResponse:
     answer = bench.win()
     assert bench.finish(answer, "failed", "first")
     return answer
 
 
-def _finished_by_the_next_attempt(bench: Bench) -> ClaimAnswer:
+def _finished_by_the_next_attempt(bench: Bench) -> ClaimResponse:
     answer = bench.win()
     bench.expire(answer)
     assert bench.finish(bench.win(takeover_of=1), "success")
     return answer
 
 
-def _interrupted(bench: Bench) -> ClaimAnswer:
+def _interrupted(bench: Bench) -> ClaimResponse:
     answer = bench.win(max_attempts=1)
     bench.expire(answer)
     assert bench.claim(max_attempts=1).outcome == "interrupted"
     return answer
 
 
-def _superseded(bench: Bench) -> ClaimAnswer:
+def _superseded(bench: Bench) -> ClaimResponse:
     answer = bench.win(0, lease=5)
     bench.clock.advance(20)
     bench.win(20)
     return answer
 
 
-def _purged(bench: Bench) -> ClaimAnswer:
+def _purged(bench: Bench) -> ClaimResponse:
     answer = bench.win()
     assert bench.store.purge(JOB, force=True) == 1
     return answer
 
 
-def _never_won(bench: Bench) -> ClaimAnswer:
+def _never_won(bench: Bench) -> ClaimResponse:
     """The token of a claim that was told `running`."""
     bench.win()
     return bench.claim()
 
 
-State = Callable[[Bench], ClaimAnswer]
+State = Callable[[Bench], ClaimResponse]
 OVER: list[State] = [
     _taken_over,
     _handed_over,
@@ -285,7 +285,7 @@ def test_an_error_is_cut_at_4_kib_and_always_storable(bench: Bench, error: str, 
     """At the end of a character; NUL and lone surrogates, which some store refuses, are escaped."""
     answer = bench.win()
     assert bench.finish(answer, "failed", error)
-    assert bench.run().error == stored == cut_error(error)
+    assert bench.run().error == stored == truncate_error(error)
     assert len(stored.encode()) <= 4096
 
 

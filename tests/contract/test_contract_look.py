@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from leaselib._model.records import ClaimAnswer, to_ms
-from leaselib._model.requests import Look, Sight
+from leaselib._model.records import ClaimResponse
+from leaselib._model.requests import ExpiredRuns, ScanExpired
+from leaselib._util.clock import to_ms
 from tests.contract.bench import Bench, run_in
 
 JOBS = ("live", "dead {x}:y", "released", "ended", "forgötten")
@@ -13,7 +14,7 @@ AGO_MS = 90_000
 
 
 @pytest.fixture
-def told(bench: Bench) -> dict[str, ClaimAnswer]:
+def told(bench: Bench) -> dict[str, ClaimResponse]:
     """A run of each job, of which another instance was told."""
     wins = {job: bench.win(job=job, lease=20) for job in JOBS}
     for job in JOBS:
@@ -21,28 +22,28 @@ def told(bench: Bench) -> dict[str, ClaimAnswer]:
     return wins
 
 
-def look(bench: Bench, since_ms: int | None = None) -> Sight:
+def look(bench: Bench, since_ms: int | None = None) -> ExpiredRuns:
     """What an instance is told that last asked then."""
-    line = bench.store.line()
+    line = bench.store.open_connection()
     since_ms = to_ms(bench.store.now()) - AGO_MS if since_ms is None else since_ms
-    (sight,) = line.trip([Look(since_ms, JOBS)], 10)
+    (sight,) = line.execute([ScanExpired(since_ms, JOBS)], 10)
     line.close()
-    assert isinstance(sight, Sight), sight
+    assert isinstance(sight, ExpiredRuns), sight
     return sight
 
 
-def found(sight: Sight) -> list[str]:
+def found(sight: ExpiredRuns) -> list[str]:
     """The jobs of the runs that it names."""
-    return sorted(record.job for record in sight.adrift)
+    return sorted(record.job for record in sight.expired)
 
 
 def test_a_look_names_the_runs_whose_leases_ran_out_or_were_released(
-    bench: Bench, told: dict[str, ClaimAnswer]
+    bench: Bench, told: dict[str, ClaimResponse]
 ) -> None:
     assert (found(look(bench)), look(bench).running) == ([], 5)
     assert bench.release(told["released"], "[1]")
     assert bench.finish(told["ended"])
-    (record,) = look(bench).adrift
+    (record,) = look(bench).expired
     assert record.to_run() == bench.run(job="released")
     bench.clock.advance(10)
     assert bench.beat(told["live"])
@@ -57,7 +58,7 @@ def test_a_look_names_the_runs_whose_leases_ran_out_or_were_released(
 
 
 def test_a_run_that_was_taken_over_is_named_again_when_that_lease_is_over(
-    bench: Bench, told: dict[str, ClaimAnswer]
+    bench: Bench, told: dict[str, ClaimResponse]
 ) -> None:
     assert bench.release(told["released"])
     second = bench.win(job="released", takeover_of=1, lease=20)
@@ -69,7 +70,7 @@ def test_a_run_that_was_taken_over_is_named_again_when_that_lease_is_over(
 
 
 def test_a_run_is_named_only_to_whoever_asked_last_before_it_was_adrift(
-    bench: Bench, told: dict[str, ClaimAnswer]
+    bench: Bench, told: dict[str, ClaimResponse]
 ) -> None:
     """A removed job's dead runs are nobody's to take over, and would be named for ever."""
     assert bench.release(told["released"])

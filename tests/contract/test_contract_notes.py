@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from leaselib import Store
-from leaselib._model.records import Skip
+from leaselib._model.views import Skip
 from tests.contract.bench import JOB, Bench, run_in
 
 SIX = "2026-11-05T06:00:00 America/Vancouver"

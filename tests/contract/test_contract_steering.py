@@ -8,8 +8,18 @@ from typing import Any
 
 import pytest
 
-from leaselib._model.records import ClaimAnswer, to_ms
-from leaselib._model.requests import Board, Cancel, Finish, Get, Heartbeat, Post, States, Steer
+from leaselib._model.records import ClaimResponse
+from leaselib._model.requests import (
+    Cancel,
+    Finish,
+    GetJobStates,
+    GetRun,
+    Heartbeat,
+    ListEntries,
+    PutEntry,
+    UpdateJobMetadata,
+)
+from leaselib._util.clock import to_ms
 from tests.contract.bench import JOB, Bench, run_in
 
 BY, WHY = "ann", 'a "quoted" ünicode\nreason'
@@ -18,21 +28,21 @@ HOURLY, DAILY = "every 1 h", "cron '0 6 * * *' Europe/Paris"
 
 def ask(bench: Bench, call: Any) -> Any:
     """The answer to one call."""
-    return bench.store._ask(call, 10)
+    return bench.store.send_request(call, 10)
 
 
 def steer(bench: Bench, **notes: Any) -> None:
     """Changes the job's notes."""
-    assert ask(bench, Steer(JOB, json.dumps(notes))) is True
+    assert ask(bench, UpdateJobMetadata(JOB, json.dumps(notes))) is True
 
 
 def notes(bench: Bench) -> dict[str, Any]:
     """What is remembered of the job, but for what claims note."""
-    (state,) = ask(bench, States((JOB,)))
+    (state,) = ask(bench, GetJobStates((JOB,)))
     return {name: value for name, value in state.notes.items() if name in ("paused", "schedule", "later")}
 
 
-def cancel(bench: Bench, answer: ClaimAnswer) -> Any:
+def cancel(bench: Bench, answer: ClaimResponse) -> Any:
     """Cancels that answer's run."""
     return ask(bench, Cancel(JOB, to_ms(run_in(answer).slot), f"cancelled by {BY}: {WHY}"))
 
@@ -153,7 +163,7 @@ def test_the_last_words_of_a_run_stay_with_it(bench: Bench) -> None:
         assert bench.beat(answer, checkpoint='{"page": 1}')
         assert ask(bench, Finish(JOB, to_ms(run_in(answer).slot), answer.token, status, None, words)) is True
         assert ask(bench, Finish(JOB, to_ms(run_in(answer).slot), answer.token, status, None, words)) is True
-        (record, *_) = bench.store.line().trip([States((JOB,), 1)], 10)[0][0][3:4]
+        (record, *_) = bench.store.open_connection().execute([GetJobStates((JOB,), 1)], 10)[0][0][3:4]
         assert json.loads(record.checkpoint) == {"result": [1, WHY]}
 
 
@@ -173,7 +183,7 @@ def test_the_last_words_of_a_runner_change_nothing_of_a_run_that_was_cancelled_w
     ended = bench.run()
     said = Finish(JOB, to_ms(bench.base), answer.token, "failed", "mine", '{"result":null}')
     assert ask(bench, said) is True
-    (record,) = bench.store.line().trip([Get(JOB, to_ms(bench.base))], 10)
+    (record,) = bench.store.open_connection().execute([GetRun(JOB, to_ms(bench.base))], 10)
     assert (bench.run(), record.checkpoint) == (ended, None)
 
 
@@ -181,28 +191,31 @@ def test_the_last_words_of_a_runner_change_nothing_of_a_run_that_was_cancelled_w
 
 
 def test_the_board_keeps_what_is_posted_in_order_and_by_kind(bench: Bench) -> None:
-    assert ask(bench, Board("acts")) == []
-    assert ask(bench, Post("acts", "b", WHY)) is False
+    assert ask(bench, ListEntries("acts")) == []
+    assert ask(bench, PutEntry("acts", "b", WHY)) is False
     bench.clock.advance(1)
     since_ms = to_ms(bench.store.now())
-    assert ask(bench, Post("acts", "a ü", "second")) is False
-    assert ask(bench, Post("other", "b", "x")) is False
-    notices = ask(bench, Board("acts"))
+    assert ask(bench, PutEntry("acts", "a ü", "second")) is False
+    assert ask(bench, PutEntry("other", "b", "x")) is False
+    notices = ask(bench, ListEntries("acts"))
     assert [(name, text) for name, _, text in notices] == [("b", WHY), ("a ü", "second")]
-    assert ask(bench, Board("acts", since_ms)) == notices[1:]
-    assert ask(bench, Board("acts", notices[1][1] + 1)) == []
+    assert ask(bench, ListEntries("acts", since_ms)) == notices[1:]
+    assert ask(bench, ListEntries("acts", notices[1][1] + 1)) == []
     bench.clock.advance(1)
-    assert ask(bench, Post("acts", "b", None)) is True
-    assert ask(bench, Post("acts", "unknown", None)) is False
-    assert [(name, text) for name, _, text in ask(bench, Board("acts", since_ms))] == [("a ü", "second"), ("b", WHY)]
-    assert ask(bench, Post("acts", "b", "")) is True
-    assert [name for name, *_ in ask(bench, Board("acts"))] == ["a ü"]
+    assert ask(bench, PutEntry("acts", "b", None)) is True
+    assert ask(bench, PutEntry("acts", "unknown", None)) is False
+    assert [(name, text) for name, _, text in ask(bench, ListEntries("acts", since_ms))] == [
+        ("a ü", "second"),
+        ("b", WHY),
+    ]
+    assert ask(bench, PutEntry("acts", "b", "")) is True
+    assert [name for name, *_ in ask(bench, ListEntries("acts"))] == ["a ü"]
 
 
 def test_of_many_notices_the_newest_stay_and_all_that_are_young(bench: Bench) -> None:
     for number in range(8):
-        ask(bench, Post("acts", f"{number}", f"{number}", 3))
-    assert len(ask(bench, Board("acts"))) == 8
+        ask(bench, PutEntry("acts", f"{number}", f"{number}", 3))
+    assert len(ask(bench, ListEntries("acts"))) == 8
     bench.clock.advance(timedelta(minutes=3).total_seconds())
-    ask(bench, Post("acts", "8", "8", 3))
-    assert [name for name, *_ in ask(bench, Board("acts"))] == ["6", "7", "8"]
+    ask(bench, PutEntry("acts", "8", "8", 3))
+    assert [name for name, *_ in ask(bench, ListEntries("acts"))] == ["6", "7", "8"]

@@ -13,7 +13,9 @@ import random
 from dataclasses import dataclass, field
 from typing import Literal, Protocol
 
-from leaselib._model.records import ClaimAnswer, ClaimRequest, Overlap, from_ms
+from leaselib._model.enums import Overlap
+from leaselib._model.records import ClaimRequest, ClaimResponse
+from leaselib._util.clock import from_ms
 from tests.model.reference import Reference
 from tests.support.history.base import Entry
 from tests.support.history.decisions import Report, check
@@ -61,7 +63,7 @@ class WalkedStore(Protocol):
     def entries(self) -> list[Entry]:
         """All decisions so far."""
 
-    def claim(self, request: ClaimRequest, now_ms: int) -> ClaimAnswer:
+    def claim(self, request: ClaimRequest, now_ms: int) -> ClaimResponse:
         """See Store.claim."""
 
     def heartbeat(self, job: str, slot_ms: int, token: str, lease_ms: int, checkpoint: str | None, now_ms: int) -> bool:

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any, Literal
 
 from leaselib._model import rules
-from leaselib._model.records import ClaimAnswer, ClaimRequest, JobMeta, JobState, Record
+from leaselib._model.records import ClaimRequest, ClaimResponse, JobRecord, JobState, Record
 from tests.support.history.base import Entry
 
 
@@ -21,7 +21,7 @@ class Reference:
     def __init__(self, epoch: str, namespace: str = "default") -> None:
         self.epoch, self.namespace = epoch, namespace
         self.records: dict[tuple[str, int], Record] = {}
-        self.metas: dict[str, JobMeta] = {}
+        self.metas: dict[str, JobRecord] = {}
         self.entries: list[Entry] = []
 
     def of_job(self, job: str) -> list[Record]:
@@ -46,7 +46,7 @@ class Reference:
         unfinished, notes = tuple(self.unfinished([job])), self._meta(job).notes
         return JobState(job, unfinished, notes, newest[0] if newest else None, counts)
 
-    def view(self, request: ClaimRequest, now_ms: int) -> rules.JobView:
+    def view(self, request: ClaimRequest, now_ms: int) -> rules.ClaimSnapshot:
         """What the rules want to know, by brute force."""
         mine = self.of_job(request.job)
         ended = [r.slot_ms for r in mine if r.status != "running"]
@@ -54,7 +54,7 @@ class Reference:
         run = self.records.get((request.job, request.slot_ms))
         limit = rules.trim_limit(request, meta) if run is None else 0
         before_ms = rules.trim_before_ms(request, now_ms)
-        return rules.JobView(
+        return rules.ClaimSnapshot(
             meta=meta,
             run=run,
             running=tuple(r for r in mine if r.status == "running" and r.slot_ms != request.slot_ms)[
@@ -64,7 +64,7 @@ class Reference:
             trimmable=tuple(slot for slot in ended if slot < before_ms)[:limit],
         )
 
-    def claim(self, request: ClaimRequest, now_ms: int) -> ClaimAnswer:
+    def claim(self, request: ClaimRequest, now_ms: int) -> ClaimResponse:
         """See Store.claim."""
         decision = rules.claim(self.view(request, now_ms), request, now_ms, self.epoch)
         for record in decision.puts:
@@ -145,8 +145,8 @@ class Reference:
         self._log(Entry("purge", job, now_ms, len(slots), drops=drops, force=force))
         return len(slots)
 
-    def _meta(self, job: str) -> JobMeta:
-        kept = self.metas.get(job, JobMeta())
+    def _meta(self, job: str) -> JobRecord:
+        kept = self.metas.get(job, JobRecord())
         return kept._replace(ended=sum(r.status != "running" for r in self.of_job(job)))
 
     def _write(self, entry: Entry, record: Record | None) -> bool:

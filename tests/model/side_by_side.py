@@ -11,8 +11,10 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import Any, Literal
 
-from leaselib._model.records import ClaimAnswer, ClaimRequest, Run, from_ms, to_ms
-from leaselib._model.requests import Call, Cancel, Finish, Heartbeat, Steer
+from leaselib._model.records import ClaimRequest, ClaimResponse
+from leaselib._model.requests import Cancel, Finish, Heartbeat, Request, UpdateJobMetadata
+from leaselib._model.views import Run
+from leaselib._util.clock import from_ms, to_ms
 from tests.model.reference import Reference
 from tests.support.store_registry import StoreUnderTest
 
@@ -48,7 +50,7 @@ class SideBySide:
         self.store, self.jobs = sut.connect(namespace), list(jobs)
         self.reference = Reference(self.store.ping().epoch, namespace)
 
-    def claim(self, request: ClaimRequest) -> ClaimAnswer:
+    def claim(self, request: ClaimRequest) -> ClaimResponse:
         """The answers are equal field for field."""
         before = self.store.now()
         answer = self.store.claim(request.job, from_ms(request.slot_ms), request.token, **options_of(request))
@@ -57,9 +59,9 @@ class SideBySide:
         assert answer == expected
         return answer
 
-    def _ask(self, call: Call) -> Any:
+    def _ask(self, call: Request) -> Any:
         """What the store says to a call that only instances and people's methods make."""
-        return self.store._ask(call, 10)
+        return self.store.send_request(call, 10)
 
     def heartbeat(self, job: str, slot_ms: int, token: str, lease_ms: int, checkpoint: str | None) -> bool | str:
         """Accepted or refused by both; both tell of a cancellation."""
@@ -96,7 +98,7 @@ class SideBySide:
     def steer(self, job: str, notes: dict[str, Any]) -> None:
         """Both remember that."""
         now_ms = to_ms(self.store.now())
-        assert self._ask(Steer(job, json.dumps(notes))) is True
+        assert self._ask(UpdateJobMetadata(job, json.dumps(notes))) is True
         self.reference.steer(job, notes, now_ms)
 
     def release(self, job: str, slot_ms: int, token: str, checkpoint: str | None) -> bool:

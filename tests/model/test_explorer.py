@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from leaselib._model.records import ClaimAnswer
+from leaselib._model.records import ClaimResponse
 from tests.model.explorer import Walk
 from tests.model.wrong_rules import MUTANTS, Mutant
 
@@ -30,7 +30,7 @@ def test_walks_reach_every_answer() -> None:
         walk = Walk(seed)
         walk.report()
         for entry in walk.store.entries:
-            if isinstance(entry.answer, ClaimAnswer):
+            if isinstance(entry.answer, ClaimResponse):
                 started = entry.answer.record is not None and entry.answer.record.started_ms == entry.now_ms
                 reached[entry.answer.outcome] += 1
                 reached["won again"] += entry.answer.outcome == "won" and not started

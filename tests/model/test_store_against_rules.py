@@ -23,7 +23,8 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from leaselib._model.records import ClaimAnswer, ClaimRequest, Record, from_ms, to_ms
+from leaselib._model.records import ClaimRequest, ClaimResponse, Record
+from leaselib._util.clock import from_ms, to_ms
 from tests.model.explorer import GAP_MS, JOB, Walk
 from tests.model.side_by_side import SideBySide, options_of
 from tests.support.history.base import Entry
@@ -257,7 +258,7 @@ class Mirror:
             self.clock.step(delta_s)
         return self.both
 
-    def claim(self, request: ClaimRequest, now_ms: int) -> ClaimAnswer:
+    def claim(self, request: ClaimRequest, now_ms: int) -> ClaimResponse:
         """See Reference."""
         return self.at(now_ms).claim(request)
 
@@ -301,9 +302,9 @@ def test_a_request_and_its_options_say_the_same() -> None:
     seen: list[ClaimRequest] = []
 
     class Spy(MemoryStore):
-        def trip(self, calls: Sequence[Any], timeout: float) -> list[Any]:
+        def execute(self, calls: Sequence[Any], timeout: float) -> list[Any]:
             seen.extend(calls)
-            return super().trip(calls, timeout)
+            return super().execute(calls, timeout)
 
     local = "2026-01-31T06:00:00 Europe/Paris"
     request = ClaimRequest("job", 5_000, "t", "r", 7_500, 2, "allow", 3_500, 99_001, 9, "manual", 4, local, "every 5 s")

@@ -15,8 +15,9 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 
-from leaselib._model.records import ClaimAnswer, Record, to_ms
+from leaselib._model.records import ClaimResponse, Record
 from leaselib._monitoring.overdue import find_overdue
+from leaselib._util.clock import to_ms
 from tests.simulation.cluster import Cluster, Member, member_of, slots
 from tests.simulation.plan import Plan, spec_of
 from tests.support import history
@@ -48,7 +49,7 @@ def false_alarms(cluster: Cluster) -> Iterator[Problem]:
     """No slot is told as overdue that the store has started or held up since the faults ended."""
     for job, slot_ms, why in find_overdue(cluster.store, lambda: True):
         for entry in cluster.entries[cluster.settled_index :]:
-            outcome = entry.answer.outcome if isinstance(entry.answer, ClaimAnswer) else None
+            outcome = entry.answer.outcome if isinstance(entry.answer, ClaimResponse) else None
             if (entry.job, entry.slot_ms) == (job, slot_ms) and outcome in ("won", "overlap", "paused", "rescheduled"):
                 yield "L1", f"slot {slot_ms} of {job} was told as overdue ({why}), and its claim {outcome!r}"
 
@@ -60,7 +61,7 @@ def coverage(cluster: Cluster) -> Iterator[Problem]:
     offset_ms = cluster.store_offset_ms
     dealt: dict[tuple[str, int], int] = {}  # when first, on the store's clock as it is now; 0: before, on whichever
     for index, entry in enumerate(cluster.entries):
-        if isinstance(entry.answer, ClaimAnswer) and entry.answer.outcome != "early":
+        if isinstance(entry.answer, ClaimResponse) and entry.answer.outcome != "early":
             dealt.setdefault((entry.job, entry.slot_ms), entry.now_ms if index >= cluster.settled_index else 0)
     for member in cluster.everyone:
         for at, event in member.told:
@@ -124,7 +125,7 @@ def caught_up(cluster: Cluster) -> Iterator[Problem]:
         return  # what was due before somebody paused the job, or changed its schedule, isn't caught up
     decided: dict[tuple[str, int], int] = {}
     for entry in cluster.entries:
-        if isinstance(entry.answer, ClaimAnswer):
+        if isinstance(entry.answer, ClaimResponse):
             decided.setdefault((entry.job, entry.slot_ms), entry.now_ms)
     for member in cluster.everyone:
         began_ms = member.busy[0][0]
@@ -150,7 +151,7 @@ def going_on(cluster: Cluster) -> Iterator[Problem]:
         return  # the clock shows again what it has shown before: what was due then may have run
     answers: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for entry in cluster.entries[cluster.settled_index :]:
-        if isinstance(entry.answer, ClaimAnswer) and entry.request is not None and entry.request.takeover_of is None:
+        if isinstance(entry.answer, ClaimResponse) and entry.request is not None and entry.request.takeover_of is None:
             answers[entry.job][entry.answer.outcome] += 1
     for job, outcomes in answers.items():
         yield from _problems(liveness.going_on(job, outcomes))
@@ -215,7 +216,7 @@ def _told_of(cluster: Cluster) -> dict[tuple[str, int], list[tuple[Member, int]]
     found: dict[tuple[str, int], dict[str, int]] = {}
     for entry in cluster.entries:
         answer = entry.answer
-        if isinstance(answer, ClaimAnswer) and answer.outcome in ("running", "overlap") and answer.record is not None:
+        if isinstance(answer, ClaimResponse) and answer.outcome in ("running", "overlap") and answer.record is not None:
             told = member_of(entry.token)
             if member_of(answer.record.token) != told:  # else it is its own
                 found.setdefault((entry.job, answer.record.slot_ms), {}).setdefault(told, entry.now_ms)
@@ -296,7 +297,7 @@ def reached(cluster: Cluster) -> Counter[str]:
     repeated: set[tuple[str, str, str | None]] = set()
     refused: dict[str, int] = {}  # by job, the latest slot that was refused as an overlap
     for entry in cluster.entries:
-        if isinstance(entry.answer, ClaimAnswer):
+        if isinstance(entry.answer, ClaimResponse):
             _count_claim(counts, entry, entry.answer)
             if entry.answer.outcome == "overlap":
                 refused[entry.job] = max(entry.slot_ms, refused.get(entry.job, 0))
@@ -316,7 +317,7 @@ def reached(cluster: Cluster) -> Counter[str]:
     return counts
 
 
-def _count_claim(counts: Counter[str], entry: history.Entry, answer: ClaimAnswer) -> None:
+def _count_claim(counts: Counter[str], entry: history.Entry, answer: ClaimResponse) -> None:
     record = answer.record
     counts["trimmed"] += len(entry.drops)
     counts["doomed"] += len(answer.interrupted)

@@ -17,7 +17,8 @@ from functools import partial
 from typing import Any
 
 from leaselib._core import Attempt
-from leaselib._model.records import ClaimAnswer, Record, from_ms
+from leaselib._model.records import ClaimResponse, Record
+from leaselib._util.clock import from_ms
 from leaselib.schedules import Every
 from leaselib.stores import _admin
 from tests.simulation.member import THAW_MS, Member
@@ -112,7 +113,7 @@ class Cluster(World):
     def _decided(self, entry: Entry) -> None:
         self.entries.append(entry)
         answer, request = entry.answer, entry.request
-        if isinstance(answer, ClaimAnswer) and answer.outcome == "won" and request is not None:
+        if isinstance(answer, ClaimResponse) and answer.outcome == "won" and request is not None:
             started = answer.record
             if started is not None and started.started_ms == entry.now_ms:
                 self.note("decided", member_of(entry.token), started, overlap=request.overlap)

@@ -116,7 +116,7 @@ class Member(Instance):
             self.decide(lambda _: self.core.attempts.lose(attempt, "refused"))
             return
         if how == "commit":
-            world.store.trip([Finish(record.job, record.slot_ms, record.token, "success")], 1)
+            world.store.execute([Finish(record.job, record.slot_ms, record.token, "success")], 1)
         world.counts[f"ctx.finish, {how}"] += 1
         self.decide(lambda _: attempt.finish_written())
 

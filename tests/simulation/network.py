@@ -69,7 +69,7 @@ class Sent:
         elif self._trip.writes and cluster.faces("refuse-writes") is not None:
             self._fail(copy, back_ms, "out of memory")
         else:
-            self._reply(copy, back_ms, cluster.store.trip([call.body for call in self._trip.calls], 1))
+            self._reply(copy, back_ms, cluster.store.execute([call.body for call in self._trip.calls], 1))
 
     def _arrive_at(self, old: OldPrimary, copy: int, back_ms: int | None) -> None:
         if self._trip.writes and self._cluster.now_ms >= old.refuses_ms:

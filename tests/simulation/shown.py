@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import fields
 from datetime import datetime
 
-from leaselib._model.records import to_ms
+from leaselib._util.clock import to_ms
 from tests.simulation.cluster import Cluster
 from tests.simulation.plan import Fault
 from tests.support.harness import START_MS, Told

@@ -38,7 +38,7 @@ class OldPrimary:
     def answer(self, trip: Trip) -> tuple[list[Any], int]:
         """The line's answers to a trip that isn't refused, and how long it has waited for replicas."""
         cluster, waited_ms = self._cluster, 0
-        answers = self._store.trip([call.body for call in trip.calls], 1)
+        answers = self._store.execute([call.body for call in trip.calls], 1)
         for number, call in enumerate(trip.calls):
             if _line._matters(call.body, answers[number]):
                 error = StoreError("no replica had it", transient=True, job=call.job if cluster.plan.place else None)

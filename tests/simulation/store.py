@@ -9,8 +9,8 @@ import json
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
-from leaselib._model.records import ClaimAnswer, ClaimRequest, Record
-from leaselib._model.requests import Call, Cancel, Finish, Heartbeat, Purge, Release, Steer
+from leaselib._model.records import ClaimRequest, ClaimResponse, Record
+from leaselib._model.requests import Cancel, Finish, Heartbeat, Purge, Release, Request, UpdateJobMetadata
 from leaselib._util import clock as _clock
 from leaselib.stores._memory import MemoryStore, MemoryTable, Notices
 from leaselib.stores._table import carry_out
@@ -28,14 +28,14 @@ class SimulatedStore(MemoryStore):
         self.place = place
         self.epoch, self._told = epoch, told  # an epoch of its own: the usual one is drawn at random
 
-    def trip(self, calls: Sequence[Call], timeout: float) -> list[Any]:
+    def execute(self, calls: Sequence[Request], timeout: float) -> list[Any]:
         """See MemoryStore; each decision is told by itself."""
         return [self._one(call) for call in calls]
 
-    def _one(self, call: Call) -> Any:
+    def _one(self, call: Request) -> Any:
         table = _Written(self._jobs, self._board, self._clock.wall_ms(), self.epoch)
         answer = carry_out(table, call)
-        if self.place and isinstance(answer, ClaimAnswer):
+        if self.place and isinstance(answer, ClaimResponse):
             answer = replace(answer, job_epoch=self.epoch)
         if isinstance(call, ClaimRequest):
             self._tell("claim", call, answer, table, request=call)
@@ -51,7 +51,7 @@ class SimulatedStore(MemoryStore):
         elif isinstance(call, Cancel):
             entry = Entry("cancel", call.job, table.now_ms, answer, tuple(table.puts), slot_ms=call.slot_ms)
             self._told(replace(entry, error=call.error))
-        elif isinstance(call, Steer):
+        elif isinstance(call, UpdateJobMetadata):
             self._told(Entry("steer", call.job, table.now_ms, answer, tuple(table.puts), notes=json.loads(call.notes)))
         else:
             assert not table.puts

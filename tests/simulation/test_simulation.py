@@ -19,11 +19,11 @@ from leaselib._core.backups import Backups
 from leaselib._core.contact import Contact
 from leaselib._core.jobs import Load
 from leaselib._model import rules
-from leaselib._model.records import JobMeta, Record, from_ms
+from leaselib._model.records import JobRecord, Record
 from leaselib._model.requests import Ping
+from leaselib._util.clock import from_ms
 from leaselib.stores.redis import _line
 from tests.model import wrong_rules
-from tests.mutants import mutant_patches
 from tests.simulation import checks, pairs, runner, shown
 from tests.simulation.plan import FAULTS, LAST_FAULTS, PEOPLE, SLOTS, SPLIT, Fault, Plan, plan
 from tests.simulation.store import SimulatedStore
@@ -129,7 +129,7 @@ def _never(*_: Any) -> bool:
     return False
 
 
-def _below_the_floor(meta: JobMeta, slot_ms: int, _: int) -> bool:
+def _below_the_floor(meta: JobRecord, slot_ms: int, _: int) -> bool:
     """Whether it lies in the store's future or not."""
     return meta.floor_ms is not None and slot_ms <= meta.floor_ms
 
@@ -281,7 +281,7 @@ def _not_held_up(reason: str) -> Callable[..., Any]:
     return wrong
 
 
-def _paused_for_ever(right: Any, meta: JobMeta, *asked: Any) -> Any:
+def _paused_for_ever(right: Any, meta: JobRecord, *asked: Any) -> Any:
     """A job that was paused once stays so."""
     return "paused" if "paused" in meta.notes else right(meta, *asked)
 
@@ -369,7 +369,6 @@ def test_each_invariant_has_a_mutant_of_the_product_that_is_caught_under_its_nam
     only real processes show them, patches.
     """
     alone = [ids for _, ids in MUTANTS.values()] + [set(wrong.caught_by) for wrong in wrong_rules.MUTANTS]
-    alone += [{patch.invariant} for patch in mutant_patches.load() if patch.invariant is not None]
     assert set(INVARIANTS) - {next(iter(ids)) for ids in alone if len(ids) == 1} == set()
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from leaselib import ClaimAnswer, Run, Store, StoreError
-from leaselib._model.requests import Post
+from leaselib._model.requests import PutEntry
 
 tokens = (f"token-{n}" for n in itertools.count())
 
@@ -44,8 +44,8 @@ def assert_transient(call: Callable[[], Any], says: str = ".") -> None:
 def can_look_and_not_steer(owner: Store, store: Store, says: str) -> None:
     """`store` reads all that people are shown; whatever changes something is a permanent StoreError of one sentence."""
     run = win(owner, due(owner), "looked at")
-    owner._ask(Post("instances", "r", json.dumps({"version": "1", "workers": 1, "since": 0, "jobs": "x"})), 10)
-    owner._ask(Post("code", "x", json.dumps({run.job: {"schedule": "every 5 s", "overlap": "allow"}})), 10)
+    owner.send_request(PutEntry("instances", "r", json.dumps({"version": "1", "workers": 1, "since": 0, "jobs": "x"})), 10)
+    owner.send_request(PutEntry("code", "x", json.dumps({run.job: {"schedule": "every 5 s", "overlap": "allow"}})), 10)
     owner.pause(run.job, why="rights")
     for look in (Store.status, Store.acts, Store.instances, Store.unfinished):
         arguments = ([run.job],) if look is Store.unfinished else ()

@@ -19,7 +19,7 @@ from collections.abc import Callable
 from datetime import datetime
 from pathlib import Path
 
-from leaselib._model.records import from_ms
+from leaselib._util.clock import from_ms
 from tests.support import store_registry
 
 SOURCE = r"""

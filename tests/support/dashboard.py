@@ -15,8 +15,8 @@ from wsgiref.util import setup_testing_defaults
 from wsgiref.validate import validator
 
 from leaselib import MemoryStore, StoreError
-from leaselib._model.records import from_ms, to_ms
-from leaselib._model.requests import Call, Post
+from leaselib._model.requests import PutEntry, Request
+from leaselib._util.clock import from_ms, to_ms
 from leaselib.dashboard._html import VOID
 from tests.support.instance_info import appear
 
@@ -102,7 +102,9 @@ class Filled:
 
     def progress(self, job: str, slot: datetime, done: float, total: float, text: str) -> None:
         """That run's handler has told how far it is, and nothing since."""
-        self.store.trip([Post("progress", f"{to_ms(slot)} {job}", json.dumps([done, total, text, to_ms(slot)]))], 1)
+        self.store.execute(
+            [PutEntry("progress", f"{to_ms(slot)} {job}", json.dumps([done, total, text, to_ms(slot)]))], 1
+        )
 
     def appear(self, job: str, schedule: str) -> None:
         """An instance tells that it has had that job for an hour."""
@@ -114,7 +116,7 @@ class Away(MemoryStore):
 
     away = False
 
-    def trip(self, calls: Sequence[Call], timeout: float) -> list[Any]:
+    def execute(self, calls: Sequence[Request], timeout: float) -> list[Any]:
         if self.away:
             return [StoreError("no route to 10.0.0.7", transient=True) for _ in calls]
-        return super().trip(calls, timeout)
+        return super().execute(calls, timeout)

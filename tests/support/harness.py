@@ -20,8 +20,10 @@ from typing import Any, NamedTuple
 from leaselib._config.options import JobOptions, job_options
 from leaselib._core import Ask, Attempt, Core, Crew, Job, Lane, Want
 from leaselib._model import requests
-from leaselib._model.records import ClaimRequest, Record, Run, from_ms
-from leaselib._model.requests import READS, Ping, States
+from leaselib._model.records import ClaimRequest, Record
+from leaselib._model.requests import READ_REQUESTS, GetJobStates, Ping
+from leaselib._model.views import Run
+from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from leaselib.schedules import Every, Schedule
 from leaselib.stores import MemoryStore
@@ -33,17 +35,17 @@ REQUEST_KINDS = {
     requests.Heartbeat: "heartbeat",
     requests.Finish: "finish",
     requests.Release: "release",
-    requests.Get: "get",
-    requests.Runs: "runs",
-    requests.Jobs: "jobs",
+    requests.GetRun: "get",
+    requests.ListRuns: "runs",
+    requests.ListJobs: "jobs",
     requests.Purge: "purge",
     requests.Ping: "ping",
-    requests.Look: "look",
+    requests.ScanExpired: "look",
     requests.Cancel: "cancel",
-    requests.Steer: "steer",
-    requests.Post: "post",
-    requests.Board: "board",
-    requests.States: "states",
+    requests.UpdateJobMetadata: "steer",
+    requests.PutEntry: "post",
+    requests.ListEntries: "board",
+    requests.GetJobStates: "states",
 }
 
 
@@ -95,7 +97,7 @@ class Trip:
     @property
     def writes(self) -> bool:
         """Whether a store that takes no writes refuses it."""
-        return any(type(call.body) not in READS and call.kind != "ping" for call in self.calls)
+        return any(type(call.body) not in READ_REQUESTS and call.kind != "ping" for call in self.calls)
 
 
 @dataclass(frozen=True)
@@ -125,7 +127,7 @@ class Fate:
 
     def instead(self, call: Call, error: StoreError, answer: Any) -> Any:
         """A question about several jobs is answered for those that aren't at fault."""
-        if type(call.body) is not States or error.job is None:
+        if type(call.body) is not GetJobStates or error.job is None:
             return error
         return [
             StoreError(str(error), transient=error.transient, job=job) if self.place or job == error.job else state
@@ -511,10 +513,12 @@ class Instance:
         def arrive() -> None:
             errors = [fate.error_of(call) for call in trip.calls]
             done = [
-                fate.carried_out or error is None or type(call.body) is States
+                fate.carried_out or error is None or type(call.body) is GetJobStates
                 for call, error in zip(trip.calls, errors, strict=True)
             ]
-            found = iter(world.store.trip([c.body for c, carried in zip(trip.calls, done, strict=True) if carried], 1))
+            found = iter(
+                world.store.execute([c.body for c, carried in zip(trip.calls, done, strict=True) if carried], 1)
+            )
             answers = [next(found) if carried else None for carried in done]
             answers = [
                 fate.instead(call, error, answer) if error else answer

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from leaselib import Store
-from leaselib._model.requests import Post
+from leaselib._model.requests import PutEntry
 
 
 def appear(store: Store, name: str, jobs: dict[str, Any], since_ms: int, **about: Any) -> None:
@@ -14,4 +14,4 @@ def appear(store: Store, name: str, jobs: dict[str, Any], since_ms: int, **about
     cards = {job: card if isinstance(card, dict) else {"schedule": card} for job, card in jobs.items()}
     text = json.dumps(cards, sort_keys=True)
     card = {"version": "0.1.0", "workers": 4, "since": since_ms, "jobs": text, **about}
-    store._ask_all([Post("code", text, text), Post("instances", name, json.dumps(card))], 5)
+    store.send_requests([PutEntry("code", text, text), PutEntry("instances", name, json.dumps(card))], 5)

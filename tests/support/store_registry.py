@@ -21,7 +21,7 @@ from typing import Protocol
 
 import pytest
 
-from leaselib._model.records import from_ms
+from leaselib._util.clock import from_ms
 from leaselib.stores._base import Store
 
 

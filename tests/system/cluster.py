@@ -27,7 +27,7 @@ from typing import Any, ClassVar
 
 import leaselib
 from leaselib._config.options import JobOptions, JobOptionsDict, job_options
-from leaselib._model.records import from_ms, to_ms
+from leaselib._util.clock import from_ms, to_ms
 from leaselib.events import EVENT_NAMES
 from tests.support import history
 from tests.support.history import audit, processes
@@ -111,9 +111,9 @@ class Tap:
     def __init__(self, line: Any, answer: Callable[[Any, Callable[[], Any]], Any]) -> None:
         self._line, self._answer, self.close = line, answer, line.close
 
-    def trip(self, calls: Sequence[Any], timeout: float) -> list[Any]:
+    def execute(self, calls: Sequence[Any], timeout: float) -> list[Any]:
         """See leaselib.stores._base.Line."""
-        return [self._answer(call, lambda call=call: self._line.trip([call], timeout)[0]) for call in calls]
+        return [self._answer(call, lambda call=call: self._line.execute([call], timeout)[0]) for call in calls]
 
 
 def tap(store: leaselib.Store, answer: Callable[[Any, Callable[[], Any]], Any]) -> None:

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 import leaselib
-from leaselib._model.records import from_ms
 from leaselib._model.requests import Finish, Heartbeat, Release
+from leaselib._util.clock import from_ms
 from tests.system.cluster import LEASE_S, OPTIONS, SLACK_S, Cluster, Recorder, due_in, tap, wall_ms
 
 pytestmark = pytest.mark.system

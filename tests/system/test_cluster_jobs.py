@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from leaselib import ConfigurationError, Every, RunContext, Scheduler
-from leaselib._model.records import from_ms, to_ms
+from leaselib._util.clock import from_ms, to_ms
 from tests.support.waiting import until
 from tests.system.cluster import (
     BEAT_S,

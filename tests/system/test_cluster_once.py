@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from leaselib._model.records import from_ms
+from leaselib._util.clock import from_ms
 from tests.system.cluster import Cluster, assert_all_started, assert_started_once, due_in, slots_between, wall_ms
 
 pytestmark = pytest.mark.system

@@ -20,8 +20,8 @@ import pytest
 from leaselib import Aborted, Every, RunContext, Scheduler, StoreError
 from leaselib._config.options import default_workers
 from leaselib._model.records import ClaimRequest
-from leaselib._model.requests import Call, Heartbeat
-from leaselib.stores._base import Line
+from leaselib._model.requests import Heartbeat, Request
+from leaselib.stores._connection import Connection
 from tests.support.history import liveness
 from tests.support.waiting import until
 from tests.system.cluster import BEAT_S, OPTIONS, SLACK_S, Recorder, due_in, sqlite
@@ -65,15 +65,15 @@ class Sent:
         self._line = scheduler.store.line
         scheduler.store.line = self._counted  # type: ignore[method-assign]
 
-    def _counted(self) -> Line:
+    def _counted(self) -> Connection:
         line = self._line()
-        carry = line.trip
+        carry = line.execute
 
-        def trip(calls: Sequence[Call], timeout: float) -> list[Any]:
+        def trip(calls: Sequence[Request], timeout: float) -> list[Any]:
             self.calls += [(time.monotonic(), type(call)) for call in calls]
             return carry(calls, timeout)
 
-        line.trip = trip  # type: ignore[method-assign]
+        line.execute = trip  # type: ignore[method-assign]
         return line
 
     def count(self, kind: type, since: float = 0) -> int:

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from leaselib._model.records import from_ms, to_ms
+from leaselib._util.clock import from_ms, to_ms
 from tests.system.cluster import BEAT_S, LEASE_S, SLACK_S, TAKEOVER_S, Cluster, Fact, due_in, every_ms_due, wall_ms
 
 pytestmark = pytest.mark.system

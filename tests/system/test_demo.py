@@ -17,7 +17,8 @@ from typing import Any
 import pytest
 
 from leaselib import Run
-from leaselib._model.records import Attempt, from_ms
+from leaselib._model.views import Attempt
+from leaselib._util.clock import from_ms
 from leaselib.cli._demo import ALLOWANCE_S, HANDOVER, LEASE_S, RUNNERS, STEPS, TAKEOVER, Evidence, judge
 from tests.system.test_cli_terminal import Typed, environment
 

@@ -22,7 +22,7 @@ import psycopg
 import pytest
 from psycopg.rows import dict_row
 
-from leaselib._model.records import to_ms
+from leaselib._util.clock import to_ms
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores.postgres import PostgresStore
 from leaselib.stores.postgres._schema import grants_sql

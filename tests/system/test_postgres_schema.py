@@ -12,7 +12,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from leaselib._model.records import to_ms
+from leaselib._util.clock import to_ms
 from leaselib.cli import main
 from leaselib.errors import StoreError
 from leaselib.stores.postgres import PostgresStore

@@ -16,8 +16,9 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
-from leaselib._model.records import ClaimRequest, to_ms
-from leaselib._model.requests import Call, Finish, Get, Heartbeat, Ping, Release, Runs, States
+from leaselib._model.records import ClaimRequest
+from leaselib._model.requests import Finish, GetJobStates, GetRun, Heartbeat, ListRuns, Ping, Release, Request
+from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
 from leaselib.stores.postgres import PostgresStore
 from tests.support.postgres_servers import (
@@ -84,15 +85,15 @@ def test_a_trip_carries_calls_of_every_kind_in_one_round_trip(store: PostgresSto
 
             return note
 
-        line = PostgresStore(url.replace(f":{port}/", f":{proxy.port}/")).line()
-        line.trip([Ping()], 5)
+        line = PostgresStore(url.replace(f":{port}/", f":{proxy.port}/")).open_connection()
+        line.execute([Ping()], 5)
         proxy.requests.rewrite, proxy.answers.rewrite = count(0), count(1)
-        calls: list[Call] = [
+        calls: list[Request] = [
             claim("b", slot, "t1"), claim("a", slot, "t2"), Heartbeat("b", slot, "t1", 9_000, "[1]"), Ping(True),
             Release("b", slot, "t1"), claim("b", slot, "t3", takeover_of=1), Finish("b", slot, "t3", "success"),
-            claim("b", slot + 1, "t4"), States(("a", "b")), Runs("b", 5), Get("c", slot),
+            claim("b", slot + 1, "t4"), GetJobStates(("a", "b")), ListRuns("b", 5), GetRun("c", slot),
         ]  # fmt: skip
-        answers = line.trip(calls, 5)
+        answers = line.execute(calls, 5)
         line.close()
         assert (counts, proxy.accepted) == ([1, 2], 1) or (counts, proxy.accepted) == ([1, 1], 1)
     assert outcomes(answers[:2]) == ["won", "won"]
@@ -103,7 +104,7 @@ def test_a_trip_carries_calls_of_every_kind_in_one_round_trip(store: PostgresSto
     assert answers[5].record.checkpoint == "[1]"
 
 
-HOLDERS: dict[str, tuple[str, Callable[[int], Call]]] = {
+HOLDERS: dict[str, tuple[str, Callable[[int], Request]]] = {
     "a handler that confirmed": ("confirm_2('default', 'held', {slot}, 't')", lambda slot: Release("held", slot, "t")),
     "a handler that finished": (
         "finish_in_2('default', 'held', {slot}, 't', 'success')", lambda slot: Heartbeat("held", slot, "t", 30_000)
@@ -121,15 +122,15 @@ def test_what_somebody_holds_holds_up_its_own_job_alone(store: PostgresStore, ho
     """The others are carried out at once, and lose next to no time, the first time less than the next ones."""
     statement, call = HOLDERS[holder]
     slot = to_ms(store.now()) // 1000 * 1000
-    line = store.line()
-    assert outcomes(line.trip([claim("held", slot, "t")], 5)) == ["won"]
+    line = store.open_connection()
+    assert outcomes(line.execute([claim("held", slot, "t")], 5)) == ["won"]
     with admin() as other:
         other.execute(f"SELECT {store.schema}.{statement.format(slot=slot, late=slot + 1)}".encode())
         took = []
         for n in range(5):
             calls = [claim(job, slot + n, f"t{n}", overlap="allow") for job in ("a", "z")]
             began = time.monotonic()
-            answers = line.trip([calls[0], call(slot), Get("held", slot), calls[1]], 5)
+            answers = line.execute([calls[0], call(slot), GetRun("held", slot), calls[1]], 5)
             took.append(time.monotonic() - began)
             assert outcomes([answers[0], answers[1], answers[3]]) == ["won", ("held", "held"), "won"]
             assert answers[1].transient
@@ -137,7 +138,7 @@ def test_what_somebody_holds_holds_up_its_own_job_alone(store: PostgresStore, ho
         assert min(took) < 0.04, "it isn't waited for again and again"
         assert took[0] < 1
         other.rollback()
-    assert outcomes(line.trip([call(slot)], 5)) in ([True], ["won"])
+    assert outcomes(line.execute([call(slot)], 5)) in ([True], ["won"])
     line.close()
 
 
@@ -148,11 +149,11 @@ def test_trips_in_opposite_orders_never_wait_for_each_other(store: PostgresStore
     errors: list[object] = []
 
     def work(number: int) -> None:
-        line, ends = store.line(), []
+        line, ends = store.open_connection(), []
         for n in range(15):
-            calls: list[Call] = [claim(job, start + n, f"{number}-{n}-{job}", overlap="allow") for job in jobs]
+            calls: list[Request] = [claim(job, start + n, f"{number}-{n}-{job}", overlap="allow") for job in jobs]
             calls = ends + (calls if number % 2 else calls[::-1])
-            answers = line.trip(calls, 20)
+            answers = line.execute(calls, 20)
             errors.extend(answer for answer in answers if isinstance(answer, StoreError) or answer is False)
             mine = [answer.record for answer in answers if getattr(answer, "outcome", "") == "won"]
             won.extend((record.job, record.slot_ms) for record in mine)
@@ -268,17 +269,17 @@ def test_a_roles_own_settings_change_nothing(store: PostgresStore, url: str) -> 
 def test_a_malformed_record_stops_its_own_job_only(store: PostgresStore, damage: str) -> None:
     """With a permanent StoreError that names the job; the other calls of the trip are carried out."""
     slot = to_ms(store.now()) // 1000 * 1000
-    line = store.line()
-    assert outcomes(line.trip([claim("bad", slot, "t"), claim("good", slot, "t")], 5)) == ["won", "won"]
+    line = store.open_connection()
+    assert outcomes(line.execute([claim("bad", slot, "t"), claim("good", slot, "t")], 5)) == ["won", "won"]
     with admin() as other:
         other.execute(f"UPDATE {store.schema}.runs SET {damage} WHERE job = 'bad'".encode())
-    bad: list[Call] = [
-        Get("bad", slot), Runs("bad", 9), States(("bad", "good")), claim("bad", slot, "t2", takeover_of=1),
+    bad: list[Request] = [
+        GetRun("bad", slot), ListRuns("bad", 9), GetJobStates(("bad", "good")), claim("bad", slot, "t2", takeover_of=1),
         claim("bad", slot + 1, "t3"),
     ]  # fmt: skip
-    good: list[Call] = [Heartbeat("good", slot, "t", 30_000), Finish("good", slot, "t", "success")]
+    good: list[Request] = [Heartbeat("good", slot, "t", 30_000), Finish("good", slot, "t", "success")]
     good.append(claim("good", slot + 1, "u"))
-    answers = line.trip([*bad, *good], 5)
+    answers = line.execute([*bad, *good], 5)
     errors = [answer for answer in answers[:5] if isinstance(answer, StoreError)]
     assert errors, "nobody noticed"
     assert {(error.job, error.transient, "'bad'" in str(error)) for error in errors} == {("bad", False, True)}
@@ -428,16 +429,16 @@ def test_children_of_forks_leave_the_parents_connections_alone(own_server: Postg
     store = PostgresStore(own_server.url(namespace="fork"), max_connections=1)
     slot = store.now().replace(microsecond=0)
     assert store.claim("job", slot, "t", "r").outcome == "won"
-    line, done, beats, failures = store.line(), threading.Event(), [0, 0], []
-    line.trip([Ping()], 5)
+    line, done, beats, failures = store.open_connection(), threading.Event(), [0, 0], []
+    line.execute([Ping()], 5)
     sessions = "SELECT pid FROM pg_stat_activity WHERE application_name = 'leaselib'"
     parents = {row[0] for row in own_server.sql(sessions)}
 
     def beat(number: int) -> None:
-        own = store.line()
+        own = store.open_connection()
         while not done.is_set():
             if number == 0:
-                (answer,) = own.trip([Heartbeat("job", to_ms(slot), "t", 30_000)], 5)
+                (answer,) = own.execute([Heartbeat("job", to_ms(slot), "t", 30_000)], 5)
             else:
                 answer = store.heartbeat("job", slot, "t", 30)
             beats[number] += answer is True
@@ -453,7 +454,7 @@ def test_children_of_forks_leave_the_parents_connections_alone(own_server: Postg
             pid = os.fork()
             if pid == 0:
                 try:
-                    good = store.heartbeat("job", slot, "t", 30) and isinstance(line.trip([Ping()], 5)[0].epoch, str)
+                    good = store.heartbeat("job", slot, "t", 30) and isinstance(line.execute([Ping()], 5)[0].epoch, str)
                     if n % 3 == 0:
                         store.close()
                         line.close()
@@ -470,7 +471,7 @@ def test_children_of_forks_leave_the_parents_connections_alone(own_server: Postg
     assert not failures, failures[:3]
     assert min(beats) > 20
     assert parents <= {row[0] for row in own_server.sql(sessions)}
-    assert not isinstance(line.trip([Ping()], 5)[0], StoreError)
+    assert not isinstance(line.execute([Ping()], 5)[0], StoreError)
     line.close()
     store.close()
 

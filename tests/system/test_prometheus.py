@@ -20,9 +20,9 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from leaselib import Every, MemoryStore, Pong, Scheduler, SQLiteStore, Store, StoreError, integrations
-from leaselib._model.records import to_ms
-from leaselib._model.requests import Post
+from leaselib._model.requests import PutEntry
 from leaselib._util import clock
+from leaselib._util.clock import to_ms
 from leaselib.integrations.prometheus import StoreCollector, observe
 from leaselib.testing import Simulation
 from tests.support.dashboard import Filled
@@ -123,7 +123,7 @@ def announce(store: Store, name: str, *jobs: str) -> None:
     """Has the store know of an instance that began ten hours ago, with such jobs, due each hour."""
     card = {"version": "1", "workers": 1, "since": to_ms(store.now() - 10 * HOUR), "jobs": name, "ended": True}
     texts = json.dumps({job: {"schedule": "every 1 h"} for job in jobs})
-    store._ask_all([Post("code", name, texts), Post("instances", name, json.dumps(card))], 10)
+    store.send_requests([PutEntry("code", name, texts), PutEntry("instances", name, json.dumps(card))], 10)
 
 
 def end(store: Store, slot: datetime, status: Literal["success", "failed"]) -> datetime:
@@ -240,7 +240,7 @@ def test_jobs_that_fail_cost_no_trip_each() -> None:
     for number in range(200):
         filled.run(str(number))
         filled.run(str(number), "failed", "no route to host")
-    with mock.patch.object(filled.store, "trip", wraps=filled.store.trip) as trip:
+    with mock.patch.object(filled.store, "execute", wraps=filled.store.execute) as trip:
         assert sum("last_success" in key for key in read(filled.store)) == 200
     assert 0 < trip.call_count < 30
 

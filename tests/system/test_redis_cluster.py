@@ -10,7 +10,8 @@ from datetime import datetime, timedelta, timezone
 import pytest
 import redis
 
-from leaselib._model.records import epoch_ms, to_ms
+from leaselib._model.records import epoch_ms
+from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
 from leaselib.stores.redis import RedisStore, _line
 from tests.support.claims import claim, due, win

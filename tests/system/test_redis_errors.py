@@ -11,8 +11,9 @@ from typing import Any
 import pytest
 import redis
 
-from leaselib._model.records import ClaimRequest, from_ms, to_ms
-from leaselib._model.requests import Finish, Get, Heartbeat, States
+from leaselib._model.records import ClaimRequest
+from leaselib._model.requests import Finish, GetJobStates, GetRun, Heartbeat
+from leaselib._util.clock import from_ms, to_ms
 from leaselib.cli import main
 from leaselib.errors import StoreError
 from leaselib.stores.redis import RedisStore
@@ -103,10 +104,10 @@ def test_malformed_records_are_the_trouble_of_their_job_alone(server: RedisServe
     claim = ClaimRequest("bad", slot_ms, "t2", "r", 30_000, 3, "skip", 60_000, 60_000, 100, "scheduled", None)
     calls = [
         claim, claim._replace(slot_ms=slot_ms + 1), Heartbeat("bad", slot_ms, "token", 30_000),
-        Finish("bad", slot_ms, "token", "success"), Get("bad", slot_ms), States(("good", "bad")),
-        States(("good",)), Heartbeat("good", slot_ms, "token", 30_000), Finish("good", slot_ms, "token", "success"),
+        Finish("bad", slot_ms, "token", "success"), GetRun("bad", slot_ms), GetJobStates(("good", "bad")),
+        GetJobStates(("good",)), Heartbeat("good", slot_ms, "token", 30_000), Finish("good", slot_ms, "token", "success"),
     ]  # fmt: skip
-    answers = store.line().trip(calls, 5)
+    answers = store.open_connection().execute(calls, 5)
     assert answers[7:] == [True, True]
     assert answers[5][0].unfinished == answers[6][0].unfinished
     for answer in [*answers[:5], answers[5][1]]:

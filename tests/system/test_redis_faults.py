@@ -15,7 +15,9 @@ from typing import Any
 import pytest
 import redis
 
-from leaselib._model.records import Run, epoch_ms, to_ms
+from leaselib._model.records import epoch_ms
+from leaselib._model.views import Run
+from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
 from leaselib.stores.redis import RedisStore
 from tests.support.claims import assert_transient, claim, due, win

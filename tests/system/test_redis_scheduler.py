@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from leaselib import Aborted, Event, RunContext, Scheduler
-from leaselib._model.records import to_ms
+from leaselib._util.clock import to_ms
 from leaselib.events import EVENT_NAMES
 from leaselib.schedules import Schedule
 from leaselib.stores.redis import RedisStore

@@ -13,7 +13,7 @@ import pytest
 
 from leaselib.errors import ConfigurationError, LeaselibError
 from leaselib.stores import open_store
-from leaselib.stores._urls import mask
+from leaselib.stores._urls import mask_url
 from leaselib.stores.redis import RedisStore
 
 CANARY = "c4n4ry"
@@ -266,7 +266,7 @@ def test_no_password_is_shown(url: str) -> None:
             cause = cause.__cause__
     assert shown
     assert CANARY not in shown
-    assert CANARY not in mask(url)
+    assert CANARY not in mask_url(url)
 
 
 def test_without_the_driver_a_store_names_the_extra_to_install(tmp_path: Path) -> None:

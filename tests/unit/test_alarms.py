@@ -17,11 +17,11 @@ import pytest
 
 from leaselib import Event, Every, MemoryStore, Scheduler
 from leaselib._core import Crew
-from leaselib._model.records import from_ms, to_ms
-from leaselib._model.requests import Board, Post, Steer
+from leaselib._model.requests import ListEntries, PutEntry, UpdateJobMetadata
 from leaselib._monitoring import overdue as _alarms
 from leaselib._monitoring.overdue import Overdue, Watch, find_overdue
 from leaselib._util import clock as _clock
+from leaselib._util.clock import from_ms, to_ms
 from tests.support.harness import START_MS, Instance, World, spec
 from tests.support.instance_info import appear
 from tests.support.waiting import until
@@ -105,7 +105,7 @@ def test_a_slot_that_ran_or_was_refused_or_may_still_come_is_not(place: Place) -
     place.seen("a", jobs)
     place.store.claim("runs", START, "token", "a", lease=10_000)
     place.store.claim("refused", START, "token", "a", lease=10_000)
-    place.store._ask(Steer("paused", json.dumps({"paused": [None, 0, "ann", ""]})), 1)
+    place.store.send_request(UpdateJobMetadata("paused", json.dumps({"paused": [None, 0, "ann", ""]})), 1)
     place.at(1)
     place.run("ran")
     place.run("refused")
@@ -240,18 +240,18 @@ def test_the_board_remembers_the_latest_slot_of_each_job_and_of_others_for_a_whi
         place.clock.now += timedelta(minutes=minutes)
         place.seen("a", {"job": "every 1 min", "daily": DAILY})
         assert "job" in " ".join(place.overdue())
-    told = [name.partition(" ")[2] for name, *_ in place.store._ask(Board("overdue"), 1)]
+    told = [name.partition(" ")[2] for name, *_ in place.store.send_request(ListEntries("overdue"), 1)]
     assert Counter(told) == {"daily": 1, "job": 2}  # the one before the latest goes next time
 
 
 def test_the_progress_that_a_dead_runner_left_goes_once_its_run_has_ended(place: Place) -> None:
     for job in ("is over", "goes on"):
         place.store.claim(job, START, job, "a")
-        place.store._ask(Post("progress", f"{to_ms(START)} {job}", '[1, 2, "", 0]'), 1)
+        place.store.send_request(PutEntry("progress", f"{to_ms(START)} {job}", '[1, 2, "", 0]'), 1)
     place.at(1)
     place.run("is over")
     place.overdue()
-    assert [name for name, *_ in place.store._ask(Board("progress"), 1)] == [f"{to_ms(START)} goes on"]
+    assert [name for name, *_ in place.store.send_request(ListEntries("progress"), 1)] == [f"{to_ms(START)} goes on"]
 
 
 def test_jobs_that_run_are_asked_about_in_few_trips(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -264,8 +264,10 @@ def test_jobs_that_run_are_asked_about_in_few_trips(place: Place, monkeypatch: p
     place.at(1, 5)
     place.seen("a0", jobs)
     trips: list[int] = []
-    ask = place.store._ask_all
-    monkeypatch.setattr(place.store, "_ask_all", lambda calls, timeout: trips.append(len(calls)) or ask(calls, timeout))
+    ask = place.store.send_requests
+    monkeypatch.setattr(
+        place.store, "send_requests", lambda calls, timeout: trips.append(len(calls)) or ask(calls, timeout)
+    )
     assert place.overdue() == {}
     assert len(trips) <= 10
 
@@ -273,8 +275,8 @@ def test_jobs_that_run_are_asked_about_in_few_trips(place: Place, monkeypatch: p
 def test_a_search_asks_only_about_what_was_due_since_the_last(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also by a schedule that somebody has set."""
     jobs = {"waits": DAILY, "often": "every 10 min", "moved": DAILY}
-    asked, states = set[str](), place.store._states
-    monkeypatch.setattr(place.store, "_states", lambda jobs, *rest: asked.update(jobs) or states(jobs, *rest))
+    asked, states = set[str](), place.store.job_states
+    monkeypatch.setattr(place.store, "job_states", lambda jobs, *rest: asked.update(jobs) or states(jobs, *rest))
 
     def search(minute: int) -> tuple[set[str], list[str]]:
         place.at(0, minute)
@@ -346,8 +348,8 @@ def test_of_many_instances_one_tells_each_slot_once(dead: MemoryStore, caplog: p
         scheduler.on("overdue", told.append)
         scheduler.start()
     until(lambda: len(told) >= 5)
-    turns = len(dead._ask(Board("watch"), 1))
-    until(lambda: len(dead._ask(Board("watch"), 1)) > turns + 10)
+    turns = len(dead.send_request(ListEntries("watch"), 1))
+    until(lambda: len(dead.send_request(ListEntries("watch"), 1)) > turns + 10)
     for scheduler in schedulers:
         scheduler.stop()
     assert sorted(str(event.job) for event in told) == [f"job{number}" for number in range(5)]

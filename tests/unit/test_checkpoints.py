@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from leaselib._model.checkpoints import CHECKPOINT_BYTES, check_checkpoint, checkpoint_text
+from leaselib._model.checkpoints import MAX_CHECKPOINT_BYTES, check_checkpoint, encode_checkpoint
 from leaselib.errors import ConfigurationError
 
 ANY_TEXT = st.text(st.characters(codec=None))  # lone surrogates too
@@ -34,7 +34,7 @@ def no_limit_on_digits() -> Iterator[None]:
 @given(VALUES)
 def test_any_json_value_is_taken_and_comes_back(value: object) -> None:
     """As `json` alone would bring it back, whose text is plain ASCII; and every store takes it."""
-    text = checkpoint_text(value)
+    text = encode_checkpoint(value)
     assert json.loads(text) == json.loads(json.dumps(value))
     assert check_checkpoint(text) == text
 
@@ -42,10 +42,10 @@ def test_any_json_value_is_taken_and_comes_back(value: object) -> None:
 @pytest.mark.parametrize("letter", ["a", "é", "日", "😀"])
 def test_a_text_is_counted_in_utf_8(letter: str) -> None:
     """Not as escapes, which take six bytes for each letter that isn't ASCII, or twelve."""
-    count = (CHECKPOINT_BYTES - 2) // len(letter.encode())
-    assert len(checkpoint_text(letter * count).encode()) <= CHECKPOINT_BYTES
-    with pytest.raises(ConfigurationError, match=f"may have {CHECKPOINT_BYTES} bytes of JSON; this one has 65"):
-        checkpoint_text(letter * (count + 1))
+    count = (MAX_CHECKPOINT_BYTES - 2) // len(letter.encode())
+    assert len(encode_checkpoint(letter * count).encode()) <= MAX_CHECKPOINT_BYTES
+    with pytest.raises(ConfigurationError, match=f"may have {MAX_CHECKPOINT_BYTES} bytes of JSON; this one has 65"):
+        encode_checkpoint(letter * (count + 1))
 
 
 @pytest.mark.parametrize(
@@ -62,14 +62,14 @@ def test_a_text_is_counted_in_utf_8(letter: str) -> None:
 )
 def test_what_is_no_json_value_is_refused(value: object, words: str) -> None:
     with pytest.raises(ConfigurationError, match=words):
-        checkpoint_text(value)
+        encode_checkpoint(value)
 
 
 @pytest.mark.usefixtures("no_limit_on_digits")
 def test_a_number_that_others_could_not_read_is_refused() -> None:
     """An instance with Python's usual limit would take the run over, and fail at it each time."""
-    assert checkpoint_text([10**4299, "1" * 5000])
-    for refuse in (lambda: checkpoint_text([-(10**4300)]), lambda: check_checkpoint("1" + "0" * 4300)):
+    assert encode_checkpoint([10**4299, "1" * 5000])
+    for refuse in (lambda: encode_checkpoint([-(10**4300)]), lambda: check_checkpoint("1" + "0" * 4300)):
         with pytest.raises(ConfigurationError, match="may have 4300 digits; write it as text"):
             refuse()
 

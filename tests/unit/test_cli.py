@@ -19,11 +19,12 @@ from hypothesis import strategies as st
 
 import leaselib
 from leaselib import SQLiteStore
-from leaselib._model.records import SkipReason, from_ms
+from leaselib._model.enums import SkipReason
+from leaselib._monitoring.display import SKIP_REASONS
 from leaselib._monitoring.overview import Clock
 from leaselib._util import clock as _clock
 from leaselib._util import formatting
-from leaselib._util.formatting import WHY
+from leaselib._util.clock import from_ms
 from leaselib.cli import COMMANDS, VARIABLE, _check, _text, main
 from leaselib.cli._status import State, changes, look
 from leaselib.stores._base import COUNTED
@@ -456,7 +457,7 @@ def test_status_counts_a_jobs_newest_runs_and_lists_older_unfinished_ones(do: An
     assert found["counted"] == COUNTED
     assert sum(found["counts"].values()) == COUNTED
     assert found["counts"]["failed"] == 10
-    assert [run["slot"] for run in found["unfinished"]] == [formatting.iso(old)]
+    assert [run["slot"] for run in found["unfinished"]] == [formatting.format_iso(old)]
     did = do("status", made.url)
     assert "90 ok, 10 failed, 1 open" in did.out
     newest, older = did.out.splitlines()[-2:]
@@ -472,7 +473,7 @@ def test_status_json_has_every_figure(do: Any, made: Made) -> None:
     assert found["clock_offset"] == pytest.approx(0, abs=0.5)
     assert abs(datetime.fromisoformat(found["now"].replace("Z", "+00:00")).timestamp() - time.time()) < 30
     run = found["jobs"][0]["last"]
-    assert run["slot"] == formatting.iso(slot)
+    assert run["slot"] == formatting.format_iso(slot)
     assert (run["status"], run["attempt"], run["runner"], run["lease"]) == ("running", 1, "api-7", 100)
     assert run["lease_state"] == "live"
     assert 60 < run["lease_left"] <= 91
@@ -566,7 +567,7 @@ def test_tables_stay_usable_with_any_name(do: Any, made: Made, width: int, monke
 
 def test_runs_are_newest_first_and_at_most_limit(do: Any, made: Made) -> None:
     """Twenty unless told otherwise."""
-    slots = [formatting.iso(made.run("sync", 100 - n)) for n in range(25)]
+    slots = [formatting.format_iso(made.run("sync", 100 - n)) for n in range(25)]
     found = do("runs", made.url, "sync", "--json").json()["runs"]
     assert [run["slot"] for run in found] == slots[:4:-1]
     found = do("runs", made.url, "sync", "--json", "--limit", "3").json()["runs"]
@@ -624,11 +625,11 @@ def test_why_a_slot_did_not_run_is_told(do: Any, made: Made, refused: int, words
         late = made.store.claim("import", first + timedelta(seconds=n), f"late-{n}", "api-2", max_late=10**6)
         assert late.outcome == "overlap"
     slot = first + timedelta(seconds=refused)
-    told = f"skipped slot {formatting.instant_words(slot, made.store.now())}{words}: another run was still at work"
+    told = f"skipped slot {formatting.format_time(slot, made.store.now())}{words}: another run was still at work"
     assert made.news() == [told]
     made.run("import", 10)
     assert "skipped" not in " ".join(made.news())
-    known = {"slot": formatting.iso(slot), "reason": "overlap", "count": refused}
+    known = {"slot": formatting.format_iso(slot), "reason": "overlap", "count": refused}
     assert told in do("status", made.url).out
     assert told in do("runs", made.url, "import").out
     assert do("status", made.url, "--json").json()["jobs"][0]["skipped"] == known
@@ -637,7 +638,7 @@ def test_why_a_slot_did_not_run_is_told(do: Any, made: Made, refused: int, words
 
 def test_each_reason_of_stores_has_words() -> None:
     """Those for which only instances skip never get there."""
-    assert set(WHY) == set(get_args(SkipReason)) - {"missed", "busy"}
+    assert set(SKIP_REASONS) == set(get_args(SkipReason)) - {"missed", "busy"}
 
 
 # ---- purge ----------------------------------------------------------------------------------------------------------
@@ -743,7 +744,7 @@ def test_watch_goes_on_when_the_store_is_away_and_says_when_it_is_back(
     away = made.path.with_name("away.db")
     moves = iter([lambda: made.path.rename(away), lambda: None, lambda: away.rename(made.path)])
 
-    monkeypatch.setattr("leaselib._util.clock.pause", lambda seconds: next(moves)())
+    monkeypatch.setattr("leaselib._util.clock.sleep", lambda seconds: next(moves)())
     did = do("watch", made.url, "--count", "4")
     assert did.code == 0
     assert did.err.count("no file") == 1
@@ -868,10 +869,10 @@ def test_a_right_to_left_text_is_isolated_on_a_terminal_only(monkeypatch: pytest
      (7200, "2 h"), (172_800, "2 d"), (1e11, "1157407 d")],
 )  # fmt: skip
 def test_durations_are_in_words_that_fit(seconds: float, words: str) -> None:
-    assert formatting.duration_words(seconds) == words
+    assert formatting.format_duration(seconds) == words
 
 
 def test_a_date_is_shown_unless_it_is_todays() -> None:
     """And milliseconds only where there are some."""
-    assert formatting.instant_words(NOW, NOW) == "08:00:00Z"
-    assert formatting.instant_words(NOW - timedelta(days=1, milliseconds=5), NOW) == "2027-01-14 07:59:59.995Z"
+    assert formatting.format_time(NOW, NOW) == "08:00:00Z"
+    assert formatting.format_time(NOW - timedelta(days=1, milliseconds=5), NOW) == "2027-01-14 07:59:59.995Z"

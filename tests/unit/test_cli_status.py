@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from leaselib._model.records import to_ms
-from leaselib._model.requests import Finish, Post
+from leaselib._model.requests import Finish, PutEntry
+from leaselib._util.clock import to_ms
 from leaselib.cli import _status, _text
 from tests.support import instance_info
 from tests.unit import test_cli
@@ -108,7 +108,7 @@ def test_a_pause_and_another_schedule_are_shown_with_who_and_why_and_told_when_t
 def test_a_run_that_tells_its_progress_has_a_bar(do: Any, made: Made, told: list[Any], shown: str) -> None:
     slot = made.run("sync", 60, None, lease=1000)
     words = json.dumps([*told, made.clock.wall_ms()])
-    made.store._ask_all([Post("progress", f"{to_ms(slot)} sync", words)], 5)
+    made.store.send_requests([PutEntry("progress", f"{to_ms(slot)} sync", words)], 5)
     assert shown in do("status", made.url).out
     (job,) = do("status", made.url, "--json").json()["jobs"]
     assert job["last"]["progress"][:3] == job["unfinished"][0]["progress"][:3] == told
@@ -121,7 +121,7 @@ def test_the_time_that_is_left_goes_by_the_stores_clock_and_is_not_told_once_it_
     slot = made.run("sync", 60, None, lease=1000)
     made.clock.held_ms = to_ms(slot) + 60_000
     words = json.dumps([1, 3, "", made.clock.wall_ms() + ahead_s * 1000])
-    made.store._ask(Post("progress", f"{to_ms(slot)} sync", words), 5)
+    made.store.send_request(PutEntry("progress", f"{to_ms(slot)} sync", words), 5)
     assert _status.look(made.store, 5).jobs[0].progress[slot].left == timedelta(seconds=120)
     made.clock.offset_s = 121
     assert _status.look(made.store, 5).jobs[0].progress[slot].left is None
@@ -130,7 +130,7 @@ def test_the_time_that_is_left_goes_by_the_stores_clock_and_is_not_told_once_it_
 def test_how_far_a_run_came_is_shown_when_it_has_ended(do: Any, made: Made) -> None:
     slot = made.run("sync", 60, None, lease=1000)
     words = json.dumps({"progress": [0.1 + 0.2, 1, "invoices", 0]})
-    made.store._ask(Finish("sync", to_ms(slot), "secret-token-1", "failed", "no", words), 5)
+    made.store.send_request(Finish("sync", to_ms(slot), "secret-token-1", "failed", "no", words), 5)
     assert "progress: [######..............] 0.3/1 invoices\n" in do("runs", made.url, "sync", "--attempts").out
 
 
@@ -144,7 +144,7 @@ def test_a_run_that_was_cancelled_and_goes_on_is_told_apart(do: Any, made: Made)
 def test_a_progress_that_will_take_for_ever_is_shown_without_its_end(do: Any, made: Made) -> None:
     slot = made.run("sync", 60, None, lease=1000)
     words = json.dumps([1, 10**15, "bytes", made.clock.wall_ms() + 1000])
-    made.store._ask_all([Post("progress", f"{to_ms(slot)} sync", words)], 5)
+    made.store.send_requests([PutEntry("progress", f"{to_ms(slot)} sync", words)], 5)
     assert " 1/1000000000000000 bytes\n" in do("status", made.url).out
 
 

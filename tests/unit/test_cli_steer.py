@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from leaselib._util.formatting import iso
-from leaselib._util.timeparse import duration, later
+from leaselib._util.formatting import format_iso
+from leaselib._util.timeparse import parse_duration, parse_time
 from leaselib.cli import VARIABLE
 from leaselib.errors import ConfigurationError
 from tests.unit import test_cli
@@ -40,12 +40,12 @@ def in_paris(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
      ("90S", 90), ("2 weeks", 1_209_600), ("1d", 86_400), ("2m", 120), ("500ms", 0.5), ("1s 20 milliseconds", 1.02)],
 )  # fmt: skip
 def test_durations_are_read_as_people_write_them(typed: str, seconds: float) -> None:
-    assert duration(typed) == timedelta(seconds=seconds)
+    assert parse_duration(typed) == timedelta(seconds=seconds)
 
 
 @pytest.mark.parametrize("typed", ["", "5", "min", "h2", "0s", "2 moons", "-2h", "2h!", "9" * 400 + "h", HOSTILE])
 def test_what_is_no_duration_is_none(typed: str) -> None:
-    assert duration(typed) is None
+    assert parse_duration(typed) is None
 
 
 @pytest.mark.usefixtures("in_paris")
@@ -65,7 +65,7 @@ def test_what_is_no_duration_is_none(typed: str) -> None:
     ],
 )
 def test_times_are_this_machines_unless_a_zone_is_named(typed: str, utc: str) -> None:
-    assert later(typed, NOON) == datetime.fromisoformat(utc).replace(tzinfo=timezone.utc)
+    assert parse_time(typed, NOON) == datetime.fromisoformat(utc).replace(tzinfo=timezone.utc)
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ def test_times_are_this_machines_unless_a_zone_is_named(typed: str, utc: str) ->
 )
 def test_other_times_are_answered_with_what_to_write(typed: str) -> None:
     with pytest.raises(ConfigurationError, match="write '2026-12-24 08:00', 18:00 or"):
-        later(typed, NOON)
+        parse_time(typed, NOON)
 
 
 # ---- pause and resume ------------------------------------------------------------------------------------------------
@@ -126,7 +126,7 @@ def test_the_url_may_be_left_out_also_before_what_may_be_left_out_itself(
     assert do("pause", "sync", "--json").json()["paused"] == ["sync"]
     assert do("pause", "--json").json()["paused"] == ["sync"]
     assert do("pause", made.url, "sync", "--json").json()["paused"] == ["sync"]
-    assert do("cancel", "sync", iso(slot), "--json").json()["cancelled"][0]["job"] == "sync"
+    assert do("cancel", "sync", format_iso(slot), "--json").json()["cancelled"][0]["job"] == "sync"
 
 
 # ---- cancel ----------------------------------------------------------------------------------------------------------

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from leaselib._core import Attempt
-from leaselib._model.records import from_ms
+from leaselib._util.clock import from_ms
 from leaselib.errors import ConfigurationError
 from tests.support.harness import START_MS, Fate, Instance, Work, World, lost_answer, lost_request, spec
 

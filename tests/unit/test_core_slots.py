@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from leaselib._config.options import job_options
-from leaselib._model.records import from_ms
+from leaselib._util.clock import from_ms
 from leaselib.schedules import Every
 from tests.support.harness import START_MS, Fate, JobSpec, Work, World, lost_answer, spec
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from leaselib._model.records import from_ms
+from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.harness import START_MS, Fate, Work, World, spec
 

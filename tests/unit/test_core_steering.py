@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from leaselib._core import Crew
-from leaselib._model.records import from_ms
+from leaselib._util.clock import from_ms
 from leaselib.stores import _admin
 from tests.support.harness import START_MS, Fate, Instance, Trip, Work, World, away, lost_answer, spec
 

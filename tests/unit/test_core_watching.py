@@ -8,8 +8,8 @@ import itertools
 import pytest
 
 from leaselib import MemoryStore
-from leaselib._model.records import from_ms
-from leaselib._model.requests import Look
+from leaselib._model.requests import ScanExpired
+from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.harness import START_MS, Fate, Instance, JobSpec, Work, World, lost_answer, lost_request, spec
 
@@ -109,13 +109,13 @@ def test_a_backup_with_runs_of_its_own_takes_over_in_time_where_stores_look_at_n
     world.work = lambda instance, attempt: Work(600_000)
 
     def answer(call):
-        (found,) = MemoryStore.trip(world.store, [call], 1)
-        if not isinstance(call, Look):
+        (found,) = MemoryStore.execute(world.store, [call], 1)
+        if not isinstance(call, ScanExpired):
             return found
-        adrift = tuple(record for record in found.adrift if record.job in call.jobs)
-        return found._replace(running=len(world.store.unfinished(call.jobs)), adrift=adrift)
+        adrift = tuple(record for record in found.expired if record.job in call.jobs)
+        return found._replace(running=len(world.store.unfinished(call.jobs)), expired=adrift)
 
-    world.store.trip = lambda calls, timeout: [answer(call) for call in calls]
+    world.store.execute = lambda calls, timeout: [answer(call) for call in calls]
     job = spec(every=10, lease=3, heartbeat=0.5, catch_up=0)
     a = world.instance(job, name="a", place=place)
     b = world.instance(job, *(hourly(f"own{number}") for number in range(own)), name="b", place=place)

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib._model.records import from_ms
+from leaselib._util.clock import from_ms
 from tests.support.harness import START_MS, LocalTimes, Work, World, spec
 
 HOUR_MS = 3_600_000

@@ -15,9 +15,9 @@ import flask
 import pytest
 
 from leaselib import ConfigurationError, MemoryStore, SQLiteStore
-from leaselib._model.records import from_ms, to_ms
-from leaselib._model.requests import Call, States
+from leaselib._model.requests import GetJobStates, Request
 from leaselib._util import clock
+from leaselib._util.clock import from_ms, to_ms
 from leaselib.dashboard import dashboard
 from leaselib.dashboard._looks import PAGE
 from tests.support.dashboard import Away, Filled, Got, Reader, ask
@@ -228,9 +228,9 @@ class Counting(MemoryStore):
         super().__init__()
         self.asked: list[str] = []
 
-    def trip(self, calls: Sequence[Call], timeout: float) -> list[Any]:
-        self.asked += [job for call in calls if isinstance(call, States) for job in call.jobs]
-        return super().trip(calls, timeout)
+    def execute(self, calls: Sequence[Request], timeout: float) -> list[Any]:
+        self.asked += [job for call in calls if isinstance(call, GetJobStates) for job in call.jobs]
+        return super().execute(calls, timeout)
 
 
 def test_of_many_jobs_only_those_are_asked_for_that_are_shown(filled: Filled) -> None:

@@ -11,7 +11,7 @@ from urllib.parse import quote
 import pytest
 
 from leaselib import ConfigurationError, Cron, Every, Scheduler, SQLiteStore
-from leaselib._model.requests import Post
+from leaselib._model.requests import PutEntry
 from leaselib._runtime.engine import NEWS_MS
 from leaselib._util import clock
 from leaselib.dashboard import dashboard
@@ -209,7 +209,7 @@ def test_the_log_tells_of_a_proxy_that_drops_the_port(filled: Filled, caplog: py
 def test_two_processes_that_are_first_at_once_take_one_anothers_forms(filled: Filled) -> None:
     app = dashboard(filled.store, authorize=anybody)
     form = form_of(app, "pause")
-    filled.store.trip([Post("dashboard", "0", "the key of another")], 1)
+    filled.store.execute([PutEntry("dashboard", "0", "the key of another")], 1)
     assert send(app, form).status == 303
 
 

@@ -17,7 +17,7 @@ import pytest
 
 from leaselib import ConfigurationError, Event, Every, MemoryStore, RunContext, Scheduler, StoreError
 from leaselib._model.records import ClaimRequest
-from leaselib._model.requests import Heartbeat, Ping, States
+from leaselib._model.requests import GetJobStates, Heartbeat, Ping
 from leaselib._runtime.engine import Engine
 from leaselib._util import clock as _clock
 from tests.support.values import replace
@@ -36,11 +36,11 @@ class Held(MemoryStore):
         self.held: set[type] = set()
         self.came, self.go_on = threading.Event(), threading.Event()
 
-    def trip(self, calls: Sequence[Any], timeout: float) -> list[Any]:
+    def execute(self, calls: Sequence[Any], timeout: float) -> list[Any]:
         if self.held & {type(call) for call in calls}:
             self.came.set()
             assert self.go_on.wait(2 * WAIT_S)
-        return super().trip(calls, timeout)
+        return super().execute(calls, timeout)
 
 
 class Started:
@@ -123,11 +123,11 @@ def test_trust_in_a_lease_counts_from_before_its_claim_or_heartbeat_was_sent(
     carried_ms: list[int] = []
 
     class Slow(MemoryStore):
-        def trip(self, calls: Sequence[Any], timeout: float) -> list[Any]:
+        def execute(self, calls: Sequence[Any], timeout: float) -> list[Any]:
             if any(type(call) is kind for call in calls):
                 carried_ms.append(_clock.SYSTEM.boot_ms())
                 ahead_ms[0] += 2_000
-            return super().trip(calls, timeout)
+            return super().execute(calls, timeout)
 
     with started(Slow(), lease=30, heartbeat=5) as it:
 
@@ -145,8 +145,8 @@ def test_the_answer_to_another_claim_starts_nothing() -> None:
     """Whether the own claim was won isn't known then, and so its token is released."""
 
     class Confused(MemoryStore):
-        def trip(self, calls: Sequence[Any], timeout: float) -> list[Any]:
-            answers = super().trip(calls, timeout)
+        def execute(self, calls: Sequence[Any], timeout: float) -> list[Any]:
+            answers = super().execute(calls, timeout)
             pairs = zip(calls, answers, strict=True)
             return [replace(a, token="another's") if type(c) is ClaimRequest else a for c, a in pairs]
 
@@ -403,18 +403,18 @@ class Away(MemoryStore):
     def places(self, jobs: Sequence[str], timeout: float) -> list[str]:
         return list(jobs)
 
-    def trip(self, calls: Sequence[Any], timeout: float) -> list[Any]:
+    def execute(self, calls: Sequence[Any], timeout: float) -> list[Any]:
         return [self._one(call) for call in calls]
 
     def _one(self, call: Any) -> Any:
-        if isinstance(call, States):
+        if isinstance(call, GetJobStates):
             return [self._one(Ping(job=job)) if job in self.away else self._one_state(job) for job in call.jobs]
         if call.job in self.away:
             return StoreError("no answer", transient=True, job=call.job)
-        return super().trip([call], 1)[0]
+        return super().execute([call], 1)[0]
 
     def _one_state(self, job: str) -> Any:
-        return super().trip([States((job,))], 1)[0][0]
+        return super().execute([GetJobStates((job,))], 1)[0][0]
 
 
 @pytest.mark.parametrize(("away", "reachable"), [(("a",), True), (("a", "b"), False)])

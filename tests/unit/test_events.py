@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from leaselib import events
-from leaselib._model.records import from_ms
 from leaselib._runtime.executor import trace_of
 from leaselib._util import threads
+from leaselib._util.clock import from_ms
 from leaselib.errors import ConfigurationError
 from leaselib.events import EVENT_NAMES, Dispatcher, Event, Listeners
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from leaselib import Aborted, ConfigurationError, MemoryStore, RunContext, Scheduler, SQLiteStore
-from leaselib._model.records import from_ms
+from leaselib._util.clock import from_ms
 
 
 class Bench:

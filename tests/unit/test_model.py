@@ -9,16 +9,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from leaselib._model.records import (
-    ERROR_BYTES,
-    ClaimAnswer,
-    JobMeta,
+    MAX_ERROR_BYTES,
+    ClaimResponse,
+    JobRecord,
     PastAttempt,
     Record,
-    cut_error,
     epoch_ms,
-    from_ms,
-    to_ms,
+    truncate_error,
 )
+from leaselib._util.clock import from_ms, to_ms
 from leaselib.errors import Aborted, ConfigurationError, LeaselibError, StoreError
 from tests.support.values import replace
 
@@ -90,13 +89,13 @@ def test_the_current_attempt_of_an_ended_run_has_the_runs_outcome():
 
 
 def test_an_answer_is_seen_in_the_same_way():
-    answer = ClaimAnswer("early", "t", 1_000, "0-e", wait_ms=1_250)
+    answer = ClaimResponse("early", "t", 1_000, "0-e", wait_ms=1_250)
     assert (answer.run, answer.now, answer.wait) == (None, from_ms(1_000), 1.25)
-    assert ClaimAnswer("won", "t", 0, "0-e", RECORD).run == RECORD.to_run()
+    assert ClaimResponse("won", "t", 0, "0-e", RECORD).run == RECORD.to_run()
 
 
 def test_nothing_is_remembered_of_a_new_job():
-    assert JobMeta() == JobMeta(fence=0, floor_ms=None, ended=0)
+    assert JobRecord() == JobRecord(fence=0, floor_ms=None, ended=0)
 
 
 @pytest.mark.parametrize(
@@ -106,21 +105,21 @@ def test_nothing_is_remembered_of_a_new_job():
         ("", ""),
         ("a\0b", "a\\x00b"),
         ("a\ud800b", "a\\ud800b"),
-        ("x" * 5_000, "x" * ERROR_BYTES),
+        ("x" * 5_000, "x" * MAX_ERROR_BYTES),
         ("é" * 4_096, "é" * 2_048),
         ("x" + "é" * 4_096, "x" + "é" * 2_047),
     ],
 )
 def test_error_texts_are_cut_between_characters_and_made_storable(text: str, kept: str):
-    assert cut_error(text) == kept
+    assert truncate_error(text) == kept
 
 
 @given(st.text(st.characters(), max_size=6_000))
 def test_whatever_the_text_what_is_kept_fits_and_is_kept_again_as_it_is(text: str):
-    kept = cut_error(text)
-    assert len(kept.encode()) <= ERROR_BYTES
+    kept = truncate_error(text)
+    assert len(kept.encode()) <= MAX_ERROR_BYTES
     assert "\0" not in kept
-    assert cut_error(kept) == kept
+    assert truncate_error(kept) == kept
 
 
 def test_errors_tell_what_a_caller_can_do():

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from leaselib._util.validation import NAME_LENGTH, check_name, known, meant, plain
+from leaselib._util.validation import MAX_NAME_LENGTH, check_name, clean_text, closest_name, suggest_name
 from leaselib.errors import ConfigurationError
 
 
@@ -20,7 +20,7 @@ def test_any_text_is_a_name_and_stays_as_it_is(name: str):
     assert check_name("job", name) == name
 
 
-@pytest.mark.parametrize("name", [None, 3, b"job", ["job"], object(), "", "x" * (NAME_LENGTH + 1), "x" * 100_000])
+@pytest.mark.parametrize("name", [None, 3, b"job", ["job"], object(), "", "x" * (MAX_NAME_LENGTH + 1), "x" * 100_000])
 def test_what_is_no_text_of_such_a_length_is_refused_in_a_short_message(name: object):
     with pytest.raises(ConfigurationError, match=r"job must be a str of 1 to 200 characters, .*this is ") as caught:
         check_name("job", name)
@@ -57,8 +57,8 @@ def test_a_namespace_needs_something_inside(name: str):
 
 @given(st.text())
 def test_a_plain_text_is_within_the_text(text: str):
-    assert plain(text) in text
-    assert plain(text) == plain(text).strip()
+    assert clean_text(text) in text
+    assert clean_text(text) == clean_text(text).strip()
 
 
 @given(st.text(min_size=1, max_size=9), st.data())
@@ -68,18 +68,18 @@ def test_one_slip_is_found_and_two_are_not(name: str, data: st.DataObject):
     slips = [name[:n] + name[n + 1 :], name[:n] + letter + name[n:], name[:n] + letter + name[n + 1 :]]
     slips.append(name[:n] + name[n : n + 2][::-1] + name[n + 2 :])
     for slip in slips:
-        assert meant(slip, [name]) == name
-    assert meant(f"\0{name}\0", [name]) is None
+        assert closest_name(slip, [name]) == name
+    assert closest_name(f"\0{name}\0", [name]) is None
 
 
 def test_a_message_to_an_unknown_word_is_a_line_however_many_names_there_are():
     """The name that is meant, if there is only one; else some."""
     names = {f"report-{n}": n for n in range(100_000)}
     started = time.thread_time()
-    assert known("Repotr-73", names) == "do you mean 'report-73'?"
-    assert known("typo", names).startswith("there are report-0, report-1, ")
-    assert known("report-x", names).endswith(" and 99988 more")
-    assert known("x" * 1_000_000, names).endswith(" and 99988 more")
+    assert suggest_name("Repotr-73", names) == "do you mean 'report-73'?"
+    assert suggest_name("typo", names).startswith("there are report-0, report-1, ")
+    assert suggest_name("report-x", names).endswith(" and 99988 more")
+    assert suggest_name("x" * 1_000_000, names).endswith(" and 99988 more")
     assert time.thread_time() - started < 5
-    assert len(known("typo", ["x" * 199 + chr(n) for n in range(1_000)])) < 400
-    assert known(5, {}) == "there are none"
+    assert len(suggest_name("typo", ["x" * 199 + chr(n) for n in range(1_000)])) < 400
+    assert suggest_name(5, {}) == "there are none"

@@ -10,7 +10,7 @@ import pytest
 
 from leaselib.errors import ConfigurationError
 from leaselib.stores import MemoryStore, SQLiteStore, open_store
-from leaselib.stores._urls import mask
+from leaselib.stores._urls import mask_url
 from leaselib.stores.postgres import PostgresStore
 from leaselib.stores.redis import RedisStore
 
@@ -148,7 +148,7 @@ def test_what_is_no_url_is_refused_with_every_form(url: object):
     ],
 )
 def test_a_masked_url_shows_where_but_no_secret(url: str, shown: str):
-    assert mask(url) == shown
+    assert mask_url(url) == shown
 
 
 def test_opening_a_store_without_driver_imports_none():
@@ -200,7 +200,7 @@ def test_no_part_of_a_password_that_ends_too_early_is_shown(authority: str):
 def test_a_number_that_is_no_port_is_not_shown(form: str, number: str):
     """It is a password whose `@host` was forgotten."""
     url = form.format(number)
-    assert number not in mask(url)
+    assert number not in mask_url(url)
     try:
         shown = repr(open_store(url))  # Redis may take a lone number for a host's name
     except ConfigurationError as error:
@@ -211,7 +211,7 @@ def test_a_number_that_is_no_port_is_not_shown(form: str, number: str):
 def test_parameters_in_place_of_a_url_are_not_shown():
     """libpq takes such a text, and it may hold a password."""
     for text in ("host=h password=Zs3cretZ", "host=h password=Zs3cretZ:x", "password=Zs3cretZ://x"):
-        assert "Zs3cretZ" not in mask(text)
+        assert "Zs3cretZ" not in mask_url(text)
         assert "zs3cretz" not in refusal(text).lower()
 
 

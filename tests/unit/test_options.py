@@ -10,15 +10,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from leaselib._config.options import (
-    LONGEST_MS,
-    JobOptionsDict,
-    choice,
-    default_workers,
-    duration_ms,
-    job_options,
-    whole,
-)
+from leaselib._config.options import JobOptionsDict, default_workers, job_options
+from leaselib._util.validation import MAX_DURATION_MS, check_choice, check_int, duration_ms
 from leaselib.errors import ConfigurationError, LeaselibError
 
 
@@ -93,13 +86,13 @@ def test_runs_are_kept_for_the_latest_claim_that_may_come():
     ],
 )
 def test_a_duration_is_seconds_or_a_timedelta(value: Any, ms: int):
-    assert duration_ms("lease", value, least_ms=0) == ms
+    assert duration_ms("lease", value, min_ms=0) == ms
 
 
 @pytest.mark.parametrize("value", [True, "30", None, b"1", 3j, [30], object()])
 def test_what_is_no_duration_is_refused_with_an_example(value: object):
     with pytest.raises(ConfigurationError, match=r"catch_up must be a number of seconds or a timedelta, such as "):
-        duration_ms("catch_up", value, least_ms=0)
+        duration_ms("catch_up", value, min_ms=0)
 
 
 @pytest.mark.parametrize(
@@ -108,7 +101,7 @@ def test_what_is_no_duration_is_refused_with_an_example(value: object):
 )
 def test_what_no_clock_can_wait_for_is_refused_with_the_range(value: Any):
     with pytest.raises(ConfigurationError, match=r"max_late must be a number .*from 0 to 3\.15\S+ seconds; this is "):
-        duration_ms("max_late", value, least_ms=0)
+        duration_ms("max_late", value, min_ms=0)
 
 
 def generator():
@@ -117,9 +110,9 @@ def generator():
 
 
 def test_a_hundred_years_are_the_longest():
-    assert duration_ms("lease", LONGEST_MS / 1000, least_ms=0) == LONGEST_MS
+    assert duration_ms("lease", MAX_DURATION_MS / 1000, min_ms=0) == MAX_DURATION_MS
     with pytest.raises(ConfigurationError):
-        duration_ms("lease", LONGEST_MS / 1000 + 1, least_ms=0)
+        duration_ms("lease", MAX_DURATION_MS / 1000 + 1, min_ms=0)
 
 
 @pytest.mark.parametrize(
@@ -181,9 +174,9 @@ def test_what_is_just_allowed_is_allowed(given: dict[str, Any]):
 
 def test_a_value_of_any_size_makes_a_short_message():
     for make in (
-        lambda v: duration_ms("lease", v, least_ms=0),
-        lambda v: whole("n", v, least=0),
-        lambda v: choice("overlap", v, ("skip",)),
+        lambda v: duration_ms("lease", v, min_ms=0),
+        lambda v: check_int("n", v, minimum=0),
+        lambda v: check_choice("overlap", v, ("skip",)),
     ):
         with pytest.raises(ConfigurationError) as caught:
             make("x" * 100_000)
@@ -195,7 +188,7 @@ def test_a_whole_number_of_another_library_becomes_an_int():
     assert type(job_options({"max_attempts": np.int64(5)}).max_attempts) is int
     for value in (np.float64(5), np.bool_(True), np.timedelta64(5, "s")):
         with pytest.raises(ConfigurationError, match="must be a whole number"):
-            whole("max_attempts", value, least=1)
+            check_int("max_attempts", value, minimum=1)
 
 
 def test_a_configuration_error_is_a_value_error_too():

@@ -22,7 +22,7 @@ import pytest
 from leaselib import ConfigurationError, Every, MemoryStore, RunContext, Scheduler
 from leaselib._config.options import job_options
 from leaselib._config.ping_urls import PingURLs, ping_urls
-from leaselib._model.requests import Board
+from leaselib._model.requests import ListEntries
 from leaselib._runtime import pings as _pings
 from leaselib._runtime.pings import Pings
 from leaselib.testing import Simulation
@@ -186,7 +186,7 @@ def test_no_url_is_shown_nor_told_to_the_store(switch: Switch) -> None:
         again = scheduler.jobs["job"].options
         scheduler.add(fail, RARELY, name="another", **again)
         assert scheduler.jobs["another"].options["ping"] == again["ping"] != PingURLs()
-    assert "SECRET" not in str(store._ask_all([Board("code"), Board("instances")], 1))
+    assert "SECRET" not in str(store.send_requests([ListEntries("code"), ListEntries("instances")], 1))
 
 
 # ---- what is sent ----------------------------------------------------------------------------------------------------

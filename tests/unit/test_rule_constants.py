@@ -13,7 +13,7 @@ STORES = resources.files("leaselib.stores")
 RULES = {
     "most_running": rules.MOST_RUNNING,
     "least_gap_ms": rules.LEAST_GAP_MS,
-    "lowest_ms": rules.LOWEST_MS,
+    "lowest_ms": rules.MIN_TIME_MS,
     "late_tolerance_ms": rules.LATE_TOLERANCE_MS,
     "early_ms": rules.EARLY_MS,
     "trim_margin_ms": rules.TRIM_MARGIN_MS,

@@ -695,11 +695,11 @@ class Refusing(MemoryStore):
         super().__init__()
         self.error = error
 
-    def trip(self, calls: Sequence[Any], timeout: float) -> list[Any]:
+    def execute(self, calls: Sequence[Any], timeout: float) -> list[Any]:
         """See MemoryStore."""
         if any(type(call) is ClaimRequest for call in calls):
             return [self.error] * len(calls)
-        return super().trip(calls, timeout)
+        return super().execute(calls, timeout)
 
 
 @pytest.mark.parametrize(

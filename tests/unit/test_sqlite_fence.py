@@ -6,7 +6,7 @@ import sqlite3
 from datetime import timedelta
 from pathlib import Path
 
-from leaselib._model.records import from_ms
+from leaselib._util.clock import from_ms
 from leaselib.stores.sqlite import SQLiteStore
 from tests.support.store_registry import ManualClock
 

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from leaselib._model.records import ClaimRequest
-from leaselib._model.requests import Finish, Get, Heartbeat
+from leaselib._model.requests import Finish, GetRun, Heartbeat
 from leaselib._util import clock as _clock
 from leaselib._util import randomness
 from leaselib.errors import StoreError
@@ -61,14 +61,17 @@ def test_a_trip_is_one_transaction_unless_it_takes_long_and_then_others_write_in
     store: SQLiteStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A heartbeat must not wait until a thousand claims are through."""
-    line, other = store.line(), SQLiteStore(store.path, synchronous="NORMAL", clock=ManualClock(NOW_MS)).line()
+    line, other = (
+        store.open_connection(),
+        SQLiteStore(store.path, synchronous="NORMAL", clock=ManualClock(NOW_MS)).open_connection(),
+    )
     turns = store.turn = Turns()  # type: ignore[assignment]
-    assert [answer.outcome for answer in line.trip(claims(), 10)] == ["won"] * 5
+    assert [answer.outcome for answer in line.execute(claims(), 10)] == ["won"] * 5
     assert turns.taken == 1
     beats: list[object] = []
-    turns.between = lambda: beats.extend(other.trip([Heartbeat("job-0", NOW_MS, "token", 30_000)], 10))  # type: ignore[assignment]
+    turns.between = lambda: beats.extend(other.execute([Heartbeat("job-0", NOW_MS, "token", 30_000)], 10))  # type: ignore[assignment]
     monkeypatch.setattr(_line, "MOST_HELD_S", -1.0)
-    assert line.trip([Finish(job, NOW_MS, "token", "success") for job in reversed(JOBS)], 10) == [True] * 5
+    assert line.execute([Finish(job, NOW_MS, "token", "success") for job in reversed(JOBS)], 10) == [True] * 5
     assert beats == [True, True, True, True, False]
     line.close()
     other.close()
@@ -80,11 +83,11 @@ def test_what_was_carried_before_the_time_was_up_keeps_its_answers(
     turns = store.turn = Turns()  # type: ignore[assignment]
     turns.most = 2
     monkeypatch.setattr(_line, "MOST_HELD_S", -1.0)
-    line = store.line()
-    won, again, *errors = line.trip(claims(), 10)
+    line = store.open_connection()
+    won, again, *errors = line.execute(claims(), 10)
     assert (won.outcome, again.outcome, len(errors)) == ("won", "won", 3)
     assert all(isinstance(error, StoreError) and error.transient and error.job is None for error in errors)
-    assert [found is not None for found in line.trip([Get(job, NOW_MS) for job in JOBS], 10)] == [True] * 2 + [
+    assert [found is not None for found in line.execute([GetRun(job, NOW_MS) for job in JOBS], 10)] == [True] * 2 + [
         False
     ] * 3
     line.close()
@@ -118,7 +121,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     """The clock by which everybody waits; and every random pause is as long as it may be."""
     made = Clock()
     monkeypatch.setattr(_clock, "SYSTEM", made)
-    monkeypatch.setattr(_clock, "pause", made.pause)
+    monkeypatch.setattr(_clock, "sleep", made.pause)
     monkeypatch.setattr(randomness, "SYSTEM", SimpleNamespace(uniform=lambda low, high: high, token=lambda: "ab"))
     return made
 

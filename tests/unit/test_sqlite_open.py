@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.stores._base import UnusedError
+from leaselib.stores._connection import NotInitializedError
 from leaselib.stores.sqlite import SQLiteStore, _file, _table
 
 SLOT = datetime(2026, 1, 1, tzinfo=timezone.utc)
@@ -304,12 +304,12 @@ def test_a_store_that_only_looks_creates_nothing_and_says_that_nobody_has_used_i
 ) -> None:
     """Neither a file where there is none, nor tables or another mode in somebody's own database."""
     store.only_looks = True
-    with pytest.raises(UnusedError, match="no file"):
+    with pytest.raises(NotInitializedError, match="no file"):
         store.ping()
     assert list(path.parent.iterdir()) == []
     edit(path, "CREATE TABLE jobs (x)")
     before = path.read_bytes()
-    with pytest.raises(UnusedError, match="no tables of leaselib's"):
+    with pytest.raises(NotInitializedError, match="no tables of leaselib's"):
         store.jobs()
     store.close()
     assert path.read_bytes() == before

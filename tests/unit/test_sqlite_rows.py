@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from leaselib._model.records import from_ms
-from leaselib._model.requests import Heartbeat, States
+from leaselib._model.requests import GetJobStates, Heartbeat
+from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from leaselib.stores.sqlite import SQLiteStore
 from tests.support.store_registry import ManualClock
@@ -149,8 +149,8 @@ def test_a_takeover_does_not_overwrite_numbers_that_nobody_can_read(scene: Scene
 def test_one_trip_carries_the_calls_of_sound_jobs_past_those_of_a_malformed_one(scene: Scene) -> None:
     scene.tamper("running", "lease_ms", "'x'")
     jobs = ("good", "running", "ended")
-    line = scene.store.line()
-    answers = line.trip([Heartbeat(job, NOW_MS, "token", 60_000) for job in jobs] + [States(("good",))], 10)
+    line = scene.store.open_connection()
+    answers = line.execute([Heartbeat(job, NOW_MS, "token", 60_000) for job in jobs] + [GetJobStates(("good",))], 10)
     line.close()
     assert [answers[0], answers[2]] == [True, False]
     assert isinstance(answers[1], StoreError)

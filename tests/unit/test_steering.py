@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from leaselib import ConfigurationError, Every, MemoryStore, RunContext, Scheduler, StoreError, overview
-from leaselib._model.checkpoints import result_text
-from leaselib._model.records import to_ms
-from leaselib._model.requests import Post
+from leaselib._model.checkpoints import encode_result
+from leaselib._model.requests import PutEntry
 from leaselib._monitoring.overdue import find_overdue
+from leaselib._util.clock import to_ms
 from leaselib.testing import FakeContext
 from tests.support.instance_info import appear
 from tests.support.store_registry import ManualClock
@@ -70,8 +70,8 @@ def test_what_others_wrote_on_the_board_hides_nothing_else(store: MemoryStore) -
     slot = NOW + timedelta(seconds=1)
     store.claim("sync", slot, "another", "api-1", reason="manual")
     for text in ("no JSON", "[]", "{}", '{"jobs": []}', f"[1, null, 0, {10**20}]", '["1", null, "", 0]'):
-        posts = [Post(kind, text, text) for kind in ("acts", "instances", "code", "overdue")]
-        store._ask_all([*posts, Post("progress", f"{to_ms(slot)} sync", text)], 1)
+        posts = [PutEntry(kind, text, text) for kind in ("acts", "instances", "code", "overdue")]
+        store.send_requests([*posts, PutEntry("progress", f"{to_ms(slot)} sync", text)], 1)
         assert [act.by for act in store.acts()] == ["ann"]
         assert store.instances() == list(find_overdue(store, lambda: True)) == []
         (view,) = overview(store, ["sync"], [], NOW)
@@ -180,9 +180,9 @@ def test_how_long_to_wait_for_a_run_is_a_duration_like_others(store: MemoryStore
 
 
 def test_a_result_is_measured_as_a_checkpoint_is() -> None:
-    assert result_text("я" * 8000) is not None
-    assert result_text("я" * 8200) is result_text(object()) is None
-    assert result_text(json.loads("[" * 501 + "]" * 501)) is None
+    assert encode_result("я" * 8000) is not None
+    assert encode_result("я" * 8200) is encode_result(object()) is None
+    assert encode_result(json.loads("[" * 501 + "]" * 501)) is None
 
 
 def test_an_overview_needs_nothing_but_the_store(store: MemoryStore) -> None:

@@ -8,9 +8,11 @@ from __future__ import annotations
 from contextlib import closing
 from typing import Any
 
-from leaselib._config.options import choice, whole
+from leaselib._util.validation import check_choice, check_int
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.stores._base import DEFAULT_TIMEOUT_S, SPARE_LINES, Deadline, Line, Store, UnusedError
+from leaselib.stores._base import DEFAULT_TIMEOUT_S, SPARE_LINES, Store
+from leaselib.stores._connection import Connection as Line
+from leaselib.stores._connection import Deadline, NotInitializedError
 from leaselib.stores._finding import Finding
 from leaselib.stores.postgres import _settings
 from leaselib.stores.postgres._schema import VERSION, check_schema, migration
@@ -63,10 +65,10 @@ class PostgresStore(Store):
         self._address = address = Address(url)
         most = address.own.get("max_connections", max_connections)
         most = int(most) if str(most).isdecimal() else most
-        self.max_connections = whole("max_connections", most, least=1, most=10_000)
+        self.max_connections = check_int("max_connections", most, minimum=1, maximum=10_000)
         super().__init__(address.own.get("namespace", namespace))
         self.schema = check_schema(address.own.get("schema", schema))
-        self._create = choice("create", address.own.get("create", str(create)).lower(), _YES + _NO) in _YES
+        self._create = check_choice("create", address.own.get("create", str(create)).lower(), _YES + _NO) in _YES
         self.shown = address.shown
         self._targets = address.targets  # first the one that worked last
 
@@ -78,7 +80,7 @@ class PostgresStore(Store):
     def __repr__(self) -> str:
         return f"PostgresStore({self.shown!r}, namespace={self.namespace!r}, schema={self.schema!r})"
 
-    def _open_line(self) -> Line:
+    def _open_connection(self) -> Line:
         return PostgresLine(self)
 
     def connect(self, deadline: Deadline) -> Connection:
@@ -109,7 +111,7 @@ class PostgresStore(Store):
 
     def make_schema(self, line: PostgresLine, missed: Error, deadline: Deadline) -> None:
         """Creates or upgrades the schema, of which a call has missed something; or a StoreError says who has to."""
-        kind = UnusedError if self.only_looks and missed.sqlstate == "3F000" else StoreError
+        kind = NotInitializedError if self.only_looks and missed.sqlstate == "3F000" else StoreError
         if self._create and not self.only_looks:
             try:
                 line.connected(deadline).ask(migration(self.schema), deadline)

@@ -12,7 +12,7 @@ from psycopg import Error, pq
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from leaselib.errors import ConfigurationError
-from leaselib.stores._urls import may_hold_a_password, plain_url, unknown_parameter
+from leaselib.stores._urls import clean_url, may_hold_a_password, unknown_parameter
 
 EXAMPLE = "postgresql://user:password@host:5432/database?namespace=myapp"
 OWN = ("namespace", "schema", "create", "max_connections")
@@ -35,7 +35,7 @@ class Address:
     """
 
     def __init__(self, url: str) -> None:
-        url = plain_url(url)
+        url = clean_url(url)
         if not isinstance(url, str) or not re.match(r"(?i)postgres(ql)?(\+\w+)?://", url):
             raise ConfigurationError(f"a PostgresStore needs a URL such as {EXAMPLE}")
         place, _, query = url.partition("?")

@@ -12,30 +12,31 @@ from typing import TYPE_CHECKING, Any
 
 from psycopg import Error
 
-from leaselib._model.records import ClaimRequest, JobState, PastAttempt, Pong, Record, cut_error, from_ms
+from leaselib._model.records import ClaimRequest, JobState, PastAttempt, Pong, Record, truncate_error
 from leaselib._model.requests import (
-    READS,
-    Answer,
-    Board,
-    Call,
+    READ_REQUESTS,
     Cancel,
+    ExpiredRuns,
     Finish,
-    Get,
+    GetJobStates,
+    GetRun,
     Heartbeat,
-    Jobs,
-    Look,
+    ListEntries,
+    ListJobs,
+    ListRuns,
     Ping,
-    Post,
     Purge,
+    PutEntry,
     Release,
-    Runs,
-    Sight,
-    States,
-    Steer,
+    Request,
+    Response,
+    ScanExpired,
+    UpdateJobMetadata,
 )
+from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
-from leaselib.stores._base import Deadline
-from leaselib.stores._validation import check_notes, claimed, sound, soundest
+from leaselib.stores._connection import Deadline
+from leaselib.stores._validation import build_claim_response, skip_invalid, validate_metadata, validate_record
 from leaselib.stores.postgres._schema import quoted
 from leaselib.stores.postgres._wire import HELD, MISSING, READ_ONLY, Connection, server_error, store_error
 
@@ -50,16 +51,16 @@ OPERATION_NAMES: dict[type, str] = {
     Heartbeat: "Heartbeat",
     Finish: "Finish",
     Release: "Release",
-    Get: "Get",
-    Runs: "Runs",
-    Jobs: "Jobs",
+    GetRun: "Get",
+    ListRuns: "Runs",
+    ListJobs: "Jobs",
     Purge: "Purge",
     Ping: "Ping",
-    Look: "Look",
+    ScanExpired: "Look",
     Cancel: "Cancel",
-    Steer: "Steer",
-    Post: "Post",
-    Board: "Board",
+    UpdateJobMetadata: "Steer",
+    PutEntry: "Post",
+    ListEntries: "Board",
 }
 """The operation names that the SQL functions dispatch on. They must never change."""
 _UNSTORABLE = re.compile("[\0\ud800-\udfff]")
@@ -84,8 +85,8 @@ class PostgresLine:
             self._connection = self._store.connect(deadline)
         return self._connection
 
-    def trip(self, calls: Sequence[Call], timeout: float) -> list[Answer | StoreError]:
-        answers: dict[int, Answer | StoreError] = {}
+    def execute(self, calls: Sequence[Request], timeout: float) -> list[Response | StoreError]:
+        answers: dict[int, Response | StoreError] = {}
         failed: StoreError | None = None
         try:
             self._carry(calls, answers, Deadline(timeout))
@@ -96,7 +97,7 @@ class PostgresLine:
             failed = store_error(error, self._store.shown)
         return [answers.get(n, failed) for n in range(len(calls))]
 
-    def _carry(self, calls: Sequence[Call], answers: dict[int, Any], deadline: Deadline) -> None:
+    def _carry(self, calls: Sequence[Request], answers: dict[int, Any], deadline: Deadline) -> None:
         """Fills in the answers: first of all calls that nobody holds up, then of the others, one after the other."""
         # Sorted by job, so that no two trips wait for each other.
         order = sorted(range(len(calls)), key=lambda n: str(getattr(calls[n], "job", "")))
@@ -110,10 +111,10 @@ class PostgresLine:
         self._patient = patience.left() > 0.001
 
     def _round(
-        self, calls: Sequence[Call], asked: list[int], answers: dict[int, Any], deadline: Deadline, wait_ms: int = 0
+        self, calls: Sequence[Request], asked: list[int], answers: dict[int, Any], deadline: Deadline, wait_ms: int = 0
     ) -> list[int]:
         """One round trip for some of the calls; returns those that somebody holds up, unless they waited."""
-        looks = self._store.only_looks or all(type(calls[n]) in READS for n in asked)
+        looks = self._store.only_looks or all(type(calls[n]) in READ_REQUESTS for n in asked)
         connection = self.connected(deadline)
         args = map(connection.literal, (self._store.namespace, json.dumps([_words(calls[n]) for n in asked])))
         # Read committed, whatever the role's default is: whoever waited sees what others did meanwhile.
@@ -135,7 +136,7 @@ class PostgresLine:
                 answers[n] = self._judged(calls[n], answer, epoch or "")
         return held
 
-    def _judged(self, call: Call, answer: Any, epoch: str) -> Answer | StoreError:
+    def _judged(self, call: Request, answer: Any, epoch: str) -> Response | StoreError:
         """A call's own answer. What is malformed or refused concerns its job alone."""
         job = getattr(call, "job", None)
         try:
@@ -147,19 +148,19 @@ class PostgresLine:
                 case ClaimRequest():
                     outcome, now_ms, interrupted, run = answer
                     run = _record(run) if type(run) is list else run
-                    return claimed(call, outcome, now_ms, epoch, interrupted, run)
+                    return build_claim_response(call, outcome, now_ms, epoch, interrupted, run)
                 case Ping():
                     return Pong(from_ms(answer), epoch)
-                case Look():
+                case ScanExpired():
                     now_ms, running, adrift = answer
-                    return Sight(now_ms, epoch, running, tuple(soundest(_record, adrift)))
-                case Board():
+                    return ExpiredRuns(now_ms, epoch, running, tuple(skip_invalid(_record, adrift)))
+                case ListEntries():
                     return [tuple(notice) for notice in answer]
-                case Get():
+                case GetRun():
                     return answer and _record(answer)
-                case States():
+                case GetJobStates():
                     return [self._state(*pair) for pair in zip(call.jobs, answer, strict=True)]
-                case Runs():
+                case ListRuns():
                     return [_record(run) for run in answer]
             return answer
         except Error as error:
@@ -170,7 +171,7 @@ class PostgresLine:
     def _state(self, job: str, told: Any) -> JobState | StoreError:
         unfinished, notes, newest, counts = told
         try:
-            runs, notes = tuple(map(_record, unfinished)), check_notes(notes or {})
+            runs, notes = tuple(map(_record, unfinished)), validate_metadata(notes or {})
             return JobState(job, runs, notes, newest and _record(newest), counts)
         except (TypeError, ValueError) as error:
             return self._malformed(job, error)
@@ -179,11 +180,11 @@ class PostgresLine:
         return store_error(server_error("XX001", f"what is stored is malformed: {error}"), self._store.shown, job)
 
 
-def _words(call: Call) -> list[Any]:
+def _words(call: Request) -> list[Any]:
     """A call as JSON. What PostgreSQL can't keep becomes a character that no name and no token has."""
     if type(call) is Finish and call.error is not None:
-        call = call._replace(error=cut_error(call.error))
-    if type(call) is States:
+        call = call._replace(error=truncate_error(call.error))
+    if type(call) is GetJobStates:
         return ["Glances", [_UNSTORABLE.sub("\x7f", job) for job in call.jobs], call.counted]
     more = [True] if type(call) is Heartbeat else []  # it may be told who cancelled the run
     return [OPERATION_NAMES[type(call)], *(_UNSTORABLE.sub("\x7f", v) if type(v) is str else v for v in call), *more]
@@ -191,4 +192,4 @@ def _words(call: Call) -> list[Any]:
 
 def _record(run: list[Any]) -> Record:
     """What is stored of a run; a ValueError or TypeError if it isn't what this library writes."""
-    return sound(Record._make((*run[:-1], tuple(PastAttempt(*entry) for entry in run[-1]))))
+    return validate_record(Record._make((*run[:-1], tuple(PastAttempt(*entry) for entry in run[-1]))))

@@ -14,7 +14,7 @@ import selectors
 from psycopg import DatabaseError, Error, OperationalError, pq
 
 from leaselib.errors import StoreError
-from leaselib.stores._base import Deadline
+from leaselib.stores._connection import Deadline
 
 Row = list["bytes | None"]
 _READ, _WRITE = selectors.EVENT_READ, selectors.EVENT_WRITE

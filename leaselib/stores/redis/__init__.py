@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
-from leaselib._config.options import duration_ms, whole
+from leaselib._util.validation import check_int, duration_ms
 from leaselib.errors import ConfigurationError
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._finding import Finding
@@ -56,10 +56,10 @@ class RedisStore(Store):
         }
         given: dict[str, Any] = {"namespace": "default", "wait_replicas": 0, "wait_timeout": 1.0, "max_connections": 64}
         given |= self.target.given | {name: value for name, value in arguments.items() if value is not None}
-        self.max_connections = whole("max_connections", given["max_connections"], least=1, most=10_000)
+        self.max_connections = check_int("max_connections", given["max_connections"], minimum=1, maximum=10_000)
         super().__init__(given["namespace"])
-        self.wait_replicas = whole("wait_replicas", given["wait_replicas"], least=0)
-        self.wait_timeout = duration_ms("wait_timeout", given["wait_timeout"], least_ms=1) / 1000
+        self.wait_replicas = check_int("wait_replicas", given["wait_replicas"], minimum=0)
+        self.wait_timeout = duration_ms("wait_timeout", given["wait_timeout"], min_ms=1) / 1000
 
     def _begin(self) -> None:
         super()._begin()
@@ -79,14 +79,14 @@ class RedisStore(Store):
     def __repr__(self) -> str:
         return f"RedisStore({self.target.shown!r}, namespace={self.namespace!r})"
 
-    def _open_line(self) -> RedisLine:
+    def _open_connection(self) -> RedisLine:
         from leaselib.stores.redis._line import RedisLine
 
         return RedisLine(self)
 
     def places(self, jobs: Sequence[str], timeout: float) -> list[str]:
         """See Store: in a cluster the node that each job's keys are on."""
-        return self._open_line().places(jobs, timeout) if self.scattered else super().places(jobs, timeout)
+        return self._open_connection().places(jobs, timeout) if self.scattered else super().places(jobs, timeout)
 
     def examine(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Finding]:
         """See Store. In a cluster: of every node that holds slots."""

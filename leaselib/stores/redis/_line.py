@@ -18,11 +18,21 @@ from typing import TYPE_CHECKING, Any
 import redis
 from redis.crc import key_slot
 
-from leaselib._model.records import ClaimAnswer
-from leaselib._model.requests import READS, Answer, Call, Finish, Look, Ping, Purge, States, Steer
+from leaselib._model.records import ClaimResponse
+from leaselib._model.requests import (
+    READ_REQUESTS,
+    Finish,
+    GetJobStates,
+    Ping,
+    Purge,
+    Request,
+    Response,
+    ScanExpired,
+    UpdateJobMetadata,
+)
 from leaselib._util import clock, randomness
 from leaselib.errors import StoreError
-from leaselib.stores._base import Deadline
+from leaselib.stores._connection import Deadline
 from leaselib.stores.redis import _script
 from leaselib.stores.redis._script import Script, Whose
 from leaselib.stores.redis._url import Address
@@ -64,7 +74,7 @@ class RedisLine:
         except _TROUBLE as error:
             raise self._error(error) from error
 
-    def trip(self, calls: Sequence[Call], timeout: float) -> list[Answer | StoreError]:
+    def execute(self, calls: Sequence[Request], timeout: float) -> list[Response | StoreError]:
         try:
             return self._trip(calls, Deadline(timeout))
         except BaseException as error:
@@ -73,8 +83,8 @@ class RedisLine:
                 return [self._error(error) for _ in calls]
             raise  # an interrupt: the answer may still arrive on that connection
 
-    def _trip(self, calls: Sequence[Call], deadline: Deadline) -> list[Answer | StoreError]:
-        kinds = set(map(type, calls)) - READS - {Purge}
+    def _trip(self, calls: Sequence[Request], deadline: Deadline) -> list[Response | StoreError]:
+        kinds = set(map(type, calls)) - READ_REQUESTS - {Purge}
         writes = not kinds <= {Ping} or any(type(call) is Ping and call.write for call in calls)
         begins = bool(kinds) and (writes or not self._store.only_looks)
         scripts = self._scripts(calls, deadline)
@@ -82,7 +92,7 @@ class RedisLine:
         parts: list[list[Any]] = [[] for _ in calls]
         for script in scripts:
             self._read(script, calls, parts)
-        whole = {States: _whole, Look: _script.seen}
+        whole = {GetJobStates: _whole, ScanExpired: _script.seen}
         answers = [
             whole.get(type(call), operator.itemgetter(0))(found) for call, found in zip(calls, parts, strict=True)
         ]
@@ -98,7 +108,7 @@ class RedisLine:
                     self._change_list("SREM", [call.job], deadline)
         return answers
 
-    def _scripts(self, calls: Sequence[Call], deadline: Deadline) -> list[Script]:
+    def _scripts(self, calls: Sequence[Request], deadline: Deadline) -> list[Script]:
         space, scripts, nodes = self._store.namespace, [], self._route.nodes(deadline)
         latest: dict[int, Script] = {}
         for number, call in enumerate(calls):
@@ -187,7 +197,7 @@ class RedisLine:
             self._drop(before)
             script.reply = error
 
-    def _read(self, script: Script, calls: Sequence[Call], parts: list[list[Any]]) -> None:
+    def _read(self, script: Script, calls: Sequence[Request], parts: list[list[Any]]) -> None:
         """Adds what the script answered to the parts of each call's answer."""
         try:
             if isinstance(script.reply, Exception):
@@ -201,7 +211,7 @@ class RedisLine:
         for (number, whose, _), answer in zip(script.calls, told, strict=True):
             parts[number].append(self._judged(calls[number], whose, answer, now_ms, epoch or self._store.epoch))
 
-    def _judged(self, call: Call, whose: Whose, told: Any, now_ms: int, epoch: str) -> Answer | StoreError:
+    def _judged(self, call: Request, whose: Whose, told: Any, now_ms: int, epoch: str) -> Response | StoreError:
         try:
             if type(told) is dict and told:  # Lua's empty list is {}
                 if _REFUSED.search(told["error"]):
@@ -223,7 +233,7 @@ class RedisLine:
         known = error if isinstance(error, StoreError) else to_store_error(error, self._store.target.shown)
         return StoreError(str(known), transient=True, job=whose) if self._cluster and isinstance(whose, str) else known
 
-    def _wait(self, scripts: list[Script], calls: Sequence[Call], answers: list[Any], deadline: Deadline) -> None:
+    def _wait(self, scripts: list[Script], calls: Sequence[Request], answers: list[Any], deadline: Deadline) -> None:
         """Has replicas confirm what matters after a failover: starts, ends, and what was written to see if it works.
 
         Heartbeats go on without them: a lease that a failover shortens is renewed, or its runner refused.
@@ -249,14 +259,18 @@ class RedisLine:
                 answers[number] = self._error(why, whose)
                 answers[number].unreplicated = True
 
-    def _register(self, calls: Sequence[Call], answers: list[Any], deadline: Deadline) -> None:
+    def _register(self, calls: Sequence[Request], answers: list[Any], deadline: Deadline) -> None:
         """In a cluster: adds jobs that started a run or were steered to the set of jobs, which has a node of its own.
 
         Once a minute for each job, as that node may have been away, or have lost its data.
         """
         store, now_ns = self._store, clock.SYSTEM.boot_ns()
-        jobs = [a.record.job for a in answers if type(a) is ClaimAnswer and a.outcome == "won" and a.record]
-        jobs += [call.job for call, told in zip(calls, answers, strict=True) if type(call) is Steer and told is True]
+        jobs = [a.record.job for a in answers if type(a) is ClaimResponse and a.outcome == "won" and a.record]
+        jobs += [
+            call.job
+            for call, told in zip(calls, answers, strict=True)
+            if type(call) is UpdateJobMetadata and told is True
+        ]
         new = [job for job in jobs if store.registered.get(job, 0) <= now_ns]
         if new:
             store.registered.update(dict.fromkeys(new, now_ns + REGISTER_AGAIN_NS))
@@ -281,6 +295,6 @@ def _whole(parts: list[Any]) -> list[Any] | StoreError:
     return next((part for part in parts if isinstance(part, StoreError) and part.job is None), parts)
 
 
-def _matters(call: Call, answer: Any) -> bool:
-    won = type(answer) is ClaimAnswer and answer.outcome == "won"
+def _matters(call: Request, answer: Any) -> bool:
+    won = type(answer) is ClaimResponse and answer.outcome == "won"
     return won or (type(call) is Finish and answer is True) or (type(call) is Ping and call.write)

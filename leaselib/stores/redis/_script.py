@@ -12,28 +12,29 @@ from importlib import resources
 from typing import Any
 from urllib.parse import quote, unquote
 
-from leaselib._model.records import ClaimRequest, JobState, PastAttempt, Pong, Record, cut_error, from_ms
+from leaselib._model.records import ClaimRequest, JobState, PastAttempt, Pong, Record, truncate_error
 from leaselib._model.requests import (
-    Answer,
-    Board,
-    Call,
     Cancel,
+    ExpiredRuns,
     Finish,
-    Get,
+    GetJobStates,
+    GetRun,
     Heartbeat,
-    Jobs,
-    Look,
+    ListEntries,
+    ListJobs,
+    ListRuns,
     Ping,
-    Post,
     Purge,
+    PutEntry,
     Release,
-    Runs,
-    Sight,
-    States,
-    Steer,
+    Request,
+    Response,
+    ScanExpired,
+    UpdateJobMetadata,
 )
+from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
-from leaselib.stores._validation import check_notes, claimed, sound, soundest
+from leaselib.stores._validation import build_claim_response, skip_invalid, validate_metadata, validate_record
 from leaselib.stores.redis._url import Address
 
 Whose = str | tuple[str, str]  # a job, by its name; or two of the namespace's own keys
@@ -109,85 +110,87 @@ class Script:
         return b"*1\r\n$6\r\nASKING\r\n" * self.asking + command
 
 
-def asks(call: Call, cluster: bool) -> Iterator[tuple[Whose, tuple[Any, ...]]]:  # noqa: C901
+def asks(call: Request, cluster: bool) -> Iterator[tuple[Whose, tuple[Any, ...]]]:  # noqa: C901
     """What the script is asked for a call: whose keys it needs, the operation's name and the arguments."""
     match call:
         case ClaimRequest():
             yield call.job, ("claim", call.slot_ms, call.token, call.job, call.takeover_of, *call[3:11], *call[12:])
         case Finish(job, slot_ms, token, status, error, words):
-            yield job, ("finish", slot_ms, token, status, None if error is None else cut_error(error), words)
+            yield job, ("finish", slot_ms, token, status, None if error is None else truncate_error(error), words)
         case Cancel(job, slot_ms, error):
-            yield job, ("cancel", slot_ms, cut_error(error))
-        case Steer(job, notes):
+            yield job, ("cancel", slot_ms, truncate_error(error))
+        case UpdateJobMetadata(job, notes):
             yield job, ("steer", notes, job)
-        case Post(kind, name, text, keep):
+        case PutEntry(kind, name, text, keep):
             yield (kind, kind), ("post", name, text, keep)
-        case Board(kind, since_ms):
+        case ListEntries(kind, since_ms):
             yield (kind, kind), ("board", since_ms)
-        case States(jobs, counted):
+        case GetJobStates(jobs, counted):
             for job in jobs:
                 yield job, ("state", counted)
         case Purge(job, force):
             yield job, ("purge", force, job)
-        case Runs(job, limit):
+        case ListRuns(job, limit):
             yield job, ("runs", max(0, limit))
         case Ping(write, job):
             yield (job, ("ping", write)) if cluster and job else (EPOCH, ("epoch", write))
-        case Jobs():
+        case ListJobs():
             yield JOBS, ("jobs",)
-        case Look(since_ms, jobs):
+        case ScanExpired(since_ms, jobs):
             yield from [(job, ("look_at", since_ms)) for job in jobs] if cluster else [(EPOCH, ("look", since_ms))]
         case Heartbeat(job, slot_ms, token, lease_ms, checkpoint):
             yield job, ("heartbeat", slot_ms, token, lease_ms, checkpoint)
         case Release(job, slot_ms, token, checkpoint):
             yield job, ("release", slot_ms, token, checkpoint)
-        case Get(job, slot_ms):
+        case GetRun(job, slot_ms):
             yield job, ("get", slot_ms)
 
 
-def read(call: Call, whose: Whose, told: Any, now_ms: int, epoch: str) -> Answer:
+def read(call: Request, whose: Whose, told: Any, now_ms: int, epoch: str) -> Response:
     """What the script answered to a call; for States: of one job. Raises if its records are none of this library's."""
     match call:
         case ClaimRequest():
             if type(told) is int:
-                return claimed(call, "won", now_ms, epoch, (), told)
+                return build_claim_response(call, "won", now_ms, epoch, (), told)
             outcome, job_epoch, interrupted, *row = told
             run = read_record(call.job, *row) if row else None
-            return claimed(call, outcome, now_ms, epoch or job_epoch, interrupted, run, job_epoch or None)
+            return build_claim_response(call, outcome, now_ms, epoch or job_epoch, interrupted, run, job_epoch or None)
         case Heartbeat():
             return told if isinstance(told, str) else told == 1
-        case Finish() | Release() | Cancel() | Steer() | Post():
+        case Finish() | Release() | Cancel() | UpdateJobMetadata() | PutEntry():
             return told == 1
-        case Board():
+        case ListEntries():
             return sorted(map(tuple, told), key=lambda notice: notice[1:])
         case Ping():
             return Pong(from_ms(now_ms), told)
-        case Get() | Runs():
+        case GetRun() | ListRuns():
             found = [read_record(str(whose), *row) for row in told if row[0]]
-            return next(iter(found), None) if type(call) is Get else found
-        case States():
+            return next(iter(found), None) if type(call) is GetRun else found
+        case GetJobStates():
             running, notes, counts, newest = told
             records = [[read_record(str(whose), *row) for row in rows if row[0]] for rows in (running, newest)]
             unfinished = tuple(sorted(records[0], key=lambda record: record.slot_ms))
             last = next(iter(records[1]), None)
-            return JobState(str(whose), unfinished, check_notes(_read_notes(notes)), last, dict(counts))
-        case Jobs():
+            return JobState(str(whose), unfinished, validate_metadata(_read_notes(notes)), last, dict(counts))
+        case ListJobs():
             return sorted(told)
-        case Look():
+        case ScanExpired():
             running, rows = told
-            adrift = tuple(soundest(lambda row: read_record(_job_of(row[0]), *row[1:]), rows))
-            return Sight(now_ms, epoch, running, adrift, (whose,) if isinstance(whose, str) and not running else ())
+            adrift = tuple(skip_invalid(lambda row: read_record(_job_of(row[0]), *row[1:]), rows))
+            return ExpiredRuns(
+                now_ms, epoch, running, adrift, (whose,) if isinstance(whose, str) and not running else ()
+            )
     return told
 
 
-def seen(parts: list[Any]) -> Sight | StoreError:
+def seen(parts: list[Any]) -> ExpiredRuns | StoreError:
     """What was seen of several jobs of a cluster, as one answer. Those that can't be read tell that by themselves."""
-    sights = [part for part in parts if isinstance(part, Sight)]
+    sights = [part for part in parts if isinstance(part, ExpiredRuns)]
     if not sights:
         return StoreError(str(parts[0]), transient=parts[0].transient, job=parts[0].job)
     return sights[0]._replace(
         running=sum(sight.running for sight in sights),
-        adrift=tuple(record for sight in sights for record in sight.adrift),
+        expired=tuple(record for sight in sights for record in sight.expired),
         idle=tuple(job for sight in sights for job in sight.idle),
     )
 
@@ -202,4 +205,4 @@ def read_record(job: str, text: str, checkpoint: Any, past: Any) -> Record:
     f"{text}{checkpoint}{past}".encode()  # bytes that are no UTF-8 came as lone surrogates
     attempts = tuple(PastAttempt(*json.loads(line)) for line in past.splitlines()) if past else ()
     fields: list[Any] = [job, *_FIELDS(json.loads(text)), checkpoint or None, attempts]
-    return sound(Record(*fields))
+    return validate_record(Record(*fields))

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import redis
 
-from leaselib.stores._base import Deadline
+from leaselib.stores._connection import Deadline
 from leaselib.stores._finding import Finding, Level, fine, judge, judge_network, note, trouble
 from leaselib.stores._urls import is_this_machine
 from leaselib.stores.redis import _script

@@ -8,9 +8,9 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import parse_qsl, unquote
 
-from leaselib._util.validation import plain
+from leaselib._util.validation import clean_text
 from leaselib.errors import ConfigurationError
-from leaselib.stores._urls import mask, plain_url, unknown_parameter
+from leaselib.stores._urls import clean_url, mask_url, unknown_parameter
 
 Address = tuple[str, int]  # a host and a port; for a Unix socket its path and 0
 _FORMS = (
@@ -30,8 +30,8 @@ class Target:
     """A URL taken apart, or a ConfigurationError that says what to write instead."""
 
     def __init__(self, url: str) -> None:
-        url = plain_url(url)
-        self.shown = mask(url)
+        url = clean_url(url)
+        self.shown = mask_url(url)
         try:
             self._parse(url)
         except ValueError as error:
@@ -50,11 +50,11 @@ class Target:
             )
         self.tls, self.kind = bool(secure), "unix" if unix else (group or "single").lower()
         query = _query(parameters, (*(_TLS if secure else ()), *(_SENTINELS if self.kind == "sentinel" else ())))
-        words = [plain(unquote(word)) for word in path.split("/") if word]
+        words = [clean_text(unquote(word)) for word in path.split("/") if word]
         if unix:
             if hosts or not words:
                 raise ValueError("names no socket; write unix:///path/to/redis.sock (three slashes)")
-            addresses, words = [(plain(unquote(path)), 0)], []
+            addresses, words = [(clean_text(unquote(path)), 0)], []
         else:
             addresses = [_address(host, 26379 if self.kind == "sentinel" else 6379) for host in hosts.split(",")]
         if self.kind == "single" and len(addresses) > 1:

@@ -18,7 +18,7 @@ from redis.retry import Retry
 
 from leaselib._util import clock, threads
 from leaselib.errors import StoreError
-from leaselib.stores._base import Deadline
+from leaselib.stores._connection import Deadline
 from leaselib.stores.redis._url import Address, Target
 
 SLOTS = 16384

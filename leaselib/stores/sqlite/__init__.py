@@ -7,13 +7,13 @@ import sqlite3
 import threading
 from typing import Any
 
-from leaselib._config.options import choice
 from leaselib._model import rules
-from leaselib._model.requests import Finish, Get
+from leaselib._model.requests import Finish, GetRun
 from leaselib._util import clock as _clock
-from leaselib._util.validation import plain
+from leaselib._util.validation import check_choice, clean_text
 from leaselib.errors import ConfigurationError
-from leaselib.stores._base import DEFAULT_TIMEOUT_S, Line, Store
+from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
+from leaselib.stores._connection import Connection
 from leaselib.stores._finding import Finding
 from leaselib.stores.sqlite import _file, _line, _settings
 from leaselib.stores.sqlite._table import SQLiteTable
@@ -51,18 +51,18 @@ class SQLiteStore(Store):
         clock: _clock.Clock = _clock.SYSTEM,
         allow_network_fs: bool = False,
     ) -> None:
-        text = plain(os.fspath(path))
+        text = clean_text(os.fspath(path))
         if not text or text.lower().startswith((":memory:", "file:", "sqlite:")):
             found = f"{text!r:.100}; for runs in memory there is MemoryStore, for URLs open_store()"
             raise ConfigurationError(f"a SQLiteStore needs the plain path of a file, not {found}")
-        self.synchronous = choice("synchronous", synchronous, _file.SYNCHRONOUS)
+        self.synchronous = check_choice("synchronous", synchronous, _file.SYNCHRONOUS)
         self.syncs = synchronous == "FULL" and hasattr(os, "fdatasync")  # after each commit, by itself: see `_line`
         self.path = os.path.abspath(text)  # noqa: PTH100  Path.absolute leaves '..' in
         self.clock, self.allow_network_fs = clock, allow_network_fs
         self.next_write_s = 0.0  # by the boot clock; until then other programs may
         super().__init__(namespace)
 
-    def _open_line(self) -> Line:
+    def _open_connection(self) -> Connection:
         return _line.SQLiteLine(self)
 
     def _begin(self) -> None:
@@ -73,7 +73,7 @@ class SQLiteStore(Store):
         return _settings.examine(self.path)
 
     def _confirm(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:
-        run = self._inside(connection).carry(Get(job, slot_ms))
+        run = self._inside(connection).carry(GetRun(job, slot_ms))
         return run is not None and rules.holds(run, token)
 
     def _finish_inside(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:

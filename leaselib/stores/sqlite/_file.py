@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from leaselib._util import randomness
 from leaselib.errors import StoreError
-from leaselib.stores._base import UnusedError
+from leaselib.stores._connection import NotInitializedError
 from leaselib.stores.sqlite import _table
 
 if TYPE_CHECKING:
@@ -91,7 +91,9 @@ def open_file(store: SQLiteStore) -> Opened:
             Path(path).touch(0o600, exist_ok=False)
     file = file_id(path)
     if file is None and store.only_looks:
-        raise UnusedError(f"there is no file {path!r}, and nothing was created. Start your program, which creates it")
+        raise NotInitializedError(
+            f"there is no file {path!r}, and nothing was created. Start your program, which creates it"
+        )
     uri = f"{Path(path).as_uri()}?mode=rw"
     raw = sqlite3.connect(uri, uri=True, timeout=0, check_same_thread=False, **_BEGINS_NOTHING)
     try:
@@ -112,7 +114,9 @@ def _prepare(raw: sqlite3.Connection, store: SQLiteStore) -> None:
     raw.execute("PRAGMA page_size = 2048")
     missing = _lacks_tables(raw)
     if missing and store.only_looks:
-        raise UnusedError(f"nobody has used {store.path!r} yet: it has no tables of leaselib's, and none were created")
+        raise NotInitializedError(
+            f"nobody has used {store.path!r} yet: it has no tables of leaselib's, and none were created"
+        )
     (mode,) = raw.execute("PRAGMA journal_mode = WAL").fetchone()
     if mode != "wal":
         raise StoreError(f"SQLite store {store.path!r}: there is no WAL mode there, only {mode!r}. Give a local path")

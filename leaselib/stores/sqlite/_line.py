@@ -26,7 +26,7 @@ import weakref
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from leaselib._model.requests import READS, Answer, Call, Ping
+from leaselib._model.requests import READ_REQUESTS, Ping, Request, Response
 from leaselib._util import clock, randomness
 from leaselib.errors import StoreError
 from leaselib.stores.sqlite._file import FULL, LOCKED, Opened, clear_stale, file_id, open_file, store_error
@@ -57,7 +57,7 @@ def _now_s() -> float:
 
 def _pause(seconds: float) -> None:
     if seconds > 0:
-        clock.pause(seconds)
+        clock.sleep(seconds)
 
 
 def await_turn(wal: int) -> None:
@@ -99,11 +99,11 @@ class SQLiteLine:
         """A store that nobody closed leaves no open connections behind, nor warnings about them."""
         self._let_go()
 
-    def trip(self, calls: Sequence[Call], timeout: float) -> list[Answer | StoreError]:
+    def execute(self, calls: Sequence[Request], timeout: float) -> list[Response | StoreError]:
         store, end_s = self._store, _now_s() + min(timeout, threading.TIMEOUT_MAX)
-        answers: list[Answer | StoreError] = []
+        answers: list[Response | StoreError] = []
         try:
-            if all(type(call) in READS or (type(call) is Ping and not call.write) for call in calls):
+            if all(type(call) in READ_REQUESTS or (type(call) is Ping and not call.write) for call in calls):
                 return self._carry(calls, end_s, write=False)
             while len(answers) < len(calls):
                 if not store.turn.acquire(timeout=max(0.0, end_s - _now_s())):
@@ -121,7 +121,7 @@ class SQLiteLine:
         with self._in_use:
             self._let_go()
 
-    def _carry(self, calls: Sequence[Call], end_s: float, *, write: bool) -> list[Answer | StoreError]:
+    def _carry(self, calls: Sequence[Request], end_s: float, *, write: bool) -> list[Response | StoreError]:
         """Carries these calls, or the first of them, in one transaction, as soon as the file is free."""
         began_s, first = _now_s(), True
         while True:
@@ -140,7 +140,7 @@ class SQLiteLine:
             most_s = max(LEAST_PAUSE_S, min(MOST_PAUSE_S, PATIENCE_S2 / max(waited_s, 1e-9)))
             _pause(min(end_s - now_s, randomness.SYSTEM.uniform(0, most_s)))
 
-    def _transaction(self, calls: Sequence[Call], write: bool, first: bool) -> list[Answer | StoreError]:
+    def _transaction(self, calls: Sequence[Request], write: bool, first: bool) -> list[Response | StoreError]:
         """Only a `first` try waits for its turn, which goes by chance; from then on who has waited longer is ahead."""
         store = self._store
         opened = self._opened = self._opened or open_file(store)
@@ -164,9 +164,9 @@ class SQLiteLine:
         self._let_go()  # the file was deleted or replaced: on with what is there now
         return self._transaction(calls, write, first)
 
-    def _carried(self, opened: Opened, calls: Sequence[Call], write: bool) -> list[Answer | StoreError]:
+    def _carried(self, opened: Opened, calls: Sequence[Request], write: bool) -> list[Response | StoreError]:
         """What a transaction is for, and its end."""
-        store, raw, began_s, answers = self._store, opened.raw, _now_s(), list[Answer | StoreError]()
+        store, raw, began_s, answers = self._store, opened.raw, _now_s(), list[Response | StoreError]()
         changes, cursor = raw.total_changes, raw.cursor()
         table = SQLiteTable(cursor, store)
         for call in calls:

@@ -13,11 +13,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from leaselib._model import rules
-from leaselib._model.records import ClaimRequest, JobMeta, JobState, PastAttempt, Record, check_epoch, cut_error
-from leaselib._model.requests import Answer, Call, Finish
+from leaselib._model.records import ClaimRequest, JobRecord, JobState, PastAttempt, Record, check_epoch, truncate_error
+from leaselib._model.requests import Finish, Request, Response
 from leaselib.errors import StoreError
 from leaselib.stores._table import carry_out
-from leaselib.stores._validation import EXACT, LAST_MS, sound, sound_notes
+from leaselib.stores._validation import LAST_MS, MAX_SAFE_INTEGER, decode_metadata, validate_record
 
 if TYPE_CHECKING:
     from leaselib.stores.sqlite import SQLiteStore
@@ -111,10 +111,10 @@ class SQLiteTable:
         self.now_ms = store.clock.wall_ms()
         self._job = ""
         self._id: int | None = None  # None: the job has no row yet
-        self._meta, self._notes = JobMeta(), "{}"
+        self._meta, self._notes = JobRecord(), "{}"
         self._kept: tuple[Any, ...] | None = None  # see set_meta
 
-    def carry(self, call: Call) -> Answer:
+    def carry(self, call: Request) -> Response:
         """One call by the rules, or a StoreError if what is stored of its job can't be read: nothing is repaired."""
         try:
             return (type(call) is Finish and self._end(call)) or carry_out(self, call)
@@ -133,14 +133,14 @@ class SQLiteTable:
 
     def _end(self, call: Finish) -> bool:
         """Ends a run as `_rules.finish` says, unless that needs a closer look. Returns whether it did."""
-        error = None if call.error is None else cut_error(call.error)
+        error = None if call.error is None else truncate_error(call.error)
         whose = self._namespace, call.job
         done = self._execute(_END_RUN, (call.status, self.now_ms, error, call.words, *whose, call.slot_ms, call.token))
         if done.rowcount == 1:
             self._execute(_COUNT_END, (call.slot_ms, *whose))
         return done.rowcount == 1
 
-    def view(self, request: ClaimRequest) -> rules.JobView:
+    def view(self, request: ClaimRequest) -> rules.ClaimSnapshot:
         """Mostly one statement, since a claim's cost is that of its statements."""
         job, slot_ms, horizon_ms = request.job, request.slot_ms, rules.horizon_ms(self.now_ms)
         rows, running = self._read(job, _RUNNING, horizon_ms, rules.MOST_RUNNING + 2)
@@ -153,16 +153,16 @@ class SQLiteTable:
             trimmable = self._slots(rules.trim_before_ms(request, self.now_ms), False, limit)
         self._meta, self._kept = meta, meta[1:]
         others = tuple(r for r in running if r.slot_ms != slot_ms)[: rules.MOST_RUNNING + 1]
-        return rules.JobView(meta, run, others, newest_ms, trimmable)
+        return rules.ClaimSnapshot(meta, run, others, newest_ms, trimmable)
 
-    def known(self, job: str) -> JobMeta:
+    def known(self, job: str) -> JobRecord:
         self._rows(job, _LAST_FENCE)
         return self._meta
 
-    def meta(self, job: str) -> JobMeta:  # noqa: ARG002  a run of that job, or its slots, were just read
+    def meta(self, job: str) -> JobRecord:  # noqa: ARG002  a run of that job, or its slots, were just read
         return self._meta
 
-    def set_meta(self, job: str, meta: JobMeta) -> None:
+    def set_meta(self, job: str, meta: JobRecord) -> None:
         """A run that was just started remembers its fence itself: a start writes a page less."""
         if meta[1:] != self._kept:
             self._have_row(job)
@@ -183,7 +183,7 @@ class SQLiteTable:
         except _MALFORMED as error:
             return self._malformed(error)
 
-    def adrift(self, since_ms: int) -> tuple[int, tuple[Record, ...]]:
+    def expired(self, since_ms: int) -> tuple[int, tuple[Record, ...]]:
         found, adrift = self._execute(_ADRIFT, (self._namespace, since_ms, self.now_ms)).fetchall(), list[Record]()
         ((running,),) = self._execute(_COUNT_RUNNING, (self._namespace,))
         for job, slot_ms in found:
@@ -207,7 +207,7 @@ class SQLiteTable:
 
     def _forgettable(self, fence: int, floor_ms: int | None, notes: str) -> bool:
         try:
-            meta = JobMeta(fence, floor_ms, 0, sound_notes(notes))
+            meta = JobRecord(fence, floor_ms, 0, decode_metadata(notes))
             return any(meta) and rules.forgettable(meta, self.now_ms)  # an empty row is none of ours, and is shown
         except (TypeError, ValueError, RecursionError):  # whoever asks for the job is told what is wrong with it
             return False
@@ -256,16 +256,16 @@ class SQLiteTable:
 
     def _rows(self, job: str, statement: str, *arguments: int) -> list[Any]:
         """The same for what has no runs. Remembers what the job's own row says, with which each of them begins."""
-        self._job, self._id, self._meta, self._notes, self._kept = job, None, JobMeta(), "{}", None
+        self._job, self._id, self._meta, self._notes, self._kept = job, None, JobRecord(), "{}", None
         try:
             rows = self._execute(statement, (self._namespace, job, *arguments)).fetchall()
         except UnicodeEncodeError:  # nobody can have such a job
             rows = []
         if rows:
             self._id, fence, floor_ms, ended, self._notes = rows[0][:5]
-            if not all(type(n) is int and abs(n) <= EXACT for n in (fence, ended, floor_ms or 0)):
+            if not all(type(n) is int and abs(n) <= MAX_SAFE_INTEGER for n in (fence, ended, floor_ms or 0)):
                 raise ValueError(f"its fence, floor_ms and ended are {rows[0][1:4]!r:.100}")
-            self._meta = JobMeta(fence, floor_ms, ended, sound_notes(self._notes))
+            self._meta = JobRecord(fence, floor_ms, ended, decode_metadata(self._notes))
         return rows
 
     def _slots(self, before_ms: int, running_too: bool, limit: int) -> tuple[int, ...]:
@@ -275,4 +275,4 @@ class SQLiteTable:
 def _record(job: str, row: tuple[Any, ...]) -> Record:
     past = () if row[21] == "[]" else tuple(PastAttempt(*attempt) for attempt in json.loads(row[21]))
     released = row[15] == 1 if row[15] in (0, 1) else row[15]
-    return sound(Record._make((job, *row[6:15], released, *row[16:21], past)))
+    return validate_record(Record._make((job, *row[6:15], released, *row[16:21], past)))

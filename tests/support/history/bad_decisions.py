@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from leaselib._model.records import ClaimAnswer, ClaimRequest, PastAttempt, Record
+from leaselib._model.records import ClaimRequest, ClaimResponse, PastAttempt, Record
 from tests.support.history.base import Entry
 from tests.support.values import replace
 
@@ -76,7 +76,7 @@ class Decisions:
     ) -> Record:
         """A claim of that run's slot with its token, answered with it; `more` is written as well."""
         asked = request(run.slot_ms, run.token, **options)
-        answer = ClaimAnswer(outcome, run.token, now_ms, "1-0", run)  # type: ignore[arg-type]
+        answer = ClaimResponse(outcome, run.token, now_ms, "1-0", run)  # type: ignore[arg-type]
         puts = (run, *more) if put else more
         dropped = tuple((JOB, slot) for slot in drops)
         self.entries.append(Entry("claim", JOB, now_ms, answer, puts, dropped, run.slot_ms, run.token, asked))
@@ -378,7 +378,7 @@ def a_claim_is_won_and_nothing_was_started(h: Decisions) -> None:
 @bad("S14")
 def a_claim_is_won_with_anothers_run(h: Decisions) -> None:
     run = h.won()
-    answer = ClaimAnswer("won", "b", T0 + 1_000, "1-0", run)
+    answer = ClaimResponse("won", "b", T0 + 1_000, "1-0", run)
     h.entries.append(Entry("claim", JOB, T0 + 1_000, answer, (), (), T0, "b", request(T0, "b")))
 
 
@@ -445,7 +445,7 @@ def a_slot_that_comes_early_repeats_yesterdays_local_time(h: Decisions) -> None:
 
 def _overlap(history: Decisions, slot_ms: int, run: Record) -> None:
     """A slot is refused, as that run is alive."""
-    answer = ClaimAnswer("overlap", "x", slot_ms, "1-0", run)
+    answer = ClaimResponse("overlap", "x", slot_ms, "1-0", run)
     history.entries.append(Entry("claim", JOB, slot_ms, answer, (), (), slot_ms, "x", request(slot_ms, "x")))
 
 
@@ -514,14 +514,14 @@ def a_finish_changes_another_namespace(h: Decisions) -> None:
 
 @bad("S28")
 def an_answer_names_another_token(h: Decisions) -> None:
-    answer = ClaimAnswer("early", "b", T0, "1-0")
+    answer = ClaimResponse("early", "b", T0, "1-0")
     h.entries.append(Entry("claim", JOB, T0, answer, (), (), T0 + 5_000, "a", request(T0 + 5_000)))
 
 
 @bad("S28")
 def a_refusal_names_the_token_of_the_run_in_the_way(h: Decisions) -> None:
     run = h.won()
-    answer = ClaimAnswer("running", run.token, T0 + 1_000, "1-0", run)
+    answer = ClaimResponse("running", run.token, T0 + 1_000, "1-0", run)
     h.entries.append(Entry("claim", JOB, T0 + 1_000, answer, (), (), T0, "b", request(T0, "b")))
 
 
@@ -548,7 +548,7 @@ def _refused(outcome: str, late_ms: int = 0, **options: Any) -> Build:
 
     def build(history: Decisions) -> None:
         now_ms, asked = T0 + late_ms, request(**options)
-        answer = ClaimAnswer(outcome, "a", now_ms, "1-0")  # type: ignore[arg-type]
+        answer = ClaimResponse(outcome, "a", now_ms, "1-0")  # type: ignore[arg-type]
         history.entries.append(Entry("claim", JOB, now_ms, answer, (), (), T0, "a", asked))
 
     return build
@@ -560,7 +560,7 @@ def _told(outcome: str, **options: Any) -> Build:
     def build(history: Decisions) -> None:
         run = history.won()
         asked = request(T0, "b", **options)
-        answer = ClaimAnswer(outcome, "b", T0 + 1, "1-0", run)  # type: ignore[arg-type]
+        answer = ClaimResponse(outcome, "b", T0 + 1, "1-0", run)  # type: ignore[arg-type]
         history.entries.append(Entry("claim", JOB, T0 + 1, answer, (), (), T0, "b", asked))
 
     return build
@@ -633,20 +633,20 @@ def _rescheduled_as_it_was_set(history: Decisions) -> None:
 def _overlap_with_a_dead_run(history: Decisions) -> None:
     run = history.won()
     asked = request(T0 + 20_000, "b")
-    answer = ClaimAnswer("overlap", "b", T0 + 20_000, "1-0", run)
+    answer = ClaimResponse("overlap", "b", T0 + 20_000, "1-0", run)
     history.entries.append(Entry("claim", JOB, T0 + 20_000, answer, (), (), T0 + 20_000, "b", asked))
 
 
 def _running_after_the_end(history: Decisions) -> None:
     run = history.ended()
-    answer = ClaimAnswer("running", "b", T0 + 2_000, "1-0", run)
+    answer = ClaimResponse("running", "b", T0 + 2_000, "1-0", run)
     history.entries.append(Entry("claim", JOB, T0 + 2_000, answer, (), (), T0, "b", request(T0, "b")))
 
 
 def _repeated_at_the_next_local_time(history: Decisions) -> None:
     history.claim(record(), local="2026-11-05T06:00:00 America/Vancouver")
     asked = request(T0 + 20_000, "b", local="2026-11-05T06:00:20 America/Vancouver")
-    answer = ClaimAnswer("repeated", "b", T0 + 20_000, "1-0")
+    answer = ClaimResponse("repeated", "b", T0 + 20_000, "1-0")
     history.entries.append(Entry("claim", JOB, T0 + 20_000, answer, (), (), T0 + 20_000, "b", asked))
 
 

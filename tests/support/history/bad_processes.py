@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from leaselib import Run
-from leaselib._model.records import ClaimAnswer, ClaimRequest, PastAttempt, Record
+from leaselib._model.records import ClaimRequest, ClaimResponse, PastAttempt, Record
 from tests.support.history import liveness
 from tests.support.history.base import Entry, Fact, History, JobProfile, Violation
 from tests.support.values import replace
@@ -298,7 +298,7 @@ def decisions(checkpoint: str | None = None, status: str | None = None, fence: i
 
     def claim(run: Record, now_ms: int) -> None:
         asked = replace(request, token=run.token)
-        answer = ClaimAnswer("won", run.token, now_ms, "1-0", run)
+        answer = ClaimResponse("won", run.token, now_ms, "1-0", run)
         entries.append(Entry("claim", "job", now_ms, answer, (run,), (), SLOT_MS, run.token, asked))
 
     def other(op: Any, run: Record, now_ms: int, **sent: Any) -> None:

@@ -26,7 +26,8 @@ from typing import Any, Literal
 
 from leaselib import Run
 from leaselib._config.options import JobOptions
-from leaselib._model.records import ClaimAnswer, ClaimRequest, Overlap, Record
+from leaselib._model.enums import Overlap
+from leaselib._model.records import ClaimRequest, ClaimResponse, Record
 
 Fact = Mapping[str, Any]
 
@@ -156,7 +157,7 @@ class Entry:
     op: Literal["claim", "heartbeat", "finish", "release", "purge", "loss", "cancel", "steer"]
     job: str
     now_ms: int
-    answer: ClaimAnswer | bool | int | None = 0
+    answer: ClaimResponse | bool | int | None = 0
     puts: tuple[Record, ...] = ()
     drops: tuple[tuple[str, int], ...] = ()
     slot_ms: int = 0

@@ -16,7 +16,8 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import get_args
 
-from leaselib._model.records import ClaimAnswer, ClaimRequest, Record, SkipReason, cut_error
+from leaselib._model.enums import SkipReason
+from leaselib._model.records import ClaimRequest, ClaimResponse, Record, truncate_error
 from tests.support.history.base import Entry, Violation
 
 EARLY_MS = 1_000
@@ -248,7 +249,7 @@ class _Job:
             yield "S24", f"a {entry.op} in {self.namespace!r} changed namespace {namespace!r}"
 
     def _answer(self, entry: Entry, life: _Life) -> Found:
-        if isinstance(entry.answer, ClaimAnswer):
+        if isinstance(entry.answer, ClaimResponse):
             yield from self._claim_answer(entry, entry.answer)
         elif entry.op == "steer":
             self._steer(entry)
@@ -257,11 +258,11 @@ class _Job:
         elif entry.op == "cancel":
             if any(record.slot_ms != entry.slot_ms for record in entry.puts):
                 yield "S32", f"slot {entry.slot_ms} was cancelled, and with it {entry.puts}"
-            life.cancelled = cut_error(entry.error or "") if entry.answer else life.cancelled
+            life.cancelled = truncate_error(entry.error or "") if entry.answer else life.cancelled
         elif entry.op not in ("purge", "claim"):
             yield from self._accepted(entry, life)
 
-    def _claim_answer(self, entry: Entry, answer: ClaimAnswer) -> Found:
+    def _claim_answer(self, entry: Entry, answer: ClaimResponse) -> Found:
         if answer.token != entry.token:
             yield "S28", f"the answer to {entry.token!r} names {answer.token!r}"
         if answer.outcome != "won":

@@ -9,7 +9,7 @@ import math
 from collections.abc import Container, Hashable, Iterable, Iterator, Mapping
 
 from leaselib import Run
-from leaselib._model.records import to_ms
+from leaselib._util.clock import to_ms
 from tests.support.history.base import Violation
 
 Slot = tuple[str, int]

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from leaselib import Run
-from leaselib._model.records import to_ms
+from leaselib._util.clock import to_ms
 from tests.support.history.base import Fact, History, JobProfile, Violation
 
 Slot = tuple[str, int]
