@@ -1,4 +1,6 @@
-"""leaselib: scheduled jobs for programs that are not async, each run exactly one instance's, by leases in a store.
+"""Scheduled jobs for synchronous programs. However many instances run, exactly one starts each due run.
+
+Example:
 
 scheduler = Scheduler("sqlite:///jobs.db").start()
 
@@ -16,6 +18,7 @@ from leaselib._model.records import ClaimResponse, Pong
 from leaselib._model.views import Attempt, JobStatus, Override, Run, Skip
 from leaselib._monitoring.overview import JobView, overview
 from leaselib._runtime.health import Health
+from leaselib._version import __version__ as __version__
 from leaselib.context import RunContext
 from leaselib.errors import Aborted, ConfigurationError, LeaselibError, StoreError
 from leaselib.events import Event
@@ -70,13 +73,12 @@ __all__ = [
     "open_store",
     "overview",
 ]
-__version__ = "0.1.0"
-_LATER = {"PostgresStore": "leaselib.stores.postgres", "RedisStore": "leaselib.stores.redis"}
+_LAZY_STORES = {"PostgresStore": "leaselib.stores.postgres", "RedisStore": "leaselib.stores.redis"}
 
-if not TYPE_CHECKING:  # else type checkers would take any name for one of leaselib's
+if not TYPE_CHECKING:  # A visible __getattr__ would make type checkers accept misspelled names.
 
     def __getattr__(name: str) -> Any:
-        """Stores whose drivers may be missing are imported when they are first named."""
-        if name in _LATER:
-            return getattr(import_module(_LATER[name]), name)
+        """Import a store with an optional driver on first use."""
+        if name in _LAZY_STORES:
+            return getattr(import_module(_LAZY_STORES[name]), name)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

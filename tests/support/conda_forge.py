@@ -1,0 +1,38 @@
+"""Install test servers from conda-forge: `python -m tests.support.conda_forge`.
+
+This needs neither root nor a conda installation, only the `py-rattler` package.
+"""
+
+import argparse
+import asyncio
+from pathlib import Path
+
+from tests.support.programs import servers_folder
+
+DEFAULT_SERVERS = {"redis-newest": "redis-server 8.*", "postgres-newest": "postgresql 18.*"}
+OTHER_SERVERS = {"redis-oldest": "redis-server 6.2.*", "valkey": "valkey-server 9.*"}
+
+
+def install(requirement: str, prefix: Path) -> None:
+    """Install a conda-forge package and its dependencies into a new environment."""
+    import rattler
+
+    async def solve_and_install() -> None:
+        packages = await rattler.solve(["conda-forge"], [requirement], virtual_packages=rattler.VirtualPackage.detect())
+        await rattler.install(packages, prefix, show_progress=False)
+
+    print(f"Installing {requirement} into {prefix}", flush=True)
+    asyncio.run(solve_and_install())
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description="Install Redis and PostgreSQL from conda-forge for the tests.")
+    parser.add_argument("--all", action="store_true", help="also install the other servers that --long tests")
+    arguments = parser.parse_args()
+    servers = DEFAULT_SERVERS | OTHER_SERVERS if arguments.all else DEFAULT_SERVERS
+    for name, requirement in servers.items():
+        install(requirement, servers_folder() / name)
+
+
+if __name__ == "__main__":
+    main()
