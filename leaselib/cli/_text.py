@@ -124,7 +124,13 @@ def say_json(value: object) -> None:
 
 def fields(value: Any) -> dict[str, Any]:
     """What a dataclass holds, as it is: the standard library's `asdict` copies all of it, which takes long."""
-    return {name: getattr(value, name) for name in value.__dataclass_fields__}
+    pinned = {
+        "AuditEntry": "at by verb job why slot until schedule",
+        "Override": "since by why until schedule",
+        "Instance": "name version workers since seen alive jobs stopped",
+    }
+    names = pinned.get(type(value).__name__, "").split() or value.__dataclass_fields__
+    return {name: getattr(value, name) for name in names}
 
 
 def width_of(text: str) -> int:

@@ -1,0 +1,74 @@
+"""A snapshot of the keys in `--json` output. Scripts depend on them, so keys may be added but never renamed."""
+
+import json
+from contextlib import closing
+from datetime import timedelta
+
+import pytest
+
+from leaselib import SQLiteStore
+from leaselib._util.clock import to_ms
+from leaselib.cli import main
+from tests.support.instance_info import appear
+
+RUN = (
+    "job slot status attempt handovers runner fence lease lease_end released reason started_at ended_at error "
+    "checkpoint attempts progress result lease_state lease_left age"
+)
+STATUS = "store namespace reachable now clock_offset clock_offset_error epoch malformed jobs instances"
+JOB = "job schedule next overdue overdue_since versions last unfinished counts skipped paused rescheduled error counted"
+INSTANCE = "name version workers since seen alive jobs stopped"
+OVERRIDE = "since by why until schedule"
+
+# For each command line: the keys of the object at each path. A path continues with the first item of a list.
+SNAPSHOTS = {
+    "status": {
+        "": STATUS,
+        "instances": INSTANCE,
+        "jobs": JOB,
+        "jobs last": RUN,
+        "jobs last attempts": "number runner started_at ended_at outcome",
+        "jobs unfinished": RUN,
+        "jobs counts": "running success failed interrupted",
+        "jobs skipped": "slot reason count",
+        "jobs paused": OVERRIDE,
+        "jobs rescheduled": OVERRIDE,
+        "jobs versions": "schedule options instances alive since until stopped",
+    },
+    "watch --count 1": {"": STATUS, "jobs": JOB},
+    "instances": {"": "now instances", "instances": INSTANCE},
+    "runs sync --tokens": {"": "job now skipped runs", "runs": f"{RUN} token", "skipped": "slot reason count"},
+    "runs unknown": {"": "error"},
+    "log": {"": "now acts", "acts": "at by verb job why slot until schedule"},
+    "pause": {"": "paused until"},
+    "resume": {"": "resumed"},
+    "cancel sync": {"": "cancelled", "cancelled": RUN},
+    "reschedule sync --every 1h": {"": "job schedule next"},
+    "purge sync": {"": "job removed unfinished"},
+    "check": {"": "store namespace troubles findings", "findings": "level what found advice"},
+}
+
+
+@pytest.fixture
+def url(tmp_path):
+    """Return the URL of a store in which every optional part of a job's status is set."""
+    with closing(SQLiteStore(tmp_path / "jobs.db")) as store:
+        now = store.now()
+        appear(store, "api-1", {"sync": "every 5 min"}, to_ms(now))
+        store.claim("sync", now - timedelta(seconds=1), "first", "api-1")
+        assert store.claim("sync", now, "second", "api-1").outcome == "overlap"
+        store.pause("sync")
+        store.reschedule("sync", "every 7 min")
+    return f"sqlite:///{tmp_path}/jobs.db"
+
+
+@pytest.mark.parametrize("command_line", SNAPSHOTS)
+def test_json_keys_match_snapshot(command_line, url, capsys):
+    command, *arguments = command_line.split()
+    main([command, url, *arguments, "--json"])
+    document = json.loads(capsys.readouterr().out)
+    for path, keys in SNAPSHOTS[command_line].items():
+        value = document
+        for key in path.split():
+            value = value[key][0] if isinstance(value[key], list) else value[key]
+        assert set(value) == set(keys.split()), path
