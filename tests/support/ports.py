@@ -1,48 +1,41 @@
-"""Ports of 127.0.0.1 for servers that tests start: each is kept for whoever asked, also while its server is down.
+"""Reserve loopback ports for test servers.
 
-A port that was merely found free may be somebody else's by the time the server binds it, or comes back to it after a
-crash: tests run beside one another. So a socket stays bound to it, and never listens. The system then gives that port
-to nobody who asks for any, while a server that names it, and allows its address to be reused as servers do, gets it;
-and who connects without one is refused, as anywhere else. Used by the test's thread.
+Tests run in parallel, so a port that was merely free could be taken before its server starts or restarts. A reserved
+port has a socket that is bound but never listens. The system does not hand that port out, a server that sets
+SO_REUSEADDR can still bind it, and connections are refused while the server is down.
 """
-
-from __future__ import annotations
 
 import socket
 from collections import deque
 
 from tests.support import store_registry
 
-KEPT = 200
-"""So many ports are kept, the latest; no test needs as many servers."""
-_kept: deque[socket.socket] = deque()
+MAX_RESERVATIONS = 200
+_reservations: deque[socket.socket] = deque()
 
 
 def free_port() -> int:
-    """A port that nobody listens on, and that nobody else will be given."""
+    """Reserve and return an unused port."""
     return keep_port(0)
 
 
 def keep_port(port: int) -> int:
-    """Keeps that port.
-
-    Raises:
-        OSError: it is taken.
-    """
-    if not _kept:
-        store_registry.at_session_end.callback(_let_go, 0)
+    """Reserve a specific port, or any port if `port` is 0. Raise OSError if it is in use."""
+    if not _reservations:
+        store_registry.at_session_end.callback(_release_oldest, keep=0)
     holder = socket.socket()
     try:
         holder.bind(("127.0.0.1", port))
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # now, so that nobody else's was taken
+        # Set after binding, so that the bind fails if another test has reserved the port.
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     except OSError:
         holder.close()
         raise
-    _kept.append(holder)
-    _let_go(KEPT)
-    return int(holder.getsockname()[1])
+    _reservations.append(holder)
+    _release_oldest(keep=MAX_RESERVATIONS)
+    return holder.getsockname()[1]
 
 
-def _let_go(most: int) -> None:
-    while len(_kept) > most:
-        _kept.popleft().close()
+def _release_oldest(keep: int) -> None:
+    while len(_reservations) > keep:
+        _reservations.popleft().close()

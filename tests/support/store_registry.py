@@ -1,17 +1,13 @@
-"""The stores that tests run against: one registry, one fixture. Runs in the main thread; guards nothing.
+"""The stores that tests run against, and the fixtures that provide them.
 
-To put a store under the whole contract and model suite, add one line to `STORES` below: a name, and a factory that
-takes a folder of its own and is a context manager around a `StoreUnderTest`. Import the driver inside the factory.
+To run the contract and model suites on a new store, add it to `STORES`.
 
-Tests that ask for `sut` (or `store`, or `clock`) run once for each store that was chosen with `--stores`. They move
-time only through `StoreClock`, never by sleeping: it may be a plain object (memory, SQLite) or a shim that shifts a
-real server's time of day. On a server time also passes by itself, so a test compares with the `now` of an answer, or
-with two readings around the call, never with a number of its own.
+Tests move a store's time through `StoreClock`, never by sleeping. On a real server time also passes by itself, so
+compare with the `now` of a response, or with readings taken before and after the call.
 """
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
@@ -26,25 +22,21 @@ from leaselib.stores._base import Store
 
 
 class StoreClock(Protocol):
-    """The clock that a store judges by, in the hands of a test."""
+    """The store's clock, controlled by a test."""
 
     def advance(self, seconds: float) -> None:
-        """Time passes: every clock of the store's machine goes forward."""
+        """Let time pass: move the wall clock and the monotonic clock forward."""
 
     def step(self, seconds: float) -> None:
-        """Somebody sets the time of day, forward or (below 0) back; no time passes."""
+        """Set the wall clock forward or back, without moving the monotonic clock."""
 
     def now(self) -> datetime:
-        """What the store's clock shows."""
+        """Return the store's current time."""
 
 
 @dataclass(frozen=True)
 class StoreUnderTest:
-    """A store, its clock, and how to reach the same place again.
-
-    connect: another client of the same place (file, server), with the namespace that it is given. Whatever it opens,
-        the factory closes.
-    """
+    """A store and its clock. `connect(namespace)` returns another client of the same file or server."""
 
     store: Store
     clock: StoreClock
@@ -55,54 +47,48 @@ class StoreUnderTest:
 class StoreKind:
     """A registered store.
 
-    factory: takes an empty folder, is a context manager around a StoreUnderTest.
-    missing: why this store can't run on this machine (no server program, no driver), or None if it can.
-    server: tests on it carry the marker `system`.
-    folder: only the tests of that folder run on it; all if it is empty.
+    Attributes:
+        factory: Takes an empty folder and yields the store. It skips the test if the server is not installed.
+        server: Whether the store needs a server, in which case its tests are marked `system`.
+        folder: If set, only tests in this folder use the store.
     """
 
     factory: Callable[[Path], AbstractContextManager[StoreUnderTest]]
-    missing: Callable[[], str | None] = lambda: None
     server: bool = False
     folder: str = ""
 
-    def runs(self, test: Path) -> bool:
-        """Whether the tests of that file run on it."""
+    def applies_to(self, test: Path) -> bool:
+        """Return whether the tests in this file use the store."""
         return not self.folder or self.folder in test.parts
 
 
 class ManualClock:
-    """A machine's two clocks (leaselib._clock.Clock) that stand still until a test moves them."""
+    """A `Clock` and `StoreClock` that stands still until a test moves it."""
 
     def __init__(self, wall_ms: int = 1_800_000_000_000) -> None:
         self._wall_ms = wall_ms
         self._boot_ms = 1_000_000
 
     def boot_ms(self) -> int:
-        """See leaselib._clock.Clock."""
         return self._boot_ms
 
     def wall_ms(self) -> int:
-        """See leaselib._clock.Clock."""
         return self._wall_ms
 
     def advance(self, seconds: float) -> None:
-        """See StoreClock."""
         self._boot_ms += round(seconds * 1000)
         self._wall_ms += round(seconds * 1000)
 
     def step(self, seconds: float) -> None:
-        """See StoreClock."""
         self._wall_ms += round(seconds * 1000)
 
     def now(self) -> datetime:
-        """See StoreClock."""
         return from_ms(self._wall_ms)
 
 
 @contextmanager
 def memory(folder: Path) -> Iterator[StoreUnderTest]:
-    """MemoryStore. A client of the same place can only be the same object: it keeps its own data."""
+    """Provide a MemoryStore. Its data lives in the object, so `connect` returns one object per namespace."""
     from leaselib.stores._memory import MemoryStore
 
     clock = ManualClock()
@@ -118,7 +104,7 @@ def memory(folder: Path) -> Iterator[StoreUnderTest]:
 
 @contextmanager
 def sqlite(folder: Path) -> Iterator[StoreUnderTest]:
-    """SQLiteStore on a file in the folder. No test cuts the power, so none waits for the disk at each write."""
+    """Provide a SQLiteStore. It does not flush every commit, because no test cuts the power."""
     from leaselib.stores.sqlite import SQLiteStore
 
     clock = ManualClock()
@@ -134,7 +120,7 @@ def sqlite(folder: Path) -> Iterator[StoreUnderTest]:
 
 @contextmanager
 def postgres(folder: Path) -> Iterator[StoreUnderTest]:
-    """PostgresStore in a schema of its own, on a server that lives for the session and whose clock can be moved."""
+    """Provide a PostgresStore in a new schema on a shared server."""
     from tests.support.postgres_servers import store_under_test
 
     with store_under_test() as under_test:
@@ -142,19 +128,14 @@ def postgres(folder: Path) -> Iterator[StoreUnderTest]:
 
 
 def _on_redis(name: str, folder: str = "") -> StoreKind:
-    """RedisStore on a server program of this machine: `redis` is the ladder's first, `redis-cluster` three of those."""
+    """Describe a RedisStore on the named kind of server."""
 
     def factory(folder: Path) -> AbstractContextManager[StoreUnderTest]:
         from tests.support import redis_servers
 
         return redis_servers.under_test(name)
 
-    def missing() -> str | None:
-        from tests.support import redis_servers
-
-        return redis_servers.missing(name)
-
-    return StoreKind(factory, missing, server=True, folder=folder)
+    return StoreKind(factory, server=True, folder=folder)
 
 
 STORES: dict[str, StoreKind] = {
@@ -167,60 +148,40 @@ STORES: dict[str, StoreKind] = {
     "redis-newest": _on_redis("redis-newest", "contract"),
     "postgres": StoreKind(postgres, server=True),
 }
-"""Every store that the suite knows. Register new ones here."""
 
-USUAL = ("memory", "sqlite", "redis", "postgres")
-
-
-def further_servers() -> set[str]:
-    """Names of stores and labels of server programs that say mostly the same as the usual ones."""
-    redis = sys.modules.get("fix_servers_redis")
-    labels = [] if redis is None else [*redis.LABELS[1:], *redis.ALL_LABELS]
-    return {*STORES, *labels} - {*USUAL, *([] if redis is None else redis.LABELS[:1])}
+DEFAULT_STORES = ("memory", "sqlite", "redis", "postgres")
 
 
 at_session_end = ExitStack()
-"""Closed after the last test: where a factory leaves a server that it starts once and uses for many tests."""
+"""Holds the servers that tests share. It is closed after the last test."""
 
 _kept: set[int] = set()
 
 
 def keep_process(pid: int) -> None:
-    """Tells the leak check that this child process lives until the session ends."""
+    """Exempt a child process from the leak check."""
     _kept.add(pid)
 
 
 def kept_processes() -> frozenset[int]:
-    """The children that may outlive a test."""
+    """Return the ids of the child processes that may outlive a test."""
     return frozenset(_kept)
 
 
-def found_stores() -> list[str]:
-    """The registered stores that can run here."""
-    return [name for name, kind in STORES.items() if kind.missing() is None]
-
-
 def chosen_stores(option: str | None) -> list[str]:
-    """What `--stores` asks for; all that can run here if it wasn't given.
-
-    Raises:
-        pytest.UsageError: one is unknown, or can't run here: asked for by name, it must not be left out silently.
-    """
+    """Return the store names in the value of `--stores`, or all names if the option was not given."""
     if option is None:
-        return found_stores()
+        return list(STORES)
     names = [name.strip() for name in option.split(",") if name.strip()]
     for name in names:
         if name not in STORES:
-            raise pytest.UsageError(f"--stores: no store {name!r} is registered; choose from {', '.join(STORES)}")
-        missing = STORES[name].missing()
-        if missing is not None:
-            raise pytest.UsageError(f"--stores: {name} can't run here: {missing}")
+            raise pytest.UsageError(f"--stores: unknown store {name!r}. Choose from {', '.join(STORES)}.")
     return names
 
 
 @pytest.fixture
 def sut(store_name: str, tmp_path: Path) -> Iterator[StoreUnderTest]:
-    """The store under test, its clock, and how to connect to it again."""
+    """The store under test, with its clock and a way to open more clients."""
     with STORES[store_name].factory(tmp_path) as under_test:
         yield under_test
 
@@ -233,5 +194,5 @@ def store(sut: StoreUnderTest) -> Store:
 
 @pytest.fixture
 def clock(sut: StoreUnderTest) -> StoreClock:
-    """The clock that the store under test judges by."""
+    """The clock of the store under test."""
     return sut.clock

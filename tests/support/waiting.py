@@ -1,27 +1,25 @@
-"""Waiting for facts, in any thread. No test sleeps for a time and hopes."""
-
-from __future__ import annotations
+"""Wait for a condition instead of sleeping for a fixed time."""
 
 from collections.abc import Callable
 from typing import TypeVar
 
 import tenacity
 
-Fact = TypeVar("Fact")
+T = TypeVar("T")
 
 
-def until(fact: Callable[[], Fact], what: str = "what was waited for", within_s: float = 20.0) -> Fact:
-    """Calls `fact` until it returns something true, and returns that.
+def until(condition: Callable[[], T], what: str = "the condition", within_s: float = 20.0) -> T:
+    """Call `condition` until it returns a true value, and return that value.
 
     Raises:
-        AssertionError: it didn't in time.
+        AssertionError: The condition was still false after `within_s` seconds.
     """
-    asking = tenacity.Retrying(
-        retry=tenacity.retry_if_result(lambda found: not found),
+    retrying = tenacity.Retrying(
+        retry=tenacity.retry_if_result(lambda result: not result),
         stop=tenacity.stop_after_delay(within_s),
         wait=tenacity.wait_fixed(0.01),
     )
     try:
-        return asking(fact)
+        return retrying(condition)
     except tenacity.RetryError:
-        raise AssertionError(f"not within {within_s:.2f} s: {what}") from None
+        raise AssertionError(f"Timed out after {within_s:.2f} s waiting for {what}") from None

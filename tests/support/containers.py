@@ -1,0 +1,33 @@
+"""Run a server from an official Docker image, for machines that have no server installed."""
+
+import contextlib
+from collections.abc import Iterator
+
+from tests.support.ports import free_port
+from tests.support.programs import skip_missing
+
+
+@contextlib.contextmanager
+def container_port(image: str, port: int, *, program: str, environment: dict[str, str] | None = None) -> Iterator[int]:
+    """Start a container and yield the loopback port that leads to its `port`.
+
+    If Docker or the image is unavailable, skip the test and say how to install `program` instead.
+    """
+    import docker
+
+    host_port = free_port()
+    with contextlib.ExitStack() as cleanup:
+        try:
+            client = docker.from_env()
+            cleanup.callback(client.close)
+            container = client.containers.run(
+                image,
+                detach=True,
+                remove=True,
+                environment=environment,
+                ports={f"{port}/tcp": ("127.0.0.1", host_port)},
+            )
+        except (docker.errors.DockerException, OSError):
+            skip_missing(program)
+        cleanup.callback(container.kill)
+        yield host_port
