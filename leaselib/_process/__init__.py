@@ -1,1 +1,22 @@
-"""Process-wide concerns: forks, signals, interpreter exit and host detection."""
+"""Process-wide concerns: forks, signals, interpreter exit and host detection.
+
+Nothing in this package takes a lock. A lock could be held by another thread during a fork, or by the code that a signal
+handler interrupts.
+"""
+
+from __future__ import annotations
+
+from leaselib._process import fork, registry, shutdown
+
+
+def register_store(store: registry.ForkAware) -> None:
+    """Call `store._after_fork()` in every child process that is forked while the store exists."""
+    registry.stores.add(store)
+    fork.install_hooks()
+
+
+def register_scheduler(scheduler: registry.ManagedScheduler) -> None:
+    """Include a fully initialized scheduler in the handling of forks, SIGTERM and interpreter exit."""
+    registry.schedulers.add(scheduler)
+    fork.install_hooks()
+    shutdown.install_hooks()

@@ -1,124 +1,296 @@
-"""Purpose: what this process is there for, so that jobs run where a program serves, and nowhere else.
+"""Detect what kind of process this is, so that jobs run only where the application serves.
 
-Owns nothing, and only looks: at how the process came to be, and at what its main thread is doing. Any thread may ask.
+All inspection of call stacks and `sys.modules` is confined to this module. Any thread may call its functions.
 """
 
 from __future__ import annotations
 
+import math
 import os
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from types import FrameType
+from types import FrameType, ModuleType
 from typing import Any
 
+from leaselib._util import clock, threads
 from leaselib._util.validation import clean_text
 
-HOLD_S = 1.0
-"""Where it can't be told yet, a scheduler waits so long before it begins: by then it can."""
-_OF_LIBRARIES = ("multiprocessing", "multiprocess", "concurrent", "billiard", "celery", "joblib", "loky", "torch")
-"""What these run in processes of their own is help, such as a pool's workers: ended in the middle of anything."""
-_RELOADERS = {
+START_DELAY_S = 1.0
+"""How long a scheduler waits before starting when the role of its process is not yet known."""
+LOAD_POLL_INTERVAL_S = 0.05
+
+_WEB_SERVERS = {"cheroot", "daphne", "granian", "gunicorn", "hypercorn", "mod_wsgi", "uvicorn", "uwsgi", "waitress"}
+# A server written in C, such as pyuwsgi, appears on the stack only as its launcher script.
+_APPLICATION_LOADERS = _WEB_SERVERS | {"flask", "__main__"}
+# These packages create worker processes that they may kill at any time.
+_POOL_PACKAGES = {"multiprocessing", "multiprocess", "concurrent", "billiard", "celery", "joblib", "loky", "torch"}
+
+# Functions to look for on a stack, as (module, function).
+_RELOADER_LOOPS = {
     ("werkzeug._reloader", "restart_with_reloader"),
     ("django.utils.autoreload", "restart_with_reloader"),
     ("uvicorn.supervisors.basereload", "run"),
 }
-"""Where the main thread is while it watches files for a debug reloader, and another process serves."""
-_DJANGO_LOADS = {("django.apps.registry", "populate"), ("django.core.checks.registry", "run_checks")}
-"""What calls `AppConfig.ready`, and what imports `urls.py`, for any command."""
+_DJANGO_PROJECT_LOADERS = {
+    ("django.apps.registry", "populate"),  # Calls AppConfig.ready().
+    ("django.core.checks.registry", "run_checks"),  # Imports urls.py.
+}
+_DJANGO_COMMAND = ("django.core.management", "execute")
+_GUNICORN_WORKER = ("gunicorn.workers.base", "init_process")
+_POOL_TASK = ("concurrent.futures.thread", "run")
 
 
-def why_not() -> str | None:
-    """Why no jobs are to run in this process, if that is so."""
+def loaded_module(name: str) -> ModuleType | None:
+    """Return a module if the application has imported it. Never import it."""
+    return sys.modules.get(name)
+
+
+# Whether and when jobs run
+
+
+def disabled_reason() -> str | None:
+    """Return why this process must not run jobs, or None if it may."""
     if clean_text(os.environ.get("LEASELIB_DISABLED", "")).lower() not in ("", "0", "false", "no", "off"):
         return "LEASELIB_DISABLED is set"
-    if is_helper() and not _is_asked_to():
-        return "it works for a pool; where the work itself calls start(), they do"
-    if _watches_files():
-        return "it only watches files for a debug reloader"
+    if is_pool_worker() and not _is_called_by_pool_task():
+        return "this process is a pool worker; call start() from a task or initializer to run jobs in it"
+    if _is_reloader_parent():
+        return "this process only watches files for a debug reloader"
     return None
 
 
-def start_in() -> float:
-    """In how many seconds a scheduler may begin here. Infinity: not here, but in the processes that are forked next."""
-    uwsgi, multiprocessing = sys.modules.get("uwsgi"), sys.modules.get("multiprocessing.process")
-    if uwsgi is not None and uwsgi.worker_id() == 0 and uwsgi.masterpid() in (0, os.getpid()):
-        return float("inf")  # a thread could hold the interpreter's lock when it forks
-    prepares = multiprocessing is not None and getattr(multiprocessing.current_process(), "_inheriting", False)
-    return HOLD_S if prepares or (_may_reload() and not is_helper()) else 0
+def start_delay_s() -> float:
+    """Return how long to wait before starting. Infinity means that only forked children run jobs."""
+    if _is_uwsgi_master():
+        return math.inf  # One of our threads could hold the GIL when uWSGI forks.
+    if _is_importing_main_for_multiprocessing():
+        return START_DELAY_S
+    if _may_start_reloader() and not is_pool_worker():
+        return START_DELAY_S
+    return 0
 
 
-def loading_command() -> str | None:
-    """The command of Django that only loads or checks its project right now, unless by its name it serves."""
-    calls = {(_name(frame), frame.f_code.co_name): frame for frame in _frames(sys._getframe(1))}
-    manage = calls.get(("django.core.management", "execute"))
-    if manage is None or _DJANGO_LOADS.isdisjoint(calls):
+def loading_django_command() -> str | None:
+    """Return the Django command that is loading its project in this thread, unless its name suggests a server."""
+    frames = {_function(frame): frame for frame in _current_stack()}
+    if _DJANGO_COMMAND not in frames or _DJANGO_PROJECT_LOADERS.isdisjoint(frames):
         return None
-    command = str(manage.f_locals.get("subcommand"))
-    return None if command.startswith("run") or "serve" in command else command
+    command = str(frames[_DJANGO_COMMAND].f_locals.get("subcommand"))
+    if command.startswith("run") or "serve" in command:
+        return None
+    return command
 
 
-def is_helper() -> bool:
-    """Whether a library made this process for work of its own."""
-    process = made_from()
-    return process is not None and _is_of_library(process._target or process)
+def is_interactive() -> bool:
+    """Return whether this is a console or a notebook."""
+    return hasattr(sys, "ps1")
 
 
-def made_from() -> Any:
-    """The object of multiprocessing, or of Celery's copy of it, that this process was made from; None in any other."""
-    for frame in _frames(sys._getframe()):
-        if frame.f_code.co_name == "_launch" and "process_obj" in frame.f_locals:  # amid the fork nothing else knows
+# Web servers
+
+
+def is_web_server() -> bool:
+    """Return whether the program is a known server, such as `gunicorn`, `python -m gunicorn` or `waitress-serve`."""
+    program = Path(sys.argv[0])
+    name = program.parent.name if program.name == "__main__.py" else program.stem
+    return name.partition("-")[0] in _WEB_SERVERS
+
+
+def gevent_spawner() -> Callable[[Callable[[], None]], object] | None:
+    """Return `gevent.spawn` under gunicorn's gevent worker, which patches threading after it forks."""
+    worker_module = loaded_module("gunicorn.workers.ggevent")
+    return None if worker_module is None else worker_module.gevent.spawn
+
+
+def is_gunicorn_worker_exiting() -> bool:
+    """Return whether this is a gunicorn worker that will exit after its current requests."""
+    for frame in _thread_stack(threading.main_thread()):
+        if _function(frame) == _GUNICORN_WORKER:
+            return not getattr(frame.f_locals.get("self"), "alive", True)
+    return False
+
+
+def _is_uwsgi_master() -> bool:
+    uwsgi = loaded_module("uwsgi")
+    return uwsgi is not None and uwsgi.worker_id() == 0 and uwsgi.masterpid() in (0, os.getpid())
+
+
+class ApplicationLoad:
+    """The call with which a server loads the application. Create this object from within that call."""
+
+    def __init__(self) -> None:
+        frame = sys._getframe()
+        while frame.f_back is not None and _package(frame.f_back) not in _APPLICATION_LOADERS:
+            frame = frame.f_back
+        self._frame = frame
+
+    def wait(self) -> None:
+        """Block until the call has returned or raised."""
+        while self._is_running():
+            clock.sleep(LOAD_POLL_INTERVAL_S)
+
+    def _is_running(self) -> bool:
+        try:
+            self._frame.clear()
+        except RuntimeError:  # Python refuses to clear a frame that is executing.
+            return True
+        return False
+
+
+# Process pools
+
+
+def multiprocessing_process() -> Any:
+    """Return the `Process` object of this process if multiprocessing or Celery's billiard created it, else None."""
+    for frame in _current_stack():
+        # While fork hooks run, current_process() still returns the parent.
+        if frame.f_code.co_name == "_launch" and "process_obj" in frame.f_locals:
             return frame.f_locals["process_obj"]
-    modules = (sys.modules.get(f"{name}.process") for name in ("multiprocessing", "billiard"))
-    known = [module.current_process() for module in modules if module is not None]
-    return next((process for process in known if hasattr(process, "_target")), None)
+    for package in ("multiprocessing", "billiard"):
+        process = _current_process(package)
+        if hasattr(process, "_target"):
+            return process
+    return None
 
 
-def _is_of_library(thing: Any) -> bool:
-    return str(thing.__module__).partition(".")[0] in _OF_LIBRARIES
+def is_pool_worker() -> bool:
+    """Return whether a library created this process to run its own tasks."""
+    process = multiprocessing_process()
+    return process is not None and _is_defined_by_pool_package(process._target or process)
 
 
-def _frames(frame: FrameType | None) -> Iterator[FrameType]:
+def _current_process(package: str) -> object:
+    try:
+        return sys.modules[f"{package}.process"].current_process()
+    except (KeyError, AttributeError, NameError):  # The module is not imported, or another thread is importing it.
+        return None
+
+
+def _is_defined_by_pool_package(value: object) -> bool:
+    module = str(getattr(value, "__module__", None))
+    return module.partition(".")[0] in _POOL_PACKAGES
+
+
+def _is_importing_main_for_multiprocessing() -> bool:
+    return bool(getattr(_current_process("multiprocessing"), "_inheriting", False))
+
+
+def _is_called_by_pool_task() -> bool:
+    """Return whether the caller is a pool's task or initializer, as opposed to a module that is being imported."""
+    for frame in _current_stack():
+        if frame.f_code.co_name == "<module>":
+            return False
+        if _package(frame) in _POOL_PACKAGES:
+            return True
+    return False
+
+
+# Debug reloaders
+
+
+def is_reloader_child() -> bool:
+    """Return whether Flask's or Django's debug reloader started this process to serve."""
+    return "true" in (os.environ.get("WERKZEUG_RUN_MAIN"), os.environ.get("RUN_MAIN"))
+
+
+def _is_reloader_parent() -> bool:
+    if is_reloader_child():
+        return False
+    if sys.argv[1:2] in (["runserver"], ["runserver_plus"]) and "django" in sys.modules:
+        return "--noreload" not in sys.argv
+    click = loaded_module("click")
+    context = None if click is None else click.get_current_context(silent=True)
+    if context is not None and getattr(context.command.callback, "__module__", "") in ("flask.cli", "fastapi_cli.cli"):
+        reload = context.params.get("reload", False)
+        if reload is None:  # By default, `flask run` reloads in debug mode.
+            reload = sys.modules["flask.helpers"].get_debug_flag()
+        return bool(reload)
+    return any(_function(frame) in _RELOADER_LOOPS for frame in _thread_stack(threading.main_thread()))
+
+
+def _may_start_reloader() -> bool:
+    """Return whether the program is the user's own script and could still call `app.run(debug=True)`."""
+    script = Path(getattr(loaded_module("__main__"), "__file__", None) or sys.executable)
+    is_installed_command = script.parent == Path(sys.executable).parent or "-packages" in str(script)
+    if is_installed_command or is_reloader_child():
+        return False
+    return "werkzeug.serving" in sys.modules or "uvicorn" in sys.modules
+
+
+# Threads
+
+
+def was_forked_from_thread() -> bool:
+    """Return whether a thread other than the parent's main thread forked this process."""
+    return type(threading.main_thread()).__name__ != "_MainThread"
+
+
+def is_foreign_thread(thread: threading.Thread) -> bool:
+    """Return whether a thread was created outside the `threading` module."""
+    return type(thread).__name__ == "_DummyThread"
+
+
+def application_threads() -> list[threading.Thread]:
+    """Return the threads that do not belong to leaselib."""
+    return [thread for thread in threading.enumerate() if not thread.name.startswith(threads.PREFIX)]
+
+
+def pool_threads() -> list[threading.Thread]:
+    """Return the workers of thread pools and the management threads of process pools."""
+    return [thread for thread in application_threads() if _belongs_to_pool(thread)]
+
+
+def serving_threads() -> list[threading.Thread]:
+    """Return the application's non-daemon threads, except for the main thread and those of pools."""
+    non_daemons = [thread for thread in application_threads() if not thread.daemon]
+    return [thread for thread in non_daemons if thread is not threading.main_thread() and not _belongs_to_pool(thread)]
+
+
+def non_daemon_pool_tasks() -> set[FrameType]:
+    """Return the frame of each task that a non-daemon pool thread is running.
+
+    Threads inherit the daemon flag, so this excludes the pool threads that handlers have started.
+    """
+    stacks = [_thread_stack(thread) for thread in pool_threads() if not thread.daemon]
+    return {frame for stack in stacks for frame in stack if _function(frame) == _POOL_TASK}
+
+
+def _belongs_to_pool(thread: threading.Thread) -> bool:
+    entry_point = getattr(thread, "_target", None) or thread
+    return str(getattr(entry_point, "__module__", None)).startswith("concurrent.futures.")
+
+
+# Call stacks, innermost frame first
+
+
+def _current_stack() -> Iterator[FrameType]:
+    # Skip the caller's frame. If it stored a reference to itself, the cycle would keep the whole stack alive.
+    return _walk(sys._getframe(1).f_back)
+
+
+def _thread_stack(thread: threading.Thread) -> Iterator[FrameType]:
+    return _walk(None if thread.ident is None else sys._current_frames().get(thread.ident))
+
+
+def _walk(frame: FrameType | None) -> Iterator[FrameType]:
     while frame is not None:
         yield frame
         frame = frame.f_back
 
 
-def _name(frame: FrameType) -> str:
-    return str(frame.f_globals.get("__name__"))
+def _function(frame: FrameType) -> tuple[str, str]:
+    return str(frame.f_globals.get("__name__")), frame.f_code.co_name
 
 
-def _is_asked_to() -> bool:
-    """Whether a function that the helper was given calls this, and not a module that came along with it."""
-    for frame in _frames(sys._getframe()):
-        if frame.f_code.co_name == "<module>":
-            return False
-        if _name(frame).partition(".")[0] in _OF_LIBRARIES:
-            return True
-    return False
+def _package(frame: FrameType) -> str:
+    module, _ = _function(frame)
+    return module.partition(".")[0]
 
 
-def _watches_files() -> bool:
-    if _is_reloaded():
-        return False
-    if sys.argv[1:2] in (["runserver"], ["runserver_plus"]) and "django" in sys.modules:
-        return "--noreload" not in sys.argv
-    click = sys.modules.get("click")
-    context = None if click is None else click.get_current_context(silent=True)
-    if context is not None and getattr(context.command.callback, "__module__", "") in ("flask.cli", "fastapi_cli.cli"):
-        reload = context.params.get("reload", False)  # None: as debug mode is
-        return bool(sys.modules["flask.helpers"].get_debug_flag() if reload is None else reload)
-    main = sys._current_frames().get(threading.main_thread().ident or 0)
-    return any((_name(frame), frame.f_code.co_name) in _RELOADERS for frame in _frames(main))
-
-
-def _is_reloaded() -> bool:
-    return "true" in (os.environ.get("WERKZEUG_RUN_MAIN"), os.environ.get("RUN_MAIN"))
-
-
-def _may_reload() -> bool:
-    """Whether the program is a script that may yet call `app.run(debug=True)`, rather than the command of a server."""
-    script = Path(getattr(sys.modules.get("__main__"), "__file__", None) or sys.executable)
-    installed = script.parent == Path(sys.executable).parent or "-packages" in str(script)
-    return not (installed or _is_reloaded()) and not {"werkzeug.serving", "uvicorn"}.isdisjoint(sys.modules)
+HOLD_S = START_DELAY_S  # TEMPORARY
+why_not = disabled_reason  # TEMPORARY
+start_in = start_delay_s  # TEMPORARY
+loading_command = loading_django_command  # TEMPORARY
+is_helper = is_pool_worker  # TEMPORARY

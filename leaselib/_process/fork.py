@@ -1,0 +1,110 @@
+"""Reset stores, schedulers and signal handlers in forked children, and end children that have no work left."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import signal
+import sys
+import threading
+from importlib import import_module
+from typing import NoReturn
+
+from leaselib._process import detection, registry, shutdown, signals
+from leaselib._process.once import once
+from leaselib._util import threads
+
+_log = logging.getLogger("leaselib.life")
+_forking_thread = threading.local()  # `signal_mask` holds the thread's mask from before the fork.
+
+
+@once
+def install_hooks() -> None:
+    """Arrange for `reset_child` to run in every forked child."""
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(before=_block_signals, after_in_parent=_unblock_signals, after_in_child=_initialize_child)
+    _install_uwsgi_hook()
+
+
+def _install_uwsgi_hook() -> None:
+    """Extend uWSGI's post-fork hook, because uWSGI may fork without running the interpreter's hooks."""
+    uwsgi = detection.loaded_module("uwsgi")
+    if uwsgi is None:
+        return
+    # A later import of uwsgidecorators would overwrite our hook. The import raises if uWSGI has no master process.
+    with contextlib.suppress(Exception):
+        import_module("uwsgidecorators")
+    previous_hook = getattr(uwsgi, "post_fork_hook", None)
+
+    def post_fork_hook() -> None:
+        if previous_hook is not None:
+            previous_hook()
+        reset_child()
+
+    vars(uwsgi)["post_fork_hook"] = post_fork_hook
+
+
+def _block_signals() -> None:
+    """Defer stop signals during the fork. Python discards those that reach the child before it is initialized."""
+    _forking_thread.signal_mask = signal.pthread_sigmask(signal.SIG_BLOCK, signals.STOP_SIGNALS)
+
+
+def _unblock_signals() -> None:
+    signal.pthread_sigmask(signal.SIG_SETMASK, _forking_thread.signal_mask)
+
+
+def _initialize_child() -> None:
+    # Unblock before schedulers start threads. Threads, and the programs that they run, inherit the signal mask.
+    try:
+        signals.remove_hooks()
+        _unblock_signals()
+    finally:
+        reset_child()
+
+
+def reset_child() -> None:
+    """Discard the state inherited from the parent. Stores go first, because schedulers restart on them."""
+    signals.remove_hooks()
+    for store in registry.stores:
+        reset_store(store)
+    for scheduler in registry.schedulers:
+        scheduler._after_fork()
+
+
+def reset_store(store: registry.ForkAware) -> None:
+    """Replace a store's locks and connections, after a fork or after gevent has patched the process."""
+    store._after_fork()
+
+
+def exit_after_application_threads() -> None:
+    """In a child forked from a non-main thread, wait for the application's threads and then exit.
+
+    Such a process never runs the interpreter's shutdown. It ends with its last thread, so the scheduler's threads would
+    keep it alive forever. In any other process this function returns at once.
+    """
+    if not detection.was_forked_from_thread():
+        return
+    if threading.main_thread().name.startswith(threads.PREFIX):
+        return  # A handler forked this process, and the executor calls exit_child().
+    while remaining := detection.application_threads():
+        if detection.is_foreign_thread(remaining[0]):
+            return  # It cannot be joined, so the process keeps running.
+        remaining[0].join()
+    exit_child(0, None)
+
+
+def exit_child(status: int, traceback: str | None) -> NoReturn:
+    """Stop all schedulers and end a forked child whose application code has finished.
+
+    Args:
+        status: The exit status: 0 after a return, the argument of `sys.exit`, or 1 after an exception.
+        traceback: The formatted exception, which is logged if the status is 1.
+    """
+    if status == 1:
+        _log.error("A child process forked by a handler raised an exception:\n%s", traceback)
+    shutdown.stop_all_schedulers()
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(Exception):  # The stream may be closed or None.
+            stream.flush()
+    os._exit(status & 0xFF)

@@ -1,0 +1,57 @@
+"""Weak references to the stores and schedulers that exist in this process."""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Iterator, Mapping
+from typing import Generic, Protocol, TypeVar
+
+T = TypeVar("T")
+
+
+class ForkAware(Protocol):
+    """An object with locks, threads or connections that a forked child must not reuse."""
+
+    def _after_fork(self) -> None:
+        """Discard the state inherited from the parent. Some servers cause two calls per fork."""
+
+
+class ManagedScheduler(ForkAware, Protocol):
+    """The part of `Scheduler` that lower layers may use."""
+
+    @property
+    def store(self) -> object:
+        """The scheduler's store."""
+
+    @property
+    def jobs(self) -> Mapping[str, object]:
+        """The registered jobs by name."""
+
+    def stop(self) -> bool:
+        """Stop the scheduler and hand its runs over."""
+
+
+class WeakRegistry(Generic[T]):
+    """A weak collection that any thread may add to or iterate without a lock.
+
+    Iteration uses a snapshot, in insertion order. A `weakref.WeakSet` would raise if another thread added a member.
+    """
+
+    def __init__(self) -> None:
+        self._references: dict[int, weakref.ref[T]] = {}
+
+    def add(self, member: T) -> None:
+        """Track an object until it is garbage collected."""
+        key = id(member)
+        self._references[key] = weakref.ref(member, lambda _: self._references.pop(key, None))
+
+    def __iter__(self) -> Iterator[T]:
+        # Copying a dict with integer keys runs no Python code, so it is atomic.
+        for reference in self._references.copy().values():
+            member = reference()
+            if member is not None:
+                yield member
+
+
+stores: WeakRegistry[ForkAware] = WeakRegistry()
+schedulers: WeakRegistry[ManagedScheduler] = WeakRegistry()

@@ -1,0 +1,109 @@
+"""Stop schedulers when the program ends.
+
+After the main thread finishes, Python takes three steps:
+
+1. It closes every `concurrent.futures` pool and waits for the queued tasks.
+2. It waits for non-daemon threads.
+3. It runs `atexit` callbacks.
+
+Schedulers normally stop in step 3, so jobs keep running while the application's threads serve. That is too late for a
+handler that uses a pool. If a pool exists and no thread is serving, schedulers therefore stop before step 1.
+"""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import threading
+from collections.abc import Callable
+from importlib import import_module
+
+from leaselib._process import detection, registry
+from leaselib._process.once import once
+from leaselib._util import clock, threads
+
+POOL_TASK_WAIT_MS = 1_000
+"""A pool task that outlives the main thread by this long counts as serving, like `pool.submit(serve_forever)`."""
+THREAD_POLL_INTERVAL_S = 0.05
+
+
+def stop_all_schedulers() -> None:
+    """Stop all schedulers concurrently, so that one slow handler does not delay the other hand-overs."""
+    schedulers = list(registry.schedulers)
+    for scheduler in schedulers[1:]:
+        _stop_in_background(scheduler)
+    for scheduler in schedulers:
+        scheduler.stop()
+
+
+def _stop_in_background(scheduler: registry.ManagedScheduler) -> None:
+    def stop() -> None:
+        scheduler.stop()
+
+    with contextlib.suppress(RuntimeError):  # Without threads, the caller stops the schedulers one by one.
+        threads.spawn("stop", stop)
+
+
+def stop_at_exit(stop: Callable[[], object]) -> None:
+    """Call a started scheduler's `stop` at exit, before the `atexit` callbacks that were registered earlier."""
+    atexit.register(stop)
+    if detection.multiprocessing_process() is not None:
+        # A child forked by multiprocessing skips atexit. It runs finalizers as soon as its target returns.
+        import_module("multiprocessing.util").Finalize(None, _stop_when_serving_ends, exitpriority=100)
+
+
+def cancel_stop_at_exit(stop: Callable[[], object]) -> None:
+    """Undo `stop_at_exit`, so that a stopped scheduler can be garbage collected."""
+    atexit.unregister(stop)
+
+
+def at_main_thread_exit(callback: Callable[[], None]) -> None:
+    """Call a function when the main thread finishes, before Python waits for other threads."""
+    register = getattr(threading, "_register_atexit", atexit.register)
+    register(callback)
+
+
+@once
+def install_hooks() -> None:
+    """Arrange to stop schedulers before Python closes the pools."""
+    with contextlib.suppress(RuntimeError):  # The main thread has already finished.
+        # These modules register their exit callbacks on import, and callbacks run in reverse order.
+        for module in ("concurrent.futures.thread", "concurrent.futures.process"):
+            with contextlib.suppress(ImportError):  # A frozen program may not include the module.
+                import_module(module)
+        at_main_thread_exit(_stop_before_pools_close)
+
+
+def _stop_before_pools_close() -> None:
+    if detection.pool_threads():
+        _stop_when_serving_ends()
+
+
+def _stop_when_serving_ends() -> None:
+    """Stop all schedulers now or, if the application's threads are still serving, once they have finished."""
+    if not _is_serving():
+        stop_all_schedulers()
+        return
+
+    def wait_and_stop() -> None:
+        while _is_serving():
+            clock.sleep(THREAD_POLL_INTERVAL_S)
+        stop_all_schedulers()
+
+    # The main thread must not wait here, because the serving threads may be waiting for it to finish.
+    try:
+        threading.Thread(target=wait_and_stop, name=f"{threads.PREFIX}exit", daemon=False).start()
+    except RuntimeError:  # No thread can be started, so no worker could be either.
+        stop_all_schedulers()
+
+
+def _is_serving() -> bool:
+    """Return whether a non-daemon thread of the application still has long-lived work."""
+    if detection.serving_threads():
+        return True
+    deadline_ms = clock.SYSTEM.boot_ms() + POOL_TASK_WAIT_MS
+    unfinished = detection.non_daemon_pool_tasks()
+    while unfinished and clock.SYSTEM.boot_ms() < deadline_ms:
+        clock.sleep(THREAD_POLL_INTERVAL_S)
+        unfinished &= detection.non_daemon_pool_tasks()
+    return bool(unfinished)

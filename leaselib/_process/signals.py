@@ -1,0 +1,160 @@
+"""Hand runs over on SIGTERM, without taking the signal from an application or server that handles it."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import os
+import signal
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from types import FrameType
+
+from leaselib._process import detection, shutdown
+from leaselib._util import clock, threads
+
+SignalHandler = Callable[[int, FrameType | None], object]
+
+STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+EXIT_POLL_INTERVAL_S = 0.1
+
+
+class SignalHook:
+    """A signal handler that installs itself and remembers its predecessor. Forked children get the predecessor back."""
+
+    def __init__(self, number: signal.Signals, handler: SignalHandler | None = None) -> None:
+        self.received = False
+        self._number = number
+        self._handler = handler
+        self._previous = signal.signal(number, self)
+
+    def __call__(self, number: int, frame: FrameType | None) -> None:
+        self.received = True
+        if self._handler is not None:
+            self._handler(number, frame)
+
+    def remove(self) -> None:
+        """Restore the previous handler, or the default action if that handler was installed outside Python."""
+        signal.signal(self._number, self._previous or signal.SIG_DFL)
+
+
+def remove_hooks() -> None:
+    """Restore the handlers that were installed before leaselib's."""
+    for number in STOP_SIGNALS:
+        while isinstance(handler := signal.getsignal(number), SignalHook):
+            handler.remove()
+
+
+def stop_signal_received() -> bool:
+    """Return whether an installed hook has received SIGTERM or SIGINT."""
+    handlers = [signal.getsignal(number) for number in STOP_SIGNALS]
+    return any(isinstance(handler, SignalHook) and handler.received for handler in handlers)
+
+
+@contextlib.contextmanager
+def catch_stop_signals() -> Iterator[Callable[[], bool]]:
+    """Catch SIGTERM and SIGINT within the block, and yield a function that returns whether one has arrived.
+
+    Only the main thread can install signal handlers. In other threads the function always returns False.
+    """
+    hooks = [SignalHook(number) for number in STOP_SIGNALS] if _in_main_thread() else []
+    try:
+        yield lambda: any(hook.received for hook in hooks)
+    finally:
+        for hook in hooks:
+            hook.remove()
+
+
+class GracefulShutdown:
+    """A SIGTERM handler that stops all schedulers and then lets the signal end the process.
+
+    The schedulers are stopped on another thread, because the main thread may hold a lock that a job needs to finish.
+    That thread then sends SIGTERM again, because only the main thread can restore the default action.
+    """
+
+    def __init__(self) -> None:
+        self._exiting_pid: int | None = None  # A process ID, so that a forked child does not consider itself exiting.
+        self._schedulers_stopped = False
+        atexit.register(self._wait_for_termination)  # Registered before any stop(), so it runs after them.
+
+    def __call__(self, _number: int, _frame: FrameType | None) -> None:
+        if self._schedulers_stopped:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            signal.raise_signal(signal.SIGTERM)
+            os._exit(128 + signal.SIGTERM)  # The kernel ignores the default action for PID 1 of a container.
+        if self._exiting_pid == os.getpid():
+            return
+        self._exiting_pid = os.getpid()
+        try:
+            threads.spawn("sigterm", self._stop_and_resend)
+        except RuntimeError:  # No thread can be started, for example during interpreter shutdown.
+            self._stop_and_resend()
+
+    def _stop_and_resend(self) -> None:
+        try:
+            shutdown.stop_all_schedulers()
+        finally:
+            self._schedulers_stopped = True
+            os.kill(os.getpid(), signal.SIGTERM)
+            # A signal that arrives just before the main thread blocks is not handled until it wakes, so repeat it.
+            while isinstance(signal.getsignal(signal.SIGTERM), SignalHook):
+                clock.sleep(EXIT_POLL_INTERVAL_S)
+                os.kill(os.getpid(), signal.SIGTERM)
+            # The application's own handler forwarded the signal to this one, and decides how the process ends.
+            self._exiting_pid = None
+
+    def _wait_for_termination(self) -> None:
+        """Keep the exit status of SIGTERM if the main thread finishes during the hand-over."""
+        while self._exiting_pid == os.getpid():
+            clock.sleep(EXIT_POLL_INTERVAL_S)
+
+
+def install_sigterm_handler() -> None:
+    """Hand runs over on SIGTERM. Do nothing outside the main thread, or if other code handles the signal."""
+    if not _in_main_thread():
+        return
+    if sys.version_info >= (3, 13) and detection.was_forked_from_thread():
+        return  # Python runs handlers late or never in such a process, so SIGTERM would be ignored.
+    current = signal.getsignal(signal.SIGTERM)
+    if _has_default_action(signal.SIGTERM):
+        SignalHook(signal.SIGTERM, GracefulShutdown())
+    elif callable(current) and _is_uvicorn_handler(current) and hasattr(signal, "pthread_sigmask"):
+        _wrap_uvicorn_handler(current)
+
+
+def _is_uvicorn_handler(handler: SignalHandler) -> bool:
+    return getattr(handler, "__module__", None) == "uvicorn.server"
+
+
+def _wrap_uvicorn_handler(uvicorn_handler: SignalHandler) -> None:
+    """Defer the SIGTERM that uvicorn raises again after its own shutdown until the schedulers have stopped."""
+
+    def block_and_forward(number: int, frame: FrameType | None) -> None:
+        signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
+        shutdown.at_main_thread_exit(stop_and_unblock)
+        uvicorn_handler(number, frame)
+
+    def stop_and_unblock() -> None:
+        shutdown.stop_all_schedulers()
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
+
+    SignalHook(signal.SIGTERM, block_and_forward)
+
+
+def _in_main_thread() -> bool:
+    return threading.current_thread() is threading.main_thread()
+
+
+def _has_default_action(number: signal.Signals) -> bool:
+    """Return whether neither Python code nor a host written in C handles the signal."""
+    if signal.getsignal(number) != signal.SIG_DFL or detection.loaded_module("uwsgi") is not None:
+        return False
+    try:
+        status = Path("/proc/self/status").read_text("ascii")
+        caught_mask = int(status.partition("SigCgt:")[2].split()[0], 16)
+    except (OSError, IndexError, ValueError):  # Only Linux provides this mask.
+        return True
+    signal_bit = 1 << (number - 1)
+    return not caught_mask & signal_bit
