@@ -1,7 +1,4 @@
-"""Options: durations, defaults, and the relations between options.
-
-Durations come in as seconds or timedelta and go on as whole milliseconds.
-"""
+"""Job options: their defaults, their validation, and the values derived from them."""
 
 from __future__ import annotations
 
@@ -27,12 +24,11 @@ Around = Callable[..., AbstractContextManager[Any]]
 OnStoreLoss = Literal["abort", "continue"]
 
 DEFAULT_LEASE_S = 30
-BEATS_IN_LEASE = 6
-"""So many heartbeats fit into a lease, by default and by the time that each may take."""
+HEARTBEATS_PER_LEASE = 6
 
 
 class JobOptionsDict(TypedDict, total=False):
-    """The options that a scheduler has defaults for and that every job can override; durations in seconds."""
+    """The options that users pass to a scheduler as defaults, or to a single job. Durations are in seconds."""
 
     lease: Duration
     heartbeat: Duration
@@ -48,12 +44,12 @@ class JobOptionsDict(TypedDict, total=False):
     ping: str | Mapping[str, str | None] | PingURLs | None
 
 
-_KNOWN = tuple(JobOptionsDict.__annotations__)
+_OPTION_NAMES = tuple(JobOptionsDict.__annotations__)
 
 
 @dataclass(frozen=True, slots=True)
 class JobOptions:
-    """A job's options, checked; durations in whole milliseconds. `jitter_ms` of None is the default: see `jitter`."""
+    """A job's validated options. A `jitter_ms` of None selects the default, which depends on the schedule."""
 
     lease_ms: int
     heartbeat_ms: int
@@ -69,102 +65,112 @@ class JobOptions:
     ping: PingURLs | None
 
     def unusual(self) -> dict[str, Any]:
-        """Those that aren't as they are by default, for people; durations in milliseconds."""
-        usual = job_options({}, JobOptions)
-        values = {name: getattr(self, name) for name in self.__slots__ if name not in ("around", "ping")}
-        return {name: value for name, value in values.items() if value != getattr(usual, name)}
+        """Return the options that differ from their defaults. The keys are stored, so they must never change."""
+        defaults = _DEFAULTS._stored_values()
+        return {key: value for key, value in self._stored_values().items() if value != defaults[key]}
+
+    def _stored_values(self) -> dict[str, Any]:
+        return {
+            "lease_ms": self.lease_ms,
+            "heartbeat_ms": self.heartbeat_ms,
+            "max_attempts": self.max_attempts,
+            "overlap": self.overlap,
+            "jitter_ms": self.jitter_ms,
+            "catch_up_ms": self.catch_up_ms,
+            "max_late_ms": self.max_late_ms,
+            "history_size": self.history_size,
+            "max_runtime_ms": self.max_runtime_ms,
+            "on_store_loss": self.on_store_loss,
+        }
 
     @property
     def margin_ms(self) -> int:
-        """How long before its lease can end a runner stops trusting it: min(heartbeat, lease / 4)."""
+        """How long before the end of its lease a runner aborts the handler if it could not renew."""
         return min(self.heartbeat_ms, self.lease_ms // 4)
 
     @property
     def keep_ms(self) -> int:
-        """The largest lateness that any claim of the job may have."""
+        """How late any claim of this job may be. The store must keep runs for at least this long."""
         return max(self.max_late_ms, self.catch_up_ms)
 
     def jitter(self, gap_ms: int) -> int:
-        """The longest random delay before a claim: never over a tenth of the gap between two slots, unless set.
+        """Return the maximum random delay before a claim, given the time between two slots.
 
-        A jitter that was set by hand is kept as it is, but for never reaching into the next slot. None makes a claim
-        too late: half of `max_late` is left for the rest.
+        The delay never reaches the next slot, and uses at most half of `max_late`.
         """
         jitter_ms = min(1000, gap_ms // 10) if self.jitter_ms is None else min(self.jitter_ms, gap_ms)
         return min(jitter_ms, self.max_late_ms // 2)
 
     @property
     def call_timeout_ms(self) -> int:
-        """How long one claim, finish or release may take: a third of the lease, so that several fit into it."""
+        """The timeout of a claim, finish or release. It leaves time for retries within one lease."""
         return max(50, min(10_000, self.lease_ms // 3))
 
     @property
     def beat_timeout_ms(self) -> int:
-        """How long one heartbeat may take: no longer than the time to the next, so that a stalled one costs one."""
-        return max(50, min(self.heartbeat_ms, self.lease_ms // BEATS_IN_LEASE))
+        """The timeout of a heartbeat. A stalled heartbeat does not delay the next one."""
+        return max(50, min(self.heartbeat_ms, self.lease_ms // HEARTBEATS_PER_LEASE))
 
 
 def default_workers() -> int:
-    """min(32, cpus + 4): handlers that run at once unless `max_workers` says otherwise."""
+    """Return the default of `max_workers`."""
     return min(32, (os.cpu_count() or 1) + 4)
 
 
-def _around(given: Any) -> Around | None:
-    """What is entered around a handler, as one callable that takes its context; of several the first is outermost.
-
-    Raises:
-        ConfigurationError: one can't be called for a context manager.
-    """
+def _combine_around(given: Any) -> Around | None:
+    """Combine the `around` option into one context manager factory. The first in a list is the outermost."""
     try:
-        several = [handler_of(one) for one in _flat(given)]
+        factories = [handler_of(item) for item in _flatten(given)]
     except ConfigurationError:
         raise ConfigurationError(
-            f"around must be a callable that returns a context manager, such as around=app.app_context (without "
-            f"calling it) or a function below @contextlib.contextmanager; this is {given!r:.100}"
+            f"around must be a callable that returns a context manager, got {given!r:.100}. Use a function decorated "
+            f"with @contextlib.contextmanager, or a method without calling it: around=app.app_context"
         ) from None
 
     @contextmanager
-    def entered(context: Any) -> Iterator[None]:
+    def enter_all(context: Any) -> Iterator[None]:
         with ExitStack() as stack:
-            for one in several:
-                stack.enter_context(one(context))
+            for factory in factories:
+                stack.enter_context(factory(context))
             yield
 
-    return entered if len(several) > 1 else next(iter(several), None)
+    return enter_all if len(factories) > 1 else next(iter(factories), None)
 
 
-def _flat(given: Any) -> list[Any]:
-    """What lists hold, and lists in them: integrations put what a project has in `around` inside their own."""
+def _flatten(given: Any) -> list[Any]:
+    """Flatten nested lists. Integrations nest the user's `around` list inside their own."""
     if isinstance(given, list | tuple):
-        return [one for part in given for one in _flat(part)]
+        return [item for part in given for item in _flatten(part)]
     return [] if given is None else [given]
 
 
-def job_options(given: Mapping[str, Any], asked: Callable[..., Any] | None = None) -> JobOptions:
-    """Checks a job's options, the scheduler's defaults merged in.
+def job_options(given: Mapping[str, Any], caller: Callable[..., Any] | None = None) -> JobOptions:
+    """Validate a job's options and apply the defaults.
 
     Args:
-        asked: the function that was given them; what else it takes may be what an unknown word was meant to be.
+        given: The options as the user wrote them.
+        caller: The function that received them. Its other keywords are candidates for correcting a misspelled name.
 
     Raises:
-        ConfigurationError: an option is unknown, of the wrong kind or out of range, or two don't go together.
+        ConfigurationError: An option is unknown or invalid, or two options conflict.
     """
     for name in given:
-        if name not in _KNOWN:
-            words = (*(getattr(asked, "__kwdefaults__", None) or ()), *_KNOWN)
-            near = closest_name(str(name), words)
-            advice = f"do you mean {near!r}?" if near else f"there are {', '.join(words)}"
-            raise ConfigurationError(f"unknown option {name!r:.100}; {advice}")
+        if name not in _OPTION_NAMES:
+            valid_names = (*(getattr(caller, "__kwdefaults__", None) or ()), *_OPTION_NAMES)
+            closest = closest_name(str(name), valid_names)
+            advice = f"Did you mean {closest!r}?" if closest else f"Choose from: {', '.join(valid_names)}."
+            raise ConfigurationError(f"Unknown option {name!r:.100}. {advice}")
     lease_ms = duration_ms("lease", given.get("lease", DEFAULT_LEASE_S), min_ms=10)
-    usual_ms = max(1, min(5000, lease_ms // BEATS_IN_LEASE))
-    heartbeat_ms = duration_ms("heartbeat", given.get("heartbeat", usual_ms / 1000), min_ms=1)
+    default_ms = max(1, min(5000, lease_ms // HEARTBEATS_PER_LEASE))
+    heartbeat_ms = duration_ms("heartbeat", given.get("heartbeat", default_ms / 1000), min_ms=1)
     if heartbeat_ms * 2 >= lease_ms:
         raise ConfigurationError(
-            f"heartbeat must be under half of lease, so that a missed one doesn't end it: heartbeat is "
-            f"{heartbeat_ms / 1000:g} s and lease {lease_ms / 1000:g} s; write heartbeat={usual_ms / 1000:g}, or leave "
-            f"it out"
+            f"heartbeat must be under half of lease, so that the lease survives a missed heartbeat, but heartbeat is "
+            f"{heartbeat_ms / 1000:g} s and lease {lease_ms / 1000:g} s. Use heartbeat={default_ms / 1000:g}, or leave "
+            f"it out."
         )
-    jitter, max_runtime = given.get("jitter"), given.get("max_runtime")
+    jitter = given.get("jitter")
+    max_runtime = given.get("max_runtime")
     return JobOptions(
         lease_ms=lease_ms,
         heartbeat_ms=heartbeat_ms,
@@ -176,6 +182,9 @@ def job_options(given: Mapping[str, Any], asked: Callable[..., Any] | None = Non
         history_size=check_int("history_size", given.get("history_size", 100), minimum=0),
         max_runtime_ms=None if max_runtime is None else duration_ms("max_runtime", max_runtime, min_ms=1),
         on_store_loss=check_choice("on_store_loss", given.get("on_store_loss", "abort"), ("abort", "continue")),
-        around=_around(given.get("around")),
+        around=_combine_around(given.get("around")),
         ping=ping_urls(given.get("ping")),
     )
+
+
+_DEFAULTS = job_options({})

@@ -1,4 +1,4 @@
-"""When and how long, as people type it: `18:00`, `2026-12-24 08:00`, `2h`, `5min`."""
+"""Parse times and durations as people type them: `18:00`, `2026-12-24 08:00`, `2h`, `5min`."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from leaselib.errors import ConfigurationError
 
 _PART = r"(\d+(?:\.\d+)?) ?([a-z]+) ?"
 _UNITS = {"seconds": 1, "minutes": 60, "hours": 3600, "days": 86_400, "weeks": 604_800, "milliseconds": 0.001}
-"""Each may be cut short: `s`, `min`. `m` are minutes, and `ms` is no plural of that."""
+"""Seconds per unit. Any prefix names a unit; `m` means minutes and `ms` milliseconds."""
 
 
 def parse_duration(text: str) -> timedelta | None:
-    """How long `2h`, `5 min` and `1h30min` are; None if it is no duration."""
+    """Parse text such as `2h`, `5 min` or `1h30min`. Return None if it is not a duration."""
     typed = text.strip().lower()
     if not re.fullmatch(f"(?:{_PART})+", typed):
         return None
     seconds = 0.0
     for number, word in re.findall(_PART, typed):
-        short = "milli" if word == "ms" else word.removesuffix("s")
-        unit = next((unit for unit in _UNITS if unit.startswith(short)), None)
+        prefix = "milli" if word == "ms" else word.removesuffix("s")
+        unit = next((unit for unit in _UNITS if unit.startswith(prefix)), None)
         if unit is None:
             return None
         seconds += float(number) * _UNITS[unit]
@@ -29,26 +29,26 @@ def parse_duration(text: str) -> timedelta | None:
 
 
 def parse_time(text: str, now: datetime) -> datetime:
-    """The time that is meant: so long from now, the next time that clocks show it, or with a date that one.
+    """Parse a duration from now, the next occurrence of a time of day, or a date and time.
 
-    It is this machine's local time, unless a zone stands behind it: `18:00Z`, `18:00+01:00`.
+    Times are local to this machine unless they include an offset, as in `18:00Z` or `18:00+01:00`.
 
     Raises:
-        ConfigurationError: it can't be read; says what to write.
+        ConfigurationError: The text cannot be parsed.
     """
-    long = parse_duration(text)
+    duration = parse_duration(text)
     typed = re.sub(r"(?<!\d)(\d:)", r"0\1", text.strip()).replace("Z", "+00:00")
     try:
-        if long is not None:
-            return (now + long).replace(microsecond=0)
+        if duration is not None:
+            return (now + duration).replace(microsecond=0)
         if re.match(r"\d\d:", typed):
             clock = time.fromisoformat(typed)
             today = now.astimezone(clock.tzinfo)
-            found = (datetime.combine(today + timedelta(days=n), clock).astimezone(timezone.utc) for n in range(3))
-            return next(instant for instant in found if instant > now)
+            candidates = (datetime.combine(today + timedelta(days=n), clock).astimezone(timezone.utc) for n in range(3))
+            return next(instant for instant in candidates if instant > now)
         return datetime.fromisoformat(typed).astimezone(timezone.utc)
     except (ValueError, OverflowError, OSError):
         raise ConfigurationError(
-            f"{text!r:.100} is no time that can come: write '2026-12-24 08:00', 18:00 or, for so long from now, 2h or "
-            f"30min. Times are this machine's local ones; 18:00Z is one in UTC"
+            f"Cannot parse {text!r:.100} as a time or duration. Examples: '2026-12-24 08:00', 18:00, 2h, 30min. "
+            f"Times are local to this machine; write 18:00Z for UTC."
         ) from None
