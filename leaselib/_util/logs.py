@@ -1,0 +1,37 @@
+"""Loggers that keep working when the application configures logging after importing leaselib.
+
+By default, `dictConfig` and `fileConfig` disable every existing logger that they do not name, which would hide job
+failures. An otherwise unused logger detects this, and leaselib then enables its own loggers again. Levels, filters,
+handlers and the application's logger class are never changed.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import MutableMapping
+from typing import Any
+
+_detector = logging.getLogger("leaselib._unused")
+_loggers: list[logging.Logger] = []
+
+
+class LibraryLogger(logging.LoggerAdapter):  # type: ignore[type-arg]  # Not generic in Python 3.10.
+    """A logger that `disable_existing_loggers` does not silence."""
+
+    def isEnabledFor(self, level: int) -> bool:  # noqa: N802
+        if _detector.disabled:
+            for logger in _loggers:
+                logger.disabled = False
+            _detector.disabled = False
+        return bool(self.logger.isEnabledFor(level))
+
+    def process(self, msg: Any, kwargs: MutableMapping[str, Any]) -> tuple[Any, MutableMapping[str, Any]]:
+        """Keep the caller's `extra`, which the base class would replace."""
+        return msg, kwargs
+
+
+def get_logger(name: str) -> LibraryLogger:
+    """Return the logger with the given full name. Call this once, at import."""
+    logger = logging.getLogger(name)
+    _loggers.append(logger)
+    return LibraryLogger(logger)
