@@ -1,7 +1,6 @@
-"""Cron slots around clock changes, written out: what a daily, an hourly and a quarter-hourly job see.
+"""Cron slots around daylight saving changes.
 
-The answers were checked one by one against the rules (fixed times: once; `*` in minute or hour: as the clock shows).
-They are in local time with its offset, day of the month first: `08T03:00-04:00`.
+Expected slots are written as day of the month, local time and offset: `08T03:00-04:00`.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from leaselib.schedules import Cron
 
 UTC = timezone.utc
 
-# Zone, first instant of the window (left out), its length in hours, and for each expression all slots within it.
+# Zone, start of the window (exclusive), its length in hours, and for each expression all slots within it.
 TABLE: list[tuple[str, str, float, dict[str, str]]] = [
     (
         "America/New_York",
@@ -368,7 +367,7 @@ ROWS = [
 
 
 def utc(text: str) -> datetime:
-    """`2026-03-08T07:00Z` as a datetime; Python 3.10 knows no Z."""
+    """Parse an ISO time. Python 3.10 does not accept the Z suffix."""
     instant = datetime.fromisoformat(text.replace("Z", "+00:00"))
     assert instant.tzinfo is not None
     return instant
@@ -402,10 +401,9 @@ def backward(schedule: Cron, start: datetime, end: datetime) -> list[datetime]:
 
 
 @pytest.mark.parametrize(("expression", "zone", "start", "hours", "slots"), ROWS)
-def test_the_slots_around_a_clock_change_are_those_of_the_table(
+def test_slots_around_a_clock_change_match_the_table(
     expression: str, zone: str, start: str, hours: float, slots: str
 ) -> None:
-    """Walking by next and by latest finds the table's slots and no other."""
     schedule, first = Cron(expression, zone), utc(start)
     last = first + timedelta(hours=hours)
     found = forward(schedule, first, last)
@@ -414,8 +412,7 @@ def test_the_slots_around_a_clock_change_are_those_of_the_table(
     assert backward(schedule, first, last) == found
 
 
-def test_b02_from_inside_the_second_pass_each_answer_is_later_than_its_question() -> None:
-    """Helsinki, 29 October 2017: asked at 03:45, the second time that the clock shows it."""
+def test_next_advances_from_inside_a_repeated_hour() -> None:
     schedule = Cron("30 * * * *", "Europe/Helsinki")
     asked = datetime(2017, 10, 29, 3, 45, fold=1, tzinfo=ZoneInfo("Europe/Helsinki"))
     found = walk(schedule, asked, 10)
@@ -424,16 +421,14 @@ def test_b02_from_inside_the_second_pass_each_answer_is_later_than_its_question(
     assert all(answer > question for question, answer in zip(questions, found, strict=False))
 
 
-def test_b02_the_two_passes_are_told_apart_by_fold() -> None:
-    """The same wall time asks about two instants."""
+def test_fold_distinguishes_the_passes_of_a_repeated_hour() -> None:
     paris = ZoneInfo("Europe/Paris")
     schedule = Cron("30 * * * *", paris)
     assert schedule.next(datetime(2026, 10, 25, 2, 15, fold=0, tzinfo=paris)) == utc("2026-10-25T00:30Z")
     assert schedule.next(datetime(2026, 10, 25, 2, 15, fold=1, tzinfo=paris)) == utc("2026-10-25T01:30Z")
 
 
-def test_b02_a_fixed_time_asked_for_in_the_second_pass_is_due_the_next_day() -> None:
-    """30 1 in New York ran in the first pass; latest knows it, next doesn't find it again."""
+def test_fixed_time_does_not_recur_in_the_second_pass() -> None:
     schedule = Cron("30 1 * * *", "America/New_York")
     second_pass = utc("2026-11-01T01:20-05:00")
     assert schedule.next(second_pass) == utc("2026-11-02T01:30-05:00")
@@ -441,8 +436,7 @@ def test_b02_a_fixed_time_asked_for_in_the_second_pass_is_due_the_next_day() -> 
     assert schedule.latest(utc("2026-11-01T01:40-05:00")) == utc("2026-11-01T01:30-04:00")
 
 
-def test_b04_a_daily_job_in_the_skipped_hour_is_due_at_the_end_of_the_gap() -> None:
-    """(a) New York and (b) Pacific; the next day it is due as ever."""
+def test_skipped_fixed_time_is_due_at_the_end_of_the_gap() -> None:
     assert walk(Cron("30 2 * * *", "America/New_York"), utc("2026-03-08T06:30Z"), 2) == [
         utc("2026-03-08T07:00Z"),
         utc("2026-03-09T06:30Z"),
@@ -450,16 +444,15 @@ def test_b04_a_daily_job_in_the_skipped_hour_is_due_at_the_end_of_the_gap() -> N
     assert Cron("0 2 * * *", "US/Pacific").next(utc("2025-03-08T20:00Z")) == utc("2025-03-09T10:00Z")
 
 
-def test_b04_two_times_that_meet_at_the_end_of_the_gap_are_one_slot() -> None:
-    """(c) 02:00 is moved to 03:00, which is due anyway."""
+def test_times_that_meet_at_the_end_of_the_gap_are_one_slot() -> None:
+    """02:00 moves to 03:00, which is also due."""
     start, end = utc("2025-03-09T00:00-08:00"), utc("2025-03-10T00:00-07:00")
     schedule = Cron("0 2,3 * * *", "US/Pacific")
     assert forward(schedule, start, end) == backward(schedule, start, end) == [utc("2025-03-09T10:00Z")]
 
 
 @pytest.mark.parametrize("expression", ["30 2 * * *", "0 2,3 * * *", "*/15 * * * *", "0 * * * *", "0 0-23 * * *"])
-def test_b04_every_slot_survives_a_round_trip_through_utc(expression: str) -> None:
-    """No slot is a local time that doesn't exist."""
+def test_every_slot_is_a_valid_local_time(expression: str) -> None:
     for zone in ("America/New_York", "US/Pacific", "Australia/Lord_Howe", "Asia/Beirut", "Europe/London"):
         slot = utc("2026-01-01T00:00Z")
         for _ in range(400):
@@ -469,8 +462,8 @@ def test_b04_every_slot_survives_a_round_trip_through_utc(expression: str) -> No
             assert slot.tzinfo is UTC
 
 
-def test_b07_a_half_hour_change_is_the_same_from_both_sides() -> None:
-    """Lord Howe, 6 October 2019: minute 0 never shows at 15:30Z."""
+def test_half_hour_change_gives_the_same_slots_in_both_directions() -> None:
+    """On 6 October 2019, Lord Howe's clock never shows minute 0 at 15:30 UTC."""
     schedule = Cron("0 * * * *", "Australia/Lord_Howe")
     assert schedule.next(utc("2019-10-05T15:13Z")) == utc("2019-10-05T16:00Z")
     assert schedule.latest(utc("2019-10-05T16:00Z")) == utc("2019-10-05T16:00Z")
@@ -502,8 +495,7 @@ ODD_CHANGES = [
 
 @pytest.mark.parametrize(("zone", "change"), ODD_CHANGES)
 @pytest.mark.parametrize("expression", ["0 * * * *", "*/15 * * * *", "0 0-23 * * *", "30 0,1,2,3 * * *", "@daily"])
-def test_b07_next_and_latest_agree_over_every_odd_change(expression: str, zone: str, change: str) -> None:
-    """From any instant, every seven minutes."""
+def test_next_and_latest_agree_around_unusual_changes(expression: str, zone: str, change: str) -> None:
     schedule, middle = Cron(expression, zone), utc(change)
     start, end = middle - timedelta(days=1), middle + timedelta(days=1)
     found = forward(schedule, start, end)
@@ -515,8 +507,8 @@ def test_b07_next_and_latest_agree_over_every_odd_change(expression: str, zone: 
         assert slot == next((other for other in found if other > instant), slot)
 
 
-def test_a_gap_of_exactly_three_hours_is_caught_up_at_its_end() -> None:
-    """Casey, 18 October 2009: from 02:00 to 05:00. Only what is longer is no summer time."""
+def test_three_hour_gap_counts_as_daylight_saving_time() -> None:
+    """On 18 October 2009, Casey went from 02:00 to 05:00."""
     schedule = Cron("30 3 * * *", "Antarctica/Casey")
     assert forward(schedule, utc("2009-10-17T00:00+08:00"), utc("2009-10-20T00:00+11:00")) == [
         utc("2009-10-17T03:30+08:00"),
@@ -526,8 +518,8 @@ def test_a_gap_of_exactly_three_hours_is_caught_up_at_its_end() -> None:
     assert schedule.latest(utc("2009-10-18T05:00+11:00")) == utc("2009-10-18T05:00+11:00")
 
 
-def test_a_jump_over_the_date_line_drops_the_times_that_it_skips() -> None:
-    """Apia had no 30 December 2011, so nothing is caught up for it."""
+def test_date_line_jump_drops_the_skipped_times() -> None:
+    """Apia had no 30 December 2011."""
     schedule = Cron("0 6 * * *", "Pacific/Apia")
     assert forward(schedule, utc("2011-12-29T00:00-10:00"), utc("2012-01-01T00:00+14:00")) == [
         utc("2011-12-29T06:00-10:00"),
@@ -536,8 +528,7 @@ def test_a_jump_over_the_date_line_drops_the_times_that_it_skips() -> None:
     assert schedule.latest(utc("2011-12-31T00:00+14:00")) == utc("2011-12-29T06:00-10:00")
 
 
-def test_a_jump_over_the_date_line_costs_no_time_even_with_a_slot_each_second() -> None:
-    """All 86,400 skipped seconds are passed over at once."""
+def test_date_line_jump_does_not_enumerate_the_skipped_seconds() -> None:
     schedule = Cron("0-59 0-59 0-23 * * *", "Pacific/Apia")
     started = time.thread_time()
     assert schedule.next(utc("2011-12-29T23:59:59-10:00")) == utc("2011-12-31T00:00+14:00")
@@ -545,8 +536,7 @@ def test_a_jump_over_the_date_line_costs_no_time_even_with_a_slot_each_second() 
     assert time.thread_time() - started < 0.25
 
 
-def test_seconds_in_the_skipped_hour_are_one_slot_and_in_the_repeated_hour_come_once() -> None:
-    """Minute and hour decide whether a time is fixed; seconds only say how often it is due within its minute."""
+def test_seconds_field_does_not_affect_the_fixed_time_rule() -> None:
     schedule = Cron("*/20 30 2 * * *", "Europe/Paris")
     assert walk(schedule, utc("2026-03-29T00:00Z"), 2) == [utc("2026-03-29T01:00Z"), utc("2026-03-30T00:30Z")]
     assert walk(schedule, utc("2026-10-25T00:00Z"), 4) == [
@@ -557,16 +547,14 @@ def test_seconds_in_the_skipped_hour_are_one_slot_and_in_the_repeated_hour_come_
     ]
 
 
-def test_hourly_by_name_is_due_every_real_hour() -> None:
-    """@hourly is `0 * * * *`, also where the clock is put back."""
+def test_hourly_alias_is_due_every_real_hour() -> None:
     start, end = utc("2026-10-24T00:00Z"), utc("2026-10-26T00:00Z")
     hours = [start + timedelta(hours=n) for n in range(1, 49)]
     assert forward(Cron("@hourly", "Europe/Paris"), start, end) == hours
 
 
 @pytest.mark.parametrize("machine", ["Europe/London", "Australia/Sydney", "America/New_York", "UTC", "Asia/Kathmandu"])
-def test_b08_the_zone_of_the_machine_plays_no_part(machine: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Same slots for every TZ of the process, also after tzset."""
+def test_machine_time_zone_has_no_effect(machine: str, monkeypatch: pytest.MonkeyPatch) -> None:
     set_zone = getattr(time, "tzset", lambda: None)  # Windows has none, and there TZ must not matter either
     monkeypatch.setenv("TZ", machine)
     set_zone()

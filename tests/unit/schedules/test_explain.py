@@ -1,17 +1,17 @@
-"""Schedules as people say them."""
+"""Plain English explanations of schedules."""
 
 from __future__ import annotations
 
 import pytest
 
 from leaselib import Cron, Every, Schedule
-from leaselib.schedules._words import in_words
+from leaselib.schedules import explain_schedule
 
 PARIS = "Europe/Paris"
 
 
 @pytest.mark.parametrize(
-    ("schedule", "words"),
+    ("schedule", "expected"),
     [
         (Every(60), "every minute"),
         (Every(90), "every 90 seconds"),
@@ -26,6 +26,8 @@ PARIS = "Europe/Paris"
         (Cron("0 6,18 * * 1-5"), "at 06:00 and 18:00, from Monday to Friday, UTC"),
         (Cron("*/10 9-17 * * 1-5"), "every 10 minutes, 09:00 to 17:59, from Monday to Friday, UTC"),
         (Cron("0 0 * * sat,sun"), "at 00:00, on Saturdays and Sundays, UTC"),
+        (Cron("0 9 1-31 * 1"), "at 09:00, every day, UTC"),
+        (Cron("0 9 5 * 0-6"), "at 09:00, every day, UTC"),
         (Cron("@weekly"), "at 00:00, on Sundays, UTC"),
         (Cron("0 0 1 * *"), "at 00:00, on day 1 of the month, UTC"),
         (Cron("0 0 L 1,6 *"), "at 00:00, on the last day of the month in January and June, UTC"),
@@ -37,5 +39,5 @@ PARIS = "Europe/Paris"
     ],
     ids=str,
 )
-def test_a_schedule_is_said_as_it_will_be_due(schedule: Schedule, words: str) -> None:
-    assert in_words(schedule) == words
+def test_explanation_matches_the_schedule(schedule: Schedule, expected: str) -> None:
+    assert explain_schedule(schedule) == expected

@@ -1,4 +1,4 @@
-"""A `Cron` as a value and as a schedule: zones, aware instants, far dates, both ends of time, bounded searches."""
+"""The cron schedule: time zones, distant dates, counting and value semantics."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ UTC = timezone.utc
 
 def utc(*parts: int) -> datetime:
     """An instant in UTC."""
-    return datetime(*parts, tzinfo=UTC)  # type: ignore[misc,arg-type]
+    return datetime(*parts, tzinfo=UTC)
 
 
 def ms(*parts: int) -> int:
@@ -33,7 +33,7 @@ def ms(*parts: int) -> int:
 
 
 def cpu_s(work: Callable[[], object]) -> float:
-    """How long this thread computes for it; what else the machine does is not counted."""
+    """Return the CPU time that this thread spends on a call."""
     started = time.thread_time()
     work()
     return time.thread_time() - started
@@ -42,7 +42,7 @@ def cpu_s(work: Callable[[], object]) -> float:
 # --- zones -----------------------------------------------------------------------------------------------------------
 
 
-HELP = "is not the name of a time zone: write that of a place, such as tz="
+HELP = "is not a time zone name. Use a name such as tz="
 
 
 @pytest.mark.parametrize(
@@ -67,10 +67,10 @@ HELP = "is not the name of a time zone: write that of a place, such as tz="
         ("W. Europe Standard Time", "Europe/Paris"),
     ],
 )
-def test_b16_an_unknown_zone_is_refused_with_one_that_may_be_meant(tz: str, example: str) -> None:
-    with pytest.raises(ConfigurationError) as refused:
+def test_unknown_zone_is_rejected_with_a_suggestion(tz: str, example: str) -> None:
+    with pytest.raises(ConfigurationError) as raised:
         Cron("0 6 * * *", tz=tz)
-    assert str(refused.value).startswith(f"tz={tz!r} {HELP}{example!r}")
+    assert str(raised.value).startswith(f"tz={tz!r} {HELP}{example!r}")
 
 
 @pytest.mark.parametrize(
@@ -83,38 +83,33 @@ def test_b16_an_unknown_zone_is_refused_with_one_that_may_be_meant(tz: str, exam
         None, 2, b"UTC", ["UTC"], timezone(timedelta(hours=2)),
     ],
 )  # fmt: skip
-def test_b16_what_is_no_zones_name_is_refused_with_what_to_write_instead(tz: object) -> None:
-    """At registration; fixed offsets too, which have names that tell them apart."""
-    with pytest.raises(ConfigurationError) as refused:
-        Cron("0 6 * * *", tz=tz)  # type: ignore[arg-type]
-    assert str(refused.value).startswith(f"tz={tz!r:.100} {HELP}")
-    assert "the sign is reversed" in str(refused.value)
+def test_invalid_zone_is_rejected_with_advice(tz: object) -> None:
+    with pytest.raises(ConfigurationError) as raised:
+        Cron("0 6 * * *", tz=tz)
+    assert str(raised.value).startswith(f"tz={tz!r:.100} {HELP}")
+    assert "the sign is reversed" in str(raised.value)
 
 
 @pytest.mark.parametrize("typed", [" Europe/Paris ", "Europe/Paris\r\n", '"Europe/Paris"', "\ufeffEurope/Paris"])
-def test_what_files_leave_around_a_zones_name_is_no_part_of_it(typed: str) -> None:
-    """As around an expression, which comes from the same file."""
+def test_whitespace_and_quotes_around_zone_are_ignored(typed: str) -> None:
     assert Cron(typed.replace("Europe/Paris", "0 6 * * *"), tz=typed) == Cron("0 6 * * *", tz="Europe/Paris")
 
 
-def test_b16_a_zone_without_a_key_is_refused() -> None:
-    """A ZoneInfo made from an open file doesn't say which zone it is."""
+def test_zoneinfo_without_a_key_is_rejected() -> None:
     with importlib.resources.files("tzdata.zoneinfo.Europe").joinpath("Paris").open("rb") as file:
         nameless = ZoneInfo.from_file(file)
     with pytest.raises(ConfigurationError, match=HELP):
         Cron("0 6 * * *", tz=nameless)
 
 
-def test_the_zone_that_is_written_in_other_letters_is_found() -> None:
-    """Any zone's; each fifteenth is tried."""
+def test_wrongly_capitalized_zone_gets_the_right_suggestion() -> None:
     for zone in sorted(available_timezones() - {"localtime"})[::15]:
         for typed in {zone.lower(), zone.upper().replace("_", " ")} - available_timezones():
             with pytest.raises(ConfigurationError, match=re.escape(f"such as tz={zone!r}")):
                 Cron("0 6 * * *", tz=typed)
 
 
-def test_zones_of_other_libraries_are_taken_by_their_names() -> None:
-    """Which zone an object is, not how it reckons; one that doesn't tell is refused."""
+def test_pytz_and_dateutil_zones_are_resolved_by_name() -> None:
     paris = pytz.timezone("Europe/Paris")
     summer = paris.localize(datetime(2026, 7, 1)).tzinfo
     files = []
@@ -130,16 +125,14 @@ def test_zones_of_other_libraries_are_taken_by_their_names() -> None:
             Cron("0 6 * * *", zone)
 
 
-def test_a_machine_without_zone_data_is_told_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
-    """UTC needs none."""
-    monkeypatch.setattr(_zones, "_names", frozenset)
+def test_missing_zone_data_error_names_the_package(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_zones, "_zone_names", frozenset)
     with pytest.raises(ConfigurationError, match="install the package tzdata"):
         Cron("0 6 * * *", tz="Europe/Paris")
     assert Cron("0 6 * * *", tz="UTC").next(utc(2026, 1, 1)) == utc(2026, 1, 1, 6)
 
 
-def test_a_zone_may_be_given_by_name_or_as_an_object() -> None:
-    """They are the same schedule; UTC is timezone.utc, however it was given."""
+def test_zone_name_and_zone_object_are_equivalent() -> None:
     assert Cron("0 6 * * *", ZoneInfo("Europe/Paris")) == Cron("0 6 * * *", "Europe/Paris")
     assert Cron("0 6 * * *", ZoneInfo.no_cache("Europe/Paris")) == Cron("0 6 * * *", "Europe/Paris")
     for given in ("UTC", ZoneInfo("UTC"), UTC, timezone(timedelta(0))):
@@ -149,8 +142,7 @@ def test_a_zone_may_be_given_by_name_or_as_an_object() -> None:
 
 
 @pytest.mark.parametrize("zone", ["Etc/GMT-2", "Etc/UTC", "EST5EDT", "America/Port-au-Prince", "Asia/Kolkata"])
-def test_any_zone_of_the_data_is_accepted(zone: str) -> None:
-    """Also those that look odd."""
+def test_unusual_zone_names_are_accepted(zone: str) -> None:
     slot = Cron("0 6 * * *", zone).next(utc(2026, 1, 1))
     assert slot.astimezone(ZoneInfo(zone)).hour == 6
 
@@ -162,16 +154,14 @@ def test_any_zone_of_the_data_is_accepted(zone: str) -> None:
 @pytest.mark.parametrize(
     "instant", [datetime(2019, 1, 1), date(2019, 1, 1), 1546300800, 1546300800.0, "2019-01-01T00:00Z", None]
 )
-def test_b16_an_instant_without_a_zone_is_refused(schedule: Schedule, instant: object) -> None:
-    """By next and by latest, saying 'aware'."""
+def test_next_and_latest_require_an_aware_datetime(schedule: Schedule, instant: object) -> None:
     for method in (schedule.next, schedule.latest):
         with pytest.raises(ConfigurationError, match=rf"{method.__name__}\(\) was given .*aware datetime"):
-            method(instant)  # type: ignore[arg-type]
+            method(instant)
 
 
 @pytest.mark.parametrize("schedule", [Cron("0 0 10 * *", "Asia/Tokyo"), Every(300)], ids=repr)
-def test_b16_answers_are_aware_and_in_utc(schedule: Schedule) -> None:
-    """Whatever zone the question was in."""
+def test_slots_are_returned_in_utc(schedule: Schedule) -> None:
     for zone in (UTC, ZoneInfo("America/New_York"), timezone(timedelta(hours=5, minutes=45))):
         instant = datetime(2019, 1, 1, 12, tzinfo=zone)
         latest = schedule.latest(instant)
@@ -181,8 +171,7 @@ def test_b16_answers_are_aware_and_in_utc(schedule: Schedule) -> None:
         assert latest <= instant < schedule.next(instant)
 
 
-def test_parts_of_a_millisecond_are_not_lost() -> None:
-    """next is strictly after to the microsecond, latest at or before."""
+def test_next_and_latest_respect_microseconds() -> None:
     schedule, tick = Cron("0 6 * * *"), timedelta(microseconds=1)
     slot, before = utc(2026, 1, 2, 6), utc(2026, 1, 1, 6)
     assert schedule.next(slot - tick) == slot
@@ -199,8 +188,8 @@ def test_parts_of_a_millisecond_are_not_lost() -> None:
 
 
 @pytest.mark.parametrize("zone", ["UTC", "Europe/Paris"])
-def test_b11_29_february_is_found_from_the_day_itself_and_across_2100(zone: str) -> None:
-    """2100 is no leap year, so eight years pass without."""
+def test_leap_day_is_found_across_the_year_2100(zone: str) -> None:
+    """2100 is not a leap year."""
     local = ZoneInfo(zone)
     schedule = Cron("0 9 29 2 *", zone)
 
@@ -227,13 +216,12 @@ def test_b11_29_february_is_found_from_the_day_itself_and_across_2100(zone: str)
     ],
 )
 @pytest.mark.parametrize("zone", ["UTC", "America/New_York"])
-def test_b11_rare_dates_are_found_both_ways_in_a_moment(
+def test_rare_dates_are_found_in_both_directions(
     expression: str, after: tuple[int, ...], slot: tuple[int, ...], following: tuple[int, ...], zone: str
 ) -> None:
-    """However many years lie between."""
     schedule, local = Cron(expression, zone), ZoneInfo(zone)
-    first, second = (datetime(*parts, tzinfo=local) for parts in (slot, following))  # type: ignore[misc,arg-type]
-    started = datetime(*after, tzinfo=local)  # type: ignore[misc,arg-type]
+    first, second = (datetime(*parts, tzinfo=local) for parts in (slot, following))
+    started = datetime(*after, tzinfo=local)
     assert schedule.next(started) == first
     assert schedule.next(first) == second
     assert schedule.latest(second - timedelta(microseconds=1)) == first
@@ -251,20 +239,20 @@ def test_b11_rare_dates_are_found_both_ways_in_a_moment(
         ("0 0 L 2 5#5", "Antarctica/Troll"),
     ],
 )
-def test_a_search_is_bounded_from_wherever_it_starts(expression: str, zone: str) -> None:
-    """Also from the year 1, from 9998, and with zone data not looked at before."""
-    _cron_search._stretches.cache_clear()
+def test_search_is_bounded_from_any_start_time(expression: str, zone: str) -> None:
+    _cron_search._spans.cache_clear()
     schedule = Cron(expression, zone)
     for year in (1, 1582, 1899, 1970, 2026, 2400, 9900):
         instant = utc(year, 3, 1)
         assert cpu_s(lambda: (schedule.next(instant), schedule.latest(instant))) < 0.5, year  # noqa: B023
 
 
-def test_b10_a_time_that_each_clock_change_skips_is_refused() -> None:
-    """Quarter hours of 2 o'clock on the Sunday of March that has none; at a fixed time it is due at the gap's end."""
-    _cron_search._stretches.cache_clear()
+def test_expression_that_daylight_saving_always_skips_is_rejected() -> None:
+    _cron_search._spans.cache_clear()
     started = time.thread_time()
-    with pytest.raises(ConfigurationError, match=r"'\*/15 2 \* 3 0#2' America/New_York: .*always skip its times"):
+    with pytest.raises(
+        ConfigurationError, match=r"'\*/15 2 \* 3 0#2' America/New_York never matches: .*always skips its times"
+    ):
         Cron("*/15 2 * 3 0#2", "America/New_York")
     assert time.thread_time() - started < 1.0
     fixed = Cron("15 2 * 3 0#2", "America/New_York")
@@ -274,8 +262,7 @@ def test_b10_a_time_that_each_clock_change_skips_is_refused() -> None:
 
 @pytest.mark.parametrize("zone", ["UTC", "Pacific/Kiritimati", "Etc/GMT+12", "America/New_York"])
 @pytest.mark.parametrize("expression", ["0 0 * * *", "* * * * *", "0 0 29 2 *"])
-def test_slots_end_with_the_year_9998_and_begin_in_the_year_1(expression: str, zone: str) -> None:
-    """No question overflows, and the two directions agree at the ends too."""
+def test_search_does_not_overflow_at_the_limits_of_datetime(expression: str, zone: str) -> None:
     schedule = Cron(expression, zone)
     end, start = utc(9999, 1, 1), utc(1, 1, 3)
     last = schedule.latest(end - timedelta(microseconds=1))
@@ -289,8 +276,8 @@ def test_slots_end_with_the_year_9998_and_begin_in_the_year_1(expression: str, z
     assert schedule.next_ms(10**18) is schedule.latest_ms(-(10**18)) is None
 
 
-def test_slots_before_1970_are_found_too() -> None:
-    """With the offsets of their time, to the second: Paris was 9 min 21 s ahead until 1911."""
+def test_slots_before_1970_use_historical_offsets() -> None:
+    """Paris was 9 min 21 s ahead of UTC until 1911."""
     assert Cron("0 12 * * *", "Europe/Paris").next(utc(1900, 1, 1)) == utc(1900, 1, 1, 11, 50, 39)
     assert Cron("0 12 * * *").latest(utc(1969, 7, 20)) == utc(1969, 7, 19, 12)
 
@@ -298,8 +285,7 @@ def test_slots_before_1970_are_found_too() -> None:
 # --- counting --------------------------------------------------------------------------------------------------------
 
 
-def test_counting_includes_both_ends_and_stops_at_the_limit() -> None:
-    """What a scheduler asks after a pause: how many were missed."""
+def test_count_includes_both_ends_and_stops_at_the_limit() -> None:
     schedule = Cron("*/15 * * * *")
     noon, one = ms(2026, 1, 1, 12), ms(2026, 1, 1, 13)
     assert schedule.count_ms(noon, one, 100) == 5
@@ -313,8 +299,7 @@ def test_counting_includes_both_ends_and_stops_at_the_limit() -> None:
     assert Cron("0 0 29 2 *").count_ms(ms(2000, 1, 1), ms(2400, 1, 1), 1_000) == 97
 
 
-def test_counting_follows_the_zone() -> None:
-    """23 and 25 hours; a fixed time in the gap or the repeated hour counts once."""
+def test_count_follows_daylight_saving_time() -> None:
     spring, autumn = (ms(2026, 3, 28, 23), ms(2026, 3, 29, 22) - 1), (ms(2026, 10, 24, 22), ms(2026, 10, 25, 23) - 1)
     assert Cron("0 * * * *", "Europe/Paris").count_ms(*spring, 100) == 23
     assert Cron("0 * * * *", "Europe/Paris").count_ms(*autumn, 100) == 25
@@ -322,8 +307,7 @@ def test_counting_follows_the_zone() -> None:
     assert Cron("30 2 * * *", "Europe/Paris").count_ms(*autumn, 100) == 1
 
 
-def test_b29_a_changed_schedule_has_its_next_slot_where_the_new_one_says() -> None:
-    """At 14:00, changed from hourly to 09:30: nothing is due before tomorrow's 09:30, and today's is long past."""
+def test_changed_schedule_has_no_slot_at_the_time_of_the_change() -> None:
     new, old, now = Cron("30 9 * * *"), Cron("0 * * * *"), utc(2026, 5, 4, 14)
     assert new.next(now) == utc(2026, 5, 5, 9, 30)
     assert new.latest(now) == utc(2026, 5, 4, 9, 30)
@@ -333,8 +317,7 @@ def test_b29_a_changed_schedule_has_its_next_slot_where_the_new_one_says() -> No
 # --- a schedule as a value -------------------------------------------------------------------------------------------
 
 
-def test_schedules_are_equal_by_expression_and_zone() -> None:
-    """Blanks don't count, zones do, and an interval is never a cron expression."""
+def test_equality_depends_on_expression_and_zone() -> None:
     one = Cron("0 6 * * *", "Europe/Paris")
     same = Cron("  0  6 * * * ", "Europe/Paris")
     assert one == same
@@ -346,10 +329,9 @@ def test_schedules_are_equal_by_expression_and_zone() -> None:
     assert Cron("0 0 * * *") != Every(days=1)
 
 
-def test_a_schedule_cannot_be_changed() -> None:
-    """So that threads may share it, and sets may hold it."""
+def test_schedule_is_immutable() -> None:
     schedule = Cron("0 6 * * *")
-    for name in ("expression", "tz", "_walls", "other"):
+    for name in ("expression", "tz", "_fields", "other"):
         with pytest.raises(AttributeError, match="cannot assign"):
             setattr(schedule, name, "x")
     with pytest.raises(AttributeError, match="cannot delete"):
@@ -357,8 +339,7 @@ def test_a_schedule_cannot_be_changed() -> None:
     assert schedule == Cron("0 6 * * *")
 
 
-def test_a_schedule_can_be_copied_and_pickled() -> None:
-    """Worker processes get an equal one, whose answers are the same."""
+def test_schedule_can_be_copied_and_pickled() -> None:
     for schedule in (Cron("*/5 * * * * *", "Australia/Lord_Howe"), Cron("@daily"), Cron("0 0 L * 5#2", UTC)):
         for twin in (pickle.loads(pickle.dumps(schedule)), copy.copy(schedule), copy.deepcopy(schedule)):
             assert twin == schedule
@@ -366,15 +347,13 @@ def test_a_schedule_can_be_copied_and_pickled() -> None:
             assert twin.tz is schedule.tz
 
 
-def test_a_schedule_says_what_it_is() -> None:
-    """In tables, and in a debugger."""
+def test_description_contains_expression_and_zone() -> None:
     assert Cron("0 6 * * *", "Europe/Paris").describe() == "cron '0 6 * * *' Europe/Paris"
     assert Cron("@daily").describe() == "cron '@daily' UTC"
     assert repr(Cron("0 6 * * *")) == "<cron '0 6 * * *' UTC>"
 
 
-def test_threads_share_a_schedule_without_disturbing_each_other() -> None:
-    """Eight threads walk the same schedules at once, each finding what one alone finds; the zone data is new to all."""
+def test_threads_can_share_a_schedule() -> None:
     schedules = [Cron(e, z) for e in ("*/7 * * * *", "30 1,2,3 * * *") for z in ("Europe/Paris", "America/Havana")]
 
     def walk() -> list[datetime]:
@@ -388,7 +367,7 @@ def test_threads_share_a_schedule_without_disturbing_each_other() -> None:
         return found
 
     alone = walk()
-    _cron_search._stretches.cache_clear()
+    _cron_search._spans.cache_clear()
     results: list[list[datetime]] = []
     ready = threading.Barrier(8)
 
@@ -404,8 +383,7 @@ def test_threads_share_a_schedule_without_disturbing_each_other() -> None:
     assert results == [alone] * 8
 
 
-def test_every_week_long_summer_time_of_the_zone_data_is_seen() -> None:
-    """No zone has two changes so close together that the search for changes steps over both."""
+def test_offset_sampling_finds_closely_spaced_changes() -> None:
     for key in ("America/Boa_Vista", "America/Noronha", "Asia/Gaza", "Africa/Freetown"):
         zone = ZoneInfo(key)
         for first_year, last_year in ((1939, 1940), (2000, 2001), (2040, 2041)):
@@ -414,7 +392,7 @@ def test_every_week_long_summer_time_of_the_zone_data_is_seen() -> None:
                 at_s = round(hour.timestamp())
                 offset = hour.astimezone(zone).utcoffset()
                 assert offset is not None
-                stretches = _cron_search._stretches(zone, at_s // _cron_search._PERIOD_S)
-                (found,) = (each for each in stretches if each.start_s <= at_s < each.end_s)
+                spans = _cron_search._spans(zone, at_s // _cron_search._PERIOD_S)
+                (found,) = (each for each in spans if each.start_s <= at_s < each.end_s)
                 assert timedelta(seconds=found.offset_s) == offset, (key, hour)
                 hour += timedelta(hours=6)

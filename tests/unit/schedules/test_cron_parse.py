@@ -1,4 +1,4 @@
-"""Which cron expressions are accepted and what they mean; which are refused, and with which words."""
+"""Parsing of cron text: accepted expressions and their slots, rejected expressions and their errors."""
 
 from __future__ import annotations
 
@@ -13,33 +13,35 @@ from hypothesis import strategies as st
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron
 from leaselib.schedules._cron_parse import parse
-from tests.unit import cron_oracle
+from tests.support import cron_oracle
 
 UTC = timezone.utc
 
-SHAPE = "expected five fields (minute, hour, day of month, month, day of week), such as '0 6 * * *', six with seconds"
-# By words that their messages hold beside the expression itself.
+LAYOUT_HINT = (
+    "Expected five fields (minute, hour, day of month, month, day of week), such as '0 6 * * *', six with seconds"
+)
+# Keyed by text that the error must contain.
 REFUSED = {
-    SHAPE: [
+    LAYOUT_HINT: [
         "", "   ", "* * * *", "5", "0 6 * * *\n0 7 * * *", "0 0 12 * * 1 2026", "@reboot", "@every 5m", "@every_minute",
         "@noon", "@", "@daily 5", "CRON_TZ=Europe/Paris 0 6 * * *", "TZ=Europe/Paris 0 6 * * *",
     ],
-    "write values from 0 to 59, such as 1,3,5": [
+    "Use values from 0 to 59, such as 1,3,5": [
         "60 * * * *", "60 0 0 * * *", "MON * * * *", "JUL-5 * * * *", "R R * * *", "5,H * * * *", "L * * * *",
         "x * * * *", "1,,2 * * * *", "5- * * * *", "-5 * * * *", "*-5 * * * *", "*5 * * * *", "*/-5 * * * *",
         "1/2/3 * * * *", "1-2-3 * * * *", "1_5 * * * *", "1.5 * * * *", "5\x00 * * * *", "\u00b2 * * * *",
         "0-0 * * * *", "59/15 * * * *", "59/15 * * * * *", "*/0 * * * *", "*/61 * * * *", "0-30/61 * * * *",
         "*/90 * * * * *", "*/ * * * *", "? 6 * * *",
     ],
-    "write values from 0 to 23": ["0 20-4/3 * * *"],
-    "write values from 1 to 31, such as 1,3,5, a range 1-5, steps */2 or 1-5/2, or *; L is the last day": [
+    "Use values from 0 to 23": ["0 20-4/3 * * *"],
+    "Use values from 1 to 31, such as 1,3,5, a range 1-5, steps */2 or 1-5/2, or *. L is the last day": [
         "0 0 0 * *", "0 0 32 * *", "0 0 1-32 * *", "0 0 15W * *", "0 0 W15 * *", "0 0 LW * *", "0 0 1,15w * *",
         "0 0 L-3 * *", "0 0 L5 * *", "0 0 5#2 * *", "0 0 L/2 * *",
     ],
-    "write values from 1 to 12 or JAN to DEC": [
+    "Use values from 1 to 12 or JAN to DEC": [
         "0 0 1 0 *", "0 0 1 13 *", "0 0 * FOO *", "0 0 1 JUL-L *", "0 0 * NOV-FEB/2 *",
     ],
-    "write values from 0 to 7 or SUN to SAT": [
+    "Use values from 0 to 7 or SUN to SAT": [
         "0 0 * * 8", "0 0 * * JAN", "0 0 * * 1-L", "0 0 * * */8", "0 0 * * SUN-SUN", "0 0 * * 7-7", "0 0 * * SAT/2",
         "0 0 * * 7/2", "0 0 * * FRI-TUE/2", "0 6 * * * 😀",
         "0 0 * * 1/3", "0 0 * * 0,MON/3",  # cron programs differ in whether 7 follows
@@ -48,26 +50,25 @@ REFUSED = {
         "0 0 * * 5L", "0 0 * * LFRI", "0 0 * * L", "0 0 * * L8", "0 0 * * 5#6", "0 0 * * 5#0", "0 0 * * 1-5#2",
         "0 0 * * 8#1", "0 0 * * 5#2,3", "0 0 * * 5,L5", "0 0 * * *,5#1",
     ],
-    "its dates never come, or clock changes always skip its times; write a day that its months have, such as 28": [
+    "its dates do not exist, or daylight saving time always skips its times. Use a day that exists, such as 28": [
         "0 0 30 2 *", "0 0 31 4,6,9,11 *", "0 0 30,31 FEB ?", "0 0 31 JUN */2", "0 0 */31 2 L1", "* * * 30 2 *",
     ],
 }  # fmt: skip
 
 
-@pytest.mark.parametrize(("words", "expression"), [(words, e) for words, some in REFUSED.items() for e in some])
-def test_b10_b13_what_has_no_sure_meaning_is_refused_with_what_to_write_instead(words: str, expression: str) -> None:
-    """At once, naming the expression."""
+@pytest.mark.parametrize(("message", "expression"), [(message, e) for message, texts in REFUSED.items() for e in texts])
+def test_invalid_or_ambiguous_expression_is_rejected_with_advice(message: str, expression: str) -> None:
     started = time.thread_time()
-    with pytest.raises(ConfigurationError) as refused:
+    with pytest.raises(ConfigurationError) as raised:
         Cron(expression)
     assert time.thread_time() - started < 0.5
-    assert repr(" ".join(expression.split())) in str(refused.value)
-    assert words in str(refused.value)
+    assert repr(" ".join(expression.split())) in str(raised.value)
+    assert message in str(raised.value)
 
 
-BY_NAME = "has this form; its Sunday is 1, so write weekdays by name, and leave out a year"
-# What people bring from elsewhere, by what the message says of it.
-TYPED = {
+BY_NAME = "syntax, where Sunday is 1. Write weekdays by name and omit the year"
+# Text pasted from other tools, keyed by what the error must say.
+PASTED = {
     f"AWS {BY_NAME}": [
         "0 6 * * ? *", "0 6 1 * ? *", "30 9 15 1 ? 2026", "0 18 ? * MON-FRI *", "0 8 ? * 2 *", "cron(0 6 * * ? *)",
     ],
@@ -77,54 +78,52 @@ TYPED = {
     ],
     "this is an interval": ["@every 5m", "every 5 minutes", "rate(5 minutes)", "5m", "5 minutes", "PT5M"],
     "call the function where your program starts": ["@reboot"],
-    "systemd's calendar has this form": [
+    "systemd calendar syntax": [
         "*-*-* 06:00:00", "Mon *-*-* 06:00", "Mon..Fri 06:00", "Mon,Tue 6:00", "daily", "2026-*-01 06:00", "06:00",
     ],
     "'# daily' is a comment": ["0 6 * * * # daily", "0 0 6 * * 1 # daily", "0 6 * * * backup # daily"],
     "is a comment": ["# 0 6 * * *", "0 6 * * * #daily", "0 6 * * * // at six"],
-    "'-' stands before the fields": ["- 0 6 * * *", "- @daily"],
-    "'cron:' stands before the fields": ["cron: '0 6 * * *'", 'cron: "0 6 * * *"'],
-    "'- cron:' stands before the fields": ["- cron: '0 6 * * *'"],
+    "'-' precedes the fields": ["- 0 6 * * *", "- @daily"],
+    "'cron:' precedes the fields": ["cron: '0 6 * * *'", 'cron: "0 6 * * *"'],
+    "'- cron:' precedes the fields": ["- cron: '0 6 * * *'"],
     "'UTC' is a time zone": ["0 6 * * * UTC", "0 0 6 * * * UTC"],
     "'Europe/Paris' is a time zone": ["0 6 * * * Europe/Paris"],
-    "is one field: write it without blanks": [
+    "is one field; write it without spaces": [
         "0 6 * * 1 - 5", "0 6 * * 1 -5", "0 6 * * MON- fri", "0 6 1, 15 * *", "0 6 1 ,15 * *", "*/ 5 * * * *",
         "* /5 * * * *", "0 0 * * 5 #2", "0 0 * * 5 # 2", "0 6 * * mon tue",
     ],
-    "has a sign that isn't plain": ["0 6 * * 1–5", "0 6 * * 1—5", "0 6 * * 1−5", "0 6 ＊ * *", "0 6\u200b * * *"],
+    "has a non-ASCII character": ["0 6 * * 1–5", "0 6 * * 1—5", "0 6 * * 1−5", "0 6 ＊ * *", "0 6\u200b * * *"],
     "'2026' is a year": ["0 6 * * * 2026", "0 0 6 * * * 2026", "0 6 1 1 2026"],
-    "'monday' has no sure meaning as day of week": ["0 6 * * monday", "0 0 6 * * monday"],
-    "'lundi' has no sure meaning as day of week": ["0 6 * * lundi"],
-    "'février' has no sure meaning as month": ["0 6 1 février *"],
-    "'backup' has no sure meaning as day of week": ["0 6 * * * backup", "0 30 6 * MON backup -x all"],
-    "leave it out if it stands behind five fields": ["0 6 * * * root /usr/bin/tidy"],
+    "'monday' is an invalid or ambiguous day of week": ["0 6 * * monday", "0 0 6 * * monday"],
+    "'lundi' is an invalid or ambiguous day of week": ["0 6 * * lundi"],
+    "'février' is an invalid or ambiguous month": ["0 6 1 février *"],
+    "'backup' is an invalid or ambiguous day of week": ["0 6 * * * backup", "0 30 6 * MON backup -x all"],
+    "If it is a command after five fields, remove it": ["0 6 * * * root /usr/bin/tidy"],
 }  # fmt: skip
 
 
-@pytest.mark.parametrize(("words", "expression"), [(words, e) for words, some in TYPED.items() for e in some])
-def test_what_people_bring_from_elsewhere_is_named(words: str, expression: str) -> None:
-    """The comment, the blank, the word, or whose form it is; not the field that it would have made wrong."""
-    with pytest.raises(ConfigurationError) as refused:
+@pytest.mark.parametrize(("message", "expression"), [(message, e) for message, texts in PASTED.items() for e in texts])
+def test_error_names_foreign_syntax_or_paste_mistake(message: str, expression: str) -> None:
+    with pytest.raises(ConfigurationError) as raised:
         Cron(expression)
-    assert words in str(refused.value)
-    assert len(str(refused.value)) < 500
+    assert message in str(raised.value)
+    assert len(str(raised.value)) < 500
 
 
 @pytest.mark.parametrize("expression", [None, 5, b"0 6 * * *", ["0", "6"], datetime(2026, 1, 1)])
-def test_an_expression_that_is_no_text_is_refused(expression: object) -> None:
-    with pytest.raises(ConfigurationError, match="a cron expression is text, such as '0 6"):
-        Cron(expression)  # type: ignore[arg-type]
+def test_non_string_expression_is_rejected(expression: object) -> None:
+    with pytest.raises(ConfigurationError, match="A cron expression must be a str such as '0 6"):
+        Cron(expression)
 
 
-def test_a_message_stays_short_whatever_was_written() -> None:
-    """A megabyte of text is not repeated."""
-    with pytest.raises(ConfigurationError) as refused:
+def test_error_for_huge_expression_is_short() -> None:
+    with pytest.raises(ConfigurationError) as raised:
         Cron("x" * 1_000_000 + " * * * *")
-    assert len(str(refused.value)) < 500
+    assert len(str(raised.value)) < 500
 
 
 # From 2026-01-01T00:00Z, a Thursday: the first three slots.
-MEANINGS = {
+EXPECTED_SLOTS = {
     # Names, in any case; Sunday is 0 and 7.
     "0 6 * jan-MAR Mon": "2026-01-05T06:00 2026-01-12T06:00 2026-01-19T06:00",
     "0 6 * * 0": "2026-01-04T06:00 2026-01-11T06:00 2026-01-18T06:00",
@@ -135,7 +134,7 @@ MEANINGS = {
     "0 6 * * 0-7": "2026-01-01T06:00 2026-01-02T06:00 2026-01-03T06:00",
     "0 6 * * SUN-7": "2026-01-01T06:00 2026-01-02T06:00 2026-01-03T06:00",
     "0 6 * * 1-7/3": "2026-01-01T06:00 2026-01-04T06:00 2026-01-05T06:00",
-    # Blanks between fields don't matter, nor do leading zeros.
+    # Spaces between fields don't matter, nor do leading zeros.
     "  00\t06   *  *\n* ": "2026-01-01T06:00 2026-01-02T06:00 2026-01-03T06:00",
     # Steps, open and closed, and ranges that wrap round.
     "*/25 * * * *": "2026-01-01T00:25 2026-01-01T00:50 2026-01-01T01:00",
@@ -174,12 +173,12 @@ MEANINGS = {
     "0 0 L * L5": "2026-01-30T00:00 2026-01-31T00:00 2026-02-27T00:00",
     "0 0 */2 * 5#2": "2026-01-09T00:00 2026-02-13T00:00 2026-03-13T00:00",
     "13,16 0 25-30/5 * 1#1,3#2": "2026-01-05T00:13 2026-01-05T00:16 2026-01-14T00:13",
-    # A day that its month lacks is simply not there; the counter-case of B10: either field is enough.
+    # A day that its month lacks is skipped, but the weekday can still match.
     "0 0 31 * *": "2026-01-31T00:00 2026-03-31T00:00 2026-05-31T00:00",
     "0 0 31 2 1": "2026-02-02T00:00 2026-02-09T00:00 2026-02-16T00:00",
     "0 0 30 2,4 *": "2026-04-30T00:00 2027-04-30T00:00 2028-04-30T00:00",
     "0 0 * 2 1#5": "2044-02-29T00:00 2072-02-29T00:00 2112-02-29T00:00",
-    # Names for the whole.
+    # Aliases.
     "@hourly": "2026-01-01T01:00 2026-01-01T02:00 2026-01-01T03:00",
     "@daily": "2026-01-02T00:00 2026-01-03T00:00 2026-01-04T00:00",
     "@midnight": "2026-01-02T00:00 2026-01-03T00:00 2026-01-04T00:00",
@@ -195,10 +194,11 @@ MEANINGS = {
 }
 
 
-@pytest.mark.parametrize(("expression", "slots"), MEANINGS.items())
-def test_b13_an_accepted_expression_means_what_vixie_cron_takes_it_for(expression: str, slots: str) -> None:
-    """Its first three slots of 2026, in UTC."""
-    schedule, at, found = Cron(expression), datetime(2026, 1, 1, tzinfo=UTC), []
+@pytest.mark.parametrize(("expression", "slots"), EXPECTED_SLOTS.items())
+def test_expression_has_the_vixie_cron_slots(expression: str, slots: str) -> None:
+    schedule = Cron(expression)
+    at = datetime(2026, 1, 1, tzinfo=UTC)
+    found = []
     for _ in range(3):
         at = schedule.next(at)
         found.append(at)
@@ -206,21 +206,23 @@ def test_b13_an_accepted_expression_means_what_vixie_cron_takes_it_for(expressio
 
 
 @seed(1)
-@given(st.sampled_from(sorted(MEANINGS)), st.integers(0, 20), st.text("01278*,-/#?LSUNW @:.()=éy–\u200b\n", max_size=3))
-def test_an_expression_with_a_slip_is_another_one_or_refused_in_a_few_lines(text: str, n: int, slip: str) -> None:
-    """And what stands around one makes no other."""
+@given(
+    st.sampled_from(sorted(EXPECTED_SLOTS)),
+    st.integers(0, 20),
+    st.text("01278*,-/#?LSUNW @:.()=éy–\u200b\n", max_size=3),
+)
+def test_expression_with_random_typo_parses_or_raises_a_short_error(text: str, n: int, typo: str) -> None:
     with suppress(ConfigurationError):
-        schedule = Cron(text[:n] + slip + text[n:])
+        schedule = Cron(text[:n] + typo + text[n:])
         assert Cron(schedule.expression) == schedule
-    with pytest.raises(ConfigurationError) as refused:
-        Cron(f"{text} {slip} #")
-    assert len(str(refused.value)) < 500
+    with pytest.raises(ConfigurationError) as raised:
+        Cron(f"{text} {typo} #")
+    assert len(str(raised.value)) < 500
     assert Cron(f"\ufeff'{text}'\r\n") == Cron(text.replace(" ", "\u00a0 ")) == Cron(text)
 
 
 @pytest.mark.parametrize("index", [0, 1, 2, 3], ids=["minute", "hour", "day", "month"])
-def test_each_value_range_and_step_of_a_field_is_read_as_cron_reads_it(index: int) -> None:
-    """All values and ranges, rising ranges and open ones with steps, against a reading of our own."""
+def test_values_ranges_and_steps_match_the_oracle(index: int) -> None:
     low, high = [(0, 59), (0, 23), (1, 31), (1, 12)][index]
     every = range(low, high + 1)
     few = range(low, high + 1, 1 if high < 13 else 7)
@@ -233,13 +235,12 @@ def test_each_value_range_and_step_of_a_field_is_read_as_cron_reads_it(index: in
     for text in texts:
         columns = ["0", "0", "*", "*", "*"]
         columns[index] = text
-        walls = parse(" ".join(columns))
-        mask = (walls.minutes, walls.hours, walls.days, walls.months)[index]
-        assert {bit for bit in range(60) if mask >> bit & 1} == cron_oracle.numbers(text, low, high), text
+        fields = parse(" ".join(columns))
+        values = (fields.minutes, fields.hours, fields.days, fields.months)[index]
+        assert set(values) == cron_oracle.numbers(text, low, high), text
 
 
-def test_each_range_and_step_of_weekdays_is_read_as_cron_reads_it() -> None:
-    """Cron counts weekdays up to 7 and takes that for Sunday; every range and step, over two weeks."""
+def test_weekday_ranges_and_steps_match_the_oracle() -> None:
     texts = [str(number) for number in range(8)] + [f"*/{step}" for step in range(1, 8)]
     spans = [(a, b) for a in range(8) for b in range(8) if a % 7 != b % 7 or (a, b) == (0, 7)]
     texts += [f"{first}-{last}" for first, last in spans]

@@ -1,4 +1,4 @@
-"""Intervals: which are accepted, where their slots lie, and what is refused with which words."""
+"""The interval schedule: validation, slots and value semantics."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from decimal import Decimal
 from fractions import Fraction
 from zoneinfo import ZoneInfo
 
-import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -48,13 +47,12 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
         (Every(days=0.1), 8_640_000),
         (Every(1_000_000.001), 1_000_000_001),
         (Every(seconds=0.1, minutes=0.7), 42_100),
-        # As long as a timedelta may be.
+        # The largest timedelta.
         (Every(timedelta.max // timedelta(milliseconds=1) * timedelta(milliseconds=1)), 86_399_999_999_999_999),
         (Every(days=999_999_999), 86_399_999_913_600_000),
     ],
 )
-def test_an_interval_is_whole_milliseconds(every: Every, interval_ms: int) -> None:
-    """Whatever way it was written, and keywords add up."""
+def test_interval_is_converted_to_whole_milliseconds(every: Every, interval_ms: int) -> None:
     assert every.interval_ms == interval_ms
     assert type(every.interval_ms) is int
 
@@ -70,12 +68,13 @@ def test_an_interval_is_whole_milliseconds(every: Every, interval_ms: int) -> No
         timedelta(microseconds=1), timedelta(microseconds=1_500), timedelta(seconds=1, microseconds=1),
     ],
 )  # fmt: skip
-def test_what_is_no_interval_is_refused_with_what_to_write_instead(interval: object) -> None:
-    """In a message of a readable length, which repeats what was written."""
-    with pytest.raises(ConfigurationError, match=r"is no interval: write .*every\(300\).* milliseconds") as refused:
-        Every(interval)  # type: ignore[arg-type]
-    assert str(refused.value).startswith(f"every({interval!r:.100})")
-    assert len(str(refused.value)) < 320
+def test_invalid_interval_is_rejected_with_advice(interval: object) -> None:
+    with pytest.raises(
+        ConfigurationError, match=r"is not a valid interval. Use .*every\(300\).* milliseconds"
+    ) as raised:
+        Every(interval)
+    assert str(raised.value).startswith(f"every({interval!r:.100})")
+    assert len(str(raised.value)) < 320
 
 
 @pytest.mark.parametrize(
@@ -91,37 +90,39 @@ def test_what_is_no_interval_is_refused_with_what_to_write_instead(interval: obj
         ({"days": 10**9}, "days=1000000000"),
     ],
 )
-def test_keywords_that_make_no_interval_are_repeated(keywords: dict[str, float], written: str) -> None:
-    with pytest.raises(ConfigurationError) as refused:
+def test_error_repeats_invalid_keywords(keywords: dict[str, float], written: str) -> None:
+    with pytest.raises(ConfigurationError) as raised:
         Every(**keywords)
-    assert str(refused.value).startswith(f"every({written}")
+    assert str(raised.value).startswith(f"every({written}")
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:The 'generic' unit")  # numpy 2.5 warns of timedelta64(300)
-def test_numpys_numbers_and_durations_are_taken_for_what_they_are() -> None:
-    """Its timedelta64 counts as a whole number there, whatever its unit."""
+def test_numpy_numbers_and_durations_are_accepted() -> None:
+    """NumPy treats timedelta64 as an integer whatever its unit, so it needs special handling."""
+    np = pytest.importorskip("numpy")
     for interval in (np.int64(300), np.float32(300), np.timedelta64(5, "m"), np.timedelta64(300 * 10**9, "ns")):
         assert Every(interval) == Every(300)
     assert Every(minutes=np.uint8(5)) == Every(300)
     for interval in (np.timedelta64(300), np.timedelta64(1, "M"), np.timedelta64("NaT"), np.True_, np.array([300])):
-        with pytest.raises(ConfigurationError, match="is no interval"):
+        with pytest.raises(ConfigurationError, match="is not a valid interval"):
             Every(interval)
-    with pytest.raises(ConfigurationError, match="is no interval"):
+    with pytest.raises(ConfigurationError, match="is not a valid interval"):
         Every(minutes=np.timedelta64(5, "m"))
 
 
-def test_an_interval_is_given_once() -> None:
-    """By position or by keywords, not both, not neither."""
-    with pytest.raises(ConfigurationError, match=r"every\(\) is no interval: write seconds, a timedelta or keywords"):
+def test_interval_needs_either_a_positional_value_or_keywords() -> None:
+    with pytest.raises(
+        ConfigurationError, match=r"every\(\) is not a valid interval. Use seconds, a timedelta or keywords"
+    ):
         Every()
-    with pytest.raises(ConfigurationError, match=r"every\(300, seconds=0, minutes=5\) is no interval"):
+    with pytest.raises(ConfigurationError, match=r"every\(300, seconds=0, minutes=5\) is not a valid interval"):
         Every(300, minutes=5, seconds=0)
-    with pytest.raises(ConfigurationError, match="is no interval"):
+    with pytest.raises(ConfigurationError, match="is not a valid interval"):
         Every(timedelta(1), days=1)
 
 
-def test_b17_each_slot_is_a_whole_multiple_since_the_epoch() -> None:
-    """(a) However late the question comes, no slot moves: twenty runs of 0.7 s each, every two seconds."""
+def test_run_duration_does_not_shift_slots() -> None:
     every, now = Every(2), datetime(2026, 1, 1, 0, 0, 0, 300_000, tzinfo=UTC)
     for number in range(1, 21):
         slot = every.next(now)
@@ -129,8 +130,8 @@ def test_b17_each_slot_is_a_whole_multiple_since_the_epoch() -> None:
         now = slot + timedelta(seconds=0.7, microseconds=number)
 
 
-def test_b17_two_hours_are_two_real_hours_over_a_clock_change() -> None:
-    """(b) New York loses an hour on 8 March 2026."""
+def test_interval_ignores_daylight_saving_time() -> None:
+    """New York loses an hour on 8 March 2026."""
     asked = datetime(2026, 3, 8, 1, 30, tzinfo=ZoneInfo("America/New_York"))
     every = Every(hours=2)
     assert every.next(asked) == datetime(2026, 3, 8, 8, tzinfo=UTC)
@@ -138,15 +139,13 @@ def test_b17_two_hours_are_two_real_hours_over_a_clock_change() -> None:
     assert every.latest(asked) == datetime(2026, 3, 8, 6, tzinfo=UTC)
 
 
-def test_b17_instances_started_apart_name_the_same_slots() -> None:
-    """(c) 0.9 s apart, and each with an object of its own."""
+def test_instances_started_at_different_times_agree_on_slots() -> None:
     start = datetime(2026, 1, 1, 0, 0, 1, tzinfo=UTC)
     assert Every(2).next(start) == Every(seconds=2).next(start + timedelta(seconds=0.9))
     assert Every(7).next(start) == Every(timedelta(seconds=7)).next(start + timedelta(seconds=0.9))
 
 
-def test_parts_of_a_millisecond_are_not_lost() -> None:
-    """next is strictly after to the microsecond, latest at or before."""
+def test_next_and_latest_respect_microseconds() -> None:
     every, tick = Every(0.005), timedelta(microseconds=1)
     slot = EPOCH + timedelta(milliseconds=10)
     assert every.next(slot - tick) == slot
@@ -156,8 +155,7 @@ def test_parts_of_a_millisecond_are_not_lost() -> None:
 
 
 @given(st.integers(1, 10**11), st.integers(-(10**13), 10**14))
-def test_next_and_latest_are_the_multiples_on_both_sides(interval_ms: int, at_ms: int) -> None:
-    """Before 1970 as well."""
+def test_next_and_latest_are_the_adjacent_multiples(interval_ms: int, at_ms: int) -> None:
     every = Every(timedelta(milliseconds=interval_ms))
     after_ms, before_ms = every.next_ms(at_ms), every.latest_ms(at_ms)
     assert after_ms is not None
@@ -170,22 +168,19 @@ def test_next_and_latest_are_the_multiples_on_both_sides(interval_ms: int, at_ms
 
 
 @given(st.integers(1, 50), st.integers(-500, 500), st.integers(-500, 500), st.integers(0, 200))
-def test_counting_finds_as_many_as_walking_does(interval_ms: int, first_ms: int, last_ms: int, limit: int) -> None:
-    """Both ends included, up to the limit."""
+def test_count_matches_enumeration(interval_ms: int, first_ms: int, last_ms: int, limit: int) -> None:
     walked = sum(1 for at_ms in range(first_ms, last_ms + 1) if at_ms % interval_ms == 0)
     every = Every(timedelta(milliseconds=interval_ms))
     assert every.count_ms(first_ms, last_ms, limit) == min(walked, limit)
 
 
-def test_counting_takes_no_time_however_many_there_are() -> None:
-    """Ten years of milliseconds."""
+def test_count_does_not_enumerate_slots() -> None:
     ten_years_ms = 10 * 365 * 86_400_000
     assert Every(0.001).count_ms(0, ten_years_ms - 1, 10**15) == ten_years_ms
     assert Every(0.001).count_ms(0, 10**18, 5) == 5
 
 
-def test_slots_end_with_the_year_9998() -> None:
-    """Also for the longest interval, whose one slot was the epoch."""
+def test_slots_end_before_the_year_9999() -> None:
     for every in (Every(0.001), Every(7), Every(days=30)):
         last = every.latest(datetime(9999, 1, 1, tzinfo=UTC) - timedelta(microseconds=1))
         assert last is not None
@@ -197,8 +192,7 @@ def test_slots_end_with_the_year_9998() -> None:
     assert longest.latest(datetime(2026, 1, 1, tzinfo=UTC)) == EPOCH
 
 
-def test_intervals_are_equal_by_length() -> None:
-    """However they were written."""
+def test_intervals_of_equal_length_are_equal() -> None:
     assert Every(300) == Every(minutes=5) == Every(timedelta(minutes=5))
     assert hash(Every(300)) == hash(Every(minutes=5))
     assert Every(300) != Every(301)
@@ -206,18 +200,16 @@ def test_intervals_are_equal_by_length() -> None:
     assert len({Every(300), Every(minutes=5), Every(1)}) == 2
 
 
-def test_an_interval_cannot_be_changed() -> None:
-    """So that threads may share it."""
+def test_interval_is_immutable() -> None:
     every = Every(300)
     with pytest.raises(AttributeError):
-        every.interval_ms = 1  # type: ignore[misc]
+        every.interval_ms = 1
     with pytest.raises(AttributeError):
         del every.interval_ms
     assert every == Every(300)
 
 
-def test_an_interval_can_be_copied_and_pickled() -> None:
-    """Worker processes get an equal one."""
+def test_interval_can_be_copied_and_pickled() -> None:
     for every in (Every(0.001), Every(300), Every(days=999_999_999)):
         for twin in (pickle.loads(pickle.dumps(every)), copy.copy(every), copy.deepcopy(every)):
             assert twin == every
@@ -236,8 +228,7 @@ def test_an_interval_can_be_copied_and_pickled() -> None:
         (Every(days=7), "every 7 d"),
     ],
 )
-def test_an_interval_says_what_it_is(every: Every, text: str) -> None:
-    """In the largest unit that holds it whole."""
+def test_description_uses_the_largest_exact_unit(every: Every, text: str) -> None:
     assert every.describe() == text
     assert repr(every) == f"<{text}>"
     assert every.tz is UTC

@@ -1,7 +1,6 @@
-"""Properties that hold for every accepted expression, zone and instant, and agreement with two other opinions.
+"""Property tests of cron schedules against two independent implementations.
 
-The first other opinion is a simulation of Vixie cron's own loop (`cron_oracle`), around clock changes and anywhere
-else; the second is cronsim, which is right as long as no clock changes.
+`cron_oracle` simulates Vixie cron, including clock changes. cronsim is compared only in UTC.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from hypothesis import strategies as st
 
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron
-from tests.unit import cron_oracle
+from tests.support import cron_oracle
 
 UTC = timezone.utc
 
@@ -61,7 +60,7 @@ ZONES = [*sorted({change[0] for change in CHANGES}), "UTC", "Asia/Tokyo", "Asia/
 
 
 def field(low: int, high: int, names: tuple[str, ...] = ()) -> st.SearchStrategy[str]:
-    """A field of every accepted form, `*` and its steps more often than their share."""
+    """Generate a cron field in any accepted form, favouring `*` and its steps."""
     number = st.integers(low, high)
     span = st.tuples(number, number).filter(lambda ends: ends[0] != ends[1])
     rising = span.map(lambda ends: tuple(sorted(ends)))
@@ -96,8 +95,8 @@ WEEKDAYS = st.one_of(
     st.sampled_from(["7", "5-7", "0-7", "1-7/2", "L5", "L0,L3", "*/2", "L7,1#1"]),
     NTH,
 )
-FIVE = st.tuples(MINUTES, HOURS, DAYS, MONTHS, WEEKDAYS).map(" ".join)
-SIX = st.tuples(SECONDS, MINUTES, HOURS, DAYS, MONTHS, WEEKDAYS).map(" ".join)
+FIVE_FIELDS = st.tuples(MINUTES, HOURS, DAYS, MONTHS, WEEKDAYS).map(" ".join)
+SIX_FIELDS = st.tuples(SECONDS, MINUTES, HOURS, DAYS, MONTHS, WEEKDAYS).map(" ".join)
 # Due every day, so that a short window around a clock change has slots.
 DAILY_FIVE = st.tuples(MINUTES, HOURS).map(lambda given: " ".join((*given, "* * *")))
 DAILY_SIX = st.tuples(SECONDS, MINUTES, HOURS).map(lambda given: " ".join((*given, "* * *")))
@@ -106,24 +105,24 @@ INSTANTS = st.datetimes(datetime(1971, 1, 1), datetime(2300, 1, 1), timezones=st
 checks = settings(deadline=None, max_examples=100, suppress_health_check=[HealthCheck.too_slow])
 
 
-def made(expression: str, zone: str) -> Cron:
-    """The schedule; expressions that never come are none, nor are those that may be Quartz's."""
+def build_cron(expression: str, zone: str) -> Cron:
+    """Build the schedule, discarding examples that never match or that look like Quartz syntax."""
     try:
         return Cron(expression, zone)
     except ConfigurationError as error:
-        assume("never come" not in str(error) and "Quartz has this form" not in str(error))
+        assume("never matches" not in str(error) and "Quartz syntax" not in str(error))
         raise
 
 
 def near(change: tuple[str, int, int, int], offset_s: int) -> datetime:
-    """An instant so many seconds from noon, UTC, on the day of a change."""
+    """Return a time relative to noon UTC on the day of a clock change."""
     return datetime(*change[1:], 12, tzinfo=UTC) + timedelta(seconds=offset_s)
 
 
-def check_window(expression: str, zone: str, start: datetime, settled: datetime, end: datetime) -> None:
-    """Compares both walks over (start, end] with the simulation, which begins at `settled`."""
-    schedule = made(expression, zone)
-    expected = [slot for slot in cron_oracle.slots(expression, zone, settled, end) if slot > start]
+def check_window(expression: str, zone: str, start: datetime, oracle_start: datetime, end: datetime) -> None:
+    """Compare `next` and `latest` over (start, end] with the oracle, which starts earlier, at `oracle_start`."""
+    schedule = build_cron(expression, zone)
+    expected = [slot for slot in cron_oracle.slots(expression, zone, oracle_start, end) if slot > start]
     forward, at = [], start
     while (at := schedule.next(at)) <= end:
         forward.append(at)
@@ -137,10 +136,9 @@ def check_window(expression: str, zone: str, start: datetime, settled: datetime,
 
 
 @checks
-@given(st.one_of(FIVE, SIX), st.sampled_from(ZONES), INSTANTS)
-def test_next_is_later_and_latest_finds_it_again(expression: str, zone: str, instant: datetime) -> None:
-    """next is strictly after its question, latest at or before; each is the other's inverse."""
-    schedule = made(expression, zone)
+@given(st.one_of(FIVE_FIELDS, SIX_FIELDS), st.sampled_from(ZONES), INSTANTS)
+def test_next_and_latest_are_inverses(expression: str, zone: str, instant: datetime) -> None:
+    schedule = build_cron(expression, zone)
     slot = schedule.next(instant)
     assert slot > instant
     assert schedule.latest(slot) == slot
@@ -153,22 +151,18 @@ def test_next_is_later_and_latest_finds_it_again(expression: str, zone: str, ins
 
 
 @checks
-@given(st.one_of(DAILY_FIVE, FIVE), st.sampled_from(CHANGES), st.integers(-30 * 3600, 20 * 3600))
-def test_around_a_clock_change_the_slots_are_vixie_crons(
+@given(st.one_of(DAILY_FIVE, FIVE_FIELDS), st.sampled_from(CHANGES), st.integers(-30 * 3600, 20 * 3600))
+def test_slots_around_a_clock_change_match_the_oracle(
     expression: str, change: tuple[str, int, int, int], offset_s: int
 ) -> None:
-    """Asked from any second, also within the gap and both passes."""
     start = near(change, offset_s)
-    settled = near(change, -32 * 3600)
-    check_window(expression, change[0], start, settled, near(change, 30 * 3600))
+    oracle_start = near(change, -32 * 3600)
+    check_window(expression, change[0], start, oracle_start, near(change, 30 * 3600))
 
 
 @settings(checks, max_examples=12)
 @given(DAILY_SIX, st.sampled_from(CHANGES), st.integers(-2 * 3600, 3600))
-def test_with_seconds_the_slots_are_vixie_crons_too(
-    expression: str, change: tuple[str, int, int, int], offset_s: int
-) -> None:
-    """A cron that looked every second would do the same; six hours around the change itself."""
+def test_slots_with_seconds_match_the_oracle(expression: str, change: tuple[str, int, int, int], offset_s: int) -> None:
     zone = ZoneInfo(change[0])
     hours = [near(change, hour * 3600) for hour in range(-30, 31)]
     middle = next(b for a, b in itertools.pairwise(hours) if offset(a, zone) != offset(b, zone))
@@ -182,9 +176,8 @@ def offset(at: datetime, zone: ZoneInfo) -> timedelta | None:
 
 
 @checks
-@given(FIVE, st.sampled_from(ZONES), INSTANTS)
-def test_anywhere_else_the_slots_are_vixie_crons(expression: str, zone: str, instant: datetime) -> None:
-    """Two days at any time, in any zone."""
+@given(FIVE_FIELDS, st.sampled_from(ZONES), INSTANTS)
+def test_slots_at_random_times_match_the_oracle(expression: str, zone: str, instant: datetime) -> None:
     start = instant.replace(second=0, microsecond=0)
     before = [start - timedelta(hours=hours) for hours in range(0, 54, 3)]
     assume(len({offset(at, ZoneInfo(zone)) for at in before}) == 1)  # the simulation can't start in a second pass
@@ -200,7 +193,7 @@ CRONSIM_WEEKDAYS = st.one_of(
 
 
 def wraps(text: str) -> bool:
-    """Whether a field has a range that goes round, which cronsim doesn't read."""
+    """Return whether a field has a range that wraps around, which cronsim does not support."""
     ends = [item.partition("/")[0].split("-") for item in text.split(",") if "-" in item]
     return any(int(first) > int(last) for first, last in ends)
 
@@ -210,13 +203,10 @@ def wraps(text: str) -> bool:
     MINUTES.filter(lambda text: not wraps(text)), CRONSIM_DAYS, st.sampled_from(["*", "2", "*/3", "4-9"]),
     CRONSIM_WEEKDAYS, INSTANTS,
 )  # fmt: skip
-def test_without_clock_changes_cronsim_finds_the_same_slots(
-    minute: str, day: str, month: str, weekday: str, instant: datetime
-) -> None:
-    """Far dates too: cronsim walks on to the next match however long it takes; both ways."""
+def test_slots_in_utc_match_cronsim(minute: str, day: str, month: str, weekday: str, instant: datetime) -> None:
     instant = instant.replace(second=0, microsecond=0)  # its versions differ in what they make of parts of a minute
     expression = f"{minute} 5,17 {day} {month} {weekday}"
-    schedule = made(expression, "UTC")
+    schedule = build_cron(expression, "UTC")
     theirs = f"{minute} 5,17 {day} {month} {weekday.replace('L5', '5L')}"
     ahead = CronSim(theirs, instant.replace(tzinfo=None))
     back = CronSim(theirs, instant.replace(tzinfo=None), reverse=True)

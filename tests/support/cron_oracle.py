@@ -1,15 +1,11 @@
-"""A second opinion on cron: Vixie cron's main loop, lived through minute by minute.
+"""An independent cron implementation for tests, which simulates Vixie cron's main loop minute by minute.
 
-Shares nothing with leaselib: it reads expressions by itself and takes local time from zoneinfo alone. Slow, and
-simple enough to be checked by reading.
+The loop tracks `running`, the current local time, and `virtual`, the local time up to which jobs have been processed.
+When the clock jumps forward, fixed-time jobs in the gap run at once. While the clock is behind `virtual` after a jump
+back, only jobs with `*` in the minute or hour field run.
 
-The loop knows two clocks: `running`, what the local clock shows now, and `virtual`, up to where jobs have been
-looked at. Normally they move together. After the clock was put forward the jobs at fixed times that fell into the
-gap are run; while it lags behind `virtual` after it was put back, only those with a `*` in minute or hour are.
-
-Two deliberate differences from the C source, both of SPEC.md: a jump of exactly three hours still counts as
-summer time (cron counts the minute of its own sleep too, and so stops one minute short of that), and a clock put
-back by more than that does not make fixed times run again.
+It deliberately differs from Vixie cron in two ways: a jump of exactly three hours still counts as daylight saving
+time, and a larger jump back does not repeat fixed-time jobs.
 """
 
 from __future__ import annotations
@@ -27,7 +23,7 @@ NAMES |= {name: str(number) for number, name in enumerate(WEEKDAYS)}
 
 
 def numbers(field: str, low: int, high: int) -> set[int]:
-    """The numbers that a field without L and # stands for; a range that wraps goes on from `low`."""
+    """Expand a field that has no L or #."""
     found: set[int] = set()
     for item in field.split(","):
         span, _, step = item.partition("/")
@@ -47,7 +43,7 @@ def numbers(field: str, low: int, high: int) -> set[int]:
 
 @dataclass
 class Rule:
-    """What an expression matches, and how cron treats it."""
+    """A parsed expression. `wild` is true if the minute or hour field starts with `*`."""
 
     seconds: set[int]
     minutes: set[int]
@@ -83,7 +79,7 @@ class Rule:
         today = wall.isoweekday() % 7
         last = monthrange(wall.year, wall.month)[1]
         if "#" not in self.weekday and "l" not in self.weekday:
-            # 0-7, 5-7: cron counts up to 7 and then makes Sunday of it.
+            # 0-7, 5-7: cron counts up to 7 and then treats 7 as Sunday.
             return today in {n % 7 for n in self._up_to_seven()}
         for item in self.weekday.split(","):
             if item.startswith("l"):
@@ -118,9 +114,9 @@ class Rule:
 
 
 def slots(expression: str, zone: str, start: datetime, end: datetime) -> list[datetime]:
-    """The instants in (start, end] at which cron runs a job, in UTC.
+    """Return the UTC times in (start, end] at which cron runs a job.
 
-    `start` must not lie in the second pass of a repeated hour: cron, started there, knows of no first one.
+    `start` must not be in the second pass of a repeated hour, because the loop would not know about the first.
     """
     rule, tz = Rule(expression), ZoneInfo(zone)
     step, limit = rule.step, timedelta(hours=3) + rule.step

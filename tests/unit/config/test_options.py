@@ -1,4 +1,4 @@
-"""Options: defaults, what durations may be, and each refusal with the words that its message must hold."""
+"""Defaults and validation of job options."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from datetime import timedelta
 from decimal import Decimal
 from typing import Any
 
-import numpy as np
 import pytest
 
 from leaselib._config.options import JobOptionsDict, default_workers, job_options
@@ -15,7 +14,7 @@ from leaselib._util.validation import MAX_DURATION_MS, check_choice, check_int, 
 from leaselib.errors import ConfigurationError, LeaselibError
 
 
-def test_the_defaults_are_those_of_the_table():
+def test_defaults():
     options = job_options({})
     assert (options.lease_ms, options.heartbeat_ms, options.max_attempts) == (30_000, 5_000, 3)
     assert (options.overlap, options.on_store_loss) == ("skip", "abort")
@@ -24,12 +23,12 @@ def test_the_defaults_are_those_of_the_table():
 
 
 @pytest.mark.parametrize(("lease", "heartbeat_ms"), [(30, 5_000), (600, 5_000), (12, 2_000), (0.6, 100), (0.01, 1)])
-def test_the_default_heartbeat_is_five_seconds_or_a_sixth_of_a_smaller_lease(lease: float, heartbeat_ms: int):
+def test_default_heartbeat_depends_on_the_lease(lease: float, heartbeat_ms: int):
     assert job_options({"lease": lease}).heartbeat_ms == heartbeat_ms
 
 
 @pytest.mark.parametrize(
-    ("jitter", "gap_ms", "most_ms"),
+    ("jitter", "gap_ms", "expected_ms"),
     [
         (None, 60_000, 1_000),
         (None, 5_000, 500),
@@ -39,15 +38,12 @@ def test_the_default_heartbeat_is_five_seconds_or_a_sixth_of_a_smaller_lease(lea
         (8, 5_000, 5_000),
     ],
 )
-def test_jitter_is_a_second_or_a_tenth_of_the_gap_unless_set_and_never_over_the_gap(
-    jitter: float | None, gap_ms: int, most_ms: int
-):
+def test_jitter_is_limited_by_the_gap_between_slots(jitter: float | None, gap_ms: int, expected_ms: int):
     options = job_options({} if jitter is None else {"jitter": jitter})
-    assert options.jitter(gap_ms) == most_ms
+    assert options.jitter(gap_ms) == expected_ms
 
 
-def test_no_jitter_makes_a_claim_too_late():
-    """With a max_late below it most slots were skipped."""
+def test_jitter_is_limited_by_max_late():
     assert job_options({"jitter": 1, "max_late": 0.2}).jitter(60_000) == 100
     assert job_options({"max_late": 0.2}).jitter(60_000) == 100
 
@@ -69,7 +65,7 @@ def test_margin_and_timeouts_follow_from_lease_and_heartbeat(
     assert (options.margin_ms, options.call_timeout_ms, options.beat_timeout_ms) == (margin_ms, call_ms, beat_ms)
 
 
-def test_runs_are_kept_for_the_latest_claim_that_may_come():
+def test_runs_are_kept_for_the_latest_possible_claim():
     assert job_options({"max_late": 10, "catch_up": 20}).keep_ms == 20_000
     assert job_options({"max_late": 30, "catch_up": 20}).keep_ms == 30_000
 
@@ -85,13 +81,13 @@ def test_runs_are_kept_for_the_latest_claim_that_may_come():
         (timedelta(minutes=1, microseconds=500), 60_000),
     ],
 )
-def test_a_duration_is_seconds_or_a_timedelta(value: Any, ms: int):
+def test_duration_accepts_seconds_and_timedelta(value: Any, ms: int):
     assert duration_ms("lease", value, min_ms=0) == ms
 
 
 @pytest.mark.parametrize("value", [True, "30", None, b"1", 3j, [30], object()])
-def test_what_is_no_duration_is_refused_with_an_example(value: object):
-    with pytest.raises(ConfigurationError, match=r"catch_up must be a number of seconds or a timedelta, such as "):
+def test_non_duration_is_rejected_with_an_example(value: object):
+    with pytest.raises(ConfigurationError, match=r"catch_up must be a number of seconds or a timedelta.*Example: "):
         duration_ms("catch_up", value, min_ms=0)
 
 
@@ -99,17 +95,17 @@ def test_what_is_no_duration_is_refused_with_an_example(value: object):
     "value",
     [-1, -0.001, float("nan"), float("inf"), float("-inf"), 10**400, -(10**400), 1e300, timedelta(-1), timedelta.max],
 )
-def test_what_no_clock_can_wait_for_is_refused_with_the_range(value: Any):
-    with pytest.raises(ConfigurationError, match=r"max_late must be a number .*from 0 to 3\.15\S+ seconds; this is "):
+def test_out_of_range_duration_is_rejected_with_the_range(value: Any):
+    with pytest.raises(ConfigurationError, match=r"max_late must be a number .*from 0 seconds to 100 years, got "):
         duration_ms("max_late", value, min_ms=0)
 
 
 def generator():
-    """What is written for `around`, but for its decorator."""
+    """A context manager function that lacks its decorator."""
     yield
 
 
-def test_a_hundred_years_are_the_longest():
+def test_maximum_duration_is_100_years():
     assert duration_ms("lease", MAX_DURATION_MS / 1000, min_ms=0) == MAX_DURATION_MS
     with pytest.raises(ConfigurationError):
         duration_ms("lease", MAX_DURATION_MS / 1000 + 1, min_ms=0)
@@ -118,38 +114,38 @@ def test_a_hundred_years_are_the_longest():
 @pytest.mark.parametrize(
     ("given", "words"),
     [
-        ({"lease": 0}, ["lease must be a number of seconds", "from 0.01 to", "this is 0"]),
-        ({"lease": 0.009}, ["lease must be a number of seconds", "from 0.01 to", "0.009"]),
-        ({"heartbeat": 0}, ["heartbeat must be a number of seconds", "from 0.001 to", "this is 0"]),
+        ({"lease": 0}, ["lease must be a number of seconds", "from 0.01 seconds", "got 0"]),
+        ({"lease": 0.009}, ["lease must be a number of seconds", "from 0.01 seconds", "0.009"]),
+        ({"heartbeat": 0}, ["heartbeat must be a number of seconds", "from 0.001 seconds", "got 0"]),
         ({"heartbeat": 15}, ["under half of lease", "heartbeat is 15 s and lease 30 s", "heartbeat=5", "leave it out"]),
         ({"lease": 8, "heartbeat": 5}, ["heartbeat is 5 s and lease 8 s", "heartbeat=1.333"]),
-        ({"max_attempts": 0}, ["max_attempts must be a whole number of at least 1", "this is 0"]),
+        ({"max_attempts": 0}, ["max_attempts must be a whole number of at least 1", "got 0"]),
         ({"max_attempts": 2.0}, ["max_attempts must be a whole number", "2.0"]),
         ({"max_attempts": True}, ["max_attempts must be a whole number", "True"]),
         ({"history_size": -1}, ["history_size must be a whole number of at least 0", "-1"]),
         ({"overlap": "queue"}, ["overlap must be 'skip' or 'allow'", "'queue'"]),
         ({"overlap": None}, ["overlap must be 'skip' or 'allow'", "None"]),
         ({"on_store_loss": "stop"}, ["on_store_loss must be 'abort' or 'continue'", "'stop'"]),
-        ({"jitter": -1}, ["jitter must be", "from 0 to", "-1"]),
+        ({"jitter": -1}, ["jitter must be", "from 0 seconds", "-1"]),
         ({"catch_up": "5m"}, ["catch_up must be a number of seconds or a timedelta", "'5m'"]),
-        ({"max_late": -5}, ["max_late must be", "from 0 to", "-5"]),
-        ({"max_runtime": 0}, ["max_runtime must be a number of seconds", "from 0.001 to", "this is 0"]),
+        ({"max_late": -5}, ["max_late must be", "from 0 seconds", "-5"]),
+        ({"max_runtime": 0}, ["max_runtime must be a number of seconds", "from 0.001 seconds", "got 0"]),
         ({"around": generator}, ["@contextlib.contextmanager"]),
         ({"around": [dict, generator]}, ["@contextlib.contextmanager"]),
         ({"around": "app"}, ["around must be a callable that returns a context manager", "without", "'app'"]),
-        ({"retries": 3}, ["unknown option 'retries'", "max_attempts", "heartbeat"]),
-        ({"leese": 3}, ["unknown option 'leese'", "do you mean 'lease'?"]),
-        ({"x" * 10**6: 3}, ["unknown option 'xxx"]),
+        ({"retries": 3}, ["Unknown option 'retries'", "max_attempts", "heartbeat"]),
+        ({"leese": 3}, ["Unknown option 'leese'", "Did you mean 'lease'?"]),
+        ({"x" * 10**6: 3}, ["Unknown option 'xxx"]),
     ],
 )
-def test_an_option_that_cant_work_is_refused_with_what_to_write_instead(given: dict[str, Any], words: list[str]):
+def test_invalid_option_is_rejected_with_advice(given: dict[str, Any], words: list[str]):
     with pytest.raises(ConfigurationError) as caught:
         job_options(given)
     assert [word for word in words if word not in str(caught.value)] == [], str(caught.value)
     assert len(str(caught.value)) < 400
 
 
-def test_an_unknown_option_is_told_every_known_one():
+def test_unknown_option_error_lists_all_options():
     with pytest.raises(ConfigurationError) as caught:
         job_options({"nope": 1})
     assert [name for name in JobOptionsDict.__annotations__ if name not in str(caught.value)] == []
@@ -168,11 +164,11 @@ def test_an_unknown_option_is_told_every_known_one():
         {"catch_up": 0},
     ],
 )
-def test_what_is_just_allowed_is_allowed(given: dict[str, Any]):
-    job_options(given)
+def test_boundary_values_are_accepted(given: dict[str, Any]):
+    assert job_options(given).lease_ms == 30_000
 
 
-def test_a_value_of_any_size_makes_a_short_message():
+def test_error_for_huge_value_is_short():
     for make in (
         lambda v: duration_ms("lease", v, min_ms=0),
         lambda v: check_int("n", v, minimum=0),
@@ -183,21 +179,21 @@ def test_a_value_of_any_size_makes_a_short_message():
         assert len(str(caught.value)) < 400
 
 
-def test_a_whole_number_of_another_library_becomes_an_int():
-    """Stores write it as JSON."""
+@pytest.mark.long
+def test_numpy_integer_becomes_an_int():
+    """Stores serialize the value as JSON."""
+    np = pytest.importorskip("numpy")
     assert type(job_options({"max_attempts": np.int64(5)}).max_attempts) is int
     for value in (np.float64(5), np.bool_(True), np.timedelta64(5, "s")):
         with pytest.raises(ConfigurationError, match="must be a whole number"):
             check_int("max_attempts", value, minimum=1)
 
 
-def test_a_configuration_error_is_a_value_error_too():
+def test_configuration_error_is_a_value_error():
     assert issubclass(ConfigurationError, (LeaselibError, ValueError))
 
 
 @pytest.mark.parametrize(("cpus", "workers"), [(None, 5), (1, 5), (8, 12), (64, 32)])
-def test_workers_are_four_more_than_cpus_and_32_at_most(
-    cpus: int | None, workers: int, monkeypatch: pytest.MonkeyPatch
-):
+def test_default_workers_depend_on_cpu_count(cpus: int | None, workers: int, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(os, "cpu_count", lambda: cpus)
     assert default_workers() == workers

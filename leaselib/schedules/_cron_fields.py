@@ -1,0 +1,122 @@
+"""The values that a cron expression matches, and the search for matching local times.
+
+croniter does the search. It receives only explicit value lists and local times without a zone, so leaselib's grammar
+and daylight saving policy do not depend on croniter's. Local times are seconds since 1970-01-01 00:00 local time.
+"""
+
+from __future__ import annotations
+
+import copy
+from calendar import timegm
+from collections.abc import Iterable
+from dataclasses import dataclass
+from enum import IntEnum
+from functools import lru_cache
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from croniter import croniter
+
+ALL_HOURS = tuple(range(24))
+ALL_DAYS = tuple(range(1, 32))
+ALL_MONTHS = tuple(range(1, 13))
+ALL_WEEKDAYS = tuple(range(7))
+LAST_OCCURRENCE = 6
+
+# The calendar, including weekdays, repeats every 400 years. Searches are shifted into one such cycle, which keeps
+# croniter's timestamps within the range that every platform supports.
+CALENDAR_CYCLE_YEARS = 400
+_CYCLE_S = 146_097 * 86_400
+_CYCLE_START_S = timegm((2025, 1, 1, 0, 0, 0))
+# The rarest date, 29 February on a given weekday, recurs within 40 years.
+_MAX_YEARS_BETWEEN_MATCHES = 45
+
+
+class Direction(IntEnum):
+    """The direction of a search. The value is one step in that direction."""
+
+    FORWARD = 1
+    BACKWARD = -1
+
+
+class NthWeekday(NamedTuple):
+    """A day such as "the second Friday of the month". `occurrence` is 1 to 5, or LAST_OCCURRENCE."""
+
+    occurrence: int
+    weekday: int
+
+
+@dataclass(frozen=True, slots=True)
+class CronFields:
+    """The sorted values of each cron field.
+
+    Attributes:
+        days: Days of the month.
+        last_day: Whether the last day of the month also matches.
+        weekdays: Days of the week, with Sunday as 0. Empty if `nth_weekdays` is used.
+        either_day: Whether a date may match just one of the two day fields, rather than both.
+        fixed_time: Whether the daylight saving rules for fixed times apply. See `Cron`.
+    """
+
+    seconds: tuple[int, ...]
+    minutes: tuple[int, ...]
+    hours: tuple[int, ...]
+    days: tuple[int, ...]
+    last_day: bool
+    months: tuple[int, ...]
+    weekdays: tuple[int, ...]
+    nth_weekdays: tuple[NthWeekday, ...]
+    either_day: bool
+    fixed_time: bool
+
+    @property
+    def matches_every_hour(self) -> bool:
+        """Whether only the minute and second fields are restricted."""
+        return (self.hours, self.days, self.months, self.weekdays) == (ALL_HOURS, ALL_DAYS, ALL_MONTHS, ALL_WEEKDAYS)
+
+
+@lru_cache(maxsize=4_096)  # Jobs with equal schedules ask for the same times.
+def find_match(fields: CronFields, local_s: int, direction: Direction) -> int | None:
+    """Return the nearest matching local time, starting at and including `local_s`. Return None if nothing matches."""
+    from croniter import CroniterBadDateError
+
+    shift_s = (local_s - _CYCLE_START_S) // _CYCLE_S * _CYCLE_S
+    start_s = float(local_s - shift_s - direction)  # croniter excludes its start time.
+    matches = []
+    for template in _croniters(fields):
+        iterator = copy.copy(template)  # A croniter has state, and threads share the template.
+        search = iterator.get_next if direction is Direction.FORWARD else iterator.get_prev
+        try:
+            matches.append(round(search(float, start_s)) + shift_s)
+        except CroniterBadDateError:  # The date does not exist, like 30 February.
+            continue
+    return min(matches, key=lambda match_s: abs(match_s - local_s), default=None)
+
+
+@lru_cache(maxsize=4_096)
+def _croniters(fields: CronFields) -> list[croniter]:
+    """Return croniters that together match the fields. "Either day field" needs one for each of the two."""
+    from croniter import croniter  # Imported here so that programs without cron jobs start faster.
+
+    days = _value_list([*fields.days, "L"] if fields.last_day else fields.days)
+    weekdays = _value_list(fields.weekdays or map(_format_nth_weekday, fields.nth_weekdays))
+    day_fields = [(days, "*"), ("*", weekdays)] if fields.either_day else [(days, weekdays)]
+    time_of_day = " ".join(map(_value_list, (fields.seconds, fields.minutes, fields.hours)))
+    return [
+        croniter(
+            f"{time_of_day} {day} {_value_list(fields.months)} {weekday}",
+            start_time=_CYCLE_START_S,
+            day_or=False,
+            second_at_beginning=True,
+            max_years_between_matches=_MAX_YEARS_BETWEEN_MATCHES,
+        )
+        for day, weekday in day_fields
+    ]
+
+
+def _value_list(values: Iterable[object]) -> str:
+    return ",".join(map(str, values))
+
+
+def _format_nth_weekday(day: NthWeekday) -> str:
+    return f"L{day.weekday}" if day.occurrence == LAST_OCCURRENCE else f"{day.weekday}#{day.occurrence}"
