@@ -72,7 +72,7 @@ def pytest_collection_modifyitems(config, items):
     if os.environ.get("LEASELIB_TEST_RETRY_TIMING"):
         for item in items:
             if item.get_closest_marker("timing"):
-                item.add_marker(pytest.mark.flaky(reruns=2))  # Needs pytest-rerunfailures.
+                item.add_marker(pytest.mark.flaky(reruns=2))
 
     selected_by_id = any("::" in argument for argument in config.args)
     if not (config.getoption("--long") or selected_by_id):
