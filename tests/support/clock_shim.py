@@ -1,8 +1,7 @@
-"""A time of day that tests can set, for a server of their own: a library that the server loads before any other.
+"""Control the wall clock of a child process, such as a database server, through a preloaded C library.
 
-`SteppedClock.environment` makes a child process read its time of day through the library, which adds as many
-milliseconds as the clock's file says; the file may change while the server runs. Clocks that count durations are left
-alone. The library is C, built with the machine's compiler when it is first needed. Used by the test's thread.
+The library reads an offset and an optional fixed time from a memory-mapped file, which a test can change while the
+process runs. Monotonic clocks are not affected. The library is compiled on first use.
 """
 
 from __future__ import annotations
@@ -19,8 +18,11 @@ from collections.abc import Callable
 from datetime import datetime
 from pathlib import Path
 
+import pytest
+
 from leaselib._util.clock import from_ms
 from tests.support import store_registry
+from tests.support.programs import require_program
 
 SOURCE = r"""
 #define _GNU_SOURCE
@@ -34,16 +36,16 @@ SOURCE = r"""
 #include <time.h>
 #include <unistd.h>
 
-/* Milliseconds to add to the time of day, in a file that the test changes; NULL: none. */
-static const volatile int64_t *step_ms;
+/* The contents of the clock's file, or NULL. A frozen_ms of 0 means that the clock runs. */
+static const volatile struct { int64_t step_ms, frozen_ms; } *settings;
 
 __attribute__((constructor)) static void map_the_file(void) {
     const char *path = getenv("LEASELIB_TEST_CLOCK");
     if (path == NULL) return;
     int file = open(path, O_RDONLY | O_CLOEXEC);
     if (file < 0) return;
-    void *page = mmap(NULL, sizeof(int64_t), PROT_READ, MAP_SHARED, file, 0);
-    if (page != MAP_FAILED) step_ms = page;
+    void *page = mmap(NULL, sizeof(*settings), PROT_READ, MAP_SHARED, file, 0);
+    if (page != MAP_FAILED) settings = page;
     close(file);
 }
 
@@ -53,8 +55,14 @@ static int is_time_of_day(clockid_t id) {
 
 int clock_gettime(clockid_t id, struct timespec *out) {
     long failed = syscall(SYS_clock_gettime, id, out);
-    if (failed == 0 && step_ms != NULL && is_time_of_day(id)) {
-        int64_t step = *step_ms;
+    if (failed == 0 && settings != NULL && is_time_of_day(id)) {
+        int64_t frozen = settings->frozen_ms;
+        if (frozen != 0) {
+            out->tv_sec = frozen / 1000;
+            out->tv_nsec = (frozen % 1000) * 1000000;
+            return 0;
+        }
+        int64_t step = settings->step_ms;
         int64_t nanoseconds = out->tv_nsec + (step % 1000) * 1000000;
         out->tv_sec += step / 1000;
         if (nanoseconds < 0) { nanoseconds += 1000000000; out->tv_sec -= 1; }
@@ -79,76 +87,69 @@ time_t time(time_t *out) {
     return now.tv_sec;
 }
 """
-WHAT_TO_INSTALL = (
-    "moving a server's clock needs Linux and a C compiler: install one (Debian: apt-get install gcc libc6-dev), or "
-    "name it in the variable CC"
-)
 
 
-def compiler() -> str | None:
-    """The C compiler, or None."""
-    given = os.environ.get("CC")
-    return given or next((found for name in ("cc", "gcc", "clang") if (found := shutil.which(name))), None)
+
 
 
 @functools.cache
 def library() -> Path:
-    """The built library; made once, in a folder that goes when the session ends.
-
-    Raises:
-        AssertionError: it can't be built; says what to install.
-    """
-    cc = compiler()
-    assert sys.platform == "linux", WHAT_TO_INSTALL
-    assert cc is not None, WHAT_TO_INSTALL
+    """Build the library once per session and return its path. Skip the test if this machine cannot build it."""
+    if sys.platform != "linux":
+        pytest.skip("Controlling a server's clock requires Linux.")
+    cc = os.environ.get("CC") or require_program("cc")
     folder = Path(tempfile.mkdtemp(prefix="leaselib-clock-"))
     folder.chmod(0o755)  # servers may run as another user
     store_registry.at_session_end.callback(shutil.rmtree, folder, ignore_errors=True)
-    source, built = folder / "clock.c", folder / "clock.so"
+    source = folder / "clock.c"
+    built = folder / "clock.so"
     source.write_text(SOURCE)
     done = subprocess.run(
         [cc, "-shared", "-fPIC", "-O1", "-o", built, source], capture_output=True, text=True, check=False
     )
-    assert done.returncode == 0, f"{WHAT_TO_INSTALL}. {cc} said: {done.stderr[-1500:]}"
+    assert done.returncode == 0, f"{cc} could not build the clock library: {done.stderr[-1500:]}"
     return built
 
 
 class SteppedClock:
-    """A server's time of day (fix_stores.StoreClock). Time also passes by itself.
+    """The wall clock of a child process. It keeps running unless it is frozen.
 
     Args:
-        folder: where its file is kept; of the user that the server runs as, or readable by it.
-        settle: called after each step; returns once the server shows the new time, if it keeps a copy of the old one.
+        folder: Directory for the clock's file. The child process must be able to read it.
+        settle: Called after each step. It must wait until a server that caches the time shows the new time.
 
     Attributes:
-        step_ms: how far it is ahead of this machine's.
-        furthest_ms: how far it was at most.
+        step_ms: Current offset from this machine's clock.
+        furthest_ms: Largest offset so far.
     """
 
     def __init__(self, folder: Path, settle: Callable[[], None] = lambda: None) -> None:
         self.settle = settle
-        self._file = folder / "clock"
-        self.step_ms = self.furthest_ms = 0
-        self._file.write_bytes(struct.pack("=q", 0))
-        self._file.chmod(0o644)
+        self.path = folder / "clock"
+        self.step_ms = 0
+        self.furthest_ms = 0
+        self.path.write_bytes(struct.pack("=qq", 0, 0))
+        self.path.chmod(0o644)
 
     @property
     def environment(self) -> dict[str, str]:
-        """What a server's environment needs, so that it reads this clock."""
-        return {"LD_PRELOAD": str(library()), "LEASELIB_TEST_CLOCK": str(self._file)}
+        """The environment variables that make a process use this clock."""
+        return {"LD_PRELOAD": str(library()), "LEASELIB_TEST_CLOCK": str(self.path)}
 
     def advance(self, seconds: float) -> None:
-        """See StoreClock. To a server's time of day it is the same as a step."""
+        """Move the clock forward."""
         self.step(seconds)
 
     def step(self, seconds: float) -> None:
-        """See StoreClock."""
+        """Move the clock forward, or backward if `seconds` is negative."""
         self.step_ms += round(seconds * 1000)
         self.furthest_ms = max(self.furthest_ms, self.step_ms)
-        with self._file.open("r+b") as file:
+        with self.path.open("r+b") as file:
             file.write(struct.pack("=q", self.step_ms))
         self.settle()
 
     def now(self) -> datetime:
-        """See StoreClock."""
+        """Return the time that the clock shows when it is not frozen."""
         return from_ms(time.time_ns() // 1_000_000 + self.step_ms)
+
+

@@ -1,0 +1,198 @@
+"""Run one stress scenario on virtual time and print what happened as JSON.
+
+Usage: python -m tests.stress.program WORKLOAD SEED [STORE_URL [SERVER_CLOCK_FILE]]
+
+The program also works with the previous release on PYTHONPATH. It imports leaselib only after virtual threads have been
+installed.
+"""
+
+import json
+import sys
+import time
+from itertools import pairwise
+from pathlib import Path
+
+from tests.stress import virtual_threads
+from tests.stress.scenarios import HEARTBEAT_S, LEASE_S, make_scenario
+from tests.stress.virtual_threads import KERNEL
+from tests.support.frozen_clock import freeze_clock
+
+REAL_TIMEOUT_S = 120
+"""Store I/O takes no virtual time, so a slow machine must not make it time out."""
+HISTORY_SIZE = 10_000
+
+
+def now_ms():
+    return time.time_ns() // 1_000_000
+
+
+def to_ms(instant):
+    return None if instant is None else round(instant.timestamp() * 1_000)
+
+
+class FaultyConnection:
+    """A store connection that applies the current faults and keeps the server's clock on virtual time."""
+
+    def __init__(self, instance, connection):
+        self._instance = instance
+        self._execute = getattr(connection, "execute", None) or connection.trip
+        self.close = connection.close
+
+    def execute(self, requests, timeout):
+        from leaselib import StoreError
+
+        KERNEL.maybe_delay()
+        failures = [self._fails(request) for request in requests]
+        delivered = [request for request, fails in zip(requests, failures, strict=True) if not fails]
+        with KERNEL.without_delays():
+            self._instance.cluster.set_server_clock()
+            responses = iter(self._execute(delivered, REAL_TIMEOUT_S) if delivered else ())
+        KERNEL.maybe_delay()
+        return [StoreError("injected failure", transient=True) if fails else next(responses) for fails in failures]
+
+    trip = execute  # The name in the previous release.
+
+    def _fails(self, request):
+        if self._instance.crashed:
+            return True
+        return self._instance.cluster.heartbeats_fail and type(request).__name__ == "Heartbeat"
+
+
+class Instance:
+    """A scheduler that records its handler starts and events."""
+
+    def __init__(self, cluster):
+        from leaselib import Every, Scheduler
+        from leaselib.events import EVENT_NAMES
+
+        self.cluster = cluster
+        self.crashed = False
+        self._stopping = False
+        self._scheduler = Scheduler(
+            self._open_store(),
+            max_workers=cluster.scenario.workers,
+            lease=LEASE_S,
+            heartbeat=HEARTBEAT_S,
+            history_size=HISTORY_SIZE,
+        )
+        for job in cluster.scenario.jobs:
+            self._scheduler.add(
+                self._handle, Every(job.interval_s), name=job.name, jitter=job.jitter_s, max_attempts=job.max_attempts
+            )
+        for name in EVENT_NAMES:
+            self._scheduler.on(name, self._on_event)
+        self._scheduler.start()
+
+    def _open_store(self):
+        store = self.cluster.open_store()
+        hook = "_open_connection" if hasattr(store, "_open_connection") else "_open_line"
+        connect = getattr(self.cluster.store, hook)
+        setattr(store, hook, lambda: FaultyConnection(self, connect()))
+        return store
+
+    def _handle(self, ctx):
+        self._record("handler", ctx)
+        if not self._stopping:
+            self.cluster.latest_runner = self
+        job = next(job for job in self.cluster.scenario.jobs if job.name == ctx.job)
+        duration_s = KERNEL.random.choice(job.durations_s)
+        if duration_s:
+            ctx.sleep(duration_s)
+
+    def _on_event(self, event):
+        self._record(event.name, event, count=event.count, released_by_stop=event.handed_over and self._stopping)
+
+    def _record(self, name, source, **details):
+        if not self.crashed:
+            run = {"job": source.job, "slot_ms": to_ms(source.slot), "reason": source.reason}
+            self.cluster.events.append({"name": name, "at_ms": now_ms(), **run, **details})
+
+    def stop(self):
+        self._stopping = True
+        assert self._scheduler.health().internal_errors == 0, "the scheduler logged an internal error"
+        if not self._scheduler.stop():
+            self.cluster.leftovers.append("an attempt")
+
+    def crash(self):
+        """Disconnect the instance permanently. To the rest of the cluster this is the same as a killed process."""
+        self.crashed = True
+        self.stop()
+
+
+class Cluster:
+    """The instances of one scenario and their shared store."""
+
+    def __init__(self, scenario, url=None, clock_file=None):
+        self.scenario = scenario
+        self.events = []
+        self.leftovers = []
+        self.heartbeats_fail = False
+        self.latest_runner = None
+        self._url = url
+        self._clock_file = clock_file
+        self.set_server_clock()
+        self.store = self.open_store()
+        self.store.ping(timeout=REAL_TIMEOUT_S)
+        self._instances = [Instance(self) for _ in range(scenario.instances)]
+
+    def open_store(self):
+        from leaselib import MemoryStore, open_store
+
+        return MemoryStore() if self._url is None else open_store(self._url)
+
+    def set_server_clock(self):
+        if self._clock_file is not None:
+            freeze_clock(Path(self._clock_file), now_ms())
+
+    def run(self):
+        for fault in self.scenario.faults:
+            KERNEL.sleep(fault.at_s - KERNEL.now_s)
+            self._inject(fault)
+        KERNEL.sleep(self.scenario.duration_s - KERNEL.now_s)
+        with KERNEL.without_delays():
+            dead_runs = list(self._dead_runs())
+        for instance in self._instances:
+            instance.stop()
+        KERNEL.sleep(LEASE_S)
+        self.leftovers += [task.thread.name for task in KERNEL.tasks if task is not KERNEL.current]
+        return {"events": self.events, "dead_runs": dead_runs, "leftovers": self.leftovers}
+
+    def _inject(self, fault):
+        if fault.kind == "fail-heartbeats":
+            self.heartbeats_fail = True
+            KERNEL.sleep(fault.duration_s)
+            self.heartbeats_fail = False
+            return
+        victim = self.latest_runner if self.latest_runner in self._instances else self._instances[0]
+        self._instances.remove(victim)
+        if fault.kind == "crash":
+            victim.crash()
+        else:
+            victim.stop()
+        KERNEL.sleep(fault.duration_s)
+        self._instances.append(Instance(self))
+
+    def _dead_runs(self):
+        for job in self.scenario.jobs:
+            for run in self.store.runs(job.name, HISTORY_SIZE, timeout=REAL_TIMEOUT_S):
+                key = {"job": run.job, "slot_ms": to_ms(run.slot)}
+                for expired_ms, resolved_ms in _periods_without_lease(run):
+                    yield {**key, "expired_ms": expired_ms, "resolved_ms": resolved_ms}
+
+
+def _periods_without_lease(run):
+    for earlier, later in pairwise(run.attempts):
+        yield to_ms(earlier.ended_at), to_ms(later.started_at)
+    end_ms = to_ms(run.ended_at) or now_ms()
+    if to_ms(run.lease_end) < end_ms:
+        yield to_ms(run.lease_end), end_ms
+
+
+def main(workload, seed, *store_arguments):
+    virtual_threads.install(seed)
+    cluster = Cluster(make_scenario(workload, seed), *store_arguments)
+    print(json.dumps(cluster.run()))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,59 @@
+"""Check the three guarantees that users rely on, using only what can be observed from outside a scheduler.
+
+The cluster simulation and the stress tests share these checks. Callers decide when the cluster was healthy enough for a
+time bound to apply.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Container, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+
+from tests.support.history.base import Violation
+
+RunKey = tuple[str, int]
+"""A job name and a slot in milliseconds."""
+
+
+@dataclass(frozen=True)
+class DeadRun:
+    """A run whose lease expired or was released.
+
+    Attributes:
+        resolved_ms: When the run was taken over or closed, or the end of the history if that never happened.
+    """
+
+    job: str
+    slot_ms: int
+    expired_ms: int
+    resolved_ms: int
+
+
+def check_slots(due: Iterable[RunKey], explained: Container[RunKey]) -> Iterator[Violation]:
+    """Check that every due slot started a handler or has a reported reason why it did not."""
+    for job, slot_ms in due:
+        if (job, slot_ms) not in explained:
+            yield Violation("L1", f"slot {slot_ms} of {job} did not run, and no reason was reported")
+
+
+def check_takeover(run: DeadRun, allowed_ms: int) -> Iterator[Violation]:
+    """Check that a dead run was taken over or closed within `allowed_ms` of the end of its lease."""
+    waited_ms = run.resolved_ms - run.expired_ms
+    if waited_ms > allowed_ms:
+        subject = f"run {run.slot_ms} of {run.job} expired at {run.expired_ms}"
+        yield Violation("L2", f"{subject} and waited {waited_ms} ms for a takeover; the limit is {allowed_ms} ms")
+
+
+def check_starts(
+    starts: Iterable[RunKey], stop_releases: Iterable[RunKey], max_attempts: Mapping[str, int]
+) -> Iterator[Violation]:
+    """Check that no run started more often than `max_attempts` plus its releases by `stop()`.
+
+    The store's own count of hand-overs is not used, because a wrong release would raise it too.
+    """
+    releases = Counter(stop_releases)
+    for (job, slot_ms), count in Counter(starts).items():
+        allowed = max_attempts[job] + releases[job, slot_ms]
+        if count > allowed:
+            yield Violation("S10", f"run {slot_ms} of {job} started {count} times; the limit is {allowed}")
