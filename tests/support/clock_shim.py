@@ -89,9 +89,6 @@ time_t time(time_t *out) {
 """
 
 
-
-
-
 @functools.cache
 def library() -> Path:
     """Build the library once per session and return its path. Skip the test if this machine cannot build it."""
@@ -151,5 +148,3 @@ class SteppedClock:
     def now(self) -> datetime:
         """Return the time that the clock shows when it is not frozen."""
         return from_ms(time.time_ns() // 1_000_000 + self.step_ms)
-
-

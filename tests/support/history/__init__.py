@@ -1,25 +1,27 @@
-"""One judge of histories: of a pure store's decisions, of simulated clusters, and of real processes and their store.
+"""Invariant checkers shared by the model tests, the simulation, the stress tests and tests with real processes.
 
-`base` lists the invariants and says what a history is; `decisions` judges a store's decisions, `processes` what
-processes journaled, `both` the one by the other, `liveness` whether things go on in peace; `audit` reads the decisions
-of real stores. Nothing here knows how a history came about.
+- `invariants` lists the invariants, and `base` defines a history.
+- `decisions` checks what a store decided. `audit` records the decisions of real stores.
+- `processes` checks what processes logged, and `cross_checks` compares that with the decisions.
+- `guarantees` and `liveness` check progress and time bounds.
 """
 
 from __future__ import annotations
 
-from tests.support.history import both, decisions, processes
-from tests.support.history.base import INVARIANTS, Entry, Fact, History, JobProfile, Violation
+from tests.support.history import cross_checks, decisions, processes
+from tests.support.history.base import Entry, Fact, History, JobProfile, Violation
+from tests.support.history.invariants import INVARIANTS
 
 
 def check(history: History) -> list[Violation]:
-    """All that is wrong with a history, in one pass over each of its parts."""
-    found = decisions.check(history.decisions).violations
+    """Return the violations of safety invariants in a history."""
+    violations = decisions.check(history.decisions).violations
     attempts, problems = processes.collect(history)
-    found += problems
-    found += processes.check(history, attempts)
+    violations += problems
+    violations += processes.check(history, attempts)
     if history.decisions:
-        found += both.check(history, attempts)
-    return found
+        violations += cross_checks.check(history, attempts)
+    return violations
 
 
 __all__ = ["INVARIANTS", "Entry", "Fact", "History", "JobProfile", "Violation", "check"]

@@ -1,12 +1,9 @@
-"""The decisions of a real store, read from what triggers of the test's own note in the store itself.
+"""Record the changes in a real store, and reconstruct its decisions from them.
 
-An audit sees what changed, not what was asked or answered: refusals leave no trace, a renewal by a claim that was sent
-again looks like a heartbeat, and what a claim said is taken from the job's profile. The store's time of a decision is
-the one that the decision left in the run. A purge is taken to be by force, as nobody can tell.
+SQL stores are audited with triggers. For Redis, clients must prepend `RedisAudit.script` to the store's script.
 
-Used by the test's thread, while instances use the store. SQLite gives no name to a transaction: there, what belongs to
-one claim is told by the order in which the store writes it. Redis has no triggers: there, whoever uses the store has to
-put `RedisAudit.script` in front of the Lua that all its scripts share.
+An audit sees only changes. Refusals leave no trace, a resent claim looks like a heartbeat, and every purge is assumed
+to be forced. Claim options come from the job's profile, and times come from the written records.
 """
 
 from __future__ import annotations
@@ -28,14 +25,22 @@ COLUMNS = (
     "slot_ms", "status", "attempt", "handovers", "token", "runner", "fence", "lease_ms", "lease_end_ms", "released",
     "reason", "started_ms", "ended_ms", "error", "checkpoint", "past",
 )  # fmt: skip
-EVER = 10**15
-UNKNOWN = JobProfile("mixed", 10**9, 0, late_ms=EVER, max_late_ms=EVER, keep_ms=-(10**6), history_size=0)
-"""Of a job that no instance is known to have: nothing that depends on its options is judged."""
+UNLIMITED_MS = 10**15
+UNKNOWN_PROFILE = JobProfile(
+    overlap="mixed",
+    max_attempts=10**9,
+    fewest_attempts=0,
+    late_ms=UNLIMITED_MS,
+    max_late_ms=UNLIMITED_MS,
+    keep_ms=-(10**6),
+    history_size=0,
+)
+"""A profile that allows everything, for jobs whose options are unknown."""
 
 
 @dataclass(frozen=True)
 class Change:
-    """One row that changed: the transaction, and the run as it is afterwards; None if it was removed."""
+    """One changed run. `record` is its new state, or None if it was deleted."""
 
     transaction: Hashable
     job: str
@@ -44,14 +49,14 @@ class Change:
 
 
 class Audit(Protocol):
-    """An audit of one namespace of a store."""
+    """The audit of one namespace."""
 
     def changes(self) -> list[Change]:
-        """Every change since the audit was attached, in the store's order."""
+        """Return all changes since the audit was attached, in order."""
 
 
 def attach(url: str) -> Audit | None:
-    """Begins to audit the store at that URL, whose tables must be there; None if it is of a kind that can't be."""
+    """Start auditing an initialized store. Return None if this kind of store cannot be audited."""
     parts = urlsplit(url)
     namespace = parse_qs(parts.query).get("namespace", ["default"])[0]
     if parts.scheme == "sqlite":
@@ -63,40 +68,39 @@ def attach(url: str) -> Audit | None:
     return None
 
 
-# ---- from changes to decisions --------------------------------------------------------------------------------------
-
-
 def decisions(changes: Iterable[Change], jobs: Mapping[str, JobProfile], namespace: str = "default") -> list[Entry]:
-    """What a store must have decided to make these changes, if its jobs are configured like that."""
-    steps: dict[Hashable, _Step] = {}
+    """Reconstruct the decisions that caused the changes."""
+    steps: dict[Hashable, _JobTransaction] = {}
     runs: dict[tuple[str, int], Record] = {}
     for change in changes:
-        step = steps.setdefault((change.transaction, change.job), _Step(change.job))
+        step = steps.setdefault((change.transaction, change.job), _JobTransaction(change.job))
         before = runs.pop((change.job, change.slot_ms), None)
         if change.record is None:
             step.drops.append(change.slot_ms)
             continue
         runs[change.job, change.slot_ms] = change.record
-        step.puts[change.slot_ms] = (step.puts.get(change.slot_ms, (before,))[0], change.record)
+        if change.slot_ms in step.puts:
+            before, _ = step.puts[change.slot_ms]
+        step.puts[change.slot_ms] = (before, change.record)
     now: dict[str, int] = {}
-    found: list[Entry] = []
+    result: list[Entry] = []
     for step in steps.values():
-        for entry in step.entries(jobs.get(step.job, UNKNOWN), namespace, now.get(step.job, 0)):
+        for entry in step.entries(jobs.get(step.job, UNKNOWN_PROFILE), namespace, now.get(step.job, 0)):
             now[step.job] = entry.now_ms
-            found.append(entry)
-    return found
+            result.append(entry)
+    return result
 
 
 @dataclass
-class _Step:
-    """What one transaction changed of one job: each run before and after."""
+class _JobTransaction:
+    """The changes that one transaction made to one job. `puts` holds each run's state before and after."""
 
     job: str
     puts: dict[int, tuple[Record | None, Record]] = field(default_factory=dict)
     drops: list[int] = field(default_factory=list)
 
     def entries(self, profile: JobProfile, namespace: str, last_ms: int) -> Iterator[Entry]:
-        """One claim or one purge, or else one decision for each run."""
+        """Yield one claim, one purge, or one decision per changed run."""
         drops = tuple((self.job, slot) for slot in self.drops)
         claimed = [record for before, record in self.puts.values() if _is_start(before, record)]
         claimed += [record for before, record in self.puts.values() if _is_interruption(before, record)]
@@ -107,20 +111,22 @@ class _Step:
                 "claim",
                 self.job,
                 main.started_ms if started else main.ended_ms or 0,
-                None,
-                tuple(record for _, record in self.puts.values()),
-                drops,
-                main.slot_ms,
-                main.token if started else "",
-                _request(main, profile, started),
+                answer=None,
+                puts=tuple(record for _, record in self.puts.values()),
+                drops=drops,
+                slot_ms=main.slot_ms,
+                token=main.token if started else "",
+                request=_request(main, profile, started),
                 namespace=namespace,
             )
         elif drops:
-            yield Entry("purge", self.job, last_ms, len(drops), (), drops, force=True, namespace=namespace)
+            yield Entry(
+                "purge", self.job, last_ms, answer=len(drops), puts=(), drops=drops, force=True, namespace=namespace
+            )
         else:
             for before, record in self.puts.values():
-                assert before is not None, "what was written anew is a start"
-                yield _other(before, record, namespace)
+                assert before is not None, "a new record must be a start"
+                yield _runner_entry(before, record, namespace)
 
 
 def _is_start(before: Record | None, record: Record) -> bool:
@@ -132,7 +138,7 @@ def _is_interruption(before: Record | None, record: Record) -> bool:
 
 
 def _request(record: Record, profile: JobProfile, started: bool) -> ClaimRequest:
-    """The claim that did it, as far as the job's profile tells; where that leaves a choice, what allows most."""
+    """Reconstruct the most permissive claim that the profile allows."""
     return ClaimRequest(
         job=record.job,
         slot_ms=record.slot_ms,
@@ -149,20 +155,24 @@ def _request(record: Record, profile: JobProfile, started: bool) -> ClaimRequest
     )
 
 
-def _other(before: Record, record: Record, namespace: str) -> Entry:
-    """A heartbeat, finish or release."""
+def _runner_entry(before: Record, record: Record, namespace: str) -> Entry:
+    """Reconstruct a heartbeat, finish or release."""
     op: Literal["heartbeat", "finish", "release"] = "heartbeat"
-    now_ms, status = record.lease_end_ms - record.lease_ms, None
+    now_ms = record.lease_end_ms - record.lease_ms
+    status = None
     if record.status != before.status and record.status in ("success", "failed"):
-        op, now_ms, status = "finish", record.ended_ms or 0, record.status
+        op = "finish"
+        now_ms = record.ended_ms or 0
+        status = record.status
     elif record.released and not before.released:
-        op, now_ms = "release", record.lease_end_ms
+        op = "release"
+        now_ms = record.lease_end_ms
     return Entry(
         op,
         record.job,
         now_ms,
-        True,
-        (record,),
+        answer=True,
+        puts=(record,),
         slot_ms=record.slot_ms,
         token=record.token,
         status=status,
@@ -172,21 +182,18 @@ def _other(before: Record, record: Record, namespace: str) -> Entry:
     )
 
 
-def _record(job: str, values: Mapping[str, Any]) -> Record:
-    """A run from the columns of its row."""
+def _record_from_row(job: str, values: Mapping[str, Any]) -> Record:
     past = values["past"]
     attempts = tuple(PastAttempt(*row) for row in (json.loads(past) if isinstance(past, str) else past))
     return Record(job=job, **{**values, "released": bool(values["released"]), "past": attempts})
 
 
-# ---- SQLite ---------------------------------------------------------------------------------------------------------
-
-
 class SQLiteAudit:
-    """An audit of a SQLite file, which may be attached to by several at once."""
+    """The audit of a SQLite file. Transactions have no identifier, so they are inferred from the order of writes."""
 
     def __init__(self, path: str, namespace: str) -> None:
-        self._path, self._namespace = path, namespace
+        self._path = path
+        self._namespace = namespace
         with self._connection() as database:
             database.executescript(_SQLITE)
 
@@ -196,30 +203,35 @@ class SQLiteAudit:
             yield database
 
     def changes(self) -> list[Change]:
-        """See Audit."""
         with self._connection() as database:
             rows = database.execute(
                 f"SELECT a.seq, a.kind, j.name, {', '.join(f'a.{name}' for name in COLUMNS)} FROM audit_changes AS a "
                 f"JOIN leaselib_jobs AS j ON j.id = a.job_id WHERE j.namespace = ? ORDER BY a.seq",
                 (self._namespace,),
             ).fetchall()
-        found: list[Change] = []
-        first: Change | None = None  # of the transaction, if more may belong to it
+        result: list[Change] = []
+        first: Change | None = None  # The first change of the current transaction.
         for seq, kind, job, *values in rows:
-            if kind == "job":  # the last thing that a claim or purge writes
+            if kind == "job":  # A claim or purge writes the job row last.
                 first = None
                 continue
-            record = _record(job, dict(zip(COLUMNS, values, strict=True))) if kind == "put" else None
-            belongs = first is not None and first.job == job and _belongs(first.record, record)
-            change = Change(first.transaction if first is not None and belongs else seq, job, values[0], record)
-            found.append(change)
+            record = _record_from_row(job, dict(zip(COLUMNS, values, strict=True))) if kind == "put" else None
+            belongs = first is not None and first.job == job and _same_transaction(first.record, record)
+            change = Change(
+                transaction=first.transaction if first is not None and belongs else seq,
+                job=job,
+                slot_ms=values[0],
+                record=record,
+            )
+            result.append(change)
             first = first if belongs else change
-        return found
+        return result
 
 
-def _belongs(first: Record | None, record: Record | None) -> bool:
-    """Whether a change is part of the transaction that began with another: a claim writes its start first, then the
-    runs that it ends, and removes what it trims; a purge only removes.
+def _same_transaction(first: Record | None, record: Record | None) -> bool:
+    """Return whether a change belongs to the transaction whose first change was `first`.
+
+    A claim writes the started run, then the runs that it interrupts, and then trims. A purge only deletes.
     """
     if first is None:
         return record is None
@@ -245,14 +257,12 @@ END;
 """
 
 
-# ---- PostgreSQL -----------------------------------------------------------------------------------------------------
-
-
 class PostgresAudit:
-    """An audit of a PostgreSQL server that is the test's own: its trigger sees the runs of all namespaces."""
+    """The audit of a PostgreSQL server. Its trigger sees all namespaces, so use a dedicated server."""
 
     def __init__(self, url: str, namespace: str, schema: str = "leaselib") -> None:
-        self._url, self._namespace = url, namespace
+        self._url = url
+        self._namespace = namespace
         with self._connection() as connection:
             connection.execute(_POSTGRES.replace("{schema}", schema))
 
@@ -264,16 +274,18 @@ class PostgresAudit:
             yield connection
 
     def changes(self) -> list[Change]:
-        """See Audit."""
         with self._connection() as connection:
             rows = connection.execute(
-                # Each call of a trip is a subtransaction of its own, which this is the number of.
+                # xmin identifies the subtransaction, and each request of a batch has its own.
                 "SELECT xmin::text, job, slot_ms, run FROM audit.changes WHERE namespace = %s ORDER BY seq",
                 (self._namespace,),
             ).fetchall()
         return [
             Change(
-                transaction, job, slot_ms, None if run is None else _record(job, {name: run[name] for name in COLUMNS})
+                transaction=transaction,
+                job=job,
+                slot_ms=slot_ms,
+                record=None if run is None else _record_from_row(job, {name: run[name] for name in COLUMNS}),
             )
             for transaction, job, slot_ms, run in rows
         ]
@@ -284,7 +296,7 @@ CREATE SCHEMA IF NOT EXISTS audit;
 CREATE TABLE IF NOT EXISTS audit.changes (
     seq bigserial PRIMARY KEY, namespace text NOT NULL, job text NOT NULL, slot_ms bigint NOT NULL, run jsonb
 );
-CREATE OR REPLACE FUNCTION audit.note() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
+CREATE OR REPLACE FUNCTION audit.record_change() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog AS $$
 BEGIN
     IF TG_OP = 'DELETE' THEN
@@ -298,24 +310,22 @@ END
 $$;
 DROP TRIGGER IF EXISTS audit_changes ON {schema}.runs;
 CREATE TRIGGER audit_changes AFTER INSERT OR UPDATE OR DELETE ON {schema}.runs
-FOR EACH ROW EXECUTE FUNCTION audit.note();
+FOR EACH ROW EXECUTE FUNCTION audit.record_change();
 """
 
-
-# ---- Redis ----------------------------------------------------------------------------------------------------------
 
 _SLOT = re.compile(r"-?\d+")
 _KEY = re.compile(r"leaselib:\{([^:]*):(.*)\}:runs")
 
 
 class RedisAudit:
-    """An audit of a Redis server, of those whose scripts begin with `script`."""
+    """The audit of a Redis server."""
 
     script = """
 local real, transaction = redis, nil
 local redis = setmetatable({}, { __index = real })
 local try = pcall
-local function pcall(...) -- each call of a trip is a transaction of its own
+local function pcall(...) -- Each request of a batch runs in its own pcall.
   transaction = nil
   return try(...)
 end
@@ -329,42 +339,45 @@ function redis.call(...)
   return reply
 end
 """
-    """Notes each write to a job's records, once it is done and in the same step."""
+    """Lua that logs each write to a job's runs."""
 
     def __init__(self, url: str, namespace: str) -> None:
-        self._url, self._namespace = url, namespace
+        self._url = url
+        self._namespace = namespace
 
     def changes(self) -> list[Change]:
-        """See Audit."""
         import redis
 
         with contextlib.closing(redis.Redis.from_url(self._url)) as client:
             lines: Any = client.lrange("audit:changes", 0, -1)
         hashes: dict[str, dict[str, Any]] = {}
-        found: list[Change] = []
+        result: list[Change] = []
         for line in lines:
-            transaction, name, key, *words = json.loads(line)
+            transaction, name, key, *arguments = json.loads(line)
             match = _KEY.fullmatch(key)
             if match is None or unquote(match[1]) != self._namespace:
                 continue
-            stored, words = hashes.setdefault(key, {}), list(map(str, words))  # the server makes text of numbers too
-            names = words[::2] if name == "HSET" else words
+            stored = hashes.setdefault(key, {})
+            arguments = list(map(str, arguments))
+            names = arguments[::2] if name == "HSET" else arguments
             slots = dict.fromkeys(slot for part in names if _SLOT.fullmatch(slot := part.partition(":")[0]))
-            before = {slot: _of_fields(unquote(match[2]), slot, stored) for slot in slots}
+            before = {slot: _record_from_hash(unquote(match[2]), slot, stored) for slot in slots}
             if name == "HSET":
-                stored.update(zip(words[::2], words[1::2], strict=True))
+                stored.update(zip(arguments[::2], arguments[1::2], strict=True))
             else:
-                for part in words:
+                for part in arguments:
                     stored.pop(part, None)
-            after = {slot: _of_fields(unquote(match[2]), slot, stored) for slot in slots}
-            # The run that a claim is about comes first: Lua's tables have no order.
+            after = {slot: _record_from_hash(unquote(match[2]), slot, stored) for slot in slots}
+            # Lua tables are unordered, so sort the claimed run first.
             for slot, record in sorted(after.items(), key=lambda pair: -(pair[1].started_ms if pair[1] else 0)):
-                if record != before[slot]:  # a repeated finish writes what is there already
-                    found.append(Change(transaction, unquote(match[2]), int(slot), record))
-        return found
+                if record != before[slot]:  # A repeated finish rewrites the same record.
+                    result.append(
+                        Change(transaction=transaction, job=unquote(match[2]), slot_ms=int(slot), record=record)
+                    )
+        return result
 
 
-def _of_fields(job: str, slot: str, stored: Mapping[str, Any]) -> Record | None:
-    """A run from the fields of its job's hash; None if it isn't there."""
+def _record_from_hash(job: str, slot: str, stored: Mapping[str, Any]) -> Record | None:
+    """Decode a run from its job's hash, or return None if it is absent."""
     raw, checkpoint, past = (stored.get(f"{slot}{part}") for part in ("", ":checkpoint", ":past"))
     return None if raw is None else read_record(job, raw, checkpoint, past)

@@ -1,8 +1,7 @@
-"""Judges what processes journaled, and what the store kept of it. Pure, linear but for sorting; any thread may use it.
+"""Check the facts that processes logged, and compare them with the runs left in the store.
 
-A process may be frozen between the moment in which its handler starts and the fact that says so, hence the order of
-attempts is never taken from `start` alone where `decided` or a passed check tells better. A check that passed means
-that the run was held when it began. What the invariants say stands in `base.INVARIANTS`.
+A process can freeze between starting a handler and logging that. The order of attempts is therefore taken from
+`decided` facts and passed checks where possible. A passed check proves that the run was held when the check began.
 """
 
 from __future__ import annotations
@@ -18,6 +17,7 @@ from typing import Any
 from leaselib import Run
 from leaselib._util.clock import to_ms
 from tests.support.history.base import Fact, History, JobProfile, Violation
+from tests.support.history.job_model import counted_starts
 
 Slot = tuple[str, int]
 LAST = ("success", "failed", "lost", "interrupted")
@@ -25,13 +25,14 @@ LAST = ("success", "failed", "lost", "interrupted")
 
 @dataclass
 class Attempt:
-    """What the facts say of one token.
+    """The facts about one token.
 
-    starts: when its handlers began; empty if only an event told of it, or none did.
-    told: when a listener was told that it starts.
-    decided: when the store started it, where that is known.
-    skip: whether its claim said so; None if only the job's profile tells.
-    checks: when the first and the last of its checks began that passed, in each quiet time.
+    Attributes:
+        starts: When its handler started.
+        start_events: When a listener received its `start` event.
+        decided: When the store started it, if known.
+        skip: Whether its claim used `overlap="skip"`, if known.
+        checks: For each stable period, when its first and last passed checks began.
     """
 
     token: str
@@ -42,250 +43,244 @@ class Attempt:
     fence: int | None = None
     resume: Any = None
     starts: list[float] = field(default_factory=list)
-    told: list[float] = field(default_factory=list)
+    start_events: list[float] = field(default_factory=list)
     decided: float | None = None
     skip: bool | None = None
     checks: dict[int, tuple[float, float]] = field(default_factory=dict)
-    words: list[Fact] = field(default_factory=list)
+    final_events: list[Fact] = field(default_factory=list)
 
     def __str__(self) -> str:
         return f"attempt {self.number} of {self.job} {self.slot_ms} (token {self.token}, pid {self.pid})"
 
     @property
     def began(self) -> bool:
-        """Whether a handler of it has started."""
-        return bool(self.starts or self.told)
+        return bool(self.starts or self.start_events)
 
-    def passed(self, at: float, quiet: int) -> None:
-        """A check that began then, in that quiet time, has passed."""
-        first, last = self.checks.get(quiet, (at, at))
-        self.checks[quiet] = min(first, at), max(last, at)
+    def record_check(self, at: float, period: int) -> None:
+        first, latest = self.checks.get(period, (at, at))
+        self.checks[period] = min(first, at), max(latest, at)
 
-    def last(self, quiet: int) -> float:
-        """When the last check of that quiet time began that passed; before all times if none did."""
-        return self.checks[quiet][1] if quiet in self.checks else -math.inf
+    def last_check(self, period: int) -> float:
+        return self.checks[period][1] if period in self.checks else -math.inf
 
-    def begun(self) -> float:
-        """When it had begun, at the latest."""
-        return min((*self.starts, *self.told)) if self.decided is None else self.decided
+    def begun_by(self) -> float:
+        """Return the time by which the attempt had certainly begun."""
+        return min((*self.starts, *self.start_events)) if self.decided is None else self.decided
 
 
 def collect(history: History) -> tuple[dict[str, Attempt], list[Violation]]:
-    """The attempts that began in processes, or that are known to have been decided, by token; and S16, S2."""
+    """Group the facts by token. Return the attempts and any contradictions between their facts."""
     attempts: dict[str, Attempt] = {}
-    found: list[Violation] = []
+    violations: list[Violation] = []
     for fact in history.facts:
-        token, kind = fact.get("token"), fact["fact"]
+        token = fact.get("token")
+        kind = fact["fact"]
         if token is None:
             continue
         known = attempts.get(token)
-        undone = known is not None and not known.starts and known.number != fact.get("attempt")  # by a loss of data
-        if kind == "decided" and (known is None or undone):
-            known = attempts[token] = _attempt(fact)
-            known.decided, known.skip = fact["t"], fact["overlap"] == "skip"
+        renumbered_by_data_loss = known is not None and not known.starts and known.number != fact.get("attempt")
+        if kind == "decided" and (known is None or renumbered_by_data_loss):
+            known = attempts[token] = _new_attempt(fact)
+            known.decided = fact["t"]
+            known.skip = fact["overlap"] == "skip"
         elif kind == "start":
-            known = attempts.setdefault(token, known or _attempt(fact))
-            found += _started(known, fact)
+            known = attempts.setdefault(token, known or _new_attempt(fact))
+            violations += _record_start(known, fact)
         elif kind == "effect":
             if known is None or not known.began:
-                found.append(Violation("S16", f"an effect of a handler that never started: {dict(fact)}"))
+                violations.append(Violation("S16", f"an effect of a handler that never started: {dict(fact)}"))
             elif fact["pid"] != known.pid:
-                found.append(Violation("S26", f"{known} has an effect in another process: {dict(fact)}"))
-            elif (quiet := history.quiet_time(fact["at"])) is not None:
-                known.passed(fact["at"], quiet)
+                violations.append(Violation("S26", f"{known} has an effect in another process: {dict(fact)}"))
+            elif (period := history.stable_period(fact["at"])) is not None:
+                known.record_check(fact["at"], period)
         elif kind == "event":
-            _told(attempts, known, fact, found)
-    return attempts, found
+            _record_event(attempts, known, fact, violations)
+    return attempts, violations
 
 
-def _attempt(fact: Fact) -> Attempt:
-    return Attempt(fact["token"], fact["job"], fact["slot"], fact["attempt"], fact["pid"])
+def _new_attempt(fact: Fact) -> Attempt:
+    return Attempt(token=fact["token"], job=fact["job"], slot_ms=fact["slot"], number=fact["attempt"], pid=fact["pid"])
 
 
-def _started(known: Attempt, fact: Fact) -> Iterator[Violation]:
+def _record_start(known: Attempt, fact: Fact) -> Iterator[Violation]:
     if known.starts:
         yield Violation("S16", f"{known} started again: {dict(fact)}")
     if (known.job, known.slot_ms, known.number) != (fact["job"], fact["slot"], fact["attempt"]):
         yield Violation("S2", f"the token of {known} has another attempt: {dict(fact)}")
     known.starts.append(fact["t"])
-    known.fence, known.resume = fact["fence"], fact["resume"]
+    known.fence = fact["fence"]
+    known.resume = fact["resume"]
 
 
-def _told(attempts: dict[str, Attempt], known: Attempt | None, fact: Fact, found: list[Violation]) -> None:
-    """An event of the attempt's own process; others tell of it too, once it is interrupted."""
+def _record_event(attempts: dict[str, Attempt], known: Attempt | None, fact: Fact, violations: list[Violation]) -> None:
+    """Record an event. Ignore final events from other processes, which also report interruptions."""
     if fact["event"] == "start":
-        known = attempts.setdefault(fact["token"], known or _attempt(fact))
-        if known.told:
-            found.append(Violation("S16", f"{known} was told to start again: {dict(fact)}"))
-        known.told.append(fact["t"])
+        known = attempts.setdefault(fact["token"], known or _new_attempt(fact))
+        if known.start_events:
+            violations.append(Violation("S16", f"{known} emitted `start` again: {dict(fact)}"))
+        known.start_events.append(fact["t"])
     elif known is not None and fact["event"] in LAST and fact["pid"] == known.pid:
-        known.words.append(fact)
+        known.final_events.append(fact)
 
 
 def check(history: History, attempts: dict[str, Attempt]) -> Iterator[Violation]:
-    """S1, S2, S6, S10, S17, S19, S20, S21, S25, S26, S29, S30, S31 and L7 of these attempts and their processes."""
+    """Check the attempts and the processes that ran them."""
     runs: dict[Slot, list[Attempt]] = {}
     jobs: dict[str, list[Attempt]] = {}
     for attempt in attempts.values():
         runs.setdefault((attempt.job, attempt.slot_ms), []).append(attempt)
         jobs.setdefault(attempt.job, []).append(attempt)
-    for mine in runs.values():
-        yield from _one_run(history, sorted(mine, key=lambda a: a.number))
-    for job, mine in jobs.items():
-        if _told_of_losses(history, job):
-            yield from _one_at_a_time([a for a in mine if _skips(history, a)], history)
-    lived = {fact["pid"] for fact in history.facts if fact["fact"] == "main-end"}
-    lived -= {fact["pid"] for fact in history.facts if fact["fact"] == "killed"}
+    for group in runs.values():
+        yield from _check_run(history, sorted(group, key=lambda attempt: attempt.number))
+    for job, group in jobs.items():
+        if _aborts_on_store_loss(history, job):
+            yield from _check_no_overlap([attempt for attempt in group if _forbids_overlap(history, attempt)], history)
+    exited = {fact["pid"] for fact in history.facts if fact["fact"] == "main-end"}
+    exited -= {fact["pid"] for fact in history.facts if fact["fact"] == "killed"}
     for attempt in attempts.values():
-        yield from _last_word(attempt, attempt.pid in lived)
-    yield from _after_stop(history)
-    yield from _stopped_in_time(history)
-    yield from _own_names(history)
-    yield from _told_of_trouble(history)
-    yield from _resumed(history)
-    yield from _once_a_local_time(history)
-    yield from _refused(history)
-    if history.kept:
-        yield from _recorded(attempts, runs, history)
+        yield from _check_final_events(attempt, attempt.pid in exited)
+    yield from _check_after_stop(history)
+    yield from _check_stop_duration(history)
+    yield from _check_runner_names(history)
+    yield from _check_store_events(history)
+    yield from _check_checkpoints(history)
+    yield from _check_local_times(history)
+    yield from _check_catch_ups(history)
+    if history.data_intact:
+        yield from _check_records(attempts, runs, history)
 
 
-def _told_of_losses(history: History, job: str) -> bool:
-    return job not in history.jobs or history.jobs[job].trusts_store
+def _aborts_on_store_loss(history: History, job: str) -> bool:
+    return job not in history.jobs or history.jobs[job].aborts_on_store_loss
 
 
-def _skips(history: History, attempt: Attempt) -> bool:
-    """Whether it belongs to a job or a claim that leaves no other run beside it."""
+def _forbids_overlap(history: History, attempt: Attempt) -> bool:
     if attempt.skip is not None:
         return attempt.skip
     return attempt.job in history.jobs and history.jobs[attempt.job].overlap == "skip"
 
 
-# ---- the facts ------------------------------------------------------------------------------------------------------
-
-
-def _one_run(history: History, attempts: Sequence[Attempt]) -> Iterator[Violation]:
-    """The attempts of one run, by number: S2, S17, S20. A store that lost some counts anew."""
-    for before, after in itertools.pairwise(attempts) if history.kept else ():
+def _check_run(history: History, attempts: Sequence[Attempt]) -> Iterator[Violation]:
+    """Check the attempts of one run, sorted by number. Numbers may repeat after a data loss."""
+    for before, after in itertools.pairwise(attempts) if history.data_intact else ():
         if before.number == after.number:
             yield Violation("S2", f"two tokens for one attempt: {before} and {after}")
         elif before.fence is not None and after.fence is not None and before.fence >= after.fence:
-            yield Violation("S20", f"fence {after.fence} of {after} isn't above {before.fence} of {before}")
-    if not _told_of_losses(history, attempts[0].job):
+            yield Violation("S20", f"fence {after.fence} of {after} is not above {before.fence} of {before}")
+    if not _aborts_on_store_loss(history, attempts[0].job):
         return
-    for quiet in _quiet_times(attempts):
+    for period in _periods_with_checks(attempts):
         latest: Attempt | None = None
         for attempt in attempts:
-            begun = attempt.begun()
-            later = latest is not None and latest.number < attempt.number and history.quiet_time(begun) == quiet
-            if latest is not None and later and latest.last(quiet) >= begun:
-                passed = f"a check of {latest} that began at {latest.last(quiet):.4f} passed"
+            begun = attempt.begun_by()
+            later = latest is not None and latest.number < attempt.number and history.stable_period(begun) == period
+            if latest is not None and later and latest.last_check(period) >= begun:
+                passed = f"a check of {latest} that began at {latest.last_check(period):.4f} passed"
                 yield Violation("S17", f"{passed}, and {attempt} began at {begun:.4f}")
-            if latest is None or attempt.last(quiet) > latest.last(quiet):
+            if latest is None or attempt.last_check(period) > latest.last_check(period):
                 latest = attempt
 
 
-def _quiet_times(attempts: Sequence[Attempt]) -> list[int]:
-    """Those in which a check of theirs has passed."""
-    return sorted({quiet for attempt in attempts for quiet in attempt.checks})
+def _periods_with_checks(attempts: Sequence[Attempt]) -> list[int]:
+    return sorted({period for attempt in attempts for period in attempt.checks})
 
 
-def _one_at_a_time(attempts: Sequence[Attempt], history: History) -> Iterator[Violation]:
-    """The attempts of one job that leave no other beside them, by when they began: S1, S20."""
-    for quiet in _quiet_times(attempts):
-        furthest: Attempt | None = None
+def _check_no_overlap(attempts: Sequence[Attempt], history: History) -> Iterator[Violation]:
+    """Check that attempts with `overlap="skip"` ran one at a time, with increasing fences."""
+    for period in _periods_with_checks(attempts):
+        last_checked: Attempt | None = None
         highest: Attempt | None = None
-        for at, attempt in sorted(_begun(attempts, history, quiet), key=lambda pair: pair[0]):
-            if furthest is not None and at <= furthest.last(quiet):
-                passed = f"a check of {furthest} at {furthest.last(quiet):.4f} passed"
+        for at, attempt in sorted(_holders(attempts, history, period), key=lambda pair: pair[0]):
+            if last_checked is not None and at <= last_checked.last_check(period):
+                passed = f"a check of {last_checked} at {last_checked.last_check(period):.4f} passed"
                 yield Violation("S1", f"{attempt} began by {at:.4f}, and {passed}")
             if attempt.fence is not None and at > -math.inf:
                 if highest is not None and highest.fence is not None and attempt.fence <= highest.fence:
                     lower = f"fence {attempt.fence} of {attempt}"
-                    yield Violation("S20", f"{lower} isn't above {highest.fence} of {highest}")
+                    yield Violation("S20", f"{lower} is not above {highest.fence} of {highest}")
                 else:
                     highest = attempt
-            if furthest is None or attempt.last(quiet) > furthest.last(quiet):
-                furthest = attempt
+            if last_checked is None or attempt.last_check(period) > last_checked.last_check(period):
+                last_checked = attempt
 
 
-def _begun(attempts: Sequence[Attempt], history: History, quiet: int) -> Iterator[tuple[float, Attempt]]:
-    """Those that held their run in that quiet time, and since when, at the latest; if since before it, before all."""
+def _holders(attempts: Sequence[Attempt], history: History, period: int) -> Iterator[tuple[float, Attempt]]:
+    """Yield the attempts that held a run in a stable period, and since when. Earlier starts count as -inf."""
     for attempt in attempts:
-        if attempt.decided is not None and history.quiet_time(attempt.decided) == quiet:
+        if attempt.decided is not None and history.stable_period(attempt.decided) == period:
             yield attempt.decided, attempt
-        elif quiet in attempt.checks:
-            first = attempt.checks[quiet][0]
-            yield first if history.quiet_time(min(first, attempt.begun())) == quiet else -math.inf, attempt
+        elif period in attempt.checks:
+            first = attempt.checks[period][0]
+            yield first if history.stable_period(min(first, attempt.begun_by())) == period else -math.inf, attempt
 
 
-def _last_word(attempt: Attempt, lived: bool) -> Iterator[Violation]:
-    """S19, of one attempt. `lost` may be followed by what the store told in the end, when it was back."""
-    names = [fact["event"] for fact in attempt.words]
-    counts = Counter(names)
-    if names and (max(counts.values()) > 1 or len(set(names) - {"lost"}) > 1 or "lost" in names[1:]):
-        yield Violation("S19", f"{attempt} was told to be {names}")
-    if lived and attempt.began and not names:
-        yield Violation("S19", f"{attempt} has no last event, though its process lived to its own end")
+def _check_final_events(attempt: Attempt, exited_normally: bool) -> Iterator[Violation]:
+    names = [fact["event"] for fact in attempt.final_events]
+    outcome_follows_lost = len(names) == 2 and names[0] == "lost" and names[1] != "lost"
+    if len(names) > 1 and not outcome_follows_lost:
+        yield Violation("S19", f"{attempt} has the final events {names}")
+    if exited_normally and attempt.began and not names:
+        yield Violation("S19", f"{attempt} has no final event, although its process exited normally")
 
 
-def _after_stop(history: History) -> Iterator[Violation]:
-    """S25. A process may have several schedulers, one after the other, each with a runner of its own."""
-    told: dict[Hashable, float] = {}
+def _check_after_stop(history: History) -> Iterator[Violation]:
+    """Check that nothing happens after `stop()`. One process can run several schedulers in turn."""
+    stopping: dict[Hashable, float] = {}
     stopped: dict[Hashable, float] = {}
     for fact in history.facts:
         who = fact["pid"], fact.get("runner")
         if fact["fact"] == "stopping":
-            told.setdefault(who, fact["t"])
+            stopping.setdefault(who, fact["t"])
         elif fact["fact"] == "event" and fact["event"] == "stopped":
             stopped.setdefault(who, fact["t"])
-        elif fact["fact"] == "asked" and who in told:
-            yield Violation("S25", f"a claim was sent after {who[0]} was told to stop at {told[who]:.4f}: {dict(fact)}")
+        elif fact["fact"] == "asked" and who in stopping:
+            yield Violation(
+                "S25", f"a claim was sent after {who[0]} began to stop at {stopping[who]:.4f}: {dict(fact)}"
+            )
         elif fact["fact"] == "effect" and fact["at"] > stopped.get(who, math.inf):
             yield Violation("S25", f"a check passed after {who[0]} had stopped at {stopped[who]:.4f}: {dict(fact)}")
 
 
-def _stopped_in_time(history: History) -> Iterator[Violation]:
-    """L7, of the processes of which it is known how long they had."""
-    until: dict[Hashable, float] = {}
+def _check_stop_duration(history: History) -> Iterator[Violation]:
+    deadlines: dict[Hashable, float] = {}
     ended: dict[Hashable, float] = {}
     for fact in history.facts:
         if fact["fact"] == "stopping" and "within_s" in fact:
-            until.setdefault(fact["pid"], fact["t"] + fact["within_s"])
+            deadlines.setdefault(fact["pid"], fact["t"] + fact["within_s"])
         elif fact["fact"] == "main-end" or fact.get("event") == "stopped":
             ended.setdefault(fact["pid"], fact["t"])
-    for pid, last in until.items():
-        if ended.get(pid, -math.inf) > last:
-            yield Violation("L7", f"process {pid} stopped {ended[pid] - last:.2f} s later than it had to")
+    for pid, deadline in deadlines.items():
+        if ended.get(pid, -math.inf) > deadline:
+            yield Violation("L7", f"process {pid} stopped {ended[pid] - deadline:.2f} s too late")
 
 
-def _own_names(history: History) -> Iterator[Violation]:
-    """S26, of the names of runners."""
+def _check_runner_names(history: History) -> Iterator[Violation]:
     owners: dict[str, set[Hashable]] = {}
     for fact in history.facts:
         if fact.get("runner") is not None and fact["fact"] in ("start", "effect", "event"):
             owners.setdefault(fact["runner"], set()).add(fact["pid"])
     for runner, processes in owners.items():
         if len(processes) > 1:
-            yield Violation("S26", f"processes {sorted(map(str, processes))} are all the runner {runner}")
+            yield Violation("S26", f"processes {sorted(map(str, processes))} share the runner name {runner}")
 
 
-def _told_of_trouble(history: History) -> Iterator[Violation]:
-    """S29, but for what goes on after a `store_ok`. What an attempt tells of its own trouble has its token."""
-    troubles: set[tuple[Hashable, str | None]] = set()
+def _check_store_events(history: History) -> Iterator[Violation]:
+    """Check that `store_error` and `store_ok` alternate for each instance and job."""
+    last_event: dict[tuple[Hashable, str | None], str] = {}
     for fact in history.facts:
         if fact["fact"] != "event" or fact["event"] not in ("store_error", "store_ok"):
             continue
         if fact.get("token") is not None or fact["reason"] == "reset":
-            continue
-        whose, began = (fact.get("runner", fact["pid"]), fact.get("job")), fact["event"] == "store_error"
-        if began == (whose in troubles):
-            yield Violation("S29", f"{whose[0]} told {fact['event']} twice in a row at {fact['t']:.4f} ({whose[1]})")
-        troubles ^= {whose}
+            continue  # No `store_ok` follows a reset or the error of a single attempt.
+        source = (fact.get("runner", fact["pid"]), fact.get("job"))
+        if fact["event"] == last_event.get(source, "store_ok"):
+            yield Violation("S29", f"{source} emitted {fact['event']} twice in a row at {fact['t']:.4f}")
+        last_event[source] = fact["event"]
 
 
-def _resumed(history: History) -> Iterator[Violation]:
-    """S21: what an attempt resumes from was sent for that run, not before the last value that the store has."""
-    sent: dict[Slot, dict[str, int]] = {}  # each value, and which one it was, counted from 1; the latest if repeated
+def _check_checkpoints(history: History) -> Iterator[Violation]:
+    """Check that attempts resume from a checkpoint that was sent and is no older than the last stored one."""
+    sent: dict[Slot, dict[str, int]] = {}  # The latest sequence number of each value, counted from 1.
     stored: dict[Slot, int] = {}
     numbers: Counter[Slot] = Counter()
     for fact in history.facts:
@@ -299,39 +294,37 @@ def _resumed(history: History) -> Iterator[Violation]:
         elif fact["fact"] == "saved":
             stored[slot] = max(stored.get(slot, 0), values.get(json.dumps(fact["value"]), 0))
         else:
-            sure = history.kept or history.quiet_time(fact["t"]) == 0
-            resume, least = fact["resume"], stored.get(slot, 0) if sure else 0
-            found = 0 if resume is None else values.get(json.dumps(resume), 0)
-            if resume is not None and not found:
-                yield Violation("S21", f"{dict(fact)} resumes from what nobody sent; sent were {list(values)[-5:]}")
-            elif found < least:
+            nothing_lost = history.data_intact or history.stable_period(fact["t"]) == 0
+            resume = fact["resume"]
+            oldest_allowed = stored.get(slot, 0) if nothing_lost else 0
+            position = 0 if resume is None else values.get(json.dumps(resume), 0)
+            if resume is not None and not position:
+                yield Violation("S21", f"{dict(fact)} resumes from an unknown value; expected {list(values)[-5:]}")
+            elif position < oldest_allowed:
                 yield Violation("S21", f"{dict(fact)} resumes from {resume}, but a later value was stored")
 
 
-def _once_a_local_time(history: History) -> Iterator[Violation]:
-    """S30, within each quiet time."""
+def _check_local_times(history: History) -> Iterator[Violation]:
     slots: dict[tuple[str, str, int], int] = {}
     for fact in history.facts:
-        if fact["fact"] == "local" and (quiet := history.quiet_time(fact["at"])) is not None:
-            first_ms = slots.setdefault((fact["job"], fact["local"], quiet), fact["slot"])
+        if fact["fact"] == "local" and (period := history.stable_period(fact["at"])) is not None:
+            first_ms = slots.setdefault((fact["job"], fact["local"], period), fact["slot"])
             if first_ms != fact["slot"]:
                 yield Violation("S30", f"slots {first_ms} and {fact['slot']} both ran for {fact['local']}")
 
 
-def _refused(history: History) -> Iterator[Violation]:
-    """S31, if the store has lost nothing."""
+def _check_catch_ups(history: History) -> Iterator[Violation]:
     refused: set[tuple[str, int]] = set()
-    for fact in history.facts if history.kept else ():
+    for fact in history.facts if history.data_intact else ():
         if fact["fact"] == "event" and (fact["event"], fact.get("reason")) == ("skip", "overlap"):
             refused.add((fact["job"], fact["slot"]))
         elif fact["fact"] == "start" and fact.get("reason") == "catch-up" and (fact["job"], fact["slot"]) in refused:
-            yield Violation("S31", f"{dict(fact)} was caught up, though it had been refused as an overlap")
+            yield Violation("S31", f"{dict(fact)} was caught up after it had been refused as an overlap")
 
 
-# ---- the store's records --------------------------------------------------------------------------------------------
-
-
-def _recorded(attempts: dict[str, Attempt], runs: dict[Slot, list[Attempt]], history: History) -> Iterator[Violation]:
+def _check_records(
+    attempts: dict[str, Attempt], runs: dict[Slot, list[Attempt]], history: History
+) -> Iterator[Violation]:
     def began(token: str) -> bool:
         return token in attempts and attempts[token].began
 
@@ -345,24 +338,23 @@ def _recorded(attempts: dict[str, Attempt], runs: dict[Slot, list[Attempt]], his
         numbers = [past.number for past in record.attempts]
         if numbers != list(range(record.attempt - len(numbers) + 1, record.attempt + 1)):
             yield Violation("S2", f"{where} has a log of attempts {numbers}")
-        yield from _counted(record, where, history.jobs.get(record.job))
+        yield from _check_start_count(record, where, history.jobs.get(record.job))
         for attempt in runs.get(slot, ()):
-            yield from _as_recorded(attempt, record, where)
+            yield from _check_against_record(attempt, record, where)
 
 
-def _counted(record: Run, where: str, job: JobProfile | None) -> Iterator[Violation]:
-    counted = record.attempt - record.handovers + record.released
+def _check_start_count(record: Run, where: str, job: JobProfile | None) -> Iterator[Violation]:
+    counted = counted_starts(record)
     if job is not None and counted > job.max_attempts:
         allowed = job.max_attempts
-        yield Violation("S10", f"{where} was started {counted} times without a hand-over, {allowed} are allowed")
+        yield Violation("S10", f"{where} was started {counted} times without a hand-over; the limit is {allowed}")
 
 
-def _as_recorded(attempt: Attempt, record: Run, where: str) -> Iterator[Violation]:
-    """One attempt against its run's record: S2 and S19."""
+def _check_against_record(attempt: Attempt, record: Run, where: str) -> Iterator[Violation]:
     if attempt.number > record.attempt:
         yield Violation("S2", f"{attempt} started, but {where} never had it")
     elif attempt.number == record.attempt and attempt.token != record.token:
         yield Violation("S2", f"{attempt} started, but {where} has token {record.token}")
-    for fact in attempt.words:
+    for fact in attempt.final_events:
         if fact["event"] in ("success", "failed") and (record.status, record.token) != (fact["event"], attempt.token):
-            yield Violation("S19", f"{attempt} was told to be a {fact['event']}, but {where} has token {record.token}")
+            yield Violation("S19", f"{attempt} emitted {fact['event']}, but {where} has token {record.token}")

@@ -1,0 +1,222 @@
+"""The expected state of one job, reconstructed from a store's decisions without using the rules under test."""
+
+from __future__ import annotations
+
+import bisect
+import math
+from collections import defaultdict
+from dataclasses import dataclass, field
+from typing import get_args
+
+from leaselib._model.enums import SkipReason
+from leaselib._model.records import ClaimRequest, Record
+from tests.support.history.base import Entry
+
+EARLY_MS = 1_000
+LATE_TOLERANCE_MS = 10_000
+TRIM_MARGIN_MS = 60_000
+
+
+def counted_starts(run) -> int:
+    """Return how many of a run's starts did not follow a hand-over."""
+    completed_handovers = run.handovers - 1 if run.released else run.handovers
+    return run.attempt - completed_handovers
+
+
+@dataclass(frozen=True)
+class Start:
+    """The attempt that a token started."""
+
+    namespace: str
+    job: str
+    slot_ms: int
+    attempt: int
+    fence: int
+
+
+@dataclass
+class SlotHistory:
+    """What has happened to a slot. It outlives the stored run."""
+
+    attempt: int = 0
+    counted_starts: int = 0
+    max_attempts: int = 0
+    checkpoint: str | None = None
+    finish_status_by_token: dict[str, str] = field(default_factory=dict)
+    released_tokens: set[str] = field(default_factory=set)
+    refused_tokens: set[str] = field(default_factory=set)
+    cancel_message: str | None = None
+
+    @classmethod
+    def from_record(cls, record: Record, max_attempts: int) -> SlotHistory:
+        """Rebuild the history from a record that survived a data loss."""
+        return cls(
+            attempt=record.attempt,
+            counted_starts=counted_starts(record),
+            max_attempts=max_attempts,
+            checkpoint=record.checkpoint,
+            finish_status_by_token={record.token: record.status} if record.status in ("success", "failed") else {},
+            released_tokens={record.token} if record.released else set(),
+            cancel_message=record.error if record.status == "running" else None,
+        )
+
+
+@dataclass
+class OperatorSettings:
+    """The pause and the schedule override of a job."""
+
+    paused_until_ms: float = -math.inf
+    resumed: bool = False
+    rescheduled_ms: float = -math.inf
+    schedule: str | None = None
+
+    def update(self, metadata) -> None:
+        if "paused" in metadata:
+            until_ms, since_ms, *_ = metadata["paused"] or (-math.inf, None)
+            self.paused_until_ms = math.inf if until_ms is None else until_ms
+            self.resumed = until_ms == since_ms
+        if "schedule" in metadata:
+            self.schedule, self.rescheduled_ms, *_ = metadata["schedule"] or (None, -math.inf)
+
+    def refusal(self, request: ClaimRequest, now_ms: int) -> str | None:
+        """Return `paused` or `rescheduled` if the settings forbid a new run.
+
+        The time of a resume or schedule change is ignored if it is in the future, because the clock was set back.
+        """
+        if request.reason == "manual":
+            return None
+        horizon_ms = now_ms + EARLY_MS
+        resumed_in_future = self.resumed and self.paused_until_ms > horizon_ms
+        if request.slot_ms < self.paused_until_ms and not resumed_in_future:
+            return "paused"
+        if request.slot_ms < self.rescheduled_ms <= horizon_ms or self.schedule not in (None, request.schedule):
+            return "rescheduled"
+        return None
+
+
+@dataclass
+class JobModel:
+    """One job of one namespace.
+
+    Attributes:
+        never_overlaps: Whether all claims of the job use `overlap="skip"`.
+        tokens: The start of every token. All jobs share this dictionary.
+        surviving_fence: The highest fence that survived a data loss, until the next start.
+        floor_ms: The highest deleted slot.
+    """
+
+    namespace: str
+    name: str
+    never_overlaps: bool
+    tokens: dict[str, Start]
+    fence: int = 0
+    surviving_fence: int | None = None
+    runs: dict[int, Record] = field(default_factory=dict)
+    running_slots: set[int] = field(default_factory=set)
+    ended_slots: list[int] = field(default_factory=list)
+    started_slots: list[int] = field(default_factory=list)
+    floor_ms: int | None = None
+    last_overlap_ms: float = -math.inf
+    last_skip_ms: float = -math.inf
+    last_skip_reason: str | None = None
+    slot_by_local_time: dict[str, int] = field(default_factory=dict)
+    slots: defaultdict[int, SlotHistory] = field(default_factory=lambda: defaultdict(SlotHistory))
+    settings: OperatorSettings = field(default_factory=OperatorSettings)
+
+    def start_of(self, record: Record) -> Start:
+        return Start(
+            namespace=self.namespace, job=self.name, slot_ms=record.slot_ms, attempt=record.attempt, fence=record.fence
+        )
+
+    def is_start(self, record: Record) -> bool:
+        before = self.runs.get(record.slot_ms)
+        return before is None or (before.attempt, before.token) != (record.attempt, record.token)
+
+    def live_slots(self, now_ms: int) -> set[int]:
+        return {slot for slot in self.running_slots if self.runs[slot].live(now_ms)}
+
+    def newer_started(self, slot_ms: int, now_ms: int) -> bool:
+        """Return whether a later slot that is not in the future has started."""
+        index = bisect.bisect_right(self.started_slots, now_ms + EARLY_MS)
+        return index > 0 and self.started_slots[index - 1] > slot_ms
+
+    def store_knows_newer(self, slot_ms: int, now_ms: int) -> bool:
+        """Return `newer_started`, but ignore deleted runs while the highest of them is in the future."""
+        horizon_ms = now_ms + EARLY_MS
+        if self.floor_ms is None or self.floor_ms <= horizon_ms:
+            return self.newer_started(slot_ms, now_ms)
+        return any(slot_ms < slot <= horizon_ms and slot in self.runs for slot in self.started_slots)
+
+    def put(self, record: Record) -> None:
+        self._remove(record.slot_ms)
+        self.runs[record.slot_ms] = record
+        if record.status == "running":
+            self.running_slots.add(record.slot_ms)
+        else:
+            bisect.insort(self.ended_slots, record.slot_ms)
+
+    def delete(self, slot_ms: int) -> Record | None:
+        self.floor_ms = slot_ms if self.floor_ms is None else max(slot_ms, self.floor_ms)
+        return self._remove(slot_ms)
+
+    def _remove(self, slot_ms: int) -> Record | None:
+        record = self.runs.pop(slot_ms, None)
+        self.running_slots.discard(slot_ms)
+        if record is not None and record.status != "running":
+            self.ended_slots.remove(slot_ms)
+        return record
+
+    def record_start(self, record: Record) -> None:
+        """Count a new attempt. Call this before `put`."""
+        slot = self.slots[record.slot_ms]
+        slot.attempt = record.attempt
+        before = self.runs.get(record.slot_ms)
+        if before is None or not before.released:
+            slot.counted_starts += 1
+        self.fence = max(self.fence, record.fence)
+        self.surviving_fence = None
+        self.tokens.setdefault(record.token, self.start_of(record))
+        bisect.insort(self.started_slots, record.slot_ms)
+
+    def record_refusal(self, slot_ms: int, outcome: str) -> None:
+        if outcome == "overlap":
+            self.last_overlap_ms = max(self.last_overlap_ms, slot_ms)
+        if outcome in get_args(SkipReason) and slot_ms > self.last_skip_ms:
+            self.last_skip_ms = slot_ms
+            self.last_skip_reason = outcome
+
+    def lower_fence_after_loss(self, now_ms: int) -> None:
+        """Expect only the fence that the store can derive from its clock and its surviving records."""
+        if self.surviving_fence is not None:
+            self.fence = max(self.surviving_fence, min(self.fence, now_ms - 1))
+
+    def apply_loss(self, entry: Entry) -> None:
+        """Forget everything except what the `loss` entry lists as surviving."""
+        survivors = [record for record in entry.puts if record.job == self.name]
+        self._keep_only(survivors)
+        self.floor_ms = entry.floor_ms
+        known_slots = {record.slot_ms for record in survivors}
+        if entry.floor_ms is not None:
+            known_slots.add(entry.floor_ms)
+        self.started_slots = sorted(known_slots)
+        self.last_skip_reason = None
+        self.slot_by_local_time = {time: slot for time, slot in self.slot_by_local_time.items() if slot in known_slots}
+        self.settings = OperatorSettings()
+        self.settings.update(entry.notes)
+        self.surviving_fence = max((record.fence for record in survivors), default=0)
+        self.lower_fence_after_loss(entry.now_ms)
+
+    def _keep_only(self, survivors: list[Record]) -> None:
+        surviving_tokens = {record.token for record in survivors}
+        for token, start in list(self.tokens.items()):
+            if (start.namespace, start.job) == (self.namespace, self.name) and token not in surviving_tokens:
+                del self.tokens[token]
+        old_slots = self.slots
+        self.slots = defaultdict(SlotHistory)
+        self.runs.clear()
+        self.running_slots.clear()
+        self.ended_slots.clear()
+        for record in survivors:
+            self.put(record)
+            self.tokens.setdefault(record.token, self.start_of(record))
+            self.slots[record.slot_ms] = SlotHistory.from_record(record, old_slots[record.slot_ms].max_attempts)

@@ -1,0 +1,1 @@
+"""Tests of the invariant checkers in `tests.support.history`."""
