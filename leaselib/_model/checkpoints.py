@@ -1,77 +1,190 @@
-"""Checkpoints: which JSON text every store takes, and every instance reads. Owns nothing; any thread may call it."""
+"""JSON encoding and size limits for checkpoints and results."""
 
 from __future__ import annotations
 
 import json
+import math
 import re
-from itertools import accumulate
-from typing import Any
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate, chain
+from typing import Any, NamedTuple
 
+from leaselib._model.metadata import DECODE_ERRORS, Progress
 from leaselib.errors import ConfigurationError
 
 MAX_CHECKPOINT_BYTES = 64 * 1024
 MAX_RESULT_BYTES = 16 * 1024
 MAX_CHECKPOINT_DEPTH = 500
-"""Not every reader of JSON takes lists and objects that are nested deeper."""
+"""Deeper nesting exceeds the recursion limit of some JSON parsers."""
 MAX_CHECKPOINT_DIGITS = 4300
-"""Python reads no longer whole number, unless that instance was told to."""
-_STRINGS = re.compile(r'"(?:[^"\\]|\\.)*"')
-_STEPS = {"[": 1, "{": 1, "]": -1, "}": -1}
+"""Python refuses to parse longer integers by default."""
+
+_PAYLOAD_MARKER = "leaselib:payload"
+"""The key that distinguishes a result payload from a checkpoint. Both are stored in `Record.checkpoint`."""
+
+_DIGITS_PER_BIT = math.log10(2)
+_JSON_STRING = re.compile(r'"(?:[^"\\]|\\.)*"')
+_BRACKET = re.compile(r"[\[\]{}]")
+_DIGITS = re.compile(r"[0-9]+")
+
+
+class RunPayload(NamedTuple):
+    """The handler's data stored with a run, as JSON values."""
+
+    checkpoint: Any = None
+    progress: Any = None
+    result: Any = None
 
 
 def encode_checkpoint(value: Any) -> str:
-    """The JSON text of a handler's checkpoint; only lone surrogates, which UTF-8 doesn't have, are escaped.
+    """Return a checkpoint as JSON text.
 
     Raises:
-        ConfigurationError: it is no JSON value, too large, or nested too deep.
+        ConfigurationError: The value is not JSON-serializable or exceeds a limit.
     """
-    try:
-        text = json.dumps(value, separators=(",", ":"), allow_nan=False, ensure_ascii=False)
-    except (TypeError, ValueError, RecursionError) as error:
-        raise ConfigurationError(f"a checkpoint must be a JSON value: {error}. Write others as text") from error
-    text = text.encode(errors="backslashreplace").decode()
-    _check_size(text)
-    return text
+    return _encode(value, MAX_CHECKPOINT_BYTES)
 
 
 def encode_result(value: Any) -> str | None:
-    """The JSON text of what a handler returned, if it is small and of JSON. Others return something by the way."""
-    try:
-        text = None if value is None else encode_checkpoint(value)
-    except ConfigurationError:
+    """Return a handler's return value as JSON text, or None if it cannot be stored.
+
+    Many handlers return arbitrary objects that are not meant as a result, so this function never raises.
+    """
+    if value is None:
         return None
-    return text if text is not None and len(text.encode()) <= MAX_RESULT_BYTES else None
+    try:
+        return _encode(value, MAX_RESULT_BYTES)
+    except Exception:  # noqa: BLE001  Iterating over a dict or list subclass runs application code.
+        return None
 
 
 def check_checkpoint(text: str | None) -> str | None:
-    """The text itself, if it is JSON that every store takes, or None.
+    """Validate and return a checkpoint that is already encoded.
 
     Raises:
-        ConfigurationError: it is no JSON, too large, or nested too deep.
+        ConfigurationError: The text is not valid JSON or exceeds a limit.
     """
-    if text is not None:
-        try:
-            json.loads(text)
-            str.encode(text)
-        except (TypeError, ValueError, RecursionError) as error:  # UnicodeEncodeError is a ValueError
-            raise ConfigurationError(f"a checkpoint must be JSON text: {error}") from error
-        _check_size(text)
+    if text is None:
+        return None
+    if not isinstance(text, str):
+        raise ConfigurationError(f"A checkpoint must be JSON text, got {type(text).__name__}. Use json.dumps().")
+    _check_size(len(text), MAX_CHECKPOINT_BYTES)
+    try:
+        json.loads(text)
+        text.encode()  # Rejects lone surrogates.
+    except (ValueError, RecursionError) as error:
+        raise ConfigurationError(f"A checkpoint must be JSON text: {error}") from error
+    _check_text_limits(text, MAX_CHECKPOINT_BYTES)
     return text
 
 
-def _check_size(text: str) -> None:
-    """Raises ConfigurationError if this JSON text is too large, nested too deep, or has too long a number."""
-    if (size := len(text.encode())) > MAX_CHECKPOINT_BYTES:
+def encode_payload(*, progress: Sequence[object] | None, result: str | None) -> str | None:
+    """Return the payload to store with a finished run, or None if there is nothing to store.
+
+    Args:
+        progress: The handler's last `Progress`.
+        result: The output of `encode_result`.
+    """
+    if progress is None and result is None:
+        return None
+    members = [f'"{_PAYLOAD_MARKER}":1']
+    if progress is not None:
+        members.append(f'"progress":{json.dumps(progress)}')
+    if result is not None:
+        members.append(f'"result":{result}')
+    return "{" + ",".join(members) + "}"
+
+
+def decode_payload(text: str) -> RunPayload:
+    """Decode the text stored with a run that succeeded or failed.
+
+    Depending on the release that ended the run, it is a marked payload, an unmarked payload or the last checkpoint.
+    """
+    value = json.loads(text)
+    if isinstance(value, dict) and (_PAYLOAD_MARKER in value or _is_unmarked_payload(value)):
+        return RunPayload(progress=value.get("progress"), result=value.get("result"))
+    return RunPayload(checkpoint=value)
+
+
+def _is_unmarked_payload(value: dict[str, Any]) -> bool:
+    """Recognize a payload by its shape. A checkpoint of the same shape, such as `{"result": 1}`, also matches."""
+    if not value or not value.keys() <= {"progress", "result"} or None in value.values():
+        return False
+    if "progress" in value:
+        try:
+            Progress.from_json(value["progress"])
+        except DECODE_ERRORS:
+            return False
+    return True
+
+
+def _encode(value: Any, max_bytes: int) -> str:
+    _check_value_limits(value, max_bytes)
+    try:
+        text = json.dumps(value, separators=(",", ":"), allow_nan=False, ensure_ascii=False)
+    except (TypeError, ValueError, RecursionError) as error:
+        raise ConfigurationError(f"A checkpoint must be a JSON value: {error}. Convert it to a string.") from error
+    text = text.encode(errors="backslashreplace").decode()  # UTF-8 cannot represent lone surrogates, so escape them.
+    _check_text_limits(text, max_bytes)
+    return text
+
+
+def _check_value_limits(value: object, max_bytes: int) -> None:
+    """Reject a value that is certain to exceed a limit, without serializing it and in at most `max_bytes` steps."""
+    min_bytes = 0
+    stack: list[Iterator[object]] = [iter([value])]
+    while stack:
+        for item in stack[-1]:
+            min_bytes += _min_encoded_size(item)
+            _check_size(min_bytes, max_bytes)
+            children = _children(item)
+            if children is not None:
+                _check_depth(len(stack))
+                stack.append(iter(children))
+                break  # Descend. The current iterator resumes afterwards.
+        else:
+            stack.pop()
+
+
+def _min_encoded_size(item: object) -> int:
+    """Return a lower bound for the bytes that an item takes in JSON, excluding its children."""
+    if isinstance(item, str):
+        return len(item) + len('""')
+    if isinstance(item, int):
+        return max(1, int(item.bit_length() * _DIGITS_PER_BIT))
+    return 1
+
+
+def _children(item: object) -> Iterable[object] | None:
+    if isinstance(item, dict):
+        return chain.from_iterable(item.items())
+    if isinstance(item, (list, tuple)):
+        return item
+    return None
+
+
+def _check_text_limits(text: str, max_bytes: int) -> None:
+    _check_size(len(text.encode()), max_bytes)
+    structure = _JSON_STRING.sub("", text)
+    depth_changes = (1 if bracket in "[{" else -1 for bracket in _BRACKET.findall(structure))
+    _check_depth(max(accumulate(depth_changes), default=0))
+    if any(len(number) > MAX_CHECKPOINT_DIGITS for number in _DIGITS.findall(structure)):
         raise ConfigurationError(
-            f"a checkpoint may have {MAX_CHECKPOINT_BYTES} bytes of JSON; this one has {size}. Keep the data elsewhere and "
-            f"checkpoint where it is"
+            f"A number in a checkpoint is limited to {MAX_CHECKPOINT_DIGITS} digits. Convert it to a string."
         )
-    bare = _STRINGS.sub("", text)
-    levels = max(accumulate(map(_STEPS.__getitem__, re.findall(r"[\[{\]}]", bare))), default=0)
-    if levels > MAX_CHECKPOINT_DEPTH:
+
+
+def _check_size(size: int, max_bytes: int) -> None:
+    if size > max_bytes:
         raise ConfigurationError(
-            f"a checkpoint's lists and objects may be nested {MAX_CHECKPOINT_DEPTH} levels deep; these are {levels}. "
-            f"Write them flatter, or as a text"
+            f"A checkpoint is limited to {max_bytes} bytes of JSON, got at least {size}. "
+            "Store the data elsewhere and checkpoint a reference to it."
         )
-    if re.search(f"[0-9]{{{MAX_CHECKPOINT_DIGITS + 1}}}", bare):
-        raise ConfigurationError(f"a number in a checkpoint may have {MAX_CHECKPOINT_DIGITS} digits; write it as text")
+
+
+def _check_depth(depth: int) -> None:
+    if depth > MAX_CHECKPOINT_DEPTH:
+        raise ConfigurationError(
+            f"A checkpoint must be a JSON value nested at most {MAX_CHECKPOINT_DEPTH} levels deep. "
+            "Flatten it and remove any circular references."
+        )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal
 
 Status = Literal["running", "success", "failed", "interrupted"]
+FinishStatus = Literal["success", "failed"]
 Overlap = Literal["skip", "allow"]
 Reason = Literal["scheduled", "catch-up", "takeover", "hand-over", "manual"]
 Outcome = Literal[

@@ -1,7 +1,7 @@
-"""Frozen values that the rules, the stores and the instances pass to one another. No I/O, no clock, no threads.
+"""The immutable values that stores keep and return.
 
-Two shapes of a run live here. `Record` is what stores keep and rules judge: whole milliseconds since the epoch and the
-checkpoint as JSON text. `Run` is what users see: aware UTC datetimes, seconds, the checkpoint as a value.
+Times are integer milliseconds since 1970 on the store's clock. Custom stores unpack these tuples, so the order of their
+fields must not change. `views` has the corresponding public values.
 """
 
 from __future__ import annotations
@@ -12,25 +12,21 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Literal, NamedTuple, TypedDict
+from typing import Literal, NamedTuple
 
-from leaselib._model.enums import (
-    Outcome,
-    Overlap,
-    Reason,
-    Status,
-)
+from leaselib._model.checkpoints import RunPayload, decode_payload
+from leaselib._model.enums import Outcome, Overlap, Reason, Status
+from leaselib._model.metadata import JobMetadata, last_skip_of, pause_of, schedule_override_of
 from leaselib._model.views import Attempt, JobStatus, Override, Run, Skip
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 
 MAX_ERROR_BYTES = 4096
-"""Error texts are cut to this many bytes of UTF-8."""
-_EPOCH = re.compile(r"[0-9]{1,15}-[^\s]{1,80}")
+_EPOCH_FORMAT = re.compile(r"[0-9]{1,15}-[^\s]{1,80}")
 
 
 class PastAttempt(NamedTuple):
-    """An attempt of a run that is over: it was taken over (`expired`) or released (`handed-over`)."""
+    """An attempt that was followed by another attempt of the same run."""
 
     number: int
     runner: str
@@ -38,119 +34,162 @@ class PastAttempt(NamedTuple):
     ended_ms: int
     outcome: Literal["expired", "handed-over"]
 
+    def to_attempt(self) -> Attempt:
+        """Convert to the public representation."""
+        return Attempt(
+            number=self.number,
+            runner=self.runner,
+            started_at=from_ms(self.started_ms),
+            ended_at=from_ms(self.ended_ms),
+            outcome=self.outcome,
+        )
+
 
 class Record(NamedTuple):
-    """A run as stores keep it, with the fields of `Run`. Times are milliseconds on the store's clock."""
+    """A stored run. See `Run` for the meaning of the fields.
+
+    The meaning of `error` and `checkpoint` depends on the status. Read them through `cancel_request`,
+    `resume_checkpoint` and `payload()`.
+    """
 
     job: str
     slot_ms: int
     status: Status
     attempt: int
-    handovers: int  # accepted releases
+    handovers: int
     token: str
     runner: str
     fence: int
     lease_ms: int
-    lease_end_ms: int  # when it was released, if it was
+    lease_end_ms: int
     released: bool
     reason: Reason
     started_ms: int
     ended_ms: int | None = None
-    error: str | None = None  # while it runs: who cancelled it, and why
-    checkpoint: str | None = None  # once it has ended: what its handler told last as `progress`, and the `result`
-    past: tuple[PastAttempt, ...] = ()  # those before the latest
+    error: str | None = None
+    checkpoint: str | None = None
+    past: tuple[PastAttempt, ...] = ()
+
+    @property
+    def cancel_request(self) -> str | None:
+        """Who cancelled this unfinished run and why, or None if no cancellation is pending."""
+        return self.error if self.status == "running" else None
+
+    @property
+    def resume_checkpoint(self) -> str | None:
+        """The JSON text from which the next attempt of this unfinished run resumes."""
+        return self.checkpoint if self.status == "running" else None
+
+    def payload(self) -> RunPayload:
+        """Decode the checkpoint, final progress and result."""
+        if self.checkpoint is None:
+            return RunPayload()
+        if self.status in ("success", "failed"):
+            return decode_payload(self.checkpoint)
+        return RunPayload(checkpoint=json.loads(self.checkpoint))
 
     def live(self, now_ms: int) -> bool:
-        """Whether the runner is known to be alive: running, not released, and the lease end is still to come."""
+        """Return whether the run has a lease that has neither expired nor been released."""
         return self.status == "running" and not self.released and self.lease_end_ms > now_ms
 
     def to_run(self) -> Run:
-        """This record as users see it."""
-        ended_at = None if self.ended_ms is None else from_ms(self.ended_ms)
-        outcome = None if self.status == "running" else self.status
-        latest = Attempt(self.attempt, self.runner, from_ms(self.started_ms), ended_at, outcome)
-        kept = None if self.checkpoint is None else json.loads(self.checkpoint)
-        words = kept if ended_at and isinstance(kept, dict) else {}
-        past = (Attempt(a.number, a.runner, from_ms(a.started_ms), from_ms(a.ended_ms), a.outcome) for a in self.past)
-        return Run(
-            self.job,
-            from_ms(self.slot_ms),
-            self.status,
-            self.attempt,
-            self.handovers,
-            self.token,
-            self.runner,
-            self.fence,
-            self.lease_ms / 1000,
-            from_ms(self.lease_end_ms),
-            self.released,
-            self.reason,
-            latest.started_at,
-            ended_at,
-            self.error,
-            None if ended_at else kept,
-            (*past, latest),
-            words.get("progress"),
-            words.get("result"),
+        """Convert to the public representation."""
+        earlier = [attempt.to_attempt() for attempt in self.past]
+        latest = Attempt(
+            number=self.attempt,
+            runner=self.runner,
+            started_at=from_ms(self.started_ms),
+            ended_at=optional_time(self.ended_ms),
+            outcome=None if self.status == "running" else self.status,
         )
-
-
-class JobMetadata(TypedDict, total=False):
-    """What else a store remembers of a job: one JSON object, in which keys of later versions stay as they are."""
-
-    ran: list[int]
-    """The first and the last slot of each of one or two ranges: all that was ever trimmed or purged lies in them."""
-    skipped: list[Any]
-    """The latest slot that a claim was refused for good, why, and how many were one after the other."""
-    local: list[Any]
-    """The latest slot that stands for a local time, and that time with its zone."""
-    keep: int
-    """The largest lateness that a claim of the job may have had, in milliseconds."""
-    paused: list[Any]
-    """Slots before that instant don't start, and with None none at all; since when, by whom, and why."""
-    schedule: list[Any]
-    """As `Schedule.describe` has it: what holds instead of the programs' own, if it isn't None; then as above. No slot
-    before the change starts because of it."""
+        payload = self.payload()
+        return Run(
+            job=self.job,
+            slot=from_ms(self.slot_ms),
+            status=self.status,
+            attempt=self.attempt,
+            handovers=self.handovers,
+            token=self.token,
+            runner=self.runner,
+            fence=self.fence,
+            lease=self.lease_ms / 1000,
+            lease_end=from_ms(self.lease_end_ms),
+            released=self.released,
+            reason=self.reason,
+            started_at=latest.started_at,
+            ended_at=latest.ended_at,
+            error=self.error,
+            checkpoint=payload.checkpoint,
+            attempts=(*earlier, latest),
+            progress=payload.progress,
+            result=payload.result,
+        )
 
 
 class JobRecord(NamedTuple):
-    """What a store remembers of a job beside its runs. Nobody changes its notes: they are replaced."""
+    """The state that a store keeps for a job, apart from its runs."""
 
-    fence: int = 0  # the last one handed out
-    floor_ms: int | None = None  # the highest slot ever trimmed or purged
-    ended: int = 0  # how many ended runs are kept
-    notes: JobMetadata = {}  # noqa: RUF012
+    fence: int = 0  # The last fence issued.
+    floor_ms: int | None = None  # The trim watermark: the highest slot ever trimmed or purged.
+    ended: int = 0  # The number of stored runs that have ended.
+    metadata: JobMetadata = {}  # noqa: RUF012  Metadata is replaced, never modified.
+
+    @property
+    def notes(self) -> JobMetadata:
+        """The earlier name of `metadata`, used by custom stores."""
+        return self.metadata
 
 
 class JobState(NamedTuple):
-    """A job at a glance, for instances and for people."""
+    """A summary of a job, used for recovery and monitoring."""
 
     job: str
-    unfinished: tuple[Record, ...] = ()  # oldest slot first
-    notes: JobMetadata = {}  # noqa: RUF012  nobody changes them
-    newest: Record | None = None  # without its past attempts, if the store saves work by that
-    counts: Mapping[str, int] = {}  # of the newest runs, how many have each status
+    unfinished: tuple[Record, ...] = ()  # Oldest slot first.
+    metadata: JobMetadata = {}  # noqa: RUF012  Metadata is replaced, never modified.
+    newest: Record | None = None  # A store may omit its past attempts.
+    counts: Mapping[str, int] = {}  # The number of recent runs by status.
+    notes = property(lambda self: self.metadata)  # TEMPORARY
 
     def to_status(self, now_ms: int) -> JobStatus:
-        """This state as users see it, at that time."""
-        until_ms, paused_ms, paused_by, paused_why = self.notes.get("paused", (0, 0, "", ""))
-        text, changed_ms, changed_by, changed_why = self.notes.get("schedule", (None, 0, "", ""))
-        until = None if until_ms is None else from_ms(until_ms)
-        slot_ms, reason, count = self.notes.get("skipped", (None, "", 0))
+        """Convert to the public representation as of the given time."""
         return JobStatus(
-            self.job,
-            self.newest and self.newest.to_run(),
-            tuple(record.to_run() for record in self.unfinished),
-            self.counts,
-            None if slot_ms is None else Skip(from_ms(slot_ms), reason, count),
-            None,
-            Override(from_ms(paused_ms), paused_by, paused_why, until) if until is None or until_ms > now_ms else None,
-            None if text is None else Override(from_ms(changed_ms), changed_by, changed_why, None, text),
+            job=self.job,
+            last=None if self.newest is None else self.newest.to_run(),
+            unfinished=tuple(record.to_run() for record in self.unfinished),
+            counts=self.counts,
+            skipped=_last_skip(self.metadata),
+            paused=_active_pause(self.metadata, now_ms),
+            rescheduled=_active_schedule_override(self.metadata),
         )
 
 
+def _last_skip(metadata: JobMetadata) -> Skip | None:
+    skip = last_skip_of(metadata)
+    if skip is None:
+        return None
+    return Skip(slot=from_ms(skip.slot_ms), reason=skip.reason, count=skip.streak)
+
+
+def _active_pause(metadata: JobMetadata, now_ms: int) -> Override | None:
+    pause = pause_of(metadata)
+    if pause is None or not pause.covers(now_ms):
+        return None
+    return Override(
+        since=from_ms(pause.since_ms), by=pause.actor, why=pause.reason, until=optional_time(pause.until_ms)
+    )
+
+
+def _active_schedule_override(metadata: JobMetadata) -> Override | None:
+    override = schedule_override_of(metadata)
+    if override is None or override.schedule is None:
+        return None
+    return Override(
+        since=from_ms(override.since_ms), by=override.actor, why=override.reason, schedule=override.schedule
+    )
+
+
 class ClaimRequest(NamedTuple):
-    """What an instance asks of the store."""
+    """Start a run or its next attempt. See `Store.claim` for the meaning of the fields."""
 
     job: str
     slot_ms: int
@@ -159,47 +198,63 @@ class ClaimRequest(NamedTuple):
     lease_ms: int
     max_attempts: int
     overlap: Overlap
-    max_late_ms: int  # how late this claim may be: max_late, or catch_up
-    keep_ms: int  # how late any claim of this job may be; younger runs are not trimmed
+    max_late_ms: int
+    keep_ms: int
     history_size: int
     reason: Reason
-    takeover_of: int | None  # the attempt that a backup saw; None asks for a new run
-    local: str | None = None  # the local time that the slot stands for, `2026-01-31T06:00:00 Europe/Paris`, if any
-    schedule: str | None = None  # by which it is due, as `Schedule.describe` has it
+    takeover_of: int | None
+    local: str | None = None
+    schedule: str | None = None
+
+    def parse_response(self, raw: ClaimResponse) -> ClaimResponse:
+        """Return the store's decision."""
+        return raw
 
 
 def first_attempt(request: ClaimRequest, now_ms: int, fence: int) -> Record:
-    """What a won claim of a new run makes. Stores that answer with the fence alone leave the rest to this."""
+    """Return the record that a winning claim for a new run creates."""
     return Record(
-        request.job,
-        request.slot_ms,
-        "running",
-        1,
-        0,
-        request.token,
-        request.runner,
-        fence,
-        request.lease_ms,
-        now_ms + request.lease_ms,
-        False,
-        request.reason,
-        now_ms,
+        job=request.job,
+        slot_ms=request.slot_ms,
+        status="running",
+        attempt=1,
+        handovers=0,
+        token=request.token,
+        runner=request.runner,
+        fence=fence,
+        lease_ms=request.lease_ms,
+        lease_end_ms=now_ms + request.lease_ms,
+        released=False,
+        reason=request.reason,
+        started_ms=now_ms,
     )
 
 
 @dataclass(frozen=True, slots=True)
 class ClaimResponse:
-    """The store's answer to a claim."""
+    """The store's response to a claim.
 
-    outcome: Outcome  # README.md beside this file has a table of them
-    token: str  # of the claim that this answers
-    now_ms: int  # the store's clock when it decided
-    epoch: str  # the store's identity: with another one the store was replaced or emptied
-    record: Record | None = None  # what `run` is made of
-    wait_ms: int = 0  # for `early`: how long until the slot
-    interrupted: tuple[int, ...] = ()  # slots of dead runs of the job that this claim marked so
-    replicated: bool = field(default=True, compare=False)  # with too few replicas the store raises instead
-    job_epoch: str | None = field(default=None, compare=False)  # in a cluster, whose nodes lose data by themselves
+    Attributes:
+        outcome: `won`, or the reason why the claim was refused.
+        token: The token of the claim.
+        now_ms: The store's time at the decision.
+        epoch: The identity of the store's data. It changes when the store is emptied or replaced.
+        record: The stored form of `run`.
+        wait_ms: For the outcome `early`, the time until the slot is due.
+        interrupted: The slots of the job's other dead runs that this claim closed.
+        replicated: Whether enough replicas confirmed the claim. A store raises instead of returning False.
+        job_epoch: In a sharded store, the epoch of the job's own data. Shards can lose data independently.
+    """
+
+    outcome: Outcome
+    token: str
+    now_ms: int
+    epoch: str
+    record: Record | None = None
+    wait_ms: int = 0
+    interrupted: tuple[int, ...] = ()
+    replicated: bool = field(default=True, compare=False)
+    job_epoch: str | None = field(default=None, compare=False)
 
     def __post_init__(self) -> None:
         check_epoch(self.epoch)
@@ -208,23 +263,28 @@ class ClaimResponse:
 
     @property
     def run(self) -> Run | None:
-        """The run that was claimed; for `overlap` the run in the way; None if there is none."""
+        """The claimed run or, for the outcome `overlap`, the run that blocks it. None if there is no such run."""
         return None if self.record is None else self.record.to_run()
 
     @property
     def now(self) -> datetime:
-        """The store's clock when it decided."""
+        """The store's time at the decision."""
         return from_ms(self.now_ms)
 
     @property
     def wait(self) -> float:
-        """For `early`: seconds until the slot."""
+        """For the outcome `early`, the seconds until the slot is due."""
         return self.wait_ms / 1000
 
 
 @dataclass(frozen=True, slots=True)
 class Pong:
-    """A store's sign of life: its clock and its epoch, which is empty if it only looks at a namespace without one."""
+    """The store's response to a ping.
+
+    Attributes:
+        now: The store's time.
+        epoch: The identity of the store's data. It is empty if a read-only store finds an unused namespace.
+    """
 
     now: datetime
     epoch: str
@@ -234,23 +294,29 @@ class Pong:
             check_epoch(self.epoch)
 
 
-@functools.lru_cache(maxsize=64)  # each answer tells one, mostly the same
+@functools.lru_cache(maxsize=64)  # Every claim response carries an epoch, and it rarely changes.
 def check_epoch(epoch: str) -> str:
-    """A store's epoch itself, or StoreError. What a store keeps isn't trusted, and each answer comes by here."""
-    if _EPOCH.fullmatch(epoch) is None:
+    """Return an epoch read from a store, or raise `StoreError` if it is malformed."""
+    if _EPOCH_FORMAT.fullmatch(epoch) is None:
         raise StoreError(
-            f"the store's epoch can't be one: {epoch!r:.40}. It is milliseconds, a dash and random hex digits; see who "
-            f"wrote it, and remove it"
+            f"The store's epoch is invalid: expected '<milliseconds>-<random hex>', got {epoch!r:.40}. "
+            "Check which program wrote it, then delete it."
         )
     return epoch
 
 
 def epoch_ms(epoch: str) -> int:
-    """When a store's epoch began, in milliseconds on its clock. An epoch is `<milliseconds>-<random hex>`."""
+    """Return the time at which an epoch began."""
     return int(epoch.partition("-")[0])
 
 
+def optional_time(time_ms: int | None) -> datetime | None:
+    """Convert milliseconds to a datetime, passing None through."""
+    return None if time_ms is None else from_ms(time_ms)
+
+
 def truncate_error(error: str) -> str:
-    """An error text as stores keep it: no NUL, no lone surrogate, at most ERROR_BYTES bytes of UTF-8."""
-    raw = error[:MAX_ERROR_BYTES].replace("\0", "\\x00").encode("utf-8", "backslashreplace")
-    return raw[:MAX_ERROR_BYTES].decode("utf-8", "ignore")
+    """Make an error text storable: escape NUL and lone surrogates, and cut it to `MAX_ERROR_BYTES` of UTF-8."""
+    escaped = error[:MAX_ERROR_BYTES].replace("\0", "\\x00")
+    encoded = escaped.encode("utf-8", "backslashreplace")
+    return encoded[:MAX_ERROR_BYTES].decode("utf-8", "ignore")

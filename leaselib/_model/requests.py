@@ -1,145 +1,251 @@
-"""Calls: what travels to a store. One trip carries many; each is one atomic step, judged by itself.
+"""The requests that a store executes, apart from `records.ClaimRequest`.
 
-The claim is `_model.ClaimRequest`. Instants and durations are whole milliseconds. A call that is sent again with the
-same token answers as if it had been sent once.
+A batch contains many requests. Each one is atomic and succeeds or fails independently. Resending a request with the
+same token has no further effect. Custom stores unpack these tuples, so the order of their fields must not change.
 """
 
 from __future__ import annotations
 
-from typing import Any, Literal, NamedTuple
+from collections.abc import Iterable
+from typing import Any, NamedTuple, Protocol, TypeVar
 
-from leaselib._model.records import ClaimRequest, Record
+from leaselib._model.enums import FinishStatus
+from leaselib._model.metadata import Entry
+from leaselib._model.records import ClaimRequest, JobState, Pong, Record
+from leaselib.errors import StoreError
+
+MAX_AUDIT_ENTRIES = 100
+PRESENCE_INTERVAL_MS = 30_000
+"""How often an instance reports that it is alive."""
+INSTANCE_TIMEOUT_MS = 3 * PRESENCE_INTERVAL_MS
+"""How long after its last report an instance counts as dead. This tolerates one lost report and the jitter."""
+RUN_REQUEST_TTL_MS = 30_000
+"""How long a request for a manual run stays valid by default."""
+
+T_co = TypeVar("T_co", covariant=True)
+
+RawResponse = Any
+"""What a connection returns for a request. The request's `parse_response` declares the exact type."""
+Response = RawResponse  # TEMPORARY
+
+
+class Request(Protocol[T_co]):
+    """A request whose response has the given type."""
+
+    def parse_response(self, raw: RawResponse, /) -> T_co:
+        """Convert the value that a connection returned for this request."""
+
+
+class HeartbeatResponse(NamedTuple):
+    """Whether the lease was renewed and, if the run has been cancelled, by whom and why."""
+
+    renewed: bool
+    cancel_request: str | None = None
 
 
 class Heartbeat(NamedTuple):
-    """Rule 2. Answered by whether the lease was renewed; if the run was cancelled, by who did so, and why. A checkpoint
-    of None leaves the stored one.
-    """
+    """Renew a lease."""
 
     job: str
     slot_ms: int
     token: str
     lease_ms: int
-    checkpoint: str | None = None
+    checkpoint: str | None = None  # None keeps the stored checkpoint.
+
+    def parse_response(self, raw: bool | str) -> HeartbeatResponse:
+        """Decode the response. For a cancelled run, a connection returns the cancel request in place of True."""
+        return HeartbeatResponse(renewed=bool(raw), cancel_request=raw if isinstance(raw, str) else None)
 
 
 class Finish(NamedTuple):
-    """Rule 4. Answered by whether the end was recorded."""
+    """End a run."""
 
     job: str
     slot_ms: int
     token: str
-    status: Literal["success", "failed"]
+    status: FinishStatus
     error: str | None = None
-    words: str | None = None  # JSON: what stays with the run, see `_model.Record`
+    payload: str | None = None  # The output of `encode_payload`.
+
+    @property
+    def words(self) -> str | None:
+        """The earlier name of `payload`, used by custom stores."""
+        return self.payload
+
+    def parse_response(self, raw: bool) -> bool:
+        """Return whether the outcome was recorded."""
+        return bool(raw)
 
 
 class Release(NamedTuple):
-    """Rule 4 for a hand-over. Answered by whether it was accepted."""
+    """End a lease early to hand the run over."""
 
     job: str
     slot_ms: int
     token: str
-    checkpoint: str | None = None
+    checkpoint: str | None = None  # None keeps the stored checkpoint.
+
+    def parse_response(self, raw: bool) -> bool:
+        """Return whether the release was accepted."""
+        return bool(raw)
 
 
 class Cancel(NamedTuple):
-    """Answered by whether the run was under way. Its runner is told with the next heartbeat; without one it ends."""
+    """Ask a run to stop at its next heartbeat, or end it if it has no live lease."""
 
     job: str
     slot_ms: int
     error: str
 
+    def parse_response(self, raw: bool) -> bool:
+        """Return whether the run was unfinished."""
+        return bool(raw)
+
 
 class UpdateJobMetadata(NamedTuple):
-    """Has a store remember these notes of a job, a JSON object, and forget those that are null in it."""
+    """Merge a JSON object into a job's metadata. A null value removes its key."""
 
     job: str
-    notes: str
+    changes: str
+
+    @property
+    def notes(self) -> str:
+        """The earlier name of `changes`, used by custom stores."""
+        return self.changes
+
+    def parse_response(self, raw: bool) -> bool:
+        """Return True, because an update is never refused."""
+        return bool(raw)
 
 
 class PutEntry(NamedTuple):
-    """Puts a notice on the namespace's board, for instances and people. Answered by whether it was there before."""
+    """Write an entry to the namespace's metadata table.
+
+    Attributes:
+        kind: An `EntryKind`.
+        name: The entry's key within its kind.
+        text: The content. An empty string deletes the entry, and None only refreshes its time.
+        keep: If not 0, evict all but this many newest entries of the kind, once they reach `MIN_ENTRY_AGE_MS`.
+    """
 
     kind: str
     name: str
-    text: str | None  # None leaves it as it is, but for its time; "" removes it
-    keep: int = 0  # so many of its kind stay, the newest, and with 0 all; and all that are younger than two minutes
+    text: str | None
+    keep: int = 0
+
+    def parse_response(self, raw: bool) -> bool:
+        """Return whether the entry already existed."""
+        return bool(raw)
 
 
 class ListEntries(NamedTuple):
-    """Answered by the notices of a kind that were posted since then, oldest first: name, when, text."""
+    """Read the entries of one kind that were written at or after `since_ms`."""
 
     kind: str
     since_ms: int = 0
 
-
-MAX_AUDIT_ENTRIES, PRESENCE_INTERVAL_MS, RUN_REQUEST_TTL_MS = 100, 30_000, 30_000
-"""On the board: so many acts of people stay. An instance says so often that it lives, and takes up a request for a run
-for so long."""
+    def parse_response(self, raw: Iterable[tuple[str, int, str]]) -> list[Entry]:
+        """Return the entries, oldest first."""
+        return [Entry(*row) for row in raw]
 
 
 class GetJobStates(NamedTuple):
-    """Answered by a list: for each of these jobs its JobState, or the StoreError that says why it can't be read."""
+    """Read a summary of each job."""
 
     jobs: tuple[str, ...]
-    counted: int = 0  # so many of the newest runs are counted; with 0 the newest isn't told either
+    counted: int = 0  # How many recent runs to count by status. With 0, `JobState.newest` is omitted too.
+
+    def parse_response(self, raw: list[JobState | StoreError]) -> list[JobState | StoreError]:
+        """Return each job's state, or the error that prevented reading it."""
+        return raw
 
 
 class GetRun(NamedTuple):
-    """Answered by the record of that run, or None."""
+    """Read one run."""
 
     job: str
     slot_ms: int
 
+    def parse_response(self, raw: Record | None) -> Record | None:
+        """Return the run, or None if it does not exist."""
+        return raw
+
 
 class ListRuns(NamedTuple):
-    """Answered by the job's records, newest slot first."""
+    """Read a job's most recent runs."""
 
     job: str
     limit: int
 
+    def parse_response(self, raw: Iterable[Record]) -> list[Record]:
+        """Return the runs, newest slot first."""
+        return list(raw)
+
 
 class ListJobs(NamedTuple):
-    """Answered by the names of all jobs that ever started a run, sorted, but for those that are forgotten."""
+    """List the jobs that have runs or are not yet `rules.forgettable`."""
+
+    def parse_response(self, raw: Iterable[str]) -> list[str]:
+        """Return the names, which the store has sorted."""
+        return list(raw)
 
 
 class Purge(NamedTuple):
-    """Removes ended runs, with `force` all. Answered by how many."""
+    """Delete a job's ended runs or, with `force`, all its runs."""
 
     job: str
     force: bool
 
+    def parse_response(self, raw: int) -> int:
+        """Return the number of deleted runs."""
+        return int(raw)
+
 
 class Ping(NamedTuple):
-    """Answered by a Pong."""
+    """Check that the store is available."""
 
-    write: bool = False  # what is there already: after an outage only that tells enough
-    job: str = ""  # whose place is asked, for a store that has several (see Store.places)
+    write: bool = False  # Also rewrite an existing value, to check that the store accepts writes.
+    job: str = ""  # In a sharded store, ping the shard of this job.
+
+    def parse_response(self, raw: Pong) -> Pong:
+        """Return the store's time and epoch."""
+        return raw
+
+
+class ExpiredRuns(NamedTuple):
+    """The result of an expired-lease scan."""
+
+    now_ms: int
+    epoch: str
+    running: int  # The number of unfinished runs that the scan covered.
+    expired: tuple[Record, ...]
+    idle: tuple[str, ...] = ()  # Requested jobs without an unfinished run. A store may leave this empty.
 
 
 class ScanExpired(NamedTuple):
-    """Answered by a Sight. `jobs`: those that have runs under way, for a store that has to be told where to look."""
+    """Find the unfinished runs whose lease expired or was released at or after `since_ms`.
+
+    The scan covers every run of `jobs`, even one that only its runner has ever claimed. A store that can scan the whole
+    namespace at once does so and ignores `jobs`.
+    """
 
     since_ms: int
     jobs: tuple[str, ...] = ()
 
-
-class ExpiredRuns(NamedTuple):
-    """What whoever may take runs over has to know of a store."""
-
-    now_ms: int
-    epoch: str
-    running: int  # how many runs there are under way: in all, or of the jobs asked about
-    expired: tuple[Record, ...]  # those whose leases ran out since the time asked for, or that were released
-    idle: tuple[str, ...] = ()  # of the jobs asked about, those that have no run under way, if the store looked
+    def parse_response(self, raw: ExpiredRuns) -> ExpiredRuns:
+        """Return the runs that can be taken over."""
+        return raw
 
 
-Request = (
+AnyRequest = (
     ClaimRequest
     | Heartbeat
     | Finish
     | Release
+    | Cancel
+    | UpdateJobMetadata
+    | PutEntry
+    | ListEntries
     | GetJobStates
     | GetRun
     | ListRuns
@@ -147,11 +253,7 @@ Request = (
     | Purge
     | Ping
     | ScanExpired
-    | Cancel
-    | UpdateJobMetadata
-    | PutEntry
-    | ListEntries
 )
-Response = Any
+
 READ_REQUESTS = frozenset((GetJobStates, GetRun, ListRuns, ListJobs, ScanExpired, ListEntries))
-"""The calls that write nothing. A Ping may: the first one begins a namespace."""
+"""The request types that never write. `Ping` is not one of them, because the first ping initializes a namespace."""

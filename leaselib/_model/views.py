@@ -1,4 +1,7 @@
-"""The values that the public API returns."""
+"""The values that the public API returns.
+
+Times are aware UTC datetimes. The field names are also the keys of the command line's JSON output.
+"""
 
 from __future__ import annotations
 
@@ -7,18 +10,19 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
-from leaselib._model.enums import (
-    Reason,
-    Status,
-)
+from leaselib._model.enums import Reason, Status
 
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """One execution of a run. Instants are aware UTC datetimes on the store's clock.
+    """One execution of a run.
 
-    `outcome` is None while it runs, then `success`, `failed`, `interrupted`, `expired` (the lease ran out and another
-    attempt began) or `handed-over`. For `expired`, `ended_at` is the lease's end.
+    Attributes:
+        number: The attempt's number, starting at 1.
+        runner: The name of the instance that executed it.
+        started_at: When it started.
+        ended_at: When it ended or its lease expired. None while it is running.
+        outcome: `success`, `failed`, `interrupted`, `expired` or `handed-over`. None while it is running.
     """
 
     number: int
@@ -30,13 +34,29 @@ class Attempt:
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A run of a job, as the store recorded it. Instants are aware UTC datetimes on the store's clock.
+    """The stored state of one run of a job. Times are on the store's clock.
 
-    `attempt`, `token`, `runner`, `fence`, `reason` and `started_at` are the latest attempt's. `lease` is in seconds.
-    `attempts` lists the latest 20 or so ended attempts and the current one, oldest first.
-    An `interrupted` run says in `error` why: `max_attempts` or `superseded`; a `running` one who has cancelled it.
-    Of a run that has ended, `progress` is what its handler told last (done, total, text, when in milliseconds since
-    1970), and `result` what it returned, if that was a small JSON value.
+    Attributes:
+        job: The job's name.
+        slot: The time at which the run was due.
+        status: `running`, `success`, `failed` or `interrupted`. A run with an expired lease is still `running`.
+        attempt: The number of the latest attempt, starting at 1.
+        handovers: How many attempts were handed over. They do not count against `max_attempts`.
+        token: The random value that identifies the latest attempt.
+        runner: The name of the instance that executed the latest attempt.
+        fence: The latest attempt's fencing number, which increases with every attempt of the job.
+        lease: The lease duration in seconds.
+        lease_end: When the lease ends, or when it was released.
+        released: Whether the latest attempt handed the run over.
+        reason: Why the latest attempt started.
+        started_at: When the latest attempt started.
+        ended_at: When the run ended, or None.
+        error: The error of a failed run, `max_attempts` or `superseded` for an interrupted run, or the pending cancel
+            request of a running one.
+        checkpoint: The last saved checkpoint. It is deleted when the run ends, but older releases kept it.
+        attempts: The latest attempt and up to 20 before it, oldest first.
+        progress: The last progress report of an ended run, as `[done, total, text, milliseconds since 1970]`.
+        result: The handler's return value, if it was a JSON value of at most 16 KiB.
     """
 
     job: str
@@ -62,7 +82,13 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Skip:
-    """The latest slot of a job that was asked for in vain: why, and how many such slots there were in a row."""
+    """The latest slot of a job that the store refused to start.
+
+    Attributes:
+        slot: The time at which it was due.
+        reason: Why it was refused, for example `overlap`.
+        count: The number of consecutive refused slots.
+    """
 
     slot: datetime
     reason: str
@@ -71,14 +97,14 @@ class Skip:
 
 @dataclass(frozen=True, slots=True)
 class Override:
-    """What somebody has set for a job: a pause, or another schedule.
+    """A pause or a schedule override that an operator has set.
 
     Attributes:
-        since: when it was set.
-        by: by whom.
-        why: the reason given.
-        until: when the pause ends by itself.
-        schedule: the schedule that holds instead of the programs' own.
+        since: When it was set.
+        by: The same as `actor`.
+        why: The same as `reason`.
+        until: When a timed pause ends.
+        schedule: The schedule that overrides the one defined in code.
     """
 
     since: datetime
@@ -87,20 +113,30 @@ class Override:
     until: datetime | None = None
     schedule: str | None = None
 
+    @property
+    def actor(self) -> str:
+        """Who set the override."""
+        return self.by
+
+    @property
+    def reason(self) -> str:
+        """The reason that the actor gave."""
+        return self.why
+
 
 @dataclass(frozen=True, slots=True)
 class JobStatus:
-    """How a job is, as its store knows it; for this no instance has to run.
+    """The stored state of a job.
 
     Attributes:
-        job: its name.
-        last: the newest run.
-        unfinished: the runs that are `running`, whether their leases are live or not; oldest slot first.
-        counts: how many of the newest 100 runs have each status.
-        skipped: the latest slot that was refused, if one was since the job exists.
-        paused: by whom the job is paused, if it is.
-        rescheduled: who has set another schedule, if one holds.
-        error: why what is stored of the job can't be read; then the rest is empty.
+        job: The job's name.
+        last: The newest run.
+        unfinished: The runs with the status `running`, including those with an expired lease, oldest slot first.
+        counts: The number of runs by status, among the newest 100.
+        skipped: The latest refused slot.
+        error: Why the job's data cannot be read. If this is set, the other fields are empty.
+        paused: The active pause.
+        rescheduled: The active schedule override.
     """
 
     job: str
@@ -111,3 +147,68 @@ class JobStatus:
     error: str | None = None
     paused: Override | None = None
     rescheduled: Override | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class AuditEntry:
+    """An operator action in the audit log.
+
+    Attributes:
+        at: When it was recorded, on the store's clock.
+        by: The same as `actor`.
+        verb: The same as `action`.
+        job: The name of the affected job.
+        why: The same as `reason`.
+        slot: The slot of the requested or cancelled run.
+        until: The end of a timed pause.
+        schedule: The new schedule override, or None for a reset.
+    """
+
+    at: datetime
+    by: str
+    verb: str
+    job: str
+    why: str = ""
+    slot: datetime | None = None
+    until: datetime | None = None
+    schedule: str | None = None
+
+    @property
+    def action(self) -> str:
+        """One of `pause`, `resume`, `run`, `cancel`, `reschedule` and `purge`."""
+        return self.verb
+
+    @property
+    def actor(self) -> str:
+        """Who performed the action."""
+        return self.by
+
+    @property
+    def reason(self) -> str:
+        """The reason that the actor gave."""
+        return self.why
+
+
+@dataclass(frozen=True, slots=True)
+class Instance:
+    """A scheduler instance, as it last reported itself to the store.
+
+    Attributes:
+        name: Its runner name.
+        version: Its leaselib version.
+        workers: The maximum number of handlers that it runs concurrently.
+        since: When it started.
+        seen: When it last reported. Instances report about every 30 seconds.
+        alive: Whether it has reported within 90 seconds and has not stopped or restarted since.
+        jobs: The schedule and non-default options of each of its jobs. Durations are in milliseconds.
+        stopped: Whether it shut down cleanly.
+    """
+
+    name: str
+    version: str
+    workers: int
+    since: datetime
+    seen: datetime
+    alive: bool
+    jobs: Mapping[str, Mapping[str, Any]] = field(repr=False)
+    stopped: bool = False

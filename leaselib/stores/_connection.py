@@ -1,40 +1,107 @@
-"""The connection protocol that every store implements."""
+"""The connection protocol that every store implements, with deadlines and pooling."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import sys
+import threading
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from leaselib._model import requests
+from leaselib._model.requests import AnyRequest, RawResponse
 from leaselib._util import clock
 from leaselib.errors import StoreError
 
+MAX_IDLE_CONNECTIONS = 4
+_MAX_TIMEOUT_S = 1e6  # Longer timeouts overflow some system calls.
+_MIN_WAIT_S = 0.001
+
 
 class NotInitializedError(StoreError):
-    """The place is there, but nobody has used it yet: what leaselib keeps there is still to be made."""
+    """The store is reachable, but leaselib has not created its tables there yet."""
 
 
 class Connection(Protocol):
-    """One connection to a store. Opens nothing before its first trip."""
+    """A connection to a store. It connects on first use, and only one thread uses it at a time."""
 
-    def execute(self, calls: Sequence[requests.Request], timeout: float) -> list[requests.Response | StoreError]:
-        """Carries all calls at once, those of one job in this order. Each gets its own answer or error; never raises.
+    def execute(self, requests: Sequence[AnyRequest], timeout: float, /) -> list[RawResponse | StoreError]:
+        """Execute a batch, preserving the order of the requests for each job.
 
-        If the trip fails as a whole, or takes longer than `timeout` seconds, each call gets a StoreError: its fate is
-        unknown. An error with `job` set concerns that call's job alone.
+        Args:
+            requests: The requests to execute.
+            timeout: The time limit for the whole batch, in seconds.
+
+        Returns:
+            One response or error per request. Errors are returned, never raised. If the whole batch fails or times
+            out, every request gets an error and may or may not have been executed.
         """
 
     def close(self) -> None:
-        """Lets the connection go. The next trip opens another."""
+        """Disconnect. The next batch reconnects."""
 
 
 class Deadline:
-    """The one moment, on the clock that can't be set, by which all that belongs to an operation has to end."""
+    """A time limit on the monotonic clock, shared by all steps of an operation."""
 
     def __init__(self, seconds: float) -> None:
-        self.seconds = min(seconds, 1e6)  # more is as good as none, and more than some waits can count
+        self.seconds = min(seconds, _MAX_TIMEOUT_S)
         self._end_ns = clock.SYSTEM.boot_ns() + int(self.seconds * 1e9)
 
     def left(self) -> float:
-        """Seconds until then; a moment if there are none, in which an answer that has arrived can still be read."""
-        return max(0.001, (self._end_ns - clock.SYSTEM.boot_ns()) / 1e9)
+        """Return the remaining seconds. The result is always positive, so a response that has arrived can be read."""
+        return max(_MIN_WAIT_S, (self._end_ns - clock.SYSTEM.boot_ns()) / 1e9)
+
+
+class ConnectionPool:
+    """A thread-safe pool for direct calls to a store. A running scheduler has its own connections.
+
+    Args:
+        max_connections: The maximum number of connections in use at once, or 0 for no limit.
+    """
+
+    def __init__(self, max_connections: int) -> None:
+        self._max_connections = max_connections
+        self._permits = threading.Semaphore(max_connections or sys.maxsize)
+        self.idle: list[Connection] = []
+
+    def execute(
+        self, connect: Callable[[], Connection], requests: Sequence[AnyRequest], timeout: float
+    ) -> list[RawResponse | StoreError]:
+        """Execute a batch on an idle connection, or on a new one from `connect`.
+
+        Raises:
+            StoreError: No connection became available within `timeout` seconds.
+        """
+        deadline = Deadline(timeout)
+        if not self._permits.acquire(timeout=deadline.left()):
+            raise StoreError(
+                f"All {self._max_connections} connections were in use for {timeout:.3g} s. "
+                "If the server is healthy, raise max_connections.",
+                transient=True,
+            )
+        try:
+            connection = self._take_idle()
+            if connection is None:
+                connection = connect()
+            try:
+                responses = connection.execute(requests, deadline.left())
+            except BaseException:
+                connection.close()  # An interrupted connection may still have a response pending.
+                raise
+            self.idle.append(connection)
+            self.shrink(MAX_IDLE_CONNECTIONS)
+            return responses
+        finally:
+            self._permits.release()
+
+    def shrink(self, size: int) -> None:
+        """Close idle connections until at most `size` remain."""
+        while len(self.idle) > size:
+            connection = self._take_idle()
+            if connection is not None:
+                connection.close()
+
+    def _take_idle(self) -> Connection | None:
+        try:
+            return self.idle.pop()  # A single pop is atomic, so the list needs no lock.
+        except IndexError:
+            return None

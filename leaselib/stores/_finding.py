@@ -1,25 +1,30 @@
-"""What an examination of a store finds. Owns nothing."""
+"""The results of `Store.diagnose`."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Literal, get_args
+from typing import Final, Literal
 
 Level = Literal["trouble", "note", "fine"]
-"""`trouble`: leases are in danger as things are, or no job can start. `note`: leases are in danger once something else
-fails, or it couldn't be seen."""
+
+ERROR: Final = "trouble"
+WARNING: Final = "note"
+OK: Final = "fine"
+WORST_FIRST: tuple[Level, ...] = (ERROR, WARNING, OK)
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One thing that was looked at.
+    """The result of one check of a store.
 
     Attributes:
-        what: the thing, in a word or two.
-        found: how it is.
-        advice: what may come of it and what to do, in whole sentences; empty if all is well.
+        level: `trouble` (an error) if leases are unsafe or no job can start. `note` (a warning) if leases become unsafe
+            after another failure, or if the setting could not be read. Otherwise `fine`.
+        what: The name of the checked setting.
+        found: Its observed value.
+        advice: The risk and how to remove it. Empty if there is none.
     """
 
     level: Level
@@ -28,22 +33,33 @@ class Finding:
     advice: str = ""
 
 
-WORST_FIRST = get_args(Level)
-fine, note, trouble = partial(Finding, "fine"), partial(Finding, "note"), partial(Finding, "trouble")
+ok = partial(Finding, OK)
+warning = partial(Finding, WARNING)
+error = partial(Finding, ERROR)
 
 
-def judge(found: Mapping[str, str], dangers: Iterable[tuple[str, Level, str]]) -> list[Finding]:
-    """How each thing is, and what is in danger: the thing, how much, and advice. The first danger of a thing counts."""
-    findings = {what: fine(what, how) for what, how in found.items()}
-    for what, level, advice in dangers:
-        if findings[what].level == "fine":
-            findings[what] = Finding(level, what, found[what], advice)
-    return [*findings.values()]
+def evaluate(found: Mapping[str, str], problems: Iterable[tuple[str, Level, str]]) -> list[Finding]:
+    """Return one finding per setting.
+
+    Args:
+        found: The observed value of each setting.
+        problems: The setting, level and advice of each problem. Only the first problem of a setting is reported.
+    """
+    findings = {setting: ok(setting, value) for setting, value in found.items()}
+    for setting, level, advice in problems:
+        if findings[setting].level == OK:
+            findings[setting] = Finding(level=level, what=setting, found=found[setting], advice=advice)
+    return list(findings.values())
 
 
-def judge_network(found: str, *, is_local: bool, is_verified: bool, remedy: str) -> Finding:
-    """Who else can read, or answer, what goes over the network."""
-    if is_local or is_verified:
-        return fine("network", "this machine's" if is_local else "TLS, verified")
-    advice = "Whoever stands in between can read what is sent, and answer in the server's place. Unless you trust that"
-    return note("network", found, f"{advice} network, {remedy}.")
+def evaluate_network(found: str, *, is_local: bool, is_verified: bool, remedy: str) -> Finding:
+    """Warn about a remote connection that does not use verified TLS."""
+    if is_local:
+        return ok("network", "local connection")
+    if is_verified:
+        return ok("network", "TLS, verified")
+    risk = "An attacker on the network can read the traffic or impersonate the server."
+    return warning("network", found, f"{risk} Unless you trust the network, {remedy}.")
+
+
+fine, note, trouble, judge, judge_network = ok, warning, error, evaluate, evaluate_network  # TEMPORARY

@@ -1,160 +1,207 @@
-"""MemoryStore: the rules on dictionaries, guarded by one lock."""
+"""A store that keeps its data in dictionaries, protected by one lock."""
 
 from __future__ import annotations
 
 import threading
-from bisect import bisect, insort
+from bisect import bisect, bisect_left, insort
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice, takewhile
 
 from leaselib._model import rules
+from leaselib._model.metadata import Entry
 from leaselib._model.records import ClaimRequest, JobRecord, JobState, Record
-from leaselib._model.requests import Request, Response
-from leaselib._util import clock as _clock
+from leaselib._model.requests import AnyRequest, RawResponse
 from leaselib._util import randomness
+from leaselib._util.clock import SYSTEM, Clock
 from leaselib.errors import StoreError
 from leaselib.stores._base import Store
 from leaselib.stores._connection import Connection
-from leaselib.stores._table import carry_out
+from leaselib.stores._table import execute_request
 
-Notices = dict[str, tuple[int, str]]  # by name: when they were posted, and the text
+EntriesByKind = dict[str, dict[str, Entry]]
+Notices = dict  # TEMPORARY
 
 
 @dataclass
-class _Job:
-    meta: JobRecord = field(default_factory=JobRecord)
+class StoredJob:
+    """A job's record and runs, with two indexes of their slots."""
+
+    record: JobRecord = field(default_factory=JobRecord)
     runs: dict[int, Record] = field(default_factory=dict)
-    slots: list[int] = field(default_factory=list)  # the keys of `runs`, sorted
-    running: set[int] = field(default_factory=set)
+    sorted_slots: list[int] = field(default_factory=list)
+    running_slots: set[int] = field(default_factory=set)
 
 
 class MemoryStore(Store):
-    """Keeps runs in this process's memory: for tests, and for a program that runs as one process.
+    """A store in this process's memory, for tests and single-process applications.
 
-    Its clock is the machine's. After a fork, parent and child each have a copy of their own.
+    After a fork, the parent and the child have independent copies of the data.
 
     Args:
-        namespace: only for messages; each MemoryStore is a place of its own.
-        clock: what to read the time from; tests hand in their own.
+        namespace: A name to show in messages. Two memory stores never share data.
+        clock: The time source. The default is the system clock.
     """
 
     machine_clock = True
 
-    def __init__(self, namespace: str = "default", *, clock: _clock.Clock = _clock.SYSTEM) -> None:
+    def __init__(self, namespace: str = "default", *, clock: Clock = SYSTEM) -> None:
         super().__init__(namespace)
         self._clock = clock
-        self._jobs: dict[str, _Job] = {}
-        self._board: dict[str, Notices] = {}
+        self._jobs: dict[str, StoredJob] = {}
+        self._entries: EntriesByKind = {}
         self._epoch = f"{clock.wall_ms()}-{randomness.SYSTEM.token()}"
-
-    def _begin(self) -> None:
-        super()._begin()
-        self._lock = threading.Lock()
-
-    def _open_connection(self) -> Connection:
-        return self  # there is nothing to connect to
-
-    def execute(self, calls: Sequence[Request], timeout: float) -> list[Response | StoreError]:  # noqa: ARG002
-        with self._lock:
-            table = MemoryTable(self._jobs, self._board, self._clock.wall_ms(), self._epoch)
-            return [carry_out(table, call) for call in calls]
 
     def __repr__(self) -> str:
         return f"MemoryStore(namespace={self.namespace!r})"
 
+    def _init_process_state(self) -> None:
+        super()._init_process_state()
+        self._lock = threading.Lock()
+
+    def _open_connection(self) -> Connection:
+        return _MemoryConnection(self)
+
+    def read_only(self) -> Store:
+        """Return this store itself, because its queries never create anything."""
+        return self
+
+    def execute(self, calls: Sequence[AnyRequest], timeout: float) -> list[RawResponse | StoreError]:  # noqa: ARG002
+        """Execute a batch of requests, as `Connection.execute` describes."""
+        with self._lock:
+            table = MemoryTable(self._jobs, self._entries, self._clock.wall_ms(), self._epoch)
+            return [execute_request(table, request) for request in calls]
+
+
+class _MemoryConnection:
+    def __init__(self, store: MemoryStore) -> None:
+        self._store = store
+
+    def execute(self, requests: Sequence[AnyRequest], timeout: float) -> list[RawResponse | StoreError]:
+        return self._store.execute(requests, timeout)
+
+    def close(self) -> None:
+        """Do nothing, because the connection holds no resources."""
+
 
 class MemoryTable:
-    """The rules' window on the dictionaries, while the lock is held. SQLiteTable has the same methods."""
+    """The `Table` implementation for dictionaries. The caller holds the lock that protects them."""
 
-    def __init__(self, jobs: dict[str, _Job], board: dict[str, Notices], now_ms: int, epoch: str) -> None:
-        self._jobs, self._board, self.now_ms, self.epoch = jobs, board, now_ms, epoch
+    def __init__(self, jobs: dict[str, StoredJob], entries: EntriesByKind, now_ms: int, epoch: str) -> None:
+        self._jobs = jobs
+        self._entries = entries
+        self.now_ms = now_ms
+        self.epoch = epoch
 
-    def _job(self, job: str) -> _Job:
-        return self._jobs.get(job) or _Job()
+    def _get_or_empty(self, job: str) -> StoredJob:
+        return self._jobs.get(job) or StoredJob()
 
-    def view(self, request: ClaimRequest) -> rules.ClaimSnapshot:
-        data, slot_ms = self._job(request.job), request.slot_ms
-        before_ms = rules.trim_before_ms(request, self.now_ms)
-        old = (slot for slot in takewhile(lambda slot: slot < before_ms, data.slots) if slot not in data.running)
-        index = bisect(data.slots, rules.horizon_ms(self.now_ms))
+    def _get_or_create(self, job: str) -> StoredJob:
+        if job not in self._jobs:
+            self._jobs[job] = StoredJob()
+        return self._jobs[job]
+
+    def load_claim(self, request: ClaimRequest) -> rules.ClaimSnapshot:
+        stored = self._get_or_empty(request.job)
+        other_slots = sorted(stored.running_slots - {request.slot_ms})
+        horizon_index = bisect(stored.sorted_slots, rules.horizon_ms(self.now_ms))
+        trim_before_ms = rules.trim_before_ms(request, self.now_ms)
+        old_slots = takewhile(lambda slot: slot < trim_before_ms, stored.sorted_slots)
+        trimmable = (slot for slot in old_slots if slot not in stored.running_slots)
         return rules.ClaimSnapshot(
-            meta=data.meta,
-            run=data.runs.get(slot_ms),
-            running=tuple(data.runs[slot] for slot in sorted(data.running - {slot_ms})[: rules.MOST_RUNNING + 1]),
-            newest_ms=data.slots[index - 1] if index else None,
-            trimmable=tuple(islice(old, rules.trim_limit(request, data.meta))),
+            job=stored.record,
+            run=stored.runs.get(request.slot_ms),
+            running=tuple(stored.runs[slot] for slot in other_slots[: rules.MAX_RUNNING + 1]),
+            newest_ms=stored.sorted_slots[horizon_index - 1] if horizon_index else None,
+            trimmable=tuple(islice(trimmable, rules.trim_limit(request, stored.record))),
         )
 
-    def meta(self, job: str) -> JobRecord:
-        return self._job(job).meta
+    def load_job(self, job: str) -> JobRecord:
+        return self._get_or_empty(job).record
 
-    known = meta  # in SQLite what was read last counts
+    def loaded_job(self, job: str) -> JobRecord:
+        return self.load_job(job)
 
-    def set_meta(self, job: str, meta: JobRecord) -> None:
-        self._jobs.setdefault(job, _Job()).meta = meta
+    def put_job(self, job: str, record: JobRecord) -> None:
+        self._get_or_create(job).record = record
 
-    def get(self, job: str, slot_ms: int) -> Record | None:
-        return self._job(job).runs.get(slot_ms)
-
-    def state(self, job: str, counted: int) -> JobState:
-        data, newest = self._job(job), self.newest(job, counted)
-        unfinished = tuple(data.runs[slot] for slot in sorted(data.running))
-        counts = Counter[str](record.status for record in newest)
-        return JobState(job, unfinished, data.meta.notes, newest[0] if newest else None, counts)
-
-    def expired(self, since_ms: int) -> tuple[int, tuple[Record, ...]]:
-        """How many runs are running, and those among them whose leases ended since then."""
-        running = [data.runs[slot] for data in self._jobs.values() for slot in data.running]
-        return len(running), tuple(run for run in running if since_ms <= run.lease_end_ms <= self.now_ms)
-
-    def newest(self, job: str, limit: int) -> list[Record]:
-        """Newest slot first."""
-        data = self._job(job)
-        return [data.runs[slot] for slot in islice(reversed(data.slots), limit)]
-
-    def slots(self, job: str, ended_only: bool) -> tuple[int, ...]:
-        data = self._job(job)
-        return tuple(slot for slot in data.slots if not ended_only or slot not in data.running)
-
-    def jobs(self) -> list[str]:
-        return sorted(
-            job for job, data in self._jobs.items() if data.runs or not rules.forgettable(data.meta, self.now_ms)
-        )
-
-    def put(self, record: Record) -> None:
-        data = self._jobs.setdefault(record.job, _Job())
-        if record.slot_ms not in data.runs:
-            insort(data.slots, record.slot_ms)
-        data.runs[record.slot_ms] = record
-        (data.running.add if record.status == "running" else data.running.discard)(record.slot_ms)
-
-    def drop(self, job: str, slots: Iterable[int]) -> None:
-        data = self._job(job)
-        for slot in slots:
-            del data.runs[slot]
-            data.running.discard(slot)
-            data.slots.remove(slot)
-
-    def forget(self, job: str) -> None:
+    def delete_job(self, job: str) -> None:
         self._jobs.pop(job, None)
 
-    def post(self, kind: str, name: str, text: str | None, keep: int) -> bool:
-        notices = self._board.setdefault(kind, {})
-        before = notices.pop(name, None)
-        text = before and before[1] if text is None else text
-        if text:
-            notices[name] = self.now_ms, text
-        oldest = sorted(notices, key=notices.__getitem__)[:-keep] if keep else ()
-        for other in oldest:
-            if notices[other][0] < self.now_ms - rules.YOUNG_MS:
-                del notices[other]
-        return before is not None
+    def list_jobs(self) -> list[str]:
+        return sorted(
+            job
+            for job, stored in self._jobs.items()
+            if stored.runs or not rules.forgettable(stored.record, self.now_ms)
+        )
 
-    def board(self, kind: str, since_ms: int) -> list[tuple[str, int, str]]:
-        found = [(name, at_ms, text) for name, (at_ms, text) in self._board.get(kind, {}).items() if at_ms >= since_ms]
-        return sorted(found, key=lambda notice: notice[1:])
+    def job_state(self, job: str, counted: int) -> JobState:
+        stored = self._get_or_empty(job)
+        recent = self.list_runs(job, counted)
+        return JobState(
+            job=job,
+            unfinished=tuple(stored.runs[slot] for slot in sorted(stored.running_slots)),
+            metadata=stored.record.metadata,
+            newest=recent[0] if recent else None,
+            counts=Counter(run.status for run in recent),
+        )
+
+    def get_run(self, job: str, slot_ms: int) -> Record | None:
+        return self._get_or_empty(job).runs.get(slot_ms)
+
+    def put_run(self, record: Record) -> None:
+        stored = self._get_or_create(record.job)
+        if record.slot_ms not in stored.runs:
+            insort(stored.sorted_slots, record.slot_ms)
+        stored.runs[record.slot_ms] = record
+        if record.status == "running":
+            stored.running_slots.add(record.slot_ms)
+        else:
+            stored.running_slots.discard(record.slot_ms)
+
+    def delete_runs(self, job: str, slots: Iterable[int]) -> None:
+        stored = self._get_or_empty(job)
+        for slot in sorted(slots, reverse=True):  # Deleting from the end avoids shifting the list during a purge.
+            del stored.runs[slot]
+            del stored.sorted_slots[bisect_left(stored.sorted_slots, slot)]
+            stored.running_slots.discard(slot)
+
+    def list_runs(self, job: str, limit: int) -> list[Record]:
+        stored = self._get_or_empty(job)
+        return [stored.runs[slot] for slot in islice(reversed(stored.sorted_slots), limit)]
+
+    def list_slots(self, job: str, *, ended_only: bool) -> tuple[int, ...]:
+        stored = self._get_or_empty(job)
+        if ended_only:
+            return tuple(slot for slot in stored.sorted_slots if slot not in stored.running_slots)
+        return tuple(stored.sorted_slots)
+
+    def scan_expired(self, since_ms: int) -> tuple[int, tuple[Record, ...]]:
+        running = [stored.runs[slot] for stored in self._jobs.values() for slot in stored.running_slots]
+        expired = tuple(run for run in running if since_ms <= run.lease_end_ms <= self.now_ms)
+        return len(running), expired
+
+    def put_entry(self, kind: str, name: str, text: str | None, keep: int) -> bool:
+        entries = self._entries.setdefault(kind, {})
+        previous = entries.pop(name, None)
+        if text is None and previous is not None:
+            text = previous.text
+        if text:
+            entries[name] = Entry(name=name, at_ms=self.now_ms, text=text)
+        if keep:
+            for entry in _oldest_first(entries.values())[:-keep]:
+                if entry.at_ms < self.now_ms - rules.MIN_ENTRY_AGE_MS:
+                    del entries[entry.name]
+        return previous is not None
+
+    def list_entries(self, kind: str, since_ms: int) -> list[Entry]:
+        entries = self._entries.get(kind, {})
+        return _oldest_first(entry for entry in entries.values() if entry.at_ms >= since_ms)
 
     def touch(self) -> None:
-        """Writes what is there already; memory can always be written to."""
+        """Do nothing, because memory is always writable."""
+
+
+def _oldest_first(entries: Iterable[Entry]) -> list[Entry]:
+    return sorted(entries, key=lambda entry: (entry.at_ms, entry.text))

@@ -1,79 +1,182 @@
-"""How the rules carry out a call on a table: an open transaction on a namespace of a store that runs them itself."""
+"""Request execution for stores that run the lease rules in Python."""
 
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Sequence
+from typing import Any, Protocol
 
 from leaselib._model import requests, rules
-from leaselib._model.records import ClaimRequest, ClaimResponse, Pong
+from leaselib._model.records import ClaimRequest, JobRecord, JobState, Pong, Record
+from leaselib._model.requests import AnyRequest, RawResponse
 from leaselib._util.clock import from_ms
-
-if TYPE_CHECKING:
-    from leaselib.stores._memory import MemoryTable
-    from leaselib.stores.sqlite._table import SQLiteTable
+from leaselib.errors import StoreError
+from leaselib.stores._legacy import TableAdapter
 
 
-def carry_out(table: MemoryTable | SQLiteTable, call: requests.Request) -> requests.Response:  # noqa: C901  a case for each kind of call
-    """Reads all that the call needs before it writes, so that what can't be read stays as it is."""
-    match call:
+class Table(Protocol):
+    """Exclusive access to one namespace for the duration of a transaction.
+
+    `execute_request` always reads a job before it writes to it, so a table may cache the job that it read last.
+
+    Attributes:
+        now_ms: The store's time, read after exclusive access was obtained.
+        epoch: The identity of the store's data, as `<creation time in milliseconds>-<random hex>`.
+    """
+
+    now_ms: int
+    epoch: str
+
+    def load_claim(self, request: ClaimRequest, /) -> rules.ClaimSnapshot:
+        """Read the state that a claim depends on."""
+
+    def load_job(self, job: str, /) -> JobRecord:
+        """Read a job's record. Return `JobRecord()` for an unknown job."""
+
+    def loaded_job(self, job: str, /) -> JobRecord:
+        """Return the record of the job whose run or slots were just read. This may simply call `load_job`."""
+
+    def put_job(self, job: str, record: JobRecord, /) -> None:
+        """Insert or replace a job's record."""
+
+    def delete_job(self, job: str, /) -> None:
+        """Delete the record of a job that has no runs."""
+
+    def list_jobs(self) -> list[str]:
+        """Return the sorted names of the jobs that have runs or are not `rules.forgettable`."""
+
+    def job_state(self, job: str, counted: int, /) -> JobState | StoreError:
+        """Summarize a job and its newest `counted` runs, or return an error if its data is malformed."""
+
+    def get_run(self, job: str, slot_ms: int, /) -> Record | None:
+        """Read one run."""
+
+    def put_run(self, record: Record, /) -> None:
+        """Insert or replace a run."""
+
+    def delete_runs(self, job: str, slots: Iterable[int], /) -> None:
+        """Delete the runs of these slots."""
+
+    def list_runs(self, job: str, limit: int, /) -> list[Record]:
+        """Return up to `limit` runs, newest slot first."""
+
+    def list_slots(self, job: str, /, *, ended_only: bool) -> tuple[int, ...]:
+        """Return the slots of a job's runs, oldest first."""
+
+    def scan_expired(self, since_ms: int, /) -> tuple[int, tuple[Record, ...]]:
+        """Return the number of unfinished runs, and those whose lease ended between `since_ms` and now."""
+
+    def put_entry(self, kind: str, name: str, text: str | None, keep: int, /) -> bool:
+        """Write an entry as `PutEntry` describes, and return whether it already existed."""
+
+    def list_entries(self, kind: str, since_ms: int, /) -> Sequence[tuple[str, int, str]]:
+        """Return the name, time and text of the entries written at or after `since_ms`, ordered by time and text."""
+
+    def touch(self) -> None:
+        """Perform a write that changes nothing, to check that the store accepts writes."""
+
+
+def execute_request(table: Table, request: AnyRequest) -> RawResponse:  # noqa: C901  One case per request type.
+    """Execute a request according to the lease rules.
+
+    All reads precede the first write, so a request that encounters malformed data changes nothing.
+
+    Args:
+        table: The open transaction.
+        request: The request to execute.
+
+    Returns:
+        The value that `Connection.execute` must return for the request.
+    """
+    match request:
         case ClaimRequest():
-            return _claim(table, call)
-        case requests.Heartbeat(job, slot_ms, token, lease_ms, checkpoint):
-            written = rules.heartbeat(table.get(job, slot_ms), token, lease_ms, checkpoint, table.now_ms)
-            accepted = written is not None and (written.error or True)
-        case requests.Finish(job, slot_ms, token, status, error, words):
-            accepted, written = rules.finish(table.get(job, slot_ms), token, status, error, table.now_ms, words)
-        case requests.Release(job, slot_ms, token, checkpoint):
-            accepted, written = rules.release(table.get(job, slot_ms), token, checkpoint, table.now_ms)
-        case requests.Cancel(job, slot_ms, error):
-            accepted, written = rules.cancel(table.get(job, slot_ms), error, table.now_ms)
-        case requests.UpdateJobMetadata(job, notes):
-            table.set_meta(job, rules.steer(table.known(job), json.loads(notes)))
+            snapshot = table.load_claim(request)
+            decision = rules.decide_claim(snapshot, request, table.now_ms, table.epoch)
+            apply_claim(table, request.job, decision)
+            return decision.response
+        case requests.Heartbeat():
+            return _heartbeat(table, request)
+        case requests.Finish() | requests.Release() | requests.Cancel():
+            return _update_run(table, request)
+        case requests.UpdateJobMetadata(job, changes):
+            table.put_job(job, rules.update_metadata(table.load_job(job), json.loads(changes)))
             return True
-        case requests.PutEntry():
-            return table.post(*call)
+        case requests.PutEntry(kind, name, text, keep):
+            return table.put_entry(kind, name, text, keep)
         case requests.ListEntries(kind, since_ms):
-            return table.board(kind, since_ms)
-        case requests.Purge(job, force):
-            slots = table.slots(job, not force)
-            stays = len(slots) < len(table.slots(job, False))
-            left = rules.purge(table.meta(job), slots, stays, table.now_ms)
-            table.drop(job, slots)
-            if left is None:
-                table.forget(job)
-            elif slots:
-                table.set_meta(job, left)
-            return len(slots)
-        case requests.Ping(write, _):
-            if write:
+            return table.list_entries(kind, since_ms)
+        case requests.Purge():
+            return _purge(table, request)
+        case requests.Ping():
+            if request.write:
                 table.touch()
-            return Pong(from_ms(table.now_ms), table.epoch)
+            return Pong(now=from_ms(table.now_ms), epoch=table.epoch)
         case requests.GetRun(job, slot_ms):
-            return table.get(job, slot_ms)
+            return table.get_run(job, slot_ms)
         case requests.GetJobStates(jobs, counted):
-            return [table.state(job, counted) for job in jobs]
-        case requests.ScanExpired(since_ms, _):
-            running, adrift = table.expired(since_ms)
-            return requests.ExpiredRuns(table.now_ms, table.epoch, running, adrift)
+            return [table.job_state(job, counted) for job in jobs]
+        case requests.ScanExpired():
+            running, expired = table.scan_expired(request.since_ms)
+            return requests.ExpiredRuns(now_ms=table.now_ms, epoch=table.epoch, running=running, expired=expired)
         case requests.ListRuns(job, limit):
-            return table.newest(job, limit)
+            return table.list_runs(job, limit)
         case requests.ListJobs():
-            return table.jobs()
-    if written is not None:
-        if written.status != "running":
-            meta = table.meta(written.job)
-            table.set_meta(written.job, meta._replace(ended=meta.ended + 1))
-        table.put(written)
+            return table.list_jobs()
+    raise TypeError(f"Expected a store request, got {type(request).__name__}.")
+
+
+def carry_out(table: Any, call: AnyRequest) -> RawResponse:
+    """Call `execute_request` for a custom store whose table may have the method names of an earlier release."""
+    if not hasattr(table, "load_claim"):
+        table = TableAdapter(table)
+    return execute_request(table, call)
+
+
+def apply_claim(table: Table, job: str, decision: rules.Decision) -> None:
+    """Write the changes of a claim decision."""
+    for record in decision.writes:
+        table.put_run(record)
+    if decision.trimmed:
+        table.delete_runs(job, decision.trimmed)
+    if decision.job is not None:
+        table.put_job(job, decision.job)
+
+
+def _heartbeat(table: Table, request: requests.Heartbeat) -> bool | str:
+    run = table.get_run(request.job, request.slot_ms)
+    renewed = rules.heartbeat(run, request.token, request.lease_ms, request.checkpoint, table.now_ms)
+    if renewed is None:
+        return False
+    table.put_run(renewed)
+    return renewed.cancel_request or True
+
+
+def _update_run(table: Table, request: requests.Finish | requests.Release | requests.Cancel) -> bool:
+    run = table.get_run(request.job, request.slot_ms)
+    if isinstance(request, requests.Finish):
+        accepted, record = rules.finish(
+            run, request.token, request.status, request.error, table.now_ms, request.payload
+        )
+    elif isinstance(request, requests.Release):
+        accepted, record = rules.release(run, request.token, request.checkpoint, table.now_ms)
+    else:
+        accepted, record = rules.cancel(run, request.error, table.now_ms)
+    if record is not None:
+        if record.status != "running":
+            job = table.loaded_job(record.job)
+            table.put_job(record.job, job._replace(ended=job.ended + 1))
+        table.put_run(record)
     return accepted
 
 
-def _claim(table: MemoryTable | SQLiteTable, request: ClaimRequest) -> ClaimResponse:
-    decision = rules.claim(table.view(request), request, table.now_ms, table.epoch)
-    for record in decision.puts:
-        table.put(record)
-    if decision.drop:
-        table.drop(request.job, decision.drop)
-    if decision.meta is not None:
-        table.set_meta(request.job, decision.meta)
-    return decision.answer
+def _purge(table: Table, request: requests.Purge) -> int:
+    all_slots = table.list_slots(request.job, ended_only=False)
+    slots = all_slots if request.force else table.list_slots(request.job, ended_only=True)
+    has_other_runs = len(slots) < len(all_slots)
+    job = rules.purge(table.loaded_job(request.job), slots, has_other_runs, table.now_ms)
+    table.delete_runs(request.job, slots)
+    if job is None:
+        table.delete_job(request.job)
+    elif slots:
+        table.put_job(request.job, job)
+    return len(slots)

@@ -1,4 +1,4 @@
-"""What a store's URL tells without being opened: what is meant, what messages may show, and what its hosts are."""
+"""Helpers for store URLs. Error messages built with them never reveal a password, even for a malformed URL."""
 
 from __future__ import annotations
 
@@ -9,55 +9,82 @@ from typing import Any
 from leaselib._util.validation import clean_text, closest_name
 from leaselib.errors import ConfigurationError
 
-URL_LENGTH = 10_000
-_HOST = re.compile(r"(?!:|[0-9]+$)(?:\[[0-9A-Fa-f:.]*)?[^:;]*(?::([0-9]{0,9}))?")
+MAX_URL_LENGTH = 10_000
+_MAX_PORT = 65_535
+_MASK = "***"
+_HOST_AND_PORT = re.compile(
+    r"""
+    (?! : | [0-9]+$ )            # neither a bare port nor a bare number
+    (?: \[ [0-9A-Fa-f:.]* )?     # the start of an IPv6 address
+    [^:;]*
+    (?: : (?P<port>[0-9]{0,9}) )?
+    """,
+    re.VERBOSE,
+)
+_LOOPBACK_HOST = re.compile(r"(.+\.)?localhost|::1|127\.[0-9.]+")
+_PARAMETER_NAME = re.compile(r"[A-Za-z_]+")
 
 
 def clean_url(url: Any) -> Any:
-    """The URL without what stands around it; a ConfigurationError if it is longer than any. What is no text stays."""
+    """Apply `clean_text` to a URL. Any value other than a string is returned for the caller to reject.
+
+    Raises:
+        ConfigurationError: The URL is too long.
+    """
     if not isinstance(url, str):
         return url
-    if len(url) > URL_LENGTH:
-        raise ConfigurationError(f"a store's URL may have {URL_LENGTH} characters; this has {len(url)}")
+    if len(url) > MAX_URL_LENGTH:
+        raise ConfigurationError(f"A store URL is limited to {MAX_URL_LENGTH} characters, got {len(url)}.")
     return clean_text(url)
 
 
 def unknown_parameter(query: str, known: Collection[str]) -> str:
-    """The first unknown parameter, with advice; empty if it may be the rest of a password, having no name or an @."""
-    for name, equals, value in (pair.partition("=") for pair in query.split("&")):
-        if name not in known and equals and "@" not in value and re.fullmatch("[A-Za-z_]+", name):
-            near = closest_name(name, known)
-            return f"{name!r}; " + (f"do you mean {near!r}?" if near else "leave it out, if it is another program's")
+    """Describe the first unknown query parameter with a hint, or return an empty string if none is safe to show."""
+    for pair in query.split("&"):
+        name, equals, value = pair.partition("=")
+        # An unescaped "?" in a password makes the rest of the password look like a query.
+        may_be_password = not equals or "@" in value or not _PARAMETER_NAME.fullmatch(name)
+        if name in known or may_be_password:
+            continue
+        suggestion = closest_name(name, known)
+        hint = f"did you mean {suggestion!r}?" if suggestion else "remove it if it is meant for another program"
+        return f"{name!r} ({hint})"
     return ""
 
 
 def may_hold_a_password(hosts: str) -> bool:
-    """Whether a message must not show this part of a URL: as in `user:secret`, whose `@host` was forgotten."""
-    found = [_HOST.fullmatch(host) for host in hosts.split(",")]
-    return not all(host and int(host[1] or 0) < 65536 for host in found)
+    """Return whether the host list of a URL could be `user:password` with the `@host` part missing."""
+    for host in hosts.split(","):
+        match = _HOST_AND_PORT.fullmatch(host)
+        if match is None or int(match["port"] or 0) > _MAX_PORT:
+            return True
+    return False
 
 
 def is_this_machine(host: str) -> bool:
-    """Whether nothing that is sent to that host leaves this machine: a socket's path, a loopback address or name."""
+    """Return whether a host is a Unix socket or a loopback name or address."""
     name = host.strip("[]").lower().rstrip(".")
-    return bool(re.fullmatch(r"|(.+\.)?localhost|::1|127\.[0-9.]+|[/@].*", name))
+    is_socket = not name or name.startswith(("/", "@"))
+    return is_socket or _LOOPBACK_HOST.fullmatch(name) is not None
 
 
 def mask_url(url: str) -> str:
-    """The URL without its secrets and parameters, for messages.
+    """Return a URL without its password and query, for use in messages.
 
-    Everything between the user's name and the last @ may be a password: an unescaped / or ? in one is a common mistake.
+    Everything between the user name and the last `@` is hidden, because passwords often contain unescaped characters.
     """
     scheme, separator, rest = str(url).partition("://")
-    if not separator or "=" in scheme:  # perhaps parameters as libpq writes them, with a password
+    if not separator or "=" in scheme:  # This may be a libpq "key=value" string that includes a password.
         return re.split("[:=?]", scheme)[0]
-    credentials, at, after = rest.rpartition("@")
-    user, colon, _ = credentials.partition(":")
-    if set("/?&") & set(user):
-        user = "***"
-    if "?" in credentials:  # an @ of a parameter, perhaps of a password's
-        after = "***"
-    hosts, slash, path = after.partition("?")[0].partition("/")
+    credentials, at_sign, location = rest.rpartition("@")
+    user, has_password, _ = credentials.partition(":")
+    if any(character in user for character in "/?&"):
+        user = _MASK
+    if "?" in credentials:  # The "@" may be inside a password given as a query parameter.
+        location = _MASK
+    location = location.partition("?")[0]
+    hosts, slash, path = location.partition("/")
     if may_hold_a_password(hosts):
-        hosts = "***"
-    return f"{scheme}://{user}{':***' if colon else ''}{at}{hosts}{slash}{path}"
+        hosts = _MASK
+    password = f":{_MASK}" if has_password else ""
+    return f"{scheme}://{user}{password}{at_sign}{hosts}{slash}{path}"

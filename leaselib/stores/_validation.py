@@ -1,110 +1,179 @@
-"""The one judge of what stores keep, where anybody may have written.
+"""Validation of the values that enter and leave a store.
 
-A record that passes breaks neither the rules nor `Record.to_run`; one that doesn't concerns its own job alone.
+Other programs can write to a store, so its data is not trusted. A value that passes these checks is safe to use in the
+lease rules and to convert to its public form.
 """
 
 from __future__ import annotations
 
 import functools
 import json
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
+from collections.abc import Callable, Iterable
 from datetime import datetime, timezone
-from itertools import product
-from typing import Any, TypeVar, get_args
+from typing import Any, cast, get_args
 
-from leaselib._model.enums import Reason, Status
-from leaselib._model.records import ClaimRequest, ClaimResponse, JobMetadata, PastAttempt, Record, first_attempt
+from leaselib._model.enums import Outcome, Reason, Status
+from leaselib._model.metadata import JobMetadata
+from leaselib._model.metadata import skip_invalid as skip_invalid  # noqa: PLC0414  # TEMPORARY
+from leaselib._model.records import ClaimRequest, ClaimResponse, PastAttempt, Record, first_attempt
 from leaselib._util.clock import to_ms
+from leaselib.errors import ConfigurationError
 
-Read = TypeVar("Read")
 FIRST_MS = to_ms(datetime.min.replace(tzinfo=timezone.utc))
 LAST_MS = to_ms(datetime.max.replace(tzinfo=timezone.utc))
-MAX_SAFE_INTEGER = 2**53  # whole numbers up to this are the same in every store: Lua has no other numbers than floats
-_STATUSES, _REASONS = frozenset(get_args(Status)), frozenset(get_args(Reason))
-_FIRST_TYPES = (str, int, str, int, int, str, str, int, int, int, bool, str, int)
-_MAYBE_TEXT = (str, type(None))
-_NO_NOTES: dict[str, Any] = {"ran": [], "skipped": [0, "", 0], "local": [0, ""], "keep": 0}
-_NO_SETTING = (None, 0, "", "")
-_TYPES = {(*_FIRST_TYPES, *last, tuple) for last in product((int, type(None)), _MAYBE_TEXT, _MAYBE_TEXT)}
-"""The types that a record's fields may have together."""
+MAX_SAFE_INTEGER = 2**53
+"""The limit up to which every store represents integers exactly. Lua has only floating-point numbers."""
+
+_STATUSES = get_args(Status)
+_REASONS = get_args(Reason)
+
+
+def check_slot(slot: datetime) -> int:
+    """Return a caller's slot in milliseconds, or raise `ConfigurationError`."""
+    if not isinstance(slot, datetime) or slot.tzinfo is None or slot.microsecond % 1000:
+        raise ConfigurationError(f"slot must be an aware datetime in whole milliseconds, got {slot!r:.100}.")
+    return to_ms(slot)
 
 
 def build_claim_response(
-    call: ClaimRequest, outcome: Any, now_ms: int, epoch: str, ended: Iterable[int], run: Any, job_epoch: Any = None
+    request: ClaimRequest,
+    outcome: Outcome,
+    now_ms: int,
+    epoch: str,
+    ended: Iterable[int],
+    run: Record | int | None,
+    job_epoch: str | None = None,
 ) -> ClaimResponse:
-    """What a server answered to a claim. Of a first attempt it tells the fence alone: the rest is known."""
-    record = first_attempt(call, now_ms, run) if type(run) is int else run
-    wait_ms = call.slot_ms - now_ms if outcome == "early" else 0
-    return ClaimResponse(outcome, call.token, now_ms, epoch, record, wait_ms, tuple(sorted(ended)), job_epoch=job_epoch)
+    """Build a claim response from a server's reply.
 
-
-def validate_record(record: Record) -> Record:
-    """The record itself, or a ValueError that shows it if this library wouldn't write it."""
-    r = record
-    if (
-        tuple(map(type, r)) in _TYPES
-        and FIRST_MS <= r.slot_ms <= LAST_MS
-        and FIRST_MS <= r.started_ms <= LAST_MS
-        and FIRST_MS <= r.lease_end_ms <= LAST_MS
-        and 0 <= r.lease_ms <= MAX_SAFE_INTEGER
-        and 0 <= r.fence <= MAX_SAFE_INTEGER
-        and 0 <= r.handovers <= r.attempt <= MAX_SAFE_INTEGER
-        and r.attempt > 0
-        and r.status in _STATUSES
-        and r.reason in _REASONS
-        and (r.ended_ms is None) == (r.status == "running")
-        and FIRST_MS <= (r.ended_ms or 0) <= LAST_MS
-        and all(map(_is_sound_attempt, r.past))
-        and (r.checkpoint is None or _is_json(r.checkpoint))
-    ):
-        return record
-    raise ValueError(f"no run that leaselib writes: {tuple(record._replace(token='***'))!r:.300}")  # noqa: S106
-
-
-def skip_invalid(read: Callable[[Any], Read], rows: Iterable[Any]) -> Iterator[Read]:
-    """Those of what several wrote that can be read. Whoever asks for one alone is told what is wrong with it."""
-    for row in rows:
-        with suppress(ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError):
-            yield read(row)
-
-
-@functools.lru_cache(maxsize=10_000)  # between two starts of a job they mostly stay as they are
-def decode_metadata(text: str) -> JobMetadata:
-    """What a job's notes say, which nobody may change; or a ValueError, as above."""
-    return validate_metadata(json.loads(text))
-
-
-def validate_metadata(notes: Any) -> JobMetadata:
-    """These notes themselves; or a ValueError, as above."""
-    if type(notes) is dict:
-        ran, (_, reason, _), (_, local), keep = (notes.get(name, value) for name, value in _NO_NOTES.items())
-        (until_ms, *paused), (text, *changed) = notes.get("paused", _NO_SETTING), notes.get("schedule", _NO_SETTING)
-        numbers = [*ran, keep, *notes.get("skipped", ())[::2], *notes.get("local", ())[:1], until_ms or 0]
-        words = [reason, local, text or "", *paused[1:], *changed[1:]]
-        exact = all(map(_is_exact, [*numbers, *paused[:1], *changed[:1]]))
-        if len(ran) in (0, 2, 4) and len(paused) == len(changed) == 3 and exact and all(type(w) is str for w in words):
-            return notes  # type: ignore[return-value]
-    raise ValueError(f"no notes that leaselib writes: {notes!r:.300}")
-
-
-def _is_exact(number: object) -> bool:
-    return type(number) is int and abs(number) <= MAX_SAFE_INTEGER
-
-
-def _is_sound_attempt(a: PastAttempt) -> bool:
-    return (
-        tuple(map(type, a)) == (int, str, int, int, str)
-        and 0 < a.number <= MAX_SAFE_INTEGER
-        and FIRST_MS <= a.started_ms <= LAST_MS
-        and FIRST_MS <= a.ended_ms <= LAST_MS
-        and a.outcome in ("expired", "handed-over")
+    `ended` contains the slots of the dead runs that the claim closed. For a first attempt, `run` is only the fence,
+    because the rest of the record follows from the request.
+    """
+    return ClaimResponse(
+        outcome=outcome,
+        token=request.token,
+        now_ms=now_ms,
+        epoch=epoch,
+        record=first_attempt(request, now_ms, fence=run) if isinstance(run, int) else run,
+        wait_ms=request.slot_ms - now_ms if outcome == "early" else 0,
+        interrupted=tuple(sorted(ended)),
+        job_epoch=job_epoch,
     )
 
 
-def _is_json(text: str) -> bool:
+def validate_record(record: Record) -> Record:
+    """Return a stored run, or raise `ValueError` if it is malformed."""
+    if _has_valid_state(record) and _has_valid_attempts(record) and _has_valid_lease(record):
+        return record
+    redacted = record._replace(token="***")  # noqa: S106
+    raise ValueError(f"invalid run record: {tuple(redacted)!r:.300}")
+
+
+def _has_valid_state(record: Record) -> bool:
+    has_valid_end = record.ended_ms is None if record.status == "running" else _is_time(record.ended_ms)
+    return (
+        _is_text(record.job)
+        and _is_time(record.slot_ms)
+        and record.status in _STATUSES
+        and has_valid_end
+        and _is_optional_text(record.error)
+        and (record.checkpoint is None or _is_json(record.checkpoint))
+    )
+
+
+def _has_valid_attempts(record: Record) -> bool:
+    return (
+        _is_integer(record.attempt, minimum=1)
+        and _is_integer(record.handovers, minimum=0)
+        and record.handovers <= record.attempt
+        and record.reason in _REASONS
+        and _is_time(record.started_ms)
+        and all(map(_is_valid_past_attempt, record.past))
+    )
+
+
+def _has_valid_lease(record: Record) -> bool:
+    return (
+        _is_text(record.token)
+        and _is_text(record.runner)
+        and _is_integer(record.fence, minimum=0)
+        and _is_integer(record.lease_ms, minimum=0)
+        and _is_time(record.lease_end_ms)
+        and type(record.released) is bool
+    )
+
+
+def _is_valid_past_attempt(attempt: PastAttempt) -> bool:
+    return (
+        _is_integer(attempt.number, minimum=1)
+        and _is_text(attempt.runner)
+        and _is_time(attempt.started_ms)
+        and _is_time(attempt.ended_ms)
+        and attempt.outcome in ("expired", "handed-over")
+    )
+
+
+@functools.lru_cache(maxsize=10_000)  # A job's metadata rarely changes between claims.
+def decode_metadata(text: str) -> JobMetadata:
+    """Parse a job's metadata, or raise `ValueError`. The result is shared and must not be modified."""
+    return validate_metadata(json.loads(text))
+
+
+def validate_metadata(metadata: Any) -> JobMetadata:
+    """Return a job's parsed metadata, or raise `ValueError` if it is malformed."""
+    if type(metadata) is dict and all(_is_valid_metadata_value(key, value) for key, value in metadata.items()):
+        return cast("JobMetadata", metadata)
+    raise ValueError(f"invalid job metadata: {metadata!r:.300}")
+
+
+def _is_valid_metadata_value(key: str, value: object) -> bool:
+    match key:
+        case "keep":
+            return _is_integer(value)
+        case "ran":  # Up to two ranges with two bounds each.
+            return isinstance(value, list) and len(value) in (0, 2, 4) and all(map(_is_integer, value))
+        case "skipped":
+            return _is_array_of(value, _is_time, _is_text, _is_integer)
+        case "local":
+            return _is_array_of(value, _is_time, _is_text)
+        case "paused":
+            return _is_array_of(value, _is_optional_time, _is_time, _is_text, _is_text)
+        case "schedule":
+            return _is_array_of(value, _is_optional_text, _is_time, _is_text, _is_text)
+    return True  # A later release may have added the key.
+
+
+def _is_array_of(value: object, *checks: Callable[[object], bool]) -> bool:
+    if not isinstance(value, list) or len(value) != len(checks):
+        return False
+    return all(check(item) for check, item in zip(checks, value, strict=True))
+
+
+def _is_integer(value: object, minimum: int = -MAX_SAFE_INTEGER) -> bool:
+    return type(value) is int and minimum <= value <= MAX_SAFE_INTEGER
+
+
+def _is_time(value: object) -> bool:
+    return type(value) is int and FIRST_MS <= value <= LAST_MS
+
+
+def _is_optional_time(value: object) -> bool:
+    return value is None or _is_time(value)
+
+
+def _is_text(value: object) -> bool:
+    return type(value) is str
+
+
+def _is_optional_text(value: object) -> bool:
+    return value is None or _is_text(value)
+
+
+def _is_json(value: object) -> bool:
+    if not isinstance(value, str):
+        return False
     try:
-        json.loads(text)
+        json.loads(value)
     except (ValueError, RecursionError):
         return False
     return True

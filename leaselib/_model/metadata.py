@@ -1,0 +1,286 @@
+"""The stored JSON formats of job metadata and of the entries in the metadata table.
+
+Instances of different releases share these formats, so JSON keys and array orders must never change.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Final, NamedTuple, TypedDict, TypeVar
+
+T = TypeVar("T")
+Row = TypeVar("Row")
+
+DECODE_ERRORS = (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError)
+"""The exceptions that decoding a malformed stored value can raise."""
+
+
+def skip_invalid(decode: Callable[[Row], T], rows: Iterable[Row]) -> Iterator[T]:
+    """Decode each row and omit the malformed ones, so that one bad row does not hide the others."""
+    for row in rows:
+        try:
+            value = decode(row)
+        except DECODE_ERRORS:
+            continue
+        yield value
+
+
+class JobMetadata(TypedDict, total=False):
+    """The JSON object stored with each job. Unknown keys are preserved. Values are shared, so never modify one.
+
+    Attributes:
+        ran: The first and last slots of up to two ranges that contain all trimmed or purged runs.
+        keep: The largest lateness in milliseconds that any claim of the job has allowed.
+        skipped: The fields of a `LastSkip`.
+        local: The fields of a `LastLocalTime`.
+        paused: The fields of a `Pause`.
+        schedule: The fields of a `ScheduleOverride`.
+    """
+
+    ran: list[int]
+    keep: int
+    skipped: list[Any]
+    local: list[Any]
+    paused: list[Any]
+    schedule: list[Any]
+
+
+class Pause(NamedTuple):
+    """The last pause of a job. `until_ms` is None for an indefinite pause."""
+
+    until_ms: int | None
+    since_ms: int
+    actor: str
+    reason: str
+
+    @property
+    def is_resume(self) -> bool:
+        """Whether this records a resume, which is stored as a pause that ends when it begins."""
+        return self.until_ms == self.since_ms
+
+    def covers(self, time_ms: int) -> bool:
+        """Return whether the time is before the end of the pause."""
+        return self.until_ms is None or time_ms < self.until_ms
+
+    def encode_change(self) -> str:
+        """Return the metadata update that stores this pause."""
+        return json.dumps({"paused": [self.until_ms, self.since_ms, self.actor, self.reason]})
+
+
+class ScheduleOverride(NamedTuple):
+    """The last schedule change of a job. `schedule` is a `Schedule.describe()` text, or None after a reset."""
+
+    schedule: str | None
+    since_ms: int
+    actor: str
+    reason: str
+
+    def encode_change(self) -> str:
+        """Return the metadata update that stores this override."""
+        return json.dumps({"schedule": [self.schedule, self.since_ms, self.actor, self.reason]})
+
+
+class LastSkip(NamedTuple):
+    """The latest refused slot of a job. `streak` counts the consecutive refused slots."""
+
+    slot_ms: int
+    reason: str
+    streak: int
+
+
+class LastLocalTime(NamedTuple):
+    """The latest started slot that had a local time, in the format of `ClaimRequest.local`."""
+
+    slot_ms: int
+    local: str
+
+
+def pause_of(metadata: JobMetadata) -> Pause | None:
+    """Return the job's last pause, which may have ended."""
+    return Pause(*metadata["paused"]) if "paused" in metadata else None
+
+
+def schedule_override_of(metadata: JobMetadata) -> ScheduleOverride | None:
+    """Return the job's last schedule change, which may be a reset."""
+    return ScheduleOverride(*metadata["schedule"]) if "schedule" in metadata else None
+
+
+def last_skip_of(metadata: JobMetadata) -> LastSkip | None:
+    """Return the job's latest refused slot."""
+    return LastSkip(*metadata["skipped"]) if "skipped" in metadata else None
+
+
+def last_local_time_of(metadata: JobMetadata) -> LastLocalTime | None:
+    """Return the latest local time for which the job has run."""
+    return LastLocalTime(*metadata["local"]) if "local" in metadata else None
+
+
+class Entry(NamedTuple):
+    """A row of the metadata table. `at_ms` is the time of its last write on the store's clock."""
+
+    name: str
+    at_ms: int
+    text: str
+
+
+class EntryKind:
+    """The stored names of the entry kinds."""
+
+    AUDIT: Final = "acts"  # An ActionRecord under a random name.
+    INSTANCES: Final = "instances"  # An InstanceInfo under its `entry_name`.
+    JOB_DEFINITIONS: Final = "code"  # The jobs of an instance under their digest.
+    PROGRESS: Final = "progress"  # A Progress under a RunKey.
+    OVERDUE: Final = "overdue"  # A marker under the RunKey of a slot that was reported as overdue.
+    OVERDUE_ELECTION: Final = "watch"  # A marker per scan period. Its first writer performs the scan.
+    OVERDUE_SCAN: Final = "searched"  # The state of the last overdue scan.
+    DASHBOARD: Final = "dashboard"  # The secret that dashboard processes share.
+
+
+class RunKey(NamedTuple):
+    """The identity of a run, used as an entry name."""
+
+    job: str
+    slot_ms: int
+
+    def encode(self) -> str:
+        """Return the entry name."""
+        return f"{self.slot_ms} {self.job}"
+
+    @classmethod
+    def decode(cls, name: str) -> RunKey:
+        """Parse an entry name, or raise one of `DECODE_ERRORS`."""
+        slot, job = name.split(" ", 1)
+        return cls(job=job, slot_ms=int(slot))
+
+
+class ActionRecord(NamedTuple):
+    """An operator action. It is both an audit log entry and a notification to the running instances."""
+
+    job: str
+    action: str
+    actor: str
+    reason: str = ""
+    slot_ms: int | None = None  # The run to start or cancel.
+    until_ms: int | None = None  # The end of a timed pause.
+    deadline_ms: int | None = None  # The time at which a run request expires.
+    schedule: str | None = None  # The new schedule override.
+
+    def encode(self) -> str:
+        """Return the entry text."""
+        required = {"job": self.job, "verb": self.action, "by": self.actor, "why": self.reason}
+        optional = {
+            "slot_ms": self.slot_ms,
+            "until": self.until_ms,
+            "wanted_ms": self.deadline_ms,
+            "schedule": self.schedule,
+        }
+        present = {key: value for key, value in optional.items() if value is not None}
+        return json.dumps({**required, **present})
+
+    @classmethod
+    def decode(cls, text: str) -> ActionRecord:
+        """Parse an entry text, or raise one of `DECODE_ERRORS`."""
+        fields = json.loads(text)
+        return cls(
+            job=_required(fields["job"], str),
+            action=_required(fields["verb"], str),
+            actor=_required(fields["by"], str),
+            reason=_required(fields.get("why", ""), str),
+            slot_ms=_optional(fields.get("slot_ms"), int),
+            until_ms=_optional(fields.get("until"), int),
+            deadline_ms=_optional(fields.get("wanted_ms"), int),
+            schedule=_optional(fields.get("schedule"), str),
+        )
+
+
+class InstanceInfo(NamedTuple):
+    """The presence report of a scheduler instance."""
+
+    name: str
+    version: str
+    workers: int
+    since_ms: int
+    jobs_digest: str  # The name of its job definitions entry.
+    added_ms: int | None = None  # When it last registered a job.
+    stopped: bool = False
+
+    @property
+    def entry_name(self) -> str:
+        """The entry name. It includes the start time, so that a restart does not overwrite the previous report."""
+        return f"{self.since_ms} {self.name}"
+
+    def encode(self) -> str:
+        """Return the entry text."""
+        fields = {
+            "name": self.name,
+            "version": self.version,
+            "workers": self.workers,
+            "since": self.since_ms,
+            "jobs": self.jobs_digest,
+        }
+        if self.added_ms is not None:
+            fields["added"] = self.added_ms
+        if self.stopped:
+            fields["ended"] = True
+        return json.dumps(fields)
+
+    @classmethod
+    def decode(cls, entry: Entry) -> InstanceInfo:
+        """Parse an entry, or raise one of `DECODE_ERRORS`."""
+        fields = json.loads(entry.text)
+        return cls(
+            name=str(fields.get("name", entry.name)),
+            version=_required(fields["version"], str),
+            workers=_required(fields["workers"], int),
+            since_ms=_required(fields["since"], int),
+            jobs_digest=_required(fields["jobs"], str),
+            added_ms=_optional(fields.get("added"), int),
+            stopped=bool(fields.get("ended")),
+        )
+
+
+class Progress(NamedTuple):
+    """A handler's progress report. `at_ms` is on the runner's clock."""
+
+    done: float
+    total: float | None
+    text: str
+    at_ms: int
+
+    def encode(self) -> str:
+        """Return the entry text."""
+        return json.dumps([self.done, self.total, self.text, self.at_ms])
+
+    @classmethod
+    def decode(cls, text: str) -> Progress:
+        """Parse an entry text, or raise one of `DECODE_ERRORS`."""
+        return cls.from_json(json.loads(text))
+
+    @classmethod
+    def from_json(cls, value: Any) -> Progress:
+        """Convert a parsed JSON value, or raise one of `DECODE_ERRORS`."""
+        done, total, text, at_ms = value
+        return cls(
+            done=_finite(done),
+            total=None if total is None else _finite(total),
+            text=_required(text, str),
+            at_ms=_required(at_ms, int),
+        )
+
+
+def _required(value: object, expected: type[T]) -> T:
+    if not isinstance(value, expected):
+        raise TypeError(f"expected {expected.__name__}, got {type(value).__name__}")
+    return value
+
+
+def _optional(value: object, expected: type[T]) -> T | None:
+    return None if value is None else _required(value, expected)
+
+
+def _finite(value: float) -> float:
+    if not math.isfinite(value):
+        raise ValueError(f"expected a finite number, got {value}")
+    return value

@@ -1,0 +1,55 @@
+"""The lease rules as pure functions of a job's stored state, a request and the store's time.
+
+This package is the executable specification. The memory and SQLite stores run it directly. The tests compare the Lua
+and SQL implementations with it, request by request. Comments refer to the rules by number:
+
+1. The first claim for a slot wins and receives a lease.
+2. A heartbeat extends the lease if it carries the current token and the run has not been released.
+3. A run with an expired lease can be claimed again, up to `max_attempts` times, unless a newer run starts first.
+4. Finishing or releasing a run requires the current token.
+5. With `overlap="skip"`, no run starts while another run of the job has a live lease.
+6. A claim for a new run is refused if it arrives too late on the store's clock.
+"""
+
+from leaselib._model.rules.claims import ClaimSnapshot, Decision, decide_claim
+from leaselib._model.rules.jobs import forgettable, purge, trim_before_ms, trim_limit, update_metadata
+from leaselib._model.rules.limits import (
+    EARLY_MS,
+    LATE_TOLERANCE_MS,
+    MAX_PAST_ATTEMPTS,
+    MAX_RUNNING,
+    MIN_ENTRY_AGE_MS,
+    MIN_GAP_MS,
+    MIN_TIME_MS,
+    TRIM_BATCH,
+    TRIM_MARGIN_MS,
+    horizon_ms,
+)
+from leaselib._model.rules.runs import cancel, finish, heartbeat, holds, release
+
+__all__ = [
+    "EARLY_MS",
+    "LATE_TOLERANCE_MS",
+    "MAX_PAST_ATTEMPTS",
+    "MAX_RUNNING",
+    "MIN_ENTRY_AGE_MS",
+    "MIN_GAP_MS",
+    "MIN_TIME_MS",
+    "TRIM_BATCH",
+    "TRIM_MARGIN_MS",
+    "ClaimSnapshot",
+    "Decision",
+    "cancel",
+    "decide_claim",
+    "finish",
+    "forgettable",
+    "heartbeat",
+    "holds",
+    "horizon_ms",
+    "purge",
+    "release",
+    "trim_before_ms",
+    "trim_limit",
+    "update_metadata",
+]
+MOST_RUNNING, YOUNG_MS = MAX_RUNNING, MIN_ENTRY_AGE_MS  # TEMPORARY

@@ -1,0 +1,305 @@
+"""The claim decision (rules 1, 3, 5 and 6).
+
+A store handles a claim atomically in three steps: `load_claim` reads a snapshot, `decide_claim` computes a decision,
+and `apply_claim` writes it. This module is the second step.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple, get_args
+
+from leaselib._model.enums import Outcome, SkipReason
+from leaselib._model.metadata import last_local_time_of, pause_of, schedule_override_of
+from leaselib._model.records import ClaimRequest, ClaimResponse, JobRecord, PastAttempt, Record, first_attempt
+from leaselib._model.rules.jobs import (
+    current_skip,
+    may_have_run,
+    record_skip,
+    record_start,
+    record_trimmed,
+    trimmed_ranges,
+)
+from leaselib._model.rules.limits import LATE_TOLERANCE_MS, MAX_PAST_ATTEMPTS, MAX_RUNNING, horizon_ms
+from leaselib._model.rules.runs import close_dead_run
+
+_SKIP_REASONS = frozenset(get_args(SkipReason))
+
+
+class ClaimSnapshot(NamedTuple):
+    """The stored state that a claim depends on. Its size does not grow with the job's history.
+
+    Attributes:
+        job: The job's own record.
+        run: The run of the claimed slot, if there is one.
+        running: Up to `MAX_RUNNING + 1` other unfinished runs, oldest slot first.
+        newest_ms: The highest slot of any stored run up to `horizon_ms`.
+        trimmable: Up to `trim_limit` slots of ended runs before `trim_before_ms`, oldest first.
+    """
+
+    job: JobRecord
+    run: Record | None
+    running: tuple[Record, ...]
+    newest_ms: int | None
+    trimmable: tuple[int, ...] = ()
+
+
+class Decision(NamedTuple):
+    """The response to a claim and the changes to apply with it.
+
+    Attributes:
+        response: The response to send.
+        writes: The runs to insert or replace.
+        job: The job's new record, or None if it is unchanged.
+        trimmed: The slots whose runs must be deleted.
+    """
+
+    response: ClaimResponse
+    writes: tuple[Record, ...]
+    job: JobRecord | None
+    trimmed: tuple[int, ...]
+
+
+class Verdict(NamedTuple):
+    """The outcome of a claim, the run to report with it, and whether that run is a new attempt."""
+
+    outcome: Outcome
+    run: Record | None = None
+    started: bool = False
+
+
+def decide_claim(snapshot: ClaimSnapshot, request: ClaimRequest, now_ms: int, epoch: str) -> Decision:
+    """Decide a claim and compute everything that the store must write."""
+    snapshot, writes = clamp_leases(snapshot, now_ms)
+    if snapshot.run is None:
+        verdict = decide_new_run(snapshot, request, now_ms)
+    else:
+        verdict = decide_existing_run(snapshot, snapshot.run, request, now_ms)
+    if verdict.run is not None and verdict.outcome in ("won", "interrupted"):
+        writes[verdict.run.slot_ms] = verdict.run
+
+    job, trimmed = _update_job(snapshot, verdict, request, now_ms)
+    superseded = find_superseded(snapshot.running, verdict, request, now_ms)
+    for run in superseded:
+        writes[run.slot_ms] = close_dead_run(run, now_ms, "superseded")
+    if superseded:
+        job = job._replace(ended=job.ended + len(superseded))
+
+    response = ClaimResponse(
+        outcome=verdict.outcome,
+        token=request.token,
+        now_ms=now_ms,
+        epoch=epoch,
+        record=verdict.run,
+        wait_ms=request.slot_ms - now_ms if verdict.outcome == "early" else 0,
+        interrupted=tuple(run.slot_ms for run in superseded),
+    )
+    changed_job = None if job is snapshot.job else job
+    return Decision(response=response, writes=tuple(writes.values()), job=changed_job, trimmed=trimmed)
+
+
+def _update_job(
+    snapshot: ClaimSnapshot, verdict: Verdict, request: ClaimRequest, now_ms: int
+) -> tuple[JobRecord, tuple[int, ...]]:
+    """Return the job's record after the verdict, and the slots to trim."""
+    job = snapshot.job
+    trimmed: tuple[int, ...] = ()
+    if verdict.started and verdict.run is not None:
+        if snapshot.run is None:
+            trimmed = snapshot.trimmable
+            job = record_trimmed(job, trimmed)
+            job = record_start(job, request, now_ms)
+        job = job._replace(fence=verdict.run.fence, ended=job.ended - len(trimmed))
+    elif verdict.outcome == "interrupted":
+        job = job._replace(ended=job.ended + 1)
+    elif snapshot.run is None and verdict.outcome in _SKIP_REASONS:
+        job = record_skip(job, request, verdict.outcome, snapshot.newest_ms, now_ms)
+    return job, trimmed
+
+
+def clamp_leases(snapshot: ClaimSnapshot, now_ms: int) -> tuple[ClaimSnapshot, dict[int, Record]]:
+    """Shorten leases that end more than one lease from now, which happens when the store's clock is set back.
+
+    Returns:
+        The updated snapshot, and the changed runs by slot.
+    """
+    clamped = {}
+    for run in (*snapshot.running, snapshot.run):
+        if run is not None and run.live(now_ms + run.lease_ms):
+            clamped[run.slot_ms] = run._replace(lease_end_ms=now_ms + run.lease_ms)
+    if clamped:
+        snapshot = snapshot._replace(
+            run=None if snapshot.run is None else clamped.get(snapshot.run.slot_ms, snapshot.run),
+            running=tuple(clamped.get(other.slot_ms, other) for other in snapshot.running),
+        )
+    return snapshot, clamped
+
+
+def decide_new_run(snapshot: ClaimSnapshot, request: ClaimRequest, now_ms: int) -> Verdict:
+    """Decide a claim for a slot that has no stored run."""
+    exclusive = request.overlap == "skip"
+    # Some refusals report an unfinished run, so that the claimant becomes its backup.
+    newest_unfinished = snapshot.running[-1] if snapshot.running else None
+
+    if request.takeover_of is not None:
+        return Verdict("gone")
+    if request.slot_ms > horizon_ms(now_ms):
+        return Verdict("early")
+    if refusal := blocked_by_operator(snapshot.job, request, now_ms):
+        return Verdict(refusal)
+    if may_have_run(snapshot.job, request.slot_ms, now_ms):
+        return Verdict("superseded" if exclusive else "late")
+    if now_ms - request.slot_ms > request.max_late_ms + LATE_TOLERANCE_MS:  # Rule 6
+        return Verdict("late")
+    if exclusive and (live_run := find_live_run(snapshot.running, now_ms)):  # Rule 5
+        return Verdict("overlap", live_run)
+    if was_refused_as_overlap(snapshot.job, request, now_ms):
+        return Verdict("overlap", newest_unfinished)
+    if repeats_local_time(snapshot.job, request):
+        return Verdict("repeated", newest_unfinished)
+    if exclusive and newer_run_started(snapshot, request.slot_ms, now_ms):
+        return Verdict("superseded")
+    return Verdict("won", start_attempt(snapshot, request, now_ms), started=True)  # Rule 1
+
+
+def decide_existing_run(snapshot: ClaimSnapshot, run: Record, request: ClaimRequest, now_ms: int) -> Verdict:
+    """Decide a claim for a slot that has a stored run."""
+    if run.status != "running":
+        return Verdict("finished", run)
+    if run.token == request.token:
+        if run.released:  # A delayed copy of the claim must not renew a released lease (rule 2).
+            return Verdict("running", run)
+        # The first response was lost. Renewing the lease is a write, so synchronous replicas confirm this win too.
+        return Verdict("won", run._replace(lease_end_ms=now_ms + run.lease_ms))
+    if run.live(now_ms):
+        return Verdict("running", run)
+    if run.cancel_request is not None:
+        return Verdict("interrupted", close_dead_run(run, now_ms, "cancelled"))
+    if request.takeover_of is not None and request.takeover_of != run.attempt:
+        return Verdict("gone", run)
+    if newer_run_started(snapshot, run.slot_ms, now_ms):
+        return Verdict("interrupted", close_dead_run(run, now_ms, "superseded"))
+    if not run.released and run.attempt - run.handovers >= request.max_attempts:
+        return Verdict("interrupted", close_dead_run(run, now_ms, "max_attempts"))
+    if request.takeover_of is None and run.attempt > 1:
+        # This may be a delayed copy of the claim that started an earlier attempt, and a token must not win twice.
+        # A genuine claimant becomes a backup and claims again with `takeover_of`.
+        return Verdict("running", run)
+    if request.overlap == "skip" and (live_run := find_live_run(snapshot.running, now_ms)):  # Rule 5
+        return Verdict("overlap", live_run)
+    return Verdict("won", start_attempt(snapshot, request, now_ms), started=True)  # Rule 3
+
+
+def start_attempt(snapshot: ClaimSnapshot, request: ClaimRequest, now_ms: int) -> Record:
+    """Return the run with its first or next attempt started."""
+    # Using the time as a lower bound keeps fences increasing even if the store loses its data.
+    fence = max(snapshot.job.fence + 1, now_ms)
+    run = snapshot.run
+    if run is None:
+        return first_attempt(request, now_ms, fence)
+    previous = PastAttempt(
+        number=run.attempt,
+        runner=run.runner,
+        started_ms=run.started_ms,
+        ended_ms=run.lease_end_ms,
+        outcome="handed-over" if run.released else "expired",
+    )
+    return run._replace(
+        attempt=run.attempt + 1,
+        token=request.token,
+        runner=request.runner,
+        fence=fence,
+        lease_ms=request.lease_ms,
+        lease_end_ms=now_ms + request.lease_ms,
+        released=False,
+        reason="hand-over" if run.released else "takeover",
+        started_ms=now_ms,
+        past=(*run.past, previous)[-MAX_PAST_ATTEMPTS:],
+    )
+
+
+def find_superseded(running: tuple[Record, ...], verdict: Verdict, request: ClaimRequest, now_ms: int) -> list[Record]:
+    """Return the dead runs that this claim closes."""
+    inspected = running[:MAX_RUNNING]
+    superseded = []
+    if verdict.started and verdict.run is not None:
+        superseded = [other for other in inspected if supersedes(verdict.run, other, request, now_ms)]
+    if not superseded and len(running) > MAX_RUNNING:
+        # Runs beyond the limit count as live. Unless the backlog shrinks, they would block the job permanently.
+        return [other for other in inspected if not other.live(now_ms)]
+    return superseded
+
+
+def supersedes(started: Record, other: Record, request: ClaimRequest, now_ms: int) -> bool:
+    """Return whether the start of an attempt closes another unfinished run (rule 3)."""
+    if other.live(now_ms):
+        return False
+    if request.overlap == "skip":
+        # This includes dead runs beyond the horizon. Their runners could otherwise renew and overlap the new attempt.
+        return True
+    return started.attempt == 1 and other.slot_ms < started.slot_ms
+
+
+def find_live_run(running: tuple[Record, ...], now_ms: int) -> Record | None:
+    """Return the newest run that has a live lease or, beyond `MAX_RUNNING`, is assumed to have one."""
+    if len(running) > MAX_RUNNING:
+        return running[-1]
+    for run in reversed(running):
+        if run.live(now_ms):
+            return run
+    return None
+
+
+def newer_run_started(snapshot: ClaimSnapshot, slot_ms: int, now_ms: int) -> bool:
+    """Return whether a later slot up to the horizon has started, even if its run has been deleted since."""
+    if snapshot.newest_ms is not None and snapshot.newest_ms > slot_ms:
+        return True
+    return any(slot_ms < trimmed_ms <= horizon_ms(now_ms) for trimmed_ms in trimmed_ranges(snapshot.job))
+
+
+def was_refused_as_overlap(job: JobRecord, request: ClaimRequest, now_ms: int) -> bool:
+    """Return whether a catch-up claim is for a slot that was skipped as an overlap, and so was not missed."""
+    if request.reason != "catch-up":
+        return False
+    skip = current_skip(job, now_ms)
+    return skip is not None and skip.reason == "overlap" and request.slot_ms <= skip.slot_ms
+
+
+def repeats_local_time(job: JobRecord, request: ClaimRequest) -> bool:
+    """Return whether the job has already run for this local time at a different slot.
+
+    This happens when instances have different time zone data. With the same data, slots and their local times are
+    always in the same order.
+    """
+    if request.local is None:
+        return False
+    previous = last_local_time_of(job.metadata)
+    if previous is None or previous.slot_ms == request.slot_ms:
+        return False
+    local_time, _, zone = request.local.partition(" ")
+    previous_time, _, previous_zone = previous.local.partition(" ")
+    if zone != previous_zone:
+        return False
+    if request.slot_ms > previous.slot_ms:
+        return local_time <= previous_time
+    return local_time >= previous_time
+
+
+def blocked_by_operator(job: JobRecord, request: ClaimRequest, now_ms: int) -> Outcome | None:
+    """Return the refusal that a pause or a schedule override causes, if any. Manual runs are exempt.
+
+    A slot that was due before a resume or a schedule change stays refused afterwards.
+    """
+    if request.reason == "manual":
+        return None
+    pause = pause_of(job.metadata)
+    if pause is not None and pause.covers(request.slot_ms):
+        resumed_beyond_horizon = pause.is_resume and pause.since_ms > horizon_ms(now_ms)
+        if not resumed_beyond_horizon:
+            return "paused"
+    override = schedule_override_of(job.metadata)
+    if override is not None:
+        due_before_change = request.slot_ms < override.since_ms <= horizon_ms(now_ms)
+        uses_other_schedule = override.schedule is not None and override.schedule != request.schedule
+        if due_before_change or uses_other_schedule:
+            return "rescheduled"
+    return None

@@ -1,0 +1,177 @@
+"""The rules for a job's own record: trimming, purging and metadata updates.
+
+A deleted run must never start again. The job therefore records the highest deleted slot (the trim watermark,
+`floor_ms`) and up to two ranges that contain all deleted slots. The ranges matter only when the store's clock has run
+ahead and been set back: the watermark is then in the future, and the slots outside the ranges may still start.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import cast
+
+from leaselib._model.enums import Outcome
+from leaselib._model.metadata import (
+    JobMetadata,
+    LastSkip,
+    last_local_time_of,
+    last_skip_of,
+    pause_of,
+    schedule_override_of,
+)
+from leaselib._model.records import ClaimRequest, JobRecord
+from leaselib._model.rules.limits import (
+    LATE_TOLERANCE_MS,
+    MIN_GAP_MS,
+    MIN_TIME_MS,
+    TRIM_BATCH,
+    TRIM_MARGIN_MS,
+    horizon_ms,
+)
+
+_MAX_RANGES = 2
+
+
+def trim_before_ms(request: ClaimRequest, now_ms: int) -> int:
+    """Return the slot before which ended runs may be trimmed, because any claim for them would be too late."""
+    return now_ms - request.keep_ms - LATE_TOLERANCE_MS - TRIM_MARGIN_MS
+
+
+def trim_limit(request: ClaimRequest, job: JobRecord) -> int:
+    """Return how many runs the claim may trim if it starts a new run."""
+    excess = job.ended - request.history_size
+    return max(0, min(TRIM_BATCH, excess))
+
+
+def trimmed_ranges(job: JobRecord) -> list[int]:
+    """Return the bounds of the ranges that contain all deleted slots, as `[first, last, first, last]`."""
+    bounds = job.metadata.get("ran", [])
+    if job.floor_ms is None:
+        return bounds
+    # The watermark can be raised without an update of the ranges. It always ends the last range.
+    if not bounds:
+        return [MIN_TIME_MS, job.floor_ms]
+    if bounds[-1] < job.floor_ms:
+        return [*bounds[:-1], job.floor_ms]
+    return bounds
+
+
+def may_have_run(job: JobRecord, slot_ms: int, now_ms: int) -> bool:
+    """Return whether a slot without a stored run may have had one that was deleted."""
+    if job.floor_ms is None or slot_ms > job.floor_ms:
+        return False
+    if job.floor_ms <= horizon_ms(now_ms):
+        return True
+    bounds = trimmed_ranges(job)
+    ranges = zip(bounds[::2], bounds[1::2], strict=True)
+    return any(first_ms <= slot_ms <= last_ms for first_ms, last_ms in ranges)
+
+
+def record_trimmed(job: JobRecord, slots: tuple[int, ...], *, purged: bool = False) -> JobRecord:
+    """Return the job with the deleted slots added to its watermark and ranges."""
+    if not slots:
+        return job
+    first_ms = min(slots)
+    last_ms = max(slots)
+    if job.floor_ms is not None and job.floor_ms < first_ms and last_ms <= job.floor_ms + MIN_GAP_MS:
+        return job._replace(floor_ms=last_ms)  # This extends the last range without a metadata write.
+    bounds = trimmed_ranges(job)
+    if purged and not bounds:
+        bounds = [MIN_TIME_MS, first_ms]
+    for slot_ms in sorted(slots):
+        bounds = _add_to_ranges(bounds, slot_ms)
+    return job._replace(floor_ms=bounds[-1], metadata={**job.metadata, "ran": bounds})
+
+
+def _add_to_ranges(bounds: list[int], slot_ms: int) -> list[int]:
+    if bounds and bounds[-1] < slot_ms <= bounds[-1] + MIN_GAP_MS:
+        return [*bounds[:-1], slot_ms]
+    bounds = sorted((*bounds, slot_ms, slot_ms))
+    if len(bounds) <= 2 * _MAX_RANGES:
+        return bounds
+    # There are three ranges, so one of the two gaps between them must be closed.
+    older_gap = bounds[1:3]
+    newer_gap = bounds[3:5]
+    kept_gap = newer_gap if _gap_expiry_ms(*older_gap) <= _gap_expiry_ms(*newer_gap) else older_gap
+    return [bounds[0], *kept_gap, bounds[-1]]
+
+
+def _gap_expiry_ms(start_ms: int, end_ms: int) -> int:
+    """Return the time until which undoing the clock jump that caused a gap would land inside that gap."""
+    width_ms = end_ms - start_ms
+    return end_ms + width_ms
+
+
+def record_start(job: JobRecord, request: ClaimRequest, now_ms: int) -> JobRecord:
+    """Return the job with its metadata updated for the start of a new run."""
+    metadata = job.metadata
+    if "skipped" in metadata:
+        skip = current_skip(job, now_ms)
+        if skip is None or skip.slot_ms == request.slot_ms:
+            metadata = metadata.copy()
+            del metadata["skipped"]
+    if request.local is not None:
+        previous = last_local_time_of(metadata)
+        if previous is None or previous.slot_ms < request.slot_ms or previous.slot_ms > horizon_ms(now_ms):
+            metadata = {**metadata, "local": [request.slot_ms, request.local]}
+    if "keep" not in metadata or metadata["keep"] < request.keep_ms:
+        metadata = {**metadata, "keep": request.keep_ms}
+    return job if metadata is job.metadata else job._replace(metadata=metadata)
+
+
+def current_skip(job: JobRecord, now_ms: int) -> LastSkip | None:
+    """Return the last skipped slot, unless it is beyond the horizon."""
+    skip = last_skip_of(job.metadata)
+    if skip is None or skip.slot_ms > horizon_ms(now_ms):
+        return None
+    return skip
+
+
+def record_skip(
+    job: JobRecord, request: ClaimRequest, outcome: Outcome, newest_ms: int | None, now_ms: int
+) -> JobRecord:
+    """Return the job with a refused slot recorded. `newest_ms` is the slot of its newest run."""
+    has_never_run = job.fence == 0
+    if has_never_run or request.reason == "manual":
+        return job
+    streak = 1
+    previous = current_skip(job, now_ms)
+    if previous is not None:
+        if request.slot_ms <= previous.slot_ms:
+            return job
+        if newest_ms is None or newest_ms < previous.slot_ms:
+            streak += previous.streak
+    return job._replace(metadata={**job.metadata, "skipped": [request.slot_ms, outcome, streak]})
+
+
+def update_metadata(job: JobRecord, changes: Mapping[str, object]) -> JobRecord:
+    """Return the job with the changes merged into its metadata. A value of None removes its key."""
+    merged = {**job.metadata, **changes}
+    metadata = {key: value for key, value in merged.items() if value is not None}
+    return job._replace(metadata=cast("JobMetadata", metadata))
+
+
+def purge(job: JobRecord, slots: tuple[int, ...], has_other_runs: bool, now_ms: int) -> JobRecord | None:
+    """Return the job after a purge of `slots`, which include all its ended runs, or None if it can be deleted."""
+    job = record_trimmed(job, slots, purged=True)._replace(ended=0)
+    # Older releases do not store "keep". Without it, there is no bound on how late a claim can arrive.
+    if has_other_runs or "keep" not in job.metadata or not forgettable(job, now_ms):
+        return job
+    return None
+
+
+def forgettable(job: JobRecord, now_ms: int) -> bool:
+    """Return whether a job without runs is no longer needed to refuse any claim."""
+    relevant_times = [job.fence, job.floor_ms or 0]  # A fence is at least the start time of its attempt.
+    pause = pause_of(job.metadata)
+    if pause is not None:
+        if pause.until_ms is None:
+            return False
+        relevant_times.append(pause.until_ms)
+    override = schedule_override_of(job.metadata)
+    if override is not None:
+        if override.schedule is not None:
+            return False
+        relevant_times.append(override.since_ms)
+    late_claim_window_ms = job.metadata.get("keep", 0) + LATE_TOLERANCE_MS + TRIM_MARGIN_MS
+    return now_ms - max(relevant_times) > late_claim_window_ms

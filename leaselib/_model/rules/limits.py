@@ -1,0 +1,39 @@
+"""The constants of the lease rules. The Lua and SQL implementations must use the same values."""
+
+from __future__ import annotations
+
+LATE_TOLERANCE_MS = 10_000
+"""How far a claim may exceed its allowed lateness, to cover its time in transit (rule 6)."""
+
+EARLY_MS = 1_000
+"""How far a slot may be ahead of the store's clock and still start."""
+
+TRIM_MARGIN_MS = 60_000
+"""How long a run is kept after the last moment at which a claim for it could be accepted."""
+
+TRIM_BATCH = 16
+"""The maximum number of runs that one claim trims, which keeps its cost independent of the history size."""
+
+MAX_PAST_ATTEMPTS = 20
+"""The maximum number of earlier attempts stored with a run. The oldest are dropped first."""
+
+MAX_RUNNING = 1_000
+"""The maximum number of unfinished runs that one claim inspects. Any others are assumed to be live."""
+
+MIN_GAP_MS = 60_000
+"""Trimmed slots at most this far apart belong to one range, which saves frequent jobs a metadata write."""
+
+MIN_ENTRY_AGE_MS = 120_000
+"""Younger entries are never evicted from the metadata table, because an instance may not have read them yet."""
+
+MIN_TIME_MS = -62_135_596_800_000
+"""The start of year 1. No slot is earlier."""
+
+
+def horizon_ms(now_ms: int) -> int:
+    """Return the latest slot that may start now.
+
+    A stored time beyond the horizon means that the store's clock was set back. The rules ignore such times, so that
+    they do not block the job until the clock catches up.
+    """
+    return now_ms + EARLY_MS

@@ -1,0 +1,83 @@
+"""The rules for a run that has started: heartbeat, finish, release and cancel."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from leaselib._model.enums import FinishStatus, Status
+from leaselib._model.records import Record, truncate_error
+
+
+class RunUpdate(NamedTuple):
+    """Whether a request is accepted, and the record to write. A resent request is accepted without a write."""
+
+    accepted: bool
+    record: Record | None = None
+
+
+REFUSED = RunUpdate(accepted=False)
+
+
+def holds(run: Record, token: str) -> bool:
+    """Return whether the attempt with this token holds the run. It does so even if its lease has expired."""
+    return run.token == token and run.status == "running" and not run.released
+
+
+def heartbeat(run: Record | None, token: str, lease_ms: int, checkpoint: str | None, now_ms: int) -> Record | None:
+    """Return the run with its lease renewed, or None if the heartbeat is refused (rule 2)."""
+    if run is None or not holds(run, token):
+        return None
+    if checkpoint is None:
+        checkpoint = run.checkpoint
+    return run._replace(lease_ms=lease_ms, lease_end_ms=now_ms + lease_ms, checkpoint=checkpoint)
+
+
+def finish(
+    run: Record | None, token: str, status: FinishStatus, error: str | None, now_ms: int, payload: str | None = None
+) -> RunUpdate:
+    """End a run with the outcome that its runner reports (rule 4)."""
+    if run is None or run.token != token:
+        return REFUSED
+    if not holds(run, token):
+        is_resend = run.status == status
+        return RunUpdate(accepted=is_resend)
+    if error is not None:
+        error = truncate_error(error)
+    return RunUpdate(accepted=True, record=end_run(run, status, now_ms, error, payload))
+
+
+def release(run: Record | None, token: str, checkpoint: str | None, now_ms: int) -> RunUpdate:
+    """End the lease now to hand the run over (rule 4). A cancelled run fails instead."""
+    if run is None or run.token != token:
+        return REFUSED
+    if not holds(run, token):
+        # A resent release is accepted even if a newer run has interrupted this one in the meantime.
+        return RunUpdate(accepted=run.released)
+    if run.cancel_request is not None:
+        return RunUpdate(accepted=True, record=end_run(run, "failed", now_ms, run.cancel_request))
+    if checkpoint is None:
+        checkpoint = run.checkpoint
+    released = run._replace(released=True, lease_end_ms=now_ms, handovers=run.handovers + 1, checkpoint=checkpoint)
+    return RunUpdate(accepted=True, record=released)
+
+
+def cancel(run: Record | None, error: str, now_ms: int) -> RunUpdate:
+    """Store a cancel request for the runner's next heartbeat. A run without a live lease fails immediately."""
+    if run is None or run.status != "running":
+        return REFUSED
+    error = truncate_error(error)
+    if run.live(now_ms):
+        return RunUpdate(accepted=True, record=run._replace(error=error))
+    return RunUpdate(accepted=True, record=end_run(run, "failed", now_ms, error))
+
+
+def end_run(run: Record, status: Status, now_ms: int, error: str | None, payload: str | None = None) -> Record:
+    """Return the run in a final status. The payload replaces the checkpoint, which no attempt needs any more."""
+    return run._replace(status=status, ended_ms=now_ms, error=error, checkpoint=payload)
+
+
+def close_dead_run(run: Record, now_ms: int, cause: str) -> Record:
+    """End a run without a live lease: as failed if it was cancelled, otherwise as interrupted by `cause`."""
+    if run.cancel_request is not None:
+        return end_run(run, "failed", now_ms, run.cancel_request)
+    return end_run(run, "interrupted", now_ms, cause)
