@@ -15,7 +15,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from leaselib._model.records import ClaimResponse, Pong
-from leaselib._model.views import Attempt, JobStatus, Override, Run, Skip
+from leaselib._model.views import Attempt, AuditEntry, Instance, JobStatus, Override, Run, Skip
 from leaselib._monitoring.overview import JobView, overview
 from leaselib._runtime.health import Health
 from leaselib._version import __version__ as __version__
@@ -25,7 +25,6 @@ from leaselib.events import Event
 from leaselib.scheduler import Job, RunningAttempt, Scheduler
 from leaselib.schedules import Cron, Every, Schedule
 from leaselib.stores import MemoryStore, SQLiteStore, Store, open_store
-from leaselib.stores._admin import AuditEntry, Instance
 from leaselib.stores._finding import Finding
 
 if TYPE_CHECKING:

@@ -8,22 +8,22 @@ from __future__ import annotations
 
 import functools
 import getpass
-import logging
 import socket
 from datetime import MAXYEAR, datetime
 
 from leaselib._model.metadata import ActionRecord, EntryKind, Pause, ScheduleOverride
 from leaselib._model.requests import MAX_AUDIT_ENTRIES, Cancel, PutEntry, Request, UpdateJobMetadata
 from leaselib._model.views import Run
-from leaselib._process import lifecycle
+from leaselib._process import registry
 from leaselib._util import clock, randomness
 from leaselib._util.clock import to_ms
+from leaselib._util.logs import get_logger
 from leaselib._util.validation import MAX_NAME_LENGTH, Duration, check_name, duration_ms, suggest_name
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.schedules import Schedule, schedule_of
+from leaselib.schedules import Schedule, parse_schedule
 from leaselib.stores._queries import StoreQueries, batched
 
-logger = logging.getLogger("leaselib.store")
+_log = get_logger("leaselib.store")
 
 MAX_REASON_LENGTH = 500
 JOBS_PER_UPDATE = 100
@@ -88,7 +88,7 @@ class Admin:
         current = None if status.rescheduled is None else status.rescheduled.schedule
         if text == current and status.error is None:
             # Storing the same schedule with a new time would refuse a slot that is already due.
-            self._log(record)
+            self._audit(record)
             return
         override = ScheduleOverride(schedule=text, since_ms=to_ms(self._now()), actor=self._actor, reason=self._reason)
         self._update_metadata([record], override.encode_change())
@@ -100,7 +100,7 @@ class Admin:
         if not allows_overlap:
             self._check_not_running(job, slot)
         deadline_ms = to_ms(slot) + wait_ms - CLAIM_MARGIN_MS
-        self._log(self._record(job, "run")._replace(slot_ms=to_ms(slot), deadline_ms=deadline_ms))
+        self._audit(self._record(job, "run")._replace(slot_ms=to_ms(slot), deadline_ms=deadline_ms))
 
         give_up_ms = clock.SYSTEM.boot_ms() + wait_ms
         while clock.SYSTEM.boot_ms() < give_up_ms:
@@ -128,15 +128,15 @@ class Admin:
             slot_ms = to_ms(run.slot)
             if self._store.send_request(Cancel(job=job, slot_ms=slot_ms, error=error), self._timeout):
                 cancelled.append(run)
-                self._log(self._record(job, "cancel")._replace(slot_ms=slot_ms))
+                self._audit(self._record(job, "cancel")._replace(slot_ms=slot_ms))
         return cancelled
 
     def log_purge(self, job: str) -> None:
         """Record a purge if possible. A full store rejects the entry, but purging it must still succeed."""
         try:
-            self._log(self._record(job, "purge"))
+            self._audit(self._record(job, "purge"))
         except StoreError as error:
-            logger.warning("Job %r was purged, but the audit log entry could not be written: %s", job, error)
+            _log.warning("Job %r was purged, but the audit log entry could not be written: %s", job, error)
 
     def _now(self) -> datetime:
         return self._store.now(timeout=self._timeout)
@@ -144,7 +144,7 @@ class Admin:
     def _record(self, job: str, action: str) -> ActionRecord:
         return ActionRecord(job=job, action=action, actor=self._actor, reason=self._reason)
 
-    def _log(self, record: ActionRecord) -> None:
+    def _audit(self, record: ActionRecord) -> None:
         self._store.send_request(audit_request(record), self._timeout)
 
     def _update_metadata(self, records: list[ActionRecord], changes: str) -> None:
@@ -160,7 +160,7 @@ class Admin:
         for instance in self._store.instances(timeout=self._timeout):
             jobs.update(instance.jobs)
         # A scheduler in this process may not have reported its jobs yet.
-        for scheduler in lifecycle.schedulers():
+        for scheduler in registry.schedulers:
             if scheduler.store is self._store:
                 jobs.update(scheduler.jobs)
         return sorted(jobs)
@@ -169,7 +169,7 @@ class Admin:
         name = check_name("job", job)
         known = self._known_jobs()
         if name not in known:
-            raise ConfigurationError(f"This store has no job {job!r}; {suggest_name(job, known)}")
+            raise ConfigurationError(f"This store has no job {job!r}. {suggest_name(job, known)}")
         return job
 
     def _allows_overlap(self, job: str) -> bool:
@@ -203,13 +203,13 @@ def _describe_schedule(schedule: Schedule | str | None) -> str | None:
     if schedule is None:
         return None
     if isinstance(schedule, str):
-        schedule = schedule_of(schedule)
+        schedule = parse_schedule(schedule)
     if not isinstance(schedule, Schedule):
         raise ConfigurationError(
             f"schedule must be a Schedule such as Every(minutes=5), a string or None, got {schedule!r:.100}."
         )
     # Parsing the description proves that other instances can rebuild the schedule from it.
-    return schedule_of(schedule.describe()).describe()
+    return parse_schedule(schedule.describe()).describe()
 
 
 def _check_aware(name: str, value: datetime) -> None:

@@ -12,7 +12,7 @@ from typing import Any
 
 from leaselib._model.requests import RUN_REQUEST_TTL_MS, Purge
 from leaselib._model.views import Run
-from leaselib._process import lifecycle
+from leaselib._process import register_store
 from leaselib._util.validation import Duration, check_name
 from leaselib.schedules import Schedule
 from leaselib.stores._admin import Admin
@@ -53,7 +53,7 @@ class Store(LeaseOperations, StoreQueries):
     def __init__(self, namespace: str = "default") -> None:
         self.namespace = check_name("namespace", namespace)
         self._init_process_state()
-        lifecycle.track(self)
+        register_store(self)
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
@@ -67,7 +67,7 @@ class Store(LeaseOperations, StoreQueries):
         view = copy.copy(self)
         view.is_read_only = True
         view._init_process_state()
-        lifecycle.track(view)
+        register_store(view)
         return view
 
     def diagnose(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Finding]:  # noqa: ARG002

@@ -246,7 +246,7 @@ class HookConnection:
             case Ping():
                 return store.probe(timeout=timeout) if request.write else store.ping(timeout=timeout)
             case ScanExpired():
-                return self._scan_expired(timeout)
+                return self._scan_expired(request, timeout)
             case ListJobs():
                 return store.jobs(timeout=timeout)
             case ListEntries():
@@ -258,12 +258,11 @@ class HookConnection:
             "Implement its _open_connection method to enable them."
         )
 
-    def _scan_expired(self, timeout: float) -> ExpiredRuns:
+    def _scan_expired(self, request: ScanExpired, timeout: float) -> ExpiredRuns:
         pong = self._store.ping(timeout=timeout)
         now_ms = to_ms(pong.now)
-        jobs = self._store.jobs(timeout=timeout)
-        running = self._store._unfinished(jobs, timeout) if jobs else []
-        expired = tuple(run for run in running if not run.live(now_ms))
+        running = self._store._unfinished(list(request.jobs), timeout) if request.jobs else []
+        expired = tuple(run for run in running if not run.live(now_ms) and run.lease_end_ms >= request.since_ms)
         return ExpiredRuns(now_ms=now_ms, epoch=pong.epoch, running=len(running), expired=expired)
 
     def _job_state(self, job: str, counted: int, timeout: float) -> JobState | StoreError:

@@ -55,10 +55,10 @@ class Reference:
         limit = rules.trim_limit(request, meta) if run is None else 0
         before_ms = rules.trim_before_ms(request, now_ms)
         return rules.ClaimSnapshot(
-            meta=meta,
+            job=meta,
             run=run,
             running=tuple(r for r in mine if r.status == "running" and r.slot_ms != request.slot_ms)[
-                : rules.MOST_RUNNING + 1
+                : rules.MAX_RUNNING + 1
             ],
             newest_ms=max((r.slot_ms for r in mine if r.slot_ms <= rules.horizon_ms(now_ms)), default=None),
             trimmable=tuple(slot for slot in ended if slot < before_ms)[:limit],
@@ -66,29 +66,29 @@ class Reference:
 
     def claim(self, request: ClaimRequest, now_ms: int) -> ClaimResponse:
         """See Store.claim."""
-        decision = rules.claim(self.view(request, now_ms), request, now_ms, self.epoch)
-        for record in decision.puts:
+        decision = rules.decide_claim(self.view(request, now_ms), request, now_ms, self.epoch)
+        for record in decision.writes:
             self.records[record.job, record.slot_ms] = record
-        for slot_ms in decision.drop:
+        for slot_ms in decision.trimmed:
             del self.records[request.job, slot_ms]
-        if decision.meta is not None:
-            self.metas[request.job] = decision.meta
-            assert decision.meta == self._meta(request.job), "the rules count the ended runs wrongly"
-        drops = tuple((request.job, slot) for slot in decision.drop)
+        if decision.job is not None:
+            self.metas[request.job] = decision.job
+            assert decision.job == self._meta(request.job), "the rules count the ended runs wrongly"
+        drops = tuple((request.job, slot) for slot in decision.trimmed)
         self._log(
             Entry(
                 op="claim",
                 job=request.job,
                 now_ms=now_ms,
-                answer=decision.answer,
-                puts=decision.puts,
+                answer=decision.response,
+                puts=decision.writes,
                 drops=drops,
                 slot_ms=request.slot_ms,
                 token=request.token,
                 request=request,
             )
         )
-        return decision.answer
+        return decision.response
 
     def heartbeat(
         self, job: str, slot_ms: int, token: str, lease_ms: int, checkpoint: str | None, now_ms: int
@@ -127,7 +127,7 @@ class Reference:
 
     def steer(self, job: str, notes: dict[str, Any], now_ms: int) -> None:
         """See Steer."""
-        self.metas[job] = rules.steer(self._meta(job), notes)
+        self.metas[job] = rules.update_metadata(self._meta(job), notes)
         self._log(Entry("steer", job, now_ms, True, notes=notes))
 
     def purge(self, job: str, force: bool, now_ms: int) -> int:
