@@ -1,4 +1,4 @@
-"""Tells PyInstaller where to look for `hook-leaselib.py`. Only PyInstaller imports this."""
+"""The entry point through which PyInstaller finds `hook-leaselib.py`."""
 
 from __future__ import annotations
 
@@ -6,5 +6,5 @@ from pathlib import Path
 
 
 def get_hook_dirs() -> list[str]:
-    """The folder of this file."""
+    """Return the directories that contain PyInstaller hooks."""
     return [str(Path(__file__).parent)]

@@ -1,4 +1,4 @@
-"""Has PyInstaller put the stores' SQL and Lua into a program that uses leaselib."""  # noqa: N999  the name that it looks for
+"""Bundle the SQL, Lua and dashboard files with frozen programs."""  # noqa: N999  PyInstaller requires this file name.
 
 from PyInstaller.utils.hooks import collect_data_files
 

@@ -1,1 +1,1 @@
-"""Schedulers where web frameworks expect them. Imports nothing: each module needs the framework in its name."""
+"""Adapters for web frameworks and monitoring tools. Each module requires the package that it is named after."""

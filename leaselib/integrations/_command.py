@@ -1,4 +1,4 @@
-"""What the commands of the frameworks do. Runs in the main thread."""
+"""The implementation of `flask leaselib` and `manage.py leaselib`."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from leaselib import Scheduler
 from leaselib.cli import main
 
 HELP = (
-    "`worker` runs the jobs until it is ended by SIGTERM or Ctrl-C. All else is what the command `leaselib` does, on "
-    "this application's store: `status`, `runs JOB`, `watch`, `check`, ..."
+    "Run or manage scheduled jobs. Use `worker` to run jobs until SIGTERM or Ctrl-C. Any other `leaselib` subcommand, "
+    "such as `status`, `runs JOB`, `watch` or `check`, uses this application's store."
 )
 
 
 def run(scheduler: Scheduler, url: str, arguments: Sequence[str]) -> int:
-    """Runs one of them, and returns the exit code."""
+    """Run a subcommand and return its exit code."""
     if list(arguments) == ["worker"]:
-        logging.basicConfig(level=logging.INFO)  # unless the application has set up its own
+        logging.basicConfig(level=logging.INFO)  # This has no effect if the application has configured logging.
         scheduler.run_forever()
         return 0
-    os.environ["LEASELIB_URL"] = url  # where they look if none is typed
+    os.environ["LEASELIB_URL"] = url  # The CLI reads this variable when no URL is given.
     return main(arguments)

@@ -1,7 +1,14 @@
-"""Jobs of a Flask application: `jobs = Jobs()`, `@jobs.every(minutes=5)`, `jobs.init_app(app)`.
+"""A Flask extension for scheduled jobs.
 
-`Jobs` keeps what is registered, and passes it on to a scheduler for each application, `app.extensions["leaselib"]`.
-Registering belongs to the thread that builds the application; the schedulers may be used by any.
+    jobs = Jobs()
+
+    @jobs.every(minutes=5)
+    def refresh_prices(): ...
+
+    jobs.init_app(app)
+
+Each application gets its own scheduler, stored in `app.extensions["leaselib"]`. Register jobs from the thread that
+builds the application. The schedulers themselves are thread-safe.
 """
 
 from __future__ import annotations
@@ -20,123 +27,185 @@ from flask.helpers import get_debug_flag
 from werkzeug.serving import is_running_from_reloader
 
 from leaselib import ConfigurationError, MemoryStore, Scheduler
-from leaselib.integrations import _command, _serving
+from leaselib._process import detection
+from leaselib.integrations import _command, _hosting
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 
 class Jobs:
-    """Scheduled jobs, registered before or after there is an application.
+    """Scheduled jobs that run in a Flask application context. They can be registered before or after `init_app`.
 
     Args:
-        app: calls `init_app(app)`.
+        app: An application to pass to `init_app` immediately.
     """
 
     def __init__(self, app: Flask | None = None) -> None:
-        self._registered: list[Callable[[Scheduler], object]] = []
-        # Never started: it refuses what is wrong where that is written. Which heartbeat fits, an application decides.
-        self._plan = Scheduler(MemoryStore(), lease=timedelta(days=365))
+        self._registrations: list[Callable[[Scheduler], object]] = []
         self._schedulers: weakref.WeakSet[Scheduler] = weakref.WeakSet()
+        # This scheduler is never started. It reports mistakes at the decorator, before any application exists. Its
+        # lease is long enough for any heartbeat, because the real lease comes from the application's configuration.
+        self._validator = Scheduler(MemoryStore(), lease=timedelta(days=365))
         if app is not None:
             self.init_app(app)
 
     def every(self, interval: Any = None, **options: Any) -> Callable[[F], F]:
-        """A decorator with the arguments of `Scheduler.every`."""
-        self._plan.every(interval, **options)  # now: a bare @jobs.every would else drop the job without a word
-        return lambda func: self._register(func, lambda scheduler: scheduler.every(interval, **options)(func))
+        """Run the decorated function at a fixed interval.
+
+        Args:
+            interval: Seconds or a `timedelta`. Alternatively, pass a keyword such as `minutes=5`.
+            **options: The keyword arguments of `Scheduler.every`.
+
+        Returns:
+            A decorator that returns the function unchanged.
+
+        Raises:
+            ConfigurationError: The interval or an option is invalid.
+        """
+        return self._decorator(lambda scheduler: scheduler.every(interval, **options))
 
     def cron(self, expression: str, **options: Any) -> Callable[[F], F]:
-        """A decorator with the arguments of `Scheduler.cron`."""
-        self._plan.cron(expression, **options)
-        return lambda func: self._register(func, lambda scheduler: scheduler.cron(expression, **options)(func))
+        """Run the decorated function on a cron schedule.
+
+        Args:
+            expression: A cron expression, such as `"0 6 * * mon-fri"`.
+            **options: The keyword arguments of `Scheduler.cron`.
+
+        Returns:
+            A decorator that returns the function unchanged.
+
+        Raises:
+            ConfigurationError: The expression or an option is invalid.
+        """
+        return self._decorator(lambda scheduler: scheduler.cron(expression, **options))
 
     def on(self, event: str) -> Callable[[F], F]:
-        """A decorator for listeners, as `Scheduler.on`."""
-        self._plan.on(event)
-        return lambda func: self._register(func, lambda scheduler: scheduler.on(event, func))
+        """Register the decorated function as an event listener.
 
-    def _register(self, func: F, step: Callable[[Scheduler], object]) -> F:
-        for scheduler in (self._plan, *self._schedulers):
-            step(scheduler)
-        self._registered.append(step)
-        return func
+        Args:
+            event: An event name, such as `"failed"`. See `Scheduler.on`.
+
+        Returns:
+            A decorator that returns the function unchanged.
+
+        Raises:
+            ConfigurationError: The event name is unknown.
+        """
+        return self._decorator(lambda scheduler: scheduler.on(event))
+
+    def _decorator(self, decorator_for: Callable[[Scheduler], Callable[[Any], object]]) -> Callable[[F], F]:
+        """Return a decorator that applies `decorator_for(scheduler)` for every current and future scheduler."""
+        # Validate now. Otherwise `@jobs.every` without parentheses would silently drop the job.
+        decorator_for(self._validator)
+
+        def decorate(func: F) -> F:
+            def register(scheduler: Scheduler) -> None:
+                decorator_for(scheduler)(func)
+
+            for scheduler in (self._validator, *self._schedulers):
+                register(scheduler)
+            self._registrations.append(register)
+            return func
+
+        return decorate
 
     @property
     def scheduler(self) -> Scheduler:
-        """The current application's: `jobs.scheduler.run_now("report")`, `jobs.scheduler.health()`."""
-        found: Scheduler | None = current_app.extensions.get("leaselib")
-        if found is None:
-            raise ConfigurationError(f"{current_app.name!r} has no scheduler yet: call jobs.init_app(app)")
-        return found
+        """The scheduler of the current application, for calls such as `jobs.scheduler.run_now("report")`.
+
+        Raises:
+            ConfigurationError: `init_app` has not been called for the current application.
+        """
+        scheduler: Scheduler | None = current_app.extensions.get("leaselib")
+        if scheduler is None:
+            raise ConfigurationError(f"Application {current_app.name!r} has no scheduler; call jobs.init_app(app).")
+        return scheduler
 
     def init_app(self, app: Flask, *, start: bool | None = None) -> None:
-        """Makes the application's scheduler, as `app.config` says, and starts it if this process serves requests.
+        """Create an application's scheduler from the `LEASELIB_*` keys of `app.config`.
 
         Args:
-            start: True or False decides that, and goes before `LEASELIB_START`.
+            app: The application.
+            start: Whether to start the scheduler. Overrides `LEASELIB_START`. If neither is set, the scheduler starts
+                only in a process that serves requests.
+
+        Raises:
+            ConfigurationError: A setting is missing or invalid, or the application already has a scheduler.
         """
         if "leaselib" in app.extensions:
-            raise ConfigurationError(f"{app.name!r} has a scheduler already: call init_app once, or only Jobs(app)")
+            raise ConfigurationError(
+                f"Application {app.name!r} already has a scheduler. Call either Jobs(app) or init_app(app), once."
+            )
         options = app.config.get_namespace("LEASELIB_")
-        url, configured = options.pop("url", None), options.pop("start", None)
+        url = options.pop("url", None)
         if not url:
             raise ConfigurationError(
-                "app.config has no LEASELIB_URL: set it before init_app(app), such as "
-                "app.config['LEASELIB_URL'] = 'sqlite:///jobs.db'"
+                "LEASELIB_URL is missing from app.config. Set it before calling init_app(app). "
+                "Example: app.config['LEASELIB_URL'] = 'sqlite:///jobs.db'"
             )
-        start, served = configured if start is None else start, _serves()
-        _serving.check_start(start)
-        scheduler = _serving.HostedScheduler(url, _around(app) if served else app.app_context, options)
-        for step in self._registered:
-            step(scheduler)
+        configured_start = options.pop("start", None)
+        if start is None:
+            start = configured_start
+        _hosting.validate_start_setting(start)
+
+        is_server = _is_known_server()
+        app_context = _app_context_after_loading(app) if is_server else app.app_context
+        scheduler = _hosting.HostedScheduler(url, app_context, options)
+        for register in self._registrations:
+            register(scheduler)
         self._schedulers.add(scheduler)
         app.extensions["leaselib"] = scheduler
-        app.cli.add_command(_cli(scheduler, url))
-        if served if start is None else start:
+        app.cli.add_command(_cli_command(scheduler, url))
+
+        if start is None and not is_server:
+            _start_on_first_request(app, scheduler)
+        elif start is None or start:
             scheduler.start()
-        elif start is None:
-            _start_with_first_request(app, scheduler)
 
 
-def _serves() -> bool:
-    """Whether this process is known to serve requests: a server, or `flask run` but for its reloader's parent."""
+def _is_known_server() -> bool:
+    """Return whether this process is a known web server or the serving process of `flask run`."""
     context = click.get_current_context(silent=True)
     if context is None or context.command is not run_command:
-        return _serving.serves()
-    reloads = context.params["reload"]
-    return is_running_from_reloader() or not (get_debug_flag() if reloads is None else reloads)
+        return detection.is_web_server()
+    uses_reloader = context.params["reload"]
+    if uses_reloader is None:
+        uses_reloader = get_debug_flag()
+    return is_running_from_reloader() or not uses_reloader
 
 
-def _around(app: Flask) -> Callable[[], contextlib.AbstractContextManager[None]]:
-    """The application's context, once the code that builds the application is done: what jobs use may come last."""
-    loading = _serving.Loading()
+def _app_context_after_loading(app: Flask) -> Callable[[], contextlib.AbstractContextManager[None]]:
+    """Make handlers wait until the application is fully loaded. They may use names defined after `init_app`."""
+    load = detection.ApplicationLoad()
 
     @contextlib.contextmanager
-    def around() -> Iterator[None]:
-        loading.wait()
+    def app_context() -> Iterator[None]:
+        load.wait()
         with app.app_context():
             yield
 
-    return around
+    return app_context
 
 
-def _start_with_first_request(app: Flask, scheduler: Scheduler) -> None:
-    """For servers that aren't known, such as one in a script. Tests don't count, also where TESTING was forgotten."""
+def _start_on_first_request(app: Flask, scheduler: Scheduler) -> None:
+    """Start the scheduler under an unrecognized server. Ignore the test client, even if `TESTING` is not set."""
 
-    def start(_: Flask, **__: Any) -> None:
-        if not app.testing and not request.user_agent.string.startswith("Werkzeug/"):  # so Flask's test client says
-            request_started.disconnect(start, app)
-            scheduler.start()
+    def on_request(_sender: Flask, **_extra: Any) -> None:
+        from_test_client = request.user_agent.string.startswith("Werkzeug/")
+        if app.testing or from_test_client:
+            return
+        request_started.disconnect(on_request, app)
+        scheduler.start()
 
-    request_started.connect(start, app, weak=False)
+    request_started.connect(on_request, app, weak=False)
 
 
-def _cli(scheduler: Scheduler, url: str) -> click.Command:
+def _cli_command(scheduler: Scheduler, url: str) -> click.Command:
     return click.Command(
         "leaselib",
         params=[click.Argument(["arguments"], nargs=-1, type=click.UNPROCESSED)],
         callback=lambda arguments: sys.exit(_command.run(scheduler, url, arguments)),
         context_settings={"ignore_unknown_options": True},
         help=_command.HELP,
-        short_help="Run jobs, or look at them.",
+        short_help="Run or manage scheduled jobs.",
     )

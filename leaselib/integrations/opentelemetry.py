@@ -1,6 +1,6 @@
-"""A span for each attempt: `Scheduler(url, around=span)`, or `LEASELIB_AROUND` in Flask, `AROUND` in Django.
+"""OpenTelemetry tracing, with one span per attempt.
 
-It is current in the handler's thread, so that what the handler calls makes its children. Owns nothing.
+Pass `around=span` to the scheduler. The setting is called `LEASELIB_AROUND` in Flask and `AROUND` in Django.
 """
 
 from __future__ import annotations
@@ -13,15 +13,21 @@ from opentelemetry.context import Context
 
 from leaselib import Aborted, RunContext, __version__
 
-_RAISED = {"stopping": "interrupted", "refused": "lost", "unreachable": "lost"}
-_RETURNED = {"refused": "lost", "cancelled": "failed"}
-"""What becomes of an attempt whose handler was told to stop, in the words of events."""
+# The outcome of an aborted attempt, by abort reason. Outcomes are named after the corresponding events.
+_OUTCOME_IF_RAISED: dict[str | None, str] = {"stopping": "interrupted", "refused": "lost", "unreachable": "lost"}
+_OUTCOME_IF_RETURNED: dict[str | None, str] = {"refused": "lost", "cancelled": "failed"}
 
 
 @contextmanager
 def span(ctx: RunContext) -> Iterator[None]:
-    """The span of one attempt, named like its job: the root of a trace, by the tracer provider that is set globally."""
-    about: dict[str, str | int] = {
+    """Trace an attempt in a root span named after its job, using the global tracer provider.
+
+    Spans that the handler creates become children of this span. A hand-over or a lost lease is not marked as an error.
+
+    Args:
+        ctx: The attempt's context, which the scheduler supplies.
+    """
+    attributes: dict[str, str | int] = {
         "leaselib.job": ctx.job,
         "leaselib.slot": ctx.slot.isoformat(),
         "leaselib.attempt": ctx.attempt,
@@ -31,20 +37,22 @@ def span(ctx: RunContext) -> Iterator[None]:
     }
     tracer = trace.get_tracer("leaselib", __version__)
     with tracer.start_as_current_span(
-        ctx.job, Context(), attributes=about, record_exception=False, set_status_on_exception=False
-    ) as current:
+        ctx.job, context=Context(), attributes=attributes, record_exception=False, set_status_on_exception=False
+    ) as attempt_span:
         try:
             yield
         except BaseException as error:
-            outcome = _RAISED.get(str(ctx.abort_reason), "failed")
-            current.set_attribute("leaselib.outcome", outcome)
+            outcome = _OUTCOME_IF_RAISED.get(ctx.abort_reason, "failed")
+            attempt_span.set_attribute("leaselib.outcome", outcome)
             if outcome == "failed" or not isinstance(error, Aborted):
-                current.set_attribute("error.type", _name(type(error)))
-                current.record_exception(error)
-                current.set_status(trace.StatusCode.ERROR, f"{type(error).__name__}: {error}")
+                _record_error(attempt_span, error)
             raise
-        current.set_attribute("leaselib.outcome", _RETURNED.get(str(ctx.abort_reason), "success"))
+        attempt_span.set_attribute("leaselib.outcome", _OUTCOME_IF_RETURNED.get(ctx.abort_reason, "success"))
 
 
-def _name(kind: type[BaseException]) -> str:
-    return kind.__qualname__ if kind.__module__ == "builtins" else f"{kind.__module__}.{kind.__qualname__}"
+def _record_error(attempt_span: trace.Span, error: BaseException) -> None:
+    error_type = type(error)
+    module_prefix = "" if error_type.__module__ == "builtins" else f"{error_type.__module__}."
+    attempt_span.set_attribute("error.type", module_prefix + error_type.__qualname__)
+    attempt_span.record_exception(error)
+    attempt_span.set_status(trace.StatusCode.ERROR, f"{error_type.__name__}: {error}")

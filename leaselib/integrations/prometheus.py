@@ -1,7 +1,6 @@
-"""Metrics for prometheus_client: `observe(scheduler)`.
+"""Prometheus metrics for a scheduler and its store: call `observe(scheduler)`.
 
-What an instance does is counted from its events, on the thread that tells them. Jobs are labelled `job_name`, since
-Prometheus itself puts the name of what it scrapes into `job`.
+Jobs are labelled `job_name`, because Prometheus uses the `job` label for the scrape target.
 """
 
 from __future__ import annotations
@@ -13,76 +12,107 @@ from prometheus_client.core import SummaryMetricFamily
 from prometheus_client.registry import Collector
 
 from leaselib import Event, Scheduler
-from leaselib.integrations._store_metrics import StoreCollector
+from leaselib.integrations._store_collector import StoreCollector
 
 __all__ = ["StoreCollector", "observe"]
-SECONDS = (0.1, 0.5, 1, 2, 5, 15, 60, 300, 900, 3600, 14400)
+
+_BUCKETS_S = (0.1, 0.5, 1, 2, 5, 15, 60, 300, 900, 3600, 14400)
 
 
 def observe(scheduler: Scheduler, registry: CollectorRegistry = REGISTRY, *, read_store: bool = True) -> None:
-    """Has that registry tell what the scheduler's instance does, and how the jobs in its store are.
+    """Export metrics about this instance's runs and about the jobs in its store.
 
-    Call it once the jobs are registered: they are told with 0 before anything happens, as Prometheus sees no increase
-    in what begins with 1.
+    Call this after registering the jobs, so that their counters start at 0. Prometheus sees no increase in a series
+    whose first value is 1.
 
     Args:
-        read_store: with False, scrapes don't ask the store. For thousands of jobs leave that to one `StoreCollector`.
+        scheduler: The scheduler to observe.
+        registry: The registry that receives the metrics. Each scheduler needs its own.
+        read_store: Whether scrapes query the store. With thousands of jobs, pass False and run a single
+            `StoreCollector` instead.
 
     Raises:
-        ValueError: the registry has such metrics already; each scheduler needs one of its own.
+        ValueError: The registry already contains leaselib's metrics.
     """
     if read_store:
         StoreCollector(scheduler.store, registry)
-    registry.register(_Calls(scheduler))
-    _count_events(scheduler, registry)
+    registry.register(_StoreCallCollector(scheduler))
+    metrics = _EventMetrics(registry)
+    metrics.initialize_series(scheduler.jobs)
+    metrics.subscribe(scheduler)
 
 
-def _count_events(scheduler: Scheduler, registry: CollectorRegistry) -> None:
-    runs = Counter("leaselib_runs", "Runs that ended here", ["job_name", "status"], registry=registry)
-    starts = Counter("leaselib_run_starts", "Attempts that began here", ["job_name", "reason"], registry=registry)
-    lost = Counter("leaselib_runs_lost", "Runs that this instance lost", ["job_name", "reason"], registry=registry)
-    skips = Counter("leaselib_slots_skipped", "Slots that didn't run here", ["job_name", "reason"], registry=registry)
-    errors = Counter("leaselib_store_errors", "How often trouble with the store began", ["reason"], registry=registry)
-    delay, duration = (
-        Histogram(f"leaselib_run_{name}_seconds", text, ["job_name"], registry=registry, buckets=SECONDS)
-        for name, text in {"start_delay": "From the slot to the start", "duration": "How long handlers ran"}.items()
-    )
+class _EventMetrics:
+    """Counters and histograms that are updated from a scheduler's events."""
 
-    def count(event: Event) -> None:
-        if event.name == "start":
-            starts.labels(event.job, event.reason).inc()
-            if event.slot is not None and event.reason in ("scheduled", "catch-up"):
-                delay.labels(event.job).observe((event.at - event.slot).total_seconds())
-        elif event.name == "skip":
-            skips.labels(event.job, event.reason).inc(event.count or 1)
-        elif event.name == "store_error":
-            errors.labels(event.reason).inc()
-        elif event.name == "lost":
-            lost.labels(event.job, event.reason).inc()
-        elif not event.handed_over:
-            runs.labels(event.job, event.name).inc()
-            if event.duration is not None:
-                duration.labels(event.job).observe(event.duration)
+    def __init__(self, registry: CollectorRegistry) -> None:
+        def counter(name: str, description: str, *labels: str) -> Counter:
+            return Counter(name, description, labels, registry=registry)
 
-    for reason in ("unreachable", "permanent", "malformed", "reset"):
-        errors.labels(reason)
-    for job in scheduler.jobs:
-        starts.labels(job, "takeover")
-        runs.labels(job, "success")
-        runs.labels(job, "failed")
-    for name in ("start", "skip", "store_error", "lost", "success", "failed", "interrupted"):
-        scheduler.on(name, count)
+        def histogram(name: str, description: str) -> Histogram:
+            return Histogram(name, description, ["job_name"], registry=registry, buckets=_BUCKETS_S)
+
+        self._runs = counter("leaselib_runs", "Runs that finished on this instance.", "job_name", "status")
+        self._starts = counter("leaselib_run_starts", "Attempts started on this instance.", "job_name", "reason")
+        self._lost = counter("leaselib_runs_lost", "Runs whose lease this instance lost.", "job_name", "reason")
+        self._skips = counter("leaselib_slots_skipped", "Slots skipped by this instance.", "job_name", "reason")
+        self._store_errors = counter("leaselib_store_errors", "Store errors. An outage counts once.", "reason")
+        self._start_delay = histogram("leaselib_run_start_delay_seconds", "Delay from scheduled time to start.")
+        self._duration = histogram("leaselib_run_duration_seconds", "Handler run time.")
+
+    def initialize_series(self, jobs: Iterable[str]) -> None:
+        """Create the series that alerts depend on, with the value 0."""
+        for reason in ("unreachable", "permanent", "malformed", "reset"):
+            self._store_errors.labels(reason)
+        for job in jobs:
+            self._starts.labels(job, "takeover")
+            self._runs.labels(job, "success")
+            self._runs.labels(job, "failed")
+
+    def subscribe(self, scheduler: Scheduler) -> None:
+        scheduler.on("start", self._on_start)
+        scheduler.on("skip", self._on_skip)
+        scheduler.on("store_error", self._on_store_error)
+        scheduler.on("lost", self._on_lost)
+        scheduler.on("success", self._on_end)
+        scheduler.on("failed", self._on_end)
+        scheduler.on("interrupted", self._on_end)
+
+    def _on_start(self, event: Event) -> None:
+        self._starts.labels(event.job, event.reason).inc()
+        if event.slot is not None and event.reason in ("scheduled", "catch-up"):
+            self._start_delay.labels(event.job).observe((event.at - event.slot).total_seconds())
+
+    def _on_skip(self, event: Event) -> None:
+        self._skips.labels(event.job, event.reason).inc(event.count or 1)
+
+    def _on_store_error(self, event: Event) -> None:
+        self._store_errors.labels(event.reason).inc()
+
+    def _on_lost(self, event: Event) -> None:
+        self._lost.labels(event.job, event.reason).inc()
+
+    def _on_end(self, event: Event) -> None:
+        if event.handed_over:
+            return  # The run continues on another instance.
+        self._runs.labels(event.job, event.name).inc()
+        if event.duration is not None:
+            self._duration.labels(event.job).observe(event.duration)
 
 
-class _Calls(Collector):
-    """How long the store takes to answer an instance."""
+class _StoreCallCollector(Collector):
+    """The number and total duration of an instance's calls to its store."""
 
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
 
     def collect(self) -> Iterable[SummaryMetricFamily]:
         health = self._scheduler.health()
-        name, text = "leaselib_store_call_seconds", "How long calls of this instance to the store took"
-        yield SummaryMetricFamily(name, text, health.store_calls, health.store_call_time)
+        yield SummaryMetricFamily(
+            "leaselib_store_call_seconds",
+            "Duration of this instance's calls to the store.",
+            count_value=health.store_calls,
+            sum_value=health.store_call_time,
+        )
 
     describe = collect

@@ -1,9 +1,10 @@
-# Alert rules for Prometheus: name this file in `rule_files`. `job` is what Prometheus scrapes, `job_name` one of leaselib's.
+# Prometheus alerting rules. Add this file to `rule_files`.
+# The `job` label is the scrape target. The `job_name` label is the leaselib job.
 groups:
   - name: leaselib
     rules:
       - alert: LeaselibNoSuccess
-        # By the time of the scrape, which tells what was so up to 5 s ago: else jobs of a few seconds would seem late.
+        # Compare with the scrape time and allow for the 5 s cache, so that frequent jobs do not appear late.
         expr: |
           min by (job, job_name) (
             timestamp(leaselib_job_success_due_timestamp_seconds) - leaselib_job_success_due_timestamp_seconds
@@ -12,11 +13,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job_name }} hasn't succeeded for two intervals"
-          description: "One of the two runs after its last success should have ended well {{ $value | humanizeDuration }} ago. `leaselib runs URL JOB` tells what became of them."
+          summary: "{{ $labels.job_name }} has not succeeded for two scheduled runs"
+          description: "A successful run was expected {{ $value | humanizeDuration }} ago. Check recent runs with `leaselib runs URL JOB`."
 
       - alert: LeaselibTakeovers
-        # The second part: counters of an instance that is younger than the window have no increase for their first event.
+        # increase() misses a takeover before an instance's first scrape. The `or` clause covers that case.
         expr: |
           sum by (job, job_name) (
             increase(leaselib_run_starts_total{reason="takeover"}[15m]) > 0
@@ -29,13 +30,22 @@ groups:
           severity: warning
         annotations:
           summary: "Runs of {{ $labels.job_name }} were taken over"
-          description: "An instance died, froze or lost the store while it ran them, and another one started them again: parts of them may have been done twice."
+          description: "An instance crashed, froze or lost its connection to the store, and another instance restarted its runs. Some work may have been done twice."
 
-      - alert: LeaselibStoreAway
+      - alert: LeaselibStoreUnavailable
         expr: min by (job) (leaselib_store_up) == 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "The store of {{ $labels.job }}'s jobs can't be read"
-          description: "While it is away no run starts, and those under way stop when their leases end. `leaselib check URL` tells more."
+          summary: "The job store of {{ $labels.job }} is unavailable"
+          description: "No runs can start, and active runs are aborted when their leases expire. Diagnose the store with `leaselib check URL`."
+
+      # An alias of LeaselibStoreUnavailable. Delete it unless an Alertmanager route matches this name.
+      # It has no severity, so routes that match on severity notify only once.
+      - alert: LeaselibStoreAway
+        expr: min by (job) (leaselib_store_up) == 0
+        for: 1m
+        annotations:
+          summary: "The job store of {{ $labels.job }} is unavailable"
+          description: "This alert is an alias of LeaselibStoreUnavailable."

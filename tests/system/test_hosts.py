@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from tests.support.ports import free_port
-from tests.support.web import answers
+from tests.support.web import responds
 from tests.system.cluster import HERE, KEEP, ROOT, Cluster, Instance, gone, slots_between, wall_ms
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(120)]
@@ -263,7 +263,7 @@ def test_each_slot_runs_once_while_a_host_serves_reloads_and_ends(
         def renewed() -> bool:
             done = all(map(gone, old))
             if not done and host.renewed_by == "requests":
-                answers(port)
+                responds(port)
             elif not done and host.renewed_by == "an edit":
                 (tmp_path / "programs" / "shop" / "apps.py").touch()
             return done and len(running()) >= host.processes + len(old)

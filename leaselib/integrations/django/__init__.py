@@ -1,11 +1,11 @@
-"""Jobs of a Django project. In an application's `jobs.py`:
+"""Scheduled jobs for Django projects. Define them in the `jobs.py` module of an installed application:
 
     from leaselib.integrations.django import scheduler
 
     @scheduler.every(minutes=5)
     def refresh(): ...
 
-`scheduler` is a `leaselib.Scheduler`, made of the setting LEASELIB when this is first imported; `apps` starts it.
+`scheduler` is a `leaselib.Scheduler` built from the `LEASELIB` setting. It starts in processes that serve requests.
 """
 
 from __future__ import annotations
@@ -14,29 +14,31 @@ import contextlib
 from collections.abc import Iterator
 from typing import Any
 
-from django.apps import apps as registry  # a module of this package is called apps
+from django.apps import apps as app_registry  # This package has a submodule named `apps`.
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
 from leaselib import Scheduler
-from leaselib.integrations._serving import HostedScheduler
+from leaselib.integrations._hosting import HostedScheduler
 
 __all__ = ["scheduler"]
 
 
 @contextlib.contextmanager
-def _around() -> Iterator[None]:
-    """A server's first runs may be due before the applications after this one are ready."""
-    registry.ready_event.wait()
+def _wait_for_apps() -> Iterator[None]:
+    """Delay a handler until all applications are ready, including those listed after leaselib."""
+    app_registry.ready_event.wait()
     yield
 
 
-def _configured() -> Scheduler:
-    given: dict[str, Any] = getattr(settings, "LEASELIB", {})
-    if not given.get("URL"):
-        raise ImproperlyConfigured("set LEASELIB = {'URL': 'sqlite:///jobs.db'}, or another store's URL")
-    options = {name.lower(): value for name, value in given.items() if name not in ("URL", "START")}
-    return HostedScheduler(given["URL"], _around, options)
+def _create_scheduler() -> Scheduler:
+    config: dict[str, Any] = getattr(settings, "LEASELIB", {})
+    if not config.get("URL"):
+        raise ImproperlyConfigured(
+            "The LEASELIB setting has no store URL. Example: LEASELIB = {'URL': 'sqlite:///jobs.db'}"
+        )
+    options = {name.lower(): value for name, value in config.items() if name not in ("URL", "START")}
+    return HostedScheduler(config["URL"], _wait_for_apps, options)
 
 
-scheduler = _configured()
+scheduler = _create_scheduler()

@@ -1,4 +1,4 @@
-"""What Django does with `leaselib.integrations.django` in INSTALLED_APPS: finds jobs, and runs them where it serves."""
+"""The application configuration that Django loads for `leaselib.integrations.django`."""
 
 from __future__ import annotations
 
@@ -13,41 +13,44 @@ from django.core.signals import request_started
 from django.utils.autoreload import DJANGO_AUTORELOAD_ENV
 from django.utils.module_loading import autodiscover_modules
 
-from leaselib.integrations import _serving
+from leaselib._process import detection
+from leaselib.integrations._hosting import validate_start_setting
 from leaselib.integrations.django import scheduler
 
 
 class LeaselibConfig(AppConfig):
-    """Imports each installed application's `jobs.py`."""
+    """Discover a project's jobs and run them in the processes that serve requests."""
 
     name = "leaselib.integrations.django"
-    label = verbose_name = "leaselib"
+    label = "leaselib"
+    verbose_name = "leaselib"
 
     def ready(self) -> None:
-        """Starts the scheduler in a process that serves requests, unless LEASELIB["START"] is False."""
+        """Import every application's `jobs.py`. In a server, start the scheduler unless `START` is False."""
         autodiscover_modules("jobs")
         start = settings.LEASELIB.get("START", True)
-        _serving.check_start(start)
+        validate_start_setting(start)
         if not start:
             return
-        if _serves():
+        if _is_known_server():
             scheduler.start()
         else:
-            request_started.connect(_start_with_first_request)
+            request_started.connect(_start_on_first_request)
 
 
-def _serves() -> bool:
-    """Whether this process is known to serve requests: a server, or `runserver` but for its reloader's parent."""
+def _is_known_server() -> bool:
+    """Return whether this process is a known web server or the serving process of `runserver`."""
     if sys.argv[1:2] == ["runserver"]:
         return "--noreload" in sys.argv or os.environ.get(DJANGO_AUTORELOAD_ENV) == "true"
-    return _serving.serves()
+    return detection.is_web_server()
 
 
-def _start_with_first_request(sender: type, **_: Any) -> None:
-    """For servers that aren't known, such as one in a script. Test clients and tests' live servers don't count."""
+def _start_on_first_request(sender: type, **_extra: Any) -> None:
+    """Start the scheduler under an unrecognized server. Ignore the test client and live-server tests."""
     from django.core.handlers.asgi import ASGIHandler
     from django.core.handlers.wsgi import WSGIHandler
 
-    if issubclass(sender, (ASGIHandler, WSGIHandler)) and not hasattr(mail, "outbox"):  # which Django has in tests only
-        request_started.disconnect(_start_with_first_request)
+    running_tests = hasattr(mail, "outbox")  # Django's test runner creates this attribute.
+    if issubclass(sender, (ASGIHandler, WSGIHandler)) and not running_tests:
+        request_started.disconnect(_start_on_first_request)
         scheduler.start()

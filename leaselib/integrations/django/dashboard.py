@@ -1,14 +1,14 @@
-"""The dashboard as a view of a Django project, which decides who sees it. In its `urls.py`:
+"""The dashboard as a Django view, for WSGI and ASGI.
+
+The view does not authenticate users, so protect it in `urls.py`:
 
     re_path("^jobs/(?:[a-z.]*)$", staff_member_required(dashboard()))
-
-The view may be called by any thread, under WSGI and ASGI.
 """
 
 from __future__ import annotations
 
 import io
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from django.conf import settings
@@ -16,11 +16,12 @@ from django.http import HttpRequest, HttpResponse
 from django.views.decorators.csrf import csrf_exempt
 
 from leaselib import Store
-from leaselib import dashboard as pages
+from leaselib.dashboard import Dashboard
+from leaselib.dashboard import dashboard as wsgi_dashboard
 
 __all__ = ["dashboard"]
 
-REQUEST = "leaselib.request"
+_REQUEST_KEY = "leaselib.request"
 
 
 def dashboard(
@@ -29,27 +30,44 @@ def dashboard(
     authorize: Callable[[HttpRequest, str, str], str | None] | None = None,
     **options: Any,
 ) -> Callable[[HttpRequest], HttpResponse]:
-    """A view of all its pages; they have to be in one folder.
+    """Create a view that serves all dashboard pages under one URL prefix.
 
     Args:
-        store: by default that of the setting LEASELIB.
-        authorize: as for `leaselib.dashboard.dashboard`, but given the request: `request.user` is who asks.
-        options: further ones of `leaselib.dashboard.dashboard`.
+        store: A store or its URL. Defaults to the URL in the `LEASELIB` setting.
+        authorize: Called as `authorize(request, action, job)`. Return the user's name to allow the action, or None to
+            deny it. Without this function the dashboard is read-only.
+        **options: Other arguments of `leaselib.dashboard.dashboard`.
+
+    Returns:
+        The view function.
+
+    Raises:
+        ConfigurationError: The store or an option is invalid.
     """
-    may = None if authorize is None else lambda environ, act, job: authorize(environ[REQUEST], act, job)
-    app = pages.dashboard(store or settings.LEASELIB["URL"], authorize=may, **options)
+    if authorize is not None:
+
+        def authorize_environ(environ: Mapping[str, Any], action: str, job: str) -> str | None:
+            return authorize(environ[_REQUEST_KEY], action, job)
+
+        options["authorize"] = authorize_environ
+    app = wsgi_dashboard(store or settings.LEASELIB["URL"], **options)
 
     def view(request: HttpRequest) -> HttpResponse:
-        response = HttpResponse()
+        return _call_wsgi_app(app, request)
 
-        def start(status: str, headers: list[tuple[str, str]]) -> None:
-            response.status_code = int(status.partition(" ")[0])
-            for name, value in headers:
-                response[name] = value
+    # The dashboard's forms carry their own CSRF tokens.
+    exempt_view: Callable[[HttpRequest], HttpResponse] = csrf_exempt(view)
+    return exempt_view
 
-        environ = {**request.META, "PATH_INFO": request.path, "wsgi.input": io.BytesIO(request.body), REQUEST: request}
-        response.content = b"".join(app(environ, start))
-        return response
 
-    exempt: Callable[[HttpRequest], HttpResponse] = csrf_exempt(view)  # its forms have a protection of their own
-    return exempt
+def _call_wsgi_app(app: Dashboard, request: HttpRequest) -> HttpResponse:
+    response = HttpResponse()
+
+    def start_response(status: str, headers: list[tuple[str, str]]) -> None:
+        response.status_code = int(status.partition(" ")[0])
+        for name, value in headers:
+            response[name] = value
+
+    environ = {**request.META, "PATH_INFO": request.path, "wsgi.input": io.BytesIO(request.body), _REQUEST_KEY: request}
+    response.content = b"".join(app(environ, start_response))
+    return response

@@ -1,4 +1,4 @@
-"""`manage.py leaselib worker`, and what `leaselib` does, on the project's store. Runs in the main thread."""
+"""The `manage.py leaselib` command."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from leaselib.integrations.django import scheduler
 
 
 class Command(BaseCommand):
-    """Passes its arguments on."""
+    """Run a worker, or forward the arguments to the leaselib CLI."""
 
     help = _command.HELP
     requires_system_checks = ()
@@ -22,5 +22,5 @@ class Command(BaseCommand):
     def add_arguments(self, parser: argparse.ArgumentParser) -> None:
         parser.add_argument("arguments", nargs=argparse.REMAINDER, metavar="...")
 
-    def handle(self, *_: Any, arguments: list[str], **__: Any) -> None:
+    def handle(self, *_args: Any, arguments: list[str], **_options: Any) -> None:
         sys.exit(_command.run(scheduler, settings.LEASELIB["URL"], arguments))

@@ -1,9 +1,9 @@
-# When the alerts fire, for `promtool test rules`. The test beside this file runs it.
+# Input for `promtool test rules`, which test_prometheus.py runs.
 rule_files:
-  - ../../leaselib/integrations/prometheus_alerts.yml
+  - ../../../leaselib/integrations/prometheus_alerts.yml
 evaluation_interval: 30s
 tests:
-  - name: without a success the alert comes a minute after it was due, and ends with the next
+  - name: a missing success alerts one minute after its deadline and resolves with the next success
     interval: 30s
     input_series:
       - series: leaselib_job_success_due_timestamp_seconds{job="shop", instance="a", job_name="sync"}
@@ -17,11 +17,11 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: shop, job_name: sync }
             exp_annotations:
-              summary: "sync hasn't succeeded for two intervals"
-              description: "One of the two runs after its last success should have ended well 2m 0s ago. `leaselib runs URL JOB` tells what became of them."
+              summary: "sync has not succeeded for two scheduled runs"
+              description: "A successful run was expected 2m 0s ago. Check recent runs with `leaselib runs URL JOB`."
       - { eval_time: 17m, alertname: LeaselibNoSuccess, exp_alerts: [] }
 
-  - name: one takeover is told, by an old instance as by one that begins with it
+  - name: a single takeover alerts, even if it precedes the instance's first scrape
     interval: 30s
     input_series:
       - series: leaselib_run_starts_total{job="shop", instance="old", job_name="sync", reason="takeover"}
@@ -41,7 +41,7 @@ tests:
         eval_time: 50m
         exp_samples: [{ labels: "{}", value: 0 }]
 
-  - name: a store that one instance can't read for a minute is away
+  - name: a store that one instance cannot read for a minute alerts under both names
     interval: 30s
     input_series:
       - series: leaselib_store_up{job="shop", instance="a"}
@@ -49,9 +49,9 @@ tests:
       - series: leaselib_store_up{job="shop", instance="b"}
         values: "1x4 0 1x5 0x19"
     promql_expr_test:
-      - expr: count(ALERTS{alertname="LeaselibStoreAway", alertstate="firing"}) or vector(0)
+      - expr: count(ALERTS{alertname=~"LeaselibStore(Unavailable|Away)", alertstate="firing"}) or vector(0)
         eval_time: 5m
         exp_samples: [{ labels: "{}", value: 0 }]
-      - expr: count(ALERTS{alertname="LeaselibStoreAway", alertstate="firing"}) or vector(0)
+      - expr: count(ALERTS{alertname=~"LeaselibStore(Unavailable|Away)", alertstate="firing"}) or vector(0)
         eval_time: 8m
-        exp_samples: [{ labels: "{}", value: 1 }]
+        exp_samples: [{ labels: "{}", value: 2 }]

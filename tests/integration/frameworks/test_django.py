@@ -1,0 +1,347 @@
+"""The Django integration, tested in projects created by `startproject`."""
+
+import contextlib
+import shutil
+
+import django
+import pytest
+
+from leaselib import open_store
+from tests.support import postgres_servers
+from tests.support.ports import free_port
+from tests.support.waiting import until
+from tests.support.web import Project, responds
+
+pytestmark = pytest.mark.system
+
+SETTINGS_FILE = "website/settings.py"
+WORKER = ("manage.py", "leaselib", "worker")
+SETTINGS = """
+INSTALLED_APPS += ["shop", "leaselib.integrations.django"]
+LEASELIB = {"URL": f"sqlite:///{BASE_DIR}/db.sqlite3", "LEASE": 60, "JITTER": 0}
+DATABASES["default"]["OPTIONS"] = {"transaction_mode": "IMMEDIATE"}
+"""
+# The job only reads. Starting a transaction would make Django replace a lost connection by itself.
+JOBS = """
+from django.contrib.sessions.models import Session
+from leaselib.integrations.django import scheduler
+
+@scheduler.every(seconds=0.5)
+def count_sessions():
+    Session.objects.count()
+"""
+
+
+@pytest.fixture(scope="module")
+def template(tmp_path_factory):
+    """The directory of a migrated project, which each test copies."""
+    project = Project(tmp_path_factory.mktemp("template"))
+    project.run("django", "startproject", "website", ".")
+    project.write("shop/__init__.py", "")
+    project.write("shop/jobs.py", JOBS)
+    project.append(SETTINGS_FILE, SETTINGS)
+    project.run("manage.py", "migrate")
+    return project.folder
+
+
+@pytest.fixture
+def project(template, tmp_path):
+    shutil.copytree(template, tmp_path, dirs_exist_ok=True)
+    project = Project(tmp_path)
+    project.url = f"sqlite:///{tmp_path}/db.sqlite3"
+    return project
+
+
+@pytest.fixture(scope="module")
+def postgres():
+    """A dedicated server, so that tests may terminate its connections."""
+    with postgres_servers.postgres_server() as server:
+        yield server
+
+
+def use_postgres(project, server, **options):
+    """Point both Django and leaselib at a PostgreSQL server."""
+    database = {
+        "ENGINE": "django.db.backends.postgresql",
+        "HOST": "127.0.0.1",
+        "PORT": server.port,
+        "USER": "postgres",
+        "NAME": "postgres",
+        **options,
+    }
+    project.url = server.url()
+    project.append(SETTINGS_FILE, f"DATABASES['default'] = {database!r}")
+    project.append(SETTINGS_FILE, f"LEASELIB['URL'] = {project.url!r}")
+    project.run("manage.py", "migrate")
+
+
+def test_runserver_runs_jobs_only_in_the_serving_process(project):
+    with project.running("manage.py", "runserver", str(free_port())) as reloader:
+        project.wait_for_success("count_sessions")
+        (pid,) = project.started_pids()
+        assert pid != reloader.pid
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "command",
+    [
+        "manage.py runserver --noreload {port}",
+        "gunicorn --bind 127.0.0.1:{port} --workers 2 website.wsgi",
+        "uvicorn --port {port} website.asgi:application",
+        "uvicorn --port {port} --workers 2 website.asgi:application",
+    ],
+)
+def test_known_server_runs_jobs_without_a_request(project, command):
+    with project.running(*command.format(port=free_port()).split()):
+        project.wait_for_success("count_sessions")
+
+
+SERVER_SCRIPT = """
+import sys
+from wsgiref.simple_server import make_server
+from website.wsgi import application
+
+make_server("127.0.0.1", int(sys.argv[1]), application).serve_forever()
+"""
+
+
+@pytest.mark.parametrize("start", [True, False])
+def test_unknown_server_starts_jobs_on_its_first_request_unless_disabled(project, start):
+    port = free_port()
+    project.append(SETTINGS_FILE, f"LEASELIB['START'] = {start}")
+    project.write("serve.py", SERVER_SCRIPT)
+    with project.running("serve.py", str(port)) as process:
+        until(lambda: responds(port), "a response")
+        assert project.started_pids() == ({process.pid} if start else set())
+
+
+SLOW_APP_CONFIG = """
+from django.apps import AppConfig
+from leaselib.integrations.django import scheduler
+from tests.support.waiting import until
+
+class ShopConfig(AppConfig):
+    name = "shop"
+    is_ready = False
+
+    def ready(self):
+        until(lambda: scheduler.running)
+        ShopConfig.is_ready = True
+"""
+JOB_NEEDING_READY_APP = """
+from leaselib.integrations.django import scheduler
+from shop.apps import ShopConfig
+
+@scheduler.every(minutes=5)
+def job():
+    assert ShopConfig.is_ready
+"""
+
+
+def test_handler_waits_for_applications_listed_after_leaselib(project):
+    project.write("shop/apps.py", SLOW_APP_CONFIG)
+    project.write("shop/jobs.py", JOB_NEEDING_READY_APP)
+    project.append(SETTINGS_FILE, "INSTALLED_APPS.reverse()")
+    with project.running("waitress", "--listen", f"127.0.0.1:{free_port()}", "website.wsgi:application"):
+        project.wait_for_success("job")
+
+
+DASHBOARD_URLS = """
+from django.contrib import admin
+from django.contrib.admin.views.decorators import staff_member_required
+from django.urls import path, re_path
+from leaselib.integrations.django.dashboard import dashboard
+
+def authorize(request, action, job):
+    if request.user.is_superuser and action == "pause" and job == "sync":
+        return request.user.get_username()
+    return None
+
+urlpatterns = [
+    path("admin/", admin.site.urls),
+    re_path("^jobs/[a-z.]*$", staff_member_required(dashboard(authorize=authorize))),
+]
+"""
+DASHBOARD_TEST = """
+import re
+from urllib.parse import urlencode
+from django.contrib.auth.models import User
+from django.test import Client, TestCase
+from leaselib.integrations.django import scheduler
+
+PAUSE_FORM = 'class="act pause"'
+
+class DashboardTest(TestCase):
+    def test_pause(self):
+        store = scheduler.store
+        for job in ("sync", "billing"):
+            store.claim(job, store.now().replace(microsecond=0), "token", "api-1")
+        client = Client(enforce_csrf_checks=True)
+        self.assertIn("/admin/login", client.get("/jobs/")["Location"])
+
+        client.force_login(User.objects.create_superuser("ann"))
+        self.assertContains(client.get("/jobs/"), "sync")
+        self.assertNotContains(client.get("/jobs/job?name=billing"), PAUSE_FORM)
+        page = client.get("/jobs/job?name=sync")
+        self.assertContains(page, PAUSE_FORM)
+
+        form = page.content.decode().partition(PAUSE_FORM)[2].partition("</form>")[0]
+        body = urlencode(re.findall(r'type="hidden" name="(.*?)" value="(.*?)"', form))
+
+        def post(body):
+            return client.post("/jobs/act", body, content_type="application/x-www-form-urlencoded")
+
+        self.assertEqual(post(body.replace("=sync", "=billing")).status_code, 403)
+        self.assertEqual(post(body.replace("=pause", "=resume")).status_code, 403)
+        self.assertEqual(post(body)["Location"], "job?name=sync&done=pause")
+        self.assertEqual([(entry.verb, entry.by) for entry in store.acts()], [("pause", "ann")])
+"""
+
+
+def test_dashboard_authorizes_by_user_action_and_job(project):
+    project.append(SETTINGS_FILE, "LEASELIB['URL'] = f'sqlite:///{BASE_DIR}/jobs.sqlite3'")
+    project.write("website/urls.py", DASHBOARD_URLS)
+    project.write("shop/tests.py", DASHBOARD_TEST)
+    assert "Ran 1 test" in project.run("manage.py", "test")
+
+
+LIVE_SERVER_TEST = """
+from django.test import Client, LiveServerTestCase
+from urllib.error import HTTPError
+from urllib.request import urlopen
+
+class RequestTest(LiveServerTestCase):
+    def test_requests(self):
+        self.assertEqual(Client().get("/").status_code, 404)
+        with self.assertRaises(HTTPError) as raised:
+            urlopen(self.live_server_url)
+        raised.exception.close()
+"""
+
+
+def test_only_the_worker_command_starts_jobs(project):
+    project.write("shop/tests.py", LIVE_SERVER_TEST)
+    project.run("manage.py", "shell", "-c", "from django.test import Client; Client().get('/')")
+    assert "Ran 1 test" in project.run("manage.py", "test")
+    assert project.started_pids() == set()
+
+    with project.running(*WORKER) as worker:
+        project.wait_for_success("count_sessions")
+    assert "count_sessions" in project.run("manage.py", "leaselib", "status")
+    assert '"status": "success"' in project.run("manage.py", "leaselib", "runs", "count_sessions", "--json")
+    assert project.started_pids() == {worker.pid}
+
+
+APP_WITH_PLAIN_SCHEDULER = """
+from django.apps import AppConfig
+from leaselib import Scheduler
+
+scheduler = Scheduler("memory://", catch_up=0)
+scheduler.every(days=300, name="job")(lambda: None)
+
+class ShopConfig(AppConfig):
+    name = "shop"
+
+    def ready(self):
+        scheduler.start()
+"""
+CUSTOM_COMMAND = """
+from django.core.management import BaseCommand
+from leaselib.testing import Simulation
+from shop.apps import scheduler
+
+class Command(BaseCommand):
+    def handle(self, **options):
+        print("started" if scheduler.runner else "deferred")
+        if not scheduler.runner:
+            # A simulation must leave the deferred start intact.
+            with Simulation(scheduler) as simulation:
+                scheduler.run_now("job")
+                simulation.kill()
+        print(scheduler.run_now("job"))
+"""
+
+
+@pytest.mark.parametrize(("command", "state"), [("import_orders", "deferred"), ("runbot", "started")])
+def test_plain_scheduler_starts_only_in_server_commands_or_on_demand(project, command, state):
+    project.write("shop/apps.py", APP_WITH_PLAIN_SCHEDULER)
+    project.write("website/urls.py", "from shop.apps import scheduler\nscheduler.start()\nurlpatterns = []\n")
+    project.write(f"shop/management/commands/{command}.py", CUSTOM_COMMAND)
+    assert project.run("manage.py", command).splitlines()[:2] == [state, "won"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("custom_around", [False, True])
+def test_lost_database_connection_fails_at_most_one_run(project, postgres, custom_around):
+    use_postgres(project, postgres, CONN_MAX_AGE=None, OPTIONS={"application_name": "website"})
+    project.append(SETTINGS_FILE, "LEASELIB['MAX_WORKERS'] = 1")
+    if custom_around:
+        project.append(SETTINGS_FILE, "import contextlib\nLEASELIB['AROUND'] = contextlib.nullcontext")
+    terminate = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE application_name = 'website'"
+
+    with contextlib.closing(open_store(project.url)) as store, project.running(*WORKER):
+        project.wait_for_success("count_sessions")
+        assert until(lambda: postgres.sql(terminate)[0][0], "Django has a persistent connection") == 1
+        last_slot = store.runs("count_sessions")[0].slot
+
+        def later_statuses():
+            runs = store.runs("count_sessions")
+            return [run.status for run in runs if run.slot > last_slot and run.status != "running"]
+
+        until(lambda: len(later_statuses()) >= 5, "five more runs")
+        assert later_statuses().count("failed") <= 1
+
+
+TRANSACTIONAL_JOB = """
+from django.contrib.sessions.models import Session
+from django.db import connection, transaction
+from leaselib.integrations.django import scheduler
+
+@scheduler.every(minutes=5)
+def delete_sessions(ctx):
+    with transaction.atomic():
+        Session.objects.filter(expire_date__lt=ctx.slot).delete()
+        ctx.finish(connection.connection)
+"""
+
+
+@pytest.mark.parametrize("database", ["sqlite", pytest.param("postgres", marks=pytest.mark.long)])
+def test_run_can_finish_in_a_django_transaction(project, database, request):
+    if database == "postgres":
+        use_postgres(project, request.getfixturevalue("postgres"))
+    project.write("shop/jobs.py", TRANSACTIONAL_JOB)
+    with project.running(*WORKER):
+        project.wait_for_success("delete_sessions")
+
+
+TASKS_PACKAGE = "django.tasks" if django.VERSION >= (6,) else "django_tasks"
+TASK_SETTINGS = """
+INSTALLED_APPS += ["django_tasks_db"]
+TASKS = {"default": {"BACKEND": "django_tasks_db.DatabaseBackend"}}
+"""
+ENQUEUING_JOB = f"""
+from django.db import connection, transaction
+from {TASKS_PACKAGE} import task
+from leaselib.integrations.django import scheduler
+
+@task
+def send_report(day):
+    print("report for", day)
+
+@scheduler.every(days=1, catch_up=86400)
+def report(ctx):
+    with transaction.atomic():
+        send_report.enqueue(ctx.slot.date().isoformat())
+        ctx.finish(connection.connection)
+"""
+
+
+@pytest.mark.long
+def test_job_enqueues_a_django_task_exactly_once(project):
+    project.append(SETTINGS_FILE, TASK_SETTINGS)
+    project.write("shop/jobs.py", ENQUEUING_JOB)
+    project.run("manage.py", "migrate")
+    with project.running(*WORKER):
+        run = project.wait_for_success("report")
+    assert project.run("manage.py", "db_worker", "--batch").count(f"report for {run.slot.date()}") == 1

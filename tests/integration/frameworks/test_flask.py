@@ -1,0 +1,213 @@
+"""The Flask extension: registration, configuration, and the processes in which jobs run."""
+
+import contextlib
+
+import pytest
+from flask import Flask, current_app
+
+from leaselib import ConfigurationError, Every
+from leaselib.integrations.flask import Jobs
+from tests.support.ports import free_port
+from tests.support.waiting import until
+from tests.support.web import Project, responds
+
+APPLICATION = """
+from flask import Flask, current_app
+from leaselib.integrations.flask import Jobs
+
+jobs = Jobs()
+
+@jobs.every(minutes=5, jitter=0)
+def refresh_prices():
+    assert current_app.name == "shop"
+
+def create_app():
+    app = Flask(__name__)
+    app.config["LEASELIB_URL"] = "sqlite:///jobs.db"
+    jobs.init_app(app)
+    return app
+"""
+SLOW_APPLICATION = """
+from flask import Flask, current_app
+from leaselib.integrations.flask import Jobs
+from tests.support.waiting import until
+
+app = Flask(__name__)
+app.config["LEASELIB_URL"] = "sqlite:///jobs.db"
+jobs = Jobs(app)
+
+@jobs.every(minutes=5, jitter=0)
+def job():
+    assert current_app.name == "slow"
+    defined_last()
+
+until(lambda: app.extensions["leaselib"].running)
+
+def defined_last():
+    pass
+"""
+FLASK = ("flask", "--app", "shop")
+SERVERS = [
+    "flask --app shop --debug run --port {port}",
+    "waitress --listen 127.0.0.1:{port} --call shop:create_app",
+]
+LONG_SERVERS = [
+    "flask --app shop run --port {port}",
+    "gunicorn --bind 127.0.0.1:{port} --workers 2 shop:create_app()",
+    "gunicorn --preload --bind 127.0.0.1:{port} shop:create_app()",
+    "run_uwsgi.py --http-socket 127.0.0.1:{port} --master --die-on-term --module shop:create_app()",
+]
+
+
+@pytest.fixture
+def project(tmp_path):
+    project = Project(tmp_path)
+    project.write("shop.py", APPLICATION)
+    project.write("run_uwsgi.py", "import pyuwsgi\npyuwsgi.run()\n")
+    return project
+
+
+def create_app(**config):
+    app = Flask("shop")
+    app.config.update(LEASELIB_URL="memory://", **config)
+    return app
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    "command", SERVERS + [pytest.param(command, marks=pytest.mark.long) for command in LONG_SERVERS]
+)
+def test_known_server_runs_jobs_without_a_request(project, command):
+    with project.running(*command.format(port=free_port()).split()) as process:
+        project.wait_for_success("refresh_prices")
+        if "--debug" in command:
+            (pid,) = project.started_pids()
+            assert pid != process.pid, "the reloader's parent must not run jobs"
+
+
+@pytest.mark.system
+def test_only_the_worker_command_starts_jobs(project):
+    project.run(*FLASK, "routes")
+    test_request = "from shop import create_app; print(create_app().test_client().get('/').status)"
+    assert "404" in project.run(*FLASK, "shell", stdin=test_request)
+    assert project.started_pids() == set()
+
+    with project.running(*FLASK, "leaselib", "worker") as worker:
+        project.wait_for_success("refresh_prices")
+    assert "refresh_prices" in project.run(*FLASK, "leaselib", "status")
+    assert '"status": "success"' in project.run(*FLASK, "leaselib", "runs", "refresh_prices", "--json")
+    assert project.started_pids() == {worker.pid}
+
+
+@pytest.mark.system
+def test_unknown_server_starts_jobs_on_its_first_request(project):
+    port = free_port()
+    project.write("serve.py", f"from shop import create_app\ncreate_app().run(port={port})\n")
+    with project.running("serve.py") as process:
+        until(lambda: "Running on" in project.output(), "the server is listening")
+        assert project.started_pids() == set()
+        until(lambda: responds(port), "a response")
+        assert project.started_pids() == {process.pid}
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("server", ["waitress --listen", pytest.param("gunicorn --bind", marks=pytest.mark.long)])
+def test_handler_waits_until_the_application_is_loaded(project, server):
+    project.write("slow.py", SLOW_APPLICATION)
+    with project.running(*server.split(), f"127.0.0.1:{free_port()}", "slow:app"):
+        project.wait_for_success("job")
+
+
+def test_each_application_gets_its_own_scheduler_with_all_jobs():
+    jobs = Jobs()
+    first = create_app(LEASELIB_LEASE=60)
+    second = create_app()
+    jobs.every(minutes=5, name="early")(print)
+    jobs.init_app(first)
+    jobs.init_app(second)
+    jobs.cron("0 6 * * *", name="late", tz="Europe/Paris")(print)
+    for app, lease in ((first, 60), (second, None)):
+        with app.app_context():
+            assert jobs.scheduler is app.extensions["leaselib"]
+            assert list(jobs.scheduler.jobs) == ["early", "late"]
+            assert jobs.scheduler.jobs["early"].schedule == Every(minutes=5)
+            assert jobs.scheduler.jobs["early"].options.get("lease") == lease
+            assert not jobs.scheduler.health().started
+
+
+@pytest.mark.parametrize(
+    ("setting", "argument", "started"), [(True, None, True), (True, False, False), (False, True, True)]
+)
+def test_start_argument_overrides_the_setting(setting, argument, started):
+    app = create_app(LEASELIB_START=setting)
+    Jobs().init_app(app, start=argument)
+    scheduler = app.extensions["leaselib"]
+    try:
+        assert scheduler.health().started is started
+    finally:
+        scheduler.stop()
+
+
+@pytest.mark.parametrize("set_on_job", [False, True])
+def test_around_is_entered_inside_the_application_context(set_on_job):
+    calls = []
+
+    @contextlib.contextmanager
+    def around(ctx):
+        calls.append(f"around {ctx.job} in {current_app.name}")
+        yield
+
+    jobs = Jobs()
+    options = {"around": around} if set_on_job else {}
+
+    @jobs.every(days=1, catch_up=0, **options)
+    def sync():
+        calls.append(f"handler in {current_app.name}")
+
+    app = create_app(LEASELIB_AROUND=around)
+    jobs.init_app(app)
+    with app.extensions["leaselib"] as scheduler:
+        scheduler.run_now("sync")
+        until(lambda: len(calls) == 2, "the handler has run")
+    assert calls == ["around sync in shop", "handler in shop"]
+
+
+def test_heartbeat_is_validated_against_each_applications_lease():
+    jobs = Jobs()
+    jobs.every(minutes=5, heartbeat=20)(print)
+    jobs.init_app(create_app(LEASELIB_LEASE=120))
+    with pytest.raises(ConfigurationError, match=r"heartbeat.*20.*30"):
+        jobs.init_app(create_app())
+
+
+@pytest.mark.parametrize("decorator", ["every", "cron", "on"])
+def test_decorator_without_parentheses_is_rejected(decorator):
+    with pytest.raises(ConfigurationError, match="print"):
+        getattr(Jobs(), decorator)(print)
+
+
+def test_duplicate_job_is_rejected_before_an_application_exists():
+    jobs = Jobs()
+    jobs.every(minutes=5, name="sync")(print)
+    with pytest.raises(ConfigurationError, match=r"'sync'.* already"):
+        jobs.every(minutes=5, name="sync")(print)
+
+
+def test_missing_url_is_rejected():
+    with pytest.raises(ConfigurationError, match="LEASELIB_URL is missing"):
+        Jobs(Flask("shop"))
+
+
+def test_start_setting_must_be_a_boolean():
+    with pytest.raises(ConfigurationError, match="START must be True or False, got the str 'False'"):
+        Jobs(create_app(LEASELIB_START="False"))
+
+
+def test_init_app_must_be_called_exactly_once():
+    jobs = Jobs()
+    app = create_app()
+    with app.app_context(), pytest.raises(ConfigurationError, match=r"call jobs.init_app\(app\)"):
+        jobs.scheduler.health()
+    jobs.init_app(app)
+    with pytest.raises(ConfigurationError, match="already has a scheduler"):
+        jobs.init_app(app)

@@ -1,0 +1,117 @@
+"""The spans that real runs export through the OpenTelemetry SDK."""
+
+import contextlib
+import threading
+
+import pytest
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+
+from leaselib import Scheduler
+from leaselib.integrations.opentelemetry import span
+from tests.support.waiting import until
+
+
+class StockError(Exception):
+    pass
+
+
+@pytest.fixture
+def exporter(monkeypatch):
+    exporter = InMemorySpanExporter()
+    provider = TracerProvider(shutdown_on_exit=False)
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    # set_tracer_provider() works only once per process.
+    monkeypatch.setattr(trace, "get_tracer_provider", lambda: provider)
+    return exporter
+
+
+@pytest.fixture
+def scheduler(tmp_path):
+    with Scheduler(f"sqlite:///{tmp_path}/jobs.db", around=span, catch_up=0) as scheduler:
+        yield scheduler
+
+
+def wait_for_spans(exporter, count):
+    until(lambda: len(exporter.get_finished_spans()) >= count, f"{count} finished spans")
+    return exporter.get_finished_spans()
+
+
+def test_attempt_span_is_the_parent_of_handler_spans(scheduler, exporter):
+    contexts = []
+
+    @scheduler.every(days=1)
+    def report(ctx):
+        contexts.append(ctx)
+        trace.get_tracer("shop").start_span("query").end()
+
+    scheduler.run_now("report")
+    query, attempt = wait_for_spans(exporter, 2)
+    (ctx,) = contexts
+    assert attempt.name == "report"
+    assert attempt.parent is None
+    assert query.parent == attempt.context
+    assert attempt.status.is_ok
+    assert dict(attempt.attributes) == {
+        "leaselib.job": "report",
+        "leaselib.slot": ctx.slot.isoformat(),
+        "leaselib.attempt": 1,
+        "leaselib.reason": "manual",
+        "leaselib.fence": ctx.fence,
+        "leaselib.runner": ctx.runner,
+        "leaselib.outcome": "success",
+    }
+
+
+@pytest.mark.parametrize(
+    ("error_class", "error_type"), [(StockError, f"{__name__}.StockError"), (SystemExit, "SystemExit")]
+)
+def test_handler_exception_is_recorded_on_the_span(scheduler, exporter, error_class, error_type):
+    @scheduler.every(days=1)
+    def order():
+        raise error_class("out of stock")
+
+    scheduler.run_now("order")
+    (attempt,) = wait_for_spans(exporter, 1)
+    assert attempt.attributes["leaselib.outcome"] == "failed"
+    assert attempt.attributes["error.type"] == error_type
+    assert attempt.status.status_code is trace.StatusCode.ERROR
+    assert attempt.status.description == f"{error_class.__name__}: out of stock"
+    (event,) = attempt.events
+    assert event.attributes["exception.message"] == "out of stock"
+
+
+def test_hand_over_is_not_an_error(scheduler, exporter):
+    started = threading.Event()
+
+    @scheduler.every(days=1)
+    def work(ctx):
+        started.set()
+        ctx.sleep(60)
+
+    scheduler.run_now("work")
+    assert started.wait(20)
+    scheduler.stop()
+    (attempt,) = wait_for_spans(exporter, 1)
+    assert attempt.attributes["leaselib.outcome"] == "interrupted"
+    assert attempt.status.status_code is trace.StatusCode.UNSET
+    assert attempt.events == ()
+
+
+def test_span_is_current_inside_other_context_managers(scheduler, exporter):
+    current_spans = []
+
+    @contextlib.contextmanager
+    def session():
+        current_spans.append(trace.get_current_span())
+        yield
+
+    @scheduler.every(days=1, around=[span, session])
+    def report():
+        current_spans.append(trace.get_current_span())
+
+    scheduler.run_now("report")
+    (attempt,) = wait_for_spans(exporter, 1)
+    assert [current.get_span_context() for current in current_spans] == [attempt.context] * 2
