@@ -1,78 +1,100 @@
-"""The fixtures of the tests with real processes. The registry of stores is in `cluster`.
-
-After a test that passed, the history of its instances is judged by `history.check`: those of processes by what they
-journaled, those in the test's own process by what their listeners got, and either by the store's decisions, where it is
-audited. A test that brings about what an invariant doesn't cover says so, by `cluster.excuse`.
-"""
-
-from __future__ import annotations
-
-from collections.abc import Generator, Iterator
-from pathlib import Path
+"""Fixtures for tests on real time. After a test passes, they check its history against the lease invariants."""
 
 import pytest
 
-from tests.system.cluster import (
+from leaselib import Scheduler
+from tests.support.cluster import (
     CLUSTER_STORES,
-    DEFAULT_STORES,
+    LONG_LEASE_S,
+    OPTIONS,
     Cluster,
     Recorder,
-    assert_holds,
-    audited,
-    own_history,
-    sqlite,
+    assert_invariants,
+    start_audit,
 )
+from tests.support.cluster.recorder import recorded_history
 
 PASSED = pytest.StashKey[bool]()
-"""Whether the body of a test has passed."""
 
 
-def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """A test that uses `cluster_url` runs once on each chosen store that is registered for clusters.
-
-    Without a choice on the default only; the gate runs the rest beside the other tests, for all of them mostly wait.
-    """
-    if "cluster_store" in metafunc.fixturenames:
-        option = metafunc.config.getoption("--stores")
-        names = DEFAULT_STORES if option is None else [n for n in option.split(",") if n.strip() in CLUSTER_STORES]
-        metafunc.parametrize("cluster_store", [name.strip() for name in names])
+def pytest_generate_tests(metafunc):
+    """Run cluster tests on the stores in `--stores`. By default, use SQLite and mark the other stores `long`."""
+    if "cluster_store" not in metafunc.fixturenames:
+        return
+    option = metafunc.config.getoption("--stores")
+    selected = list(CLUSTER_STORES) if option is None else [name.strip() for name in option.split(",")]
+    parameters = []
+    for name in CLUSTER_STORES:
+        if name in selected:
+            is_long = option is None and name != "sqlite"
+            parameters.append(pytest.param(name, marks=[pytest.mark.long] if is_long else []))
+    metafunc.parametrize("cluster_store", parameters)
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Remembers which tests have passed, for the judge."""
+def pytest_runtest_makereport(item):
     report = yield
     if report.when == "call":
         item.stash[PASSED] = report.passed
     return report
 
 
+def has_passed(request):
+    return request.node.stash.get(PASSED, False)
+
+
 @pytest.fixture
-def cluster_url(cluster_store: str, tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[str]:
-    """The URL of a place of its own in the store under test. Judges schedulers in this process that use it."""
-    folder = tmp_path / "store"
-    folder.mkdir()
-    Recorder.made.clear()
-    with CLUSTER_STORES[cluster_store](folder) as url:
-        alone = "cluster" not in request.fixturenames
-        decided = audited(url) if alone else None
+def cluster_url(cluster_store, tmp_path):
+    """The URL of an unused store."""
+    with CLUSTER_STORES[cluster_store](tmp_path) as url:
         yield url
-        if alone and request.node.stash.get(PASSED, False):
-            assert_holds(own_history(url, decided))
 
 
 @pytest.fixture
-def cluster(cluster_url: str, tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    """A cluster on the store under test, without instances yet."""
-    it = Cluster(cluster_url, tmp_path)
-    yield it
-    it.close(judged=request.node.stash.get(PASSED, False))
+def cluster(cluster_url, tmp_path, request):
+    """An empty cluster on each selected store."""
+    cluster = Cluster(cluster_url, tmp_path)
+    yield cluster
+    cluster.close(judged=has_passed(request))
 
 
 @pytest.fixture
-def sqlite_cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    """A cluster on a SQLite file, for what only SQLite has: a clock that is the machine's, a lock that others hold."""
-    with sqlite(tmp_path) as url:
-        it = Cluster(url, tmp_path)
-        yield it
-        it.close(judged=request.node.stash.get(PASSED, False))
+def sqlite_cluster(tmp_path, request):
+    """An empty cluster on SQLite only."""
+    with CLUSTER_STORES["sqlite"](tmp_path) as url:
+        cluster = Cluster(url, tmp_path)
+        yield cluster
+        cluster.close(judged=has_passed(request))
+
+
+@pytest.fixture
+def make_scheduler(cluster_url, request):
+    """A function that returns an unstarted scheduler in this process, together with its recorder."""
+    store_audit = start_audit(cluster_url)
+    recorders = []
+
+    def make(**options):
+        scheduler = Scheduler(cluster_url, **{**OPTIONS, "lease": LONG_LEASE_S, **options})
+        recorder = Recorder(scheduler)
+        recorders.append(recorder)
+        return scheduler, recorder
+
+    yield make
+    for recorder in recorders:
+        recorder.scheduler.stop(5)
+        recorder.scheduler.store.close()
+    if has_passed(request):
+        assert_invariants(recorded_history(recorders, cluster_url, store_audit))
+
+
+@pytest.fixture
+def recorder(make_scheduler):
+    """The recorder of the `scheduler` fixture."""
+    _, recorder = make_scheduler()
+    return recorder
+
+
+@pytest.fixture
+def scheduler(recorder):
+    """An unstarted scheduler in this process."""
+    return recorder.scheduler

@@ -1,308 +1,282 @@
-"""SIGTERM and SIGINT: what they do in a program that started a scheduler, and in the processes that it forks."""
+"""SIGTERM and SIGINT in a program that has started a scheduler, and in the children that it forks."""
 
-from __future__ import annotations
-
-import contextlib
 import os
 import shutil
 import signal
 import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
-from leaselib import SQLiteStore
+from tests.support.cluster import has_exited
+from tests.support.scripts import Outcome, run_script, running_script, stored_runs
 from tests.support.waiting import until
-from tests.system.cluster import gone
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(60)]
+pytestmark = pytest.mark.system
 
-BEGIN = """
-import multiprocessing, os, signal, sys, threading, time
-from leaselib import Scheduler
+MAIN_THREAD_ACTIVITIES = {
+    "sleeps": "send_sigterm(); time.sleep(60)",
+    "ends": "send_sigterm()",
+    "enters run_forever": "send_sigterm(); scheduler.run_forever()",
+    "holds a lock that the handler needs": """
+        with cleanup_lock:
+            send_sigterm()
+            time.sleep(0.5)
+        time.sleep(60)
+    """,
+    "receives three signals": """
+        for _ in range(3):
+            send_sigterm()
+        time.sleep(60)
+    """,
+    "has restarted the scheduler": """
+        scheduler.stop()
+        started.clear()
+        scheduler.start()
+        assert started.wait(20)
+        send_sigterm()
+        time.sleep(60)
+    """,
+    "misses the final signal once": """
+        real_kill = os.kill
 
-begun, lock = threading.Event(), threading.Lock()
-scheduler = Scheduler("sqlite:///jobs.db", lease=60, heartbeat=1, stop_timeout=20, catch_up=0)
+        def drop_one_signal(pid, number):
+            os.kill = real_kill
 
-def work(ctx):
-    begun.set()
-    try:
-        ctx.sleep(60)
-    finally:
-        with lock:
-            print("ended", flush=True)
+        os.kill = drop_one_signal
+        real_kill(os.getpid(), signal.SIGTERM)
+        time.sleep(60)
+    """,
+}
 
-def begin():
-    scheduler.every(days=300, name="work")(work)
+
+@pytest.mark.parametrize("activity", MAIN_THREAD_ACTIVITIES)
+def test_sigterm_hands_over_and_then_terminates_the_process(tmp_path, activity):
+    outcome = run_script(tmp_path, "start_work()", MAIN_THREAD_ACTIVITIES[activity])
+    assert outcome.status == -signal.SIGTERM
+    assert set(outcome.output.split()) == {"aborted"}
+    assert outcome.runs == ["handed-over"]
+
+
+@pytest.mark.long
+def test_sigterm_under_uvicorn_hands_over_despite_a_non_daemon_thread(tmp_path):
+    script = """
+        import uvicorn
+
+        async def app(scope, receive, send):
+            await receive()
+            start_work()
+            threading.Thread(target=idle).start()
+            send_sigterm()
+
+        uvicorn.run(app, port=0)
+    """
+    assert run_script(tmp_path, script) == Outcome(status=-signal.SIGTERM, output="aborted\n", runs=["handed-over"])
+
+
+def test_sigterm_stops_all_schedulers_at_once(tmp_path):
+    """Every scheduler in the process takes part, so the barrier breaks if any stop waits for another."""
+    script = """
+        schedulers = [scheduler] + [Scheduler("memory://", catch_up=0, stop_timeout=20) for _ in range(3)]
+        all_aborted = threading.Barrier(len(schedulers))
+
+        def wait_for_the_others(ctx):
+            ctx.signal.wait()
+            all_aborted.wait(5)
+            os.write(1, b"passed;")
+
+        for member in schedulers:
+            member.every(days=300, name="job")(wait_for_the_others)
+            assert member.start().run_now("job") == "won"
+        send_sigterm()
+        idle()
+    """
+    assert run_script(tmp_path, script) == Outcome(status=-signal.SIGTERM, output="passed;" * 4, runs=[])
+
+
+def test_pid_1_of_a_container_exits_on_sigterm(tmp_path):
+    """The kernel ignores default signal actions for PID 1. Imitate that if PID namespaces are not permitted."""
+    launcher = ["unshare", "--pid", "--fork", "--kill-child"]
+    setup = "assert os.getpid() == 1"
+    if not shutil.which("unshare") or subprocess.run([*launcher, "true"], check=False).returncode != 0:
+        launcher = []
+        setup = "signal.raise_signal = lambda number: None"
+    outcome = run_script(tmp_path, setup, "start_work(); send_sigterm(); idle()", launcher=launcher)
+    assert outcome == Outcome(status=128 + signal.SIGTERM, output="aborted\n", runs=["handed-over"])
+
+
+def test_sigterm_handling_can_be_disabled(tmp_path):
+    setup = "scheduler = Scheduler('sqlite:///jobs.db', handle_sigterm=False)"
+    outcome = run_script(tmp_path, setup, "start_work(); send_sigterm(); idle()")
+    assert outcome == Outcome(status=-signal.SIGTERM, output="", runs=["running"])
+
+
+INSTALL_HANDLER = "signal.signal(signal.SIGTERM, lambda *_: print('handled', flush=True))"
+
+
+@pytest.mark.parametrize(
+    ("setup", "output"),
+    [
+        pytest.param(f"{INSTALL_HANDLER}; start_work()", "handled\n", id="installed earlier"),
+        pytest.param(f"start_work(); {INSTALL_HANDLER}", "handled\n", id="installed later"),
+        pytest.param("signal.signal(signal.SIGTERM, signal.SIG_IGN); start_work()", "", id="ignored"),
+    ],
+)
+def test_applications_sigterm_handler_is_kept(tmp_path, setup, output):
+    outcome = run_script(tmp_path, setup, "send_sigterm(); os._exit(3)")
+    assert outcome == Outcome(status=3, output=output, runs=["running"])
+
+
+def test_sigterm_handler_installed_in_c_is_kept(tmp_path):
+    setup = "import faulthandler; faulthandler.register(signal.SIGTERM, open('trace', 'w'))"
+    outcome = run_script(tmp_path, setup, "start_work(); send_sigterm(); os._exit(3)")
+    assert outcome == Outcome(status=3, output="", runs=["running"])
+    assert (tmp_path / "trace").read_text()
+
+
+def test_handler_that_chains_to_leaselibs_decides_the_exit_status(tmp_path):
+    script = """
+        def chain_and_exit(number, frame):
+            signal.signal(signal.SIGTERM, signal.SIG_IGN)
+            previous(number, frame)
+            sys.exit(3)
+
+        start_work()
+        previous = signal.signal(signal.SIGTERM, chain_and_exit)
+        send_sigterm()
+        idle()
+    """
+    assert run_script(tmp_path, script) == Outcome(status=3, output="aborted\n", runs=["handed-over"])
+
+
+FORKING_PARENTS = {
+    "main thread": "start_work(); fork(); scheduler.stop()",
+    "handler under run_forever": """
+        @scheduler.every(seconds=0.3)
+        def job():
+            fork()
+            scheduler.stop()
+
+        scheduler.run_forever()
+    """,
+}
+
+
+@pytest.mark.parametrize("parent", FORKING_PARENTS)
+def test_pool_worker_gets_the_original_signal_handlers(tmp_path, parent):
+    script = """
+        def fork():
+            with forking.Pool(1) as pool:
+                handlers = pool.map(signal.getsignal, [signal.SIGTERM, signal.SIGINT])
+            print(handlers == [signal.SIG_DFL, signal.default_int_handler])
+    """
+    assert "True" in run_script(tmp_path, script, FORKING_PARENTS[parent]).output
+
+
+@pytest.mark.parametrize("parent", FORKING_PARENTS)
+@pytest.mark.parametrize("age_s", [0, 1.5], ids=["before its scheduler starts", "after its scheduler starts"])
+def test_forked_child_can_be_terminated(tmp_path, parent, age_s):
+    script = f"""
+        def fork():
+            child = forking.Process(target=time.sleep, args=(60,))
+            child.start()
+            time.sleep({age_s})
+            child.terminate()
+            child.join(20)
+            print(child.exitcode)
+    """
+    assert "-15" in run_script(tmp_path, script, FORKING_PARENTS[parent]).output
+
+
+def test_commands_run_by_a_forked_child_do_not_inherit_blocked_signals(tmp_path):
+    script = """
+        scheduler.start()
+        if os.fork():
+            sys.exit(os.wait()[1])
+
+        @scheduler.every(seconds=0.1)
+        def job():
+            with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as command:
+                command.terminate()
+            print(command.returncode, flush=True)
+            os._exit(0)
+
+        idle()
+    """
+    assert run_script(tmp_path, script) == Outcome(status=0, output="-15\n", runs=[])
+
+
+SERVING_CHILD = """
+    def serve(seconds=60):
+        started.clear()
+        assert started.wait(20)
+        print(os.getpid(), flush=True)
+        time.sleep(seconds)
+
+    def fork_and_serve(seconds=60):
+        if not os.fork():
+            serve(seconds)
+
+    scheduler.every(seconds=0.5, overlap="allow")(work)
     scheduler.start()
-    scheduler.run_now("work")
-    assert begun.wait(20)
-
-def terminate_myself():
-    os.kill(os.getpid(), signal.SIGTERM)
-    time.sleep(60)
+    assert started.wait(20)
 """
-UVICORN = """
-import uvicorn
-
-async def app(scope, receive, send):
-    await receive()
-    begin()
-    threading.Thread(target=time.sleep, args=(60,)).start()
-    os.kill(os.getpid(), signal.SIGTERM)
-
-uvicorn.run(app, port=0)
-"""
-
-
-def end_of(folder: Path, program: str, *before: str) -> tuple[int, str, list[bool]]:
-    """A program's exit status and output, and of each of its runs whether it was handed over."""
-    command = [*before, sys.executable, "-W", "ignore::DeprecationWarning", "-c", BEGIN + program]
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=50, check=False)
-    assert "Traceback" not in done.stderr
-    with contextlib.closing(SQLiteStore(folder / "jobs.db")) as store:
-        return done.returncode, done.stdout, [run.released for run in store.runs("work")]
-
-
-@pytest.mark.parametrize(
-    "program",
-    [
-        "begin(); terminate_myself()",
-        "begin()\nwith lock: os.kill(os.getpid(), signal.SIGTERM); time.sleep(0.5)\ntime.sleep(60)",
-        "begin(); os.kill(os.getpid(), signal.SIGTERM)",
-        "begin(); [os.kill(os.getpid(), signal.SIGTERM) for _ in range(3)]; time.sleep(60)",
-        (
-            "begin(); scheduler.stop(); scheduler.start(); begun.clear(); scheduler.run_now('work'); begun.wait(20)\n"
-            "terminate_myself()"
-        ),
-        (
-            "begin(); kill = os.kill; os.kill = lambda *_: setattr(os, 'kill', kill)\n"
-            "kill(os.getpid(), signal.SIGTERM); time.sleep(60)"
-        ),
-        "begin(); os.kill(os.getpid(), signal.SIGTERM); scheduler.run_forever()",
-        UVICORN,
-    ],
-    ids=[
-        "waits",
-        "holds a lock",
-        "has ended",
-        "is told thrice",
-        "started again",
-        "doesn't hear the last one at once",
-        "is about to run for ever",
-        "is uvicorn's, beside a thread that goes on",
-    ],
-)
-def test_sigterm_hands_over_and_then_ends_the_process_by_itself(tmp_path: Path, program: str) -> None:
-    """Whatever the main thread does meanwhile: it may hold a lock that the handler needs."""
-    status, said, released = end_of(tmp_path, program)
-    assert (status, set(said.split())) == (-signal.SIGTERM, {"ended"})
-    assert all(released)
-
-
-def test_sigterm_stops_all_schedulers_at_once(tmp_path: Path) -> None:
-    program = """
-told = threading.Barrier(2)
-for each in [Scheduler("memory://", catch_up=0).start() for _ in range(2)]:
-    each.every(days=300, name="job")(lambda ctx: (ctx.signal.wait(), told.wait(9), os.write(1, b"both;")))
-    each.run_now("job")
-terminate_myself()
-"""
-    assert end_of(tmp_path, program) == (-signal.SIGTERM, "both;both;", [])
-
-
-def test_the_first_process_of_a_container_ends_too(tmp_path: Path) -> None:
-    """There the system ignores a signal that would end any other process. Where we may make none, that is played."""
-    unshare = ["unshare", "--pid", "--fork", "--kill-child"]
-    tried = shutil.which("unshare") and subprocess.run([*unshare, "true"], capture_output=True, check=False)
-    allowed = bool(tried) and tried.returncode == 0
-    first = "assert os.getpid() == 1" if allowed else "signal.raise_signal = lambda number: None"
-    program = f"begin(); {first}; terminate_myself()"
-    assert end_of(tmp_path, program, *unshare if allowed else ()) == (128 + signal.SIGTERM, "ended\n", [True])
-
-
-@pytest.mark.parametrize(
-    ("program", "end"),
-    [
-        (
-            "scheduler = Scheduler('sqlite:///jobs.db', handle_sigterm=False); begin(); terminate_myself()",
-            (-signal.SIGTERM, "", [False]),
-        ),
-        (
-            (
-                "signal.signal(signal.SIGTERM, lambda *_: print('mine', flush=True)); begin()\n"
-                "os.kill(os.getpid(), signal.SIGTERM); os._exit(3)"
-            ),
-            (3, "mine\n", [False]),
-        ),
-        (
-            (
-                "begin(); signal.signal(signal.SIGTERM, lambda *_: print('mine', flush=True))\n"
-                "os.kill(os.getpid(), signal.SIGTERM); os._exit(3)"
-            ),
-            (3, "mine\n", [False]),
-        ),
-        (
-            "signal.signal(signal.SIGTERM, signal.SIG_IGN); begin()\nos.kill(os.getpid(), signal.SIGTERM); os._exit(3)",
-            (3, "", [False]),
-        ),
-        (
-            (
-                "import faulthandler; faulthandler.register(signal.SIGTERM, open('trace', 'w')); begin()\n"
-                "os.kill(os.getpid(), signal.SIGTERM); os._exit(3 + (os.path.getsize('trace') == 0))"
-            ),
-            (3, "", [False]),
-        ),
-        (
-            (
-                "def mine(*given): signal.signal(signal.SIGTERM, signal.SIG_IGN); before(*given); sys.exit(3)\n"
-                "begin(); before = signal.signal(signal.SIGTERM, mine); terminate_myself()"
-            ),
-            (3, "ended\n", [True]),
-        ),
-    ],
-    ids=["turned off", "handled before", "handled later", "ignored", "handled in C", "passed on once"],
-)
-def test_a_program_that_has_its_own_use_for_sigterm_is_left_alone(
-    tmp_path: Path, program: str, end: tuple[int, str, list[bool]]
-) -> None:
-    assert end_of(tmp_path, program) == end
-
-
-FORKS = {
-    "start": "begin()\n{fork}\nscheduler.stop()",
-    "run_forever": """
-def job():
-    {fork}
-    scheduler.stop()
-scheduler.every(seconds=1)(job)
-scheduler.run_forever()
-""",
+FORK_METHODS = {
+    "os.fork": "fork_and_serve()",
+    "multiprocessing": "forking.Process(target=serve).start(); os._exit(0)",
+    "from a thread": "threading.Thread(target=fork_and_serve, args=(0,)).start(); idle()",
+    "daemonize": """
+        for _ in range(2):
+            if os.fork():
+                os._exit(0)
+        assert scheduler.health().started
+        serve()
+    """,
 }
 
 
-@pytest.mark.parametrize("how", FORKS)
-@pytest.mark.parametrize(
-    ("fork", "said"),
-    [
-        (
-            (
-                "with multiprocessing.get_context('fork').Pool(1) as pool: "
-                "print(pool.map(signal.getsignal, [15, 2]) == [signal.SIG_DFL, signal.default_int_handler])"
-            ),
-            "True",
-        ),
-        (
-            (
-                "child = multiprocessing.get_context('fork').Process(target=time.sleep, args=(60,)); child.start(); "
-                "child.terminate(); child.join(20); print(child.exitcode)"
-            ),
-            "-15",
-        ),
-        (
-            (
-                "child = multiprocessing.get_context('fork').Process(target=time.sleep, args=(60,)); child.start(); "
-                "time.sleep(1.5); child.terminate(); child.join(20); print(child.exitcode)"
-            ),
-            "-15",
-        ),
-    ],
-    ids=["pool", "young process", "process"],
-)
-def test_a_forked_child_can_be_ended(tmp_path: Path, how: str, fork: str, said: str) -> None:
-    """Whatever its parent does at a signal; a pool's worker has the very handlers that there were before."""
-    program = FORKS[how].format(fork=fork)
-    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", BEGIN + program]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=50, check=False)
-    assert said in done.stdout, done.stderr
+def all_threads_exited(pid):
+    try:
+        return has_exited(pid) and len(os.listdir(f"/proc/{pid}/task")) <= 1
+    except OSError:
+        return True
 
 
-def test_a_handler_in_a_forked_child_can_end_a_command(tmp_path: Path) -> None:
-    """As in a worker of `gunicorn --preload`. A command blocks the signals that the thread which starts it does."""
-    program = """
-import subprocess
-scheduler.start()
-if os.fork():
-    sys.exit(os.wait()[1])
+@pytest.mark.parametrize("method", FORK_METHODS)
+def test_forked_child_runs_jobs_and_hands_them_over_when_it_exits(tmp_path, method):
+    with running_script(tmp_path, SERVING_CHILD, FORK_METHODS[method]) as parent:
+        pid = int(next(line for line in parent.stdout if line.strip().isdigit()))
+        if method != "from a thread":  # That child exits by itself when the thread ends.
+            os.kill(pid, signal.SIGTERM)
+        until(lambda: all_threads_exited(pid), "the child to exit")
+        runs = stored_runs(tmp_path)
 
-@scheduler.every(seconds=0.1)
-def job():
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as command:
-        command.terminate()
-    print(command.returncode, flush=True)
-    os._exit(0)
-
-time.sleep(40)
-"""
-    assert end_of(tmp_path, program) == (0, "-15\n", [])
+    attempts = [(run, attempt) for run in runs for attempt in run.attempts if f"-{pid}-" in attempt.runner]
+    assert attempts
+    for run, attempt in attempts:
+        if attempt.outcome is None:
+            assert run.released
+        else:  # The parent has already resumed the run.
+            assert attempt.outcome == "handed-over"
 
 
-def threads_of(pid: int) -> list[str]:
-    """Those of a process: it lives as long as any does."""
-    with contextlib.suppress(FileNotFoundError):
-        return os.listdir(f"/proc/{pid}/task")
-    return []
+def test_disabled_scheduler_logs_the_reason_and_starts_nothing(tmp_path, monkeypatch):
+    monkeypatch.setenv("LEASELIB_DISABLED", "1")
+    script = """
+        import logging
 
-
-CHILDREN = {
-    "daemon": "for _ in range(2):\n    if os.fork(): os._exit(0)\nserve()",
-    "os.fork": "if not os.fork(): serve()",
-    "process": "multiprocessing.get_context('fork').Process(target=serve).start(); os._exit(0)",
-    "thread": "threading.Thread(target=lambda: os.fork() or serve(0)).start(); time.sleep(60)",
-}
-
-
-@pytest.mark.parametrize("how", CHILDREN)
-def test_each_child_that_serves_runs_jobs_and_hands_over_when_it_ends(tmp_path: Path, how: str) -> None:
-    """By SIGTERM; and one that a thread forked as soon as that thread has ended, as it would without leaselib."""
-    program = f"""
-def serve(seconds=60):
-    begun.clear()
-    assert begun.wait(20)
-    open("pid", "w").write(str(os.getpid()) + ";")
-    time.sleep(seconds)
-
-scheduler.every(seconds=0.5, overlap="allow", name="work")(work)
-scheduler.start()
-begun.wait(20)
-{CHILDREN[how]}
-"""
-    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", BEGIN + program]
-    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL, start_new_session=True) as parent:
+        logging.basicConfig(level=logging.INFO, stream=sys.stdout)
+        scheduler.every(days=300)(work)
+        scheduler.start()
+        scheduler.run_forever()
         try:
-            pid = int(until(lambda: (tmp_path / "pid").exists() and (tmp_path / "pid").read_text().partition(";")[0]))
-            if how != "thread":
-                os.kill(pid, signal.SIGTERM)
-            until(lambda: gone(pid) and len(threads_of(pid)) <= 1, "the child has ended")
-            with contextlib.closing(SQLiteStore(tmp_path / "jobs.db")) as store:
-                attempts = [(run, attempt) for run in store.runs("work") for attempt in run.attempts]
-            own = [attempt.outcome or run.released for run, attempt in attempts if f"-{pid}-" in attempt.runner]
-            assert own
-            assert set(own) <= {"handed-over", True}, "its parent may have gone on with it already"
-        finally:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(parent.pid, signal.SIGKILL)
-
-
-def test_with_leaselib_disabled_start_and_run_forever_return_at_once(tmp_path: Path) -> None:
-    """As the tests and the migrations of a program need it, which import what starts."""
-    program = """
-import logging
-logging.basicConfig(level=logging.INFO, stream=sys.stdout, format="%(message)s")
-scheduler.start()
-scheduler.run_forever()
-try: scheduler.run_now("work")
-except ValueError as error: print(error)
-print(threading.active_count(), scheduler.stop(), os.path.exists("jobs.db"))
-"""
-    command = [sys.executable, "-c", BEGIN + program]
-    environment = {**os.environ, "LEASELIB_DISABLED": "1"}
-    done = subprocess.run(
-        command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=50, check=True
-    )
-    first, second, refused, last = done.stdout.splitlines()
-    assert first == second
-    assert first.endswith("LEASELIB_DISABLED is set")
-    assert refused == "run_now needs a started scheduler: LEASELIB_DISABLED is set"
-    assert last == "1 True False"
+            scheduler.run_now("work")
+        except ValueError as error:
+            print(error)
+        assert threading.active_count() == 1
+        assert scheduler.stop()
+        assert not os.path.exists("jobs.db")
+    """
+    start_log, run_forever_log, run_now_error = run_script(tmp_path, script).output.splitlines()
+    assert start_log == run_forever_log
+    assert "LEASELIB_DISABLED is set" in start_log
+    assert "LEASELIB_DISABLED is set" in run_now_error

@@ -1,0 +1,123 @@
+"""Run short programs that start a scheduler, on this or another installed version of Python."""
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from textwrap import dedent
+from typing import NamedTuple
+
+import pytest
+
+from leaselib import SQLiteStore
+from tests.support.programs import PROJECT_ROOT
+
+SUPPORTED_VERSIONS = ("3.10", "3.11", "3.12", "3.13", "3.14")
+
+PRELUDE = """
+import multiprocessing, os, signal, subprocess, sys, threading, time
+from leaselib import Scheduler
+
+scheduler = Scheduler("sqlite:///jobs.db", lease=60, heartbeat=1, stop_timeout=20, catch_up=0)
+started = threading.Event()
+cleanup_lock = threading.Lock()
+forking = multiprocessing.get_context("fork")
+
+def work(ctx):
+    started.set()
+    try:
+        ctx.sleep(60)
+    finally:
+        with cleanup_lock:
+            print("aborted", flush=True)
+
+def start_work():
+    scheduler.every(days=300, name="work")(work)
+    scheduler.start().run_now("work")
+    assert started.wait(20)
+
+def send_sigterm():
+    os.kill(os.getpid(), signal.SIGTERM)
+
+def idle():
+    for _ in range(600):
+        time.sleep(0.1)
+"""
+"""Definitions that every script can use. A script may redefine `work`."""
+
+
+class Outcome(NamedTuple):
+    """A script's exit status, its output, and the state of each run of `work`: "handed-over" or the run's status."""
+
+    status: int
+    output: str
+    runs: list[str]
+
+
+def other_pythons():
+    """Return the paths of the other supported interpreters on PATH or in pyenv, by version."""
+    pyenv = Path(os.environ.get("PYENV_ROOT") or "~/.pyenv").expanduser()
+    folders = [*map(Path, os.get_exec_path()), *sorted(pyenv.glob("versions/*/bin"))]
+    found = {}
+    for folder in folders:
+        if folder.name == "shims":  # A version manager's shim fails unless its version is activated.
+            continue
+        for version in SUPPORTED_VERSIONS:
+            path = folder / f"python{version}"
+            if version != f"3.{sys.version_info.minor}" and os.access(path, os.X_OK):
+                found.setdefault(version, str(path))
+    return found
+
+
+PYTHONS = [
+    pytest.param(sys.executable, id="current"),
+    *(pytest.param(path, id=version, marks=pytest.mark.long) for version, path in other_pythons().items()),
+]
+
+
+def link_dependencies(folder):
+    """Return a directory from which any interpreter can import tenacity, which is pure Python."""
+    import tenacity
+
+    dependencies = folder / "dependencies"
+    dependencies.mkdir()
+    (dependencies / "tenacity").symlink_to(Path(tenacity.__file__).parent)
+    return str(dependencies)
+
+
+@contextlib.contextmanager
+def running_script(folder, *parts, python=sys.executable, launcher=()):
+    """Run PRELUDE followed by `parts` in a new process group, and kill that group afterwards."""
+    source = "\n".join(dedent(part) for part in (PRELUDE, *parts))
+    command = [*launcher, python, "-W", "ignore::DeprecationWarning", "-c", source]
+    environment = {**os.environ, "PYTHONPATH": f"{PROJECT_ROOT}{os.pathsep}{link_dependencies(folder)}"}
+    with subprocess.Popen(
+        command,
+        cwd=folder,
+        env=environment,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+    ) as process:
+        try:
+            yield process
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+def run_script(folder, *parts, **options):
+    """Run a script until it and its descendants have exited, and return its outcome."""
+    with running_script(folder, *parts, **options) as process:
+        output, errors = process.communicate(timeout=30)
+    runs = ["handed-over" if run.released else run.status for run in stored_runs(folder)]
+    assert "failed" in runs or "Traceback" not in errors, errors
+    return Outcome(status=process.returncode, output=output, runs=runs)
+
+
+def stored_runs(folder):
+    with contextlib.closing(SQLiteStore(folder / "jobs.db")) as store:
+        return store.runs("work")

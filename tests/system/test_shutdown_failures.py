@@ -1,0 +1,161 @@
+"""A shutdown that breaks the pool or child process of a handler hands the run over instead of failing it."""
+
+import pytest
+
+from tests.support.ports import free_port
+from tests.support.scripts import PRELUDE, PYTHONS, Outcome, run_script, stored_runs
+from tests.support.waiting import until
+from tests.support.web import Project, responds
+
+pytestmark = pytest.mark.system
+
+HANDED_OVER = Outcome(status=0, output="", runs=["handed-over"])
+IMPORT_POOLS = "from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor"
+POOL_HANDLERS = {
+    "submits continually": """
+        def work(ctx):
+            with ThreadPoolExecutor(2) as pool:
+                while True:
+                    pool.submit(time.sleep, 0.01).result()
+                    started.set()
+                    ctx.check()
+    """,
+    "waits for a long task": """
+        def work(ctx):
+            with ThreadPoolExecutor(2) as pool:
+                task = pool.submit(ctx.sleep, 60)
+                started.set()
+                task.result()
+    """,
+    "shares the application's pool": """
+        pool = ThreadPoolExecutor(1)
+        pool.submit(int).result()
+
+        def work(ctx):
+            results = pool.map(ctx.sleep, [0.05] * 1000)
+            started.set()
+            list(results)
+    """,
+    "creates its pool during the exit": """
+        def work(ctx):
+            started.set()
+            threading.main_thread().join()
+            ThreadPoolExecutor(1).submit(int)
+    """,
+    "uses a process pool": """
+        def work(ctx):
+            with ProcessPoolExecutor(1, mp_context=forking) as pool:
+                for _ in pool.map(time.sleep, [0.05] * 1000):
+                    started.set()
+                    ctx.check()
+    """,
+}
+
+
+@pytest.mark.parametrize("python", PYTHONS)
+@pytest.mark.parametrize("handler", POOL_HANDLERS)
+def test_handler_with_a_pool_is_handed_over_when_the_main_thread_ends(tmp_path, handler, python):
+    assert run_script(tmp_path, IMPORT_POOLS, POOL_HANDLERS[handler], "start_work()", python=python) == HANDED_OVER
+
+
+SERVER = """
+    def serve():
+        ticks = threading.Semaphore(0)
+        scheduler.every(seconds=0.1, name="tick")(lambda: ticks.release())
+        for _ in range(15):
+            assert ticks.acquire(timeout=5)
+        print("served", flush=True)
+
+    def serve_after_main_thread():
+        threading.main_thread().join()
+        serve()
+
+    def start_and_serve_in_thread():
+        start_work()
+        threading.Thread(target=serve).start()
+"""
+SERVING_PROGRAMS = {
+    "thread": "start_and_serve_in_thread()",
+    "thread beside an idle pool": """
+        pool = ThreadPoolExecutor(1)
+        pool.submit(int)
+        start_work()
+        threading.Thread(target=serve_after_main_thread).start()
+    """,
+    "pool task": "start_work(); ThreadPoolExecutor(1).submit(serve)",
+    "thread in a multiprocessing child": "forking.Process(target=start_and_serve_in_thread).start()",
+}
+
+
+@pytest.mark.parametrize("program", SERVING_PROGRAMS)
+def test_jobs_keep_running_while_non_daemon_threads_serve(tmp_path, program):
+    outcome = run_script(tmp_path, IMPORT_POOLS, SERVER, SERVING_PROGRAMS[program])
+    assert outcome == Outcome(status=0, output="served\naborted\n", runs=["handed-over"])
+
+
+# Each command dies before the scheduler's process receives SIGTERM, which is the worst order for a group signal.
+COMMAND_HANDLERS = {
+    "killed": 'subprocess.run("kill -TERM $$", shell=True, check=True)',
+    "exits with an error": "assert subprocess.call(\"trap 'exit 1' TERM; kill -TERM $$\", shell=True) == 0",
+}
+COMMAND_JOB = """
+    def work(ctx):
+        started.set()
+        try:
+            {command}
+        finally:
+            threading.Timer(0.1, send_sigterm).start()
+"""
+MAIN_THREADS = {
+    "start": "start_work(); idle()",
+    "run_forever": "start_work(); scheduler.run_forever()",
+    "own handler": "signal.signal(signal.SIGTERM, lambda *_: sys.exit()); start_work(); idle()",
+}
+
+
+@pytest.mark.timing
+@pytest.mark.parametrize("main", MAIN_THREADS)
+@pytest.mark.parametrize("command", COMMAND_HANDLERS)
+def test_run_is_handed_over_when_sigterm_reaches_its_command_first(tmp_path, command, main):
+    job = COMMAND_JOB.format(command=COMMAND_HANDLERS[command])
+    assert run_script(tmp_path, job, MAIN_THREADS[main]).runs == ["handed-over"]
+
+
+def test_failed_command_still_fails_the_run_without_a_shutdown(tmp_path):
+    script = """
+        def work(ctx):
+            started.set()
+            subprocess.run(["false"], check=True)
+
+        failed = threading.Event()
+        scheduler.on("failed", lambda event: failed.set())
+        start_work()
+        failed.wait(20)
+    """
+    assert run_script(tmp_path, script).runs == ["failed"]
+
+
+SLOW_REQUEST_APP = """
+def work(ctx):
+    command = subprocess.Popen(["sleep", "60"])
+    started.set()
+    assert command.wait() == 0
+
+def app(environ, start_response):
+    start_work()
+    os.killpg(0, signal.SIGTERM)
+    time.sleep(2)
+    start_response("200 OK", [])
+    return []
+"""
+
+
+@pytest.mark.long
+def test_group_sigterm_hands_over_while_gunicorn_finishes_a_request(tmp_path):
+    project = Project(tmp_path)
+    port = free_port()
+    project.write("shop.py", PRELUDE + SLOW_REQUEST_APP)
+    with project.running("gunicorn", "--bind", f"127.0.0.1:{port}", "shop:app") as server:
+        until(lambda: responds(port) or server.poll() is not None, "the request")
+        server.wait(20)
+    assert [run.released for run in stored_runs(tmp_path)] == [True]
