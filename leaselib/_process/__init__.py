@@ -9,8 +9,8 @@ from __future__ import annotations
 from leaselib._process import fork, registry, shutdown
 
 
-def register_store(store: registry.ForkAware) -> None:
-    """Call `store._after_fork()` in every child process that is forked while the store exists."""
+def register_store(store: registry.ManagedStore) -> None:
+    """Call `store.after_fork()` in every child process that is forked while the store exists."""
     registry.stores.add(store)
     fork.install_hooks()
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import logging
 import os
 import signal
 import sys
@@ -14,8 +13,9 @@ from typing import NoReturn
 from leaselib._process import detection, registry, shutdown, signals
 from leaselib._process.once import once
 from leaselib._util import threads
+from leaselib._util.logs import get_logger
 
-_log = logging.getLogger("leaselib.life")
+_log = get_logger("leaselib.life")
 _forking_thread = threading.local()  # `signal_mask` holds the thread's mask from before the fork.
 
 
@@ -72,9 +72,9 @@ def reset_child() -> None:
         scheduler._after_fork()
 
 
-def reset_store(store: registry.ForkAware) -> None:
+def reset_store(store: registry.ManagedStore) -> None:
     """Replace a store's locks and connections, after a fork or after gevent has patched the process."""
-    store._after_fork()
+    store.after_fork()
 
 
 def exit_after_application_threads() -> None:

@@ -9,14 +9,14 @@ from typing import Generic, Protocol, TypeVar
 T = TypeVar("T")
 
 
-class ForkAware(Protocol):
-    """An object with locks, threads or connections that a forked child must not reuse."""
+class ManagedStore(Protocol):
+    """A store, whose locks and connections a forked child must not reuse."""
 
-    def _after_fork(self) -> None:
+    def after_fork(self) -> None:
         """Discard the state inherited from the parent. Some servers cause two calls per fork."""
 
 
-class ManagedScheduler(ForkAware, Protocol):
+class ManagedScheduler(Protocol):
     """The part of `Scheduler` that lower layers may use."""
 
     @property
@@ -29,6 +29,9 @@ class ManagedScheduler(ForkAware, Protocol):
 
     def stop(self) -> bool:
         """Stop the scheduler and hand its runs over."""
+
+    def _after_fork(self) -> None:
+        """Restart as a new instance in a forked child."""
 
 
 class WeakRegistry(Generic[T]):
@@ -53,5 +56,5 @@ class WeakRegistry(Generic[T]):
                 yield member
 
 
-stores: WeakRegistry[ForkAware] = WeakRegistry()
+stores: WeakRegistry[ManagedStore] = WeakRegistry()
 schedulers: WeakRegistry[ManagedScheduler] = WeakRegistry()

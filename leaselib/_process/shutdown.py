@@ -91,10 +91,8 @@ def _stop_when_serving_ends() -> None:
         stop_all_schedulers()
 
     # The main thread must not wait here, because the serving threads may be waiting for it to finish.
-    try:
+    with contextlib.suppress(RuntimeError):  # Python 3.12 may refuse new threads by now. Step 3 still applies.
         threading.Thread(target=wait_and_stop, name=f"{threads.PREFIX}exit", daemon=False).start()
-    except RuntimeError:  # No thread can be started, so no worker could be either.
-        stop_all_schedulers()
 
 
 def _is_serving() -> bool:

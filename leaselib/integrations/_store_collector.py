@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import threading
 from collections.abc import Iterable
 
@@ -12,9 +11,10 @@ from prometheus_client.registry import Collector
 
 from leaselib import Store, StoreError
 from leaselib._util import clock, threads
+from leaselib._util.logs import get_logger
 from leaselib.integrations._store_metrics import JOB_GAUGES, STORE_GAUGES, Sample, read_samples
 
-_log = logging.getLogger("leaselib.store")
+_log = get_logger("leaselib.store")
 _STORE_UP = Sample(name="leaselib_store_up", value=1)
 _STORE_DOWN = Sample(name="leaselib_store_up", value=0)
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from leaselib import ConfigurationError, Instance, Run, Store
 from leaselib._monitoring.overview import JobView, job_names, overview, recent
 from leaselib._util.clock import from_ms
-from leaselib.schedules import schedule_of
+from leaselib.schedules import parse_schedule
 
 STORE_GAUGES = {
     "leaselib_store_up": "1 if the store could be read, otherwise 0.",
@@ -109,7 +109,7 @@ def _success_deadline(job: JobView, last_success: Run | None) -> float | None:
         baseline = last_success.slot
         duration = last_success.ended_at - last_success.slot
     try:
-        schedule = schedule_of(job.schedule or "")
+        schedule = parse_schedule(job.schedule or "")
         second_slot = schedule.next(schedule.next(baseline))
     except (ConfigurationError, OverflowError):  # The schedule is a custom class, or has no further slots.
         return None

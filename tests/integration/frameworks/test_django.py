@@ -195,7 +195,7 @@ class DashboardTest(TestCase):
         self.assertEqual(post(body.replace("=sync", "=billing")).status_code, 403)
         self.assertEqual(post(body.replace("=pause", "=resume")).status_code, 403)
         self.assertEqual(post(body)["Location"], "job?name=sync&done=pause")
-        self.assertEqual([(entry.verb, entry.by) for entry in store.acts()], [("pause", "ann")])
+        self.assertEqual([(entry.action, entry.actor) for entry in store.audit_log()], [("pause", "ann")])
 """
 
 
