@@ -1,4 +1,12 @@
-"""The SQL that creates or upgrades the schema of a PostgresStore."""
+"""Assemble the SQL that creates or upgrades the schema.
+
+Each folder `sql/NNNN/` holds the migration to schema version NNNN. Its files are PL/pgSQL fragments that run in name
+order inside `sql/migrate.sql`. Every migration but the first must be repeatable, because a repair applies it again.
+
+A released migration must never change, since existing databases would not receive the change. To change the schema,
+increase `VERSION` and add a folder with the changed objects and a function `execute_batch_<VERSION>`. Clients call that
+function, so they detect an outdated schema without an extra query.
+"""
 
 from __future__ import annotations
 
@@ -8,44 +16,92 @@ from importlib import resources
 
 from leaselib.errors import ConfigurationError
 
-VERSION = 7  # that this library needs
+VERSION = 8
+"""The schema version that this release requires."""
+
+DEFAULT_SCHEMA = "leaselib"
+MIGRATION_LOCK_TIMEOUT_S = 3
+
+_SQL_FOLDER = resources.files("leaselib.stores.postgres") / "sql"
 
 
 def check_schema(name: object) -> str:
-    """The schema's name itself; a ConfigurationError if leaselib doesn't take it."""
+    """Return a valid schema name unchanged, or raise ConfigurationError."""
     if not isinstance(name, str) or not re.fullmatch("[A-Za-z_][A-Za-z0-9_-]{0,62}", name):
-        raise ConfigurationError(f"schema must be 1 to 63 of A-Z a-z 0-9 _ -, first a letter or _, not {name!r:.100}")
+        raise ConfigurationError(
+            "schema must consist of 1 to 63 ASCII letters, digits, underscores or hyphens and start with a letter or "
+            f"an underscore, got {name!r:.100}."
+        )
     return name
 
 
-def quoted(name: str) -> str:
-    """A schema's or role's name as an SQL identifier."""
+def quote_identifier(name: str) -> str:
+    """Quote a schema or role name for use in SQL."""
     return '"' + name.replace('"', '""') + '"'
 
 
 @functools.cache
+def load_migrations() -> dict[int, str]:
+    """Return the SQL of each migration by version."""
+    migrations = {}
+    for folder in _SQL_FOLDER.iterdir():
+        if folder.name.isdecimal():
+            names = sorted(file.name for file in folder.iterdir() if file.name.endswith(".sql"))
+            migrations[int(folder.name)] = "\n".join((folder / name).read_text("utf-8") for name in names)
+    return migrations
+
+
 def migration(schema: str) -> str:
-    """Statements for one transaction, to be run on a fresh database as at an upgrade, and at any time again."""
-    files = sorted((f for f in resources.files(__package__).iterdir() if f.name.endswith(".sql")), key=lambda f: f.name)
-    return "\n".join(file.read_text("utf-8") for file in files).replace("{schema}", quoted(check_schema(schema)))
+    """Return the statements that bring a schema up to date. They must run in one transaction."""
+    steps = [
+        f"IF v_installed_version < {version} THEN\n\n{sql}\nEND IF;  -- End of migration {version}."
+        for version, sql in sorted(load_migrations().items())
+    ]
+    template = (_SQL_FOLDER / "migrate.sql").read_text("utf-8")
+    return (
+        template.replace("{version}", str(VERSION))
+        .replace("{lock_timeout_s}", str(MIGRATION_LOCK_TIMEOUT_S))
+        .replace("{migrations}", "\n\n".join(steps))
+        .replace("{schema}", quote_identifier(check_schema(schema)))
+    )
 
 
-def schema_sql(schema: str = "leaselib") -> str:
-    """What a database administrator runs, as the owner-to-be of the schema: a first time, and at each upgrade."""
+def schema_sql(schema: str = DEFAULT_SCHEMA) -> str:
+    """Build the script with which a database administrator creates or upgrades the schema.
+
+    Args:
+        schema: The name of the schema.
+
+    Returns:
+        A complete transaction, to be run by the role that owns the schema.
+
+    Raises:
+        ConfigurationError: The schema name is invalid.
+    """
     return f"BEGIN;\n{migration(schema)}\nCOMMIT;\n"
 
 
 def grants_sql(schema: str, role: str, *, read_only: bool = False) -> str:
-    """The GRANTs that a role needs to use the schema, or with `read_only` to look at it; the schema's owner runs them.
+    """Build the GRANT statements that let a role use the schema.
 
-    They cover what later upgrades by the same owner add.
+    Args:
+        schema: The name of the schema.
+        role: The role that receives the privileges.
+        read_only: Whether to grant read access only.
+
+    Returns:
+        Statements for the schema's owner to run. They also cover objects that the owner adds in later upgrades.
+
+    Raises:
+        ConfigurationError: The schema name is invalid.
     """
-    place, who = quoted(check_schema(schema)), quoted(role)
-    rights = "SELECT" if read_only else "SELECT, INSERT, UPDATE, DELETE"
+    schema = quote_identifier(check_schema(schema))
+    role = quote_identifier(role)
+    privileges = "SELECT" if read_only else "SELECT, INSERT, UPDATE, DELETE"
     return f"""\
-GRANT USAGE ON SCHEMA {place} TO {who};
-GRANT {rights} ON ALL TABLES IN SCHEMA {place} TO {who};
-GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA {place} TO {who};
-ALTER DEFAULT PRIVILEGES IN SCHEMA {place} GRANT {rights} ON TABLES TO {who};
-ALTER DEFAULT PRIVILEGES IN SCHEMA {place} GRANT EXECUTE ON FUNCTIONS TO {who};
+GRANT USAGE ON SCHEMA {schema} TO {role};
+GRANT {privileges} ON ALL TABLES IN SCHEMA {schema} TO {role};
+GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA {schema} TO {role};
+ALTER DEFAULT PRIVILEGES IN SCHEMA {schema} GRANT {privileges} ON TABLES TO {role};
+ALTER DEFAULT PRIVILEGES IN SCHEMA {schema} GRANT EXECUTE ON FUNCTIONS TO {role};
 """

@@ -1,211 +1,147 @@
-"""How the file is opened, what is refused and created, and what SQLite's and the system's errors mean.
+"""Open the database file, and detect when it has been deleted or replaced.
 
-Nothing here opens the database or its -shm other than through SQLite, since closing any descriptor of theirs drops the
-locks that SQLite holds on them in this process; on the -wal it has none. The one exception is the moment before a file
-exists.
+Never open an existing database or its -shm file except through SQLite. On POSIX, closing any descriptor of a file drops
+all locks that the process holds on it. The -wal file is safe to open, because SQLite does not lock it.
 """
 
 from __future__ import annotations
 
-import contextlib
 import os
-import re
 import sqlite3
 import sys
 import threading
+from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
 
 from leaselib._util import randomness
-from leaselib.errors import StoreError
 from leaselib.stores._connection import NotInitializedError
-from leaselib.stores.sqlite import _table
+from leaselib.stores.sqlite import _filesystem, _schema
+from leaselib.stores.sqlite._config import SQLiteConfig
+from leaselib.stores.sqlite._errors import file_error
 
-if TYPE_CHECKING:
-    from leaselib.stores.sqlite import SQLiteStore
+FileId = tuple[int, int]
+"""The device and inode numbers, which identify a file regardless of its name."""
 
-MOUNTS = Path("/proc/self/mountinfo")
-SYNCHRONOUS = ("NORMAL", "FULL", "EXTRA")
-# In the types of file systems shared between machines, or a virtual machine and its host: there SQLite's locks, or the
-# shared memory of its WAL mode, don't reach the other side.
-SHARED = re.compile(
-    "network|nfs|cifs|smb|9p|afs|afpfs|ceph|gluster|lustre|gpfs|gfs|ocfs|pvfs|orangefs|beegfs|virtiofs|vboxsf|vmhgfs|"
-    "prl_fs|fakeowner|sshfs|s3|rclone|davfs|curlftpfs|grpcfuse|osxfs|juicefs|blobfuse|moosefs|seaweedfs|gvfs|gcsfuse"
-)
-_WINDOWS_SHARE = re.compile(r"\\\\([^?.]|\?\\UNC\\)", re.IGNORECASE)  # \\server\share, \\?\UNC\server\share
-# No transactions but our own. The second stands for the first since 3.12, where a later Python has another default.
-_BEGINS_NOTHING: dict[str, Any] = {"isolation_level": None} if sys.version_info < (3, 12) else {"autocommit": True}
-_creation = threading.Lock()  # of files
-
-# How SQLite's messages begin: it never translates them, and Python 3.10 has no codes.
-LOCKED = ("database is locked", "database table is locked", "locking protocol")
-FULL = "database or disk is full"
-_PASSING = (*LOCKED, FULL, "disk I/O error", "interrupted", "database schema has changed", "no such table: leaselib_")
-_OF_PLACE = ("unable to open", "attempt to write a readonly")
-_AGAIN = (
-    "It is tried again. If it goes on: does this program or another keep a transaction open, or is the disk full or "
-    "slow?"
-)
-_PLACE = (
-    "Give the path of a file that this user can read and write, in an existing folder where they can create more: "
-    "SQLite keeps a -wal and a -shm file beside it"
-)
-_DAMAGED = (
-    "The file is left as it is: give another path; or stop every program that uses the file, look with PRAGMA "
-    "integrity_check, and restore it from a backup, or move it and its -wal and -shm away together"
-)
-
-FileId = tuple[int, int]  # device and inode: which file it is, whatever it is called
+_creation_lock = threading.Lock()
 
 
-class Opened(NamedTuple):
-    """An open database: the connection, a descriptor of its -wal, and which files it, its -wal and its -shm are."""
+@dataclass(frozen=True)
+class DatabaseFile:
+    """An open database.
 
-    raw: sqlite3.Connection
-    wal: int  # -1 on Windows
-    file: FileId | None
-    sides: dict[str, FileId | None]
+    Attributes:
+        db: The connection, in autocommit mode.
+        wal_fd: A descriptor of the -wal file. None on Windows, where it would stop SQLite from deleting the file.
+        file_id: The identity of the database file when it was opened.
+        side_files: The identities of the -wal and -shm files, by path.
+    """
+
+    db: sqlite3.Connection
+    wal_fd: int | None
+    file_id: FileId | None
+    side_files: dict[str, FileId | None]
+
+    def is_at(self, path: str) -> bool:
+        """Return whether the path still refers to this file."""
+        return _identify(path) == self.file_id
+
+    def remove_side_files(self) -> None:
+        """Delete the -wal and -shm files of a replaced database. The caller must close it afterwards.
+
+        SQLite finds these files by name, so it would apply them to the new database.
+        """
+        # If the database was only moved, first give it the commits that are still in the -wal file.
+        with suppress(sqlite3.Error):
+            self.db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+        # The old database's write lock serializes this with the other processes that had it open.
+        self.db.execute("BEGIN IMMEDIATE")
+        for path, original_id in self.side_files.items():
+            if original_id is not None and _identify(path) == original_id:
+                Path(path).unlink()
+
+    def close(self) -> None:
+        """Close the connection and the -wal descriptor."""
+        self.db.close()
+        if self.wal_fd is not None:
+            os.close(self.wal_fd)
 
 
-def file_id(path: str) -> FileId | None:
-    """Which file is at the path; None if none is."""
+def open_file(config: SQLiteConfig) -> DatabaseFile:
+    """Open the database and create whatever is missing. A read-only store raises NotInitializedError instead."""
+    path = os.path.realpath(config.path)
+    if not config.allow_network_fs:
+        _require_local_file_system(path)
+    if not config.read_only:
+        _create_if_missing(path)
+    file_id = _identify(path)
+    if file_id is None and config.read_only:
+        raise NotInitializedError(f"There is no file {path!r}. Check the path, or start a scheduler to create it.")
+
+    db = _connect(path)
     try:
-        found = os.stat(path)  # noqa: PTH116  before every trip, and Path costs five times as much
+        _prepare(db, config)
+        if _identify(path) != file_id:
+            raise file_error(path, "The file was replaced while it was being opened.", transient=True)
+        side_files = {name: _identify(name) for name in (f"{path}-wal", f"{path}-shm")}
+        wal_fd = os.open(f"{path}-wal", os.O_RDONLY) if os.name == "posix" else None
+    except BaseException:
+        db.close()
+        raise
+    return DatabaseFile(db=db, wal_fd=wal_fd, file_id=file_id, side_files=side_files)
+
+
+def _identify(path: str) -> FileId | None:
+    try:
+        status = os.stat(path)  # noqa: PTH116 - This runs for every batch, and Path is several times slower.
     except FileNotFoundError:
         return None
-    return found.st_dev, found.st_ino
+    return status.st_dev, status.st_ino
 
 
-def open_file(store: SQLiteStore) -> Opened:
-    """Opens the store's file, creating what is missing; if the store only looks, an UnusedError tells of that."""
-    path = os.path.realpath(store.path)
-    if not store.allow_network_fs and SHARED.search(kind := file_system(path)):
-        raise StoreError(
-            f"SQLite store {path!r}: it is on a file system of type {kind}, shared with other machines, where SQLite's "
-            f"locks don't hold. Give a path on a local disk, or use Redis or PostgreSQL. If all that use it are on one "
-            f"machine and its locks do hold, allow_network_fs=True opens it all the same"
+def _require_local_file_system(path: str) -> None:
+    fs_type = _filesystem.detect_type(path)
+    if _filesystem.is_shared(fs_type):
+        raise file_error(
+            path,
+            f"The file is on a shared file system (type {fs_type}), where SQLite's locks are unreliable. Use a local "
+            "disk, Redis or PostgreSQL. If all instances run on one machine and locks work, set allow_network_fs=True.",
         )
-    if not store.only_looks:
-        # SQLite gives -wal and -shm the same mode. No thread may open it through SQLite before it is closed here.
-        with _creation, contextlib.suppress(FileExistsError):
-            Path(path).touch(0o600, exist_ok=False)
-    file = file_id(path)
-    if file is None and store.only_looks:
-        raise NotInitializedError(
-            f"there is no file {path!r}, and nothing was created. Start your program, which creates it"
-        )
+
+
+def _create_if_missing(path: str) -> None:
+    """Create the file with mode 0600, which SQLite copies to the -wal and -shm files."""
+    # No other thread may open the file through SQLite until touch() has closed its descriptor.
+    with _creation_lock, suppress(FileExistsError):
+        Path(path).touch(0o600, exist_ok=False)
+
+
+def _connect(path: str) -> sqlite3.Connection:
+    """Connect in autocommit mode, without SQLite's own busy timeout."""
     uri = f"{Path(path).as_uri()}?mode=rw"
-    raw = sqlite3.connect(uri, uri=True, timeout=0, check_same_thread=False, **_BEGINS_NOTHING)
-    try:
-        _prepare(raw, store)
-        if file_id(path) != file:
-            raise StoreError(f"SQLite store {path!r}: another file took its place just now", transient=True)
-        sides = {side: file_id(side) for side in (f"{path}-wal", f"{path}-shm")}
-        # On Windows SQLite couldn't delete it then.
-        wal = os.open(f"{path}-wal", os.O_RDONLY) if os.name == "posix" else -1
-        return Opened(raw, wal, file, sides)
-    except BaseException:
-        raw.close()
-        raise
+    if sys.version_info >= (3, 12):
+        return sqlite3.connect(uri, uri=True, timeout=0, check_same_thread=False, autocommit=True)
+    return sqlite3.connect(uri, uri=True, timeout=0, check_same_thread=False, isolation_level=None)
 
 
-def _prepare(raw: sqlite3.Connection, store: SQLiteStore) -> None:
-    # Takes effect in a new file only. A claim writes three pages, small rows all of them: half the size, half the work.
-    raw.execute("PRAGMA page_size = 2048")
-    missing = _lacks_tables(raw)
-    if missing and store.only_looks:
+def _prepare(db: sqlite3.Connection, config: SQLiteConfig) -> None:
+    # This affects only new files. Rows are small, so smaller pages halve the amount that a claim writes.
+    db.execute("PRAGMA page_size = 2048")
+    if not _schema.is_initialized(db) and config.read_only:
         raise NotInitializedError(
-            f"nobody has used {store.path!r} yet: it has no tables of leaselib's, and none were created"
+            f"The file {config.path!r} has no leaselib tables. Check the path, or start a scheduler to create them."
         )
-    (mode,) = raw.execute("PRAGMA journal_mode = WAL").fetchone()
+
+    (mode,) = db.execute("PRAGMA journal_mode = WAL").fetchone()
     if mode != "wal":
-        raise StoreError(f"SQLite store {store.path!r}: there is no WAL mode there, only {mode!r}. Give a local path")
-    raw.execute(f"PRAGMA synchronous = {'NORMAL' if store.syncs else store.synchronous}")
-    raw.execute("PRAGMA fullfsync = ON")  # macOS: else a power cut may undo what was synced
-    raw.execute("PRAGMA journal_size_limit = 16777216")  # a -wal that a long reader made grow shrinks again
-    if missing or _is_older(raw):
-        raw.execute("BEGIN IMMEDIATE")
-        if _lacks_tables(raw):  # nobody was quicker
-            for statement in _table.TABLES:
-                raw.execute(statement)
-            raw.execute(_table.ADD_META, (_table.VERSION, f"{store.clock.wall_ms()}-{randomness.SYSTEM.token()}"))
-        if _lacks_notes(raw):
-            raw.execute(_table.ADD_NOTES)
-        raw.execute(_table.BOARD)
-        raw.execute("COMMIT")
-    # What a stranger put into the file calls no functions. Set before, it would refuse a new column beside tables of
-    # the application's own that check their JSON.
-    raw.execute("PRAGMA trusted_schema = OFF")
+        raise file_error(config.path, f"Cannot enable WAL mode; the journal mode is {mode!r}. Use a local disk.")
+    synchronous = "NORMAL" if config.syncs_after_commit else config.synchronous
+    db.execute(f"PRAGMA synchronous = {synchronous}")
+    db.execute("PRAGMA fullfsync = ON")  # On macOS, a plain fsync does not survive a power failure.
+    db.execute("PRAGMA journal_size_limit = 16777216")  # Shrink the -wal file after a long reader made it grow.
 
-
-def _lacks_tables(raw: sqlite3.Connection) -> bool:
-    """Or the store's epoch."""
-    found = raw.execute("SELECT 1 FROM sqlite_master WHERE name IN ('leaselib_meta', 'leaselib_jobs', 'leaselib_runs')")
-    return len(found.fetchall()) < 3 or raw.execute("SELECT 1 FROM leaselib_meta").fetchone() is None
-
-
-def _is_older(raw: sqlite3.Connection) -> bool:
-    """Whether an earlier version made the tables."""
-    return raw.execute("SELECT 1 FROM sqlite_master WHERE name = 'leaselib_board'").fetchone() is None
-
-
-def _lacks_notes(raw: sqlite3.Connection) -> bool:
-    return raw.execute("SELECT 1 FROM pragma_table_info('leaselib_jobs') WHERE name = 'notes'").fetchone() is None
-
-
-def clear_stale(opened: Opened) -> None:
-    """Makes room for the file that has taken the place of this one.
-
-    SQLite finds -wal and -shm by name: it would mix those of the old file with the new one. They are removed if they
-    are still the old file's own, under its write lock, since other processes that had it open do the same.
-    """
-    with contextlib.suppress(sqlite3.Error):  # if the old file was only moved, it gets what so far is only in -wal
-        opened.raw.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
-    opened.raw.execute("BEGIN IMMEDIATE")
-    for side, id_before in opened.sides.items():
-        if id_before is not None and file_id(side) == id_before:
-            Path(side).unlink()
-
-
-def file_system(path: str) -> str:
-    """The type of the file system that the path's folder is on; '' where the system doesn't tell.
-
-    `path` is a real one: of a drive letter that stands for a share, Windows has made the share's own name.
-    """
-    if _WINDOWS_SHARE.match(path) or (sys.platform == "darwin" and _is_on_no_disk(path)):
-        return "network share"
-    with contextlib.suppress(OSError):
-        device = Path(path).parent.stat().st_dev
-        for mount in MOUNTS.read_text("utf-8", "surrogateescape").splitlines():
-            where, _, what = mount.partition(" - ")
-            if where.split()[2] == f"{os.major(device)}:{os.minor(device)}":
-                return what.split()[0]
-    return ""
-
-
-def _is_on_no_disk(path: str) -> bool:
-    """Whether df names a server, or whatever else is no device of this machine, for the path's folder."""
-    import subprocess
-
-    asked = subprocess.run(["/bin/df", "-P", Path(path).parent], capture_output=True, check=False)  # noqa: S603
-    return re.search(rb"\n(?!/dev/).", asked.stdout) is not None
-
-
-def store_error(error: Exception, path: str) -> StoreError:
-    """The StoreError for whatever ended a trip."""
-    if isinstance(error, StoreError):
-        return error
-    text = str(error) or type(error).__name__
-    if isinstance(error, sqlite3.Error) and not text.startswith(_OF_PLACE):
-        transient, advice = text.startswith(_PASSING), _DAMAGED
-    else:  # if the place is well, descriptors are used up, or the file was moved away just now
-        transient, advice = _is_well(path), _PLACE
-    found = StoreError(f"SQLite store {path!r}: {text}. {_AGAIN if transient else advice}", transient=transient)
-    found.__cause__ = error
-    return found
-
-
-def _is_well(path: str) -> bool:
-    """Whether this path can be a database's."""
-    file_is_well = os.access(path, os.R_OK | os.W_OK) or not os.access(path, os.F_OK)
-    return file_is_well and os.access(Path(path).parent, os.W_OK | os.X_OK) and not os.path.isdir(path)  # noqa: PTH112
+    if not _schema.is_current(db):
+        _schema.migrate(db, new_epoch=f"{config.clock.wall_ms()}-{randomness.SYSTEM.token()}")
+    # Stop triggers and views in the file from calling unsafe functions. This must follow the migration: it would make
+    # ALTER TABLE fail if an application's table has a json_valid() constraint.
+    db.execute("PRAGMA trusted_schema = OFF")

@@ -1,0 +1,168 @@
+"""Parse a PostgreSQL URL into leaselib's own options and libpq's connection parameters."""
+
+from __future__ import annotations
+
+import math
+import os
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import zip_longest
+from urllib.parse import unquote
+
+from psycopg import Error, pq
+from psycopg.conninfo import conninfo_to_dict
+
+from leaselib._util.validation import check_choice, check_int, check_name
+from leaselib.errors import ConfigurationError
+from leaselib.stores._connection import MAX_IDLE_CONNECTIONS
+from leaselib.stores._urls import clean_url, may_hold_a_password, unknown_parameter
+from leaselib.stores.postgres._schema import DEFAULT_SCHEMA, check_schema
+
+_EXAMPLE_URL = "postgresql://user:password@host:5432/database?namespace=myapp"
+_INVALID_URL = (
+    f"Cannot parse the PostgreSQL URL (not shown, because it may contain a password). Use the form {_EXAMPLE_URL}, "
+    "and write the characters @ / ? # % in the password as %40 %2F %3F %23 %25."
+)
+_STORE_OPTIONS = ("namespace", "schema", "create", "max_connections")
+_DEFAULT_PARAMETERS = {"fallback_application_name": "leaselib", "keepalives_idle": "15", "keepalives_interval": "5"}
+_TRUE = ("true", "1", "yes", "on")
+_FALSE = ("false", "0", "no", "off")
+# SQLAlchemy URLs name a driver, as in postgresql+psycopg://.
+_SCHEME = re.compile(r"postgres(ql)?(\+\w+)?://", re.IGNORECASE)
+# asyncpg and JDBC URLs use `ssl` in place of `sslmode`.
+_SSL_ALIAS = re.compile("(^|&)ssl=(?=true|require|verify-|prefer|allow|disable)")
+
+
+@dataclass(frozen=True)
+class PostgresConfig:
+    """The validated settings of a PostgresStore.
+
+    Attributes:
+        display_url: The URL without its password and parameters, for use in messages.
+        connect_timeout_s: The time limit for connecting to one address; infinite if none is configured.
+        parameters: The connection parameters for libpq, which may include the password.
+    """
+
+    namespace: str
+    schema: str
+    create: bool
+    max_connections: int
+    display_url: str
+    connect_timeout_s: float
+    parameters: Mapping[str, str] = field(repr=False)
+
+    @property
+    def hosts(self) -> list[str]:
+        """The address, name or socket directory of each host. An empty string means libpq's default."""
+        addresses = self.parameters.get("hostaddr", "").split(",")
+        names = self.parameters.get("host", "").split(",")
+        return [address or name for address, name in zip_longest(addresses, names, fillvalue="")]
+
+    @property
+    def sslmode(self) -> str:
+        """The TLS mode that libpq will use."""
+        return self.parameters.get("sslmode") or os.environ.get("PGSSLMODE") or "prefer"
+
+
+def parse_config(
+    url: str,
+    *,
+    namespace: str = "default",
+    schema: str = DEFAULT_SCHEMA,
+    create: bool = True,
+    max_connections: int = MAX_IDLE_CONNECTIONS,
+) -> PostgresConfig:
+    """Validate a store's arguments. Options in the URL override the keyword arguments."""
+    credentials, location, query = _split_url(url)
+    options, libpq_query = _split_query(query)
+    parameters = _parse_libpq_parameters(credentials, location, libpq_query)
+    connect_timeout = parameters.pop("connect_timeout", None) or os.environ.get("PGCONNECT_TIMEOUT")
+    user_prefix = credentials.partition(":")[0] + "@" if credentials else ""
+    create_text = options.get("create", str(create)).lower()
+    return PostgresConfig(
+        namespace=check_name("namespace", options.get("namespace", namespace)),
+        schema=check_schema(options.get("schema", schema)),
+        create=check_choice("create", create_text, _TRUE + _FALSE) in _TRUE,
+        max_connections=_parse_max_connections(options.get("max_connections", max_connections)),
+        display_url=f"postgresql://{user_prefix}{location}",
+        connect_timeout_s=_parse_connect_timeout(connect_timeout),
+        parameters=parameters,
+    )
+
+
+def _split_url(url: str) -> tuple[str, str, str]:
+    """Split `scheme://credentials@location?query`, rejecting URLs in which a password may be misplaced."""
+    url = clean_url(url)
+    if not isinstance(url, str) or not _SCHEME.match(url):
+        raise ConfigurationError(f"PostgresStore requires a URL such as {_EXAMPLE_URL}.")
+    base, _, query = url.partition("://")[2].partition("?")
+    credentials, _, location = base.rstrip().rpartition("@")
+    hosts = location.partition("/")[0]
+    if re.search("[/@#]", credentials) or may_hold_a_password(hosts):
+        raise ConfigurationError(_INVALID_URL)
+    return credentials, location, query
+
+
+def _split_query(query: str) -> tuple[dict[str, str], str]:
+    """Return leaselib's own options and the rest of the query string."""
+    query = _SSL_ALIAS.sub(r"\1sslmode=", query).replace("sslmode=true", "sslmode=require")
+    libpq_names = [option.keyword.decode() for option in pq.Conninfo.get_defaults()]
+    if unknown := unknown_parameter(query, [*_STORE_OPTIONS, *libpq_names]):
+        raise ConfigurationError(f"The PostgreSQL URL has an unknown parameter {unknown}")
+
+    options = {}
+    remaining = []
+    for pair in query.split("&"):
+        name, _, value = pair.partition("=")
+        if name in _STORE_OPTIONS:
+            options[name] = unquote(value)
+        elif pair:
+            remaining.append(pair)
+
+    if options == {"schema": "public"}:
+        raise ConfigurationError(
+            "schema=public usually comes from a Prisma URL. leaselib would create its tables in that schema, where "
+            "instances without the parameter would not find them. Remove it, or confirm with schema=public&create=1."
+        )
+    return options, "&".join(remaining)
+
+
+def _parse_libpq_parameters(credentials: str, location: str, query: str) -> dict[str, str]:
+    if "/" not in location:
+        # Without a path, libpq mistakes an @ in the query for the end of the credentials.
+        location += "/"
+    parsed = None
+    # libpq's error may quote the password, so it must not become the context of ours.
+    with suppress(Error, ValueError):
+        parsed = conninfo_to_dict(f"postgresql://{credentials}@{location}?{query}")
+    if parsed is None:
+        raise ConfigurationError(_INVALID_URL)
+
+    parameters = _DEFAULT_PARAMETERS | {name: str(value) for name, value in parsed.items()}
+    parameters["client_encoding"] = "utf8"
+    if _may_have_several_hosts(parameters):
+        parameters["target_session_attrs"] = "read-write"
+    return parameters
+
+
+def _may_have_several_hosts(parameters: Mapping[str, str]) -> bool:
+    if "service" in parameters or "PGSERVICE" in os.environ or "PGHOST" in os.environ:
+        return True
+    return any("," in parameters.get(name, "") for name in ("host", "hostaddr", "port"))
+
+
+def _parse_max_connections(value: str | int) -> int:
+    if isinstance(value, str) and re.fullmatch("[0-9]{1,9}", value):
+        value = int(value)
+    return check_int("max_connections", value, minimum=1, maximum=10_000)
+
+
+def _parse_connect_timeout(text: str | None) -> float:
+    """Return the timeout in seconds. As in libpq, zero or a negative value means no limit."""
+    try:
+        seconds = float(text or 0)
+    except ValueError:
+        raise ConfigurationError("connect_timeout must be a number of seconds, as in connect_timeout=5.") from None
+    return seconds if seconds > 0 else math.inf

@@ -1,0 +1,152 @@
+"""Execute a batch of requests on PostgreSQL, normally in one round trip and one commit.
+
+No session state is used, so the connection works through a pooler in transaction mode.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from psycopg import Error
+
+from leaselib._model.requests import READ_REQUESTS, AnyRequest, RawResponse
+from leaselib.errors import StoreError
+from leaselib.stores._connection import Deadline
+from leaselib.stores.postgres import _codec, _errors, _schema, _setup
+from leaselib.stores.postgres._config import PostgresConfig
+from leaselib.stores.postgres._connector import Connector
+from leaselib.stores.postgres._session import Row, Session
+
+SINGLE_LOCK_WAIT_S = 0.5
+"""How long a single request waits for a locked job. The holder is usually another instance that is committing."""
+
+BATCH_LOCK_WAIT_S = 0.1
+"""The same limit for a larger batch, where waiting also delays the other responses."""
+
+_MAX_LOCK_WAIT_SHARE = 0.8  # The rest of the timeout is reserved for receiving the response.
+_MIN_LOCK_WAIT_MS = 1
+
+
+@dataclass
+class _Batch:
+    """A batch in progress. Requests and responses are identified by their position."""
+
+    requests: Sequence[AnyRequest]
+    deadline: Deadline
+    responses: dict[int, RawResponse | StoreError] = field(default_factory=dict)
+
+
+class PostgresConnection:
+    """The Connection implementation for PostgreSQL. It connects on first use and reconnects when necessary."""
+
+    def __init__(self, config: PostgresConfig, connector: Connector, *, read_only: bool) -> None:
+        self._config = config
+        self._connector = connector
+        self._read_only = read_only
+        self._function = f"{_schema.quote_identifier(config.schema)}.execute_batch_{_schema.VERSION}"
+        self._session: Session | None = None
+        self._last_lock_wait_timed_out = False
+
+    def execute(self, requests: Sequence[AnyRequest], timeout: float) -> list[RawResponse | StoreError]:
+        """Return a response or an error for each request."""
+        batch = _Batch(requests=requests, deadline=Deadline(timeout))
+        positions = range(len(requests))
+        # Every instance locks jobs in the same order, which prevents deadlocks.
+        by_job = sorted(positions, key=lambda position: str(getattr(requests[position], "job", "")))
+        failure = None
+        try:
+            blocked = self._send(batch, by_job)
+            self._retry_blocked(batch, blocked)
+        except StoreError as error:
+            failure = error
+        except (Error, ValueError) as error:
+            self._discard_session(getattr(error, "sqlstate", None))
+            failure = _errors.store_error(error, self._config.display_url)
+        return [batch.responses.get(position, failure) for position in positions]
+
+    def close(self) -> None:
+        """Close the session. The next batch opens a new one."""
+        if self._session is not None:
+            self._session.close()
+            self._session = None
+
+    def set_up_schema(self, cause: Error, deadline: Deadline) -> None:
+        """Migrate after `cause` revealed a missing object. Raise StoreError if this store may not migrate."""
+        if self._config.create and not self._read_only:
+            try:
+                _setup.migrate(self._ensure_session(deadline), self._config.schema, deadline)
+                return
+            except Error as error:
+                if error.sqlstate != _errors.INSUFFICIENT_PRIVILEGE:
+                    raise
+                cause = error
+        raise _setup.missing_schema_error(self._config, cause, read_only=self._read_only) from cause
+
+    def _retry_blocked(self, batch: _Batch, blocked: list[int]) -> None:
+        """Resend the requests whose jobs were locked, this time waiting for the locks."""
+        if not blocked:
+            self._last_lock_wait_timed_out = False
+            return
+        lock_deadline = Deadline(self._lock_wait_limit_s(batch))
+        while blocked:
+            first, *rest = blocked
+            self._send(batch, [first], wait_ms=max(_MIN_LOCK_WAIT_MS, int(lock_deadline.left() * 1000)))
+            # The rest were probably blocked by the same transaction, which has now ended.
+            blocked = self._send(batch, rest) if rest else []
+        self._last_lock_wait_timed_out = lock_deadline.left() * 1000 <= _MIN_LOCK_WAIT_MS
+
+    def _lock_wait_limit_s(self, batch: _Batch) -> float:
+        if self._last_lock_wait_timed_out:
+            # A long transaction holds the lock. Waiting for it in every batch would delay the other jobs.
+            return 0
+        limit_s = SINGLE_LOCK_WAIT_S if len(batch.requests) == 1 else BATCH_LOCK_WAIT_S
+        return min(limit_s, batch.deadline.left() * _MAX_LOCK_WAIT_SHARE)
+
+    def _send(self, batch: _Batch, positions: list[int], wait_ms: int = 0) -> list[int]:
+        """Send part of a batch and store the responses. Return the positions that should be retried with a wait."""
+        requests = [batch.requests[position] for position in positions]
+        rows = self._call_function(requests, wait_ms, batch.deadline)
+        epoch, *values = json.loads(rows[0][0])
+
+        blocked = []
+        for position, request, value in zip(positions, requests, values, strict=True):
+            sqlstate = _codec.sqlstate_of(value)
+            if sqlstate == _errors.LOCK_NOT_AVAILABLE and wait_ms == 0:
+                blocked.append(position)
+                continue
+            if sqlstate == _errors.READ_ONLY_TRANSACTION:
+                self._discard_session(sqlstate)
+            batch.responses[position] = _codec.decode_response(request, value, epoch or "", self._config.display_url)
+        return blocked
+
+    def _call_function(self, requests: Sequence[AnyRequest], wait_ms: int, deadline: Deadline) -> list[Row]:
+        session = self._ensure_session(deadline)
+        namespace = session.quote_literal(self._config.namespace)
+        payload = session.quote_literal(_codec.encode_batch(requests))
+        read_only = self._read_only or all(type(request) in READ_REQUESTS for request in requests)
+        # Override the role's default isolation level: after waiting for a lock, a claim must see the holder's changes.
+        sql = (
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; "
+            f"SELECT {self._function}({namespace}, {payload}, {read_only}, {wait_ms})"
+        )
+        try:
+            return session.query(sql, deadline)
+        except Error as error:
+            if error.sqlstate not in _errors.MISSING_OBJECT:
+                raise
+            self.set_up_schema(error, deadline)
+        return self._ensure_session(deadline).query(sql, deadline)
+
+    def _ensure_session(self, deadline: Deadline) -> Session:
+        if self._session is None or not self._session.is_usable():
+            self.close()
+            self._session = self._connector.connect(deadline)
+        return self._session
+
+    def _discard_session(self, sqlstate: str | None) -> None:
+        """Close the session after an error. If the server is read-only, prefer another address from now on."""
+        if self._session is not None and sqlstate == _errors.READ_ONLY_TRANSACTION:
+            self._connector.mark_failed(self._session.address)
+        self.close()

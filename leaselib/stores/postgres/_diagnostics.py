@@ -1,0 +1,118 @@
+"""Check a PostgreSQL server for settings that endanger leases. No special privileges are required."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from leaselib.stores._finding import Finding, error, evaluate_network, ok, warning
+from leaselib.stores._urls import is_this_machine
+
+Settings = Mapping[str, str]
+
+SETTINGS_QUERY = """
+    SELECT name, setting FROM pg_catalog.pg_settings
+    UNION ALL
+    SELECT 'role', quote_ident(current_user)
+    UNION ALL
+    SELECT 'standbys', count(*)::text FROM pg_catalog.pg_stat_replication
+    UNION ALL
+    SELECT 'clients', sum(numbackends)::text FROM pg_catalog.pg_stat_database
+    UNION ALL
+    SELECT 'oldest_transaction_s', coalesce(extract(epoch FROM max(clock_timestamp() - xact_start))::bigint, 0)::text
+    FROM pg_catalog.pg_stat_activity WHERE datname = current_database()
+"""
+
+MIN_SAFE_TIMEOUT_MS = 1_000
+HIGH_CONNECTION_USAGE = 0.9
+
+
+def check_server(settings: Settings) -> list[Finding]:
+    """Evaluate the result of SETTINGS_QUERY."""
+    version = settings["server_version"].split()[0]
+    return [
+        ok("server", f"PostgreSQL {version}"),
+        _check_durability(settings),
+        _check_standbys(settings),
+        _check_timeouts(settings),
+        _check_vacuum(settings),
+        _check_connections(settings),
+        _check_open_transactions(settings),
+    ]
+
+
+def check_network(hosts: Sequence[str], sslmode: str) -> Finding:
+    """Check that traffic either stays on this machine or uses verified TLS."""
+    return evaluate_network(
+        f"sslmode={sslmode}",
+        is_local=all(is_this_machine(host) for host in hosts),
+        is_verified=sslmode == "verify-full",
+        remedy="add ?sslmode=verify-full",
+    )
+
+
+def _check_durability(settings: Settings) -> Finding:
+    found = f"fsync {settings['fsync']}, full_page_writes {settings['full_page_writes']}"
+    if "off" in (settings["fsync"], settings["full_page_writes"]):
+        advice = "A machine crash can corrupt the database or cause finished runs to repeat. Enable both settings."
+        return error("durability", found, advice)
+    return ok("durability", found)
+
+
+def _check_standbys(settings: Settings) -> Finding:
+    connected = int(settings["standbys"])
+    names = settings["synchronous_standby_names"]
+    found = f"{connected} connected, synchronous_standby_names={names!r:.60}"
+    if names and not connected:
+        advice = "No job can start, because every claim waits for a standby. Start the standby or clear the setting."
+        return error("standbys", found, advice)
+    if connected and not names:
+        advice = (
+            "A failover can lose recent claims, and their runs would repeat. To prevent this, set "
+            "synchronous_standby_names. List at least two standbys, because commits block while none is available."
+        )
+        return warning("standbys", found, advice)
+    return ok("standbys", found)
+
+
+def _check_timeouts(settings: Settings) -> Finding:
+    # transaction_timeout was added in PostgreSQL 17.
+    names = [name for name in ("statement_timeout", "transaction_timeout") if name in settings]
+    found = ", ".join(f"{name} {settings[name]} ms" for name in names)
+    if any(0 < int(settings[name]) < MIN_SAFE_TIMEOUT_MS for name in names):
+        advice = "A busy server will cancel claims and heartbeats, and leases will be lost. Raise the timeout to 10 s."
+        return error("time-outs", found, advice)
+    return ok("time-outs", found)
+
+
+def _check_vacuum(settings: Settings) -> Finding:
+    age_hours = int(settings["oldest_transaction_s"]) // 3600
+    found = f"autovacuum {settings['autovacuum']}, oldest transaction {age_hours} h old"
+    if settings["autovacuum"] != "on":
+        return error("vacuum", found, "Every heartbeat leaves a dead row that slows down claims. Enable autovacuum.")
+    if age_hours >= 1:
+        advice = "A long transaction prevents vacuuming, which slows down claims. Find it in pg_stat_activity."
+        return warning("vacuum", found, advice)
+    return ok("vacuum", found)
+
+
+def _check_connections(settings: Settings) -> Finding:
+    used = int(settings["clients"])
+    limit = int(settings["max_connections"])
+    found = f"{used} of {limit} in use"
+    if used >= HIGH_CONNECTION_USAGE * limit:
+        advice = "An instance that cannot connect runs no jobs and loses leases. Raise max_connections or use a pooler."
+        return warning("connections", found, advice)
+    return ok("connections", found)
+
+
+def _check_open_transactions(settings: Settings) -> Finding:
+    timeout_ms = int(settings["idle_in_transaction_session_timeout"])
+    found = f"idle_in_transaction_session_timeout {timeout_ms} ms"
+    if timeout_ms == 0:
+        advice = (
+            "If a process freezes after ctx.confirm() or ctx.finish(), its run cannot be taken over. If your handlers "
+            f"use these methods, run: ALTER ROLE {settings['role']} SET idle_in_transaction_session_timeout = '5min'; "
+            "The setting applies to new connections."
+        )
+        return warning("open transactions", found, advice)
+    return ok("open transactions", found)

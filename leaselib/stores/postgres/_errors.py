@@ -1,0 +1,94 @@
+"""Classify PostgreSQL errors and translate them into StoreError."""
+
+from __future__ import annotations
+
+import re
+
+from psycopg import DatabaseError, Error, OperationalError
+
+from leaselib.errors import StoreError
+
+CONNECTION_REJECTED = "08004"
+READ_ONLY_TRANSACTION = "25006"
+UNDEFINED_SCHEMA = "3F000"
+DEADLOCK_DETECTED = "40P01"
+INSUFFICIENT_PRIVILEGE = "42501"
+UNDEFINED_FUNCTION = "42883"
+UNDEFINED_TABLE = "42P01"
+LOCK_NOT_AVAILABLE = "55P03"
+DATABASE_DROPPED = "57P04"
+DATA_CORRUPTED = "XX001"
+MISSING_OBJECT = (UNDEFINED_SCHEMA, UNDEFINED_TABLE, UNDEFINED_FUNCTION)
+
+_TRANSIENT_PREFIXES = (
+    "08",  # connection exception
+    "25P03",  # idle-in-transaction timeout
+    "25P04",  # transaction timeout
+    "40",  # transaction rollback
+    "53",  # insufficient resources
+    "55000",  # object not in prerequisite state
+    "55006",  # object in use
+    "57",  # operator intervention
+    "58",  # system error
+    LOCK_NOT_AVAILABLE,
+    READ_ONLY_TRANSACTION,
+)
+_SINGLE_JOB_PREFIXES = (
+    "22",  # data exception
+    "23",  # integrity constraint violation
+    "P0",  # raised by PL/pgSQL, for example in a trigger
+    "XX002",  # index corrupted
+    DATA_CORRUPTED,
+    LOCK_NOT_AVAILABLE,
+)
+_ADVICE = {
+    INSUFFICIENT_PRIVILEGE: "Grant the role the privileges printed by `leaselib schema URL --grant ROLE`.",
+    LOCK_NOT_AVAILABLE: "Another transaction holds the lock, possibly a handler's after ctx.confirm() or ctx.finish().",
+    READ_ONLY_TRANSACTION: "List every host in the URL so that leaselib can select the one that accepts writes.",
+}
+# libpq does not expose the SQLSTATE of a failed connection attempt, so only the message can be examined. Failures that
+# are reported in a language other than English count as transient.
+_REJECTION_MESSAGE = re.compile(
+    "authentication failed|no password supplied|no pg_hba|not permitted to log in|does not exist|no such user|"
+    "no such database|does not support ssl|certificate|private key file|does not match host name|invalid .* value: ",
+    re.IGNORECASE,
+)
+
+
+def server_error(sqlstate: str, message: str) -> Error:
+    """Build a psycopg error that carries a SQLSTATE."""
+    error = DatabaseError(message)
+    error.sqlstate = sqlstate
+    return error
+
+
+def connect_error(message: str) -> Error:
+    """Build the psycopg error for a failed connection attempt."""
+    if _REJECTION_MESSAGE.search(message):
+        return server_error(CONNECTION_REJECTED, message)
+    return OperationalError(message)
+
+
+def store_error(error: Exception, display_url: str, job: str | None = None) -> StoreError:
+    """Translate an error. It is attributed to `job` only if its SQLSTATE suggests that other jobs are unaffected."""
+    sqlstate: str = getattr(error, "sqlstate", None) or ""
+    affected_job = job if sqlstate.startswith(_SINGLE_JOB_PREFIXES) else None
+
+    single_line = " ".join(str(error).split())
+    message = f"{display_url}: {single_line:.800}"
+    if sqlstate:
+        message += f" (SQLSTATE {sqlstate})"
+    if sqlstate in _ADVICE:
+        message += f". {_ADVICE[sqlstate]}"
+    elif affected_job:
+        message += f". Inspect the stored rows of job {affected_job!r}, and repair or delete any that are invalid."
+
+    translated = StoreError(message, transient=_is_transient(sqlstate), job=affected_job)
+    translated.__cause__ = error
+    return translated
+
+
+def _is_transient(sqlstate: str) -> bool:
+    if not sqlstate:  # The server did not respond.
+        return True
+    return sqlstate.startswith(_TRANSIENT_PREFIXES) and sqlstate not in (CONNECTION_REJECTED, DATABASE_DROPPED)

@@ -1,0 +1,128 @@
+"""A libpq session in which every wait ends at a deadline.
+
+psycopg's `execute` waits indefinitely for a frozen server, and its `connect` cannot time out in under two seconds.
+This module therefore drives psycopg's non-blocking libpq interface. It never cancels a query, because PostgreSQL
+reports a cancelled wait for a synchronous standby as a successful commit.
+"""
+
+from __future__ import annotations
+
+import os
+import selectors
+from collections.abc import Mapping
+from selectors import EVENT_READ, EVENT_WRITE
+from typing import Any
+
+from psycopg import OperationalError, pq
+from psycopg.conninfo import make_conninfo
+
+from leaselib.stores._connection import Deadline
+from leaselib.stores.postgres._errors import connect_error, server_error
+
+Row = list[str]
+
+_Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)  # Windows has no poll().
+_OUTCOME_UNKNOWN = "The outcome is unknown; it is safe to resend the request with the same token."
+_STANDBY_WAIT_FUNCTION = "SyncRepWaitForLSN"
+
+
+def address_of(parameters: Mapping[str, Any]) -> str:
+    """Return a key that identifies the server behind single-host connection parameters."""
+    host = parameters.get("hostaddr") or parameters.get("host")
+    return f"{host}:{parameters.get('port')}"
+
+
+class Session:
+    """One autocommit session. All failures are raised as psycopg.Error."""
+
+    def __init__(self, parameters: Mapping[str, Any], deadline: Deadline) -> None:
+        """Connect to one address. It must already be resolved, or libpq would resolve it while holding the GIL."""
+        self.address = address_of(parameters)
+        self._pid = os.getpid()
+        self._pgconn = pq.PGconn.connect_start(make_conninfo("", **parameters).encode())
+        try:
+            self._complete_handshake(deadline)
+        except BaseException:
+            self.close()
+            raise
+        self._pgconn.nonblocking = 1
+
+        # The handler must not refer to self: a reference cycle would keep an abandoned session open.
+        sources: list[str] = []
+        self._pgconn.notice_handler = lambda notice: sources.append(_field(notice, pq.DiagnosticField.SOURCE_FUNCTION))
+        self._notice_sources = sources
+
+    def close(self) -> None:
+        """End the session, unless it was inherited from a parent process."""
+        if self._pid == os.getpid():
+            self._pgconn.finish()
+
+    def is_usable(self) -> bool:
+        """Check the session without a round trip. An idle socket becomes readable when the server disconnects."""
+        if self._pid != os.getpid() or self._pgconn.status != pq.ConnStatus.OK:
+            return False
+        return not self._wait_for_socket(EVENT_READ, timeout_s=0)
+
+    def quote_literal(self, text: str) -> str:
+        """Quote a string for use in SQL."""
+        return pq.Escaping(self._pgconn).escape_literal(text.encode()).decode()
+
+    def query(self, sql: str, deadline: Deadline) -> list[Row]:
+        """Execute statements in one round trip and one transaction, and return the rows of the last one as text.
+
+        An error with a SQLSTATE means that the transaction was rolled back. After any other error the outcome is
+        unknown, and the caller must close the session.
+        """
+        self._notice_sources.clear()
+        self._pgconn.send_query(sql.encode())
+        while self._pgconn.flush():
+            self._receive(EVENT_READ | EVENT_WRITE, deadline)
+        result = self._read_results(deadline)[-1]
+
+        if _STANDBY_WAIT_FUNCTION in self._notice_sources:
+            # The primary has committed, but the commit could be lost in a failover.
+            raise OperationalError(f"The wait for the synchronous standby was cancelled. {_OUTCOME_UNKNOWN}")
+        if result.status not in (pq.ExecStatus.TUPLES_OK, pq.ExecStatus.COMMAND_OK):
+            sqlstate = _field(result, pq.DiagnosticField.SQLSTATE)
+            message = _field(result, pq.DiagnosticField.MESSAGE_PRIMARY) or _decode(result.error_message)
+            raise server_error(sqlstate, message)
+        columns = range(result.nfields)
+        return [[_decode(result.get_value(row, column)) for column in columns] for row in range(result.ntuples)]
+
+    def _complete_handshake(self, deadline: Deadline) -> None:
+        state: int = pq.PollingStatus.WRITING
+        while state != pq.PollingStatus.OK:
+            if self._pgconn.status == pq.ConnStatus.BAD:
+                raise connect_error(_decode(self._pgconn.error_message))
+            events = EVENT_READ if state == pq.PollingStatus.READING else EVENT_WRITE
+            if not self._wait_for_socket(events, deadline.left()):
+                raise OperationalError(f"Could not connect within {deadline.seconds:.3g} s")
+            state = self._pgconn.connect_poll()
+
+    def _read_results(self, deadline: Deadline) -> list[pq.abc.PGresult]:
+        results: list[pq.abc.PGresult] = []
+        while True:
+            while self._pgconn.is_busy():
+                self._receive(EVENT_READ, deadline)
+            result = self._pgconn.get_result()
+            if result is None:
+                return results
+            results.append(result)
+
+    def _receive(self, events: int, deadline: Deadline) -> None:
+        if not self._wait_for_socket(events, deadline.left()):
+            raise OperationalError(f"The server did not respond within {deadline.seconds:.3g} s. {_OUTCOME_UNKNOWN}")
+        self._pgconn.consume_input()
+
+    def _wait_for_socket(self, events: int, timeout_s: float) -> bool:
+        with _Selector() as selector:
+            selector.register(self._pgconn.socket, events)
+            return bool(selector.select(timeout_s))
+
+
+def _field(result: pq.abc.PGresult, field: pq.DiagnosticField) -> str:
+    return _decode(result.error_field(field))
+
+
+def _decode(value: bytes | None) -> str:
+    return (value or b"").decode("utf-8", "replace")

@@ -1,0 +1,48 @@
+"""Create or upgrade the schema on a server."""
+
+from __future__ import annotations
+
+import tenacity
+from psycopg import Error
+
+from leaselib._util import clock
+from leaselib.errors import StoreError
+from leaselib.stores._connection import Deadline, NotInitializedError
+from leaselib.stores.postgres import _errors, _schema
+from leaselib.stores.postgres._config import PostgresConfig
+from leaselib.stores.postgres._session import Session
+
+RETRY_DELAY_S = 1.0
+"""The delay between migration attempts, during which the requests that queued behind the migration proceed."""
+
+
+def migrate(session: Session, schema: str, deadline: Deadline) -> None:
+    """Apply the missing migrations. Retry after a lock conflict while the deadline allows a full attempt."""
+    retrying = tenacity.Retrying(
+        retry=tenacity.retry_if_exception(_is_lock_conflict),
+        stop=lambda _: deadline.left() < RETRY_DELAY_S + _schema.MIGRATION_LOCK_TIMEOUT_S,
+        wait=tenacity.wait_fixed(RETRY_DELAY_S),
+        sleep=clock.sleep,
+        reraise=True,
+    )
+    retrying(session.query, _schema.migration(schema), deadline)
+
+
+def _is_lock_conflict(error: BaseException) -> bool:
+    return isinstance(error, Error) and error.sqlstate in (_errors.LOCK_NOT_AVAILABLE, _errors.DEADLOCK_DETECTED)
+
+
+def missing_schema_error(config: PostgresConfig, cause: Error, *, read_only: bool) -> StoreError:
+    """Build the error for a missing or outdated schema that this store may not migrate."""
+    url = config.display_url
+    if config.schema != _schema.DEFAULT_SCHEMA:
+        url += f"?schema={config.schema}"
+    message = (
+        f"Schema {config.schema!r} in {config.display_url} is missing or older than version {_schema.VERSION} "
+        f"({cause}). A scheduler creates or upgrades it on start, unless create=False or its role lacks the "
+        f"privileges. In that case, ask the database administrator to run the output of: leaselib schema {url} "
+        "--grant ROLE"
+    )
+    if read_only and cause.sqlstate == _errors.UNDEFINED_SCHEMA:
+        return NotInitializedError(message)
+    return StoreError(message)

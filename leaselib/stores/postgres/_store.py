@@ -1,0 +1,154 @@
+"""The public PostgresStore class. The lease rules run on the server; see the `sql` folder."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from typing import Any
+
+from leaselib.errors import ConfigurationError
+from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
+from leaselib.stores._connection import MAX_IDLE_CONNECTIONS, Connection, Deadline
+from leaselib.stores._finding import Finding
+from leaselib.stores.postgres import _diagnostics
+from leaselib.stores.postgres._schema import DEFAULT_SCHEMA
+
+_driver_error: ImportError | None = None
+try:
+    from psycopg import Error
+
+    from leaselib.stores.postgres import _setup, _transactions
+    from leaselib.stores.postgres._config import parse_config
+    from leaselib.stores.postgres._connection import PostgresConnection
+    from leaselib.stores.postgres._connector import Connector
+    from leaselib.stores.postgres._errors import store_error
+    from leaselib.stores.postgres._session import Session
+except ImportError as error:
+    # psycopg or libpq is missing. This is reported when a store is created.
+    _driver_error = error
+
+CREATE_TIMEOUT_S = 60.0
+EPOCH_TIMEOUT_S = 1.0  # Short, because the caller's transaction stays open meanwhile.
+
+
+class PostgresStore(Store):
+    """Store leases in PostgreSQL 13 or newer.
+
+    The URL accepts libpq's parameters, such as `sslmode=verify-full`. If it lists several hosts, the store uses the one
+    that accepts writes. The other arguments can also be given as URL parameters, which take precedence.
+
+    Args:
+        url: A URL such as `postgresql://user:password@host:5432/database`.
+        namespace: Separates applications that share a schema.
+        schema: The schema that holds leaselib's tables and functions.
+        create: Whether the first operation may create or upgrade the schema. If it may not, or the role lacks the
+            privileges, it raises a StoreError with instructions for the database administrator.
+        max_connections: The maximum number of connections for direct calls such as `runs()`. Each running scheduler
+            has its own connections in addition.
+
+    Attributes:
+        schema: The name of the schema.
+        display_url: The URL without its password and parameters.
+
+    Raises:
+        ConfigurationError: The URL or an option is invalid, or psycopg is not installed.
+    """
+
+    def __init__(
+        self,
+        url: str,
+        namespace: str = "default",
+        *,
+        schema: str = DEFAULT_SCHEMA,
+        create: bool = True,
+        max_connections: int = MAX_IDLE_CONNECTIONS,
+    ) -> None:
+        if _driver_error is not None:
+            raise ConfigurationError(
+                f"PostgresStore requires psycopg ({_driver_error}). Install it with: pip install 'leaselib[postgres]'"
+            ) from _driver_error
+        config = parse_config(url, namespace=namespace, schema=schema, create=create, max_connections=max_connections)
+        self._config = config
+        self._connector = Connector(config)
+        self.schema = config.schema
+        self.display_url = config.display_url
+        self.max_connections = config.max_connections
+        super().__init__(config.namespace)
+
+    @classmethod
+    def from_url(cls, url: str) -> PostgresStore:
+        """Create a store from a URL. This is equivalent to `PostgresStore(url)`."""
+        return cls(url)
+
+    def __repr__(self) -> str:
+        return f"PostgresStore({self.display_url!r}, namespace={self.namespace!r}, schema={self.schema!r})"
+
+    def create_schema(self, *, timeout: float = CREATE_TIMEOUT_S) -> None:
+        """Create or upgrade the schema. Do nothing if it is up to date.
+
+        The change is atomic. Several instances may call this method at once, and older instances keep working.
+
+        Args:
+            timeout: The time limit in seconds.
+
+        Raises:
+            StoreError: The server is unreachable, the role lacks privileges, or the schema is too new for this release.
+        """
+        deadline = Deadline(timeout)
+        with self._temporary_session(deadline) as session:
+            _setup.migrate(session, self.schema, deadline)
+
+    def diagnose(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Finding]:
+        """Check the server and the connection for settings that endanger leases.
+
+        Args:
+            timeout: The time limit in seconds.
+
+        Returns:
+            One finding for each check.
+
+        Raises:
+            StoreError: The server is unreachable.
+        """
+        deadline = Deadline(timeout)
+        with self._temporary_session(deadline) as session:
+            rows = session.query(_diagnostics.SETTINGS_QUERY, deadline)
+        findings = _diagnostics.check_server({row[0]: row[1] for row in rows})
+        return [*findings, _diagnostics.check_network(self._config.hosts, self._config.sslmode)]
+
+    def _open_connection(self) -> Connection:
+        return PostgresConnection(self._config, self._connector, read_only=self.is_read_only)
+
+    def _confirm(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:
+        arguments = (job, slot_ms, token)
+        return _transactions.call(self._config, connection, _transactions.CONFIRM, arguments, self._fetch_epoch)
+
+    def _finish_in_transaction(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:
+        arguments = (job, slot_ms, token, "success")
+        return _transactions.call(self._config, connection, _transactions.FINISH, arguments, self._fetch_epoch)
+
+    def _fetch_epoch(self) -> str:
+        return self.ping(timeout=EPOCH_TIMEOUT_S).epoch
+
+    @contextmanager
+    def _temporary_session(self, deadline: Deadline) -> Iterator[Session]:
+        try:
+            with closing(self._connector.connect(deadline)) as session:
+                yield session
+        except Error as error:
+            raise store_error(error, self.display_url) from error
+
+    # The members below are kept for backward compatibility.
+
+    @property
+    def shown(self) -> str:
+        """An alias of `display_url`."""
+        return self.display_url
+
+    def connect(self, deadline: Deadline) -> Session:
+        """Open a low-level session. Prefer `open_connection()`."""
+        return self._connector.connect(deadline)
+
+    def make_schema(self, line: PostgresConnection, missed: Error, deadline: Deadline) -> None:
+        """Set up the schema through an open connection. Prefer `create_schema()`."""
+        line.set_up_schema(missed, deadline)

@@ -1,0 +1,139 @@
+-- Trimming and purging. A job remembers the ranges of its deleted slots, so that a late claim cannot repeat a run.
+-- Ranges are passed as a flat, sorted array of bounds: {first_ms, last_ms, first_ms, last_ms}.
+
+-- Return the ranges that contain every trimmed or purged slot. The trim watermark extends the last stored range.
+CREATE OR REPLACE FUNCTION {schema}.trimmed_ranges_8(p_metadata jsonb, p_floor_ms bigint) RETURNS bigint[]
+LANGUAGE plpgsql IMMUTABLE AS $function$
+DECLARE
+    c_min_time_ms CONSTANT bigint := -62135596800000;
+    v_ranges bigint[] := ARRAY(SELECT bound::bigint FROM jsonb_array_elements_text(p_metadata -> 'ran') AS bound);
+BEGIN
+    IF v_ranges = '{}' AND p_floor_ms IS NOT NULL THEN
+        v_ranges := ARRAY[c_min_time_ms, p_floor_ms];
+    ELSIF p_floor_ms > v_ranges[cardinality(v_ranges)] THEN
+        v_ranges[cardinality(v_ranges)] := p_floor_ms;
+    END IF;
+    RETURN v_ranges;
+END
+$function$;
+
+-- Add deleted slots, given in ascending order, to the ranges, and store the result in the job's row.
+CREATE OR REPLACE FUNCTION {schema}.record_trimmed_8(p_namespace text, p_job text, p_ranges bigint[], p_slots bigint[])
+RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    c_min_gap_ms CONSTANT bigint := 60000;
+    v_ranges bigint[] := p_ranges;
+    v_slot_ms bigint;
+BEGIN
+    FOREACH v_slot_ms IN ARRAY p_slots LOOP
+        IF v_slot_ms - v_ranges[cardinality(v_ranges)] BETWEEN 1 AND c_min_gap_ms THEN
+            v_ranges[cardinality(v_ranges)] := v_slot_ms;
+            CONTINUE;
+        END IF;
+        v_ranges := ARRAY(SELECT bound FROM unnest(v_ranges || v_slot_ms || v_slot_ms) AS bound ORDER BY bound);
+        CONTINUE WHEN cardinality(v_ranges) <= 4;
+
+        -- Merge three ranges into two. A gap may be a forward clock jump that will be corrected, so it stays relevant
+        -- after its end for as long as it is wide. Close the gap that stops being relevant first.
+        IF v_ranges[3] + (v_ranges[3] - v_ranges[2]) <= v_ranges[5] + (v_ranges[5] - v_ranges[4]) THEN
+            v_ranges := v_ranges[1] || v_ranges[4:];
+        ELSE
+            v_ranges := v_ranges[:3] || v_ranges[6];
+        END IF;
+    END LOOP;
+
+    UPDATE {schema}.jobs j
+    SET kept = j.kept - cardinality(p_slots),
+        floor_ms = v_ranges[cardinality(v_ranges)],
+        notes = j.notes || jsonb_build_object('ran', v_ranges)
+    WHERE j.namespace = p_namespace AND j.job = p_job;
+END
+$function$;
+
+-- Delete a few of the oldest ended runs beyond the history size, provided that no claim can still request them.
+CREATE OR REPLACE FUNCTION {schema}.trim_history_8(request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8)
+RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    c_late_tolerance_ms CONSTANT bigint := 10000;
+    c_trim_margin_ms CONSTANT bigint := 60000;
+    c_trim_batch CONSTANT bigint := 16;
+    c_min_gap_ms CONSTANT bigint := 60000;
+    v_before_ms CONSTANT bigint := snapshot.now_ms - request.keep_ms - c_late_tolerance_ms - c_trim_margin_ms;
+    v_limit CONSTANT bigint := least(c_trim_batch, snapshot.kept - snapshot.running_count - request.history_size);
+    v_slots bigint[];
+BEGIN
+    -- Match by ctid: matching by slot would make the planner read the job's whole history.
+    WITH deleted AS (
+        DELETE FROM {schema}.runs r
+        WHERE r.ctid = ANY (ARRAY(
+            SELECT oldest.ctid FROM {schema}.runs oldest
+            WHERE oldest.namespace = request.namespace AND oldest.job = request.job
+                AND oldest.status <> 'running' AND oldest.slot_ms < v_before_ms
+            ORDER BY oldest.slot_ms LIMIT v_limit))
+        RETURNING r.slot_ms
+    )
+    SELECT array_agg(deleted.slot_ms ORDER BY deleted.slot_ms) INTO v_slots FROM deleted;
+
+    IF v_slots[1] > snapshot.floor_ms AND v_slots[cardinality(v_slots)] <= snapshot.floor_ms + c_min_gap_ms THEN
+        -- The slots continue the last range, so raising the watermark is enough.
+        UPDATE {schema}.jobs j
+        SET kept = j.kept - cardinality(v_slots), floor_ms = v_slots[cardinality(v_slots)]
+        WHERE j.namespace = request.namespace AND j.job = request.job;
+    ELSIF v_slots IS NOT NULL THEN
+        PERFORM {schema}.record_trimmed_8(
+            request.namespace, request.job, {schema}.trimmed_ranges_8(snapshot.metadata, snapshot.floor_ms), v_slots);
+    END IF;
+END
+$function$;
+
+-- Return whether a job without runs can be forgotten: it has no override in force, and no late claim can arrive.
+CREATE OR REPLACE FUNCTION {schema}.forgettable_8(p_job {schema}.jobs) RETURNS boolean LANGUAGE plpgsql AS $function$
+DECLARE
+    c_late_tolerance_ms CONSTANT bigint := 10000;
+    c_trim_margin_ms CONSTANT bigint := 60000;
+    v_paused_until_ms CONSTANT bigint := p_job.notes -> 'paused' ->> 0;
+    v_schedule_override CONSTANT text := p_job.notes -> 'schedule' ->> 0;
+    v_rescheduled_ms CONSTANT bigint := p_job.notes -> 'schedule' ->> 1;
+    v_keep_ms CONSTANT bigint := coalesce((p_job.notes -> 'keep')::bigint, 0);
+    -- A fence is never less than the start time of its attempt.
+    v_last_activity_ms CONSTANT bigint := greatest(p_job.fence, p_job.floor_ms, v_paused_until_ms, v_rescheduled_ms);
+BEGIN
+    IF (p_job.notes ? 'paused' AND v_paused_until_ms IS NULL) OR v_schedule_override IS NOT NULL THEN
+        RETURN false;
+    END IF;
+    RETURN {schema}.now_ms_8() - v_last_activity_ms > v_keep_ms + c_late_tolerance_ms + c_trim_margin_ms;
+END
+$function$;
+
+-- Delete a job's ended runs, or all its runs if p_force is true. Return the number of deleted runs.
+CREATE OR REPLACE FUNCTION {schema}.purge_8(p_namespace text, p_job text, p_force boolean) RETURNS bigint
+LANGUAGE plpgsql AS $function$
+DECLARE
+    c_min_time_ms CONSTANT bigint := -62135596800000;
+    v_ranges bigint[];
+    v_slots bigint[];
+BEGIN
+    SELECT {schema}.trimmed_ranges_8(j.notes, j.floor_ms) INTO v_ranges
+    FROM {schema}.jobs j WHERE j.namespace = p_namespace AND j.job = p_job
+    FOR NO KEY UPDATE;
+
+    WITH deleted AS (
+        DELETE FROM {schema}.runs r
+        WHERE r.namespace = p_namespace AND r.job = p_job AND (p_force OR r.status <> 'running')
+        RETURNING r.slot_ms
+    )
+    SELECT array_agg(deleted.slot_ms ORDER BY deleted.slot_ms) INTO v_slots FROM deleted;
+
+    IF v_slots IS NOT NULL THEN
+        IF v_ranges = '{}' THEN
+            v_ranges := ARRAY[c_min_time_ms, v_slots[1]];
+        END IF;
+        PERFORM {schema}.record_trimmed_8(p_namespace, p_job, v_ranges, v_slots);
+    END IF;
+
+    -- Without `keep` it is unknown how late a claim may arrive, so the job's row must stay.
+    DELETE FROM {schema}.jobs j
+    WHERE j.namespace = p_namespace AND j.job = p_job AND j.kept = 0 AND j.notes ? 'keep' AND {schema}.forgettable_8(j);
+    RETURN coalesce(cardinality(v_slots), 0);
+END
+$function$;

@@ -1,0 +1,160 @@
+-- Claim, step 2 of 3: decide. These functions access no tables. They mirror leaselib/_model/claim.py, which is the
+-- specification. A predicate that returns NULL, because the job has no such metadata, counts as false.
+--
+-- A decision is either an outcome that is returned to the client unchanged, or one of these actions:
+--   start_run           start the first attempt of a new run
+--   start_attempt       start the next attempt of a dead run
+--   renew               confirm a claim that won before and was sent again
+--   close_cancelled     end a dead run that was cancelled
+--   close_superseded    end a dead run because a newer run has started
+--   close_max_attempts  end a dead run that has no attempts left
+
+-- Return 'paused' or 'rescheduled' if an operator's action prevents a new run, and NULL otherwise.
+--
+-- A slot that was due before a resume or a schedule change does not start afterwards. That rule is ignored if the
+-- action is dated in the future, which means that the clock was set back.
+CREATE OR REPLACE FUNCTION {schema}.blocked_by_operator_8(
+    request {schema}.claim_request_8, p_metadata jsonb, p_horizon_ms bigint
+) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $function$
+DECLARE
+    v_paused_until_ms CONSTANT bigint := p_metadata -> 'paused' ->> 0;
+    v_paused_since_ms CONSTANT bigint := p_metadata -> 'paused' ->> 1;
+    v_schedule_override CONSTANT text := p_metadata -> 'schedule' ->> 0;
+    v_rescheduled_ms CONSTANT bigint := p_metadata -> 'schedule' ->> 1;
+    -- A resume is stored as a pause that ends when it begins.
+    v_resumed_in_future CONSTANT boolean := v_paused_until_ms = v_paused_since_ms AND v_paused_since_ms > p_horizon_ms;
+BEGIN
+    RETURN CASE
+        WHEN request.reason = 'manual' THEN NULL
+        WHEN p_metadata ? 'paused' AND v_paused_until_ms IS NULL THEN 'paused'
+        WHEN request.slot_ms < v_paused_until_ms AND NOT v_resumed_in_future THEN 'paused'
+        WHEN request.slot_ms < v_rescheduled_ms AND v_rescheduled_ms <= p_horizon_ms THEN 'rescheduled'
+        WHEN v_schedule_override <> coalesce(request.schedule, '') THEN 'rescheduled'
+    END;
+END
+$function$;
+
+-- Return whether a slot at or below the trim watermark may have had a run. That is normally true of every such slot.
+-- If the watermark is in the future, the clock was set back, and only slots inside the trimmed ranges count.
+CREATE OR REPLACE FUNCTION {schema}.may_have_run_8(p_slot_ms bigint, snapshot {schema}.claim_snapshot_8)
+RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
+DECLARE
+    v_ranges CONSTANT bigint[] := {schema}.trimmed_ranges_8(snapshot.metadata, snapshot.floor_ms);
+BEGIN
+    RETURN snapshot.floor_ms <= snapshot.horizon_ms
+        OR p_slot_ms BETWEEN v_ranges[1] AND v_ranges[2]
+        OR p_slot_ms BETWEEN v_ranges[3] AND v_ranges[4];
+END
+$function$;
+
+-- Return the latest skip as [slot_ms, reason, streak]. Ignore a skip in the future: the clock was set back.
+CREATE OR REPLACE FUNCTION {schema}.current_skip_8(p_metadata jsonb, p_horizon_ms bigint) RETURNS jsonb
+LANGUAGE sql IMMUTABLE AS $function$
+    SELECT CASE WHEN (p_metadata -> 'skipped' -> 0)::bigint <= p_horizon_ms THEN p_metadata -> 'skipped' END
+$function$;
+
+-- Return whether a slot was claimed on time and refused as an overlap. Such a slot was not missed.
+CREATE OR REPLACE FUNCTION {schema}.was_refused_as_overlap_8(p_slot_ms bigint, snapshot {schema}.claim_snapshot_8)
+RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
+DECLARE
+    v_skip CONSTANT jsonb := {schema}.current_skip_8(snapshot.metadata, snapshot.horizon_ms);
+BEGIN
+    RETURN v_skip ->> 1 = 'overlap' AND p_slot_ms <= (v_skip -> 0)::bigint;
+END
+$function$;
+
+-- Return whether the job has already run for this local time at another slot, which happens when instances have
+-- different time zone data. Within one zone, slots and their local times must be in the same order.
+CREATE OR REPLACE FUNCTION {schema}.repeats_local_time_8(p_slot_ms bigint, p_local_time text, p_metadata jsonb)
+RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
+DECLARE
+    v_previous_slot_ms CONSTANT bigint := (p_metadata -> 'local' -> 0)::bigint;
+    v_previous_time CONSTANT text COLLATE "C" := p_metadata -> 'local' ->> 1;
+    v_same_zone CONSTANT boolean := split_part(p_local_time, ' ', 2) = split_part(v_previous_time, ' ', 2);
+BEGIN
+    RETURN v_same_zone AND (
+        (p_slot_ms > v_previous_slot_ms AND p_local_time <= v_previous_time)
+        OR (p_slot_ms < v_previous_slot_ms AND p_local_time >= v_previous_time));
+END
+$function$;
+
+-- Decide a claim for a slot that has no stored run.
+CREATE OR REPLACE FUNCTION {schema}.decide_new_run_8(
+    request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8
+) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $function$
+DECLARE
+    c_late_tolerance_ms CONSTANT bigint := 10000;
+    v_blocked text;
+BEGIN
+    IF snapshot.metadata ? 'paused' OR snapshot.metadata ? 'schedule' THEN
+        v_blocked := {schema}.blocked_by_operator_8(request, snapshot.metadata, snapshot.horizon_ms);
+    END IF;
+    RETURN CASE
+        WHEN request.takeover_of IS NOT NULL THEN 'gone'
+        WHEN request.slot_ms > snapshot.horizon_ms THEN 'early'
+        WHEN v_blocked IS NOT NULL THEN v_blocked
+        -- IS TRUE avoids the call when the job has no watermark.
+        WHEN (request.slot_ms <= snapshot.floor_ms) IS TRUE AND {schema}.may_have_run_8(request.slot_ms, snapshot)
+            THEN CASE WHEN request.skip_overlap THEN 'superseded' ELSE 'late' END
+        WHEN snapshot.now_ms - request.slot_ms > request.max_late_ms + c_late_tolerance_ms THEN 'late'
+        WHEN request.skip_overlap AND (snapshot.live_run).slot_ms IS NOT NULL THEN 'overlap'
+        WHEN request.reason = 'catch-up' AND {schema}.was_refused_as_overlap_8(request.slot_ms, snapshot) THEN 'overlap'
+        WHEN request.local_time IS NOT NULL
+            AND {schema}.repeats_local_time_8(request.slot_ms, request.local_time, snapshot.metadata) THEN 'repeated'
+        WHEN request.skip_overlap AND snapshot.newer_run_started THEN 'superseded'
+        ELSE 'start_run'
+    END;
+END
+$function$;
+
+-- Decide a claim for a stored run.
+CREATE OR REPLACE FUNCTION {schema}.decide_existing_run_8(
+    request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8, run {schema}.runs
+) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $function$
+BEGIN
+    IF run.status <> 'running' THEN
+        RETURN 'finished';
+    ELSIF run.token = request.token THEN
+        -- The claim was sent again. A released lease must stay released.
+        RETURN CASE WHEN run.released THEN 'running' ELSE 'renew' END;
+    ELSIF run.slot_ms <> ALL (snapshot.dead_slots) THEN
+        RETURN 'running';
+    END IF;
+
+    RETURN CASE
+        WHEN run.error IS NOT NULL THEN 'close_cancelled'
+        WHEN request.takeover_of <> run.attempt THEN 'gone'
+        WHEN snapshot.newer_run_started THEN 'close_superseded'
+        WHEN NOT run.released AND run.attempt - run.handovers >= request.max_attempts THEN 'close_max_attempts'
+        -- This may be a delayed copy of the claim that won an earlier attempt, and a token must not win twice.
+        WHEN request.takeover_of IS NULL AND run.attempt > 1 THEN 'running'
+        WHEN request.skip_overlap AND (snapshot.live_run).slot_ms IS NOT NULL THEN 'overlap'
+        ELSE 'start_attempt'
+    END;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION {schema}.decide_claim_8(request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8)
+RETURNS text LANGUAGE sql IMMUTABLE AS $function$
+    SELECT CASE
+        WHEN (snapshot.run).slot_ms IS NULL THEN {schema}.decide_new_run_8(request, snapshot)
+        ELSE {schema}.decide_existing_run_8(request, snapshot, snapshot.run)
+    END
+$function$;
+
+-- Return the slots of the other dead runs that this claim ends, oldest first.
+CREATE OR REPLACE FUNCTION {schema}.find_superseded_8(
+    request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8, p_decision text
+) RETURNS bigint[] LANGUAGE plpgsql IMMUTABLE AS $function$
+BEGIN
+    RETURN ARRAY(
+        SELECT dead_slot_ms FROM unnest(snapshot.dead_slots) AS dead_slot_ms
+        WHERE dead_slot_ms <> request.slot_ms AND (
+            (p_decision = 'start_run' AND dead_slot_ms < request.slot_ms)
+            -- If overlaps are forbidden, no stalled runner may renew its lease beside the new attempt.
+            OR (p_decision IN ('start_run', 'start_attempt') AND request.skip_overlap)
+            -- Reduce an oversized backlog, which would otherwise block the job permanently.
+            OR snapshot.truncated)
+        ORDER BY dead_slot_ms);
+END
+$function$;

@@ -1,0 +1,186 @@
+-- Claim, step 3 of 3: write the decision.
+
+-- Update the job's row for a new run and return the run's fence. Return NULL if the snapshot is out of date.
+--
+-- Every start and every purge changes `fence` or `kept`, so comparing the two detects concurrent changes. A fence is
+-- at least the current time, so that fences keep increasing after data loss.
+CREATE OR REPLACE FUNCTION {schema}.record_start_8(request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8)
+RETURNS bigint LANGUAGE plpgsql AS $function$
+DECLARE
+    v_fence CONSTANT bigint := greatest(snapshot.fence + 1, snapshot.now_ms);
+    v_changes jsonb := '{}';
+    v_removed_keys text[] := '{}';
+    v_stored_slot_ms bigint;
+BEGIN
+    IF request.keep_ms > coalesce((snapshot.metadata -> 'keep')::bigint, -1) THEN
+        v_changes := jsonb_build_object('keep', request.keep_ms);
+    END IF;
+    IF request.local_time IS NOT NULL THEN
+        v_stored_slot_ms := (snapshot.metadata -> 'local' -> 0)::bigint;
+        IF v_stored_slot_ms IS NULL OR v_stored_slot_ms NOT BETWEEN request.slot_ms AND snapshot.horizon_ms THEN
+            v_changes := jsonb_set(v_changes, '{local}', jsonb_build_array(request.slot_ms, request.local_time));
+        END IF;
+    END IF;
+    IF snapshot.metadata ? 'skipped' THEN
+        -- Remove the skip if its slot runs after all, or if it is in the future.
+        v_stored_slot_ms := (snapshot.metadata -> 'skipped' -> 0)::bigint;
+        IF v_stored_slot_ms = request.slot_ms OR v_stored_slot_ms > snapshot.horizon_ms THEN
+            v_removed_keys := '{skipped}';
+        END IF;
+    END IF;
+
+    IF snapshot.fence IS NULL THEN
+        INSERT INTO {schema}.jobs (namespace, job, fence, kept, notes)
+        VALUES (request.namespace, request.job, v_fence, 1, v_changes)
+        ON CONFLICT (namespace, job) DO NOTHING;
+    ELSE
+        UPDATE {schema}.jobs j
+        SET fence = v_fence, kept = j.kept + 1, notes = (j.notes || v_changes) - v_removed_keys
+        WHERE j.namespace = request.namespace AND j.job = request.job
+            AND j.fence = snapshot.fence AND j.kept = snapshot.kept;
+    END IF;
+    RETURN CASE WHEN FOUND THEN v_fence END;
+END
+$function$;
+
+-- Start the next attempt of a dead run, and return the run. The caller has locked the job and the run.
+CREATE OR REPLACE FUNCTION {schema}.start_attempt_8(
+    request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8
+) RETURNS {schema}.runs LANGUAGE plpgsql AS $function$
+DECLARE
+    c_max_past_attempts CONSTANT integer := 20;
+    c_max_safe_integer CONSTANT bigint := 9007199254740992;
+    v_fence CONSTANT bigint := greatest(snapshot.fence + 1, snapshot.now_ms);
+    v_run {schema}.runs := snapshot.run;
+    v_past jsonb := v_run.past;
+    v_ended_attempt CONSTANT jsonb := jsonb_build_array(
+        v_run.attempt, v_run.runner, v_run.started_ms, v_run.lease_end_ms,
+        CASE WHEN v_run.released THEN 'handed-over' ELSE 'expired' END);
+BEGIN
+    -- These values are about to be overwritten, so the client would have no chance to validate them.
+    IF v_run.fence NOT BETWEEN 0 AND c_max_safe_integer OR v_run.lease_ms NOT BETWEEN 0 AND c_max_safe_integer THEN
+        RAISE data_corrupted USING MESSAGE = format(
+            'Stored data is malformed: slot %s has fence %s and lease_ms %s',
+            v_run.slot_ms, v_run.fence, v_run.lease_ms);
+    END IF;
+    IF jsonb_array_length(v_past) >= c_max_past_attempts THEN
+        v_past := v_past - 0;  -- Removes the element at index 0.
+    END IF;
+
+    INSERT INTO {schema}.jobs (namespace, job, fence, kept) VALUES (request.namespace, request.job, v_fence, 1)
+    ON CONFLICT (namespace, job) DO UPDATE SET fence = v_fence;
+
+    UPDATE {schema}.runs r
+    SET attempt = r.attempt + 1,
+        token = request.token,
+        runner = request.runner,
+        fence = v_fence,
+        lease_ms = request.lease_ms,
+        lease_end_ms = snapshot.now_ms + request.lease_ms,
+        released = false,
+        reason = CASE WHEN r.released THEN 'hand-over' ELSE 'takeover' END,
+        started_ms = snapshot.now_ms,
+        past = v_past || jsonb_build_array(v_ended_attempt)
+    WHERE r.namespace = request.namespace AND r.job = request.job AND r.slot_ms = request.slot_ms
+    RETURNING r.* INTO v_run;
+    RETURN v_run;
+END
+$function$;
+
+-- Record that a new run was refused, and how many slots in a row have been skipped.
+CREATE OR REPLACE FUNCTION {schema}.record_skip_8(
+    request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8, p_reason text
+) RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    v_previous CONSTANT jsonb := {schema}.current_skip_8(snapshot.metadata, snapshot.horizon_ms);
+    v_previous_slot_ms CONSTANT bigint := (v_previous -> 0)::bigint;
+    v_never_started CONSTANT boolean := coalesce(snapshot.fence, 0) = 0;
+    v_streak bigint := 1;
+BEGIN
+    IF v_never_started OR request.reason = 'manual' OR request.slot_ms <= v_previous_slot_ms THEN
+        RETURN;
+    END IF;
+    -- Do not wait for the lock: its holder is recording the same skip or starting a run.
+    PERFORM FROM {schema}.jobs j WHERE j.namespace = request.namespace AND j.job = request.job
+    FOR NO KEY UPDATE SKIP LOCKED;
+    IF NOT FOUND THEN
+        RETURN;
+    END IF;
+
+    IF v_previous IS NOT NULL AND NOT EXISTS (
+        SELECT FROM {schema}.runs r
+        WHERE r.namespace = request.namespace AND r.job = request.job
+            AND r.slot_ms BETWEEN v_previous_slot_ms AND snapshot.horizon_ms
+    ) THEN
+        v_streak := (v_previous -> 2)::bigint + 1;
+    END IF;
+    UPDATE {schema}.jobs j
+    SET notes = jsonb_set(j.notes, '{skipped}', jsonb_build_array(request.slot_ms, p_reason, v_streak))
+    WHERE j.namespace = request.namespace AND j.job = request.job;
+END
+$function$;
+
+-- Write a decision and return the response (see claim_8). Write nothing and return NULL if the snapshot is out of date.
+CREATE OR REPLACE FUNCTION {schema}.apply_claim_8(
+    request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8, p_decision text
+) RETURNS json LANGUAGE plpgsql AS $function$
+DECLARE
+    v_outcome text := p_decision;
+    v_run {schema}.runs;
+    v_fence bigint;
+    v_superseded bigint[] := '{}';
+BEGIN
+    CASE p_decision
+    WHEN 'start_run' THEN
+        v_fence := {schema}.record_start_8(request, snapshot);
+        IF v_fence IS NULL THEN
+            RETURN NULL;
+        END IF;
+        INSERT INTO {schema}.runs (
+            namespace, job, slot_ms, status, attempt, handovers, token, runner, fence,
+            lease_ms, lease_end_ms, released, reason, started_ms, past)
+        VALUES (
+            request.namespace, request.job, request.slot_ms, 'running', 1, 0, request.token, request.runner, v_fence,
+            request.lease_ms, snapshot.now_ms + request.lease_ms, false, request.reason, snapshot.now_ms, '[]');
+        IF snapshot.kept - snapshot.running_count > request.history_size THEN
+            PERFORM {schema}.trim_history_8(request, snapshot);
+        END IF;
+    WHEN 'running', 'finished', 'gone', 'early', 'rescheduled' THEN
+        v_run := snapshot.run;
+    WHEN 'start_attempt' THEN
+        v_outcome := 'won';
+        v_run := {schema}.start_attempt_8(request, snapshot);
+    WHEN 'renew' THEN
+        -- The write also makes this response wait for a synchronous standby, as the lost response did.
+        v_outcome := 'won';
+        v_run := {schema}.restart_lease_8(snapshot.run, snapshot.now_ms);
+    WHEN 'close_cancelled', 'close_superseded', 'close_max_attempts' THEN
+        v_outcome := 'interrupted';
+        v_run := {schema}.close_dead_run_8(
+            request.namespace, request.job, request.slot_ms, snapshot.now_ms,
+            p_cause => replace(p_decision, 'close_', ''));
+    WHEN 'overlap', 'repeated', 'superseded', 'late', 'paused' THEN
+        IF (snapshot.run).slot_ms IS NULL THEN
+            PERFORM {schema}.record_skip_8(request, snapshot, p_decision);
+        END IF;
+        IF p_decision = 'overlap' AND request.skip_overlap THEN
+            v_run := coalesce(snapshot.live_run, snapshot.latest_run);
+        ELSIF p_decision IN ('overlap', 'repeated') THEN
+            v_run := snapshot.latest_run;
+        END IF;
+    END CASE;
+
+    IF cardinality(snapshot.dead_slots) > 0 THEN
+        v_superseded := {schema}.find_superseded_8(request, snapshot, p_decision);
+        PERFORM {schema}.close_dead_run_8(request.namespace, request.job, slot_ms, snapshot.now_ms, 'superseded')
+        FROM unnest(v_superseded) AS slot_ms;
+    END IF;
+
+    IF p_decision = 'start_run' THEN
+        RETURN json_build_array('won', snapshot.now_ms, v_superseded, v_fence);
+    ELSIF v_run.slot_ms IS NULL THEN
+        RETURN json_build_array(v_outcome, snapshot.now_ms, v_superseded, NULL);
+    END IF;
+    RETURN json_build_array(v_outcome, snapshot.now_ms, v_superseded, {schema}.encode_run_8(v_run));
+END
+$function$;

@@ -1,0 +1,40 @@
+-- Return whether a decision may be applied only with a snapshot that was loaded under the job's lock.
+CREATE OR REPLACE FUNCTION {schema}.needs_job_lock_8(snapshot {schema}.claim_snapshot_8, p_decision text)
+RETURNS boolean LANGUAGE sql IMMUTABLE AS $function$
+    SELECT snapshot.needs_clamping
+        OR snapshot.truncated
+        -- If no other run is unfinished, record_start_8 detects every conflicting change by itself.
+        OR (p_decision = 'start_run' AND snapshot.running_count > 0)
+        OR p_decision IN ('start_attempt', 'renew', 'close_cancelled', 'close_superseded', 'close_max_attempts')
+$function$;
+
+-- Claim a run or its next attempt. Return [outcome, now_ms, slots of the superseded runs, run].
+--
+-- For the outcome 'overlap', `run` is the blocking run. For a new run it is just the fence, because the client knows
+-- the other fields. It is null if there is no run.
+--
+-- The first pass is optimistic and loads without locking, so a refused claim never waits. If that is not sufficient,
+-- the claim locks the job's row and starts again. A third pass is needed only if that row was created concurrently.
+CREATE OR REPLACE FUNCTION {schema}.claim_8(request {schema}.claim_request_8, p_has_waited boolean) RETURNS json
+LANGUAGE plpgsql AS $function$
+DECLARE
+    snapshot {schema}.claim_snapshot_8;
+    v_job_locked boolean := false;
+    v_decision text;
+    v_response json;
+BEGIN
+    FOR v_pass IN 1..3 LOOP
+        snapshot := {schema}.load_claim_8(request, v_job_locked, p_has_waited);
+        v_decision := {schema}.decide_claim_8(request, snapshot);
+        IF v_job_locked OR NOT {schema}.needs_job_lock_8(snapshot, v_decision) THEN
+            v_response := {schema}.apply_claim_8(request, snapshot, v_decision);
+            IF v_response IS NOT NULL THEN
+                RETURN v_response;
+            END IF;
+        END IF;
+        PERFORM FROM {schema}.jobs j WHERE j.namespace = request.namespace AND j.job = request.job FOR NO KEY UPDATE;
+        v_job_locked := true;
+    END LOOP;
+    RAISE lock_not_available USING MESSAGE = 'The job was modified repeatedly during the claim';
+END
+$function$;

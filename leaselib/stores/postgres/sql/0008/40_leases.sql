@@ -1,0 +1,90 @@
+-- Operations on a claimed run. An attempt holds its run while its token is current, the status is 'running' and the
+-- lease has not been released. It still holds an expired run until another attempt takes over.
+
+-- Renew the lease. Return whether it was renewed, or the cancel request if it was renewed and the run is cancelled.
+CREATE OR REPLACE FUNCTION {schema}.heartbeat_8(
+    p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_lease_ms bigint, p_checkpoint text
+) RETURNS json LANGUAGE plpgsql AS $function$
+DECLARE
+    v_cancel_request text;
+BEGIN
+    UPDATE {schema}.runs r
+    SET lease_ms = p_lease_ms,
+        lease_end_ms = {schema}.now_ms_8() + p_lease_ms,
+        checkpoint = coalesce(p_checkpoint, r.checkpoint)
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+        AND r.token = p_token AND r.status = 'running' AND NOT r.released
+    RETURNING r.error INTO v_cancel_request;
+    RETURN coalesce(to_json(v_cancel_request), to_json(FOUND));
+END
+$function$;
+
+-- End the run. Return whether the finish was accepted, now or when it was first sent.
+CREATE OR REPLACE FUNCTION {schema}.finish_8(
+    p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_status text, p_error text, p_payload text
+) RETURNS boolean LANGUAGE plpgsql AS $function$
+BEGIN
+    UPDATE {schema}.runs r
+    SET status = p_status, error = p_error, checkpoint = p_payload, ended_ms = {schema}.now_ms_8()
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+        AND r.token = p_token AND r.status = 'running' AND NOT r.released;
+    IF NOT FOUND THEN
+        -- A row lock counts as a write, so a repeated finish also waits for a synchronous standby.
+        PERFORM FROM {schema}.runs r
+        WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+            AND r.token = p_token AND r.status = p_status
+        FOR NO KEY UPDATE;
+    END IF;
+    RETURN FOUND;
+END
+$function$;
+
+-- Hand the run over. Return whether the release was accepted, now or when it was first sent.
+CREATE OR REPLACE FUNCTION {schema}.release_8(
+    p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_checkpoint text
+) RETURNS boolean LANGUAGE plpgsql AS $function$
+DECLARE
+    v_run {schema}.runs;
+BEGIN
+    -- FOR UPDATE conflicts with confirm_8, so a run is not handed over while its handler's transaction is open.
+    SELECT r.* INTO v_run FROM {schema}.runs r
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+        AND r.token = p_token AND (r.status = 'running' OR r.released)
+    FOR UPDATE;
+    IF NOT FOUND THEN
+        RETURN false;
+    ELSIF v_run.released THEN
+        RETURN true;
+    END IF;
+
+    IF v_run.error IS NOT NULL THEN
+        PERFORM {schema}.close_dead_run_8(p_namespace, p_job, p_slot_ms, {schema}.now_ms_8(), 'cancelled');
+    ELSE
+        UPDATE {schema}.runs r
+        SET released = true,
+            handovers = r.handovers + 1,
+            lease_end_ms = {schema}.now_ms_8(),
+            checkpoint = coalesce(p_checkpoint, r.checkpoint)
+        WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms;
+    END IF;
+    RETURN true;
+END
+$function$;
+
+-- Store a cancel request for the runner's next heartbeat, or end the run if it is dead. Return whether it was running.
+CREATE OR REPLACE FUNCTION {schema}.cancel_8(
+    p_namespace text, p_job text, p_slot_ms bigint, p_cancel_request text, p_now_ms bigint
+) RETURNS boolean LANGUAGE plpgsql AS $function$
+BEGIN
+    UPDATE {schema}.runs r SET error = p_cancel_request
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms AND r.status = 'running';
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    PERFORM {schema}.close_dead_run_8(p_namespace, p_job, p_slot_ms, p_now_ms, 'cancelled')
+    FROM {schema}.runs r
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+        AND (r.released OR r.lease_end_ms <= p_now_ms);
+    RETURN true;
+END
+$function$;

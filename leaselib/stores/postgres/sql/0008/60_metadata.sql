@@ -1,0 +1,62 @@
+-- Job metadata, and the entries of the metadata table `board`.
+
+-- Merge p_changes into a job's metadata. A null value removes its key.
+CREATE OR REPLACE FUNCTION {schema}.update_metadata_8(p_namespace text, p_job text, p_changes jsonb) RETURNS boolean
+LANGUAGE plpgsql AS $function$
+DECLARE
+    v_removed_keys CONSTANT text[] := ARRAY(SELECT key FROM jsonb_each(p_changes) WHERE value = 'null');
+BEGIN
+    INSERT INTO {schema}.jobs AS j (namespace, job, fence, kept, notes)
+    VALUES (p_namespace, p_job, 0, 0, p_changes - v_removed_keys)
+    ON CONFLICT (namespace, job) DO UPDATE SET notes = (j.notes || p_changes) - v_removed_keys;
+    RETURN true;
+END
+$function$;
+
+-- Store an entry and return whether it existed. An empty p_text deletes the entry; NULL only refreshes its timestamp.
+--
+-- If p_keep is positive, delete all but the newest p_keep entries of the kind. Recent entries are always kept, because
+-- some instances may not have read them yet.
+CREATE OR REPLACE FUNCTION {schema}.put_entry_8(
+    p_namespace text, p_kind text, p_name text, p_text text, p_keep integer, p_now_ms bigint
+) RETURNS boolean LANGUAGE plpgsql AS $function$
+DECLARE
+    c_min_entry_age_ms CONSTANT bigint := 120000;
+    v_existed boolean;
+BEGIN
+    IF p_text = '' THEN
+        DELETE FROM {schema}.board e WHERE e.namespace = p_namespace AND e.kind = p_kind AND e.name = p_name;
+    ELSE
+        UPDATE {schema}.board e SET at_ms = p_now_ms, text = coalesce(p_text, e.text)
+        WHERE e.namespace = p_namespace AND e.kind = p_kind AND e.name = p_name;
+    END IF;
+    v_existed := FOUND;
+
+    IF NOT v_existed AND p_text <> '' THEN
+        INSERT INTO {schema}.board (namespace, kind, name, at_ms, text)
+        VALUES (p_namespace, p_kind, p_name, p_now_ms, p_text)
+        ON CONFLICT (namespace, kind, name) DO UPDATE SET at_ms = p_now_ms, text = p_text;
+    END IF;
+
+    IF p_keep > 0 THEN
+        DELETE FROM {schema}.board e
+        WHERE e.namespace = p_namespace AND e.kind = p_kind AND e.at_ms < p_now_ms - c_min_entry_age_ms
+            AND e.name NOT IN (
+                SELECT newest.name FROM {schema}.board newest
+                WHERE newest.namespace = p_namespace AND newest.kind = p_kind
+                ORDER BY newest.at_ms DESC, newest.text DESC LIMIT p_keep);
+    END IF;
+    RETURN v_existed;
+END
+$function$;
+
+-- Return [name, at_ms, text] for each entry of a kind that was written since p_since_ms, oldest first.
+CREATE OR REPLACE FUNCTION {schema}.list_entries_8(p_namespace text, p_kind text, p_since_ms bigint) RETURNS json
+LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    RETURN to_json(ARRAY(
+        SELECT json_build_array(e.name, e.at_ms, e.text) FROM {schema}.board e
+        WHERE e.namespace = p_namespace AND e.kind = p_kind AND e.at_ms >= p_since_ms
+        ORDER BY e.at_ms, e.text));
+END
+$function$;

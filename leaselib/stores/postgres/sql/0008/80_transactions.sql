@@ -1,0 +1,49 @@
+-- Functions that run in a handler's own transaction, so that its writes and the run's record commit together.
+
+-- Detect a vanished client within 30 seconds instead of the default two hours, until the transaction ends. The run
+-- cannot be taken over while the transaction is open.
+CREATE OR REPLACE FUNCTION {schema}.shorten_keepalive_8() RETURNS void LANGUAGE sql AS $function$
+    SELECT set_config('tcp_keepalives_idle', '15', true),
+        set_config('tcp_keepalives_interval', '5', true),
+        set_config('tcp_keepalives_count', '3', true)
+$function$;
+
+-- Return whether the attempt still holds its run. If it does, the run cannot be taken over, superseded or released
+-- until the caller's transaction ends.
+CREATE OR REPLACE FUNCTION {schema}.confirm_8(p_namespace text, p_job text, p_slot_ms bigint, p_token text)
+RETURNS boolean LANGUAGE plpgsql SET enable_seqscan = off AS $function$
+BEGIN
+    PERFORM {schema}.shorten_keepalive_8();
+    -- FOR KEY SHARE does not block the runner's own heartbeats. However, it also succeeds on a row version that an
+    -- update has just replaced, so the row must be checked again afterwards.
+    PERFORM FROM {schema}.runs r
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms AND r.token = p_token
+    FOR KEY SHARE;
+
+    IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+        -- At these levels a second read would see the same snapshot. A stronger lock raises serialization_failure if
+        -- the row has changed. Rolling back the subtransaction releases that lock again.
+        BEGIN
+            PERFORM FROM {schema}.runs r
+            WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+            FOR NO KEY UPDATE;
+            RAISE SQLSTATE 'LEASE';
+        EXCEPTION WHEN SQLSTATE 'LEASE' THEN
+            NULL;
+        END;
+    END IF;
+
+    PERFORM FROM {schema}.runs r
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+        AND r.token = p_token AND r.status = 'running' AND NOT r.released;
+    RETURN FOUND;
+END
+$function$;
+
+-- Finish the run in the caller's transaction, with the caller's durability settings.
+CREATE OR REPLACE FUNCTION {schema}.finish_in_transaction_8(
+    p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_status text
+) RETURNS boolean LANGUAGE sql SET enable_seqscan = off AS $function$
+    SELECT {schema}.shorten_keepalive_8();
+    SELECT {schema}.finish_8(p_namespace, p_job, p_slot_ms, p_token, p_status, p_error => NULL, p_payload => NULL)
+$function$;

@@ -1,0 +1,106 @@
+"""Convert between records and SQLite rows.
+
+SQLite does not enforce column types, and other programs can write to the file, so every decoded value is validated.
+The decoders raise TypeError, ValueError or RecursionError for malformed data.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Any
+
+from leaselib._model.records import JobRecord, PastAttempt, Record
+from leaselib.stores._validation import MAX_SAFE_INTEGER, decode_metadata, validate_record
+
+JOB_COLUMNS = ("id", "fence", "floor_ms", "ended", "notes")
+RUN_COLUMNS = (
+    "slot_ms",
+    "status",
+    "attempt",
+    "handovers",
+    "token",
+    "runner",
+    "fence",
+    "lease_ms",
+    "lease_end_ms",
+    "released",
+    "reason",
+    "started_ms",
+    "ended_ms",
+    "error",
+    "checkpoint",
+    "past",
+)
+
+_BOOLEANS = {0: False, 1: True}
+_EMPTY_LIST = "[]"
+
+
+def decode_job(fence: Any, floor_ms: Any, ended: Any, metadata_json: Any) -> JobRecord:
+    """Decode the columns of a job's row."""
+    for number in (fence, floor_ms or 0, ended):
+        if type(number) is not int or abs(number) > MAX_SAFE_INTEGER:
+            raise ValueError(f"invalid fence, floor_ms or ended: {(fence, floor_ms, ended)!r:.100}")
+    return JobRecord(fence=fence, floor_ms=floor_ms, ended=ended, metadata=decode_metadata(metadata_json))
+
+
+def encode_run(run: Record) -> tuple[object, ...]:
+    """Return the values of RUN_COLUMNS."""
+    return (
+        run.slot_ms,
+        run.status,
+        run.attempt,
+        run.handovers,
+        run.token,
+        run.runner,
+        run.fence,
+        run.lease_ms,
+        run.lease_end_ms,
+        run.released,
+        run.reason,
+        run.started_ms,
+        run.ended_ms,
+        run.error,
+        run.checkpoint,
+        _encode_past(run.past),
+    )
+
+
+def decode_run(job: str, values: Sequence[Any]) -> Record:
+    """Decode the values of RUN_COLUMNS."""
+    record = Record(
+        job=job,
+        slot_ms=values[0],
+        status=values[1],
+        attempt=values[2],
+        handovers=values[3],
+        token=values[4],
+        runner=values[5],
+        fence=values[6],
+        lease_ms=values[7],
+        lease_end_ms=values[8],
+        released=_BOOLEANS.get(values[9], values[9]),
+        reason=values[10],
+        started_ms=values[11],
+        ended_ms=values[12],
+        error=values[13],
+        checkpoint=values[14],
+        past=_decode_past(values[15]),
+    )
+    return validate_record(record)
+
+
+def _encode_past(attempts: Sequence[PastAttempt]) -> str:
+    if not attempts:
+        return _EMPTY_LIST
+    return json.dumps([[past.number, past.runner, past.started_ms, past.ended_ms, past.outcome] for past in attempts])
+
+
+def _decode_past(text: str) -> tuple[PastAttempt, ...]:
+    if text == _EMPTY_LIST:
+        return ()
+    return tuple(
+        PastAttempt(number=number, runner=runner, started_ms=started_ms, ended_ms=ended_ms, outcome=outcome)
+        for number, runner, started_ms, ended_ms, outcome in json.loads(text)
+    )

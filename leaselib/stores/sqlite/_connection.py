@@ -1,0 +1,137 @@
+"""Execute a batch of requests on a SQLite file, normally in one transaction."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+import threading
+from collections.abc import Sequence
+from functools import partial
+
+from leaselib._model.requests import READ_REQUESTS, AnyRequest, Ping, RawResponse
+from leaselib.errors import StoreError
+from leaselib.stores.sqlite import _locking
+from leaselib.stores.sqlite._config import SQLiteConfig
+from leaselib.stores.sqlite._errors import is_full, is_locked, store_error
+from leaselib.stores.sqlite._file import DatabaseFile
+from leaselib.stores.sqlite._handle import FileHandle
+from leaselib.stores.sqlite._locking import WriteGate, now_s
+from leaselib.stores.sqlite._table import SQLiteTable
+
+MAX_WRITE_TRANSACTION_S = 0.025
+"""A batch that takes longer is split into several transactions, so that heartbeats can be written in between."""
+
+Responses = list[RawResponse | StoreError]
+
+
+class SQLiteConnection:
+    """The Connection implementation for SQLite. It must be used only in the process that created it."""
+
+    def __init__(self, config: SQLiteConfig, write_gate: WriteGate) -> None:
+        self._config = config
+        self._write_gate = write_gate
+        self._handle = FileHandle(config)
+
+    def execute(self, requests: Sequence[AnyRequest], timeout: float) -> Responses:
+        """Return a response or an error for each request."""
+        deadline_s = now_s() + min(timeout, threading.TIMEOUT_MAX)
+        responses: Responses = []
+        try:
+            if all(_is_read(request) for request in requests):
+                return self._transact(requests, deadline_s, write=False)
+            while remaining := requests[len(responses) :]:
+                write = partial(self._transact, remaining, deadline_s, write=True)
+                responses += self._write_gate.run(write, deadline_s)
+        except Exception as error:  # noqa: BLE001 - A Connection returns its errors.
+            unanswered = len(requests) - len(responses)
+            responses += [store_error(error, self._config.path)] * unanswered
+        return responses
+
+    def close(self) -> None:
+        """Close the file. The next batch opens it again."""
+        with self._handle.lock:
+            self._handle.close()
+
+    def _transact(self, requests: Sequence[AnyRequest], deadline_s: float, *, write: bool) -> Responses:
+        """Open the file and run one transaction, retrying while the database is locked."""
+        started_s = now_s()
+        try:
+            return self._try_transaction(requests, write=write, use_advisory_lock=write)
+        except sqlite3.Error as error:
+            if not is_locked(error):
+                raise
+        # The advisory lock goes to an arbitrary process. Retries bypass it, which favors the longest waiter.
+        retry = partial(self._try_transaction, requests, write=write, use_advisory_lock=False)
+        return _locking.retry_while_locked(retry, waiting_since_s=started_s, deadline_s=deadline_s)
+
+    def _try_transaction(self, requests: Sequence[AnyRequest], *, write: bool, use_advisory_lock: bool) -> Responses:
+        with self._handle.lock:
+            try:
+                file = self._begin(write=write, use_advisory_lock=use_advisory_lock)
+                return self._write(file, requests) if write else self._read(file, requests)
+            except BaseException as error:
+                self._recover(error)
+                raise
+
+    def _begin(self, *, write: bool, use_advisory_lock: bool) -> DatabaseFile:
+        """Begin a transaction. If the file was deleted or replaced, switch to the one that is now at the path."""
+        while True:
+            file = self._handle.open()
+            if use_advisory_lock:
+                _locking.acquire_advisory_lock(file.wal_fd)
+            file.db.execute("BEGIN IMMEDIATE" if write else "BEGIN")
+            if file.is_at(self._config.path):
+                return file
+            file.db.execute("ROLLBACK")
+            file.remove_side_files()
+            self._handle.close()
+
+    def _read(self, file: DatabaseFile, requests: Sequence[AnyRequest]) -> Responses:
+        return self._execute_and_commit(file.db, requests, stop_at_s=None)
+
+    def _write(self, file: DatabaseFile, requests: Sequence[AnyRequest]) -> Responses:
+        started_s = now_s()
+        changes_before = file.db.total_changes
+        responses = self._execute_and_commit(file.db, requests, stop_at_s=started_s + MAX_WRITE_TRANSACTION_S)
+        self._write_gate.record_write(now_s() - started_s)
+        _locking.release_advisory_lock(file.wal_fd)
+        if self._config.syncs_after_commit and file.db.total_changes != changes_before:
+            assert file.wal_fd is not None
+            os.fdatasync(file.wal_fd)
+        return responses
+
+    def _execute_and_commit(
+        self, db: sqlite3.Connection, requests: Sequence[AnyRequest], stop_at_s: float | None
+    ) -> Responses:
+        """Execute requests in order until `stop_at_s`, but at least one, and commit."""
+        cursor = db.cursor()
+        table = SQLiteTable(cursor, self._config)
+        responses: Responses = []
+        for request in requests:
+            try:
+                responses.append(table.execute(request))
+            except StoreError as error:
+                responses.append(error)
+            if stop_at_s is not None and now_s() > stop_at_s:
+                break
+        # An error's traceback refers to the cursor, and an unfinished query on it would block later writes.
+        cursor.close()
+        db.execute("COMMIT")
+        return responses
+
+    def _recover(self, error: BaseException) -> None:
+        """Release the locks after a failed transaction, and close the file if it may be the cause."""
+        file = self._handle.file
+        if file is None:
+            return
+        # On a full disk an open file can still be updated in place, but reopening it might fail.
+        if is_locked(error) or is_full(error):
+            if file.db.in_transaction:
+                file.db.execute("ROLLBACK")
+            _locking.release_advisory_lock(file.wal_fd)
+        else:
+            self._handle.close()
+
+
+def _is_read(request: AnyRequest) -> bool:
+    return type(request) in READ_REQUESTS or (isinstance(request, Ping) and not request.write)

@@ -1,0 +1,90 @@
+"""Check a SQLite file and its location for conditions that endanger leases, without opening the file."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import sqlite3
+import stat
+from pathlib import Path
+
+from leaselib.stores._finding import Finding, error, ok, warning
+from leaselib.stores.sqlite import _filesystem
+from leaselib.stores.sqlite._errors import store_error
+
+MIB = 2**20
+MIN_FREE_BYTES = 100 * MIB
+
+
+def diagnose(path: str) -> list[Finding]:
+    """Run all checks. Raise StoreError if the file or its directory cannot be accessed."""
+    file = Path(os.path.realpath(path))
+    try:
+        return [
+            check_version(sqlite3.sqlite_version_info),
+            check_file_system(_filesystem.detect_type(str(file))),
+            check_free_space(shutil.disk_usage(file.parent).free),
+            check_permissions(file, directory_mode=file.parent.stat().st_mode, file_mode=file.stat().st_mode),
+        ]
+    except OSError as cause:
+        raise store_error(cause, path) from cause
+
+
+def check_version(version: tuple[int, ...]) -> Finding:
+    """Check whether the SQLite library has the WAL-reset bug."""
+    found = "SQLite " + ".".join(map(str, version))
+    has_backported_fix = (3, 44, 6) <= version < (3, 45) or (3, 50, 7) <= version < (3, 51)
+    if version >= (3, 51, 3) or has_backported_fix:
+        return ok("library", found)
+    advice = (
+        "In very rare cases, this version's WAL-reset bug corrupts a file that several processes write. It is fixed in "
+        "3.51.3, 3.50.7 and 3.44.6. Keep backups until you can upgrade."
+    )
+    return warning("library", found, advice)
+
+
+def check_file_system(fs_type: str) -> Finding:
+    """Check that the file system is local and persistent."""
+    if _filesystem.is_shared(fs_type):
+        return error("file system", fs_type, "SQLite's locks do not work across machines. Use a local disk.")
+    if fs_type in ("tmpfs", "ramfs"):
+        advice = "The file is in memory, so a reboot deletes it and finished runs may repeat. Move it to a disk."
+        return warning("file system", fs_type, advice)
+    if fs_type in ("overlay", "aufs"):
+        advice = (
+            "The file is private to this container and is deleted with it. Other containers will run the same jobs "
+            "independently. Move it to a volume."
+        )
+        return warning("file system", fs_type, advice)
+    return ok("file system", fs_type or "local")
+
+
+def check_free_space(free_bytes: int) -> Finding:
+    """Check that the disk is not about to fill up."""
+    found = f"{free_bytes / MIB:,.0f} MiB"
+    if free_bytes < MIN_FREE_BYTES:
+        return error("free space", found, "No job can start once the disk is full. Free up some space.")
+    return ok("free space", found)
+
+
+def check_permissions(file: Path, *, directory_mode: int, file_mode: int) -> Finding:
+    """Check that other users can neither modify nor read the file."""
+    found = f"directory {stat.S_IMODE(directory_mode):03o}, file {stat.S_IMODE(file_mode):03o}"
+    others_can_enter = directory_mode & stat.S_IXOTH
+    if os.name != "posix" or not others_can_enter:
+        return ok("permissions", found)
+
+    writable = []
+    # The sticky bit prevents other users from replacing the file.
+    if directory_mode & stat.S_IWOTH and not directory_mode & stat.S_ISVTX:
+        writable.append(str(file.parent))
+    if file_mode & stat.S_IWOTH:
+        writable.append(str(file))
+    if writable:
+        advice = f"Any user on this machine can modify or replace the file. Run `chmod o-w {shlex.join(writable)}`."
+        return error("permissions", found, advice)
+    if file_mode & stat.S_IROTH:
+        advice = f"Any user on this machine can read checkpoints and errors. Run `chmod o-r {shlex.quote(str(file))}`."
+        return warning("permissions", found, advice)
+    return ok("permissions", found)

@@ -1,0 +1,84 @@
+"""Classify SQLite and operating system errors and translate them into StoreError.
+
+Errors are recognized by their messages, because Python 3.10 does not expose SQLite's error codes. SQLite does not
+localize its messages.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from pathlib import Path
+
+from leaselib.errors import StoreError
+
+_LOCKED = ("database is locked", "database table is locked", "locking protocol")
+_FULL = "database or disk is full"
+_TRANSIENT = (
+    *_LOCKED,
+    _FULL,
+    "disk I/O error",
+    "interrupted",
+    "database schema has changed",
+    "no such table: leaselib_",
+)
+_NO_ACCESS = ("unable to open", "attempt to write a readonly")
+
+_TRANSIENT_ADVICE = (
+    "The operation can be retried. If the error persists, check for an open transaction or a full or slow disk."
+)
+_PATH_ADVICE = (
+    "Use a file that this user can read and write, in an existing, writable directory. "
+    "SQLite creates -wal and -shm files next to it."
+)
+_DAMAGE_ADVICE = (
+    "The file was not modified. Check that the path is correct. If the file is damaged, stop all programs that use it "
+    "and run PRAGMA integrity_check. Then restore it from a backup, or move it away with its -wal and -shm files."
+)
+
+
+def is_locked(error: BaseException) -> bool:
+    """Return whether another connection holds a conflicting lock."""
+    return isinstance(error, sqlite3.Error) and str(error).startswith(_LOCKED)
+
+
+def is_full(error: BaseException) -> bool:
+    """Return whether the disk or the database has no space left."""
+    return isinstance(error, sqlite3.Error) and str(error).startswith(_FULL)
+
+
+def is_malformed_data(error: Exception) -> bool:
+    """Return whether an error was caused by invalid values in a row."""
+    if isinstance(error, sqlite3.OperationalError):
+        return str(error).startswith("Could not decode to UTF-8")
+    return isinstance(error, TypeError | ValueError | RecursionError)
+
+
+def file_error(path: str, message: str, *, transient: bool = False, job: str | None = None) -> StoreError:
+    """Build a StoreError that names the database file."""
+    return StoreError(f"SQLite store {path!r}: {message}", transient=transient, job=job)
+
+
+def store_error(error: Exception, path: str) -> StoreError:
+    """Translate any error that ended a batch."""
+    if isinstance(error, StoreError):
+        return error
+    text = str(error) or type(error).__name__
+    if isinstance(error, sqlite3.Error) and not text.startswith(_NO_ACCESS):
+        transient = text.startswith(_TRANSIENT)
+        advice = _TRANSIENT_ADVICE if transient else _DAMAGE_ADVICE
+    else:
+        # If the path is usable, the cause is temporary, such as a shortage of file descriptors.
+        transient = _is_usable_path(path)
+        advice = _TRANSIENT_ADVICE if transient else _PATH_ADVICE
+    translated = file_error(path, f"{text}. {advice}", transient=transient)
+    translated.__cause__ = error
+    return translated
+
+
+def _is_usable_path(path: str) -> bool:
+    if os.path.isdir(path):  # noqa: PTH112 - Path.is_dir() can raise.
+        return False
+    if os.access(path, os.F_OK) and not os.access(path, os.R_OK | os.W_OK):
+        return False
+    return os.access(Path(path).parent, os.W_OK | os.X_OK)

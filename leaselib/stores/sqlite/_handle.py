@@ -1,0 +1,84 @@
+"""Keep open SQLite databases from being inherited through fork().
+
+A child inherits SQLite's record of the locks that its process holds, but not the locks themselves. It would wait
+forever for an inherited write lock, and other processes could delete its -wal file. All databases are therefore closed
+before a fork, and parent and child reopen them on demand.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import weakref
+
+from leaselib.stores._connection import Deadline
+from leaselib.stores.sqlite._config import SQLiteConfig
+from leaselib.stores.sqlite._file import DatabaseFile, open_file
+
+FORK_WAIT_S = 5.0
+"""How long open transactions may delay a fork."""
+
+
+class FileHandle:
+    """A lazily opened database that is closed before every fork.
+
+    Attributes:
+        lock: Must be held while the database is used, but not between retries.
+        file: The database, or None while it is closed.
+        pid: The process that created the handle.
+    """
+
+    def __init__(self, config: SQLiteConfig) -> None:
+        self.file: DatabaseFile | None = None
+        self.lock = threading.Lock()
+        self.pid = os.getpid()
+        self._config = config
+        with _registry_lock:
+            _handles.add(self)
+
+    def __del__(self) -> None:
+        self.close()
+
+    def open(self) -> DatabaseFile:
+        """Return the database, opening it if necessary."""
+        if self.file is None:
+            self.file = open_file(self._config)
+        return self.file
+
+    def close(self) -> None:
+        """Close the database if it is open."""
+        file = self.file
+        if file is None:
+            return
+        self.file = None
+        if self.pid == os.getpid():
+            file.close()
+        else:
+            # The fork bypassed Python's hooks, as in uWSGI. SQLite forbids closing a connection in a child process.
+            _inherited_files.append(file)
+
+
+_handles: weakref.WeakSet[FileHandle] = weakref.WeakSet()
+# The lock is reentrant because other fork hooks may create handles while the forking thread holds it.
+_registry_lock = threading.RLock()
+_locked_for_fork: list[FileHandle] = []
+_inherited_files: list[DatabaseFile] = []
+
+
+def _before_fork() -> None:
+    _registry_lock.acquire()
+    deadline = Deadline(FORK_WAIT_S)
+    for handle in list(_handles):
+        if handle.pid == os.getpid() and handle.lock.acquire(timeout=deadline.left()):
+            _locked_for_fork.append(handle)
+            handle.close()
+
+
+def _after_fork() -> None:
+    while _locked_for_fork:
+        _locked_for_fork.pop().lock.release()
+    _registry_lock.release()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_after_fork)

@@ -1,0 +1,121 @@
+"""The SQL statements of SQLiteTable.
+
+Use `?` or `:name` placeholders. Numbered placeholders cause a DeprecationWarning on early Python 3.12 releases.
+INDEXED BY prevents the planner from scanning a job's whole history.
+"""
+
+# The statements interpolate only the constant column lists.
+# ruff: noqa: S608
+
+from leaselib.stores.sqlite._codec import JOB_COLUMNS, RUN_COLUMNS
+
+_JOB = ", ".join(f"j.{column}" for column in JOB_COLUMNS)
+_RUN = ", ".join(f"r.{column}" for column in RUN_COLUMNS)
+
+GET_VERSION_AND_EPOCH = "SELECT schema_version, epoch FROM leaselib_meta"
+SET_EPOCH = "UPDATE leaselib_meta SET epoch = ?"
+TAKE_WRITE_LOCK = "UPDATE leaselib_meta SET only_row = only_row"
+
+# Jobs
+
+GET_JOB = """
+    SELECT j.id, max(j.fence, ifnull(max(r.fence), 0)), j.floor_ms, j.ended, j.notes
+    FROM leaselib_jobs AS j
+    LEFT JOIN leaselib_runs AS r INDEXED BY leaselib_runs_running ON r.job_id = j.id AND r.status = 'running'
+    WHERE j.namespace = :namespace AND j.name = :job
+    GROUP BY j.id
+"""
+# Names are read as bytes, so that one name with invalid UTF-8 does not fail the whole query.
+LIST_JOBS = f"""
+    SELECT CAST(j.name AS BLOB), EXISTS (SELECT 1 FROM leaselib_runs WHERE job_id = j.id), {_JOB}
+    FROM leaselib_jobs AS j
+    WHERE j.namespace = ?
+"""
+INSERT_JOB = "INSERT INTO leaselib_jobs (namespace, name, fence, floor_ms, ended) VALUES (?, ?, 0, NULL, 0)"
+UPDATE_JOB = "UPDATE leaselib_jobs SET fence = ?, floor_ms = ?, ended = ?, notes = ? WHERE id = ?"
+DELETE_JOB = "DELETE FROM leaselib_jobs WHERE id = ?"
+
+# A job with some of its runs. If no run matches, there is one row whose run columns are NULL.
+
+GET_RUN = f"""
+    SELECT {_JOB}, {_RUN}
+    FROM leaselib_jobs AS j
+    LEFT JOIN leaselib_runs AS r ON r.job_id = j.id AND r.slot_ms = :slot_ms
+    WHERE j.namespace = :namespace AND j.name = :job
+"""
+LIST_NEWEST_RUNS = f"""
+    SELECT {_JOB}, {_RUN}
+    FROM leaselib_jobs AS j
+    LEFT JOIN leaselib_runs AS r ON r.job_id = j.id
+    WHERE j.namespace = :namespace AND j.name = :job
+    ORDER BY r.slot_ms DESC
+    LIMIT :limit
+"""
+# The last column is the job's newest slot up to the horizon, which saves each claim a statement.
+LIST_UNFINISHED_RUNS = f"""
+    SELECT {_JOB}, {_RUN}, (
+        SELECT slot_ms FROM leaselib_runs WHERE job_id = j.id AND slot_ms <= :horizon_ms ORDER BY slot_ms DESC LIMIT 1
+    )
+    FROM leaselib_jobs AS j
+    LEFT JOIN leaselib_runs AS r INDEXED BY leaselib_runs_running ON r.job_id = j.id AND r.status = 'running'
+    WHERE j.namespace = :namespace AND j.name = :job
+    LIMIT :limit
+"""
+
+# Runs
+
+COUNT_BY_STATUS = """
+    SELECT status, count(*)
+    FROM (SELECT status FROM leaselib_runs WHERE job_id = ? ORDER BY slot_ms DESC LIMIT ?)
+    GROUP BY status
+"""
+LIST_SLOTS = """
+    SELECT slot_ms FROM leaselib_runs
+    WHERE job_id = :job_id AND slot_ms < :before_ms AND (status <> 'running' OR NOT :ended_only)
+    ORDER BY slot_ms
+    LIMIT :limit
+"""
+# CROSS JOIN makes SQLite start from the unfinished runs, which are usually fewer than the jobs.
+_ALL_UNFINISHED = """
+    FROM leaselib_runs AS r INDEXED BY leaselib_runs_running
+    CROSS JOIN leaselib_jobs AS j ON j.id = r.job_id
+    WHERE r.status = 'running' AND j.namespace = ?
+"""
+COUNT_UNFINISHED = f"SELECT count(*) {_ALL_UNFINISHED}"
+LIST_EXPIRED = f"SELECT CAST(j.name AS BLOB), r.slot_ms {_ALL_UNFINISHED} AND r.lease_end_ms BETWEEN ? AND ?"
+PUT_RUN = f"""
+    INSERT OR REPLACE INTO leaselib_runs (job_id, {", ".join(RUN_COLUMNS)})
+    VALUES (?, {", ".join("?" for _ in RUN_COLUMNS)})
+"""
+DELETE_RUN = "DELETE FROM leaselib_runs WHERE job_id = ? AND slot_ms = ?"
+# The comparisons with 1e15 exclude malformed values, which COUNT_FINISHED_RUN would otherwise compute with.
+FINISH_RUN = """
+    UPDATE leaselib_runs SET status = ?, ended_ms = ?, error = ?, checkpoint = ?
+    WHERE job_id = (SELECT id FROM leaselib_jobs WHERE namespace = ? AND name = ? AND ended < 1e15 AND fence < 1e15)
+        AND slot_ms = ? AND token = ? AND status = 'running' AND released = 0 AND fence < 1e15
+"""
+COUNT_FINISHED_RUN = """
+    UPDATE leaselib_jobs
+    SET ended = ended + 1, fence = max(fence, (SELECT fence FROM leaselib_runs WHERE job_id = id AND slot_ms = ?))
+    WHERE namespace = ? AND name = ?
+"""
+
+# Entries of the metadata table
+
+GET_ENTRY = "SELECT text FROM leaselib_board WHERE namespace = ? AND kind = ? AND name = ?"
+PUT_ENTRY = "INSERT OR REPLACE INTO leaselib_board (namespace, kind, name, at_ms, text) VALUES (?, ?, ?, ?, ?)"
+DELETE_ENTRY = "DELETE FROM leaselib_board WHERE namespace = ? AND kind = ? AND name = ?"
+LIST_ENTRIES = """
+    SELECT name, at_ms, text FROM leaselib_board
+    WHERE namespace = ? AND kind = ? AND at_ms >= ?
+    ORDER BY at_ms, text
+"""
+TRIM_ENTRIES = """
+    DELETE FROM leaselib_board
+    WHERE namespace = :namespace AND kind = :kind AND at_ms < :before_ms AND name NOT IN (
+        SELECT name FROM leaselib_board
+        WHERE namespace = :namespace AND kind = :kind
+        ORDER BY at_ms DESC, text DESC
+        LIMIT :keep
+    )
+"""

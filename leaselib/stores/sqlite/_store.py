@@ -1,0 +1,101 @@
+"""The public SQLiteStore class."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+from leaselib._model import rules
+from leaselib._model.requests import Finish, GetRun
+from leaselib._util.clock import SYSTEM, Clock
+from leaselib._util.validation import check_choice
+from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
+from leaselib.stores._connection import Connection
+from leaselib.stores._finding import Finding
+from leaselib.stores.sqlite import _diagnostics
+from leaselib.stores.sqlite._config import SYNCHRONOUS_LEVELS, SQLiteConfig, parse_path
+from leaselib.stores.sqlite._connection import SQLiteConnection
+from leaselib.stores.sqlite._locking import WriteGate
+from leaselib.stores.sqlite._transactions import join_transaction
+
+
+class SQLiteStore(Store):
+    """Store leases in a SQLite file that the processes of one machine share.
+
+    The first operation creates the file, with mode 0600, and the tables, whose names start with `leaselib_`. An
+    application may keep its own tables in the same file. Never copy, move or delete the `-wal` and `-shm` files
+    separately. If the file is deleted or replaced while in use, the next operation opens the path again, and instances
+    see that the store was reset.
+
+    Args:
+        path: The path of the database file. Its directory must exist.
+        namespace: Separates applications that share a file.
+        synchronous: With `FULL` or `EXTRA`, an acknowledged claim survives a power failure. `NORMAL` is faster, but a
+            power failure may undo the most recent claims.
+        clock: The source of the store's time, which tests can replace.
+        allow_network_fs: Allow a file on a network file system. SQLite's locks are usually unreliable there, so a slot
+            may run more than once.
+
+    Raises:
+        ConfigurationError: The path is empty, a URL or `:memory:`, or another argument is invalid.
+    """
+
+    machine_clock = True
+
+    def __init__(
+        self,
+        path: str | os.PathLike[str],
+        namespace: str = "default",
+        *,
+        synchronous: str = "FULL",
+        clock: Clock = SYSTEM,
+        allow_network_fs: bool = False,
+    ) -> None:
+        self.path = parse_path(path)
+        self.synchronous = check_choice("synchronous", synchronous, SYNCHRONOUS_LEVELS)
+        self.clock = clock
+        self.allow_network_fs = allow_network_fs
+        super().__init__(namespace)
+
+    def __repr__(self) -> str:
+        return f"SQLiteStore({self.path!r}, namespace={self.namespace!r})"
+
+    def diagnose(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Finding]:  # noqa: ARG002
+        """Check the SQLite version, the file system, the free space and the file permissions.
+
+        Args:
+            timeout: Ignored, because the checks do not wait for the database.
+
+        Returns:
+            One finding for each check.
+
+        Raises:
+            StoreError: The file or its directory cannot be accessed.
+        """
+        return _diagnostics.diagnose(self.path)
+
+    def _config(self) -> SQLiteConfig:
+        return SQLiteConfig(
+            path=self.path,
+            namespace=self.namespace,
+            synchronous=self.synchronous,
+            clock=self.clock,
+            allow_network_fs=self.allow_network_fs,
+            read_only=self.is_read_only,
+        )
+
+    def _init_process_state(self) -> None:
+        super()._init_process_state()
+        self._write_gate = WriteGate()
+
+    def _open_connection(self) -> Connection:
+        return SQLiteConnection(self._config(), self._write_gate)
+
+    def _confirm(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:
+        table = join_transaction(connection, self._config())
+        run = table.execute(GetRun(job=job, slot_ms=slot_ms))
+        return run is not None and rules.holds(run, token)
+
+    def _finish_in_transaction(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:
+        table = join_transaction(connection, self._config())
+        return bool(table.execute(Finish(job=job, slot_ms=slot_ms, token=token, status="success")))
