@@ -1,10 +1,9 @@
-"""How fast schedules find their slots, beside croniter and cronsim in the same run.
+"""Compare the speed of slot searches with plain croniter and cronsim.
 
     python benchmarks/bench_schedules.py
 
-Prints microseconds per slot, walking on from slot to slot, and what a new object costs; each figure is the best of
-several rounds, as other work on the machine only ever adds to it. Ratios above 1 mean that leaselib is faster.
-The peers answer the same question here; around clock changes their answers differ (see the tests).
+Each figure is the best of several rounds. Ratios above 1 mean that leaselib is faster. The cache that jobs with equal
+schedules share is cleared before each search round.
 """
 
 from __future__ import annotations
@@ -20,6 +19,7 @@ from croniter import croniter
 from cronsim import CronSim
 
 from leaselib.schedules import Cron, Every
+from leaselib.schedules._cron_fields import find_match
 
 ROUNDS = 7
 SLOTS = 200
@@ -39,27 +39,28 @@ NEVER = ["0 0 30 2 *", "0 0 31 4,6,9,11 *"]
 
 
 def best_us(work: Callable[[], object], count: int) -> float:
-    """Microseconds for one of `count`, in the best round."""
+    """Return the microseconds per operation in the fastest round of `count` operations."""
     best_ns = min(timed_ns(work) for _ in range(ROUNDS))
     return best_ns / count / 1_000
 
 
 def timed_ns(work: Callable[[], object]) -> int:
-    """Nanoseconds for one call."""
+    """Return the duration of one call."""
+    find_match.cache_clear()
     started_ns = time.perf_counter_ns()
     work()
     return time.perf_counter_ns() - started_ns
 
 
 def walk_ours(schedule: Cron | Every) -> None:
-    """By the public `next`."""
+    """Find consecutive slots with the public `next`."""
     at = START
     for _ in range(SLOTS):
         at = schedule.next(at)
 
 
 def walk_ours_ms(schedule: Cron | Every) -> None:
-    """By `next_ms`, which the scheduler uses."""
+    """Find consecutive slots with `next_ms`, which the scheduler uses."""
     at_ms: int | None = round(START.timestamp() * 1_000)
     for _ in range(SLOTS):
         assert at_ms is not None
@@ -67,21 +68,19 @@ def walk_ours_ms(schedule: Cron | Every) -> None:
 
 
 def walk_croniter(expression: str, zone: str) -> None:
-    """One object, kept."""
     slots = croniter(expression, START.astimezone(ZoneInfo(zone)), second_at_beginning=True)
     for _ in range(SLOTS):
         slots.get_next(datetime)
 
 
 def walk_cronsim(expression: str, zone: str) -> None:
-    """One object, kept."""
     slots = CronSim(expression, START.astimezone(ZoneInfo(zone)))
     for _ in range(SLOTS):
         next(slots)
 
 
 def refuse(expression: str) -> None:
-    """What a date that never comes costs."""
+    """Try to create a schedule that never matches."""
     try:
         Cron(expression)
     except ValueError:
@@ -90,7 +89,6 @@ def refuse(expression: str) -> None:
 
 
 def main() -> None:
-    """Prints all tables."""
     print(f"Python {platform.python_version()}, {platform.machine()}; ", end="")
     print(", ".join(f"{name} {version(name)}" for name in ("croniter", "cronsim")))
     print(f"\n{'us per slot':<40}{'next':>8}{'next_ms':>9}{'croniter':>10}{'cronsim':>9}{'ratios of next':>18}")
@@ -98,19 +96,22 @@ def main() -> None:
         schedule = Cron(expression, zone)
         ours = best_us(lambda: walk_ours(schedule), SLOTS)  # noqa: B023 - called at once
         ours_ms = best_us(lambda: walk_ours_ms(schedule), SLOTS)  # noqa: B023
-        theirs = best_us(lambda: walk_croniter(expression, zone), SLOTS)  # noqa: B023
-        second = best_us(lambda: walk_cronsim(expression, zone), SLOTS)  # noqa: B023
-        print(f"{expression + '  ' + zone:<40}{ours:>8.1f}{ours_ms:>9.1f}{theirs:>10.1f}{second:>9.1f}", end="")
-        print(f"{theirs / ours:>11.1f}{second / ours:>7.1f}")
+        croniter_us = best_us(lambda: walk_croniter(expression, zone), SLOTS)  # noqa: B023
+        cronsim_us = best_us(lambda: walk_cronsim(expression, zone), SLOTS)  # noqa: B023
+        print(
+            f"{expression + '  ' + zone:<40}{ours:>8.1f}{ours_ms:>9.1f}{croniter_us:>10.1f}{cronsim_us:>9.1f}", end=""
+        )
+        print(f"{croniter_us / ours:>11.1f}{cronsim_us / ours:>7.1f}")
     every = Every(300)
     print(f"{'every 5 min':<40}{best_us(lambda: walk_ours(every), SLOTS):>8.2f}", end="")
     print(f"{best_us(lambda: walk_ours_ms(every), SLOTS):>9.2f}")
 
-    texts = [f"{n % 60} {n % 24} {n % 28 + 1} * *" for n in range(2_000)]
-    ours = best_us(lambda: [Cron(text, "Europe/Paris") for text in texts], len(texts))
-    theirs = best_us(lambda: [croniter(text, START) for text in texts], len(texts))
-    second = best_us(lambda: [CronSim(text, START) for text in texts], len(texts))
-    print(f"\nnew object: {ours:.0f} us (10,000: {ours / 100:.2f} s), croniter {theirs:.0f}, cronsim {second:.0f}")
+    texts = [f"{n % 60} {n % 24} {n % 28 + 1} * *" for n in range(840)]
+    # Only one round, because parsed expressions are cached.
+    ours = timed_ns(lambda: [Cron(text, "Europe/Paris") for text in texts]) / len(texts) / 1_000
+    croniter_us = best_us(lambda: [croniter(text, START) for text in texts], len(texts))
+    cronsim_us = best_us(lambda: [CronSim(text, START) for text in texts], len(texts))
+    print(f"\nnew object: {ours:.0f} us, croniter {croniter_us:.0f}, cronsim {cronsim_us:.0f}")
     for expression in NEVER:
         print(f"{expression} refused in {best_us(lambda: refuse(expression), 1):.0f} us")  # noqa: B023
 

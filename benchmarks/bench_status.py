@@ -1,8 +1,8 @@
-"""`leaselib status` and `watch` on a store of many jobs that have 100 runs each: their time, and their memory.
+"""Measure the time and memory of `leaselib status` and `leaselib watch` with many jobs of 100 runs each.
 
     python benchmarks/bench_status.py [--jobs 10000] [sqlite] [redis] [postgres]
 
-One job is run; the others are copies that the store makes of it. `watch` looks twice, and nothing runs meanwhile.
+`watch` refreshes twice. No scheduler runs during the measurement.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import sys
 import time
 from datetime import timedelta
 
-from turns import place, versions
+from common import store_url, versions
 
 from leaselib.stores import open_store
 
@@ -23,7 +23,7 @@ RUNS = 100
 
 
 def fill(kind: str, url: str, jobs: int) -> None:
-    """A job with runs that ended, and copies of it."""
+    """Create one job with finished runs, and copy it inside the store."""
     store = open_store(url)
     start = store.now().replace(microsecond=0) - timedelta(hours=1)
     for number in range(RUNS):
@@ -31,10 +31,10 @@ def fill(kind: str, url: str, jobs: int) -> None:
         assert store.claim("job0", slot, f"token{number}", "runner", max_late=1e5).outcome == "won"
         assert store.finish("job0", slot, f"token{number}", "success")
     store.close()
-    {"sqlite": _copy_rows, "redis": _copy_keys, "postgres": _copy_rows_there}[kind](url, jobs)
+    {"sqlite": _copy_sqlite_job, "redis": _copy_redis_job, "postgres": _copy_postgres_job}[kind](url, jobs)
 
 
-def _copy_rows(url: str, jobs: int) -> None:
+def _copy_sqlite_job(url: str, jobs: int) -> None:
     with sqlite3.connect(url.removeprefix("sqlite:///")) as raw:
         numbers = f"WITH RECURSIVE n (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM n WHERE n < {jobs - 1})"
         for table, changed in (("jobs", {"id": "id + n", "name": "'job' || n"}), ("runs", {"job_id": "job_id + n"})):
@@ -44,7 +44,7 @@ def _copy_rows(url: str, jobs: int) -> None:
     raw.close()
 
 
-def _copy_keys(url: str, jobs: int) -> None:
+def _copy_redis_job(url: str, jobs: int) -> None:
     import redis
 
     with redis.Redis.from_url(url) as raw, raw.pipeline(transaction=False) as pipe:
@@ -56,7 +56,7 @@ def _copy_keys(url: str, jobs: int) -> None:
         pipe.execute()
 
 
-def _copy_rows_there(url: str, jobs: int) -> None:
+def _copy_postgres_job(url: str, jobs: int) -> None:
     import psycopg
 
     with psycopg.connect(url, autocommit=True) as raw:
@@ -71,7 +71,7 @@ def _copy_rows_there(url: str, jobs: int) -> None:
 
 
 def measure(*arguments: str) -> str:
-    """Seconds and MiB of a command."""
+    """Run a leaselib command and describe its time and peak memory."""
     began = time.perf_counter()
     process = subprocess.Popen([sys.executable, "-m", "leaselib", *arguments], stdout=subprocess.DEVNULL)
     _, status, usage = os.wait4(process.pid, 0)
@@ -81,13 +81,12 @@ def measure(*arguments: str) -> str:
 
 
 def main() -> None:
-    """Prints versions and figures."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("stores", nargs="*", default=["sqlite", "redis", "postgres"])
     parser.add_argument("--jobs", type=int, default=10_000)
     options = parser.parse_args()
     for kind in options.stores:
-        with place(kind) as url:
+        with store_url(kind) as url:
             print(versions({kind: url}))
             open_store(url).ping()
             print(f"no jobs: status {measure('status', url)}", flush=True)

@@ -1,11 +1,9 @@
-"""How many runs several processes write to one store without a pause, and how long one waits.
+"""Measure throughput and latency when several processes write to one store continuously.
 
-    python benchmarks/bench_writers.py [--processes 8] [--together 1] [sqlite] [redis] [postgres]
+    python benchmarks/bench_writers.py [--processes 8] [--batch-size 1] [sqlite] [redis] [postgres]
 
-Each process starts runs in one trip, and ends them in the next: `--together` so many. Instances do so when more is due
-at once than they can run. `refused` are claims of runs that another instance has had.
-
-The yardsticks are one process alone, and a transaction as one would write it by hand. They take turns, round by round.
+Each process claims runs in one batch and finishes them in the next. This is compared with a single process and with
+the baseline. The `refused` workload claims runs that have already finished.
 """
 
 from __future__ import annotations
@@ -17,122 +15,129 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from bare import BARE, Run
-from turns import claim, place, versions
+from baseline import BASELINES, Run
+from common import claim, store_url, versions
 
 from leaselib._model.requests import Finish
 from leaselib._util.clock import to_ms
 from leaselib.stores import open_store
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 HOUR_MS = 3_600_000
 
 
-def ours(url: str, jobs: list[str]) -> Callable[[int], None]:
-    """Starts run n of these jobs, and ends it. Each has 100 ended runs at most, as by default."""
+def winning_claims(url: str, jobs: list[str]) -> Callable[[int], None]:
+    """Return a function that claims and finishes run n of each job, with the default history size."""
     store = open_store(url)
-    line, start_ms = store.open_connection(), to_ms(store.now()) - HOUR_MS
+    connection = store.open_connection()
+    start_ms = to_ms(store.now()) - HOUR_MS
 
-    def life(n: int) -> None:
-        asked = [claim(job, start_ms + n, "t")._replace(keep_ms=0, history_size=100) for job in jobs]
-        assert {answer.outcome for answer in line.execute(asked, PATIENCE_S)} == {"won"}
-        assert all(line.execute([Finish(each.job, each.slot_ms, "t", "success") for each in asked], PATIENCE_S))
+    def step(n: int) -> None:
+        claims = [claim(job, start_ms + n, "t")._replace(keep_ms=0, history_size=100) for job in jobs]
+        assert {response.outcome for response in connection.execute(claims, TIMEOUT_S)} == {"won"}
+        assert all(connection.execute([Finish(each.job, each.slot_ms, "t", "success") for each in claims], TIMEOUT_S))
 
-    return life
+    return step
 
 
 def refused(url: str, jobs: list[str]) -> Callable[[int], None]:
-    """Asks for a run of these jobs that has ended."""
-    ours(url, jobs)(0)
+    """Return a function that claims a finished run of each job."""
+    winning_claims(url, jobs)(0)
     store = open_store(url)
     (run,) = store.runs(jobs[0])
-    line = store.open_connection()
-    asked = [claim(job, to_ms(run.slot), "another") for job in jobs]
+    connection = store.open_connection()
+    claims = [claim(job, to_ms(run.slot), "another") for job in jobs]
 
-    def life(_: int) -> None:
-        assert {answer.outcome for answer in line.execute(asked, PATIENCE_S)} == {"finished"}
+    def step(_: int) -> None:
+        assert {response.outcome for response in connection.execute(claims, TIMEOUT_S)} == {"finished"}
 
-    return life
+    return step
 
 
-def theirs(url: str, jobs: list[str]) -> Callable[[int], None]:
-    """Starts and ends runs by hand."""
-    kind = next(kind for kind in BARE if url.startswith(kind))
-    trip = BARE[kind](url).execute
+def baseline_claims(url: str, jobs: list[str]) -> Callable[[int], None]:
+    """Return a function that claims and finishes runs with the baseline."""
+    kind = next(kind for kind in BASELINES if url.startswith(kind))
+    execute = BASELINES[kind](url).execute
 
-    def life(n: int) -> None:
+    def step(n: int) -> None:
         runs = [Run(job, n, "t") for job in jobs]
-        assert trip([], runs) == runs
-        trip(runs, [])
+        assert execute([], runs) == runs
+        execute(runs, [])
 
-    return life
-
-
-SIDES = {"leaselib": ours, "refused": refused, "bare": theirs}
+    return step
 
 
-def write(side: str, url: str, jobs: list[str], seconds: float, ready: Any, answers: Any) -> None:
-    """In a process of its own: life after life, and how long each took."""
-    life = SIDES[side](url, jobs)
-    taken: list[float] = []
+WORKLOADS = {"leaselib": winning_claims, "refused": refused, "baseline": baseline_claims}
+
+
+def write(workload: str, url: str, jobs: list[str], seconds: float, ready: Any, results: Any) -> None:
+    """Repeat a workload in a child process and report the duration of each step."""
+    step = WORKLOADS[workload](url, jobs)
+    timings: list[float] = []
     ready.wait()
     end = time.perf_counter() + seconds
     while (began := time.perf_counter()) < end:
-        life(len(taken) + 1)
-        taken.append((time.perf_counter() - began) * 1000)
-    answers.put(taken)
+        step(len(timings) + 1)
+        timings.append((time.perf_counter() - began) * 1000)
+    results.put(timings)
 
 
-def contend(kind: str, side: str, processes: int, together: int, seconds: float) -> tuple[float, float]:
-    """Prints what all of them together did, and returns it: runs a second, and the longest that one life took."""
+def contend(kind: str, workload: str, processes: int, batch_size: int, seconds: float) -> tuple[float, float]:
+    """Run a workload in several processes. Return the runs per second and the longest step in milliseconds."""
     context = multiprocessing.get_context("spawn")
-    ready, answers = context.Barrier(processes), context.Queue()
-    with place(kind) as url:
-        SIDES[side](url, ["first"])(0)
-        jobs = [[f"job{number}-{each}" for each in range(together)] for number in range(processes)]
+    ready = context.Barrier(processes)
+    results = context.Queue()
+    with store_url(kind) as url:
+        WORKLOADS[workload](url, ["first"])(0)
+        jobs = [[f"job{number}-{each}" for each in range(batch_size)] for number in range(processes)]
         children = [
-            context.Process(target=write, args=(side, url, each, seconds, ready, answers), daemon=True) for each in jobs
+            context.Process(target=write, args=(workload, url, each, seconds, ready, results), daemon=True)
+            for each in jobs
         ]
         for child in children:
             child.start()
-        parts = [answers.get() for _ in children]
+        parts = [results.get() for _ in children]
         for child in children:
             child.join()
-    taken = sorted(took for part in parts for took in part)
-    shares = sorted(len(part) * together for part in parts)
-    p50, p99, rate = taken[len(taken) // 2], taken[len(taken) * 99 // 100], len(taken) * together / seconds
+    timings = sorted(took for part in parts for took in part)
+    shares = sorted(len(part) * batch_size for part in parts)
+    p50 = timings[len(timings) // 2]
+    p99 = timings[len(timings) * 99 // 100]
+    rate = len(timings) * batch_size / seconds
     print(
-        f"  {side:<9}{processes:2} processes{rate:7.0f} runs/s  p50 {p50:6.1f} ms  p99 {p99:7.1f} ms   "
-        f"longest {taken[-1]:7.1f} ms   runs of a process {shares[0]} to {shares[-1]}",
+        f"  {workload:<9}{processes:2} processes{rate:7.0f} runs/s  p50 {p50:6.1f} ms  p99 {p99:7.1f} ms   "
+        f"longest {timings[-1]:7.1f} ms   runs of a process {shares[0]} to {shares[-1]}",
         flush=True,
     )
-    return rate, taken[-1]
+    return rate, timings[-1]
 
 
-def compare(kind: str, processes: int, together: int, seconds: float, rounds: int) -> None:
-    """Prints what each round did on that kind of store, and the ratios."""
-    sides = [("leaselib", processes), ("leaselib", 1), ("bare", processes), ("refused", processes)]
-    found = [[contend(kind, *side, together, seconds) for side in sides] for _ in range(rounds)]
-    best, asked = (max(each[side][0] for each in found) for side in (0, 3))
-    ratios = [(ours[0] / alone[0], ours[0] / bare[0], ours[1] / bare[1]) for ours, alone, bare, _ in found]
-    alone, runs, longest = map(statistics.median, zip(*ratios, strict=True))
-    print(f"  {alone:.2f} times the runs of one process alone, {runs:.2f} of those by hand; longest wait {longest:.3f}")
-    print(f"  at best {best:,.0f} runs, or {asked:,.0f} refused claims a second", flush=True)
+def compare(kind: str, processes: int, batch_size: int, seconds: float, rounds: int) -> None:
+    """Run all workloads in turn on one store and print the median ratios."""
+    ratios = []
+    for _ in range(rounds):
+        rate, longest_ms = contend(kind, "leaselib", processes, batch_size, seconds)
+        single_rate, _ = contend(kind, "leaselib", 1, batch_size, seconds)
+        baseline_rate, baseline_longest_ms = contend(kind, "baseline", processes, batch_size, seconds)
+        contend(kind, "refused", processes, batch_size, seconds)
+        ratios.append((rate / single_rate, rate / baseline_rate, longest_ms / baseline_longest_ms))
+    to_single, to_baseline, longest = map(statistics.median, zip(*ratios, strict=True))
+    print(f"  throughput: {to_single:.2f} times one process, {to_baseline:.2f} times the baseline")
+    print(f"  longest wait: {longest:.3f} times the baseline", flush=True)
 
 
 def main() -> None:
-    """Prints versions and figures."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("stores", nargs="*", default=["sqlite", "redis", "postgres"])
     parser.add_argument("--processes", type=int, default=8)
-    parser.add_argument("--together", type=int, default=1)
+    parser.add_argument("--batch-size", type=int, default=1)
     parser.add_argument("--seconds", type=float, default=4.0)
     parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
     for kind in options.stores:
-        with place(kind) as url:
+        with store_url(kind) as url:
             print(versions({kind: url}))
-        compare(kind, options.processes, options.together, options.seconds, options.rounds)
+        compare(kind, options.processes, options.batch_size, options.seconds, options.rounds)
 
 
 if __name__ == "__main__":

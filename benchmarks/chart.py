@@ -1,4 +1,4 @@
-"""Draws figures beside those of leaselib as an SVG that suits light and dark pages."""
+"""Draw the comparison with other libraries as an SVG for light and dark pages."""
 
 from __future__ import annotations
 
@@ -18,11 +18,15 @@ text { fill: #e6edf3 } .quiet { fill: #a0a8b1 } .page { fill: #0d1117 } .band { 
 .line { fill: #e6edf3 } .worse { fill: #e8954a } .better { fill: #5aa5ea }
 }
 """
-EXPLAINED = (
-    "Upright lines: leaselib on the same store. Bars: how many times worse or better another is, on a log scale."
-)
-NAMES_PX, LEFT_PX, RIGHT_PX, LAST_PX, EDGE_PX = 150, 96, 92, 116, 18
-HEADS_PX, TOP_PX, ROW_PX = 84, 116, 22
+LEGEND = "Vertical lines: leaselib on the same store. Bars: how many times worse or better another is, on a log scale."
+NAMES_PX = 150
+LEFT_PX = 96
+RIGHT_PX = 92
+LAST_PX = 116
+EDGE_PX = 18
+HEADS_PX = 84
+TOP_PX = 116
+ROW_PX = 22
 
 
 class Column(NamedTuple):
@@ -35,7 +39,7 @@ class Column(NamedTuple):
 
 
 class Row(NamedTuple):
-    """A side on a store: its figures, those of leaselib there, and the figures as texts."""
+    """One library on one store: its figures, leaselib's figures on that store, and the formatted values."""
 
     name: str
     figures: dict[str, float]
@@ -46,14 +50,14 @@ class Row(NamedTuple):
 def draw(
     title: str, notes: Sequence[str], columns: Sequence[Column], last: Column, stores: dict[str, list[Row]]
 ) -> str:
-    """The SVG's text: rows by store, bars for each of `columns`, texts for `last`, and `notes` at the bottom."""
+    """Return the SVG text: rows grouped by store, bars for `columns`, plain values for `last`, and `notes` below."""
     panel = LEFT_PX + RIGHT_PX
     width = 2 * EDGE_PX + NAMES_PX + panel * len(columns) + LAST_PX
     lines = [EDGE_PX + NAMES_PX + panel * number + LEFT_PX for number in range(len(columns))]
     ratios = [_ratio(column, row) for column in columns for rows in stores.values() for row in rows]
     decades = [math.log10(ratio) for ratio in ratios if ratio]
     decade_px = min((LEFT_PX - 14) / max(1.0, -min(decades)), (RIGHT_PX - 14) / max(1.0, max(decades)))
-    parts = [_text(EDGE_PX, 34, title, "title"), _text(EDGE_PX, 57, EXPLAINED)]
+    parts = [_text(EDGE_PX, 34, title, "title"), _text(EDGE_PX, 57, LEGEND)]
     for x, kind, text in ((width - 262, "worse", "worse than leaselib"), (width - 92, "better", "better")):
         parts += [_box(x, 24, 20, 11, kind), _text(x + 26, 34, text)]
     for x, column in zip([*lines, width - EDGE_PX - LAST_PX / 2], [*columns, last], strict=True):
@@ -82,13 +86,14 @@ def draw(
 
 
 def _ratio(column: Column, row: Row) -> float:
-    """How many times better than leaselib; 0 if it can't be told how much worse."""
-    theirs, ours = row.figures[column.key], row.ours[column.key]
+    """Return how many times better than leaselib a figure is, or 0 if the library fell behind."""
+    theirs = row.figures[column.key]
+    ours = row.ours[column.key]
     return theirs / ours if column.more_is_better else ours / theirs
 
 
 def _bar(line: float, y: float, ratio: float, text: str, decade_px: float, ours: bool) -> Iterator[str]:
-    """A bar that begins at the line, and its figure on the line's other side."""
+    """Draw a bar from leaselib's reference line, with its value on the other side of the line."""
     length = math.log10(ratio) * decade_px if ratio else 6.0 - LEFT_PX
     if not ours:
         x, kind = (line, "better") if length > 0 else (line + length, "worse")

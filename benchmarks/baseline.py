@@ -1,7 +1,7 @@
-"""The least that could hold leases, as one would write it by hand: what the benchmarks measure leaselib against.
+"""Minimal lease implementations, the baselines for the benchmarks.
 
-Each class is one connection to a store. `trip` ends runs and claims others, in one round trip and one commit, and
-returns the claims that won. There is one row for a job: no history, no attempts, no rules but "the newest slot wins".
+Each class is one connection. `execute` finishes some runs and claims others in one round trip and one commit, and
+returns the claims that won. There is one row per job, no history, and only one rule: the newest slot wins.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ LEASE_S = 30
 
 
 class Run(NamedTuple):
-    """A job's slot, and who wants it or has it."""
+    """A job's slot and the token that claims it."""
 
     job: str
     slot: int
@@ -26,16 +26,15 @@ class Run(NamedTuple):
 class Memory:
     """A dictionary and a lock."""
 
-    held: dict[str, Run] = {}  # noqa: RUF012  of the whole process, as all its connections share it
+    held: dict[str, Run] = {}  # noqa: RUF012  Shared by all connections.
     lock = threading.Lock()
 
     def __init__(self, url: str) -> None:
         """There is nothing to connect to."""
 
-    def execute(self, ends: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
-        """See the module's text."""
+    def execute(self, finishes: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
         with self.lock:
-            for run in ends:
+            for run in finishes:
                 if self.held.get(run.job) == run:
                     self.held[run.job] = run._replace(token="")
             won = [run for run in claims if run.job not in self.held or self.held[run.job].slot < run.slot]
@@ -44,7 +43,7 @@ class Memory:
 
 
 class SQLite:
-    """A transaction in WAL mode with synchronous=FULL; others are waited for by SQLite's own busy handler."""
+    """One transaction per batch, in WAL mode with synchronous=FULL and SQLite's own busy handler."""
 
     def __init__(self, url: str) -> None:
         path = url.removeprefix("sqlite:///")
@@ -53,18 +52,18 @@ class SQLite:
         self.connection.execute("PRAGMA synchronous = FULL")
         self.connection.execute("CREATE TABLE IF NOT EXISTS bare (job TEXT PRIMARY KEY, slot, token, lease_end)")
 
-    def execute(self, ends: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
-        """See the module's text."""
-        ask, now = self.connection.execute, time.time()
-        ask("BEGIN IMMEDIATE")
-        for run in ends:
-            ask("UPDATE bare SET lease_end = ? WHERE job = ? AND slot = ? AND token = ?", (now, *run))
+    def execute(self, finishes: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
+        execute = self.connection.execute
+        now = time.time()
+        execute("BEGIN IMMEDIATE")
+        for run in finishes:
+            execute("UPDATE bare SET lease_end = ? WHERE job = ? AND slot = ? AND token = ?", (now, *run))
         upsert = (
             "INSERT INTO bare VALUES (?, ?, ?, ?) ON CONFLICT (job) DO UPDATE SET slot = excluded.slot, "
             "token = excluded.token, lease_end = excluded.lease_end WHERE slot < excluded.slot"
         )
-        won = [run for run in claims if ask(upsert, (*run, now + LEASE_S)).rowcount]
-        ask("COMMIT")
+        won = [run for run in claims if execute(upsert, (*run, now + LEASE_S)).rowcount]
+        execute("COMMIT")
         return won
 
 
@@ -72,15 +71,15 @@ class Redis:
     """A Lua script on a hash for each job, through redis-py."""
 
     SCRIPT = """
-    local now, ends, won = redis.call('TIME')[1], tonumber(ARGV[1]), {}
+    local now, finishes, won = redis.call('TIME')[1], tonumber(ARGV[1]), {}
     for i = 2, #ARGV, 3 do
       local key, slot, token = 'leaselib:bare:' .. ARGV[i], ARGV[i + 1], ARGV[i + 2]
       local held = redis.call('HMGET', key, 'slot', 'token')
-      if i < 2 + 3 * ends then
+      if i < 2 + 3 * finishes then
         if held[2] == token then redis.call('HSET', key, 'lease_end', now) end
       elseif not held[1] or tonumber(held[1]) < tonumber(slot) then
         redis.call('HSET', key, 'slot', slot, 'token', token, 'lease_end', now + 30)
-        won[#won + 1] = (i - 2) / 3 - ends
+        won[#won + 1] = (i - 2) / 3 - finishes
       end
     end
     return won
@@ -92,17 +91,16 @@ class Redis:
         self.client = redis.Redis.from_url(url)
         self.sha = self.client.script_load(self.SCRIPT)
 
-    def execute(self, ends: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
-        """See the module's text."""
-        words = [word for run in (*ends, *claims) for word in run]
-        won: Any = self.client.evalsha(self.sha, 0, len(ends), *words)
+    def execute(self, finishes: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
+        arguments = [value for run in (*finishes, *claims) for value in run]
+        won: Any = self.client.evalsha(self.sha, 0, len(finishes), *arguments)
         return [claims[number] for number in won]
 
 
 class Postgres:
     """An UPDATE and an upsert, sent together by psycopg in autocommit."""
 
-    END = (
+    FINISH = (
         "UPDATE leaselib_bare AS b SET lease_end = clock_timestamp() FROM unnest(%s::text[], %s::bigint[], %s::text[]) "
         "AS e (job, slot, token) WHERE (b.job, b.slot, b.token) = (e.job, e.slot, e.token); "
     )
@@ -122,10 +120,9 @@ class Postgres:
             "(job text PRIMARY KEY, slot bigint, token text, lease_end timestamptz)"
         )
 
-    def execute(self, ends: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
-        """See the module's text."""
-        columns = [list(column) for runs in (ends, claims) for column in zip(*runs, strict=True)]
-        sql = (self.END if ends else "") + (self.CLAIM if claims else "")
+    def execute(self, finishes: Sequence[Run], claims: Sequence[Run]) -> list[Run]:
+        columns = [list(column) for runs in (finishes, claims) for column in zip(*runs, strict=True)]
+        sql = (self.FINISH if finishes else "") + (self.CLAIM if claims else "")
         cursor = self.connection.execute(sql.encode(), columns)
         while cursor.nextset():
             pass
@@ -133,4 +130,4 @@ class Postgres:
         return [run for run in claims if run.job in won]
 
 
-BARE = {"memory": Memory, "sqlite": SQLite, "redis": Redis, "postgres": Postgres}
+BASELINES = {"memory": Memory, "sqlite": SQLite, "redis": Redis, "postgres": Postgres}

@@ -1,8 +1,8 @@
-"""What an instance costs while all of its jobs wait, on each store, and how many connections it has then and at work.
+"""Measure an idle instance's CPU use, and its connections when idle and when running jobs.
 
-python benchmarks/bench_waiting.py [--jobs 10000] [--seconds 150]
+    python benchmarks/bench_idle.py [--jobs 10000] [--seconds 150]
 
-That is long enough for what it does once a minute.
+The default duration includes the work that an instance does once a minute.
 """
 
 from __future__ import annotations
@@ -11,16 +11,16 @@ import argparse
 import threading
 import time
 
-from bare import BARE
-from turns import place, versions
+from baseline import BASELINES
+from common import store_url, versions
 
 from leaselib import RunContext, Scheduler
 
-AT_WORK = 5
+RUNNING_JOBS = 5
 
 
 def connections(url: str) -> int:
-    """How many the server has, but for the one that asks."""
+    """Count the server's connections, excluding this one."""
     if url.startswith("redis"):
         import redis
 
@@ -36,40 +36,40 @@ def connections(url: str) -> int:
 
 
 def costs(url: str, jobs: int, seconds: float) -> str:
-    """The part of a processor that this process takes, and the connections, if there is a server."""
+    """Run an idle instance and describe its CPU use and connections."""
     done = threading.Event()
 
     def work(ctx: RunContext) -> None:
-        ctx.checkpoint(None, flush=True)  # a heartbeat at once
+        ctx.checkpoint(None, flush=True)  # Open the heartbeat connection.
         done.wait()
 
     with Scheduler(url, catch_up=0) as scheduler:
         for number in range(jobs):
             scheduler.every(days=1, name=f"job{number}")(work)
         time.sleep(2)
-        before, began = time.process_time(), time.perf_counter()
+        before = time.process_time()
+        began = time.perf_counter()
         time.sleep(seconds)
         share = (time.process_time() - before) / (time.perf_counter() - began)
-        said = f"{share:8.3%} of a processor"
+        summary = f"{share:8.3%} of a core"
         if url.startswith(("redis", "postgres")):
             waiting = connections(url)
-            assert {scheduler.run_now(f"job{number}") for number in range(AT_WORK)} == {"won"}
+            assert {scheduler.run_now(f"job{number}") for number in range(RUNNING_JOBS)} == {"won"}
             time.sleep(1)
-            said += f", connections: {waiting}, with {AT_WORK} runs {connections(url)}"
+            summary += f", connections: {waiting}, with {RUNNING_JOBS} runs {connections(url)}"
         done.set()
-    return said
+    return summary
 
 
 def main() -> None:
-    """Prints a line for each store."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--jobs", type=int, default=10_000)
     parser.add_argument("--seconds", type=float, default=150.0)
     options = parser.parse_args()
-    for kind in BARE:
-        with place(kind) as url:
-            said = costs(url, options.jobs, options.seconds)
-            print(f"{kind:<9}{said}   ({versions({kind: url})})", flush=True)
+    for kind in BASELINES:
+        with store_url(kind) as url:
+            summary = costs(url, options.jobs, options.seconds)
+            print(f"{kind:<9}{summary}   ({versions({kind: url})})", flush=True)
 
 
 if __name__ == "__main__":

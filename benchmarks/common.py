@@ -1,4 +1,4 @@
-"""What the benchmarks share: stores of their own, claims, and the versions of what took part."""
+"""Helpers shared by the benchmarks."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from leaselib._model.records import ClaimRequest
 
 
 @contextlib.contextmanager
-def place(kind: str, url: str | None = None) -> Iterator[str]:
-    """The URL of that kind of store: the given one, or of a file or server of our own, which flushes each commit."""
+def store_url(kind: str, url: str | None = None) -> Iterator[str]:
+    """Yield `url` if given, or the URL of a temporary store. SQLite and PostgreSQL flush every commit."""
     sys.path.append(str(Path(__file__).parents[1]))
     with contextlib.ExitStack() as stack:
         if url is None and kind == "sqlite":
@@ -34,30 +34,40 @@ def place(kind: str, url: str | None = None) -> Iterator[str]:
 
 
 def claim(job: str, slot_ms: int, token: str) -> ClaimRequest:
-    """A claim as instances send it, but for slots of the last day, and with a history that isn't trimmed."""
+    """Build a claim that accepts slots up to a day old and trims no history."""
     return ClaimRequest(
-        job, slot_ms, token, runner="app-7f9c5d-12345-a1b2c3", lease_ms=30_000, max_attempts=3, overlap="skip",
-        max_late_ms=10**8, keep_ms=10**8, history_size=10**6, reason="scheduled", takeover_of=None,
-    )  # fmt: skip
+        job,
+        slot_ms,
+        token,
+        runner="app-7f9c5d-12345-a1b2c3",
+        lease_ms=30_000,
+        max_attempts=3,
+        overlap="skip",
+        max_late_ms=10**8,
+        keep_ms=10**8,
+        history_size=10**6,
+        reason="scheduled",
+        takeover_of=None,
+    )
 
 
 def versions(stores: Mapping[str, str], *packages: str) -> str:
-    """Of Python, the servers behind these stores (URLs by kind), and those of the packages that are installed."""
-    said = [f"{os.cpu_count()} processors", f"Python {platform.python_version()}"]
+    """Describe the machine, the servers (given as URLs by kind) and the installed packages."""
+    summary = [f"{os.cpu_count()} processors", f"Python {platform.python_version()}"]
     if "sqlite" in stores:
-        said.append(f"SQLite {sqlite3.sqlite_version}")
+        summary.append(f"SQLite {sqlite3.sqlite_version}")
     if "redis" in stores:
         import redis
 
         info = redis.Redis.from_url(stores["redis"]).info("server")
         name = "valkey" if "valkey_version" in info else "redis"
-        said.append(f"{name.capitalize()} {info[f'{name}_version']}")
+        summary.append(f"{name.capitalize()} {info[f'{name}_version']}")
     if "postgres" in stores:
         import psycopg
 
         with psycopg.connect(stores["postgres"]) as connection:
-            said.append(f"PostgreSQL {connection.info.server_version // 10000}")
+            summary.append(f"PostgreSQL {connection.info.server_version // 10000}")
     for package in packages:
         with contextlib.suppress(PackageNotFoundError):
-            said.append(f"{'redis-py' if package == 'redis' else package} {version(package)}")
-    return ", ".join(said)
+            summary.append(f"{'redis-py' if package == 'redis' else package} {version(package)}")
+    return ", ".join(summary)
