@@ -1,33 +1,63 @@
-"""The core: every decision of one instance. No clock, no thread, no I/O; a simulation runs these very objects.
+"""The scheduling decisions of one instance, without I/O, clocks or threads.
 
-A slot's way, from its due time to its handler and back:
+The threaded runtime and the simulations drive the same objects. A slot becomes a finished run in four steps:
 
-1. `Core.tick` finds that a job's slot is due, and puts a `Want` into `Core.ready`.
-2. `Core.trip` makes a claim of it as soon as a worker is free, together with whatever else waits to be said.
-   `Core.claim` draws its token, which is the attempt's from then on.
-3. A thread of `leaselib._engine`, a worker's or the scheduler's, carries all that to the store in one trip, and hands
-   the answers to `Core.answered`; each `Ask` gets its own.
-4. `Core.won` gives the attempt to a worker, which runs the handler. `Attempts.ended` puts its last word on the next
-   trip, which carries the next claim too.
+1. `Timetable` finds that the slot is due and queues a `PendingClaim`.
+2. `Coordinator.build_batch` reserves a worker and batches the claim with all other queued requests.
+3. The caller sends the batch and passes the result to `Coordinator.handle_responses`. A won claim becomes an
+   `ActiveAttempt`, which reaches a worker through `Effects.start_attempt`.
+4. `Coordinator.end_attempt` queues the handler's outcome. The batch that carries it also carries the next claim.
 
-| module | decides |
+Each module imports only from the modules listed above it:
+
+| module | responsibility |
 | --- | --- |
-| `jobs` | with which slot a job begins, and which unfinished runs of others it takes over then |
-| `slots` | has `Core`: which slot of which job is due, which claims are made, and what their answers mean |
-| `backups` | which runs of others nobody is at work on any more |
-| `attempts` | what becomes of a won run: heartbeats, its own deadline, its last word |
-| `steering` | what people's acts on the board mean here, and what this instance tells of itself |
-| `contact` | whether the store can be reached, what time it is there, and what waits on each lane |
+| `timing` | internal intervals and timeouts |
+| `capacity` | worker reservations |
+| `state` | job, claim and attempt data |
+| `ports` | the effects that the caller implements |
+| `outbox` | queued requests and claims |
+| `store_health` | outages, backoff, data loss and the store's clock |
+| `shard` | the state that the components below share |
+| `recurring` | base class for periodic requests |
+| `timetable` | due and missed slots |
+| `clock_sync` | reactions to clock steps and data loss |
+| `leases` | lease renewal, deadlines and hung handlers |
+| `attempts` | start and completion of attempts |
+| `takeover` | the expired-lease scan |
+| `recovery` | loading a job's stored state |
+| `claim_outcomes` | responses to claims |
+| `claims` | which claims are sent, and when |
+| `control` | operator actions, presence and the overdue scan election |
+| `coordinator` | building batches and routing responses |
 
-Every method is told the time: `now`, in milliseconds on the boot clock. What is to be done goes out through a `Port`.
-Whoever calls holds the instance's lock.
+Times are in milliseconds. `now_ms`, `sent_ms` and due times are on the machine's boot clock. `store_ms`, slots and the
+times in a `Record` are on the store's clock. The caller must hold the instance's lock.
 """
 
 from __future__ import annotations
 
-from leaselib._core.attempts import Attempt
-from leaselib._core.contact import Ask, Contact, Lane, Port
-from leaselib._core.jobs import Crew, Job, Want
-from leaselib._core.slots import Core
+from leaselib._core.capacity import WorkerCapacity
+from leaselib._core.coordinator import Coordinator
+from leaselib._core.outbox import Batch, Channel
+from leaselib._core.ports import Effects
+from leaselib._core.shard import InstanceState
+from leaselib._core.state import ActiveAttempt, AttemptState, PendingClaim, ScheduledJob, TransactionState
+from leaselib._core.store_health import StoreHealth
+from leaselib._core.timing import Timing
 
-__all__ = ["Ask", "Attempt", "Contact", "Core", "Crew", "Job", "Lane", "Port", "Want"]
+__all__ = [
+    "ActiveAttempt",
+    "AttemptState",
+    "Batch",
+    "Channel",
+    "Coordinator",
+    "Effects",
+    "InstanceState",
+    "PendingClaim",
+    "ScheduledJob",
+    "StoreHealth",
+    "Timing",
+    "TransactionState",
+    "WorkerCapacity",
+]

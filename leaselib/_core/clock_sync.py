@@ -1,0 +1,108 @@
+"""Keeps the estimate of the store's clock current, and reacts to clock steps and data loss."""
+
+from __future__ import annotations
+
+from leaselib._core.outbox import PendingRequest
+from leaselib._core.shard import Shard
+from leaselib._core.state import ErrorScope, ScheduledJob
+from leaselib._core.store_health import CLOCK_STEP_MS
+from leaselib._core.timetable import Timetable
+from leaselib._model.records import Pong
+from leaselib._model.requests import Ping
+from leaselib._util.clock import to_ms
+from leaselib.errors import StoreError
+
+WALL_CLOCK_STEP_MS = 200
+"""If the wall clock moves this far against the boot clock, the store's clock may have been set as well."""
+
+
+class ClockSync:
+    """Samples the store's clock and epoch from responses, and sends a probe when no response supplies them."""
+
+    def __init__(self, shard: Shard, timetable: Timetable) -> None:
+        self._shard = shard
+        self._timetable = timetable
+        self._clock = shard.health.clock
+        self._interval_ms = shard.timing.max_clock_sync_interval_ms
+        self._wall_offset_ms: int | None = None
+        self.probe_needed = True
+
+    def job_added(self, job: ScheduledJob) -> None:
+        """Contact the store twice per lease, so that every outage long enough to expire a lease is noticed."""
+        needed_ms = max(self._shard.timing.min_clock_sync_interval_ms, job.options.lease_ms // 2)
+        self._interval_ms = min(self._interval_ms, needed_ms)
+
+    def due_ms(self, now_ms: int) -> int:
+        """Return when the next probe is due."""
+        last_sample_ms = self._clock.last_sample_ms
+        return now_ms if last_sample_ms is None else last_sample_ms + self._interval_ms
+
+    def tick(self, now_ms: int, wall_ms: int) -> None:
+        """Send a probe after a long silence, or after a step of this machine's wall clock."""
+        previous_offset_ms = self._wall_offset_ms
+        self._wall_offset_ms = wall_ms - now_ms
+        stepped = previous_offset_ms is not None and abs(self._wall_offset_ms - previous_offset_ms) > WALL_CLOCK_STEP_MS
+        if stepped or now_ms >= self.due_ms(now_ms):
+            self.probe_needed = True
+        if self.probe_needed:
+            self.send_probe()
+
+    def send_probe(self) -> None:
+        """Queue a read-only probe, except during an outage, when every retry carries a probe."""
+        if self._shard.health.main.is_healthy:
+            self.probe_needed = False
+            self._shard.outbox.send(Probe(self._shard, self, write=False))
+
+    def observe(self, store_ms: int, epoch: str, sent_ms: int, now_ms: int, job: str | None = None) -> None:
+        """Process the time and epoch in a response. On a sharded store only a job's own epoch is meaningful."""
+        shard = self._shard
+        epoch_applies = job is not None or not shard.is_one_of_many
+        if epoch_applies and shard.health.detect_reset(epoch, job, store_ms):
+            shard.mark_stale(shard.jobs if job is None else [job])  # Pauses and overrides were lost too.
+
+        batch_was_sampled = self._clock.last_sample_ms == now_ms
+        if batch_was_sampled and abs(store_ms - shard.store_ms(now_ms)) <= CLOCK_STEP_MS:
+            return
+        if self._clock.add_sample(sent_ms, now_ms, store_ms) < 0:
+            shard.mark_stale(shard.jobs)  # Existing leases now end too late; recovery has them shortened.
+            self._timetable.rewind(now_ms)
+
+
+class Probe(PendingRequest[Pong]):
+    """Requests the store's clock and epoch. During an outage it also writes, because a full disk is still readable."""
+
+    def __init__(self, shard: Shard, clock_sync: ClockSync, *, write: bool) -> None:
+        self._shard = shard
+        self._clock_sync = clock_sync
+        self._write = write
+
+    def build(self, now_ms: int) -> Ping:
+        return Ping(write=self._write, job=self._routing_job())
+
+    def _routing_job(self) -> str:
+        """Return a job name that directs the probe to this shard."""
+        jobs = self._shard.jobs
+        for job in jobs.values():
+            if not job.store_errors:
+                return job.name
+        if self._write and self._shard.is_one_of_many:
+            return next(iter(jobs), "")  # While a shard is down, all of its jobs may be failing.
+        return ""
+
+    def on_response(self, response: Pong, sent_ms: int, now_ms: int) -> None:
+        self._clock_sync.observe(to_ms(response.now), response.epoch, sent_ms, now_ms)
+        if self._write:
+            for job in self._shard.jobs.values():
+                self._shard.health.clear_job_error(job, ErrorScope.SHARD)
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        if error.job is None:
+            return  # The channel is down and probes again by itself.
+        shard = self._shard
+        job = shard.jobs.get(error.job)
+        if not error.transient:
+            self._clock_sync.probe_needed = True  # This job's records are malformed; try another job.
+            if job is not None:
+                shard.health.record_job_error(job, ErrorScope.CLAIM, error)
+        elif job is not None and not any(other.store_errors for other in shard.jobs.values()):
+            shard.health.record_job_error(job, ErrorScope.SHARD, error)

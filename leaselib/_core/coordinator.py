@@ -1,0 +1,332 @@
+"""The entry point of the core: builds batches for the store and routes the responses."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from leaselib._core.attempts import AttemptLifecycle
+from leaselib._core.claim_outcomes import ClaimOutcomes
+from leaselib._core.claims import Claims, SentClaim
+from leaselib._core.clock_sync import ClockSync, Probe
+from leaselib._core.control import control_requests
+from leaselib._core.leases import LeaseKeeper
+from leaselib._core.outbox import Batch, Channel, PendingRequest
+from leaselib._core.ports import Effects
+from leaselib._core.recovery import Recovery
+from leaselib._core.recurring import RecurringRequest
+from leaselib._core.shard import InstanceState, Shard
+from leaselib._core.state import ActiveAttempt, PendingClaim, ScheduledJob
+from leaselib._core.takeover import ExpiredLeaseScan, Takeovers
+from leaselib._core.timetable import Timetable
+from leaselib._core.timing import earliest
+from leaselib._model.enums import AbortReason
+from leaselib._model.requests import RawResponse
+from leaselib._util.randomness import RandomSource
+from leaselib.errors import StoreError
+
+
+class Coordinator:
+    """Makes an instance's decisions for one shard of the store.
+
+    For each channel, the caller sends what `build_batch` returns and passes the result to `handle_responses`. Any call
+    can change both `main_due_ms` and `heartbeat_due_ms`, which say when to build the next batch.
+
+    Attributes:
+        jobs: The registered jobs, by name.
+        attempts: The attempts that are not closed, by token.
+        main: The channel for claims, outcomes and queries.
+        heartbeat: The channel for heartbeats.
+    """
+
+    def __init__(self, instance: InstanceState, effects: Effects, random: RandomSource, shard: str = "") -> None:
+        state = Shard(shard, instance, effects, random)
+        self.instance = instance
+        self.shard_name = shard
+        self.jobs = state.jobs
+        self.attempts = state.attempts
+        self.health = state.health
+        self.main = state.health.main
+        self.heartbeat = state.health.heartbeat
+
+        self._shard = state
+        self._timetable = Timetable(state)
+        self._clock_sync = ClockSync(state, self._timetable)
+        self._takeovers = Takeovers(state)
+        self._leases = LeaseKeeper(state)
+        self._lifecycle = AttemptLifecycle(state, self._leases, on_unfinished=self._takeovers.watch_own_run)
+        self._recovery = Recovery(state, self._timetable, self._takeovers)
+        outcomes = ClaimOutcomes(state, self._timetable, self._clock_sync, self._lifecycle, self._takeovers)
+        self._claims = Claims(state, self._timetable, outcomes)
+        self._recurring: list[RecurringRequest[Any]] = [ExpiredLeaseScan(state, self._takeovers, self._clock_sync)]
+        if not instance.shards:
+            self._recurring += control_requests(state, self._clock_sync)
+        instance.shards.append(state)
+
+    def detach(self) -> None:
+        """Remove a coordinator that was never used from its instance."""
+        self.instance.shards.remove(self._shard)
+
+    # Jobs
+
+    def add_job(self, job: ScheduledJob) -> None:
+        """Register a job. Its first slot is planned once its stored state has been loaded."""
+        self.jobs[job.name] = job
+        for attempt in self.attempts.values():
+            if attempt.job.name == job.name:
+                # A removed job of this name is still running. Report a store error once for both.
+                job.store_errors = attempt.job.store_errors
+        self.instance.jobs_changed = True
+        self._clock_sync.job_added(job)
+        for request in self._recurring:
+            request.job_added(job)
+        self.refresh_job(job.name)
+
+    def remove_job(self, name: str, now_ms: int) -> None:
+        """Stop claiming a job. Its running attempts continue."""
+        job = self.jobs.pop(name)
+        job.removed = True
+        job.store_errors.intersection_update(self.attempts)
+        self.instance.jobs_changed = True
+        self._shard.stale_jobs.pop(name, None)
+        self._takeovers.forget_job(job, now_ms)
+        self._timetable.remove(job, now_ms)
+
+    def refresh_job(self, name: str) -> None:
+        """Reload a job's stored state."""
+        self._shard.mark_stale([name])
+
+    def run_now(self, name: str, now_ms: int) -> PendingClaim:
+        """Claim a manual run. The result appears in the claim's `outcome`, and is `busy` if no worker is free."""
+        return self._claims.run_now(self.jobs[name], now_ms)
+
+    def blocked_jobs(self) -> list[str]:
+        """Return the jobs that are not being claimed because too many of their handlers are hung."""
+        return [name for name in self.instance.hung_handlers if name in self.jobs and self.instance.is_blocked(name)]
+
+    def backups_held(self) -> int:
+        """Estimate how many runs of this instance's jobs are running elsewhere."""
+        return self._takeovers.backups_held()
+
+    # Attempts
+
+    def begin_attempt(self, attempt: ActiveAttempt, now_ms: int) -> bool:
+        """Return whether the handler may be called. `end_attempt` must follow in either case."""
+        return self._lifecycle.begin(attempt, now_ms)
+
+    def end_attempt(
+        self, attempt: ActiveAttempt, now_ms: int, error: str | None = None, trace: str | None = None
+    ) -> None:
+        """Record that the handler returned, raised `error`, or was never called."""
+        self._lifecycle.end(attempt, now_ms, error, trace)
+
+    def abort_attempt(self, attempt: ActiveAttempt, reason: AbortReason) -> None:
+        """Signal the handler to stop."""
+        self._leases.abort(attempt, reason)
+
+    def lose_attempt(self, attempt: ActiveAttempt, reason: AbortReason, now_ms: int) -> None:
+        """Signal the handler to stop, and report that another attempt holds the run or soon may."""
+        self._leases.lose(attempt, reason, now_ms)
+
+    # Due times
+
+    def main_due_ms(self, now_ms: int) -> int:
+        """Return when to call `build_batch` for the main channel."""
+        if self._has_work_for_main():
+            return self.main.next_send_ms(now_ms)
+        outbox = self._shard.outbox
+        times_ms = [self._timetable.due_ms(now_ms), outbox.claim_timers.due_ms(), outbox.delayed.due_ms()]
+        if self.main.is_down:
+            times_ms.append(self.main.retry_at_ms)
+        elif not self.main.is_healthy:
+            times_ms.append(self._recovery_end_ms(now_ms))
+        elif self.jobs:
+            times_ms.append(self._clock_sync.due_ms(now_ms))
+            times_ms += [request.due_ms(now_ms) for request in self._recurring]
+        poll_ms = now_ms + self._shard.timing.poll_interval_ms
+        due_ms = earliest(*times_ms)
+        return poll_ms if due_ms is None else max(now_ms, min(due_ms, poll_ms))
+
+    def _has_work_for_main(self) -> bool:
+        if self.main.queue or self._shard.stale_jobs or self.health.clock.offset_ms is None:
+            return True
+        if self.heartbeat.queue and self._main_carries_heartbeats():
+            return True
+        return self._claims.can_send()
+
+    def _main_carries_heartbeats(self) -> bool:
+        """Return whether only the main connection works, as after a password change or at a connection limit."""
+        return self.heartbeat.is_down and not self.main.is_down
+
+    def _recovery_end_ms(self, now_ms: int) -> int:
+        """Return when a recovering main channel counts as healthy if no claim has tested it by then."""
+        deferred_until_ms = self._claims.deferred_until_ms
+        return now_ms if deferred_until_ms is None else deferred_until_ms
+
+    def heartbeat_due_ms(self) -> int | None:
+        """Return when to call `build_batch` for the heartbeat channel. The time may be in the past."""
+        channel = self.heartbeat
+        if channel.in_flight:
+            return self._leases.due_ms()
+        if channel.queue and not channel.is_down:
+            return 0
+        return earliest(self._leases.due_ms(), channel.retry_at_ms)
+
+    # Batches
+
+    def build_batch(self, channel: Channel, now_ms: int, wall_ms: int) -> Batch | None:
+        """Process what is due and return the requests to send, if any.
+
+        For the heartbeat channel this also enforces deadlines, so it must be called even while a batch is in flight.
+        """
+        if channel is self.heartbeat:
+            self._leases.tick(now_ms)
+        elif not channel.in_flight:
+            self._tick(now_ms, wall_ms)
+        if channel.in_flight or channel.next_send_ms(now_ms) > now_ms:
+            return None
+
+        batch = Batch(channel=channel, sent_ms=now_ms, timing=self._shard.timing)
+        if channel.is_down:
+            batch.add(Probe(self._shard, self._clock_sync, write=True))
+        elif self._main_carries_heartbeats():
+            self._add_queued(batch, self.heartbeat)
+        self._add_queued(batch, channel)
+        if channel is self.main and not channel.is_down and self.health.clock.offset_ms is not None:
+            self._add_claims(batch, now_ms)
+        if not batch.requests:
+            return None
+        channel.in_flight = True
+        return batch
+
+    def _tick(self, now_ms: int, wall_ms: int) -> None:
+        self._clock_sync.tick(now_ms, wall_ms)
+        if self.health.clock.offset_ms is None:
+            return
+        self._timetable.tick(now_ms)
+        self._shard.outbox.tick(now_ms)
+        self._claims.tick(now_ms)
+        for request in self._recurring:
+            request.tick(now_ms)
+        self._recovery.tick(now_ms)
+
+    def _add_queued(self, batch: Batch, channel: Channel) -> None:
+        for pending in channel.take_queue():
+            try:
+                batch.add(pending)
+            except Exception as error:
+                self._retry_after_exception(pending, error, batch.sent_ms)
+
+    def _add_claims(self, batch: Batch, now_ms: int) -> None:
+        if self.main.is_healthy:
+            while self._claims.add_next(batch, now_ms):
+                pass
+        elif not batch.requests:
+            # After an outage the first claim is sent alone, because a full disk may accept everything but claims.
+            added = self._claims.add_next(batch, now_ms)
+            if not added and now_ms >= self._recovery_end_ms(now_ms):
+                self.health.record_healthy(self.main)
+
+    def handle_responses(self, batch: Batch, responses: Sequence[RawResponse | StoreError], now_ms: int) -> None:
+        """Process the result of a batch: one response or error for each request."""
+        channel = batch.channel
+        channel.in_flight = False
+        outage = _find_outage(batch, responses, sharded=self._shard.is_one_of_many)
+        if outage is None:
+            self.health.record_response(channel, now_ms)
+        else:
+            # A runner retries at least once per heartbeat, so that it is back before backups may claim its runs.
+            heartbeats_ms = [attempt.job.options.heartbeat_ms for attempt in self.attempts.values()]
+            self.health.record_failure(channel, outage, now_ms, max_backoff_ms=min(heartbeats_ms, default=None))
+
+        for pending, request, response in zip(batch.pending, batch.requests, responses, strict=True):
+            try:
+                if isinstance(response, StoreError):
+                    pending.on_error(response, now_ms)
+                else:
+                    pending.on_response(request.parse_response(response), batch.sent_ms, now_ms)
+            except Exception as error:
+                self._retry_after_exception(pending, error, now_ms)
+
+        if outage is not None:
+            if channel is self.main:
+                self._claims.on_outage(outage)
+        elif not channel.is_healthy and (channel is self.heartbeat or _contains_claim(batch)):
+            self.health.record_healthy(channel)
+
+    def _retry_after_exception(self, pending: PendingRequest[Any], error: Exception, now_ms: int) -> None:
+        """Confine an unexpected exception, such as one caused by a malformed response, to its own request."""
+        shard = self._shard
+        shard.effects.report_error(f"Cannot process a store request ({type(pending).__name__}). Retrying.", error)
+        if isinstance(pending, SentClaim):
+            self._claims.on_exception(pending.claim, error, now_ms)
+        elif isinstance(pending, Probe):
+            # Nothing can be scheduled without the store's clock, so back off as in an outage.
+            failure = StoreError(f"Cannot read the store's clock: {type(error).__name__}.", transient=True)
+            self.health.record_failure(self.main, failure, now_ms)
+        else:
+            shard.outbox.delayed.push(pending, now_ms + shard.timing.request_retry_ms)
+
+    # Shutdown
+
+    @property
+    def stopping(self) -> bool:
+        """Whether `stop` has been called."""
+        return self._shard.stopping
+
+    def stop(self, now_ms: int) -> None:
+        """Stop claiming, signal all handlers to stop, and retry all outstanding requests at once."""
+        self._timetable.stop(now_ms)
+        for job in self.jobs.values():
+            self._takeovers.forget_job(job, now_ms)
+        self._claims.fail_manual_claims(StoreError("The scheduler was stopped before the run was claimed."))
+        self._shard.outbox.drain()
+        self.main.skip_backoff(now_ms)
+        for request in self._recurring:
+            request.stop()
+        for attempt in list(self.attempts.values()):
+            self._leases.abort(attempt, "stopping")
+
+    def abandon(self) -> None:
+        """Stop renewing leases once the stop timeout has passed. A handler that ends later still sends its outcome."""
+        self._leases.renewing = False
+        self._lifecycle.abandon_completions()
+
+    def is_drained(self) -> bool:
+        """Return whether a stopped coordinator has nothing left to send."""
+        if not self.stopping or self.attempts:
+            return False
+        gave_up = not self._leases.renewing and not self.main.is_healthy
+        return gave_up or not self.main.queue
+
+
+def _contains_claim(batch: Batch) -> bool:
+    return any(isinstance(pending, SentClaim) for pending in batch.pending)
+
+
+def _find_outage(batch: Batch, responses: Sequence[RawResponse | StoreError], *, sharded: bool) -> StoreError | None:
+    """Return the error that shows the store or shard to be down, or None if at most single jobs failed."""
+    request_count = 0
+    transient_errors = []
+    for pending, response in zip(batch.pending, responses, strict=True):
+        if sharded and pending.uses_metadata_table:
+            continue
+        request_count += 1
+        error = _error_of(response)
+        if error is None:
+            continue
+        if error.job is None or (error.transient and isinstance(pending, Probe)):
+            return error
+        if error.transient and not error.unreplicated:
+            transient_errors.append(error)
+    # A sharded store attributes every error to a job, so a shard is down if all of its requests failed.
+    if sharded and transient_errors and len(transient_errors) == request_count:
+        return transient_errors[0]
+    return None
+
+
+def _error_of(response: RawResponse | StoreError) -> StoreError | None:
+    """Return the error of a failed request. A query for several jobs has failed if it failed for each of them."""
+    if isinstance(response, list) and response and all(isinstance(item, StoreError) for item in response):
+        response = response[0]
+    return response if isinstance(response, StoreError) else None

@@ -1,0 +1,36 @@
+"""The interface through which the core's decisions take effect."""
+
+from __future__ import annotations
+
+from typing import Any, Protocol
+
+from leaselib._core.state import ActiveAttempt, PendingClaim
+from leaselib._model.enums import EventReason
+from leaselib._model.records import Record
+
+
+class Effects(Protocol):
+    """Implemented by the runtime and by simulations. No method may block or call back into the core."""
+
+    def start_attempt(self, attempt: ActiveAttempt) -> None:
+        """Pass the attempt to a worker."""
+
+    def abort_attempt(self, attempt: ActiveAttempt) -> None:
+        """Signal the handler to stop for the reason in `attempt.abort_reason`."""
+
+    def handler_hung(self, attempt: ActiveAttempt) -> None:
+        """Stop counting the handler's thread against `max_workers`."""
+
+    def manual_claim_resolved(self, claim: PendingClaim) -> None:
+        """Wake the caller that waits for `claim.outcome`."""
+
+    def start_overdue_scan(self) -> None:
+        """Scan for overdue jobs in the background."""
+
+    def report_error(self, message: str, error: Exception) -> None:
+        """Log an unexpected exception that the core has contained."""
+
+    def emit(
+        self, name: str, record: Record | None = None, *, reason: EventReason | None = None, **details: Any
+    ) -> None:
+        """Emit an event. `record` identifies the attempt, if the event concerns one."""

@@ -1,0 +1,108 @@
+"""The state that the core's components share.
+
+A shard is a part of the store that can fail on its own, such as a Redis Cluster node. Most stores have a single shard,
+whose name is empty.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Any
+
+from leaselib._core.capacity import WorkerCapacity
+from leaselib._core.outbox import Outbox
+from leaselib._core.ports import Effects
+from leaselib._core.state import ActiveAttempt, PendingClaim, ScheduledJob
+from leaselib._core.store_health import StoreHealth
+from leaselib._core.timing import Timing
+from leaselib._model.enums import SkipReason
+from leaselib._util.randomness import RandomSource
+
+MAX_HUNG_HANDLERS = 3
+"""An instance stops claiming a job while this many of the job's handlers are hung."""
+
+
+@dataclass(slots=True, eq=False)
+class InstanceState:
+    """The state that all shards of an instance share."""
+
+    runner: str
+    capacity: WorkerCapacity
+    timing: Timing = field(default_factory=Timing)
+    info: dict[str, Any] = field(default_factory=dict)
+    """What the instance publishes about itself: `version`, `workers`, `since` and `added`."""
+    shards: list[Shard] = field(default_factory=list)
+    jobs_changed: bool = False
+    """Whether a job was added or removed since the job list was last published."""
+    hung_handlers: Counter[str] = field(default_factory=Counter)
+    """The number of hung handlers, by job name."""
+    last_claim_late_s: float | None = None
+    """The time between the most recently claimed slot and the store's decision."""
+    zone_mismatch_reported: bool = False
+
+    def is_blocked(self, job_name: str) -> bool:
+        """Return whether a job has too many hung handlers to be claimed."""
+        return self.hung_handlers.get(job_name, 0) >= MAX_HUNG_HANDLERS
+
+
+class Shard:
+    """The jobs, attempts and queues that an instance has for one shard.
+
+    Attributes:
+        jobs: The registered jobs, by name.
+        attempts: The attempts that are not closed, by token.
+        stale_jobs: An ordered set of the names of jobs whose stored state must be loaded.
+    """
+
+    def __init__(self, name: str, instance: InstanceState, effects: Effects, random: RandomSource) -> None:
+        self.name = name
+        self.instance = instance
+        self.timing = instance.timing
+        self.effects = effects
+        self.random = random
+        self.health = StoreHealth(effects, random, self.timing)
+        self.outbox = Outbox(self.health.main, self.timing)
+        self.jobs: dict[str, ScheduledJob] = {}
+        self.attempts: dict[str, ActiveAttempt] = {}
+        self.stale_jobs: dict[str, None] = {}
+
+    @property
+    def is_one_of_many(self) -> bool:
+        """Whether the store is sharded."""
+        return self.name != ""
+
+    @property
+    def stopping(self) -> bool:
+        """Whether the instance is stopping."""
+        return self.outbox.draining
+
+    def store_ms(self, now_ms: int) -> int:
+        """Return the store's time. The result is meaningful only after the store's first response."""
+        return now_ms + (self.health.clock.offset_ms or 0)
+
+    def mark_stale(self, job_names: Iterable[str]) -> None:
+        """Request that the stored state of these jobs be loaded."""
+        self.stale_jobs.update(dict.fromkeys(job_names))
+
+    def is_runner_of(self, token: str) -> bool:
+        """Return whether the token belongs to an attempt that this instance still maintains."""
+        attempt = self.attempts.get(token)
+        return attempt is not None and not attempt.hung
+
+    def backup_delay_ms(self, heartbeat_ms: int) -> int:
+        """Return a random time between one and two heartbeats, within which a healthy runner renews its lease."""
+        return max(1, round(self.random.uniform(heartbeat_ms, 2 * heartbeat_ms)))
+
+    def jittered_ms(self, interval_ms: int) -> int:
+        """Vary an interval by up to 25%, so that instances do not act in lockstep."""
+        return round(self.random.uniform(0.75, 1.25) * interval_ms)
+
+    def claim_after_backup_delay(self, claim: PendingClaim, now_ms: int) -> None:
+        """Make a claim ready in one to two heartbeats."""
+        self.outbox.claim_at(claim, now_ms + self.backup_delay_ms(claim.job.options.heartbeat_ms))
+
+    def emit_skip(self, claim: PendingClaim, reason: SkipReason, error: str | None = None, count: int = 1) -> None:
+        """Report that a slot will not run on this instance."""
+        self.effects.emit("skip", job=claim.job.name, slot_ms=claim.slot_ms, reason=reason, error=error, count=count)

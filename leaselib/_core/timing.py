@@ -1,0 +1,78 @@
+"""The core's intervals and timeouts that do not come from job options."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from leaselib._model.requests import PRESENCE_INTERVAL_MS
+
+
+@dataclass(frozen=True)
+class Timing:
+    """Internal durations in milliseconds. Tests shorten them to make rare coincidences frequent."""
+
+    poll_interval_ms: int = 1_000
+    """How often to check for a wall clock step, and for slots that have waited too long for a worker."""
+
+    request_timeout_ms: int = 5_000
+    """Timeout of a request that has none from a job's options."""
+    max_batch_timeout_ms: int = 10_000
+    request_retry_ms: int = 1_000
+    """Delay before resending a request that failed for a single job."""
+    min_heartbeat_retry_ms: int = 50
+
+    min_backoff_ms: int = 100
+    max_backoff_ms: int = 2_000
+    permanent_backoff_ms: int = 30_000
+    """Delay after an error that needs an operator, such as a wrong password or a malformed record."""
+    relapse_window_ms: int = 2_000
+    """An outage that begins this soon after a longer one continues it, because runners may not have renewed yet."""
+
+    min_clock_sync_interval_ms: int = 500
+    max_clock_sync_interval_ms: int = 600_000
+
+    job_refresh_interval_ms: int = 600_000
+    """How often the stored state of every job is reloaded."""
+    shard_job_refresh_interval_ms: int = 60_000
+    """The same for a sharded store, where the shard that announces operator actions can be down on its own."""
+    min_job_retry_ms: int = 1_000
+    """First delay before restarting a job whose schedule raised an exception."""
+    max_job_retry_ms: int = 30_000
+
+    action_poll_interval_ms: int | None = 3_000
+    """How often to read operator actions. None disables polling."""
+    presence_interval_ms: int | None = PRESENCE_INTERVAL_MS
+    """How often the instance registers itself in the store. None disables registration."""
+    presence_debounce_ms: int = 500
+    """Delay between a job change and its registration, so that jobs added together are published together."""
+    overdue_scan_interval_ms: int | None = 60_000
+    """How often one instance is elected to scan for overdue jobs. None keeps this instance out of the election."""
+
+    scan_lookback_ms: int = 30_000
+    """Overlap of expired-lease scans. It covers late commits, and runs that could not be claimed when first seen."""
+    action_lookback_ms: int = 10_000
+    """Overlap of action polls. It covers actions that were committed later than their timestamp."""
+    overdue_scan_max_delay_ms: int = 5_000
+    """An election that is delayed by more than this means that the process was suspended."""
+    catch_up_cutoff_ms: int = 1_000
+    """A missed slot is dropped if the next slot is due this soon, because its run would block that slot."""
+    deferred_claim_slack_ms: int = 1_000
+    """Extra lateness allowed for a claim that was deferred after an outage."""
+
+    def without_control(self) -> Timing:
+        """Return a copy that disables action polling, presence and the overdue scan election."""
+        return replace(self, action_poll_interval_ms=None, presence_interval_ms=None, overdue_scan_interval_ms=None)
+
+
+def earliest(*times_ms: int | None) -> int | None:
+    """Return the earliest of the times that are set, or None if none is."""
+    result = None
+    for time_ms in times_ms:
+        if time_ms is not None and (result is None or time_ms < result):
+            result = time_ms
+    return result
+
+
+def is_due(due_ms: int | None, now_ms: int) -> bool:
+    """Return whether a time is set and has been reached."""
+    return due_ms is not None and now_ms >= due_ms
