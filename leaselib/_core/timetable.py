@@ -17,7 +17,7 @@ from leaselib._model import rules
 from leaselib._model.enums import Reason
 from leaselib._model.metadata import ScheduleOverride
 from leaselib.errors import ConfigurationError
-from leaselib.schedules import schedule_of
+from leaselib.schedules import parse_schedule
 
 MAX_MISSED_COUNT = 1_000
 """Missed slots are counted up to this limit, so that a clock step of years costs no more than one of minutes."""
@@ -244,7 +244,7 @@ class Timetable:
         code_text = job.definition["schedule"]
         job.schedule_text = text or code_text
         try:
-            job.schedule = job.code_schedule if text is None else schedule_of(text)
+            job.schedule = job.code_schedule if text is None else parse_schedule(text)
         except ConfigurationError as error:
             change = f"This version cannot read the schedule set by {actor} ({error})."
         else:
