@@ -1,78 +1,123 @@
-"""RunContext: what a handler gets. Owned by one attempt; the handler's thread uses it, and any that it hands it to.
-
-The own deadline is compared here, in the caller's thread, at each look at the signal: a passed `check()` is never later
-than another attempt's start, also if every other thread of the process is stuck.
-"""
+"""The context that a handler receives. Production and `leaselib.testing` use the same class."""
 
 from __future__ import annotations
 
 import json
 import math
-import os
 import threading
-from datetime import datetime
+from collections.abc import Callable
+from datetime import datetime, timedelta, tzinfo
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
+
+import tenacity
 
 from leaselib._model.checkpoints import encode_checkpoint
 from leaselib._model.enums import AbortReason
-from leaselib._util import clock
+from leaselib._model.records import Record
 from leaselib._util.clock import from_ms
-from leaselib._util.validation import to_float
-from leaselib.errors import Aborted, ConfigurationError, StoreError
+from leaselib._util.validation import to_float, to_timedelta
+from leaselib.errors import Aborted, ConfigurationError
 
-if TYPE_CHECKING:
-    from leaselib._runtime.executor import Execution
+MAX_PROGRESS_TEXT_LENGTH = 200
 
-LOOK_MS = 60_000
-boot_ms = clock.SYSTEM.boot_ms
-_WORDS = {
-    "stopping": "its scheduler is stopping",
-    "refused": "the run is over, or another attempt holds it now",
-    "unreachable": "the store could not be reached before the lease could have run out",
-    "timeout": "it ran longer than max_runtime",
-    "cancelled": "somebody has cancelled it",
-}
+
+class AttemptHandle(Protocol):
+    """The operations on a running attempt that a context needs from its runtime. For internal use."""
+
+    @property
+    def record(self) -> Record:
+        """The run as it was claimed."""
+
+    @property
+    def tz(self) -> tzinfo:
+        """The time zone of the job's schedule."""
+
+    def abort_reason(self) -> AbortReason | None:
+        """Return the reason for which the attempt was aborted, if it was."""
+
+    def should_stop(self) -> bool:
+        """Return whether the handler should stop."""
+
+    def aborted_error(self) -> Aborted:
+        """Create the exception to raise in a handler that should stop."""
+
+    def wait(self, seconds: float, until: Callable[[], bool]) -> bool:
+        """Wait until the handler should stop or `until()` is true. Return False if the time passes first."""
+
+    def wake(self) -> None:
+        """Make the threads in `wait` evaluate their conditions again."""
+
+    def checkpoint(self, text: str, *, flush: bool) -> None:
+        """Save a JSON-encoded checkpoint."""
+
+    def progress(self, done: float, total: float | None, text: str) -> None:
+        """Save the handler's progress."""
+
+    def confirm(self, connection: Any) -> None:
+        """Lock the run in the connection's transaction."""
+
+    def finish(self, connection: Any) -> None:
+        """Record success in the connection's transaction."""
 
 
 class Signal(threading.Event):
-    """Set when the handler should stop. Each look at it also compares the attempt's own deadline."""
+    """An event that is set when the handler should stop.
+
+    A handler may also set it, for example to stop its own threads. That does not abort the attempt, and `clear()`
+    does not undo an abort.
+    """
 
     def __init__(self, context: RunContext) -> None:
         super().__init__()
-        self._context = context
+        self._handle = context._handle
+        self._times_set = 0
 
     def is_set(self) -> bool:
-        return self._context._should_stop()
+        """Return whether the handler should stop or has called `set()`."""
+        return self._handle.should_stop() or super().is_set()
 
-    def wait(self, timeout: float | None = None) -> bool:
-        end_ms = math.inf if timeout is None else boot_ms() + timeout * 1000
-        while not self.is_set():
-            now_ms = boot_ms()
-            if now_ms >= end_ms:
-                return False
-            trusted_ms = self._context._attempt.deadline_ms - now_ms
-            super().wait(min(end_ms - now_ms, trusted_ms if 0 < trusted_ms < LOOK_MS else LOOK_MS) / 1000)
-        return True
+    def set(self) -> None:
+        """Set the event and wake the threads that wait for it."""
+        super().set()
+        self._times_set += 1
+        self._handle.wake()
+
+    def wait(self, timeout: float | timedelta | None = None) -> bool:
+        """Wait until the event is set.
+
+        Args:
+            timeout: The longest wait, in seconds or as a timedelta. None means no limit.
+
+        Returns:
+            False if the wait timed out, otherwise True.
+        """
+        times_set_before = self._times_set
+
+        def was_set() -> bool:
+            # The counter detects a set() that was cleared before this thread woke up.
+            return threading.Event.is_set(self) or self._times_set != times_set_before
+
+        return self._handle.wait(_wait_seconds("timeout", timeout), until=was_set)
 
 
 class RunContext:
-    """One attempt of a run, for its handler.
+    """A handler's view of one attempt of a run. It may be shared with other threads.
 
     Attributes:
-        job: the job's name.
-        slot: when the run was due: an aware UTC datetime, the same on every instance.
-        attempt: which try this is, from 1.
-        token: this attempt's random token.
-        runner: the instance that runs it.
-        reason: `scheduled`, `catch-up`, `takeover`, `hand-over` or `manual`.
-        fence: an int that is greater for every attempt of this job that started later: hand it to the resource that
-            you write to, which refuses smaller ones.
+        job: The job's name.
+        slot: The run's scheduled time in UTC. It is the same on every instance.
+        attempt: The attempt number, starting at 1.
+        token: The random token that identifies this attempt.
+        runner: The name of this instance.
+        reason: Why the attempt started: `scheduled`, `catch-up`, `takeover`, `hand-over` or `manual`.
+        fence: A number that increases with every attempt of this job. Pass it to a resource that you write to, so
+            that the resource can reject writes with a lower number.
     """
 
-    def __init__(self, execution: Execution) -> None:
-        self._engine, self._attempt = execution
-        record = self._attempt.record
+    def __init__(self, execution: AttemptHandle) -> None:
+        self._handle = execution
+        record = execution.record
         self.job = record.job
         self.slot: datetime = from_ms(record.slot_ms)
         self.attempt = record.attempt
@@ -84,152 +129,175 @@ class RunContext:
     @property
     def local_slot(self) -> datetime:
         """The slot in the job's time zone."""
-        return self.slot.astimezone(self._attempt.job.schedule.tz)
+        return self.slot.astimezone(self._handle.tz)
 
     @cached_property
     def resume(self) -> Any:
-        """What the previous attempts of this run checkpointed last, or None."""
-        checkpoint = self._attempt.record.checkpoint
+        """The last checkpoint stored by an earlier attempt of this run, or None."""
+        checkpoint = self._handle.record.checkpoint
         return None if checkpoint is None else json.loads(checkpoint)
 
     @property
     def signal(self) -> threading.Event:
-        """A `threading.Event`, set when the handler should stop. Made when it is first asked for."""
-        if self._attempt.signal is None:
-            self._attempt.signal = Signal(self)
-        return self._attempt.signal  # type: ignore[no-any-return]
+        """A `threading.Event` that is set when the handler should stop."""
+        signal: Signal | None = vars(self).get("_signal")
+        if signal is None:
+            # Unlike cached_property, setdefault gives racing threads the same object.
+            signal = vars(self).setdefault("_signal", Signal(self))
+        return signal
 
     @property
     def abort_reason(self) -> str | None:
-        """Why the handler should stop: `stopping`, `refused`, `unreachable`, `timeout` or `cancelled`; else None."""
-        self._should_stop()
-        return self._attempt.abort_reason
+        """Why the handler should stop: `stopping`, `refused`, `unreachable`, `timeout`, `cancelled` or None."""
+        return self._handle.abort_reason()
 
     def check(self) -> None:
-        """Raises Aborted if the handler should stop. Call it before each side effect."""
-        if self._should_stop():
-            reason = self._attempt.abort_reason or "refused"
-            raise Aborted(f"job {self.job!r}, attempt {self.attempt} should stop: {_WORDS[reason]}", reason)
+        """Check that the handler may continue. Call this before each side effect.
 
-    def sleep(self, seconds: float) -> None:
-        """Sleeps for that many seconds; raises Aborted as soon as the handler should stop."""
-        self.signal.wait(seconds)
-        self.check()
+        Raises:
+            Aborted: The handler should stop. Let the exception propagate.
+        """
+        if self._handle.should_stop():
+            raise self._handle.aborted_error()
+
+    def sleep(self, seconds: float | timedelta) -> None:
+        """Sleep, but wake up as soon as the handler should stop.
+
+        Args:
+            seconds: A number of seconds or a timedelta. Negative values count as zero.
+
+        Raises:
+            Aborted: The handler should stop.
+            ConfigurationError: `seconds` is not a duration.
+        """
+        if self._handle.wait(_wait_seconds("seconds", seconds), until=lambda: False):
+            raise self._handle.aborted_error()
+
+    def retrying(self, **options: Any) -> tenacity.Retrying:
+        """Create a retry loop that ends when the handler should stop.
+
+        Example:
+            for attempt in ctx.retrying(stop=tenacity.stop_after_attempt(5)):
+                with attempt:
+                    upload()
+
+        Args:
+            **options: Arguments for `tenacity.Retrying`, except `sleep`. The defaults are three tries, exponential
+                backoff from 1 to 60 seconds, and `reraise=True`.
+
+        Returns:
+            A `tenacity.Retrying` that waits with `ctx.sleep()` and never retries `Aborted`.
+
+        Raises:
+            ConfigurationError: `sleep` was given.
+        """
+        if "sleep" in options:
+            raise ConfigurationError("ctx.retrying() always sleeps with ctx.sleep(). Use wait= to set the delay.")
+        options["retry"] = tenacity.retry_all(_NotAborted(), options.get("retry", tenacity.retry_if_exception_type()))
+        options.setdefault("stop", tenacity.stop_after_attempt(3))
+        options.setdefault("wait", tenacity.wait_exponential(max=60))
+        options.setdefault("reraise", True)
+        return tenacity.Retrying(sleep=self.sleep, **options)
 
     def checkpoint(self, value: Any, flush: bool = False) -> None:
-        """Remembers a JSON value with the run: if this attempt dies, the next finds it in `resume`.
-
-        It is sent with the next heartbeat or the release; with `flush` at once, and stored when this returns.
+        """Save a value that the next attempt of this run receives as `resume`.
 
         Args:
-            value: anything that `json.dumps` takes, 64 KiB of JSON in UTF-8 and 500 levels at most.
-            flush: store it now.
+            value: A JSON-serializable value of at most 64 KiB and 500 levels of nesting.
+            flush: Wait until the value is stored. Otherwise it is sent with the next heartbeat or the hand-over.
 
         Raises:
-            ConfigurationError: it can't be kept.
-            Aborted: with `flush`: the run is lost.
-            StoreError: with `flush`: it could not be stored yet. It is kept, and goes with the next heartbeat.
+            ConfigurationError: The value cannot be stored, or `finish()` has been called.
+            Aborted: With `flush`, the handler should stop.
+            StoreError: With `flush`, the value was not stored in time. Later heartbeats still send it.
         """
-        text = encode_checkpoint(value)
-        if self._forked():
-            self.check()
-        attempt, engine = self._attempt, self._engine
-        serial = engine.decide(attempt, lambda now: attempt.remember(text, now, flush=flush))
-        end_ms = boot_ms() + 2 * attempt.job.options.beat_timeout_ms + 1000
-        while flush and attempt.saved < serial and not self._should_stop():
-            if boot_ms() >= end_ms:
-                text = f"the checkpoint of job {self.job!r} isn't stored yet; it goes with the next heartbeat that can"
-                raise StoreError(text, transient=True)
-            engine.beat(wait_s=0.05)
-        if flush:
-            self.check()
+        self._handle.checkpoint(encode_checkpoint(value), flush=flush)
 
     def progress(self, done: float, total: float | None = None, text: str = "") -> None:
-        """Tells people how far the handler is: `ctx.progress(30, 100, "invoices")`. It is sent with the next heartbeat.
+        """Report progress, as in `ctx.progress(30, 100, "invoices")`. It is sent with the next heartbeat.
 
         Args:
-            done: how much is done.
-            total: how much there is to do, if that is known.
-            text: what it is at; 200 characters at most are kept.
-        """
-        told = [_amount(done), None if total is None else _amount(total)]
-        self._attempt.progress = [*told, str(text)[:200], clock.SYSTEM.wall_ms()]
-
-    def confirm(self, connection: Any) -> None:
-        """Makes sure, inside your own open transaction, that this attempt holds the run until that transaction ends.
-
-        For handlers whose effects go to the store's own database: PostgreSQL (a psycopg connection, or SQLAlchemy's on
-        psycopg) or the same SQLite file (a sqlite3 connection, or SQLAlchemy's). Call it before the effect, or right
-        before the commit, but outside savepoints: one that is rolled back takes this with it. In a PostgreSQL
-        transaction at REPEATABLE READ or SERIALIZABLE it has to be the first statement.
+            done: The amount of work completed.
+            total: The total amount of work, if known.
+            text: A description, truncated to 200 characters.
 
         Raises:
-            Aborted: another attempt holds the run, or the handler should stop; roll back.
-            ConfigurationError: no such connection, no transaction is open in it, or it goes to another database.
-            StoreError: leaselib's schema isn't there, or the role lacks the grants; roll back.
-            psycopg.Error, sqlite3.Error: whatever else the driver reports; roll back, and begin again.
+            ConfigurationError: `done` or `total` is not a finite number.
+        """
+        done = _progress_amount("done", done)
+        if total is not None:
+            total = _progress_amount("total", total)
+        self._handle.progress(done, total, str(text)[:MAX_PROGRESS_TEXT_LENGTH])
+
+    def confirm(self, connection: Any) -> None:
+        """Ensure that this attempt holds the run until your open transaction ends.
+
+        Use this when the handler writes to the store's own PostgreSQL database or SQLite file. Call it before the
+        writes or just before the commit. Do not call it inside a savepoint, whose rollback would undo it. At
+        PostgreSQL's REPEATABLE READ and SERIALIZABLE levels, it must be the transaction's first statement.
+
+        Roll back after any exception. Errors from the database driver propagate unchanged.
+
+        Args:
+            connection: A psycopg or sqlite3 connection with an open transaction, or SQLAlchemy's wrapper of one.
+
+        Raises:
+            Aborted: Another attempt holds the run, or the handler should stop.
+            ConfigurationError: The connection is unsupported, has no open transaction or uses another database.
+            StoreError: leaselib's schema is missing, or the role lacks permissions.
         """
         self.check()
-        attempt, store = self._attempt, self._engine.store
-        held = store.confirm(connection, self.job, self.slot, self.token)
-        if attempt.inside:
-            if held:  # what ctx.finish wrote was rolled back
-                self._engine.decide(attempt, attempt.finish_undone)
-            else:  # the run is over, and may still be this attempt's; nothing is written
-                held = store.finish_inside(connection, self.job, self.slot, self.token)
-        if not held:
-            self._lose("refused")
-            self.check()
+        self._handle.confirm(connection)
 
     def finish(self, connection: Any) -> None:
-        """Records the run's success inside your own open transaction: effect and record commit together or not at all.
+        """Record the run's success in your open transaction, so that it commits atomically with your writes.
 
-        Call it last, commit, and return: no heartbeat is sent from here on. Where it has to be the first statement, the
-        effect and the commit follow within the lease. All else is as for `confirm`.
+        Call this last, then commit and return, because regular heartbeats stop here. If the isolation level requires
+        it to be the first statement, commit within one lease. The rules of `confirm()` apply.
+
+        Args:
+            connection: A psycopg or sqlite3 connection with an open transaction, or SQLAlchemy's wrapper of one.
+
+        Raises:
+            Aborted: Another attempt holds the run, or the handler should stop.
+            ConfigurationError: The connection is unsupported, has no open transaction or uses another database.
+            StoreError: leaselib's schema is missing, or the role lacks permissions.
         """
         self.check()
-        attempt, engine = self._attempt, self._engine
-        before = attempt.inside
-        engine.decide(attempt, lambda _: attempt.finishing())
-        try:
-            held = engine.store.finish_inside(connection, self.job, self.slot, self.token)
-        except BaseException:
-            if not before:
-                engine.decide(attempt, attempt.finish_undone)
-            raise
-        if not held:
-            self._lose("refused")
-            self.check()
-        engine.decide(attempt, lambda _: attempt.finish_written())
-
-    def _forked(self) -> bool:
-        """Whether this is a copy in a forked child: the run is the parent's."""
-        return os.getpid() != self._engine.pid
-
-    def _should_stop(self) -> bool:
-        """Whether the handler should stop. Takes the engine's lock only when the deadline has just passed."""
-        attempt = self._attempt
-        if attempt.abort_reason is not None or attempt.state == "over" or self._forked():
-            return True
-        if attempt.expired(boot_ms()):
-            self._lose("unreachable")
-            return True
-        return False
-
-    def _lose(self, reason: AbortReason) -> None:
-        attempt = self._attempt
-        self._engine.decide(attempt, lambda _: attempt.job.core.attempts.lose(attempt, reason))
+        self._handle.finish(connection)
 
     def __repr__(self) -> str:
         return f"<RunContext {self.job!r} {self.slot.isoformat()} attempt {self.attempt}>"
 
 
-def _amount(given: Any) -> float:
-    """How much of a progress that is; a whole number as an int."""
+class _NotAborted(tenacity.retry_base):
+    """Allows a retry after any return value, and after any exception except Aborted."""
+
+    def __call__(self, retry_state: tenacity.RetryCallState) -> bool:
+        outcome = retry_state.outcome
+        return outcome is None or not isinstance(outcome.exception(), Aborted)
+
+
+def _wait_seconds(argument: str, value: Any) -> float:
+    """Convert the length of a wait to non-negative seconds. None means no limit."""
+    if value is None:
+        return math.inf
     try:
-        amount = to_float(given)
+        return max(0.0, to_timedelta(value).total_seconds())
+    except OverflowError:
+        return math.inf if value > 0 else 0.0
+    except (TypeError, ValueError):
+        raise ConfigurationError(f"{argument} must be a number or a timedelta, got {value!r:.100}.") from None
+
+
+def _progress_amount(argument: str, value: object) -> float:
+    """Validate a progress figure. Whole numbers are returned as int."""
+    try:
+        amount = to_float(value)
     except (TypeError, ValueError, OverflowError):
         amount = math.nan
     if not math.isfinite(amount):
-        raise ConfigurationError(f"progress is told in numbers, as in ctx.progress(30, 100); this is {given!r:.100}")
+        raise ConfigurationError(
+            f"{argument} must be a finite number, got {value!r:.100}. Example: ctx.progress(30, 100)"
+        )
     return int(amount) if amount.is_integer() else amount

@@ -1,1 +1,1 @@
-"""The threads and connections that drive the core of a running scheduler."""
+"""The threads that carry out the core's decisions. `engine` gives an overview."""

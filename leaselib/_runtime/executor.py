@@ -1,86 +1,214 @@
-"""Execution: what a handler's context belongs to, and what is told of an exception that ended a handler."""
+"""Calls one handler and carries out the operations of its context.
+
+Production, `Simulation` and `FakeContext` share this code. Their subclasses of `Executor` define how time passes and
+how changes reach the store.
+"""
 
 from __future__ import annotations
 
-import logging
 import sys
-import traceback
-from contextlib import suppress
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+import threading
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext, suppress
+from datetime import datetime, tzinfo
+from typing import Any, Protocol
 
-if TYPE_CHECKING:
-    from leaselib._core import Attempt
-    from leaselib._runtime.engine import Engine
+from leaselib._core import ActiveAttempt, AttemptState
+from leaselib._model.checkpoints import encode_result
+from leaselib._model.enums import AbortReason
+from leaselib._model.metadata import Progress
+from leaselib._model.records import Record
+from leaselib._util.clock import Clock, from_ms
+from leaselib._util.logs import get_logger
+from leaselib.context import RunContext
+from leaselib.errors import Aborted, StoreError
 
-TRACE_LENGTH = 64 * 1024
-_log = logging.getLogger("leaselib.engine")
+ABORT_MESSAGES: dict[AbortReason, str] = {
+    "stopping": "its scheduler is stopping",
+    "refused": "the run has ended or another attempt holds it",
+    "unreachable": "the store could not be reached in time to renew the lease",
+    "timeout": "it ran longer than max_runtime",
+    "cancelled": "it was cancelled",
+}
+STALLED_MESSAGE = "this process was paused or overloaded and did not renew the lease in time"
+
+_log = get_logger("leaselib.engine")
 
 
-class Execution(NamedTuple):
-    """An attempt, and the engine that runs it."""
+class TransactionalStore(Protocol):
+    """The `Store` methods that take part in a handler's transaction."""
 
-    engine: Engine
-    attempt: Attempt
+    def confirm(self, connection: Any, job: str, slot: datetime, token: str, /) -> bool:
+        """Lock the run, and return whether the attempt holds it."""
+
+    def finish_in_transaction(self, connection: Any, job: str, slot: datetime, token: str, /) -> bool:
+        """Record success, and return whether the attempt holds the run."""
 
 
-def tidy_django() -> None:
-    """In a program with Django: closes this thread's database connections that are lost or too old.
+class Executor(ABC):
+    """Executes one attempt. Implements `AttemptHandle` for the handler's context.
 
-    Django does so around each request. A run is none, and a lost connection would fail all later runs of its thread.
+    Attributes:
+        thread: The thread that calls the handler, which is the one that created the executor.
     """
-    database, conf = sys.modules.get("django.db"), sys.modules.get("django.conf")
-    close = getattr(database, "close_old_connections", None)  # None: it is being imported
-    try:
-        if close is not None and conf is not None and conf.settings.configured:
-            close()
-    except Exception:  # noqa: BLE001  the run is what counts
-        _log.exception("Django could not close the database connections of this thread")
 
+    def __init__(self, attempt: ActiveAttempt, store: TransactionalStore, clock: Clock) -> None:
+        self.attempt = attempt
+        self.thread = threading.current_thread()
+        self._store = store
+        self._clock = clock
+        self._abort_raised = False
+        self._swallowing_reported = False
 
-def describe(error: BaseException) -> str:
-    """`Type: text` of an exception, whatever its `__str__` does."""
-    try:
-        text = str(error)
-    except BaseException:  # noqa: BLE001  a __str__ that raises
-        text = "(its text can't be had)"
-    return f"{type(error).__name__}: {text}" if text else type(error).__name__
+    def call_handler(self) -> None:
+        """Call the handler inside its `around` context managers, and keep its result. Exceptions propagate."""
+        job = self.attempt.job
+        context = RunContext(self)
+        around = job.options.around
+        with nullcontext() if around is None else around(context):
+            result = job.handler(context)
+            if result is not None:
+                with suppress(BaseException):  # A result never changes the outcome.
+                    self.attempt.result = encode_result(result)
+        if self._abort_raised:
+            self._report_swallowed_abort()
 
+    # AttemptHandle
 
-class Trace(str):
-    """The end of an exception's traceback, and the exception for handlers of logging that make a text of their own."""
+    @property
+    def record(self) -> Record:
+        return self.attempt.record
 
-    __slots__ = ("raised",)
-    raised: BaseException
+    @property
+    def tz(self) -> tzinfo:
+        return self.attempt.job.schedule.tz
 
+    def abort_reason(self) -> AbortReason | None:
+        self._must_stop()  # This aborts the attempt if its deadline has passed.
+        return self.attempt.abort_reason
 
-def trace_of(error: BaseException) -> Trace:
-    """What log records tell of it."""
-    try:
-        lines = traceback.format_exception(error)
-    except Exception:  # noqa: BLE001  a __getattr__ that raises
-        lines = [*traceback.format_tb(error.__traceback__), describe(error)]
-    trace = Trace("".join(lines)[-TRACE_LENGTH:].rstrip())
-    trace.raised = error
-    return trace
+    def should_stop(self) -> bool:
+        return self._must_stop()
 
+    def aborted_error(self) -> Aborted:
+        """Create the exception that the caller is about to raise."""
+        if threading.current_thread() is self.thread:
+            is_cleaning_up = sys.exc_info()[1] is not None  # In an `except` or `finally` block.
+            if self._abort_raised and not is_cleaning_up:
+                self._report_swallowed_abort()
+            self._abort_raised = True
+        reason = self.attempt.abort_reason or "refused"
+        cause = STALLED_MESSAGE if reason == "unreachable" and self.attempt.stalled else ABORT_MESSAGES[reason]
+        return Aborted(f"Attempt {self.record.attempt} of job {self.record.job!r} should stop: {cause}.", reason)
 
-def let_go(error: BaseException) -> None:
-    """Frees what the handler left open, such as a transaction on the store's own file: the frames of an exception, and
-    of those that it came from, hold it. Called where it was caught, whose own frame it forgets.
-    """
-    if error.__traceback__ is not None:
-        error.with_traceback(error.__traceback__.tb_next)  # a frozen dataclass refuses an assignment
-    chain: list[BaseException | None] = [error]
-    for link in chain:  # which grows meanwhile
-        if link is not None:
-            traceback.clear_frames(link.__traceback__)
-            more = [link.__cause__, link.__context__]
-            with suppress(Exception):  # only those of a group are sure to be there, and to be exceptions
-                more += [one for one in cast(Any, link).exceptions if isinstance(one, BaseException)]
-            chain += [other for other in more if not any(other is known for known in chain)]
+    def checkpoint(self, text: str, *, flush: bool) -> None:
+        with self._updating():
+            serial = self.attempt.set_checkpoint(text, self._clock.boot_ms(), flush=flush)
+        if not flush:
+            return
 
+        def is_saved() -> bool:
+            return self.attempt.saved_serial >= serial
 
-def exit_status(error: BaseException) -> int:
-    """With what a process ends that it ends."""
-    code = error.code if isinstance(error, SystemExit) else 1
-    return code if isinstance(code, int) else int(code is not None)
+        self._await_heartbeat(until=is_saved)
+        if self._must_stop():
+            raise self.aborted_error()
+        if not is_saved():
+            raise StoreError(
+                f"The checkpoint of job {self.record.job!r} is not stored yet. The next heartbeat sends it again.",
+                transient=True,
+            )
+
+    def progress(self, done: float, total: float | None, text: str) -> None:
+        self.attempt.progress = Progress(done=done, total=total, text=text, at_ms=self._clock.wall_ms())
+
+    def confirm(self, connection: Any) -> None:
+        record = self.record
+        holds_run = self._store.confirm(connection, record.job, from_ms(record.slot_ms), record.token)
+        if self.attempt.in_transaction:
+            if holds_run:
+                # The run is unfinished, so the earlier ctx.finish() was rolled back.
+                self._note_rollback()
+            else:
+                # Repeating the finish writes nothing, and succeeds only if this attempt ended the run.
+                holds_run = self._write_success(connection)
+        self._abort_unless(holds_run)
+
+    def finish(self, connection: Any) -> None:
+        finished_before = self.attempt.in_transaction
+        with self._updating():
+            self.attempt.begin_transaction()
+        try:
+            holds_run = self._write_success(connection)
+        except BaseException:
+            if not finished_before:
+                self._note_rollback()
+            raise
+        self._abort_unless(holds_run)
+        with self._updating():
+            self.attempt.transaction_written()
+
+    # Supplied by subclasses
+
+    @abstractmethod
+    def wait(self, seconds: float, until: Callable[[], bool]) -> bool:
+        """Wait until the handler should stop or `until()` is true. Return False if the time passes first."""
+
+    @abstractmethod
+    def wake(self) -> None:
+        """Make waiting threads evaluate their conditions again."""
+
+    @abstractmethod
+    def _updating(self) -> AbstractContextManager[object]:
+        """Return a context manager within which the attempt may be changed."""
+
+    @abstractmethod
+    def _await_heartbeat(self, until: Callable[[], bool]) -> None:
+        """Give a heartbeat a limited time to make `until()` true."""
+
+    @abstractmethod
+    def _lose(self, reason: AbortReason) -> None:
+        """Abort the attempt because it may no longer hold the run."""
+
+    # Helpers
+
+    def _must_stop(self) -> bool:
+        """Return whether the handler must stop.
+
+        The lease deadline is compared in the caller's thread. A check therefore never passes after a takeover, even
+        if every other thread of the process is stuck.
+        """
+        attempt = self.attempt
+        if attempt.abort_reason is not None or attempt.state is AttemptState.CLOSED:
+            return True
+        if attempt.is_expired(self._clock.boot_ms()):
+            self._lose("unreachable")
+            return True
+        return False
+
+    def _write_success(self, connection: Any) -> bool:
+        record = self.record
+        return self._store.finish_in_transaction(connection, record.job, from_ms(record.slot_ms), record.token)
+
+    def _note_rollback(self) -> None:
+        with self._updating():
+            self.attempt.transaction_rolled_back(self._clock.boot_ms())
+
+    def _abort_unless(self, holds_run: bool) -> None:
+        if not holds_run:
+            self._lose("refused")
+            raise self.aborted_error()
+
+    def _report_swallowed_abort(self) -> None:
+        if self._swallowing_reported:
+            return
+        self._swallowing_reported = True
+        with suppress(Exception):  # A failing log handler must not fail the run.
+            _log.warning(
+                "The handler of job %r caught Aborted (%s) and continued, so unfinished work may be recorded as a "
+                "success. Add `except leaselib.Aborted: raise` before `except Exception`, and use ctx.retrying() for "
+                "retries.",
+                self.record.job,
+                self.attempt.abort_reason,
+            )

@@ -1,4 +1,4 @@
-"""Health: how an instance is, as users see it. A value."""
+"""The value that `Scheduler.health()` returns."""
 
 from __future__ import annotations
 
@@ -7,24 +7,28 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """How an instance is, for a /healthz route.
+    """The state of one instance, for health checks.
 
     Attributes:
-        started: whether it runs.
-        store_reachable: whether the store answered last. Before its first answer, or the first failure, nobody knows:
-            this is False then, and `store_error` None.
-        store_unreachable_for: seconds since it stopped answering; 0 while it answers.
-        store_error: what it last failed with, while it is unreachable.
-        clock_offset: seconds that the store's clock is ahead of this machine's; None before the first answer.
-        attempts_running: handlers running here.
-        backups_held: runs of others that this instance watches.
-        last_claim_late: seconds between the slot that was claimed last, in time, and the store's answer; None before.
-        events_dropped: events that listeners were too slow for.
-        internal_errors: errors of leaselib's own, logged with their traceback; anything but 0 is worth a report.
-        handlers_hung: those of `attempts_running` that went on for a lease after `max_runtime`, so that their runs were
-            left to others. Each keeps a worker until it returns; only a restart of the process ends it.
-        store_calls: how often this instance asked the store, also in vain; one such call may carry much.
-        store_call_time: seconds that all of them took together.
+        started: Whether the scheduler is started.
+        store_reachable: Whether the store is responding. Until the first request completes, this is False and
+            `store_error` is None.
+        store_unreachable_for: Seconds since the store stopped responding, or 0.
+        store_error: The latest error, while the store is unreachable.
+        clock_offset: Seconds by which the store's clock is ahead of the local one. None before the first response.
+        attempts_running: The number of handlers running on this instance.
+        backups_held: The number of other instances' runs for which this instance is a backup.
+        last_claim_late: Seconds from the latest scheduled slot to the response to its claim. None before the first.
+        events_dropped: The number of events dropped because listeners were too slow.
+        internal_errors: The number of unexpected errors in leaselib. Each is logged with its traceback.
+        handlers_hung: How many of `attempts_running` ignored an abort for a whole lease and lost their runs. Their
+            threads do not count against `max_workers`, but remain until the handler returns or the process exits.
+        store_calls: The number of request batches sent to the store, including failed ones.
+        store_call_time: The total duration of those batches in seconds.
+        stalled: Whether the scheduler thread is stuck, or a claimed attempt has waited over 10 seconds for a thread.
+            Restart a process that stays stalled. A store outage or busy workers are not a stall.
+        oldest_unstarted_age: Seconds for which the oldest claimed attempt has been waiting for a thread, or 0.
+        blocked_jobs: The jobs that this instance has stopped claiming because three of their handlers are hung.
     """
 
     started: bool = False
@@ -40,3 +44,6 @@ class Health:
     handlers_hung: int = 0
     store_calls: int = 0
     store_call_time: float = 0.0
+    stalled: bool = False
+    oldest_unstarted_age: float = 0.0
+    blocked_jobs: tuple[str, ...] = ()

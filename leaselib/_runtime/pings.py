@@ -1,168 +1,155 @@
-"""Pings: tell a dead man's switch, such as healthchecks.io or Cronitor, of runs that start and end here.
+"""HTTP pings that report runs to a monitoring service such as healthchecks.io or Cronitor.
 
-For each host there is a queue, and a thread that alone sends what is in it, one after the other: a start that arrived
-after its end would look like a run that hangs. So a host that hangs delays no other, and no run. Whoever puts a ping
-into a queue may hold any lock; the queue's own is held by nobody who waits for the network or writes a log record.
+Each host has its own queue and thread, so a slow host delays neither runs nor other hosts. Pings to one host are sent
+in order, because a start that arrived after its result would look like a hung run.
+
+Ping URLs contain secrets. Log messages name only the host.
 """
 
 from __future__ import annotations
 
-import contextlib
-import logging
-import threading
-from collections import deque
+from http import HTTPStatus
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from leaselib._config.ping_urls import PingURLs, opener
-from leaselib._util import clock, threads
+import tenacity
 
+from leaselib._config.ping_urls import PingURLs, opener
+from leaselib._runtime.background_queue import BackgroundQueue
+from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
+from leaselib._util import clock
+from leaselib._util.logs import get_logger
+
+PING_EVENTS = ("start", "success", "failed")
 QUEUE_SIZE = 1_000
-TIMEOUT_S = 10.0
-PAUSES_S = (0.5, 2.0, 8.0)
-"""Between the tries of one ping."""
-HURRY_S = 0.1
-"""The same while stop() waits."""
-ANSWERS_TO_TRY_AGAIN = (408, 425, 429)
-"""Beside those from 500 on, which tell of trouble at the server."""
-_log = logging.getLogger("leaselib.pings")
+RETRYABLE_CLIENT_ERRORS = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_EARLY, HTTPStatus.TOO_MANY_REQUESTS)
+
+_log = get_logger("leaselib.pings")
 
 
 class Ping(NamedTuple):
-    """One request."""
+    """One request to send."""
 
     job: str
     event: str
     url: str
 
 
-class Pings:
-    """Those of one instance. Its lock guards `_hosts`: whoever calls holds it."""
+class PingError(Exception):
+    """A ping was not delivered. The message does not contain the URL."""
 
-    def __init__(self) -> None:
-        self._hosts: dict[str, Host] = {}
+
+class TransientPingError(PingError):
+    """A ping was not delivered, but a retry may succeed."""
+
+
+class Pings:
+    """The pings of one instance."""
+
+    def __init__(self, settings: RuntimeSettings = DEFAULT_SETTINGS) -> None:
+        self._settings = settings
+        self._senders: dict[str, HostSender] = {}
 
     def put(self, event: str, job: str, urls: PingURLs) -> None:
-        """Has a run's event told. Never waits."""
-        for name, url in urls.of(job).items():
-            place = urlsplit(url).netloc
-            host = self._hosts.get(place)
-            if host is None:  # also for the run's end: while the interpreter ends no thread can be made
-                host = self._hosts[place] = Host(place)
-            host.put(Ping(job, event, url) if name == event else None)
+        """Queue the ping for an event, if the job has one, without blocking. The caller holds the engine lock."""
+        for url_event, url in urls.of(job).items():
+            queue = self._sender_for(url).queue
+            if url_event == event:
+                queue.put(Ping(job=job, event=event, url=url))
+            else:
+                # The run may end during interpreter shutdown, when threads can no longer be started.
+                queue.start()
 
     def close(self, timeout_ms: int) -> None:
-        """Waits until all were sent, for that time at most; what is left then is dropped."""
-        end_ms, hosts = clock.SYSTEM.boot_ms() + timeout_ms, list(self._hosts.values())
-        for host in hosts:
-            host.hurry()
-        for host in hosts:
-            host.end(end_ms)
+        """Wait for queued pings to be sent, and drop those that remain after the timeout."""
+        deadline_ms = clock.SYSTEM.boot_ms() + timeout_ms
+        senders = list(self._senders.values())
+        for sender in senders:
+            sender.queue.close()
+        for sender in senders:
+            sender.queue.join(clock.SYSTEM.seconds_until(deadline_ms))
+            sender.abandon()
+
+    def _sender_for(self, url: str) -> HostSender:
+        host = urlsplit(url).netloc
+        if host not in self._senders:
+            self._senders[host] = HostSender(host, self._settings)
+        return self._senders[host]
 
 
-class Host:
-    """The queue for one host, and its thread."""
+class HostSender:
+    """Sends the pings for one host, with retries."""
 
-    def __init__(self, name: str) -> None:
-        self._name = name
-        self._changed = threading.Condition()  # guards all of this but what only the thread uses
-        self._waiting: deque[Ping] = deque()
-        self._thread: threading.Thread | None = None
-        self._closing = False
-        self._over = False  # nobody waits any more: each ping has one try
-        self._dropped = 0
-        self._told_dropped = False
-        self._silent: set[str] = set()  # jobs whose pings don't arrive, which was told
+    def __init__(self, host: str, settings: RuntimeSettings) -> None:
+        self.queue = BackgroundQueue("pings", self._deliver, QUEUE_SIZE, settings)
+        self._host = host
+        self._settings = settings
+        self._abandoned = False
+        self._overflow_reported = False
+        self._failing_jobs: set[str] = set()
+        self._retrying = tenacity.Retrying(
+            retry=tenacity.retry_if_exception(self._should_retry),
+            stop=tenacity.stop_after_attempt(1 + len(settings.ping_retry_delays_s)),
+            wait=tenacity.wait_chain(*map(tenacity.wait_fixed, settings.ping_retry_delays_s)),
+            sleep=self._sleep,
+            reraise=True,
+        )
 
-    def put(self, ping: Ping | None) -> None:
-        """Sends it after all others; the oldest gives way if there are too many. None only has the thread made."""
-        with self._changed:
-            if ping is not None:
-                if len(self._waiting) >= QUEUE_SIZE:
-                    self._waiting.popleft()
-                    self._dropped += 1
-                self._waiting.append(ping)
-                self._changed.notify_all()
-            if self._thread is None:
-                with contextlib.suppress(RuntimeError):  # no more threads: the next ping tries again
-                    self._thread = threads.spawn("pings", self._run)
+    def abandon(self) -> None:
+        """Drop the queued pings. Later pings are tried only once."""
+        self._abandoned = True
+        if count := self.queue.clear():
+            _log.warning("%d pings to %s were not sent before the scheduler stopped.", count, self._host)
 
-    def hurry(self) -> None:
-        """What waits is tried at once; then the thread ends."""
-        with self._changed:
-            self._closing = True
-            self._changed.notify_all()
+    def _deliver(self, ping: Ping) -> None:
+        try:
+            self._retrying(send_ping, ping.url, self._settings.ping_timeout_s)
+        except PingError as error:
+            self._report_failure(ping, str(error))
+        else:
+            if ping.job in self._failing_jobs:
+                self._failing_jobs.remove(ping.job)
+                _log.info("Pings for job %r are reaching %s again.", ping.job, self._host)
+        if self.queue.dropped and not self._overflow_reported:
+            self._overflow_reported = True
+            _log.warning("%s is too slow; the oldest queued pings are being dropped.", self._host)
 
-    def end(self, end_ms: int) -> None:
-        """Waits for that until then."""
-        with self._changed:
-            self._changed.wait_for(lambda: self._thread is None, max(0, end_ms - clock.SYSTEM.boot_ms()) / 1000)
-            left, self._over = len(self._waiting), True
-            self._waiting.clear()
-        if left:
-            _log.warning("%d pings to %s were not sent before the scheduler had stopped", left, self._name)
-
-    # ---- its thread --------------------------------------------------------------------------------------------------
-
-    def _run(self) -> None:
-        while (ping := self._next()) is not None:
-            with contextlib.suppress(Exception):  # of a handler or a filter of the user's log
-                self._send(ping)
-
-    def _next(self) -> Ping | None:
-        """Waits for one. None: the thread ends."""
-        with self._changed:
-            self._changed.wait_for(lambda: self._waiting or self._closing)
-            if self._waiting:
-                return self._waiting.popleft()
-            self._thread = None
-            self._changed.notify_all()
-            return None
-
-    def _send(self, ping: Ping) -> None:
-        if self._dropped and not self._told_dropped:
-            self._told_dropped = True
-            _log.warning("%s is too slow: pings are dropped, the oldest first", self._name)
-        for pause_s in (*PAUSES_S, None):
-            error, final = _ask(ping.url)
-            if error is None:
-                if ping.job in self._silent:
-                    self._silent.remove(ping.job)
-                    _log.info("job %r: its pings arrive at %s again", ping.job, self._name)
-                return
-            if final or pause_s is None or self._over:
-                break
-            self._pause(pause_s)
-        if ping.job not in self._silent:
-            self._silent.add(ping.job)
+    def _report_failure(self, ping: Ping, cause: str) -> None:
+        if ping.job not in self._failing_jobs:
+            self._failing_jobs.add(ping.job)
             _log.warning(
-                "job %r: its ping (%s) did not arrive at %s: %s; this is told again once one has arrived",
-                ping.job,
+                "The %s ping for job %r did not reach %s: %s. Further failures are not logged until a ping succeeds.",
                 ping.event,
-                self._name,
-                error,
+                ping.job,
+                self._host,
+                cause,
             )
 
-    def _pause(self, seconds: float) -> None:
-        with self._changed:
-            hurry = self._changed.wait_for(lambda: self._closing, seconds)
-        if hurry:
-            clock.sleep(HURRY_S)
+    def _should_retry(self, error: BaseException) -> bool:
+        return isinstance(error, TransientPingError) and not self._abandoned
+
+    def _sleep(self, seconds: float) -> None:
+        """Wait before a retry, but only briefly once the scheduler is stopping."""
+        if self.queue.wait_until_closed(seconds):
+            clock.sleep(self._settings.ping_closing_delay_s)
 
 
-def _ask(url: str) -> tuple[str | None, bool]:
-    """Asks for that URL: what went wrong, in words without the URL, and whether it would go wrong again."""
+def send_ping(url: str, timeout_s: float) -> None:
+    """Request a URL once, or raise PingError."""
+    # These modules are slow to import. Parsing the `ping` option has already loaded them.
     from urllib.error import HTTPError
     from urllib.request import Request
 
     try:
-        request = Request(url, headers={"User-Agent": "leaselib"})  # noqa: S310  http or https: see _ping_urls
-        opener().open(request, timeout=TIMEOUT_S).close()
+        request = Request(url, headers={"User-Agent": "leaselib"})  # noqa: S310  The scheme has been validated.
+        opener().open(request, timeout=timeout_s).close()
     except HTTPError as error:
         error.close()
-        return f"HTTP status {error.code}", error.code < 500 and error.code not in ANSWERS_TO_TRY_AGAIN
-    except Exception as error:  # noqa: BLE001  whatever a server answers
+        message = f"HTTP status {error.code}"
+        if error.code >= HTTPStatus.INTERNAL_SERVER_ERROR or error.code in RETRYABLE_CLIENT_ERRORS:
+            raise TransientPingError(message) from None
+        raise PingError(message) from None
+    except Exception as error:  # noqa: BLE001  A malformed response can raise almost anything.
         reason = getattr(error, "reason", None)
-        raised = reason if isinstance(reason, OSError) else error
-        return getattr(raised, "strerror", None) or type(raised).__name__, False
-    return None, False
+        cause = reason if isinstance(reason, OSError) else error
+        raise TransientPingError(getattr(cause, "strerror", None) or type(cause).__name__) from None

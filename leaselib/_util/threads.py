@@ -1,45 +1,39 @@
-"""Threads: the one place that makes them, and how one wakes another.
+"""Thread creation and locking helpers.
 
-Every thread is a daemon with a name, so that interpreter exit reaches the atexit stop while handlers still run.
+All threads are daemons, so the interpreter reaches the exit hook that stops the scheduler while handlers still run.
 """
 
 from __future__ import annotations
 
+import contextvars
 import threading
 from collections.abc import Callable
 
 PREFIX = "leaselib-"
 
 
-def spawn(name: str, target: Callable[[], None]) -> threading.Thread:
-    """Starts a daemon thread named `leaselib-<name>`.
+def spawn(name: str, target: Callable[[], object]) -> threading.Thread:
+    """Start a daemon thread named `leaselib-<name>`.
+
+    The thread gets empty context variables. Free-threaded Python would otherwise copy those of the caller, which may
+    be serving a web request.
 
     Raises:
-        RuntimeError: the system or the interpreter allows no more threads.
+        RuntimeError: The system or the interpreter cannot start another thread.
     """
-    thread = threading.Thread(target=target, name=PREFIX + name, daemon=True)
+    thread = threading.Thread(target=contextvars.Context().run, args=(target,), name=PREFIX + name, daemon=True)
     thread.start()
     return thread
 
 
-class Bell:
-    """Wakes the one thread that waits for it. Rung while nobody waits, it ends the next wait at once.
+class Unlocked:
+    """A context manager that releases a lock for the duration of its block. The caller holds the lock exactly once."""
 
-    A lock, and no queue: on Python 3.10 the wait of a SimpleQueue may outlast its time-out for ever. Whoever rings
-    holds the lock that guards what there is to be woken for.
-    """
+    def __init__(self, lock: threading.RLock) -> None:
+        self._lock = lock
 
-    __slots__ = ("_lock",)
+    def __enter__(self) -> None:
+        self._lock.release()
 
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
+    def __exit__(self, *exc_info: object) -> None:
         self._lock.acquire()
-
-    def ring(self) -> None:
-        """Ends the wait."""
-        if self._lock.locked():
-            self._lock.release()
-
-    def wait(self, seconds: float) -> bool:
-        """Whether it was rung within that time."""
-        return self._lock.acquire(timeout=min(max(0.0, seconds), 3600.0))

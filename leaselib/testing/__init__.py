@@ -1,12 +1,12 @@
-"""For the tests of programs that use leaselib: jobs on a clock that the test moves, without a sleep or a thread.
+"""Tools for testing jobs on virtual time, without sleeps or threads.
 
-`Simulation` runs a scheduler's own jobs, `FakeContext` is for calling a single handler. Nothing here needs pytest; its
-fixture is in `leaselib.testing.fixtures`.
+`Simulation` runs a scheduler's jobs. `FakeContext` lets a test call one handler directly. Neither needs pytest, but
+`leaselib.testing.fixtures` provides a fixture for it.
 """
 
 from __future__ import annotations
 
-from leaselib.testing._context import FakeContext
+from leaselib.testing._fake_context import FakeContext
 from leaselib.testing._instance import Killed
 from leaselib.testing._simulation import Simulation
 

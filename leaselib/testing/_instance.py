@@ -1,236 +1,236 @@
-"""One simulated instance: a real core, and what carries out its decisions at once and in the calling thread.
-
-Owned by a `Simulation`. Whatever takes time is that one's business.
-"""
+"""One simulated instance: the real core, driven step by step in the test's thread."""
 
 from __future__ import annotations
 
-import os
-import threading
+import math
 from collections import deque
 from collections.abc import Callable
-from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, Protocol
 
-from leaselib import _core
-from leaselib._model.checkpoints import encode_result
-from leaselib._model.enums import EventReason
+from leaselib._core import (
+    ActiveAttempt,
+    AttemptState,
+    Channel,
+    Coordinator,
+    InstanceState,
+    PendingClaim,
+    ScheduledJob,
+    Timing,
+    WorkerCapacity,
+)
+from leaselib._model.enums import AbortReason, EventReason
 from leaselib._model.records import Record
-from leaselib._runtime.executor import Execution, describe, trace_of
+from leaselib._runtime.dispatcher import build_event
+from leaselib._runtime.event_log import log_event
+from leaselib._runtime.failures import capture_failure
 from leaselib._runtime.health import Health
 from leaselib._util.clock import from_ms
+from leaselib._util.logs import get_logger
 from leaselib._util.randomness import RandomSource
-from leaselib._util.validation import duration_ms
-from leaselib.errors import ConfigurationError, StoreError
-from leaselib.events import event_of, log_event
+from leaselib.errors import ConfigurationError
+from leaselib.events import Event
 from leaselib.stores import MemoryStore
-from leaselib.testing._context import SteeredContext
+from leaselib.testing._clock import VirtualClock
+from leaselib.testing._executor import VirtualExecutor
+from leaselib.testing._triggers import Point
 
-if TYPE_CHECKING:
-    from leaselib._runtime.engine import Engine
-    from leaselib.testing._simulation import Simulation
+TIMING = Timing(poll_interval_ms=3_600_000).without_control()
+"""Frequent polling would make long simulations slow."""
 
-LOOK_MS = 3_600_000
-"""An instance that has nothing to do looks at the time so often."""
+_log = get_logger("leaselib.engine")
 
 
 class Killed(BaseException):
-    """Ends the handler of an instance that was killed. No `except Exception` catches it; `finally` still runs."""
+    """Ends the handler of a killed instance. `except Exception` does not catch it, but `finally` blocks still run."""
 
 
-class Clock:
-    """The clock of the store and of all instances, in milliseconds since the epoch."""
+class Environment(Protocol):
+    """What an instance needs from the simulated cluster."""
 
-    def __init__(self, now_ms: int) -> None:
-        self.now_ms = now_ms
+    clock: VirtualClock
+    store: MemoryStore
+    fire_triggers: Callable[[Point], None]
 
-    def boot_ms(self) -> int:
-        return self.now_ms
+    def advance(self, duration_ms: int, until: Callable[[], bool] = ...) -> None:
+        """Run all instances for a duration, or until the predicate is true."""
 
-    wall_ms = boot_ms
+    def call(self, instance: SimulatedInstance, function: Callable[[], object]) -> BaseException | None:
+        """Call a handler or listener on behalf of an instance, and return its exception."""
 
+    def publish(self, instance: SimulatedInstance, event: Event) -> None:
+        """Record an event and queue it for the listeners."""
 
-class ConfidentStore(MemoryStore):
-    """Takes it that a transaction in which a handler called `ctx.finish` was committed if the handler returns."""
-
-    def __init__(self, clock: Clock, instances: list[Instance]) -> None:
-        super().__init__(clock=clock)
-        self._simulated = instances
-
-    def reschedule(self, job: str, *given: Any, **named: Any) -> None:
-        """Instances hear of it at once: to have them ask every few seconds would make a simulated year slow."""
-        super().reschedule(job, *given, **named)
-        for instance in self._simulated:
-            if job in instance.core.jobs and not instance.gone:
-                instance.core.unloaded[job] = None
-
-    def _confirm(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:  # noqa: ARG002
-        run = self.get(job, from_ms(slot_ms))
-        return run is not None and run.status == "running" and run.token == token
-
-    _finish_inside = _confirm
+    def record_error(self, error: BaseException) -> None:
+        """Keep an exception so that it can be raised in the test."""
 
 
-class Steady(RandomSource):
-    """Chance without chance: runs start at their very slot."""
+class NoJitter(RandomSource):
+    """Always chooses the shortest delay, so that runs start exactly at their slots."""
 
     def uniform(self, low: float, high: float) -> float:  # noqa: ARG002
         return low
 
 
-class Instance:
-    """One instance: for its core a `Port`, for its scheduler and for contexts what the engine is."""
+class SimulatedInstance:
+    """A `Runtime` without threads.
 
-    def __init__(self, simulation: Simulation, runner: str, workers: int) -> None:
-        self.simulation, self.runner, self.store = simulation, runner, simulation.store
-        self.pid, self.lock = os.getpid(), threading.RLock()
-        self.core = _core.Core(runner, _core.Crew(workers), self, Steady())
-        self.dead = self.frozen = self.stopping = self.ended = False
-        self.all_ended = True
-        self._todo: deque[_core.Attempt] = deque()
+    Attributes:
+        killed: Whether the instance has crashed.
+        frozen: Whether it is temporarily suspended.
+    """
+
+    def __init__(self, environment: Environment, runner: str, max_workers: int) -> None:
+        self.runner = runner
+        self.killed = False
+        self.frozen = False
+        state = InstanceState(runner=runner, capacity=WorkerCapacity(max_workers), timing=TIMING)
+        self.coordinator = Coordinator(state, self, NoJitter())
+        self._environment = environment
+        self._store = environment.store
+        self._clock = environment.clock
+        self._unstarted: deque[ActiveAttempt] = deque()
 
     @property
-    def now_ms(self) -> int:
-        return self.simulation._clock.now_ms
+    def is_running(self) -> bool:
+        """Whether the instance has been neither killed nor stopped."""
+        return not (self.killed or self.stopping)
 
-    @property
-    def gone(self) -> bool:
-        return self.dead or self.ended
-
-    # ---- the port ----------------------------------------------------------------------------------------------------
-
-    def begin(self, attempt: _core.Attempt) -> None:
-        self._todo.append(attempt)
-
-    def abort(self, attempt: _core.Attempt) -> None:
-        """See Port. Handlers find out when they look."""
-
-    def outcome(self, want: _core.Want, answer: str | StoreError) -> None:
-        want.outcome = answer
-
-    def tell(self, name: str, record: Record | None = None, *, reason: EventReason | None = None, **about: Any) -> None:
-        """See Port. Listeners are called when the core has done what it is at."""
-        trace = about.pop("trace", None)
-        event = event_of(name, record, runner=self.runner, at=from_ms(self.now_ms), reason=reason, **about)
-        self.simulation.events.append(event)
-        self.simulation._untold.append((self, event))
-        log_event(event, trace)
-
-    # ---- what time brings --------------------------------------------------------------------------------------------
-
-    def turn(self) -> bool:
-        """Does the next thing that is due, if there is one."""
-        contact = self.core.contact
-        if self._travel(contact.beats) or self._travel(contact.runs):
+    def step(self) -> bool:
+        """Send one batch or run one handler. Return False if nothing is due."""
+        if self.send_batch(self.coordinator.heartbeat) or self.send_batch(self.coordinator.main):
             return True
-        if self._todo:
-            self._run(self._todo.popleft())
+        if self._unstarted:
+            self._run(self._unstarted.popleft())
             return True
         return False
 
     def due_ms(self) -> int:
-        """When there is something to do again."""
-        return min(self.core.due(self.now_ms, LOOK_MS), self.core.beats_due(self.now_ms))
+        """Return the time of the next step."""
+        main_ms = self.coordinator.main_due_ms(self._clock.now_ms)
+        heartbeat_ms = self.coordinator.heartbeat_due_ms()
+        return main_ms if heartbeat_ms is None else min(main_ms, heartbeat_ms)
 
-    def _travel(self, lane: _core.Lane) -> bool:
-        """Carries what that lane has to send, if anything."""
-        sent = self.core.trip(lane, self.now_ms, self.now_ms)
-        if sent:
-            answers = self.store.execute([call for _, call in sent], 1)
-            self.core.answered(lane, sent, answers, self.now_ms, self.now_ms)
-        return bool(sent)
+    def send_batch(self, channel: Channel) -> bool:
+        """Execute the requests that are due on a channel, and return whether there were any."""
+        now_ms = self._clock.now_ms
+        batch = self.coordinator.build_batch(channel, now_ms, now_ms)
+        if batch is None:
+            return False
+        responses = self._store.execute(batch.requests, batch.timeout_ms / 1000)
+        self.coordinator.handle_responses(batch, responses, now_ms)
+        return True
 
-    def _say_all(self) -> None:
-        """Carries all that there is to say of runs."""
-        while self._travel(self.core.contact.runs):
+    def stop(self) -> None:
+        """Stop without waiting. Running handlers see the abort at their next check."""
+        self.coordinator.stop(self._clock.now_ms)
+        self._flush_requests()
+        self.coordinator.abandon()
+        self.emit("stopped")
+
+    def _flush_requests(self) -> None:
+        while self.send_batch(self.coordinator.main):
             pass
 
-    def _run(self, attempt: _core.Attempt) -> None:
-        """Calls the attempt's handler, and tells the store how it ended."""
+    def _run(self, attempt: ActiveAttempt) -> None:
         error = None
-        if self.core.attempts.started(attempt, self.now_ms):
-            error = self.simulation._call(self, lambda: self._handle(attempt))
-        if self.dead:
+        if self.coordinator.begin_attempt(attempt, self._clock.now_ms):
+            error = self._environment.call(self, SimulatedExecutor(attempt, self, self._environment).call_handler)
+        if self.killed:
             return
-        if error is None and attempt.inside:
-            self.store.finish(attempt.job.name, from_ms(attempt.record.slot_ms), attempt.record.token, "success")
-        text, trace = (None, None) if error is None else (describe(error), trace_of(error))
-        self.core.attempts.ended(attempt, text, trace, self.now_ms)
-        self._say_all()
+        if error is None:
+            if attempt.in_transaction:  # Assume that a handler which returns has committed its ctx.finish().
+                self._store.finish(attempt.job.name, from_ms(attempt.record.slot_ms), attempt.record.token, "success")
+            self.coordinator.end_attempt(attempt, self._clock.now_ms)
+        else:
+            failure = capture_failure(error)
+            self.coordinator.end_attempt(attempt, self._clock.now_ms, failure.summary, failure)
+        self._flush_requests()
 
-    def _handle(self, attempt: _core.Attempt) -> None:
-        around, context = attempt.job.options.around, SimulatedContext(Execution(cast("Engine", self), attempt))
-        with nullcontext() if around is None else around(context):
-            attempt.result = encode_result(attempt.job.func(context))
-
-    # ---- for the scheduler and for contexts --------------------------------------------------------------------------
-
-    def add(self, job: _core.Job) -> None:
-        self.core.add(job)
-
-    def remove(self, name: str) -> None:
-        if name in self.core.jobs:
-            self.core.remove(name, self.now_ms)
-
-    def attempts(self) -> list[_core.Attempt]:
-        return list(self.core.attempts.values())
-
-    def decide(self, attempt: _core.Attempt, step: Callable[[int], Any]) -> Any:  # noqa: ARG002
-        return step(self.now_ms)
-
-    def beat(self, wait_s: float | None = None) -> None:  # noqa: ARG002
-        self._travel(self.core.contact.beats)
-
-    def run_now(self, name: str) -> str:
-        """See Scheduler. The handler has ended when this returns."""
-        if name not in self.core.jobs:
-            raise ConfigurationError(f"job {name!r:.200} isn't among those that were named to the simulation")
-        if self.store.get(name, from_ms(self.now_ms)) is not None:  # time stands still: by hand comes a moment later
-            job = self.core.jobs[name]
-            job.manual_ms = max(job.manual_ms, self.now_ms)
-        want = self.core.run_now(name, self.now_ms)
-        self._say_all()
-        self.simulation.advance()
-        return str(want.outcome)
-
-    def health(self) -> Health:
-        running = [attempt for attempt in self.attempts() if attempt.state == "running"]
-        return Health(started=True, store_reachable=True, clock_offset=0.0, attempts_running=len(running))
-
-    def stop(self, timeout_ms: int) -> bool:  # noqa: ARG002
-        """See Engine. A handler that calls it, or waits meanwhile, finds out when it looks."""
-        self.stopping = True
-        self.core.stop(self.now_ms)
-        self._say_all()
-        self.core.abandon()
-        self.ended = True
-        self.tell("stopped")
-        self.simulation.advance()
-        self.simulation._point()
-        return self.all_ended
-
-
-class SimulatedContext(SteeredContext):
-    """The context of a simulated run."""
+    # Runtime
 
     @property
-    def _instance(self) -> Instance:
-        return cast(Instance, self._engine)
+    def stopping(self) -> bool:
+        return self.coordinator.stopping
 
-    def _reached(self, what: str) -> None:
-        self._instance.simulation._reached(what)
-        if self._instance.dead:  # killed while this handler waited
-            raise Killed(f"{self.runner} was killed")
+    def add_job(self, job: ScheduledJob) -> None:
+        self.coordinator.add_job(job)
 
-    def _let_pass(self, seconds: float) -> None:
-        attempt, instance = self._attempt, self._instance
-        length_ms = duration_ms("seconds", seconds, min_ms=0)
-        instance.simulation._let_pass(length_ms, lambda: attempt.abort_reason or instance.dead)
+    def remove_job(self, name: str) -> None:
+        if name in self.coordinator.jobs:
+            self.coordinator.remove_job(name, self._clock.now_ms)
 
-    def _should_stop(self) -> bool:
-        """As every context does, by the test's clock."""
-        attempt = self._attempt
-        stops = attempt.abort_reason is not None or attempt.state == "over"
-        if not stops and attempt.expired(self._instance.now_ms):
-            self._lose("unreachable")
-        return stops or attempt.abort_reason is not None
+    def run_now(self, name: str) -> str:
+        """Claim a manual run, and return once its handler has ended."""
+        job = self.coordinator.jobs.get(name)
+        if job is None:
+            raise ConfigurationError(f"Job {name!r:.200} is not simulated. Add its name to Simulation(scheduler, ...).")
+        now_ms = self._clock.now_ms
+        if self._store.get(name, from_ms(now_ms)) is not None:
+            # Virtual time has not moved since the last run, so make the core choose a later slot.
+            job.last_manual_slot_ms = max(job.last_manual_slot_ms or now_ms, now_ms)
+        claim = self.coordinator.run_now(name, now_ms)
+        self._flush_requests()
+        self._environment.advance(0)
+        return str(claim.outcome)
+
+    def attempts(self) -> list[ActiveAttempt]:
+        return list(self.coordinator.attempts.values())
+
+    def health(self) -> Health:
+        running = [attempt for attempt in self.attempts() if attempt.state is AttemptState.RUNNING]
+        return Health(started=True, store_reachable=True, clock_offset=0.0, attempts_running=len(running))
+
+    # Effects
+
+    def start_attempt(self, attempt: ActiveAttempt) -> None:
+        self._unstarted.append(attempt)
+
+    def abort_attempt(self, attempt: ActiveAttempt) -> None:
+        """Do nothing: a waiting handler checks for an abort after every step."""
+
+    def manual_claim_resolved(self, claim: PendingClaim) -> None:
+        """Do nothing: `run_now` reads the outcome without waiting."""
+
+    def start_overdue_scan(self) -> None:
+        """Do nothing: simulations do not scan for overdue jobs."""
+
+    def report_error(self, message: str, error: Exception) -> None:
+        _log.error("%s", message, exc_info=error)
+        self._environment.record_error(error)
+
+    def emit(
+        self, name: str, record: Record | None = None, *, reason: EventReason | None = None, **details: Any
+    ) -> None:
+        failure = details.pop("trace", None)
+        event = build_event(name, record, runner=self.runner, at=from_ms(self._clock.now_ms), reason=reason, **details)
+        self._environment.publish(self, event)
+        log_event(event, failure)
+
+
+class SimulatedExecutor(VirtualExecutor):
+    """Runs the rest of the simulation while its handler waits."""
+
+    def __init__(self, attempt: ActiveAttempt, instance: SimulatedInstance, environment: Environment) -> None:
+        super().__init__(attempt, environment.store, environment.clock)
+        self._instance = instance
+        self._environment = environment
+
+    def _reach(self, point: Point) -> None:
+        self._environment.fire_triggers(point)
+        if self._instance.killed:
+            raise Killed(f"{self._instance.runner} was killed")
+
+    def _pass_time(self, seconds: float, until: Callable[[], bool]) -> None:
+        def is_interrupted() -> bool:
+            return self.attempt.abort_reason is not None or self._instance.killed or until()
+
+        # Round up, so that a loop of very short sleeps still advances the clock.
+        duration_ms = math.ceil(round(seconds * 1000, 3))
+        self._environment.advance(duration_ms, is_interrupted)
+
+    def _await_heartbeat(self, until: Callable[[], bool]) -> None:
+        if not (self._must_stop() or until()):
+            self._instance.send_batch(self._instance.coordinator.heartbeat)
+
+    def _lose(self, reason: AbortReason) -> None:
+        self._instance.coordinator.lose_attempt(self.attempt, reason, self._clock.boot_ms())

@@ -1,6 +1,6 @@
-"""Fixtures for pytest: `pytest_plugins = ["leaselib.testing.fixtures"]` in the topmost conftest.py.
+"""Fixtures for pytest. Add `pytest_plugins = ["leaselib.testing.fixtures"]` to the top-level conftest.py.
 
-No entry point loads them, since pytest would then import leaselib at each start, also where no test uses it.
+They have no entry point, because pytest would then import leaselib even in projects that do not use them.
 """
 
 from __future__ import annotations
@@ -15,6 +15,6 @@ from leaselib.testing._simulation import Simulation
 
 @pytest.fixture
 def simulate() -> Iterator[Callable[..., Simulation]]:
-    """Begins a `Simulation` with the arguments that it is called with; it ends with the test."""
+    """Provide a function that creates and enters a `Simulation`. The simulation ends with the test."""
     with ExitStack() as stack:
         yield lambda *args, **options: stack.enter_context(Simulation(*args, **options))

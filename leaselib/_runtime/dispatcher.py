@@ -1,0 +1,122 @@
+"""Delivers events to listeners and the log on a separate thread, so that neither can delay a claim or a heartbeat."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from leaselib._config.handlers import refuse_method, takes
+from leaselib._model.records import Record
+from leaselib._runtime.background_queue import BackgroundQueue
+from leaselib._runtime.event_log import is_logged, log_event
+from leaselib._runtime.failures import Failure
+from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
+from leaselib._util.clock import from_ms
+from leaselib._util.logs import get_logger
+from leaselib.errors import ConfigurationError
+from leaselib.events import EVENT_NAMES, Event, Listener
+
+QUEUE_SIZE = 10_000
+
+_log = get_logger("leaselib.scheduler")
+
+
+def build_event(
+    name: str,
+    record: Record | None,
+    *,
+    job: str | None = None,
+    slot_ms: int | None = None,
+    attempt: int | None = None,
+    duration_ms: int | None = None,
+    **fields: Any,
+) -> Event:
+    """Convert the arguments of `Effects.emit` to an Event. If there is a record, it identifies the attempt."""
+    token = None
+    if record is not None:
+        job = record.job
+        slot_ms = record.slot_ms
+        attempt = record.attempt
+        token = record.token
+    slot = None if slot_ms is None else from_ms(slot_ms)
+    duration = None if duration_ms is None else duration_ms / 1000
+    return Event(name=name, job=job, slot=slot, attempt=attempt, token=token, duration=duration, **fields)
+
+
+def check_event_name(name: str) -> None:
+    """Raise ConfigurationError unless an event has this name."""
+    if name not in EVENT_NAMES:
+        raise ConfigurationError(f"Unknown event {name!r:.100}. Choose from: {', '.join(EVENT_NAMES)}.")
+
+
+class Listeners:
+    """A scheduler's listeners. No lock is needed, because the only change is an atomic append."""
+
+    def __init__(self) -> None:
+        self._by_event: dict[str, list[Listener]] = {name: [] for name in EVENT_NAMES}
+
+    def add(self, name: str, listener: Listener) -> None:
+        """Add a listener, or raise ConfigurationError."""
+        check_event_name(name)
+        refuse_method(listener, f"scheduler.on({name!r})")
+        if not callable(listener) or inspect.iscoroutinefunction(listener) or not takes(listener, None):
+            raise ConfigurationError(f"A listener must take one Event and must not be async, got {listener!r:.100}.")
+        self._by_event[name].append(listener)
+
+    def for_event(self, name: str) -> tuple[Listener, ...]:
+        """Return an event's listeners in the order in which they were added."""
+        return tuple(self._by_event[name])
+
+
+class Dispatcher:
+    """Delivers one instance's events in order. Events may be queued with any lock held."""
+
+    def __init__(self, listeners: Listeners, settings: RuntimeSettings = DEFAULT_SETTINGS) -> None:
+        self._listeners = listeners
+        self._queue = BackgroundQueue("events", self._run, QUEUE_SIZE, settings)
+        self._drops_reported = 0
+
+    @property
+    def dropped(self) -> int:
+        """The number of events dropped because the queue was full."""
+        return self._queue.dropped
+
+    def is_wanted(self, name: str, reason: str | None = None, error: str | None = None) -> bool:
+        """Return whether such an event has a listener or would be logged."""
+        return bool(self._listeners.for_event(name)) or is_logged(name, reason, error)
+
+    def put(self, event: Event, failure: Failure | None = None) -> None:
+        """Queue an event without blocking."""
+        self.call_soon(partial(self._deliver, event, failure))
+
+    def call_soon(self, callback: Callable[[], None]) -> None:
+        """Queue a call for the event thread."""
+        self._queue.put(callback)
+
+    def in_listener(self) -> bool:
+        """Return whether the calling thread is the one that runs listeners."""
+        return self._queue.in_consumer_thread()
+
+    def close(self, timeout_ms: int) -> None:
+        """Wait for queued events to be delivered. Return at once when called from a listener."""
+        self._queue.close()
+        self._queue.drain_if_unattended()
+        self._queue.join(timeout_ms / 1000)
+
+    def _run(self, callback: Callable[[], None]) -> None:
+        callback()
+        if self.dropped > self._drops_reported:
+            self._drops_reported = self.dropped
+            _log.warning("Listeners are too slow: %d events have been dropped so far.", self._drops_reported)
+
+    def _deliver(self, event: Event, failure: Failure | None) -> None:
+        for listener in self._listeners.for_event(event.name):
+            try:
+                listener(event)
+            except BaseException:  # noqa: BLE001  Even SystemExit must not affect the other listeners.
+                with suppress(BaseException):
+                    _log.exception("Listener %r for event %r raised an exception.", listener, event.name)
+        log_event(event, failure)

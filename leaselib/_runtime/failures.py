@@ -1,0 +1,76 @@
+"""Turns exceptions from application code into text, however unusual their classes are."""
+
+from __future__ import annotations
+
+import traceback
+from contextlib import suppress
+from dataclasses import dataclass
+
+MAX_TRACEBACK_LENGTH = 64 * 1024
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """An exception that ended a handler.
+
+    Attributes:
+        exception: The exception, for log handlers that format it themselves.
+        summary: Its type and message.
+        traceback: The end of its formatted traceback.
+    """
+
+    exception: BaseException
+    summary: str
+    traceback: str
+
+
+def capture_failure(error: BaseException) -> Failure:
+    """Format an exception for the store and the log."""
+    summary = describe_error(error)
+    try:
+        lines = traceback.format_exception(error)
+    except Exception:  # noqa: BLE001  The exception's __getattr__ may raise.
+        lines = [*traceback.format_tb(error.__traceback__), summary]
+    text = "".join(lines)[-MAX_TRACEBACK_LENGTH:].rstrip()
+    return Failure(exception=error, summary=summary, traceback=text)
+
+
+def describe_error(error: BaseException) -> str:
+    """Return `Type: message`, even if the exception's `__str__` raises."""
+    try:
+        message = str(error)
+    except BaseException:  # noqa: BLE001
+        message = "<str() failed>"
+    name = type(error).__name__
+    return f"{name}: {message}" if message else name
+
+
+def release_frames(error: BaseException) -> None:
+    """Clear the local variables that an exception and its causes keep alive.
+
+    One of them may be an open transaction on the store's own SQLite file, which would block recording the failure.
+    """
+    pending = [error]
+    seen = set()
+    while pending:
+        current = pending.pop()
+        if id(current) not in seen:
+            seen.add(id(current))
+            traceback.clear_frames(current.__traceback__)
+            pending.extend(_linked_exceptions(current))
+
+
+def _linked_exceptions(error: BaseException) -> list[BaseException]:
+    linked = [error.__cause__, error.__context__]
+    with suppress(Exception):  # Outside exception groups, this attribute can be anything.
+        linked.extend(getattr(error, "exceptions", ()))
+    return [other for other in linked if isinstance(other, BaseException)]
+
+
+def exit_status(error: BaseException) -> int:
+    """Return the status with which Python exits when this exception is not caught."""
+    if not isinstance(error, SystemExit):
+        return 1
+    if error.code is None:
+        return 0
+    return error.code if isinstance(error.code, int) else 1

@@ -1,0 +1,86 @@
+"""The heartbeat threads: one for each worker, and therefore one for each running attempt.
+
+The threads share their work so that heartbeats are batched. One of them, the timekeeper, sleeps until a heartbeat or a
+deadline is due, while the others stand by. Before it sends a batch, it wakes another thread to keep time. Deadlines
+are thus still enforced, and other shards still served, while a request hangs.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Mapping
+
+from leaselib._runtime.shard import Shard
+from leaselib._runtime.thread_group import Alarm, ThreadGroup
+
+
+class Heartbeats:
+    """Renews leases and enforces deadlines. Callers hold the engine lock.
+
+    Args:
+        on_change: Called when a coordinator may have created work for another thread.
+    """
+
+    def __init__(self, group: ThreadGroup, shards: Mapping[str, Shard], on_change: Callable[[], None]) -> None:
+        self._group = group
+        self._shards = shards
+        self._on_change = on_change
+        self._alarm = Alarm(group)
+        self._standby = group.new_condition()
+        self._thread_numbers = itertools.count(1)
+        self._thread_count = 0
+        self._worker_count = 0
+        self._min_threads = 1  # A result that awaits a retry needs heartbeats after its worker has exited.
+
+    def add_worker(self) -> None:
+        """Provide a thread for one more worker, or raise RuntimeError."""
+        if self._thread_count <= self._worker_count:
+            self._group.spawn(f"beat-{next(self._thread_numbers)}", self._run)
+            self._thread_count += 1
+        self._worker_count += 1
+
+    def remove_worker(self) -> None:
+        """Let the thread of a worker exit."""
+        self._worker_count -= 1
+        self._alarm.wake()
+
+    def close(self) -> None:
+        """Let the last thread exit with the last worker."""
+        self._min_threads = 0
+        self._alarm.wake()
+
+    def wake_by(self, due_ms: int | None) -> None:
+        """Wake the timekeeper no later than `due_ms`."""
+        self._alarm.wake_by(due_ms)
+
+    def reschedule(self) -> None:
+        """Shorten the timekeeper's sleep if anything is due sooner."""
+        if self._alarm.has_sleeper:
+            self.wake_by(self._next_due_ms())
+
+    def _run(self) -> None:
+        with self._group.lock:
+            self._group.repeat(self._step, until=self._has_surplus_thread)
+            self._thread_count -= 1
+            self._standby.notify()
+
+    def _has_surplus_thread(self) -> bool:
+        return self._thread_count > max(self._worker_count, self._min_threads)
+
+    def _step(self) -> None:
+        if self._alarm.has_sleeper:
+            self._standby.wait()
+            return
+        for shard in self._shards.values():
+            batch = shard.build_batch(shard.coordinator.heartbeat)
+            if batch is not None:
+                self._standby.notify()
+                shard.send(batch)
+                self._on_change()
+                return
+        self._on_change()
+        self._alarm.sleep_until(self._next_due_ms())
+
+    def _next_due_ms(self) -> int | None:
+        due_times = [shard.coordinator.heartbeat_due_ms() for shard in self._shards.values()]
+        return min((due_ms for due_ms in due_times if due_ms is not None), default=None)

@@ -1,0 +1,75 @@
+"""The interfaces between `Scheduler` and whatever runs its jobs: threads in production, a simulation in tests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Protocol
+
+from leaselib._core import ActiveAttempt, ScheduledJob
+from leaselib._runtime.dispatcher import Listeners
+from leaselib._runtime.health import Health
+from leaselib.stores import Store
+
+
+@dataclass(frozen=True, slots=True)
+class Application:
+    """What a scheduler gives to each instance.
+
+    Attributes:
+        create_jobs: Returns fresh core state for each registered job.
+    """
+
+    max_workers: int
+    listeners: Listeners
+    create_jobs: Callable[[], list[ScheduledJob]]
+
+
+class Runtime(Protocol):
+    """One instance, from start to stop. It cannot be restarted."""
+
+    runner: str
+
+    @property
+    def stopping(self) -> bool:
+        """Whether `stop` has been called."""
+
+    def add_job(self, job: ScheduledJob) -> None:
+        """Start claiming a job's runs."""
+
+    def remove_job(self, name: str) -> None:
+        """Stop claiming a job's runs."""
+
+    def run_now(self, name: str) -> str:
+        """Claim a manual run and return the outcome."""
+
+    def attempts(self) -> list[ActiveAttempt]:
+        """Return the attempts whose outcomes the store has not acknowledged yet."""
+
+    def health(self) -> Health:
+        """Return the instance's state."""
+
+
+class Launcher(Protocol):
+    """Starts and stops a scheduler's runtimes."""
+
+    @property
+    def store(self) -> Store:
+        """The store that the runtimes use."""
+
+    @property
+    def runtime(self) -> Runtime | None:
+        """The current runtime. Read it only once, because another thread may stop it."""
+
+    @property
+    def start_pending(self) -> bool:
+        """Whether a start has been deferred."""
+
+    def start(self) -> None:
+        """Start a runtime unless one is running. The start may be deferred."""
+
+    def start_if_pending(self) -> None:
+        """Carry out a deferred start now."""
+
+    def stop(self, timeout_ms: int) -> bool:
+        """Stop the current runtime, and return whether its handlers ended in time."""

@@ -1,0 +1,174 @@
+"""Decides whether and when this process starts an engine, and starts a new one after a fork."""
+
+from __future__ import annotations
+
+import logging
+import math
+import os
+import socket
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+from leaselib._core import ScheduledJob
+from leaselib._process import detection, fork, shutdown, signals
+from leaselib._runtime.engine import Engine, Phase
+from leaselib._runtime.interface import Application
+from leaselib._util import clock, randomness, threads
+from leaselib._util.logs import get_logger
+from leaselib.stores import Store, open_store
+
+MAX_JOBS_FOR_NEXT_SLOT = 1000
+"""With more jobs, the start message omits the next slot because it takes too long to compute."""
+MAX_RUNNER_PREFIX_LENGTH = 150
+
+_log = get_logger("leaselib.scheduler")
+
+
+class ProcessLauncher:
+    """The `Launcher` for production.
+
+    Args:
+        store: A store, or a URL. A store opened from a URL is closed when the engine stops.
+        runner: The configured instance name, if any.
+        stop_at_exit: The function to call if the interpreter exits while an engine is running.
+
+    Attributes:
+        lock: Guards this object and the scheduler's jobs, so that a starting engine receives each job exactly once.
+        runtime_factory: Creates an engine. Tests replace it to pass other `RuntimeSettings`.
+    """
+
+    def __init__(
+        self,
+        store: Store | str,
+        application: Application,
+        *,
+        runner: str | None,
+        handle_sigterm: bool,
+        stop_at_exit: Callable[[], object],
+    ) -> None:
+        self.store = store if isinstance(store, Store) else open_store(store)
+        self.owns_store = self.store is not store
+        self.lock = threading.RLock()
+        self.runtime_factory: Callable[[Store, str, Application], Engine] = Engine
+        self.runtime: Engine | None = None
+        self.start_pending = False
+        self._application = application
+        self._runner = runner
+        self._handle_sigterm = handle_sigterm
+        self._stop_at_exit = stop_at_exit
+        self._last_stop_result = True
+        self._forked = False
+
+    def start(self) -> None:
+        if reason := detection.disabled_reason():
+            _log.info("No jobs run in process %d: %s.", os.getpid(), reason)
+            return
+        delay_s = detection.start_delay_s()
+        if command := detection.loading_django_command():
+            _log.info("No jobs run in the Django command %r unless it calls start() or run_now() itself.", command)
+            delay_s = math.inf
+        with self.lock:
+            if not self._is_running():
+                self._start_after(delay_s)
+
+    def start_if_pending(self) -> None:
+        with self.lock:
+            if self.start_pending:
+                self._start_engine()
+
+    def stop(self, timeout_ms: int) -> bool:
+        with self.lock:
+            engine = self.runtime
+            self.start_pending = False
+        if engine is None:
+            return self._last_stop_result
+        try:
+            return engine.stop(timeout_ms)
+        finally:
+            with self.lock:
+                # Another stop() may still be waiting, or start() may have replaced the engine.
+                if engine is self.runtime and engine.phase is Phase.STOPPED:
+                    self._last_stop_result = engine.handlers_ended
+                    self.runtime = None
+                    shutdown.cancel_stop_at_exit(self._stop_at_exit)
+                    if self.owns_store:
+                        self.store.close()
+
+    def after_fork(self) -> None:
+        """In a forked child, discard the parent's engine. If it was started, start a new one after a short delay."""
+        was_started = self.start_pending or self._is_running()
+        self.runtime = None
+        self.start_pending = False
+        self.lock = threading.RLock()
+        self._forked = True
+        if was_started and not detection.is_pool_worker():
+            try:
+                self._start_after(detection.START_DELAY_S)
+            except RuntimeError as error:
+                _log.warning("No jobs run in this forked process because it cannot start a thread: %s", error)
+
+    def _is_running(self) -> bool:
+        return self.runtime is not None and not self.runtime.stopping
+
+    def _start_after(self, delay_s: float) -> None:
+        """Start an engine after a delay. With an infinite delay, only a fork or `start_if_pending` starts one."""
+        if delay_s == math.inf:
+            self.start_pending = True
+            return
+        if self._handle_sigterm:
+            signals.install_sigterm_handler()
+        if delay_s == 0:
+            self._start_engine()
+            return
+        self.start_pending = True
+        if spawn_greenlet := detection.gevent_spawner():
+            spawn_greenlet(partial(self._sleep_and_start, delay_s, under_gevent=True))
+        else:
+            threads.spawn("delayed-start", partial(self._sleep_and_start, delay_s, under_gevent=False))
+
+    def _sleep_and_start(self, delay_s: float, *, under_gevent: bool) -> None:
+        clock.sleep(delay_s)
+        if under_gevent:  # It has patched threading since the fork, so existing locks are of the wrong kind.
+            fork.reset_store(self.store)
+            self.lock = threading.RLock()
+        if detection.disabled_reason() is None:
+            self.start_if_pending()
+        else:
+            self.start_pending = False
+        fork.exit_after_application_threads()
+
+    def _start_engine(self) -> None:
+        try:
+            engine = self.runtime_factory(self.store, self._runner_name(), self._application)
+            self.runtime = engine
+        finally:
+            self.start_pending = False  # Cleared last, so that the scheduler never appears stopped in between.
+        shutdown.stop_at_exit(self._stop_at_exit)
+        jobs = self._application.create_jobs()
+        for job in jobs:
+            engine.add_job(job)
+        if _log.isEnabledFor(logging.INFO):
+            _log.info("Started %s on %r: %s", engine.runner, self.store, _summarize(jobs))
+
+    def _runner_name(self) -> str:
+        if self._runner is not None and not self._forked:
+            return self._runner
+        prefix = self._runner or socket.gethostname() or "host"
+        return f"{prefix[:MAX_RUNNER_PREFIX_LENGTH]}-{os.getpid()}-{randomness.SYSTEM.token()[:6]}"
+
+
+def _summarize(jobs: list[ScheduledJob]) -> str:
+    """Describe the number of jobs and their next slot."""
+    count = "1 job" if len(jobs) == 1 else f"{len(jobs)} jobs"
+    if len(jobs) > MAX_JOBS_FOR_NEXT_SLOT:
+        return count
+    now_ms = clock.SYSTEM.wall_ms()
+    slots = []
+    for job in jobs:
+        with suppress(Exception):  # The core reports a custom schedule that raises.
+            slot_ms = job.schedule.next_ms(now_ms)
+            if slot_ms is not None:
+                slots.append(clock.from_ms(slot_ms))
+    return f"{count}, the next slot is {min(slots)}" if slots else count

@@ -1,0 +1,128 @@
+"""The scheduler thread and the connections of one shard.
+
+A shard is a part of a store that can fail independently, such as a Redis Cluster node. Most stores have only one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from leaselib._core import Batch, Channel, Coordinator
+from leaselib._model.records import ClaimRequest, ClaimResponse
+from leaselib._runtime.failures import describe_error
+from leaselib._runtime.thread_group import Alarm, ThreadGroup
+from leaselib._util import clock
+from leaselib.errors import StoreError
+from leaselib.stores import Store
+
+
+class Shard:
+    """Exchanges one coordinator's requests with the store. Callers hold the engine lock.
+
+    Args:
+        on_change: Called when the coordinator may have created work for another thread.
+
+    Attributes:
+        batches_sent: The number of batches sent on both channels.
+        batch_time_ms: Their total duration.
+    """
+
+    def __init__(
+        self, coordinator: Coordinator, store: Store, group: ThreadGroup, on_change: Callable[[], None]
+    ) -> None:
+        self.coordinator = coordinator
+        self.store = store
+        self.batches_sent = 0
+        self.batch_time_ms = 0
+        self._group = group
+        self._on_change = on_change
+        self._alarm = Alarm(group)
+        self._connections = {channel: store.open_connection() for channel in (coordinator.main, coordinator.heartbeat)}
+        self._next_step_by_ms = clock.SYSTEM.boot_ms()
+        self._abandoned = False
+
+    def start(self) -> None:
+        """Start the scheduler thread, or raise RuntimeError."""
+        self._group.spawn("scheduler", self._run)
+
+    def reschedule(self, now_ms: int) -> None:
+        """Shorten the scheduler thread's sleep if it has work sooner."""
+        if self._is_finished():
+            self._alarm.wake()
+        elif self._alarm.sleeps_past(now_ms):
+            self._alarm.wake_by(self.coordinator.main_due_ms(now_ms))
+
+    def abandon(self) -> None:
+        """Stop renewing leases. The scheduler thread exits once the remaining handlers have reported."""
+        self._abandoned = True
+        self.coordinator.abandon()
+
+    def is_stalled(self, now_ms: int) -> bool:
+        """Return whether the scheduler thread has overrun its sleep or its request timeout by too much."""
+        return now_ms - self._next_step_by_ms > self._group.settings.stall_ms
+
+    def has_pending_requests(self) -> bool:
+        """Return whether the main channel has requests that are queued or in flight."""
+        return bool(self.coordinator.main.queue or self.coordinator.main.in_flight)
+
+    def build_batch(self, channel: Channel) -> Batch | None:
+        """Return the requests that are due on a channel. The caller must pass them to `send`."""
+        return self.coordinator.build_batch(channel, clock.SYSTEM.boot_ms(), clock.SYSTEM.wall_ms())
+
+    def send(self, batch: Batch) -> None:
+        """Execute a batch with the lock released, and pass the responses to the coordinator."""
+        try:
+            self._on_change()
+            with self._group.unlocked:
+                responses = self._execute(batch)
+        except Exception as error:  # noqa: BLE001  Without responses, the channel would stay in flight forever.
+            self._group.report_internal_error()
+            responses = _fail_all(batch, f"The store connection raised {describe_error(error)}")
+        now_ms = clock.SYSTEM.boot_ms()
+        self.batches_sent += 1
+        self.batch_time_ms += now_ms - batch.sent_ms
+        self.coordinator.handle_responses(batch, responses, now_ms)
+        if self._is_finished():
+            self._connections[batch.channel].close()
+
+    def _execute(self, batch: Batch) -> list[Any]:
+        connection = self._connections[batch.channel]
+        responses = list(connection.execute(batch.requests, batch.timeout_ms / 1000))
+        for request, response in zip(batch.requests, responses, strict=True):
+            if _belongs_to_another_claim(response, request):
+                connection.close()  # Later responses on this connection would be out of step too.
+                return _fail_all(batch, "The store returned the response to another claim.")
+        return responses
+
+    def _run(self) -> None:
+        with self._group.lock:
+            self._group.repeat(self._step, until=self._is_finished)
+            for channel, connection in self._connections.items():
+                if not channel.in_flight:  # Otherwise `send` closes it.
+                    connection.close()
+
+    def _step(self) -> None:
+        """Send the next batch of claims, results and queries, or sleep until one is due."""
+        batch = self.build_batch(self.coordinator.main)
+        if batch is not None:
+            self._next_step_by_ms = batch.sent_ms + batch.timeout_ms
+            self.send(batch)
+        elif not self._is_finished():
+            self._on_change()
+            now_ms = clock.SYSTEM.boot_ms()
+            self._next_step_by_ms = max(now_ms, self.coordinator.main_due_ms(now_ms))
+            self._alarm.sleep_until(self._next_step_by_ms)
+
+    def _is_finished(self) -> bool:
+        return self._abandoned and self.coordinator.is_drained()
+
+
+def _belongs_to_another_claim(response: object, request: object) -> bool:
+    if not isinstance(response, ClaimResponse):
+        return False
+    return not isinstance(request, ClaimRequest) or request.token != response.token
+
+
+def _fail_all(batch: Batch, message: str) -> list[Any]:
+    return [StoreError(message, transient=True)] * len(batch.requests)

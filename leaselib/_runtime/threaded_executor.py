@@ -1,0 +1,118 @@
+"""The executor for production: real time, real threads and possibly forks."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from leaselib._core import ActiveAttempt
+from leaselib._model.enums import AbortReason
+from leaselib._process import detection, fork
+from leaselib._process.failures import child_exit_marker, wait_for_pending_stop
+from leaselib._runtime.executor import Executor
+from leaselib._runtime.failures import Failure, capture_failure, exit_status, release_frames
+from leaselib._runtime.heartbeats import Heartbeats
+from leaselib._runtime.shard import Shard
+from leaselib._runtime.thread_group import ThreadGroup
+from leaselib._util import clock
+from leaselib._util.logs import get_logger
+
+_log = get_logger("leaselib.engine")
+
+
+class ThreadedExecutor(Executor):
+    """Executes one attempt on a worker thread. Checks and waits do not normally need the engine lock."""
+
+    def __init__(self, attempt: ActiveAttempt, shard: Shard, group: ThreadGroup, heartbeats: Heartbeats) -> None:
+        super().__init__(attempt, shard.store, clock.SYSTEM)
+        self._coordinator = shard.coordinator
+        self._group = group
+        self._heartbeats = heartbeats
+        self._waiters: list[threading.Event] = []
+
+    def run(self) -> Failure | None:
+        """Call the handler and return its failure, if any. The caller does not hold the engine lock."""
+        marker = child_exit_marker()
+        close_stale_django_connections()
+        failure = self._call_and_capture()
+        if self._group.in_forked_child():
+            # The handler forked and the child returned here. The run belongs to the parent.
+            if failure is None:
+                fork.exit_child(0, None)
+            fork.exit_child(exit_status(failure.exception), failure.traceback)
+        if failure is not None:
+            release_frames(failure.exception)
+            wait_for_pending_stop(failure.exception, marker, self._must_stop)
+        close_stale_django_connections()
+        return failure
+
+    def _call_and_capture(self) -> Failure | None:
+        try:
+            self.call_handler()
+        except BaseException as error:  # noqa: BLE001  SystemExit and KeyboardInterrupt also fail the run.
+            return capture_failure(error)
+        return None
+
+    def wait(self, seconds: float, until: Callable[[], bool]) -> bool:
+        end_ns = clock.SYSTEM.boot_ns() + seconds * 1e9
+        waiter = threading.Event()
+        self._waiters.append(waiter)
+        try:
+            while not (self._must_stop() or until()):
+                remaining_s = (end_ns - clock.SYSTEM.boot_ns()) / 1e9
+                if remaining_s <= 0:
+                    return False
+                waiter.wait(min(remaining_s, self._seconds_until_next_check()))
+                waiter.clear()
+            return True
+        finally:
+            self._waiters.remove(waiter)
+
+    def _seconds_until_next_check(self) -> float:
+        """Return how long a waiting thread may sleep without missing the lease deadline."""
+        now_ms = clock.SYSTEM.boot_ms()
+        sleep_ms = self._group.settings.max_sleep_ms
+        if self.attempt.is_expired(now_ms + sleep_ms):
+            sleep_ms = max(0, self.attempt.deadline_ms - now_ms)
+        return sleep_ms / 1000
+
+    def wake(self) -> None:
+        for waiter in self._waiters.copy():
+            waiter.set()
+
+    @contextmanager
+    def _updating(self) -> Iterator[None]:
+        if self._group.in_forked_child():  # The lock may have been held at the time of the fork.
+            raise self.aborted_error()
+        with self._group.lock:
+            yield
+            self._heartbeats.wake_by(self.attempt.due_ms())
+
+    def _await_heartbeat(self, until: Callable[[], bool]) -> None:
+        # A heartbeat without the checkpoint may already be in flight, so allow for two.
+        timeout_ms = 2 * self.attempt.job.options.beat_timeout_ms + self._group.settings.checkpoint_grace_ms
+        end_ms = clock.SYSTEM.boot_ms() + timeout_ms
+        with self._group.lock:
+            while not (self._must_stop() or until()) and clock.SYSTEM.boot_ms() < end_ms:
+                self._group.changed.wait(min(clock.SYSTEM.seconds_until(end_ms), self._seconds_until_next_check()))
+
+    def _lose(self, reason: AbortReason) -> None:
+        with self._updating():
+            self._coordinator.lose_attempt(self.attempt, reason, clock.SYSTEM.boot_ms())
+
+    def _must_stop(self) -> bool:
+        return self._group.in_forked_child() or super()._must_stop()
+
+
+def close_stale_django_connections() -> None:
+    """Close this thread's broken or expired Django connections, as Django does around each request."""
+    close = getattr(detection.loaded_module("django.db"), "close_old_connections", None)
+    if close is None:
+        return
+    conf = detection.loaded_module("django.conf")
+    try:
+        if conf is not None and conf.settings.configured:
+            close()
+    except Exception:  # noqa: BLE001  This must not change the run's outcome.
+        _log.exception("Django could not close this thread's database connections.")

@@ -1,0 +1,109 @@
+"""A thread pool with one queue and one condition.
+
+Invariant: while the queue is not empty, a woken or new worker has yet to inspect it, or `spawn_error` is set.
+
+Every step that could break the invariant calls `wake_one` before it releases the lock. A wake-up is not addressed to
+a particular worker, and a worker exits only if it finds the queue empty, so an idle timeout cannot lose a task.
+
+Workers wake one at a time, each waking the next. A burst of short tasks therefore needs few thread switches, and no
+task waits behind a long one.
+
+`ThreadPoolExecutor` is unsuitable because it joins its workers before exit hooks can hand their runs over.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from collections.abc import Callable
+from typing import Generic, TypeVar
+
+Task = TypeVar("Task")
+
+
+class WorkerPool(Generic[Task]):
+    """Runs each task as soon as it is submitted. The caller limits how many are outstanding.
+
+    All methods and callbacks are called with the condition's lock held.
+
+    Args:
+        condition: A condition on which only this pool waits.
+        run: Runs a task. It releases the lock while it blocks, and does not raise.
+        spawn: Starts a thread that calls its argument, or raises RuntimeError.
+        idle_timeout_s: Idle time after which a worker exits.
+
+    Attributes:
+        spawn_error: Why a needed thread could not be started. Tasks stay queued, and `wake_one` tries again.
+    """
+
+    def __init__(
+        self,
+        condition: threading.Condition,
+        *,
+        run: Callable[[Task], None],
+        spawn: Callable[[Callable[[], None]], object],
+        idle_timeout_s: float,
+    ) -> None:
+        self.spawn_error: str | None = None
+        self._condition = condition
+        self._run = run
+        self._spawn = spawn
+        self._idle_timeout_s = idle_timeout_s
+        self._queue: deque[Task] = deque()
+        self._idle_workers = 0
+        self._wakeup_pending = False
+        self._closed = False
+
+    def submit(self, task: Task) -> None:
+        """Queue a task."""
+        self._queue.append(task)
+        self.wake_one()
+
+    def cancel(self, task: Task) -> None:
+        """Remove a queued task."""
+        self._queue.remove(task)
+
+    def queued(self) -> list[Task]:
+        """Return the tasks that no worker has taken yet, oldest first."""
+        return list(self._queue)
+
+    def close(self) -> None:
+        """Make workers exit as soon as the queue is empty."""
+        self._closed = True
+        self._condition.notify_all()
+
+    def wake_one(self) -> None:
+        """Wake or start a worker if a task needs one."""
+        self.spawn_error = None
+        if self._wakeup_pending or not self._queue:
+            return
+        if self._idle_workers:
+            self._condition.notify()
+        else:
+            try:
+                self._spawn(self._work)
+            except RuntimeError as error:
+                self.spawn_error = str(error)
+                return
+        self._wakeup_pending = True
+
+    def _work(self) -> None:
+        with self._condition:
+            self._wakeup_pending = False
+            while self._wait_for_task():
+                self._run(self._take())
+
+    def _take(self) -> Task:
+        task = self._queue.popleft()
+        self.wake_one()
+        return task
+
+    def _wait_for_task(self) -> bool:
+        """Wait until there is a task, the idle timeout passes or the pool closes. Return whether there is a task."""
+        timed_out = False
+        while not (self._queue or timed_out or self._closed):
+            self._idle_workers += 1
+            timed_out = not self._condition.wait(self._idle_timeout_s)
+            self._idle_workers -= 1
+            self._wakeup_pending = False
+        return bool(self._queue)

@@ -1,0 +1,124 @@
+"""Runs claimed attempts on the worker pool and reports their outcomes to the core."""
+
+from __future__ import annotations
+
+import itertools
+import threading
+from collections.abc import Callable, Mapping
+from functools import partial
+
+from leaselib._core import ActiveAttempt
+from leaselib._runtime.failures import Failure
+from leaselib._runtime.heartbeats import Heartbeats
+from leaselib._runtime.shard import Shard
+from leaselib._runtime.thread_group import ThreadGroup
+from leaselib._runtime.threaded_executor import ThreadedExecutor
+from leaselib._runtime.worker_pool import WorkerPool
+from leaselib._util import clock
+from leaselib._util.logs import get_logger
+
+INTERNAL_ERROR = "An internal error occurred in leaselib. See this instance's log."
+
+_log = get_logger("leaselib.engine")
+
+
+class Workers:
+    """The worker threads of one engine. Callers hold the engine lock.
+
+    The core enforces `max_workers` by limiting claims. When it gives up on a hung handler it claims again, and the
+    pool grows by one thread.
+    """
+
+    def __init__(self, group: ThreadGroup, shards: Mapping[str, Shard], heartbeats: Heartbeats) -> None:
+        self._group = group
+        self._shards = shards
+        self._heartbeats = heartbeats
+        self._executors: dict[ActiveAttempt, ThreadedExecutor] = {}
+        self._thread_numbers = itertools.count(1)
+        self.pool = WorkerPool(
+            group.new_condition(), run=self._run, spawn=self._spawn, idle_timeout_s=group.settings.worker_idle_s
+        )
+
+    def wake_handler(self, attempt: ActiveAttempt) -> None:
+        """Interrupt the waits of an attempt's handler."""
+        if executor := self._executors.get(attempt):
+            executor.wake()
+
+    def busy_threads(self) -> dict[threading.Thread, ActiveAttempt]:
+        """Return the threads that are inside a handler, with their attempts."""
+        return {executor.thread: attempt for attempt, executor in self._executors.items()}
+
+    def retry_failed_spawn(self, now_ms: int) -> None:
+        """Try again to start a thread. Give up on attempts that have waited a heartbeat interval for one."""
+        self.pool.wake_one()
+        error = self.pool.spawn_error
+        if error is None:
+            return
+        for attempt in self.pool.queued():
+            waited_ms = now_ms - attempt.won_ms
+            if attempt.abort_reason is not None or waited_ms >= attempt.job.options.heartbeat_ms:
+                self.pool.cancel(attempt)
+                self._end(attempt)
+                _log.error(
+                    "Cannot start a thread for job %r: %s. The run is left for takeover. Lower max_workers or raise "
+                    "the process's thread limit.",
+                    attempt.job.name,
+                    error,
+                )
+
+    def _spawn(self, work: Callable[[], None]) -> None:
+        """Start a worker and its heartbeat thread."""
+        self._heartbeats.add_worker()
+        try:
+            self._group.spawn(f"worker-{next(self._thread_numbers)}", partial(self._thread_main, work))
+        except RuntimeError:
+            self._heartbeats.remove_worker()
+            raise
+
+    def _thread_main(self, work: Callable[[], None]) -> None:
+        work()
+        with self._group.lock:
+            self._heartbeats.remove_worker()
+
+    def _run(self, attempt: ActiveAttempt) -> None:
+        try:
+            self._execute_and_end(attempt)
+        except BaseException:  # noqa: BLE001  The pool requires that this method does not raise.
+            self._group.report_internal_error()
+
+    def _execute_and_end(self, attempt: ActiveAttempt) -> None:
+        try:
+            failure = self._execute(attempt)
+        except BaseException:
+            self._end(attempt, INTERNAL_ERROR)
+            raise
+        if failure is None:
+            self._end(attempt)
+        elif attempt.cancel_message is not None:
+            self._end(attempt, failure.summary)  # The traceback of a cancelled handler is of no interest.
+        else:
+            self._end(attempt, failure.summary, failure)
+
+    def _execute(self, attempt: ActiveAttempt) -> Failure | None:
+        shard = self._shards[attempt.shard]
+        if attempt.record.reason == "manual":
+            self._group.changed.notify_all()  # run_now() waits for the attempt to leave the queue.
+        if not shard.coordinator.begin_attempt(attempt, clock.SYSTEM.boot_ms()):
+            return None
+        self._heartbeats.wake_by(attempt.due_ms())
+        executor = ThreadedExecutor(attempt, shard, self._group, self._heartbeats)
+        self._executors[attempt] = executor
+        try:
+            with self._group.unlocked:
+                return executor.run()
+        finally:
+            del self._executors[attempt]
+
+    def _end(self, attempt: ActiveAttempt, error: str | None = None, failure: Failure | None = None) -> None:
+        now_ms = clock.SYSTEM.boot_ms()
+        coordinator = self._shards[attempt.shard].coordinator
+        coordinator.end_attempt(attempt, now_ms, error, failure)
+        for shard in self._shards.values():  # Any shard may have been waiting for a free worker.
+            shard.reschedule(now_ms)
+        if coordinator.stopping:
+            self._group.changed.notify_all()

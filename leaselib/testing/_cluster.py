@@ -1,0 +1,174 @@
+"""The event loop of a simulation.
+
+Everything runs in the test's thread. A waiting handler calls `advance` recursively, so other handlers run on top of
+its stack frame and end before it continues.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Collection
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from leaselib._runtime.interface import Application
+from leaselib._util.clock import from_ms
+from leaselib.errors import Aborted
+from leaselib.events import Event
+from leaselib.stores import MemoryStore
+from leaselib.testing._clock import VirtualClock
+from leaselib.testing._instance import Killed, SimulatedInstance
+from leaselib.testing._triggers import Point
+
+
+class SimulatedStore(MemoryStore):
+    """A memory store that accepts any connection in `ctx.confirm()` and `ctx.finish()`."""
+
+    def __init__(self, clock: VirtualClock, on_reschedule: Callable[[str], None]) -> None:
+        super().__init__(clock=clock)
+        self._on_reschedule = on_reschedule
+
+    def reschedule(self, job: str, *args: Any, **kwargs: Any) -> None:
+        """Override a schedule and notify the instances, which do not poll for changes."""
+        super().reschedule(job, *args, **kwargs)
+        self._on_reschedule(job)
+
+    def _confirm(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:  # noqa: ARG002
+        run = self.get(job, from_ms(slot_ms))
+        return run is not None and run.status == "running" and run.token == token
+
+    _finish_in_transaction = _confirm
+
+
+class SimulatedCluster:
+    """Instances that share a store and a clock. It is their `Environment` and the scheduler's `Launcher`."""
+
+    start_pending = False
+
+    def __init__(
+        self,
+        application: Application,
+        clock: VirtualClock,
+        *,
+        job_names: Collection[str],
+        raise_errors: bool,
+        fire_triggers: Callable[[Point], None],
+        record_event: Callable[[Event], None],
+    ) -> None:
+        self.clock = clock
+        self.store: MemoryStore = SimulatedStore(clock, self._refresh_job)
+        self.fire_triggers = fire_triggers
+        self._record_event = record_event
+        self._application = application
+        self._job_names = job_names
+        self._raise_errors = raise_errors
+        self._instances: list[SimulatedInstance] = []
+        self._call_stack: list[SimulatedInstance] = []
+        self._undelivered: deque[tuple[SimulatedInstance, Event]] = deque()
+        self._pending_error: BaseException | None = None
+
+    @property
+    def calling_instance(self) -> SimulatedInstance | None:
+        """The instance whose handler or listener is executing."""
+        return self._call_stack[-1] if self._call_stack else None
+
+    def running_instances(self) -> list[SimulatedInstance]:
+        """Return the instances that have been neither killed nor stopped."""
+        return [instance for instance in self._instances if instance.is_running]
+
+    def add_instance(self, *, catch_up: bool) -> None:
+        """Start an instance. Without `catch_up`, it ignores slots up to the present."""
+        instance = SimulatedInstance(self, f"instance-{len(self._instances) + 1}", self._application.max_workers)
+        self._instances.append(instance)
+        jobs = [job for job in self._application.create_jobs() if not self._job_names or job.name in self._job_names]
+        for job in jobs:
+            instance.add_job(job)
+        if catch_up:
+            return
+        original_options = {job.name: job.options for job in jobs}
+        for job in jobs:
+            job.options = replace(job.options, catch_up_ms=0)
+        self.advance(0)
+        for job in jobs:
+            job.options = original_options[job.name]
+
+    def _refresh_job(self, name: str) -> None:
+        for instance in self.running_instances():
+            if name in instance.coordinator.jobs:
+                instance.coordinator.refresh_job(name)
+
+    # Launcher
+
+    @property
+    def runtime(self) -> SimulatedInstance | None:
+        """The instance that the scheduler's methods act on: the caller's, or else the first running one."""
+        return self.calling_instance or next(iter(self.running_instances()), None)
+
+    def start(self) -> None:
+        if self.runtime is None or self.runtime.stopping:
+            self.add_instance(catch_up=True)
+
+    def start_if_pending(self) -> None:
+        """Do nothing: a simulation never defers a start."""
+
+    def stop(self, timeout_ms: int) -> bool:  # noqa: ARG002
+        instance = self.runtime
+        if instance is not None and instance.is_running:
+            instance.stop()
+            self.advance(0)
+        return True
+
+    # Environment
+
+    def advance(self, duration_ms: int, until: Callable[[], bool] = lambda: False) -> None:
+        end_ms = self.clock.now_ms + duration_ms
+        while self.clock.now_ms <= end_ms and not until():
+            awake = [instance for instance in self._instances if not (instance.killed or instance.frozen)]
+            if self._deliver_events() or any(instance.step() for instance in awake):
+                self._raise_pending_error()
+                continue
+            due_ms = min((instance.due_ms() for instance in awake), default=None)
+            if due_ms is None or due_ms > end_ms or self.clock.now_ms == end_ms:
+                self.clock.now_ms = end_ms
+                break
+            self.clock.now_ms = max(due_ms, self.clock.now_ms + 1)
+        self._deliver_events()
+        self._raise_pending_error()
+
+    def call(self, instance: SimulatedInstance, function: Callable[[], object]) -> BaseException | None:
+        self._call_stack.append(instance)
+        try:
+            function()
+        except BaseException as error:  # noqa: BLE001  As in production, any exception ends only the handler.
+            self.record_error(error)
+            return error
+        finally:
+            self._call_stack.pop()
+        return None
+
+    def publish(self, instance: SimulatedInstance, event: Event) -> None:
+        self._record_event(event)
+        self._undelivered.append((instance, event))
+
+    def record_error(self, error: BaseException) -> None:
+        if self._pending_error is not None or isinstance(error, (Aborted, Killed)):
+            return
+        if self._raise_errors or not isinstance(error, (Exception, SystemExit)):
+            self._pending_error = error
+
+    def _deliver_events(self) -> bool:
+        """Call the listeners of queued events, and return whether there were any events."""
+        had_events = bool(self._undelivered)
+        while self._undelivered:
+            instance, event = self._undelivered.popleft()
+            for listener in self._application.listeners.for_event(event.name):
+                self.call(instance, partial(listener, event))
+        return had_events
+
+    def _raise_pending_error(self) -> None:
+        """Raise a recorded exception in the test, but never inside another handler that is waiting."""
+        error = self._pending_error
+        if error is not None and not self._call_stack:
+            self._pending_error = None
+            raise error

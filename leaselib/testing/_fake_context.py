@@ -1,0 +1,125 @@
+"""A context for calling one handler directly from a test."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from datetime import datetime
+from typing import Any, get_args
+
+from leaselib._config.options import job_options
+from leaselib._core import ActiveAttempt, AttemptState, ScheduledJob
+from leaselib._model.checkpoints import encode_checkpoint
+from leaselib._model.enums import AbortReason
+from leaselib._model.records import Record
+from leaselib._util.validation import check_choice
+from leaselib.context import RunContext
+from leaselib.schedules import Cron
+from leaselib.testing._clock import DEFAULT_START, VirtualClock, instant_ms
+from leaselib.testing._executor import VirtualExecutor
+from leaselib.testing._triggers import Point, Triggers
+
+
+class FakeContext(Triggers, RunContext):
+    """A `RunContext` that records what a handler does. It accepts and rejects the same arguments as a real one.
+
+    A test may assign `fence`, `reason`, `runner` and `token`.
+
+    Args:
+        job: The job's name.
+        slot: The run's scheduled time, as an aware datetime.
+        tz: The time zone of `local_slot`.
+        attempt: The attempt number.
+        resume: The checkpoint of the previous attempt.
+
+    Attributes:
+        checkpoints: The values passed to `checkpoint()`, after a round trip through JSON.
+        finished: The connections passed to `finish()`.
+        slept: The total seconds that the handler asked to sleep or wait. No real time passes.
+
+    Raises:
+        ConfigurationError: An argument is invalid.
+    """
+
+    def __init__(
+        self, job: str = "job", *, slot: datetime = DEFAULT_START, tz: str = "UTC", attempt: int = 1, resume: Any = None
+    ) -> None:
+        self.checkpoints: list[Any] = []
+        self.finished: list[Any] = []
+        self.slept = 0.0
+        scheduled_job = ScheduledJob(name=job, schedule=Cron("@daily", tz), options=job_options({}))
+        self._attempt = _running_attempt(scheduled_job, instant_ms("slot", slot), attempt, resume)
+        Triggers.__init__(self)
+        RunContext.__init__(self, _RecordingExecutor(self._attempt, self))
+
+    def abort(self, reason: AbortReason = "stopping") -> None:
+        """Signal the handler to stop.
+
+        Args:
+            reason: The new value of `abort_reason`.
+
+        Raises:
+            ConfigurationError: The reason is unknown.
+        """
+        self._attempt.abort_reason = check_choice("reason", reason, get_args(AbortReason))
+
+
+def _running_attempt(job: ScheduledJob, slot_ms: int, number: int, resume: Any) -> ActiveAttempt:
+    record = Record(
+        job=job.name,
+        slot_ms=slot_ms,
+        status="running",
+        attempt=number,
+        handovers=0,
+        token="0" * 32,
+        runner="test",
+        fence=number,
+        lease_ms=job.options.lease_ms,
+        lease_end_ms=slot_ms + job.options.lease_ms,
+        released=False,
+        reason="scheduled" if number == 1 else "takeover",
+        started_ms=slot_ms,
+        checkpoint=None if resume is None else encode_checkpoint(resume),
+    )
+    return ActiveAttempt(job=job, record=record, state=AttemptState.RUNNING, deadline_ms=record.lease_end_ms)
+
+
+class _AcceptingStore:
+    """Reports that every attempt holds its run."""
+
+    def confirm(self, *_: object) -> bool:
+        return True
+
+    def finish_in_transaction(self, *_: object) -> bool:
+        return True
+
+
+class _RecordingExecutor(VirtualExecutor):
+    """Records operations on a FakeContext. Its clock stands still, so the lease never expires."""
+
+    def __init__(self, attempt: ActiveAttempt, context: FakeContext) -> None:
+        super().__init__(attempt, _AcceptingStore(), VirtualClock(attempt.record.slot_ms))
+        self._context = context
+
+    def finish(self, connection: Any) -> None:
+        super().finish(connection)
+        self._context.finished.append(connection)
+
+    def _reach(self, point: Point) -> None:
+        self._record_checkpoint()
+        self._context._fire_triggers(point)
+
+    def _await_heartbeat(self, until: Callable[[], bool]) -> None:  # noqa: ARG002
+        self._record_checkpoint()
+
+    def _record_checkpoint(self) -> None:
+        attempt = self.attempt
+        if attempt.checkpoint is not None and attempt.saved_serial < attempt.checkpoint_serial:
+            self._context.checkpoints.append(json.loads(attempt.checkpoint))
+            attempt.saved_serial = attempt.checkpoint_serial
+
+    def _pass_time(self, seconds: float, until: Callable[[], bool]) -> None:  # noqa: ARG002
+        self._context.slept += seconds
+
+    def _lose(self, reason: AbortReason) -> None:
+        self._context.abort(reason)
