@@ -194,7 +194,7 @@ def main() -> None:
         counts[kind] / seconds for kind in ("ScanExpired", "ListEntries", "PutEntry", "batches")
     )
     print(f"{idle.instances:,} idle instances: {batches:.1f} batches a second")
-    print(f"  per second: {scans:.1f} scans, {polls:.1f} action polls, {writes:.1f} presence writes", flush=True)
+    print(f"  per second: {scans:.1f} scans, {polls:.1f} polls, {writes:.1f} presence writes", flush=True)
 
 
 if __name__ == "__main__":

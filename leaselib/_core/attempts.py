@@ -83,7 +83,7 @@ class AttemptLifecycle:
         self._leases.emit("start", attempt, reason=attempt.record.reason)
         return True
 
-    def end(self, attempt: ActiveAttempt, now_ms: int, error: str | None = None, trace: str | None = None) -> None:
+    def end(self, attempt: ActiveAttempt, now_ms: int, error: str | None = None, trace: object = None) -> None:
         """Free the worker and queue the outcome of a handler that returned, raised or never started."""
         ran = attempt.state is AttemptState.RUNNING
         self._free_worker(attempt)

@@ -114,9 +114,7 @@ class Coordinator:
         """Return whether the handler may be called. `end_attempt` must follow in either case."""
         return self._lifecycle.begin(attempt, now_ms)
 
-    def end_attempt(
-        self, attempt: ActiveAttempt, now_ms: int, error: str | None = None, trace: str | None = None
-    ) -> None:
+    def end_attempt(self, attempt: ActiveAttempt, now_ms: int, error: str | None = None, trace: object = None) -> None:
         """Record that the handler returned, raised `error`, or was never called."""
         self._lifecycle.end(attempt, now_ms, error, trace)
 

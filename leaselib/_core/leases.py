@@ -86,7 +86,6 @@ class LeaseKeeper:
         instance.hung_handlers[attempt.job.name] += 1
         if attempt.reservation is not None:
             attempt.reservation.release()
-        self._shard.effects.handler_hung(attempt)
         message = f"{HUNG} {BLOCKED}" if instance.is_blocked(attempt.job.name) else HUNG
         self.report_lost(attempt, "timeout" if attempt.cancel_message is None else "cancelled", message)
 

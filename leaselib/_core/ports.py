@@ -18,9 +18,6 @@ class Effects(Protocol):
     def abort_attempt(self, attempt: ActiveAttempt) -> None:
         """Signal the handler to stop for the reason in `attempt.abort_reason`."""
 
-    def handler_hung(self, attempt: ActiveAttempt) -> None:
-        """Stop counting the handler's thread against `max_workers`."""
-
     def manual_claim_resolved(self, claim: PendingClaim) -> None:
         """Wake the caller that waits for `claim.outcome`."""
 

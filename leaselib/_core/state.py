@@ -190,7 +190,7 @@ class ActiveAttempt:
     result: str | None = None
     """The handler's return value as JSON."""
     error: str | None = None
-    trace: str | None = None
+    trace: object = None
 
     @property
     def in_transaction(self) -> bool:

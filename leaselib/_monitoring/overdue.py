@@ -21,17 +21,14 @@ from functools import lru_cache
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from leaselib._core.steering import Recurring
 from leaselib._model.records import JobState
-from leaselib._model.requests import ListEntries, PutEntry, Request
+from leaselib._model.requests import ListEntries, PutEntry
 from leaselib._model.rules import MIN_TIME_MS
 from leaselib._monitoring.overview import DEFAULT_LATE_MS, GRACE_MS, JobView, overview, programs_of, read_schedule
-from leaselib._util import clock
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.stores._validation import skip_invalid
 
 if TYPE_CHECKING:
-    from leaselib._core import Core
     from leaselib.errors import StoreError
     from leaselib.stores import Store
     from leaselib.stores._admin import Instance
@@ -49,30 +46,6 @@ WHOLE_MS = 3_600_000
 """So often all jobs are looked at, whatever was due."""
 
 
-class Watch(Recurring):
-    """An instance's part in it."""
-
-    every_ms = 60_000
-
-    def __init__(self, core: Core, look: Callable[[], None]) -> None:
-        super().__init__(core)
-        self._look = look
-        self.again(clock.SYSTEM.boot_ms())  # what was missed before is caught up first
-
-    def tick(self, now: int) -> None:
-        """As any other, but after a sleep jobs catch up first."""
-        if now > self.due_ms + LATE_MS:
-            self.again(now)
-        super().tick(now)
-
-    def call(self, core: Core, now: int) -> Request | None:
-        turn = (core.contact.clock.store_ms(now) or 0) // self.every_ms
-        return None if core.stopping else PutEntry("watch", str(turn), "-", 1)
-
-    def answered(self, core: Core, answer: bool, sent: int, now: int) -> None:  # noqa: ARG002
-        self.again(now)
-        if not answer and now - core.contact.back_ms > self.every_ms:  # after an outage, too
-            self._look()
 
 
 class Overdue(NamedTuple):
