@@ -1,0 +1,66 @@
+"""How the test suite finds servers, and what it reports when one is missing."""
+
+import os
+import subprocess
+import sys
+from unittest import mock
+
+import docker
+import pytest
+
+from tests.support import programs
+from tests.support.containers import container_port
+from tests.support.skip_summary import NO_SKIPS_VARIABLE
+
+
+@pytest.fixture
+def empty_machine(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path / "path"))
+    monkeypatch.setenv(programs.SERVERS_VARIABLE, str(tmp_path / "servers"))
+    monkeypatch.setattr(programs, "SYSTEM_FOLDERS", [str(tmp_path / "sbin")])
+    return tmp_path
+
+
+def test_program_is_found_in_each_source_and_path_wins(empty_machine):
+    for folder in ("servers/redis/bin", "sbin", "path"):
+        program = empty_machine / folder / "redis-server"
+        program.parent.mkdir(parents=True)
+        program.touch(mode=0o755)
+        assert programs.require_program("redis-server") == str(program)
+
+
+def test_missing_program_skips_with_install_command(empty_machine):
+    with pytest.raises(pytest.skip.Exception, match="apt-get install pgbouncer"):
+        programs.require_program("pgbouncer")
+
+
+def test_container_listens_on_loopback_and_is_killed():
+    with mock.patch("docker.from_env") as from_env:
+        run = from_env.return_value.containers.run
+        with container_port("redis:8", 6379, program="redis-server") as port:
+            assert run.call_args.kwargs["ports"] == {"6379/tcp": ("127.0.0.1", port)}
+            run.return_value.kill.assert_not_called()
+        run.return_value.kill.assert_called_once()
+
+
+def test_missing_docker_skips_with_install_command():
+    with (
+        mock.patch("docker.from_env", side_effect=docker.errors.DockerException),
+        pytest.raises(pytest.skip.Exception, match="conda_forge"),
+    ):
+        container_port("redis:8", 6379, program="redis-server").__enter__()
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(("no_skips", "exit_code"), [("", 0), ("1", 1)])
+def test_skips_are_summarized_once_and_can_fail_the_run(tmp_path, no_skips, exit_code):
+    (tmp_path / "test_sample.py").write_text(
+        "from tests.support.programs import skip_missing\n"
+        "def test_first(): skip_missing('chromium')\n"
+        "def test_second(): skip_missing('chromium')\n"
+    )
+    environment = {**os.environ, NO_SKIPS_VARIABLE: no_skips, "PYTHONPATH": str(programs.PROJECT_ROOT)}
+    command = [sys.executable, "-m", "pytest", "-p", "tests.support.skip_summary"]
+    result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)
+    assert result.stdout.count("2 x chromium was not found") == 1
+    assert result.returncode == exit_code
