@@ -1,14 +1,13 @@
-"""The fixture of the contract suite: a bench around the store under test."""
+"""Fixtures for the contract suite."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.contract.bench import Bench
+from tests.support.store_driver import StoreDriver
 from tests.support.store_registry import StoreUnderTest
 
 
 @pytest.fixture
-def bench(sut: StoreUnderTest) -> Bench:
-    """Short ways to do to a store what an instance does."""
-    return Bench(sut)
+def driver(sut: StoreUnderTest) -> StoreDriver:
+    return StoreDriver(sut)

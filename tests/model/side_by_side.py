@@ -1,7 +1,6 @@
-"""SideBySide: a store and the reference, asked the same things; any difference is an AssertionError.
+"""Sends each operation to a real store and to the reference, and asserts that they agree.
 
-The rules are told the store's own time: from a claim's answer, or from what a heartbeat, finish or release left in the
-run (their outcome doesn't depend on it). So it works on a server whose time passes by itself. One thread uses it.
+A server's clock cannot be frozen. The reference therefore uses the time that the store reported or recorded.
 """
 
 from __future__ import annotations
@@ -12,18 +11,18 @@ from datetime import datetime, timedelta
 from typing import Any, Literal
 
 from leaselib._model.records import ClaimRequest, ClaimResponse
-from leaselib._model.requests import Cancel, Finish, Heartbeat, Request, UpdateJobMetadata
+from leaselib._model.requests import Cancel, Finish, Heartbeat, UpdateJobMetadata
 from leaselib._model.views import Run
 from leaselib._util.clock import from_ms, to_ms
 from tests.model.reference import Reference
 from tests.support.store_registry import StoreUnderTest
 
 TOLERANCE = timedelta(milliseconds=1)
-"""Two readings of a server's clock may be rounded apart."""
+"""The rounding difference between two readings of a server's clock."""
 
 
 def options_of(request: ClaimRequest) -> dict[str, Any]:
-    """The arguments with which Store.claim makes this very request; all but job, slot and token."""
+    """Return the keyword arguments from which `Store.claim` builds this request."""
     return {
         "runner": request.runner,
         "lease": request.lease_ms / 1000,
@@ -40,104 +39,105 @@ def options_of(request: ClaimRequest) -> dict[str, Any]:
 
 
 class SideBySide:
-    """One namespace of a store, and the rules on a dictionary.
-
-    store: the client that is asked.
-    jobs: the jobs whose stored runs are compared.
-    """
+    """One namespace of a real store, paired with a reference store."""
 
     def __init__(self, sut: StoreUnderTest, namespace: str, jobs: Sequence[str]) -> None:
-        self.store, self.jobs = sut.connect(namespace), list(jobs)
+        self.store = sut.connect(namespace)
+        self.jobs = list(jobs)
         self.reference = Reference(self.store.ping().epoch, namespace)
 
     def claim(self, request: ClaimRequest) -> ClaimResponse:
-        """The answers are equal field for field."""
         before = self.store.now()
-        answer = self.store.claim(request.job, from_ms(request.slot_ms), request.token, **options_of(request))
-        self._decided_between(before, answer.now)
-        expected = self.reference.claim(request, answer.now_ms)
-        assert answer == expected
-        return answer
-
-    def _ask(self, call: Request) -> Any:
-        """What the store says to a call that only instances and people's methods make."""
-        return self.store.send_request(call, 10)
+        response = self.store.claim(request.job, from_ms(request.slot_ms), request.token, **options_of(request))
+        self._assert_during_call(before, response.now)
+        expected = self.reference.claim(request, response.now_ms)
+        assert response == expected
+        return response
 
     def heartbeat(self, job: str, slot_ms: int, token: str, lease_ms: int, checkpoint: str | None) -> bool | str:
-        """Accepted or refused by both; both tell of a cancellation."""
-        slot, now = from_ms(slot_ms), self.store.now()
-        accepted = self._ask(Heartbeat(job, slot_ms, token, lease_ms, checkpoint))
+        slot = from_ms(slot_ms)
+        now = self.store.now()
+        response = self.store.send_request(Heartbeat(job, slot_ms, token, lease_ms, checkpoint))
+        accepted = response.cancel_request or response.renewed
         run = self.store.get(job, slot)
         if accepted and run is not None:
-            before, now = now, run.lease_end - timedelta(milliseconds=lease_ms)
-            self._decided_between(before, now)
+            before = now
+            now = run.lease_end - timedelta(milliseconds=lease_ms)
+            self._assert_during_call(before, now)
         assert accepted == self.reference.heartbeat(job, slot_ms, token, lease_ms, checkpoint, to_ms(now))
-        return accepted  # type: ignore[no-any-return]
+        return accepted
 
     def finish(
-        self, job: str, slot_ms: int, token: str, status: Literal["success", "failed"], error: str | None,
-        words: str | None = None,
-    ) -> bool:  # fmt: skip
-        """Accepted or refused by both."""
-        before, was = self.store.now(), self.store.get(job, from_ms(slot_ms))
-        accepted = self._ask(Finish(job, slot_ms, token, status, error, words))
-        now = self._changed_at(before, was, self.store.get(job, from_ms(slot_ms)))
-        assert accepted == self.reference.finish(job, slot_ms, token, status, error, to_ms(now), words)
-        return accepted  # type: ignore[no-any-return]
+        self,
+        job: str,
+        slot_ms: int,
+        token: str,
+        status: Literal["success", "failed"],
+        error: str | None,
+        payload: str | None = None,
+    ) -> bool:
+        before = self.store.now()
+        previous = self.store.get(job, from_ms(slot_ms))
+        accepted = self.store.send_request(Finish(job, slot_ms, token, status, error, payload))
+        now = self._changed_at(before, previous, self.store.get(job, from_ms(slot_ms)))
+        assert accepted == self.reference.finish(job, slot_ms, token, status, error, to_ms(now), payload)
+        return accepted
 
     def cancel(self, job: str, slot_ms: int, error: str) -> None:
-        """Taken by both, or by none."""
-        before, was = self.store.now(), self.store.get(job, from_ms(slot_ms))
-        accepted, run = self._ask(Cancel(job, slot_ms, error)), self.store.get(job, from_ms(slot_ms))
+        before = self.store.now()
+        previous = self.store.get(job, from_ms(slot_ms))
+        accepted = self.store.send_request(Cancel(job, slot_ms, error))
+        run = self.store.get(job, from_ms(slot_ms))
         now = before
-        if was is not None and run is not None and was.status == "running":
+        if previous is not None and run is not None and previous.status == "running":
             now = min(run.ended_at or before, self.store.now())
-            self._decided_between(before, now)
+            self._assert_during_call(before, now)
         assert accepted == self.reference.cancel(job, slot_ms, error, to_ms(now))
 
-    def steer(self, job: str, notes: dict[str, Any]) -> None:
-        """Both remember that."""
+    def update_metadata(self, job: str, changes: dict[str, Any]) -> None:
         now_ms = to_ms(self.store.now())
-        assert self._ask(UpdateJobMetadata(job, json.dumps(notes))) is True
-        self.reference.steer(job, notes, now_ms)
+        assert self.store.send_request(UpdateJobMetadata(job, json.dumps(changes))) is True
+        self.reference.update_metadata(job, changes, now_ms)
 
     def release(self, job: str, slot_ms: int, token: str, checkpoint: str | None) -> bool:
-        """Accepted or refused by both."""
-        before, was = self.store.now(), self.store.get(job, from_ms(slot_ms))
+        before = self.store.now()
+        previous = self.store.get(job, from_ms(slot_ms))
         accepted = self.store.release(job, from_ms(slot_ms), token, checkpoint)
-        now = self._changed_at(before, was, self.store.get(job, from_ms(slot_ms)))
+        now = self._changed_at(before, previous, self.store.get(job, from_ms(slot_ms)))
         assert accepted == self.reference.release(job, slot_ms, token, checkpoint, to_ms(now))
         return accepted
 
     def purge(self, job: str, force: bool) -> int:
-        """Both remove as many."""
         now_ms = to_ms(self.store.now())
         removed = self.store.purge(job, force=force)
         assert removed == self.reference.purge(job, force, now_ms)
         return removed
 
     def compare(self) -> None:
-        """The same runs are stored, field for field, also as `unfinished` and `jobs` list them."""
+        """Assert that every query returns the same data as the reference."""
         for job in self.jobs:
-            expected = [record.to_run() for record in reversed(self.reference.of_job(job))]
+            expected = [record.to_run() for record in reversed(self.reference.runs_of(job))]
             assert self.store.runs(job, limit=1000) == expected
         unfinished = [record.to_run() for record in self.reference.unfinished(self.jobs)]
         assert self.store.unfinished(self.jobs) == unfinished
-        listed, known = self.store.jobs(), self.reference.jobs(to_ms(self.store.now()))
-        # A cluster's list of jobs has a node of its own, which only a purge tells that a job was forgotten.
-        assert {*known} <= {*listed} <= {*self.jobs} if self.store.scattered else listed == known
+        listed = self.store.jobs()
+        known = self.reference.jobs(to_ms(self.store.now()))
+        # A sharded store keeps its job list on another shard, which only a purge updates.
+        if self.store.sharded:
+            assert set(known) <= set(listed) <= set(self.jobs)
+        else:
+            assert listed == known
         assert self.store.status(self.jobs) == [
             self.reference.state(job).to_status(to_ms(self.store.now())) for job in self.jobs
         ]
 
-    def _changed_at(self, before: datetime, was: Run | None, run: Run | None) -> datetime:
-        """When the store decided on a finish or release, by what it left. If nothing changed, it doesn't matter."""
-        if run is None or run == was:
+    def _changed_at(self, before: datetime, previous: Run | None, run: Run | None) -> datetime:
+        """Infer the time of a finish or release from the stored run. It is irrelevant if nothing changed."""
+        if run is None or run == previous:
             return before
         now = run.lease_end if run.ended_at is None else run.ended_at
-        self._decided_between(before, now)
+        self._assert_during_call(before, now)
         return now
 
-    def _decided_between(self, before: datetime, now: datetime) -> None:
-        """The store decided by its clock at some moment of the call."""
+    def _assert_during_call(self, before: datetime, now: datetime) -> None:
         assert before - TOLERANCE <= now <= self.store.now() + TOLERANCE

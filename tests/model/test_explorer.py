@@ -1,4 +1,4 @@
-"""Random walks over the rules: the rules as they are break no invariant; with a mistake in them, they do."""
+"""The lease rules satisfy the invariants on random walks, and the invariants detect injected bugs."""
 
 from __future__ import annotations
 
@@ -13,18 +13,17 @@ from tests.model.wrong_rules import MUTANTS, Mutant
 WALKS = 1_500
 
 
-def test_no_walk_breaks_an_invariant(effort: int) -> None:
-    """Each walk is a seed: `Walk(seed).report()` repeats it."""
+def test_walks_satisfy_all_invariants(effort: int) -> None:
+    """Reproduce a failure with `Walk(seed).report()`."""
     broken = {}
     for seed in range(WALKS * effort):
         violations = Walk(seed).report().violations
         if violations:
             broken[seed] = str(violations[0])
-    assert not broken, f"{len(broken)} walks, the first ones: {dict(list(broken.items())[:5])}"
+    assert not broken, f"{len(broken)} walks failed, including: {dict(list(broken.items())[:5])}"
 
 
-def test_walks_reach_every_answer() -> None:
-    """A walk that never sees an outcome tests nothing about it."""
+def test_walks_reach_every_outcome() -> None:
     reached: Counter[str] = Counter()
     for seed in range(1_000):
         walk = Walk(seed)
@@ -33,12 +32,16 @@ def test_walks_reach_every_answer() -> None:
             if isinstance(entry.answer, ClaimResponse):
                 started = entry.answer.record is not None and entry.answer.record.started_ms == entry.now_ms
                 reached[entry.answer.outcome] += 1
-                reached["won again"] += entry.answer.outcome == "won" and not started
-                reached["interrupts others"] += bool(entry.answer.interrupted)
-                reached["trims"] += bool(entry.drops)
+                if entry.answer.outcome == "won" and not started:
+                    reached["won again"] += 1
+                if entry.answer.interrupted:
+                    reached["interrupts others"] += 1
+                if entry.drops:
+                    reached["trims"] += 1
             else:
                 reached[f"{entry.op} {bool(entry.answer)}"] += 1
-                reached[f"{entry.op} repeated"] += entry.answer is True and not entry.puts
+                if entry.answer is True and not entry.puts:
+                    reached[f"{entry.op} repeated"] += 1
     expected = ["won", "running", "finished", "interrupted", "overlap", "superseded", "late", "early", "gone"]
     expected += ["repeated", "won again", "interrupts others", "trims", "finish repeated", "release repeated"]
     expected += [f"{op} {answer}" for op in ("heartbeat", "finish", "release", "purge") for answer in (True, False)]
@@ -46,8 +49,7 @@ def test_walks_reach_every_answer() -> None:
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
-def test_a_mistake_in_the_rules_is_caught(mutant: Mutant) -> None:
-    """By the invariants that are about it, on a walk that is fine without the mistake."""
+def test_injected_bug_violates_its_invariant(mutant: Mutant) -> None:
     for seed in range(mutant.walks):
         with pytest.MonkeyPatch.context() as patch:
             mutant.patch(patch)

@@ -1,8 +1,4 @@
-"""Every store side by side with the pure rules, under random operations: same answers, same stored runs, each time.
-
-Twice: by Hypothesis, which looks for small failing examples, with two jobs and all options; and on the explorer's
-walks, which are long lives of one job with messages that are late, repeated and lost.
-"""
+"""Every store gives the same responses and keeps the same data as the lease rules under random operations."""
 
 from __future__ import annotations
 
@@ -23,6 +19,7 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
+from leaselib import MemoryStore
 from leaselib._model.records import ClaimRequest, ClaimResponse, Record
 from leaselib._util.clock import from_ms, to_ms
 from tests.model.explorer import GAP_MS, JOB, Walk
@@ -34,12 +31,12 @@ from tests.support.store_registry import StoreUnderTest
 EXAMPLES = 300
 STEPS = 50
 WALKS = 500
+DEPTHS = pytest.mark.parametrize("percent", [10, pytest.param(100, marks=pytest.mark.long)])
 JOBS = ("job", "jo*b")
-
 JOB_NAMES = st.sampled_from(JOBS)
 STATUS = st.sampled_from(["success", "failed"])
 SCHEDULES = st.sampled_from([None, "every 10 s", "every 10 s"])
-WHY = 'by ann@host: "ünicode"\nand more'
+REASON = 'by ann@host: "ünicode"\nand more'
 CHECKPOINTS = st.sampled_from([None, "null", '{"page": 7}', '"é"'])
 LEASES_MS = st.sampled_from([5_000, 20_000, 60_000])
 INDEX = st.integers(0, 3)
@@ -63,7 +60,7 @@ OPTIONS = st.fixed_dictionaries(
 
 
 class StoreAgainstRules(RuleBasedStateMachine):
-    """One store's namespace beside the rules, and a neighbouring namespace that nothing may change."""
+    """Drives one namespace alongside the reference, and checks that a neighbouring namespace stays unchanged."""
 
     claims = Bundle("claims")
 
@@ -71,116 +68,104 @@ class StoreAgainstRules(RuleBasedStateMachine):
         super().__init__()
         self.clock = sut.clock
         self.both = SideBySide(sut, namespace, JOBS)
-        self.store, self.reference = self.both.store, self.both.reference
+        self.store = self.both.store
+        self.reference = self.both.reference
         self.tokens = (f"{namespace}-{n}" for n in itertools.count())
-        self.until_a_slot(1)  # so that every example begins alike
+        self.advance_to_slot(1)  # Start every example at a slot boundary.
         self.neighbour = sut.connect(f"{namespace}*")
         for job in JOBS:
             slot = from_ms(self.slot_ms(0))
             assert self.neighbour.claim(job, slot, f"{namespace}-{job}", "r").outcome == "won"
         self.neighbours = [self.neighbour.runs(job) for job in JOBS]
 
-    def slot_ms(self, back: int) -> int:
-        """The slot that is due now, or so many before it."""
-        return (to_ms(self.store.now()) // GAP_MS - back) * GAP_MS
+    def slot_ms(self, slots_ago: int) -> int:
+        return (to_ms(self.store.now()) // GAP_MS - slots_ago) * GAP_MS
 
-    # ---- operations ----------------------------------------------------------------------------------------------
-
-    @rule(target=claims, job=JOB_NAMES, back=st.sampled_from([0, 0, 0, 0, -1, 1, 1, 2, 31]), options=OPTIONS)
-    def claim(self, job: str, back: int, options: dict[str, Any]) -> ClaimRequest:
-        """A claim of a slot near the store's time."""
-        return self.send(job, self.slot_ms(back), options, None)
+    @rule(target=claims, job=JOB_NAMES, slots_ago=st.sampled_from([0, 0, 0, 0, -1, 1, 1, 2, 31]), options=OPTIONS)
+    def claim(self, job: str, slots_ago: int, options: dict[str, Any]) -> ClaimRequest:
+        return self.send(job, self.slot_ms(slots_ago), options, None)
 
     @precondition(lambda self: self.reference.records)
     @rule(
-        target=claims, index=INDEX, named=st.sampled_from(["latest", "latest", "latest", None, 1, 2]), options=OPTIONS
+        target=claims, index=INDEX, attempt=st.sampled_from(["latest", "latest", "latest", None, 1, 2]), options=OPTIONS
     )
-    def takeover(self, index: int, named: Literal["latest"] | int | None, options: dict[str, Any]) -> ClaimRequest:
-        """A claim of a stored run, naming its latest attempt, another one, or none."""
+    def takeover(self, index: int, attempt: Literal["latest"] | int | None, options: dict[str, Any]) -> ClaimRequest:
         record = self.stored(index)
-        return self.send(record.job, record.slot_ms, options, record.attempt if named == "latest" else named)
+        return self.send(record.job, record.slot_ms, options, record.attempt if attempt == "latest" else attempt)
 
     @rule(sent=claims)
-    def claim_again(self, sent: ClaimRequest) -> None:
-        """Any claim, once more: of a run that is stored, was removed or never came to be."""
+    def resend_claim(self, sent: ClaimRequest) -> None:
         self.both.claim(sent)
 
     @rule(sent=claims, index=CURRENT, lease_ms=LEASES_MS, checkpoint=CHECKPOINTS)
     def heartbeat(self, sent: ClaimRequest, index: int | None, lease_ms: int, checkpoint: str | None) -> None:
-        """With a current token, or any that was ever sent."""
-        self.both.heartbeat(*self.whose(sent, index), lease_ms, checkpoint)
+        self.both.heartbeat(*self.pick_attempt(sent, index), lease_ms, checkpoint)
 
     @rule(
-        sent=claims, index=CURRENT, status=STATUS, error=st.sampled_from([None, "no", "x" * 5000]),
-        words=st.sampled_from([None, None, '{"progress":[1,2,"é",3]}', '{"result":null}']),
-    )  # fmt: skip
+        sent=claims,
+        index=CURRENT,
+        status=STATUS,
+        error=st.sampled_from([None, "no", "x" * 5000]),
+        payload=st.sampled_from([None, None, '{"progress":[1,2,"é",3]}', '{"result":null}']),
+    )
     def finish(
-        self, sent: ClaimRequest, index: int | None, status: Literal["success", "failed"], error: str | None,
-        words: str | None,
-    ) -> None:  # fmt: skip
-        """Also with tokens of which one was accepted before, with the same or another status."""
-        self.both.finish(*self.whose(sent, index), status, error, words)
+        self,
+        sent: ClaimRequest,
+        index: int | None,
+        status: Literal["success", "failed"],
+        error: str | None,
+        payload: str | None,
+    ) -> None:
+        self.both.finish(*self.pick_attempt(sent, index), status, error, payload)
 
     @rule(sent=claims, index=CURRENT, checkpoint=CHECKPOINTS)
     def release(self, sent: ClaimRequest, index: int | None, checkpoint: str | None) -> None:
-        """Also with tokens of which one was accepted before."""
-        self.both.release(*self.whose(sent, index), checkpoint)
+        self.both.release(*self.pick_attempt(sent, index), checkpoint)
 
-    @rule(sent=claims, index=CURRENT, error=st.sampled_from(["cancelled " + WHY, "cancelled"]))
+    @rule(sent=claims, index=CURRENT, error=st.sampled_from(["cancelled " + REASON, "cancelled"]))
     def cancel(self, sent: ClaimRequest, index: int | None, error: str) -> None:
-        """Somebody cancels a run: one that is under way, was left alone, has ended, or never was."""
-        job, slot_ms, _ = self.whose(sent, index)
+        job, slot_ms, _ = self.pick_attempt(sent, index)
         self.both.cancel(job, slot_ms, error)
 
     @rule(job=JOB_NAMES, until=st.sampled_from([None, 0, 0, -1, 1, -7]))
     def pause(self, job: str, until: int | None) -> None:
-        """Somebody pauses a job, for so many slots or until it is resumed, or resumes it."""
-        self.both.steer(job, {"paused": [None if until is None else self.slot_ms(until), self.slot_ms(0), "ann", WHY]})
+        self.both.update_metadata(
+            job, {"paused": [None if until is None else self.slot_ms(until), self.slot_ms(0), "ann", REASON]}
+        )
 
-    @rule(job=JOB_NAMES, schedule=SCHEDULES, back=st.sampled_from([0, 0, 1, -1]))
-    def reschedule(self, job: str, schedule: str | None, back: int) -> None:
-        """Somebody sets another schedule, or takes it back."""
-        self.both.steer(job, {"schedule": [schedule, self.slot_ms(back), "ann", WHY]})
+    @rule(job=JOB_NAMES, schedule=SCHEDULES, slots_ago=st.sampled_from([0, 0, 1, -1]))
+    def reschedule(self, job: str, schedule: str | None, slots_ago: int) -> None:
+        self.both.update_metadata(job, {"schedule": [schedule, self.slot_ms(slots_ago), "ann", REASON]})
 
     @precondition(lambda self: len(self.reference.records) > 2)
     @rule(job=JOB_NAMES, force=st.sampled_from([False, False, True]))
     def purge(self, job: str, force: bool) -> None:
-        """Now and then somebody tidies up."""
         self.both.purge(job, force)
-
-    # ---- time ----------------------------------------------------------------------------------------------------
 
     @rule(seconds=ADVANCES)
     def advance(self, seconds: float) -> None:
-        """Time passes."""
         self.clock.advance(seconds)
 
     @rule(slots=st.sampled_from([1, 1, 2, 7, 13]))
-    def until_a_slot(self, slots: int) -> None:
-        """Time passes until just one of the next slots."""
+    def advance_to_slot(self, slots: int) -> None:
         self.clock.advance((self.slot_ms(-slots) - to_ms(self.store.now())) / 1000)
 
     @rule(seconds=STEPS_S)
     def step(self, seconds: float) -> None:
-        """Somebody sets the store's clock."""
         self.clock.step(seconds)
 
     @precondition(lambda self: self.reference.records)
     @rule(index=INDEX, edge_ms=st.sampled_from([-1, 0, 0, 1]))
     def expire(self, index: int, edge_ms: int) -> None:
-        """The store's clock reaches the end of a run's lease, give or take a millisecond."""
+        """Advance the clock to within a millisecond of a run's lease end."""
         wait_ms = self.stored(index).lease_end_ms + edge_ms - to_ms(self.store.now())
         self.clock.advance(max(0, wait_ms) / 1000)
 
-    # ---- judgement -----------------------------------------------------------------------------------------------
-
     @invariant()
-    def the_same_runs_are_stored(self) -> None:
-        """After every step."""
+    def stored_data_matches(self) -> None:
         self.both.compare()
 
     def teardown(self) -> None:
-        """All decisions together keep the invariants, and the neighbouring namespace is as it was."""
         report = check(self.reference.entries)
         neighbours = [self.neighbour.runs(job) for job in JOBS]
         self.store.close()
@@ -188,45 +173,82 @@ class StoreAgainstRules(RuleBasedStateMachine):
         assert not report.violations, [str(violation) for violation in report.violations]
         assert neighbours == self.neighbours
 
-    # ---- helpers -------------------------------------------------------------------------------------------------
-
     def send(self, job: str, slot_ms: int, options: dict[str, Any], takeover_of: int | None) -> ClaimRequest:
-        """Sends a new claim to both."""
         keep_ms = max(options["keep_ms"], options["max_late_ms"])
-        local = options["local"]  # how far the claimer's local time is behind
+        local = options["local"]  # The claimant's UTC offset, if it has a time zone.
         if local is not None:
             local = f"{from_ms(slot_ms - local):%Y-%m-%dT%H:%M:%S} Europe/Paris"
-        given = {**options, "keep_ms": keep_ms, "takeover_of": takeover_of, "local": local}
-        request = ClaimRequest(job=job, slot_ms=slot_ms, token=next(self.tokens), **given)
+        fields = {**options, "keep_ms": keep_ms, "takeover_of": takeover_of, "local": local}
+        request = ClaimRequest(job=job, slot_ms=slot_ms, token=next(self.tokens), **fields)
         self.both.claim(request)
         return request
 
     def stored(self, index: int) -> Record:
-        """One of the stored runs; small numbers are the latest slots."""
+        """Pick a stored run. Index 0 is the newest."""
         records = sorted(self.reference.records.values(), key=lambda r: (r.slot_ms, r.job), reverse=True)
         return records[index % len(records)]
 
-    def whose(self, sent: ClaimRequest, index: int | None) -> tuple[str, int, str]:
-        """Job, slot and token of a stored run's latest attempt, or of that claim."""
+    def pick_attempt(self, sent: ClaimRequest, index: int | None) -> tuple[str, int, str]:
+        """Return the job, slot and token of a stored run or, without an index, of the given claim."""
         if index is None or not self.reference.records:
             return sent.job, sent.slot_ms, sent.token
         record = self.stored(index)
         return record.job, record.slot_ms, record.token
 
 
-def share(sut: StoreUnderTest, number: int) -> int:
-    """A server answers a hundred times slower than a dictionary: it gets a fifth; `--effort 5` makes up for that."""
+def scale_for_store(sut: StoreUnderTest, number: int) -> int:
+    """Reduce the number of examples for stores that need a round trip to a server."""
     return number if sut.store.machine_clock else number // 5
 
 
-@pytest.mark.timeout(900)  # Hypothesis takes its time to make a failure small
-def test_a_store_answers_and_stores_what_the_rules_say(sut: StoreUnderTest, effort: int) -> None:
-    """Whatever is asked of it, in whatever order."""
+class Mirror:
+    """A `WalkedStore` that forwards to a real store and the reference."""
+
+    def __init__(self, sut: StoreUnderTest, namespace: str, start_ms: int) -> None:
+        self.both = SideBySide(sut, namespace, [JOB])
+        self.clock = sut.clock
+        self.now_ms = start_ms
+
+    @property
+    def entries(self) -> list[Entry]:
+        return self.both.reference.entries
+
+    def at(self, now_ms: int) -> SideBySide:
+        """Move the store's clock as far as the walk's clock has moved."""
+        delta_s = (now_ms - self.now_ms) / 1000
+        self.now_ms = now_ms
+        if delta_s >= 0:
+            self.clock.advance(delta_s)
+        else:
+            self.clock.step(delta_s)
+        return self.both
+
+    def claim(self, request: ClaimRequest, now_ms: int) -> ClaimResponse:
+        return self.at(now_ms).claim(request)
+
+    def heartbeat(self, job: str, slot_ms: int, token: str, lease_ms: int, checkpoint: str | None, now_ms: int) -> bool:
+        return self.at(now_ms).heartbeat(job, slot_ms, token, lease_ms, checkpoint)
+
+    def finish(
+        self, job: str, slot_ms: int, token: str, status: Literal["success", "failed"], error: str | None, now_ms: int
+    ) -> bool:
+        return self.at(now_ms).finish(job, slot_ms, token, status, error)
+
+    def release(self, job: str, slot_ms: int, token: str, checkpoint: str | None, now_ms: int) -> bool:
+        return self.at(now_ms).release(job, slot_ms, token, checkpoint)
+
+    def purge(self, job: str, force: bool, now_ms: int) -> int:
+        return self.at(now_ms).purge(job, force)
+
+
+@DEPTHS
+@pytest.mark.timeout(900)  # Shrinking a failure is slow.
+def test_store_matches_the_rules_on_generated_operations(sut: StoreUnderTest, effort: int, percent: int) -> None:
     numbers = itertools.count()
     run_state_machine_as_test(
         lambda: StoreAgainstRules(sut, f"n{next(numbers)}"),
         settings=settings(
-            max_examples=share(sut, EXAMPLES) * effort,
+            max_examples=scale_for_store(sut, EXAMPLES * percent // 100) * effort,
             stateful_step_count=STEPS,
             deadline=None,
             database=None,
@@ -237,54 +259,10 @@ def test_a_store_answers_and_stores_what_the_rules_say(sut: StoreUnderTest, effo
     )
 
 
-class Mirror:
-    """What a walk takes for its store: a real one beside the rules, its clock moved as the walk's own moves."""
-
-    def __init__(self, sut: StoreUnderTest, namespace: str, start_ms: int) -> None:
-        self.both = SideBySide(sut, namespace, [JOB])
-        self.clock, self.now_ms = sut.clock, start_ms
-
-    @property
-    def entries(self) -> list[Entry]:
-        """What the rules decided, at the store's times."""
-        return self.both.reference.entries
-
-    def at(self, now_ms: int) -> SideBySide:
-        """Both, once the store's clock has gone on as the walk's did."""
-        delta_s, self.now_ms = (now_ms - self.now_ms) / 1000, now_ms
-        if delta_s >= 0:
-            self.clock.advance(delta_s)
-        else:
-            self.clock.step(delta_s)
-        return self.both
-
-    def claim(self, request: ClaimRequest, now_ms: int) -> ClaimResponse:
-        """See Reference."""
-        return self.at(now_ms).claim(request)
-
-    def heartbeat(self, job: str, slot_ms: int, token: str, lease_ms: int, checkpoint: str | None, now_ms: int) -> bool:
-        """See Reference."""
-        return self.at(now_ms).heartbeat(job, slot_ms, token, lease_ms, checkpoint)
-
-    def finish(
-        self, job: str, slot_ms: int, token: str, status: Literal["success", "failed"], error: str | None, now_ms: int
-    ) -> bool:
-        """See Reference."""
-        return self.at(now_ms).finish(job, slot_ms, token, status, error)
-
-    def release(self, job: str, slot_ms: int, token: str, checkpoint: str | None, now_ms: int) -> bool:
-        """See Reference."""
-        return self.at(now_ms).release(job, slot_ms, token, checkpoint)
-
-    def purge(self, job: str, force: bool, now_ms: int) -> int:
-        """See Reference."""
-        return self.at(now_ms).purge(job, force)
-
-
-@pytest.mark.timeout(900)  # thousands of round trips, on a server
-def test_a_store_goes_every_walk_as_the_rules_do(sut: StoreUnderTest, effort: int) -> None:
-    """Seed by seed: the same answer to every message, the same stored runs at the end, and no invariant broken."""
-    for seed in range(share(sut, WALKS) * effort):
+@DEPTHS
+@pytest.mark.timeout(900)
+def test_store_matches_the_rules_on_random_walks(sut: StoreUnderTest, effort: int, percent: int) -> None:
+    for seed in range(scale_for_store(sut, WALKS * percent // 100) * effort):
         now_ms = to_ms(sut.store.now())
         start_ms = now_ms + -now_ms % GAP_MS
         sut.clock.advance((start_ms - now_ms) / 1000)
@@ -295,9 +273,7 @@ def test_a_store_goes_every_walk_as_the_rules_do(sut: StoreUnderTest, effort: in
         assert not report.violations, f"seed {seed}: {[str(violation) for violation in report.violations]}"
 
 
-def test_a_request_and_its_options_say_the_same() -> None:
-    """What SideBySide hands to the rules is what Store.claim makes of the options that it hands to the store."""
-    from leaselib.stores._memory import MemoryStore
+def test_claim_options_reproduce_the_request() -> None:
 
     seen: list[ClaimRequest] = []
 

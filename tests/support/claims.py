@@ -1,4 +1,4 @@
-"""What tests on servers ask of a store, in a few words."""
+"""Claim helpers and assertions for tests against real servers."""
 
 from __future__ import annotations
 
@@ -10,47 +10,50 @@ from typing import Any
 
 import pytest
 
-from leaselib import ClaimAnswer, Run, Store, StoreError
+from leaselib import ClaimResponse, Run, Store, StoreError
 from leaselib._model.requests import PutEntry
 
 tokens = (f"token-{n}" for n in itertools.count())
 
 
 def due(store: Store, seconds: float = 0.0) -> datetime:
-    """The whole second on the server's clock, or so many after it."""
+    """Return the store's time rounded down to a second, plus an offset."""
     return store.now().replace(microsecond=0) + timedelta(seconds=seconds)
 
 
-def claim(store: Store, slot: datetime, job: str = "job", **options: Any) -> ClaimAnswer:
-    """A claim with a token of its own."""
+def claim(store: Store, slot: datetime, job: str = "job", **options: Any) -> ClaimResponse:
+    """Claim a slot, by default with a new token."""
     return store.claim(job, slot, options.pop("token", None) or next(tokens), "runner", **options)
 
 
 def win(store: Store, slot: datetime, job: str = "job", **options: Any) -> Run:
-    """A claim that must be won."""
-    answer = claim(store, slot, job, **options)
-    assert answer.outcome == "won", answer
-    assert answer.run is not None
-    return answer.run
+    """Claim a slot, assert that the claim wins, and return the run."""
+    response = claim(store, slot, job, **options)
+    assert response.outcome == "won", response
+    assert response.run is not None
+    return response.run
 
 
 def assert_transient(call: Callable[[], Any], says: str = ".") -> None:
-    """The call ends in a transient StoreError that is about no job alone."""
+    """Assert that the call raises a transient error for the whole store."""
     with pytest.raises(StoreError, match=says) as caught:
         call()
     assert (caught.value.transient, caught.value.job) == (True, None), caught.value
 
 
 def can_look_and_not_steer(owner: Store, store: Store, says: str) -> None:
-    """`store` reads all that people are shown; whatever changes something is a permanent StoreError of one sentence."""
+    """Assert that `store` reads the same data as `owner`, and that every action fails with a permanent error."""
     run = win(owner, due(owner), "looked at")
-    owner.send_request(PutEntry("instances", "r", json.dumps({"version": "1", "workers": 1, "since": 0, "jobs": "x"})), 10)
+    owner.send_request(
+        PutEntry("instances", "r", json.dumps({"version": "1", "workers": 1, "since": 0, "jobs": "x"})), 10
+    )
     owner.send_request(PutEntry("code", "x", json.dumps({run.job: {"schedule": "every 5 s", "overlap": "allow"}})), 10)
-    owner.pause(run.job, why="rights")
-    for look in (Store.status, Store.acts, Store.instances, Store.unfinished):
-        arguments = ([run.job],) if look is Store.unfinished else ()
-        assert look(store, *arguments) == look(owner, *arguments) != []
-    steer: dict[str, Callable[[], object]] = {
+    owner.pause(run.job, reason="maintenance")
+    assert store.status() == owner.status() != []
+    assert store.audit_log() == owner.audit_log() != []
+    assert store.instances() == owner.instances() != []
+    assert store.unfinished([run.job]) == owner.unfinished([run.job]) != []
+    actions: dict[str, Callable[[], object]] = {
         "pause": lambda: store.pause(run.job),
         "pause all": store.pause,
         "resume": lambda: store.resume(run.job),
@@ -58,10 +61,10 @@ def can_look_and_not_steer(owner: Store, store: Store, says: str) -> None:
         "cancel": lambda: store.cancel(run.job),
         "run": lambda: store.run_now(run.job, wait=0),
     }
-    for name, act in steer.items():
+    for name, action in actions.items():
         with pytest.raises(StoreError, match=says) as caught:
-            act()
+            action()
         assert not caught.value.transient, name
         assert "\n" not in str(caught.value), name
-    assert [act.verb for act in owner.acts()] == ["pause"]
+    assert [entry.action for entry in owner.audit_log()] == ["pause"]
     assert owner.get(run.job, run.slot) == run

@@ -1,4 +1,4 @@
-"""`replace` for every kind of value that leaselib has: dataclasses and named tuples."""
+"""Helpers for immutable values."""
 
 from __future__ import annotations
 
@@ -7,5 +7,5 @@ from typing import Any
 
 
 def replace(value: Any, **fields: Any) -> Any:
-    """A copy with other fields."""
+    """Return a copy of a dataclass or named tuple with some fields changed."""
     return value._replace(**fields) if hasattr(value, "_replace") else dataclasses.replace(value, **fields)

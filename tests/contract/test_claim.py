@@ -1,0 +1,243 @@
+"""Claims for new runs, resent claims, and claims for runs that are live or have ended."""
+
+from __future__ import annotations
+
+import math
+from datetime import timedelta
+from typing import Any
+
+import pytest
+
+from leaselib._model.views import Attempt, Run
+from leaselib.errors import ConfigurationError
+from tests.support.store_driver import JOB, StoreDriver, ms, reported_run
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"reason": "oops"},
+        {"reason": None},
+        {"reason": ""},
+        {"max_late": -1},
+        {"max_late": math.nan},
+        {"max_late": math.inf},
+        {"max_late": "60"},
+        {"max_late": None},
+        {"max_late": True},
+        {"keep": -1},
+        {"keep": math.nan},
+        {"keep": "60"},
+        {"history_size": -1},
+        {"history_size": 1.5},
+        {"history_size": None},
+        {"history_size": True},
+        {"takeover_of": -1},
+        {"takeover_of": 1.0},
+        {"takeover_of": "1"},
+        {"lease": 0},
+        {"lease": math.nan},
+        {"max_attempts": 0},
+        {"max_attempts": None},
+        {"overlap": "both"},
+        {"overlap": None},
+    ],
+    ids=str,
+)
+def test_invalid_argument_is_rejected_before_sending(driver: StoreDriver, options: dict[str, Any]) -> None:
+    with pytest.raises(ConfigurationError, match=next(iter(options))):
+        driver.claim(**options)
+    assert driver.store.get(JOB, driver.slot()) is None
+    assert driver.claim().outcome == "won"
+
+
+def test_durations_accept_timedeltas(driver: StoreDriver) -> None:
+    assert driver.claim(-60, lease=timedelta(seconds=5), max_late=timedelta(minutes=2)).outcome == "won"
+
+
+def test_first_claim_wins_attempt_one(driver: StoreDriver) -> None:
+    response = driver.claim(token="t", runner="api-2", lease=12.5, reason="catch-up")
+    now = response.now
+    fence = reported_run(response).fence
+    expected = Run(
+        job=JOB,
+        slot=driver.base,
+        status="running",
+        attempt=1,
+        handovers=0,
+        token="t",
+        runner="api-2",
+        fence=fence,
+        lease=12.5,
+        lease_end=now + timedelta(seconds=12.5),
+        released=False,
+        reason="catch-up",
+        started_at=now,
+        ended_at=None,
+        error=None,
+        checkpoint=None,
+        attempts=(Attempt(1, "api-2", now, None, None),),
+    )
+    assert (response.outcome, response.run, response.wait, response.interrupted) == ("won", expected, 0, ())
+    assert driver.run() == expected
+
+
+def test_every_response_carries_token_time_and_epoch(driver: StoreDriver) -> None:
+    won = driver.win()
+    responses = [
+        won,
+        driver.resend(won),
+        driver.claim(),
+        driver.claim(1),
+        driver.claim(takeover_of=1),
+        driver.claim(9_999),
+    ]
+    responses += [driver.claim(-9_999), driver.claim(-9_999, takeover_of=1)]
+    outcomes = [response.outcome for response in responses]
+    assert outcomes == ["won", "won", "running", "overlap", "running", "early", "late", "gone"]
+    epoch = driver.store.ping().epoch
+    for response in responses:
+        assert response.epoch == epoch
+        assert driver.base <= response.now <= driver.store.now()
+
+
+@pytest.mark.parametrize("reason", ["scheduled", "catch-up", "manual"])
+def test_new_run_records_the_claim_reason(driver: StoreDriver, reason: str) -> None:
+    assert reported_run(driver.win(reason=reason)).reason == reason
+
+
+def test_resent_claim_wins_the_same_attempt_and_renews_its_lease(driver: StoreDriver) -> None:
+    first = driver.win(lease=30)
+    driver.clock.advance(20)
+    resent = driver.resend(first)
+    assert resent.outcome == "won"
+    assert resent.run == driver.run()
+    run = driver.run()
+    before = reported_run(first)
+    assert run.lease_end == resent.now + timedelta(seconds=30) > before.lease_end
+    unchanged = ("attempt", "fence", "started_at", "runner", "token", "reason", "handovers", "attempts", "status")
+    for name in unchanged:
+        assert getattr(run, name) == getattr(before, name)
+
+
+def test_repeated_resends_start_only_one_attempt(driver: StoreDriver) -> None:
+    first = driver.win()
+    responses = [driver.resend(first) for _ in range(5)]
+    assert {(a.outcome, reported_run(a).attempt, reported_run(a).fence) for a in responses} == {
+        ("won", 1, reported_run(first).fence)
+    }
+
+
+def test_resent_claim_wins_after_expiry_if_nobody_took_over(driver: StoreDriver) -> None:
+    first = driver.win(lease=10)
+    driver.clock.advance(60)
+    resent = driver.resend(first)
+    assert resent.outcome == "won"
+    assert reported_run(resent).attempt == 1
+    assert driver.run().lease_end == resent.now + timedelta(seconds=10)
+
+
+def test_resent_claim_is_never_late(driver: StoreDriver) -> None:
+    first = driver.win(max_late=1)
+    driver.clock.advance(600)
+    assert driver.resend(first, max_late=1).outcome == "won"
+
+
+def test_resent_claim_renews_by_the_stored_lease_duration(driver: StoreDriver) -> None:
+    first = driver.win(lease=30)
+    assert driver.heartbeat(first, lease=90)
+    resent = driver.resend(first, lease=30)
+    assert reported_run(resent).lease == 90
+    assert driver.run().lease_end == resent.now + timedelta(seconds=90)
+
+
+def test_resent_takeover_wins_the_same_attempt(driver: StoreDriver) -> None:
+    driver.expire(driver.win())
+    second = driver.win(takeover_of=1)
+    resent = driver.resend(second, takeover_of=1)
+    assert resent.outcome == "won"
+    assert (reported_run(resent).attempt, reported_run(resent).fence) == (2, reported_run(second).fence)
+
+
+def test_resent_claim_does_not_undo_a_release(driver: StoreDriver) -> None:
+    first = driver.win()
+    assert driver.release(first)
+    with driver.assert_unchanged():
+        assert driver.resend(first).outcome == "running"
+
+
+def test_resent_claim_loses_after_a_takeover(driver: StoreDriver) -> None:
+    first = driver.win()
+    driver.expire(first)
+    driver.win(takeover_of=1)
+    with driver.assert_unchanged():
+        assert driver.resend(first).outcome == "running"
+
+
+@pytest.mark.parametrize("handed_over", [False, True])
+def test_resent_claim_does_not_start_a_third_attempt(driver: StoreDriver, handed_over: bool) -> None:
+    """A token never starts two attempts, even after its successor has died."""
+    first = driver.win()
+    if handed_over:
+        driver.release(first)
+    else:
+        driver.expire(first)
+    driver.expire(driver.win(takeover_of=1))
+    with driver.assert_unchanged():
+        assert driver.resend(first).outcome != "won"
+    assert driver.win(takeover_of=2).outcome == "won"
+
+
+def test_resent_takeover_does_not_start_a_later_attempt(driver: StoreDriver) -> None:
+    driver.expire(driver.win(max_attempts=9))
+    second = driver.win(takeover_of=1, max_attempts=9)
+    driver.expire(second)
+    driver.expire(driver.win(takeover_of=2, max_attempts=9))
+    with driver.assert_unchanged():
+        assert driver.resend(second, takeover_of=1, max_attempts=9).outcome != "won"
+
+
+def test_competing_claim_gets_running_while_the_lease_is_live(driver: StoreDriver) -> None:
+    driver.win()
+    with driver.assert_unchanged():
+        response = driver.claim(runner="runner-2")
+    assert (response.outcome, response.run) == ("running", driver.run())
+
+
+@pytest.mark.parametrize("offset_ms", [-2000, -1, 0, 1, 2000])
+def test_lease_expires_exactly_at_its_end(driver: StoreDriver, offset_ms: int) -> None:
+    for job, options in {"claimed": {}, "taken-over": {"takeover_of": 1}}.items():
+        lease_end = reported_run(driver.win(job=job, lease=30)).lease_end
+        driver.set_now(lease_end + ms(offset_ms))
+        response = driver.claim(job=job, **options)
+        assert response.outcome == ("running" if response.now < lease_end else "won")
+        driver.set_now(driver.base)
+
+
+def test_ownership_depends_on_the_token_and_not_the_runner_name(driver: StoreDriver) -> None:
+    driver.win(runner="api")
+    assert driver.claim(runner="api").outcome == "running"
+
+
+@pytest.mark.parametrize("status", ["success", "failed"])
+def test_finished_run_refuses_every_claim(driver: StoreDriver, status: str) -> None:
+    first = driver.win()
+    assert driver.finish(first, status)
+    with driver.assert_unchanged():
+        responses = [driver.claim(), driver.resend(first), driver.claim(takeover_of=1)]
+    assert [(a.outcome, a.run) for a in responses] == [("finished", driver.run())] * 3
+
+
+def test_interrupted_run_is_reported_as_finished_to_later_claims(driver: StoreDriver) -> None:
+    first = driver.win(max_attempts=1)
+    driver.expire(first)
+    assert driver.claim(max_attempts=1).outcome == "interrupted"
+    with driver.assert_unchanged():
+        responses = [driver.claim(max_attempts=9), driver.resend(first), driver.claim(takeover_of=1, max_attempts=9)]
+    assert [(a.outcome, reported_run(a).status) for a in responses] == [("finished", "interrupted")] * 3
+
+
+def test_finished_takes_precedence_over_late(driver: StoreDriver) -> None:
+    driver.complete()
+    driver.clock.advance(100_000)
+    assert driver.claim(max_late=0).outcome == "finished"

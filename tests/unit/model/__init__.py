@@ -1,0 +1,1 @@
+"""Tests of stored values and their encodings."""

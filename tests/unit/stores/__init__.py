@@ -1,0 +1,1 @@
+"""Store tests that need no server."""

@@ -1,0 +1,246 @@
+"""Operator actions, the audit log and the instance list."""
+
+from __future__ import annotations
+
+import threading
+from datetime import datetime, timedelta, timezone
+from typing import Any
+
+import pytest
+
+from leaselib import ConfigurationError, Every, MemoryStore, RunContext, Scheduler, StoreError, overview
+from leaselib._model.metadata import EntryKind, InstanceInfo
+from leaselib._model.requests import PutEntry
+from leaselib._monitoring.overdue import find_overdue
+from leaselib._util.clock import to_ms
+from leaselib.testing import FakeContext
+from tests.support.instance_info import appear
+from tests.support.store_registry import ManualClock
+from tests.support.waiting import until
+
+NOW = datetime(2026, 3, 2, 12, tzinfo=timezone.utc)
+
+
+@pytest.fixture
+def store() -> MemoryStore:
+    """A store in which the job `sync` has run once."""
+    store = MemoryStore(clock=ManualClock(to_ms(NOW)))
+    assert store.claim("sync", NOW, "token", "api-1").outcome == "won"
+    assert store.finish("sync", NOW, "token", "success")
+    return store
+
+
+@pytest.mark.parametrize("action", ["pause", "resume", "run_now", "cancel", "reschedule"])
+def test_unknown_job_error_suggests_a_similar_name(store: MemoryStore, action: str) -> None:
+    with pytest.raises(ConfigurationError, match="Did you mean 'sync'"):
+        getattr(store, action)("snyc", *([None] if action == "reschedule" else []))
+    assert store.audit_log() == []
+
+
+@pytest.mark.parametrize("until", [NOW, NOW.replace(tzinfo=None), NOW.replace(year=9999), "18:00"])
+def test_pause_end_must_be_an_aware_future_time(store: MemoryStore, until: object) -> None:
+    with pytest.raises(ConfigurationError, match="until must be"):
+        store.pause("sync", until=until)
+    assert store.status(["sync"])[0].paused is None
+
+
+def test_audit_log_records_actions_newest_first(store: MemoryStore) -> None:
+    later = NOW + timedelta(hours=1)
+    advance = store._clock.advance
+    assert store.pause(until=later, actor="ann", reason="a  long\nday") == ["sync"]
+    advance(1)
+    assert store.pause("sync", actor="ben") == ["sync"]
+    paused = store.status()[0].paused
+    assert paused is not None
+    assert (paused.actor, paused.until) == ("ben", None)
+    advance(1)
+    assert store.resume(actor="ann") == ["sync"]
+    assert store.resume(actor="ann") == [], "the job is no longer paused"
+    advance(1)
+    store.reschedule("sync", "every 5 min", actor="ann")
+    entries = store.audit_log()
+    assert [(entry.action, entry.actor, entry.job) for entry in entries] == [
+        ("reschedule", "ann", "sync"),
+        ("resume", "ann", "sync"),
+        ("pause", "ben", "sync"),
+        ("pause", "ann", "sync"),
+    ]
+    assert (entries[0].schedule, entries[3].until, entries[3].reason) == ("every 5 min", later, "a long day")
+
+
+def test_malformed_entries_do_not_hide_valid_ones(store: MemoryStore) -> None:
+    store.pause("sync", actor="ann")
+    slot = NOW + timedelta(seconds=1)
+    store.claim("sync", slot, "another", "api-1", reason="manual")
+    for text in ("no JSON", "[]", "{}", '{"jobs": []}', f"[1, null, 0, {10**20}]", '["1", null, "", 0]'):
+        writes = [
+            PutEntry(kind, text, text)
+            for kind in (EntryKind.AUDIT, EntryKind.INSTANCES, EntryKind.JOB_DEFINITIONS, EntryKind.OVERDUE)
+        ]
+        store.send_requests([*writes, PutEntry("progress", f"{to_ms(slot)} sync", text)], 1)
+        assert [entry.actor for entry in store.audit_log()] == ["ann"]
+        assert store.instances() == list(find_overdue(store, lambda: True)) == []
+        (view,) = overview(store, ["sync"], [], NOW)
+        assert (len(view.unfinished), view.progress) == (1, {})
+
+
+def test_run_now_fails_immediately_without_an_instance(store: MemoryStore) -> None:
+    with pytest.raises(StoreError, match="No running instance has job 'sync'"):
+        store.run_now("sync")
+
+
+def test_run_now_returns_a_scheduled_run_that_starts_first() -> None:
+    store = MemoryStore()
+    appear(store, "api-1", {"work": {}}, to_ms(store.now()))
+
+    def start_next() -> None:
+        requested = until(store.audit_log, "the run request")[0].slot
+        assert requested is not None
+        store.claim("work", requested + timedelta(milliseconds=2), "token", "api-1")
+
+    instance = threading.Thread(target=start_next)
+    instance.start()
+    assert store.run_now("work").reason == "scheduled"
+    instance.join()
+
+
+def test_requested_run_reports_progress_and_keeps_its_result_when_cancelled() -> None:
+    def work(ctx: RunContext) -> dict[str, int]:
+        ctx.progress(1, 4, "invoices")
+        ctx.signal.wait(5)
+        return {"invoices": 4}
+
+    with Scheduler(MemoryStore(), lease=1, heartbeat=0.1, catch_up=0) as scheduler:
+        store = scheduler.store
+        scheduler.add(work, Every(days=10**5), name="work")
+        until(lambda: any(instance.jobs for instance in store.instances()), "the job registration")
+        run = store.run_now("work")
+        assert run.reason == "manual"
+        with pytest.raises(StoreError, match="already running"):
+            store.run_now("work")
+
+        def progress() -> object:
+            (view,) = overview(store, ["work"], store.instances(), store.now())
+            return view.progress.get(run.slot)
+
+        until(progress, "a progress report")
+        assert [cancelled.slot for cancelled in store.cancel("work", reason="wrong file", actor="ann")] == [run.slot]
+        until(lambda: store.get("work", run.slot).ended_at, "the end of the run")
+        ended = store.get("work", run.slot)
+        assert (ended.status, ended.error) == ("failed", "cancelled actor ann: wrong file")
+        assert (ended.progress[:3], ended.result) == ([1, 4, "invoices"], {"invoices": 4})
+
+
+@pytest.mark.parametrize("arguments", [(None,), (None, 4), ("5", 10), (True,), (1, float("inf")), (10**400, 1)])
+def test_non_numeric_progress_is_rejected(arguments: Any) -> None:
+    with pytest.raises(ConfigurationError, match=r"must be a finite number"):
+        FakeContext().progress(*arguments)
+
+
+@pytest.mark.long
+def test_expired_run_request_never_starts() -> None:
+    """A caller who retries would otherwise get two runs."""
+    release = threading.Event()
+    with Scheduler(MemoryStore(), max_workers=1, catch_up=0) as scheduler:
+        store = scheduler.store
+        scheduler.add(lambda: release.wait(20), Every(days=10**5), name="long")
+        scheduler.add(lambda: None, Every(days=10**5), name="invoice")
+        until(lambda: any("invoice" in instance.jobs for instance in store.instances()), "the job registration")
+        store.run_now("long")
+        with pytest.raises(StoreError, match="did not start within"):
+            store.run_now("invoice", wait=4)
+        release.set()
+        until(lambda: store.runs("long")[0].status == "success", "a free worker")
+        requested = store.run_now("invoice")
+        assert [run.slot for run in store.runs("invoice")] == [requested.slot]
+
+
+def test_bulk_pause_affects_all_jobs_and_logs_at_most_one_hundred() -> None:
+    store = MemoryStore()
+    for number in range(250):
+        store.claim(f"job {number:03}", store.now(), str(number), "api-1")
+    assert len(store.pause(reason="caf\udce9\0 ")) == 250
+    assert [entry.job for entry in store.audit_log()] == [f"job {number:03}" for number in range(249, 149, -1)]
+    assert store.audit_log(1)[0].reason == "caf?"
+    assert all(status.paused for status in store.status())
+
+
+@pytest.mark.parametrize("schedule", [None, "every 1 min"])
+def test_repeating_the_current_schedule_does_not_refuse_a_due_slot(store: MemoryStore, schedule: str | None) -> None:
+    """Deploy scripts often set the same schedule at every start."""
+    store.reschedule("sync", schedule)
+    store._clock.advance(61)
+    store.reschedule("sync", schedule)
+    assert store.claim("sync", NOW + timedelta(minutes=1), "next", "api-1", schedule="every 1 min").outcome == "won"
+
+
+@pytest.mark.parametrize("slot", [NOW.replace(tzinfo=None), NOW.isoformat(), "wrong file"])
+def test_cancel_rejects_an_invalid_slot(store: MemoryStore, slot: Any) -> None:
+    with pytest.raises(ConfigurationError, match="slot must be an aware datetime"):
+        store.cancel("sync", slot)
+
+
+def test_run_now_accepts_a_timedelta(store: MemoryStore) -> None:
+    appear(store, "api-1", {"new": {}}, to_ms(NOW))
+    with pytest.raises(StoreError, match=r"within 0\.01 s"):
+        store.run_now("new", wait=timedelta(milliseconds=10))
+
+
+def test_overview_includes_new_jobs_and_lists_live_instances_first(store: MemoryStore) -> None:
+    appear(store, "a", {"new": "every 1 h"}, to_ms(NOW))
+    appear(store, "b", {"new": "every 1 h"}, to_ms(NOW), ended=True)
+    appear(store, "c", {"new": "every 1 h", "sync": "every 1 h"}, to_ms(NOW))
+    new, _ = overview(store)
+    assert (new.name, new.next, new.versions[0].instances) == ("new", NOW + timedelta(hours=1), ("a", "c", "b"))
+
+
+def test_scheduler_pauses_and_resumes_all_jobs(store: MemoryStore) -> None:
+    scheduler = Scheduler(store)
+    scheduler.pause()
+    scheduler.resume()
+    assert {entry.action for entry in store.audit_log()} == {"pause", "resume"}
+
+
+def report_presence(store, since_ms, stopped=False):
+    info = InstanceInfo(name="api-1", version="1", workers=1, since_ms=since_ms, jobs_digest="none", stopped=stopped)
+    store.send_request(PutEntry(EntryKind.INSTANCES, info.entry_name, info.encode()))
+
+
+@pytest.mark.parametrize(("silent_s", "alive"), [(0, True), (31, True), (61, True), (89.999, True), (90, False)])
+def test_instance_counts_as_dead_after_ninety_silent_seconds(store, silent_s, alive):
+    report_presence(store, to_ms(NOW))
+    store._clock.advance(silent_s)
+    (instance,) = store.instances()
+    assert instance.alive is alive
+
+
+def test_stopped_instance_is_dead_immediately(store):
+    report_presence(store, to_ms(NOW), stopped=True)
+    (instance,) = store.instances()
+    assert (instance.alive, instance.stopped) == (False, True)
+
+
+def test_restart_marks_the_previous_instance_of_that_name_as_dead(store):
+    report_presence(store, to_ms(NOW))
+    store._clock.advance(1)
+    report_presence(store, to_ms(store.now()))
+    assert [(instance.since, instance.alive) for instance in store.instances()] == [(store.now(), True), (NOW, False)]
+
+
+def test_purge_is_recorded_in_the_audit_log(store):
+    assert store.purge_and_log("sync", actor="ann", reason="cleanup") == 1
+    (entry,) = store.audit_log()
+    assert (entry.action, entry.actor, entry.reason) == ("purge", "ann", "cleanup")
+
+
+def test_purge_succeeds_with_a_warning_if_the_audit_log_rejects_writes(store, monkeypatch, caplog):
+    execute = store.execute
+
+    def reject_entries(requests, timeout):
+        if isinstance(requests[0], PutEntry):
+            return [StoreError("out of memory")]
+        return execute(requests, timeout)
+
+    monkeypatch.setattr(store, "execute", reject_entries)
+    assert store.purge_and_log("sync") == 1
+    assert "out of memory" in caplog.text
