@@ -129,7 +129,7 @@ class StoreQueries(StoreClient):
     entries = list_entries  # TEMPORARY
 
     def progress_reports(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> dict[RunKey, Progress]:
-        """Return the latest progress report of each run. Reports left behind by a crashed runner are included."""
+        """Return the latest progress report of each run, with `at_ms` set to when the store received it."""
         entries = self.list_entries(EntryKind.PROGRESS, timeout=timeout)
         return dict(skip_invalid(_decode_progress, entries))
 
@@ -163,7 +163,8 @@ def _unique_names(jobs: Iterable[str]) -> list[str]:
 
 
 def _decode_progress(entry: Entry) -> tuple[RunKey, Progress]:
-    return RunKey.decode(entry.name), Progress.decode(entry.text)
+    progress = Progress.decode(entry.text)._replace(at_ms=entry.at_ms)
+    return RunKey.decode(entry.name), progress
 
 
 def _decode_audit_entry(entry: Entry) -> AuditEntry:

@@ -127,7 +127,7 @@ def test_requested_run_reports_progress_and_keeps_its_result_when_cancelled() ->
         assert [cancelled.slot for cancelled in store.cancel("work", reason="wrong file", actor="ann")] == [run.slot]
         until(lambda: store.get("work", run.slot).ended_at, "the end of the run")
         ended = store.get("work", run.slot)
-        assert (ended.status, ended.error) == ("failed", "cancelled actor ann: wrong file")
+        assert (ended.status, ended.error) == ("failed", "cancelled by ann: wrong file")
         assert (ended.progress[:3], ended.result) == ([1, 4, "invoices"], {"invoices": 4})
 
 

@@ -1,0 +1,72 @@
+"""Overdue detection, progress reports and the dashboard work on every store."""
+
+import json
+import re
+
+from leaselib._model.metadata import EntryKind, InstanceInfo, Progress, RunKey
+from leaselib._model.requests import PutEntry
+from leaselib._monitoring.overdue import find_overdue
+from leaselib.dashboard import dashboard
+from leaselib.stores import NotInitializedError
+from tests.support.dashboard import ask
+
+
+def test_overdue_slot_is_reported_by_only_one_of_two_concurrent_scans(driver):
+    jobs = ["job", "schönes 'job'"]
+    definitions = json.dumps({job: {"schedule": "every 1 h"} for job in jobs})
+    info = InstanceInfo(name="crashed", version="1", workers=1, since_ms=driver.slot_ms(), jobs_digest="digest")
+    driver.store.send_request(PutEntry(EntryKind.JOB_DEFINITIONS, info.jobs_digest, definitions))
+    driver.store.send_request(PutEntry(EntryKind.INSTANCES, info.entry_name, info.encode()))
+    driver.clock.advance(7200)
+    reports = []
+
+    def scan(should_continue=lambda: True):
+        reports.append([overdue.job for overdue in find_overdue(driver.store, should_continue)])
+
+    def interleave_another_scan():
+        if not reports:
+            scan()
+        return True
+
+    scan(should_continue=interleave_another_scan)
+    scan()
+    assert reports == [jobs, [], []]
+
+
+def test_progress_reports_use_the_store_clock(store):
+    key = RunKey(job="import orders", slot_ms=1_000)
+    progress = Progress(done=1, total=4, text="pages", at_ms=0)
+    store.send_request(PutEntry(EntryKind.PROGRESS, key.encode(), progress.encode()))
+    (entry,) = store.list_entries(EntryKind.PROGRESS)
+    assert store.progress_reports() == {key: progress._replace(at_ms=entry.at_ms)}
+
+
+def epoch_if_initialized(store):
+    try:
+        return store.read_only().ping().epoch
+    except NotInitializedError:
+        return ""
+
+
+def test_dashboard_does_not_initialize_an_unused_namespace(sut):
+    unused = sut.connect("unused")
+    epoch = epoch_if_initialized(unused)
+    assert ask(dashboard(unused)).status == 200
+    assert epoch_if_initialized(unused) == epoch
+
+
+def test_dashboard_shows_runs_and_performs_actions(driver):
+    store = driver.store
+    driver.win(job="sync", runner="api-1")
+    viewer = dashboard(store)
+    for page in ("/", "/job?name=sync", "/instances", "/store", "/log"):
+        assert ask(viewer, page).status == 200, page
+    assert "api-1" in ask(viewer).text
+    assert store.list_entries(EntryKind.DASHBOARD) == [], "a read-only dashboard must not store a secret"
+
+    admin = dashboard(store, authorize=lambda environ, action, job: "ann")
+    (form,) = re.findall(r'class="act pause".*?</form>', ask(admin, "/job?name=sync").body)
+    fields = dict(re.findall(r'type="hidden" name="(.*?)" value="(.*?)"', form))
+    assert ask(admin, "/act", fields).status == 303
+    assert [(entry.action, entry.actor) for entry in store.audit_log()] == [("pause", "ann")]
+    assert "paused" in ask(viewer).text
