@@ -46,6 +46,8 @@ WHOLE_MS = 3_600_000
 """So often all jobs are looked at, whatever was due."""
 
 
+
+
 class Overdue(NamedTuple):
     """A slot of which nothing became, and why, as far as that is known."""
 

@@ -192,9 +192,6 @@ class Engine:
     def abort_attempt(self, attempt: ActiveAttempt) -> None:
         self._workers.wake_handler(attempt)
 
-    def handler_hung(self, attempt: ActiveAttempt) -> None:
-        """Do nothing: only the core limits the number of handlers."""
-
     def manual_claim_resolved(self, claim: PendingClaim) -> None:  # noqa: ARG002
         self._group.changed.notify_all()
 

@@ -188,9 +188,6 @@ class SimulatedInstance:
     def abort_attempt(self, attempt: ActiveAttempt) -> None:
         """Do nothing: a waiting handler checks for an abort after every step."""
 
-    def handler_hung(self, attempt: ActiveAttempt) -> None:
-        """Do nothing: only the core limits the number of handlers."""
-
     def manual_claim_resolved(self, claim: PendingClaim) -> None:
         """Do nothing: `run_now` reads the outcome without waiting."""
 
