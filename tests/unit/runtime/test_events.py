@@ -1,0 +1,340 @@
+"""Delivery of events to listeners and to the log."""
+
+import dataclasses
+import logging
+import subprocess
+import sys
+import threading
+from pathlib import Path
+
+import pytest
+
+import leaselib
+from leaselib import ConfigurationError, Event
+from leaselib._runtime.dispatcher import Dispatcher, Listeners
+from leaselib._runtime.failures import capture_failure
+from leaselib._util import threads
+from leaselib._util.clock import from_ms
+from leaselib._util.logs import get_logger
+from leaselib.events import EVENT_NAMES
+
+
+def event(name="success", **fields):
+    """Return an event for a run of the job `report`."""
+    given = {"job": "report", "slot": from_ms(0), "attempt": 1, "token": "secret-token", "runner": "a"}
+    return Event(name, **{**given, "at": from_ms(5), **fields})
+
+
+@pytest.fixture
+def listeners():
+    return Listeners()
+
+
+@pytest.fixture
+def records():
+    """Collect leaselib's log records at every level."""
+    found = []
+
+    class Collector(logging.Handler):
+        def emit(self, record):
+            found.append(record)
+
+    logger = logging.getLogger("leaselib")
+    handler = Collector()
+    level = logger.level
+    logger.addHandler(handler)
+    logger.setLevel(logging.DEBUG)
+    yield found
+    logger.removeHandler(handler)
+    logger.setLevel(level)
+
+
+def emit(dispatcher, event, failure=None):
+    """Deliver one event and close the dispatcher."""
+    dispatcher.put(event, failure)
+    dispatcher.close(10000)
+
+
+def test_event_names_are_stable():
+    assert EVENT_NAMES == (
+        "start",
+        "success",
+        "failed",
+        "lost",
+        "interrupted",
+        "skip",
+        "rescheduled",
+        "overdue",
+        "store_error",
+        "store_ok",
+        "stopped",
+    )
+
+
+@pytest.mark.parametrize("name", ["finish", "", None, ["start"], "START"])
+def test_unknown_event_is_rejected_with_the_valid_names(name, listeners):
+    with pytest.raises(ConfigurationError, match=r"Unknown event .* Choose from: start, success, failed, lost"):
+        listeners.add(name, print)
+
+
+def test_listener_must_be_callable(listeners):
+    with pytest.raises(ConfigurationError, match=r"A listener must take one Event .*, got 'print'"):
+        listeners.add("start", "print")
+
+
+def test_listeners_are_called_in_order_and_only_for_their_event(listeners):
+    received = []
+    listeners.add("success", lambda e: received.append(("first", e.name)))
+    listeners.add("failed", lambda e: received.append(("failed", e.name)))
+    listeners.add("success", lambda e: received.append(("second", e.name)))
+    emit(Dispatcher(listeners), event())
+    assert received == [("first", "success"), ("second", "success")]
+
+
+@pytest.mark.parametrize("error", [ValueError("boom"), SystemExit(1), KeyboardInterrupt()])
+def test_listener_exception_is_logged_and_other_listeners_still_run(error, listeners, records):
+    def failing(_):
+        raise error
+
+    received = []
+    listeners.add("success", failing)
+    listeners.add("success", lambda e: received.append(e.name))
+    emit(Dispatcher(listeners), event())
+    assert received == ["success"]
+    assert "raised" in records[0].getMessage()
+    assert records[0].exc_info[1] is error
+    assert records[-1].getMessage().startswith("success")
+
+
+def test_failing_log_filter_does_not_stop_delivery(listeners):
+    class FailingFilter(logging.Filter):
+        def filter(self, record):
+            raise RuntimeError("filter")
+
+    received = []
+    listeners.add("failed", lambda e: received.append(e.attempt))
+    logger = logging.getLogger("leaselib.scheduler")
+    failing = FailingFilter()
+    logger.addFilter(failing)
+    try:
+        dispatcher = Dispatcher(listeners)
+        dispatcher.put(event("failed", attempt=1))
+        emit(dispatcher, event("failed", attempt=2))
+    finally:
+        logger.removeFilter(failing)
+    assert received == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("name", "logger", "level"),
+    [
+        ("start", "leaselib.scheduler", logging.DEBUG),
+        ("success", "leaselib.scheduler", logging.INFO),
+        ("failed", "leaselib.scheduler", logging.ERROR),
+        ("lost", "leaselib.scheduler", logging.WARNING),
+        ("interrupted", "leaselib.scheduler", logging.WARNING),
+        ("skip", "leaselib.scheduler", logging.INFO),
+        ("store_error", "leaselib.store", logging.WARNING),
+        ("store_ok", "leaselib.store", logging.INFO),
+        ("stopped", "leaselib.scheduler", logging.INFO),
+    ],
+)
+def test_each_event_has_its_logger_and_level(name, logger, level, listeners, records):
+    emit(Dispatcher(listeners), event(name))
+    assert [(r.name, r.levelno) for r in records] == [(logger, level)]
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        event("interrupted", handed_over=True),
+        event("start", reason="takeover", attempt=2),
+        event("start", reason="hand-over", attempt=2),
+    ],
+    ids=["released", "taken over", "handed over"],
+)
+def test_takeovers_and_hand_overs_are_logged_at_info(given, listeners, records):
+    emit(Dispatcher(listeners), given)
+    assert records[0].levelno == logging.INFO
+
+
+def test_record_has_every_field_but_the_message_omits_the_token(listeners, records):
+    given = event("skip", reason="missed", count=7, error="why")
+    emit(Dispatcher(listeners), given)
+    (record,) = records
+    assert record.event == "skip"
+    for field in dataclasses.fields(Event):
+        if field.name != "name":
+            assert getattr(record, field.name) == getattr(given, field.name), field.name
+    assert (
+        record.getMessage() == "skip job=report slot=1970-01-01 00:00:00+00:00 attempt=1 reason=missed why=why count=7"
+    )
+    assert "secret-token" not in record.getMessage()
+
+
+def test_failure_is_logged_with_its_traceback(listeners, records):
+    emit(Dispatcher(listeners), event("failed", error="ValueError: boom"), capture_failure(ValueError("boom")))
+    assert logging.Formatter().format(records[0]).endswith("\nValueError: boom")
+
+
+def test_stored_text_cannot_forge_log_lines(listeners, records):
+    emit(Dispatcher(listeners), event("failed", error="a\nsuccess job=x\x1b[2J\u2028"))
+    assert records[0].getMessage().isprintable()
+    assert "a\\nsuccess" in records[0].getMessage()
+
+
+def test_long_error_is_truncated_only_in_the_message(listeners, records):
+    emit(Dispatcher(listeners), event("failed", error="x" * 4096))
+    assert len(records[0].getMessage()) < 500
+    assert len(records[0].error) == 4096
+
+
+def test_slow_listener_causes_the_oldest_events_to_be_dropped(listeners, monkeypatch, records):
+    monkeypatch.setattr("leaselib._runtime.dispatcher.QUEUE_SIZE", 3)
+    received = []
+    called = threading.Event()
+    release = threading.Event()
+
+    def slow(event):
+        called.set()
+        assert release.wait(10)
+        received.append(event.attempt)
+
+    listeners.add("success", slow)
+    dispatcher = Dispatcher(listeners)
+    dispatcher.put(event(attempt=0))
+    assert called.wait(10)
+    for n in range(1, 6):
+        dispatcher.put(event(attempt=n))
+    assert (received, dispatcher.dropped, records) == ([], 2, [])
+    release.set()
+    dispatcher.close(10000)
+    assert received == [0, 3, 4, 5]
+    assert [r.getMessage() for r in records if "too slow" in r.getMessage()] == [
+        "Listeners are too slow: 2 events have been dropped so far."
+    ]
+
+
+def test_events_are_delivered_after_close(listeners):
+    """A handler may outlast stop()."""
+    received = []
+    delivered = threading.Event()
+    listeners.add("stopped", lambda e: received.append(e.name))
+    listeners.add("success", lambda e: delivered.set())
+    dispatcher = Dispatcher(listeners)
+    emit(dispatcher, event("stopped"))
+    assert received == ["stopped"]
+    dispatcher.put(event())
+    assert delivered.wait(10)
+
+
+def test_close_delivers_events_if_no_thread_could_be_started(listeners, monkeypatch):
+    def refuse(name, target):
+        raise RuntimeError("can't start new thread")
+
+    received = []
+    listeners.add("success", lambda e: received.append(e.name))
+    monkeypatch.setattr(threads, "spawn", refuse)
+    emit(Dispatcher(listeners), event())
+    assert received == ["success"]
+
+
+def test_close_from_a_listener_does_not_deadlock(listeners):
+    closed = threading.Event()
+    dispatcher = Dispatcher(listeners)
+
+    def close(_):
+        assert dispatcher.in_listener()
+        dispatcher.close(60000)
+        closed.set()
+
+    listeners.add("success", close)
+    dispatcher.put(event())
+    assert closed.wait(10)
+    assert not dispatcher.in_listener()
+
+
+@pytest.mark.parametrize(
+    ("name", "reason", "error", "level", "wanted"),
+    [
+        ("start", "scheduled", None, logging.INFO, False),
+        ("start", "takeover", None, logging.INFO, True),
+        ("start", "scheduled", None, logging.DEBUG, True),
+        ("success", None, None, logging.WARNING, False),
+        ("success", None, "raised after ctx.finish", logging.WARNING, True),
+        ("failed", None, "boom", logging.ERROR, True),
+    ],
+)
+def test_event_is_wanted_only_if_it_is_logged_or_has_a_listener(name, reason, error, level, wanted, listeners, caplog):
+    with caplog.at_level(level, "leaselib"):
+        assert Dispatcher(listeners).is_wanted(name, reason, error) is wanted
+        listeners.add(name, print)
+        assert Dispatcher(listeners).is_wanted(name, reason, error)
+
+
+def test_event_is_immutable():
+    with pytest.raises(dataclasses.FrozenInstanceError):
+        event().name = "other"
+
+
+FAILING_PROGRAM = """
+import logging, logging.config, threading
+from leaselib import MemoryStore, Scheduler
+
+def configure(): {setup}
+def bill(): raise ValueError("no such customer")
+
+ended = threading.Event()
+{early}
+with Scheduler(MemoryStore()) as scheduler:
+    {late}
+    scheduler.on("failed", lambda event: ended.set())
+    scheduler.every(days=1, catch_up=0)(bill)
+    scheduler.run_now("bill")
+    assert ended.wait(20)
+"""
+LOGGING_SETUPS = {
+    "none": "pass",
+    "basicConfig": "logging.basicConfig()",
+    "dictConfig": "logging.config.dictConfig({'version': 1, 'handlers': {'h': {'class': 'logging.StreamHandler'}}, "
+    "'root': {'handlers': ['h']}})",
+    "dictConfig without handlers": "logging.config.dictConfig({'version': 1})",
+}
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("when", ["early", "late"])
+@pytest.mark.parametrize("setup", LOGGING_SETUPS)
+def test_failure_is_visible_with_any_logging_configuration(setup, when):
+    program = FAILING_PROGRAM.format(setup=LOGGING_SETUPS[setup], **{"early": "", "late": "", when: "configure()"})
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=50, check=True)
+    assert done.stderr.count("failed job=bill") == 1
+    assert "ValueError: no such customer" in done.stderr
+    assert ("in bill" in done.stderr) == (setup in ("basicConfig", "dictConfig")) == ("Traceback" in done.stderr)
+    assert done.stderr.count("job=") == 1
+
+
+@pytest.mark.system
+def test_application_logger_class_is_used():
+    setup = """
+class Redacting(logging.Logger):
+    def handle(self, record):
+        print(record.getMessage().replace("customer", "***"))
+logging.setLoggerClass(Redacting)
+"""
+    program = "import logging" + setup + FAILING_PROGRAM.format(setup="pass", early="", late="")
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=50, check=True)
+    assert "no such ***" in done.stdout
+    assert done.stderr == ""
+
+
+def test_logger_can_be_disabled_explicitly(monkeypatch):
+    log = get_logger("leaselib.scheduler")
+    assert log.isEnabledFor(logging.CRITICAL)
+    monkeypatch.setattr(log.logger, "disabled", True)
+    assert not log.isEnabledFor(logging.CRITICAL)
+
+
+def test_all_modules_use_loggers_that_survive_dict_config():
+    sources = Path(leaselib.__file__).parent.rglob("*.py")
+    assert [path for path in sources if "_log = logging.getLogger(" in path.read_text("utf-8")] == []

@@ -1,0 +1,105 @@
+"""Scheduler.health(): store outages and stalls."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from leaselib import Every, MemoryStore, StoreError
+from leaselib._core import Timing
+from leaselib._model.requests import GetJobStates, Ping
+from tests.support.runtime import RARELY, WAIT_S, BlockingStore, refuse_threads, started
+from tests.support.waiting import until
+
+
+def test_store_has_no_error_before_its_first_response():
+    store = BlockingStore(Ping)
+    with started(store) as app:
+        app.scheduler.add(print, RARELY, name="job")
+        assert store.is_blocking.wait(WAIT_S)
+        health = app.scheduler.health()
+        assert (health.started, health.store_reachable, health.store_error) == (True, False, None)
+        store.unblock.set()
+        until(lambda: app.scheduler.health().store_reachable, "the first response")
+        assert app.scheduler.health().store_error is None
+
+
+class ShardedStore(MemoryStore):
+    """Puts each job on its own shard. The shards of the given jobs are down."""
+
+    sharded = True
+
+    def __init__(self, *down):
+        super().__init__()
+        self.errors = {job: StoreError("no response", transient=True, job=job) for job in down}
+
+    def shards(self, jobs, timeout):
+        return list(jobs)
+
+    def execute(self, requests, timeout):
+        responses = super().execute(requests, timeout)
+        return [self._inject_error(*pair) for pair in zip(requests, responses, strict=True)]
+
+    def _inject_error(self, request, response):
+        if isinstance(request, GetJobStates):
+            return [self.errors.get(state.job, state) for state in response]
+        jobs = getattr(request, "jobs", None) or [getattr(request, "job", None)]
+        return self.errors.get(jobs[0], response)
+
+
+@pytest.mark.parametrize(("down", "reachable"), [(("a",), True), (("a", "b"), False)])
+def test_store_is_reachable_while_any_shard_is(down, reachable):
+    with started(ShardedStore(*down)) as app:
+        failing_jobs = []
+        app.scheduler.on("store_error", lambda event: failing_jobs.append(event.job))
+        for name in ("a", "b"):
+            app.scheduler.add(print, RARELY, name=name)
+        until(lambda: set(failing_jobs) == set(down), "an error for each job")
+        until(lambda: app.scheduler.health().store_reachable == reachable)
+        assert (app.scheduler.health().store_error is None) == reachable
+
+
+def test_shard_lookup_survives_an_exception_and_run_now_waits_for_it():
+    class FailsOnce(ShardedStore):
+        failed = False
+
+        def shards(self, jobs, timeout):
+            if not self.failed:
+                self.failed = True
+                raise KeyError("unexpected")
+            return super().shards(jobs, timeout)
+
+    with started(FailsOnce()) as app:
+        assert app.run(lambda: None) == "won"
+        assert app.scheduler.health().internal_errors == 1
+
+
+def test_busy_workers_are_not_a_stall():
+    with started(max_workers=1) as app:
+        app.run(lambda ctx: ctx.signal.wait())
+        assert app.run(lambda: None, "other") == "busy"
+        health = app.scheduler.health()
+    assert (health.stalled, health.oldest_unstarted_age, health.blocked_jobs) == (False, 0, ())
+
+
+def test_attempt_waiting_for_a_thread_is_a_stall_until_it_starts(monkeypatch):
+    with started(lease=600, heartbeat=100, jitter=0, settings={"stall_ms": 50}) as app:
+        with monkeypatch.context() as patch:
+            refuse_threads(patch, "worker")
+            app.scheduler.add(lambda: None, Every(0.05), name="job")
+            until(lambda: app.scheduler.health().oldest_unstarted_age > 0.05)
+            assert app.scheduler.health().stalled
+        app.wait("success")
+        until(lambda: not app.scheduler.health().stalled)
+
+
+def test_request_that_ignores_its_timeout_is_a_stall():
+    store = BlockingStore(Ping)
+    with started(store, settings={"stall_ms": 50, "timing": Timing(max_batch_timeout_ms=50)}) as app:
+        until(lambda: app.scheduler.health().stalled)
+        store.unblock.set()
+        until(lambda: not app.scheduler.health().stalled)
+
+
+def test_health_reports_a_stall_if_the_engine_lock_is_stuck():
+    with started(settings={"health_lock_s": 0.01}) as app, ThreadPoolExecutor() as pool, app.engine.lock:
+        assert pool.submit(app.scheduler.health).result(WAIT_S).stalled

@@ -1,0 +1,336 @@
+"""Pings, as received by a local HTTP server."""
+
+import logging
+import os
+import socket
+import subprocess
+import sys
+import threading
+from collections import Counter
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+
+from leaselib import Every, MemoryStore, Scheduler
+from leaselib._config.options import job_options
+from leaselib._config.ping_urls import PingURLs
+from leaselib._model.requests import ListEntries
+from leaselib._runtime.pings import Pings
+from leaselib.testing import Simulation
+from tests.support.programs import PROJECT_ROOT
+from tests.support.runtime import RARELY, started
+from tests.support.waiting import until
+
+FAST_RETRIES = {"ping_retry_delays_s": (0.01, 0.01, 0.01)}
+
+
+class Monitor(ThreadingHTTPServer):
+    """Records requests. `responses` lists a path's next responses: a status, "hang", "close" or a redirect."""
+
+    daemon_threads = True
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.received = []
+        self.responses = {}
+        self.unblock = threading.Event()
+
+    def expect(self, *paths):
+        until(lambda: len(self.received) >= len(paths), f"{paths}; there were {self.received}")
+        assert self.received == list(paths)
+
+    def handle_error(self, request, client_address):
+        pass
+
+
+class Handler(BaseHTTPRequestHandler):
+    server: Monitor
+
+    def do_GET(self):
+        self.server.received.append(self.path)
+        responses = self.server.responses.get(self.path)
+        response = responses.pop(0) if responses else 200
+        if response == "hang":
+            self.server.unblock.wait(60)
+        elif response != "close":
+            self.send_response(302 if isinstance(response, str) else response)
+            if isinstance(response, str):
+                self.send_header("Location", response)
+            self.send_header("Content-Length", "0")
+            self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def monitor(monkeypatch):
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    server = Monitor()
+    serving = threading.Thread(target=server.serve_forever, args=(0.01,))
+    serving.start()
+    yield server
+    server.unblock.set()
+    server.shutdown()
+    serving.join()
+    server.server_close()
+
+
+@pytest.fixture
+def scheduler(request):
+    """Yield a started scheduler. An indirect parameter overrides runtime settings."""
+    with started(settings=FAST_RETRIES | getattr(request, "param", {})) as app:
+        yield app.scheduler
+
+
+def run(scheduler, handler, name="job", **options):
+    scheduler.add(handler, RARELY, name=name, replace=True, **options)
+    assert scheduler.run_now(name) == "won"
+
+
+def fail(_):
+    raise ValueError("boom")
+
+
+def test_urls_appear_neither_in_reprs_nor_in_the_store(monitor):
+    url = f"{monitor.url}/SECRET"
+    options = job_options({"ping": url})
+    assert options.unusual() == {}
+    assert "SECRET" not in repr(options)
+    store = MemoryStore()
+    with Scheduler(store, catch_up=0, ping=url) as scheduler:
+        run(scheduler, fail)
+        (instance,) = until(store.instances)
+        assert "SECRET" not in repr([scheduler.jobs, instance, dict(instance.jobs)])
+        again = scheduler.jobs["job"].options
+        scheduler.add(fail, RARELY, name="another", **again)
+        assert scheduler.jobs["another"].options["ping"] == again["ping"] != PingURLs()
+    assert "SECRET" not in str(store.send_requests([ListEntries("code"), ListEntries("instances")], 1))
+
+
+def test_runs_ping_at_start_and_end_unless_the_job_overrides_it(monitor):
+    with Scheduler(MemoryStore(), catch_up=0, ping=f"{monitor.url}/{{job}}") as scheduler:
+        run(scheduler, lambda ctx: None, "good")
+        monitor.expect("/good/start", "/good")
+        run(scheduler, fail, "bad")
+        monitor.expect("/good/start", "/good", "/bad/start", "/bad/fail")
+        run(scheduler, fail, "silent", ping=None)
+        run(scheduler, fail, "partly", ping={"failed": f"{monitor.url}/oh-no?x=1"})
+        monitor.expect("/good/start", "/good", "/bad/start", "/bad/fail", "/oh-no?x=1")
+
+
+def test_refused_and_handed_over_runs_send_no_final_ping(monitor, scheduler):
+    running = threading.Event()
+
+    def wait(ctx):
+        running.set()
+        ctx.sleep(60)
+
+    run(scheduler, wait, ping=f"{monitor.url}/1")
+    assert running.wait(20)
+    assert scheduler.run_now("job") == "overlap"
+    scheduler.stop()
+    assert monitor.received == ["/1/start"]
+
+
+def test_lost_run_sends_no_final_ping(monitor, scheduler):
+    lost = threading.Event()
+    scheduler.on("lost", lambda event: lost.set())
+
+    def work(ctx):
+        assert scheduler.store.finish(ctx.job, ctx.slot, ctx.token, "failed")
+
+    run(scheduler, work, ping=f"{monitor.url}/1")
+    assert lost.wait(20)
+    scheduler.stop()
+    assert monitor.received == ["/1/start"]
+
+
+def test_cancelled_run_sends_the_failure_ping(monitor, scheduler):
+    run(scheduler, lambda ctx: ctx.sleep(60), ping=f"{monitor.url}/1", lease=6, heartbeat=0.05)
+    assert scheduler.cancel("job")
+    monitor.expect("/1/start", "/1/fail")
+
+
+def test_simulation_sends_no_pings(monitor):
+    scheduler = Scheduler(MemoryStore(), ping=f"{monitor.url}/1")
+    scheduler.add(lambda ctx: None, Every(minutes=1), name="job")
+    with Simulation(scheduler) as simulation:
+        simulation.advance(minutes=5)
+        assert len(simulation.store.runs("job")) == 5
+    assert monitor.received == []
+
+
+@pytest.mark.parametrize("response", [500, 503, 429, 408, "close"])
+def test_ping_is_retried_before_the_next_is_sent(response, monitor, scheduler):
+    monitor.responses["/1/start"] = [response, response]
+    run(scheduler, lambda ctx: None, ping=f"{monitor.url}/1")
+    monitor.expect("/1/start", "/1/start", "/1/start", "/1")
+
+
+def test_ping_is_given_up_after_three_retries(monitor, scheduler, caplog):
+    monitor.responses["/1/start"] = [500] * 10
+    run(scheduler, lambda: None, ping=f"{monitor.url}/1")
+    monitor.expect(*["/1/start"] * 4, "/1")
+    assert "HTTP status 500" in caplog.text
+
+
+def test_redirect_is_followed(monitor, scheduler):
+    monitor.responses["/1"] = ["/2"]
+    run(scheduler, lambda ctx: None, ping={"success": f"{monitor.url}/1"})
+    monitor.expect("/1", "/2")
+
+
+def test_failure_is_logged_once_without_the_url(monitor, scheduler, caplog):
+    caplog.set_level(logging.INFO, "leaselib.pings")
+    monitor.responses["/SECRET"] = [404, 404]
+    for _ in range(3):
+        run(scheduler, lambda ctx: None, ping={"success": f"{monitor.url}/SECRET"})
+        until(lambda: not scheduler.store.unfinished(["job"]))
+    scheduler.stop()
+    assert Counter(monitor.received) == {"/SECRET": 3}
+    messages = [record.getMessage() for record in caplog.records if record.name == "leaselib.pings"]
+    assert len(messages) == 2, messages
+    assert messages[0].startswith(f"The success ping for job 'job' did not reach {monitor.url[7:]}: HTTP status 404")
+    assert messages[1].endswith("again.")
+    assert "SECRET" not in caplog.text
+
+
+def test_refused_connection_is_logged_and_other_hosts_are_pinged(monitor, scheduler, caplog):
+    with socket.socket() as closed_port:
+        closed_port.bind(("127.0.0.1", 0))
+        run(
+            scheduler,
+            lambda ctx: None,
+            ping={"start": f"http://127.0.0.1:{closed_port.getsockname()[1]}/SECRET", "success": f"{monitor.url}/1"},
+        )
+        monitor.expect("/1")
+        until(lambda: "Connection refused" in caplog.text)
+    assert "SECRET" not in caplog.text
+
+
+@pytest.mark.parametrize("scheduler", [{"flush_ms": 100}], indirect=True)
+def test_hanging_host_does_not_block_runs_other_hosts_or_stop(monitor, scheduler, caplog):
+    monitor.responses["/1/start"] = ["hang"]
+    ended = threading.Semaphore(0)
+    scheduler.on("success", lambda event: ended.release())
+    for number in range(3):
+        run(scheduler, lambda ctx: None, f"job{number}", ping=f"{monitor.url}/1")
+        assert ended.acquire(timeout=20)
+    run(scheduler, lambda ctx: None, ping={"success": f"http://localhost:{monitor.server_port}/2"})
+    monitor.expect("/1/start", "/2")
+    assert scheduler.stop()
+    assert "5 pings to 127.0.0.1" in caplog.text
+    monitor.unblock.set()
+    assert monitor.received == ["/1/start", "/2"]
+
+
+@pytest.mark.parametrize("scheduler", [{"ping_timeout_s": 0.5}], indirect=True)
+def test_hanging_request_times_out(monitor, scheduler):
+    monitor.responses["/1"] = ["hang"]
+    run(scheduler, lambda ctx: None, ping={"success": f"{monitor.url}/1"})
+    monitor.expect("/1", "/1")
+
+
+def test_full_queue_drops_the_oldest_pings_and_warns_once(monitor, monkeypatch, caplog):
+    monkeypatch.setattr("leaselib._runtime.pings.QUEUE_SIZE", 2)
+    monitor.responses["/0"] = ["hang"]
+    pings = Pings()
+    for number in range(6):
+        pings.put("success", "job", PingURLs(success=f"{monitor.url}/{number}"))
+        until(lambda: monitor.received)
+    monitor.unblock.set()
+    pings.close(20000)
+    assert monitor.received[-2:] == ["/4", "/5"]
+    assert {"/1", "/2", "/3"}.isdisjoint(monitor.received)
+    assert caplog.text.count("too slow") == 1
+
+
+def test_pings_are_sent_after_close(monitor):
+    """A handler may outlast stop()."""
+    pings = Pings()
+    for number in range(3):
+        pings.put("success", "job", PingURLs(success=f"{monitor.url}/{number}"))
+        pings.close(20000)
+    monitor.expect("/0", "/1", "/2")
+
+
+def test_pings_stay_queued_until_a_thread_can_be_started(scheduler, monitor, monkeypatch):
+    start = threading.Thread.start
+
+    def refuse(thread):
+        if thread.name == "leaselib-pings":
+            raise RuntimeError("can't start new thread")
+        start(thread)
+
+    ended = threading.Event()
+    scheduler.on("success", lambda event: ended.set())
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    run(scheduler, lambda ctx: None, ping=f"{monitor.url}/1")
+    assert ended.wait(20)
+    monkeypatch.undo()
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    run(scheduler, lambda ctx: None, ping=f"{monitor.url}/1")
+    monitor.expect("/1/start", "/1", "/1/start", "/1")
+
+
+EXITING_PROGRAM = """
+import sys
+from leaselib import MemoryStore, Scheduler
+
+scheduler = Scheduler(MemoryStore(), catch_up=0, ping={"success": sys.argv[1] + "/last"})
+scheduler.every(days=36500, name="job")(lambda ctx: None)
+scheduler.start()
+scheduler.run_now("job")
+"""
+FORKING_PROGRAM = """
+import os, sys
+from leaselib import MemoryStore, Scheduler
+
+scheduler = Scheduler(MemoryStore(), catch_up=0, ping=sys.argv[1] + "/{job}")
+scheduler.every(days=36500, name="parent")(lambda ctx: None)
+scheduler.every(days=36500, name="child")(lambda ctx: None)
+scheduler.start()
+scheduler.run_now("parent")
+if os.fork():
+    sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
+scheduler.run_now("child")
+"""
+IMPORT_CHECK_PROGRAM = """
+import ssl, sys
+from leaselib import MemoryStore, Scheduler
+from leaselib._runtime import pings
+
+Scheduler(MemoryStore(), ping=sys.argv[1] + "/1")
+before = set(sys.modules)
+ssl.SSLContext = None
+pings.send_ping(sys.argv[1] + "/1", 10)
+assert set(sys.modules) == before, set(sys.modules) - before
+"""
+
+
+def run_program(program, monitor):
+    environment = {**os.environ, "PYTHONPATH": str(PROJECT_ROOT)}
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program, monitor.url]
+    ended = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60, check=False)
+    assert (ended.returncode, ended.stderr) == (0, "")
+
+
+@pytest.mark.system
+def test_final_ping_is_sent_at_interpreter_exit(monitor):
+    run_program(EXITING_PROGRAM, monitor)
+    assert monitor.received == ["/last"]
+
+
+@pytest.mark.system
+def test_sending_imports_nothing_and_creates_no_ssl_context(monitor):
+    """Both take locks that a child forked at that moment could never acquire."""
+    run_program(IMPORT_CHECK_PROGRAM, monitor)
+
+
+@pytest.mark.system
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
+def test_forked_child_sends_only_its_own_pings(monitor):
+    run_program(FORKING_PROGRAM, monitor)
+    assert Counter(monitor.received) == dict.fromkeys(("/parent/start", "/parent", "/child/start", "/child"), 1)

@@ -1,0 +1,163 @@
+"""RunContext behaves the same in production, in a Simulation and as a FakeContext."""
+
+import contextlib
+import math
+import time
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+from decimal import Decimal
+
+import pytest
+import tenacity
+
+from leaselib import (
+    Aborted,
+    ConfigurationError,
+    MemoryStore,
+    Scheduler,
+)
+from leaselib.testing import FakeContext, Simulation
+from tests.support.runtime import (
+    RARELY,
+    run_once,
+)
+from tests.support.waiting import until
+
+
+def run_in_production(handler, **options):
+    return run_once(handler, **options).error
+
+
+def run_in_simulation(handler, **options):
+    scheduler = Scheduler(MemoryStore(), **options)
+    scheduler.add(handler, RARELY, name="job")
+    with Simulation(scheduler, raise_errors=False) as simulation:
+        scheduler.run_now("job")
+    return simulation.events[-1].error
+
+
+def run_with_fake_context(handler):
+    try:
+        handler(FakeContext())
+    except ConfigurationError as error:
+        return f"ConfigurationError: {error}"
+    return None
+
+
+# Each `run` function returns the handler's error message, or None.
+everywhere = pytest.mark.parametrize("run", [run_in_production, run_in_simulation, run_with_fake_context])
+on_a_scheduler = pytest.mark.parametrize("run", [run_in_production, run_in_simulation])
+
+
+@everywhere
+@pytest.mark.parametrize("duration", [0, 0.0001, -0.5, -math.inf, Decimal("0.001"), timedelta(milliseconds=1)])
+def test_waits_accept_numbers_and_timedeltas(run, duration):
+    def handler(ctx):
+        ctx.sleep(duration)
+        assert ctx.signal.wait(duration) is False
+
+    assert run(handler) is None
+
+
+@everywhere
+@pytest.mark.parametrize("duration", ["soon", math.nan, [1]])
+def test_sleep_rejects_other_values(run, duration):
+    assert run(lambda ctx: ctx.sleep(duration)).startswith("ConfigurationError: seconds must be")
+
+
+@on_a_scheduler
+@pytest.mark.parametrize("duration", [math.inf, 1e300, 10**12, None])
+def test_unlimited_sleep_ends_on_abort(run, duration):
+    assert "max_runtime" in run(lambda ctx: ctx.sleep(duration), max_runtime=0.01)
+
+
+@everywhere
+def test_handler_can_set_and_clear_its_signal_without_aborting(run):
+    def handler(ctx):
+        ctx.signal.set()
+        assert ctx.signal.is_set()
+        assert ctx.signal.wait() is True
+        ctx.check()
+        ctx.signal.clear()
+        assert not ctx.signal.is_set()
+
+    assert run(handler) is None
+
+
+def test_setting_the_signal_wakes_all_waiters_even_if_it_is_cleared_at_once():
+    def handler(ctx):
+        with ThreadPoolExecutor(3) as pool:
+            waits = [pool.submit(ctx.signal.wait) for _ in range(3)]
+            until(lambda: len(ctx._handle._waiters) == 3)
+            ctx.signal.set()
+            ctx.signal.clear()
+            assert all(wait.result() for wait in waits)
+
+    assert run_in_production(handler) is None
+
+
+def test_clearing_the_signal_does_not_undo_an_abort():
+    ctx = FakeContext()
+    ctx.abort()
+    ctx.signal.clear()
+    assert ctx.signal.is_set()
+
+
+def test_retrying_defaults_to_three_tries_with_backoff():
+    ctx = FakeContext()
+    with pytest.raises(ZeroDivisionError):
+        ctx.retrying()(lambda: 1 / 0)
+    assert ctx.slept == 1 + 2
+
+
+def test_retrying_accepts_a_condition_on_results():
+    results = iter([None, None, "ready"])
+    retrying = FakeContext().retrying(retry=tenacity.retry_if_result(lambda result: result is None))
+    assert retrying(next, results) == "ready"
+
+
+def test_retrying_never_retries_aborted():
+    ctx = FakeContext()
+    ctx.abort()
+    with pytest.raises(Aborted):
+        ctx.retrying(retry=tenacity.retry_always)(ctx.check)
+    assert ctx.slept == 0
+
+
+def test_retrying_rejects_another_sleep_function():
+    with pytest.raises(ConfigurationError, match="wait="):
+        FakeContext().retrying(sleep=time.sleep)
+
+
+@on_a_scheduler
+def test_abort_interrupts_the_retry_delay(run):
+    def handler(ctx):
+        ctx.retrying(wait=tenacity.wait_fixed(600))(lambda: 1 / 0)
+
+    assert "max_runtime" in run(handler, max_runtime=0.01)
+
+
+@on_a_scheduler
+@pytest.mark.parametrize("times", [1, 5])
+def test_swallowing_aborted_logs_one_warning_and_the_run_succeeds(run, times, caplog):
+    def handler(ctx):
+        for _ in range(times):
+            with contextlib.suppress(Exception):
+                ctx.sleep(600)
+        if times > 1:
+            assert "caught Aborted" in caplog.text, "a handler that never returns must be reported too"
+
+    assert run(handler, max_runtime=0.01) is None
+    assert caplog.text.count("caught Aborted (timeout)") == 1
+
+
+@on_a_scheduler
+def test_cleanup_after_aborted_logs_no_warning(run, caplog):
+    def handler(ctx):
+        try:
+            ctx.sleep(600)
+        finally:
+            ctx.checkpoint(1, flush=True)
+
+    assert run(handler, max_runtime=0.01).startswith("Aborted")
+    assert "caught Aborted" not in caplog.text

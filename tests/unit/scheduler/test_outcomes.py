@@ -1,0 +1,138 @@
+"""How a handler's exceptions and return values are recorded and logged."""
+
+import logging
+import traceback
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+
+from leaselib import MemoryStore, Scheduler
+from tests.support.runtime import (
+    RARELY,
+    EventRecorder,
+    run_once,
+)
+
+
+def test_failure_is_logged_with_the_handler_traceback(caplog):
+    def failing_handler():
+        raise RuntimeError("boom")
+
+    run_once(failing_handler)
+    (record,) = [record for record in caplog.records if record.levelno == logging.ERROR]
+    text = logging.Formatter().format(record)
+    assert "in failing_handler" in text
+    assert text.endswith("RuntimeError: boom")
+
+
+class BrokenLogHandler(logging.Handler):
+    def emit(self, record):
+        raise OSError("no network")
+
+
+def test_failure_goes_to_stderr_if_logging_raises(capsys, monkeypatch):
+    monkeypatch.setattr(logging.getLogger("leaselib.scheduler"), "handlers", [BrokenLogHandler()])
+    scheduler = Scheduler(MemoryStore(), catch_up=0)
+    recorder = EventRecorder(scheduler)
+    scheduler.add(lambda: 1 / 0, RARELY, name="job")
+    with scheduler:
+        scheduler.run_now("job")
+        recorder.wait("failed")
+    stderr = capsys.readouterr().err
+    assert "ZeroDivisionError" in stderr
+    assert "A logging handler or filter raised OSError: no network" in stderr
+
+
+def test_log_record_has_fields_and_exc_info_with_a_custom_record_factory(caplog):
+    factory = logging.getLogRecordFactory()
+
+    def custom_factory(*args, **kwargs):
+        record = factory(*args, **kwargs)
+        record.job = None
+        return record
+
+    scheduler = Scheduler(MemoryStore(), catch_up=0)
+    recorder = EventRecorder(scheduler)
+    scheduler.add(lambda: 1 / 0, RARELY, name="job")
+    logging.setLogRecordFactory(custom_factory)
+    try:
+        with scheduler:
+            scheduler.run_now("job")
+            recorder.wait("failed")
+    finally:
+        logging.setLogRecordFactory(factory)
+    (record,) = [r for r in caplog.records if r.levelno == logging.ERROR]
+    assert vars(record)["job"] == "job"
+    assert record.exc_info is not None
+    assert record.exc_info[0] is ZeroDivisionError
+    assert "<lambda>" in "".join(traceback.format_tb(record.exc_info[2]))
+
+
+@dataclass(frozen=True)
+class FrozenError(Exception):
+    code: int
+
+
+@dataclass
+class GroupLikeError(Exception):
+    exceptions: Any
+
+
+class DynamicAttributeError(Exception):
+    def __getattr__(self, name):
+        return self.args[0][name]
+
+
+@pytest.mark.parametrize(
+    ("kind", "given"),
+    [(FrozenError, 402), (GroupLikeError, None), (GroupLikeError, ["no name"]), (DynamicAttributeError, {})],
+)
+def test_unusual_exception_classes_fail_the_run_normally(kind, given):
+    scheduler = Scheduler(MemoryStore(), catch_up=0)
+    recorder = EventRecorder(scheduler)
+
+    def job():
+        raise kind(given)
+
+    scheduler.add(job, RARELY)
+    with scheduler:
+        scheduler.run_now("job")
+        assert recorder.wait("success", "failed").error == f"{kind.__name__}: {given}"
+        assert scheduler.health().internal_errors == 0
+
+
+def test_events_are_queued_under_the_engine_lock(monkeypatch):
+    """This keeps events in the order of the decisions that caused them."""
+    scheduler = Scheduler(MemoryStore())
+    recorder = EventRecorder(scheduler)
+    scheduler.add(lambda: None, RARELY, name="job")
+    with scheduler:
+        engine = scheduler._launcher.runtime
+        assert engine is not None
+        put = engine.dispatcher.put
+        lock_held = []
+
+        def recording_put(*event):
+            lock_held.append(engine.lock._is_owned())
+            put(*event)
+
+        monkeypatch.setattr(engine.dispatcher, "put", recording_put)
+        scheduler.run_now("job")
+        recorder.wait("success")
+    assert lock_held == [True] * 3
+
+
+@pytest.mark.parametrize("error", [MemoryError, RuntimeError, SystemExit])
+def test_result_that_cannot_be_encoded_is_still_a_success(error):
+    class Unreadable(dict):
+        def items(self):
+            raise error
+
+    assert run_once(lambda: Unreadable(key=1)).name == "success"
+
+
+def test_huge_result_is_dropped_and_the_run_succeeds():
+    store = MemoryStore()
+    assert run_once(lambda: ["x" * 10_000] * 10_000, store=store).name == "success"
+    assert store.runs("job")[0].result is None

@@ -1,0 +1,154 @@
+"""Creating schedulers, and registering and replacing jobs."""
+
+import functools
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from leaselib import ConfigurationError, MemoryStore, Scheduler, SQLiteStore, open_store
+from tests.support.runtime import (
+    RARELY,
+    EventRecorder,
+)
+
+
+def test_replace_also_removes_the_job_from_other_schedulers_on_the_store(tmp_path):
+    url = f"sqlite:///{tmp_path}/jobs.db"
+    ran = []
+
+    def version(number):
+        return lambda: ran.append(number)
+
+    earlier = Scheduler(url)
+    unrelated = Scheduler(f"{url}?namespace=other")
+    later = Scheduler(url)
+    with earlier, unrelated, later:
+        recorder = EventRecorder(later)
+        for scheduler in (earlier, unrelated, later):
+            scheduler.every(weeks=50, name="sync", catch_up=0)(version(1))
+        with pytest.raises(ConfigurationError, match=r"'sync' is already registered.* replace=True"):
+            later.every(weeks=50, name="sync")(version(2))
+        later.cron("0 0 1 1 *", name="sync", catch_up=0, replace=True)(version(3))
+        assert (len(earlier.jobs), len(unrelated.jobs), len(later.jobs)) == (0, 1, 1)
+        assert later.run_now("sync") == "won"
+        recorder.wait("success")
+    assert ran == [3]
+
+
+def test_active_run_continues_when_its_job_is_replaced():
+    scheduler = Scheduler(MemoryStore(), catch_up=0)
+    release = threading.Event()
+    recorder = EventRecorder(scheduler)
+    ran = []
+    with scheduler:
+        scheduler.add(lambda: release.wait(10) and ran.append("old"), RARELY, name="job")
+        scheduler.run_now("job")
+        recorder.wait("start")
+        scheduler.add(lambda: ran.append("new"), RARELY, name="job", replace=True)
+        assert scheduler.run_now("job") == "overlap"
+        release.set()
+        recorder.wait("success")
+        assert scheduler.run_now("job") == "won"
+    assert ran == ["old", "new"]
+
+
+@pytest.mark.parametrize("decorator", [lambda func: func, lambda func: functools.wraps(func)(lambda: func())])
+def test_rerunning_a_notebook_cell_removes_the_earlier_job(tmp_path, decorator):
+    url = f"sqlite:///{tmp_path}/jobs.db"
+    names = {"retried": decorator}
+    with Scheduler(url) as earlier, Scheduler(url) as later:
+        for scheduler in (earlier, later):
+            names["scheduler"] = scheduler
+            exec("@scheduler.every(days=300)\n@retried\ndef sync(): ...", names)
+        assert (list(earlier.jobs), list(later.jobs)) == ([], ["sync"])
+
+
+def test_interactive_session_warns_about_a_job_on_an_earlier_scheduler(tmp_path, caplog, monkeypatch):
+    monkeypatch.setattr(sys, "ps1", "In : ", raising=False)
+    url = f"sqlite:///{tmp_path}/jobs.db"
+    with Scheduler(url) as earlier, Scheduler(url) as later:
+        earlier.add(print, RARELY)
+        later.add(print, RARELY)
+    assert "still runs an earlier job 'print'. Pass replace=True" in caplog.text
+
+
+CELL = """
+scheduler = Scheduler({store}).start()
+
+@scheduler.every(days=1, catch_up=0)
+def sync():
+    pass
+"""
+
+
+@pytest.mark.parametrize("store", ["'sqlite:///' + path", "SQLiteStore(path)"])
+def test_redefined_function_replaces_its_job_but_a_loop_does_not(tmp_path, store):
+    namespace = {"Scheduler": Scheduler, "SQLiteStore": SQLiteStore, "path": f"{tmp_path}/jobs.db"}
+    namespace["all"] = []
+    cell = CELL.format(store=store)
+    exec(cell, namespace)
+    old = namespace["scheduler"]
+    exec(cell, namespace)
+    new = namespace["scheduler"]
+    assert (list(old.jobs), list(new.jobs)) == ([], ["sync"])
+    exec("for _ in range(3):" + cell.replace("\n", "\n    ") + "\n    all.append(scheduler)", namespace)
+    assert [list(scheduler.jobs) for scheduler in namespace["all"]] == [["sync"]] * 3
+    assert list(new.jobs) == []
+    for scheduler in (old, new, *namespace["all"]):
+        scheduler.stop()
+
+
+def test_unknown_job_error_suggests_a_few_names():
+    scheduler = Scheduler(MemoryStore())
+    for number in range(100):
+        scheduler.add(print, RARELY, name=f"report-{number}")
+    with pytest.raises(ConfigurationError, match=r"no job 'typo'. Choose from: report-0, .* and 88 more.$"):
+        scheduler.remove("typo")
+    with scheduler, pytest.raises(ConfigurationError, match=r"no job 'reprot-73'. Did you mean 'report-73'"):
+        scheduler.run_now("reprot-73")
+
+
+def test_misspelled_interval_unit_is_reported():
+    with pytest.raises(ConfigurationError, match=r"Unknown option 'minute'. Did you mean 'minutes'"):
+        Scheduler(MemoryStore()).every(minute=5)
+
+
+def test_unknown_option_error_lists_the_method_arguments_too():
+    scheduler = Scheduler(MemoryStore())
+    with pytest.raises(ConfigurationError, match=r"Unknown option 'id'. Choose from: name, .* lease"):
+        scheduler.every(5, id="x")
+    with pytest.raises(ConfigurationError, match=r"Unknown option 'timezone'. Choose from: tz, name, .* lease"):
+        scheduler.cron("@daily", timezone="Europe/Paris")
+    with pytest.raises(ConfigurationError, match=r"Unknown option 'max_worker'. Did you mean 'max_workers'"):
+        Scheduler(MemoryStore(), max_worker=3)
+
+
+def test_no_part_of_a_store_url_is_ignored():
+    assert "/tmp/a#b.db" in repr(open_store("sqlite:////tmp/a#b.db"))
+    with pytest.raises(ConfigurationError, match="once"):
+        open_store("sqlite:///a.db?namespace=a&namespace=b")
+
+
+def test_sqlite_store_rejects_a_url_as_its_path():
+    with pytest.raises(ConfigurationError, match="open_store"):
+        SQLiteStore("sqlite:///jobs.db")
+
+
+def test_excessive_max_workers_is_rejected():
+    with pytest.raises(ConfigurationError, match="4096"):
+        Scheduler(MemoryStore(), max_workers=10**9)
+
+
+def test_schedulers_can_be_created_and_replace_jobs_concurrently():
+    store = MemoryStore()
+
+    def create_and_replace(_):
+        with Scheduler(store, catch_up=0) as scheduler:
+            for _ in range(50):
+                scheduler.add(print, RARELY, replace=True)
+            return scheduler.health().internal_errors
+
+    with ThreadPoolExecutor(4) as pool:
+        assert set(pool.map(create_and_replace, range(20))) == {0}

@@ -1,0 +1,355 @@
+"""Simulation: virtual time, errors, and several instances."""
+
+import logging
+import threading
+from contextlib import contextmanager
+from datetime import datetime, timedelta, timezone
+from pathlib import Path
+from zoneinfo import ZoneInfo
+
+import pytest
+
+import leaselib
+from leaselib import ConfigurationError, MemoryStore, Scheduler
+from leaselib.testing import FakeContext, Simulation
+
+pytest_plugins = ["leaselib.testing.fixtures"]
+
+NEW_YEAR = datetime(2026, 1, 1, tzinfo=timezone.utc)
+
+
+@pytest.fixture
+def scheduler():
+    class UnusableStore(MemoryStore):
+        def execute(self, requests, timeout):
+            pytest.fail("A simulation must not use the scheduler's own store.")
+
+    return Scheduler(UnusableStore(), max_workers=4)
+
+
+@pytest.fixture(autouse=True)
+def no_threads():
+    before = threading.active_count()
+    yield
+    assert threading.active_count() == before
+
+
+def event_summary(simulation):
+    return [(event.name, event.attempt, event.reason) for event in simulation.events]
+
+
+def elapsed_minutes(simulation):
+    return (simulation.now - NEW_YEAR) / timedelta(minutes=1)
+
+
+def test_only_the_fixtures_module_imports_pytest():
+    files = Path(leaselib.__file__).parent.rglob("*.py")
+    assert [path.name for path in files if "import pytest" in path.read_text("utf-8")] == ["fixtures.py"]
+
+
+def test_due_jobs_run_in_the_test_thread(scheduler, simulate):
+    ran = []
+    scheduler.every(minutes=5, name="job")(lambda ctx: ran.append((ctx.slot, threading.current_thread())))
+    simulation = simulate(scheduler)
+    simulation.advance(minutes=4, seconds=59.999)
+    assert ran == []
+    simulation.advance(0.001)
+    assert ran == [(NEW_YEAR + timedelta(minutes=5), threading.main_thread())]
+    simulation.advance(timedelta(minutes=10))
+    assert len(ran) == 3
+    simulation.advance_to(datetime(2026, 1, 1, 1, tzinfo=timezone.utc))
+    assert len(ran) == 12
+    assert [run.status for run in simulation.store.runs("job")] == ["success"] * 12
+
+
+def test_cron_job_follows_daylight_saving_time(scheduler, simulate):
+    ran = []
+    scheduler.cron("0 6 * * *", tz="Europe/Paris", name="job")(lambda ctx: ran.append(f"{ctx.slot:%d %H}"))
+    simulate(scheduler, at=datetime(2026, 3, 28, tzinfo=ZoneInfo("Europe/Paris"))).advance(days=2)
+    assert ran == ["28 05", "29 04"]
+
+
+def test_sleeping_handler_advances_the_clock_while_other_jobs_run(scheduler, simulate):
+    ran = []
+
+    @scheduler.every(hours=1)
+    def long(ctx):
+        ctx.sleep(600)
+        ran.append(("long", simulation.now.minute))
+
+    scheduler.every(minutes=4, name="short")(lambda: ran.append(("short", simulation.now.minute)))
+    simulation = simulate(scheduler, instances=2)
+    simulation.advance(hours=1)
+    assert ran[-4:] == [("short", 0), ("short", 4), ("short", 8), ("long", 10)]
+    assert simulation.now == NEW_YEAR + timedelta(hours=1, minutes=10)
+    assert "lost" not in {event.name for event in simulation.events}
+
+
+def test_advance_returns_even_if_runs_always_overlap(scheduler, simulate):
+    scheduler.every(minutes=1, name="job", overlap="allow")(lambda ctx: ctx.sleep(90))
+    simulation = simulate(scheduler)
+    simulation.advance(minutes=3)
+    assert elapsed_minutes(simulation) < 10
+    assert {run.status for run in simulation.store.runs("job")} <= {"success", "running"}
+
+
+def test_max_runtime_interrupts_a_sleep(scheduler, simulate):
+    scheduler.every(minutes=5, name="job", max_runtime=30)(lambda ctx: ctx.sleep(3600))
+    simulation = simulate(scheduler)
+    simulation.advance(minutes=5)
+    assert elapsed_minutes(simulation) == 5.5
+    assert event_summary(simulation)[-1][0] == "failed"
+
+
+@pytest.mark.parametrize("wait", [lambda signal: signal.wait(), lambda signal: signal.wait(20)])
+def test_waiting_for_the_signal_advances_the_clock(wait, scheduler, simulate):
+    seen = []
+    scheduler.every(minutes=5, name="job", max_runtime=10)(lambda ctx: seen.append(wait(ctx.signal)))
+    simulation = simulate(scheduler)
+    simulation.advance(minutes=5)
+    assert (seen, simulation.now.second) == ([True], 10)
+
+
+def test_endless_wait_raises_instead_of_hanging(scheduler, simulate):
+    scheduler.every(minutes=5, name="job")(lambda ctx: ctx.signal.wait())
+    with pytest.raises(ConfigurationError, match="at_check"):
+        simulate(scheduler).advance(minutes=5)
+
+
+def test_handler_exception_propagates_to_the_test(scheduler, simulate):
+    @scheduler.every(minutes=5)
+    def job():
+        raise ZeroDivisionError("in job")
+
+    simulation = simulate(scheduler)
+    with pytest.raises(ZeroDivisionError, match="in job") as caught:
+        simulation.advance(hours=1)
+    assert caught.traceback[-1].name == "job"
+    assert elapsed_minutes(simulation) == 5
+    with pytest.raises(ZeroDivisionError):
+        scheduler.run_now("job")
+    assert [name for name, *_ in event_summary(simulation)] == ["start", "failed"] * 2
+
+
+def test_handler_exception_is_not_raised_in_a_waiting_handler(scheduler, simulate):
+    scheduler.every(hours=1, name="waits")(lambda ctx: ctx.sleep(600))
+    scheduler.cron("5 * * * *", name="fails")(lambda: 1 // 0)
+    simulation = simulate(scheduler, at=NEW_YEAR + timedelta(minutes=30))
+    with pytest.raises(ZeroDivisionError):
+        simulation.advance(minutes=30)
+    assert simulation.store.runs("waits")[0].status == "success"
+
+
+def test_errors_are_only_reported_when_raise_errors_is_false(scheduler, simulate, caplog):
+    caplog.set_level(logging.INFO)
+    errors = []
+    scheduler.on("failed", lambda event: errors.append(event.error))
+
+    @scheduler.every(minutes=5)
+    def job():
+        raise ValueError("boom")
+
+    simulate(scheduler, raise_errors=False).advance(minutes=10)
+    assert len(errors) == 2
+    assert errors[0] == "ValueError: boom"
+    assert "ValueError" in caplog.text
+
+
+def test_pytest_fail_always_propagates(scheduler, simulate):
+    scheduler.every(minutes=5, name="job")(lambda: pytest.fail("no"))
+    with pytest.raises(pytest.fail.Exception):
+        simulate(scheduler, raise_errors=False).advance(minutes=5)
+
+
+def test_listener_assertion_propagates(scheduler, simulate):
+    scheduler.every(minutes=5, name="job")(lambda: None)
+
+    @scheduler.on("success")
+    def listener(event):
+        assert event.job == "another"
+
+    with pytest.raises(AssertionError):
+        simulate(scheduler).advance(minutes=5)
+
+
+def test_around_wraps_the_handler(scheduler, simulate):
+    steps = []
+
+    @contextmanager
+    def around():
+        steps.append("in")
+        yield
+        steps.append("out")
+
+    scheduler.every(minutes=5, name="job", around=around)(lambda: steps.append("job"))
+    simulate(scheduler).advance(minutes=5)
+    assert steps == ["in", "job", "out"]
+
+
+def test_around_managers_nest_in_order_and_may_take_the_context(scheduler, simulate):
+    steps = []
+
+    @contextmanager
+    def outside(ctx):
+        steps.append(f"{ctx.job} {ctx.attempt}")
+        yield
+        steps.append("out")
+
+    @contextmanager
+    def inside():
+        steps.append("in")
+        yield
+
+    scheduler.every(minutes=5, name="job", around=[outside, [None, inside]])(lambda: steps.append("job"))
+    simulate(scheduler).advance(minutes=5)
+    assert steps == ["job 1", "in", "job", "out"]
+
+
+def test_scheduler_counts_as_started_during_the_simulation(scheduler):
+    ran = []
+    scheduler.every(hours=1, name="first")(lambda: ran.append(scheduler.run_now("second")))
+    scheduler.every(hours=1, name="second")(lambda: ran.append(str(len(scheduler.running))))
+    store = scheduler.store
+    with Simulation(scheduler, at=NEW_YEAR + timedelta(minutes=1)) as simulation:
+        assert scheduler.start().health().started
+        assert scheduler.run_now("first") == "won"
+        assert ran == ["2", "won"]
+        assert scheduler.store is simulation.store
+        assert scheduler.stop()
+        assert not scheduler.health().started
+        scheduler.start()
+        assert scheduler.runner == "instance-2"
+    assert scheduler.store is store
+    assert scheduler.runner is None
+
+
+def test_only_the_named_jobs_run(scheduler, simulate):
+    for name in ("a", "b", "c"):
+        scheduler.every(minutes=5, name=name)(lambda: None)
+    simulation = simulate(scheduler, "a", "c")
+    simulation.advance(minutes=5)
+    assert simulation.store.jobs() == ["a", "c"]
+    with pytest.raises(ConfigurationError, match="'b'"):
+        scheduler.run_now("b")
+
+
+@pytest.mark.parametrize(
+    ("misuse", "message"),
+    [
+        (lambda scheduler: Simulation("jobs"), "a Scheduler, got 'jobs'"),
+        (lambda scheduler: Simulation(scheduler, "missing"), "no job 'missing'"),
+        (lambda scheduler: FakeContext().at_check(1, None), "without calling it"),
+        (lambda scheduler: FakeContext(resume=object()), "JSON"),
+        (lambda scheduler: Simulation(scheduler, at=datetime(2026, 1, 1)), "aware datetime"),
+        (lambda scheduler: Simulation(scheduler).advance_to(NEW_YEAR - timedelta(days=1)), "cannot go back"),
+        (lambda scheduler: Simulation(scheduler, instances=2).__enter__().kill(), "instance-1, instance-2"),
+    ],
+)
+def test_invalid_arguments_are_explained(misuse, message, scheduler):
+    with pytest.raises(ConfigurationError, match=message):
+        misuse(scheduler)
+
+
+def test_started_scheduler_cannot_be_simulated(scheduler):
+    with Simulation(scheduler), pytest.raises(ConfigurationError, match="LEASELIB_DISABLED=1"):
+        Simulation(scheduler).__enter__()
+
+
+@pytest.fixture
+def processed(scheduler):
+    """Register a resumable job, and return the (attempt, item) pairs that it processes."""
+    pairs = []
+
+    @scheduler.every(minutes=5)
+    def job(ctx):
+        for item in range(ctx.resume or 0, 4):
+            ctx.check()
+            pairs.append((ctx.attempt, item))
+            ctx.checkpoint(item + 1, flush=item == 1)
+
+    return pairs
+
+
+def test_takeover_resumes_from_the_last_flushed_checkpoint(scheduler, simulate, processed):
+    simulation = simulate(scheduler, instances=2)
+    simulation.after_checkpoint(3, simulation.kill)
+    simulation.advance(minutes=6)
+    assert processed == [(1, 0), (1, 1), (1, 2), (2, 2), (2, 3)]
+    assert event_summary(simulation) == [("start", 1, "scheduled"), ("start", 2, "takeover"), ("success", 2, None)]
+    assert simulation.events[1].at == NEW_YEAR + timedelta(minutes=5, seconds=30), "at lease expiry"
+
+
+def test_frozen_instance_loses_its_run(scheduler, simulate, processed):
+    simulation = simulate(scheduler, instances=2)
+    simulation.at_check(2, lambda: simulation.freeze(60))
+    simulation.advance(minutes=7)
+    assert processed == [(1, 0), (2, 0), (2, 1), (2, 2), (2, 3)]
+    assert event_summary(simulation) == [
+        ("start", 1, "scheduled"),
+        ("start", 2, "takeover"),
+        ("success", 2, None),
+        ("lost", 1, "unreachable"),
+    ]
+
+
+def test_stop_hands_over_the_latest_checkpoint(scheduler, simulate, processed):
+    simulation = simulate(scheduler, instances=2)
+    simulation.at_check(3, scheduler.stop)
+    simulation.advance(minutes=6)
+    assert [number for _, number in processed] == [0, 1, 2, 3]
+    assert ("start", 2, "hand-over") in event_summary(simulation)
+
+
+def test_new_instance_catches_up_a_missed_run(scheduler, simulate):
+    scheduler.every(minutes=5, name="job")(lambda: None)
+    simulation = simulate(scheduler)
+    simulation.kill()
+    simulation.advance(minutes=7)
+    assert event_summary(simulation) == []
+    simulation.start()
+    simulation.advance()
+    assert event_summary(simulation) == [("start", 1, "catch-up"), ("success", 1, None)]
+
+
+def test_killed_instance_emits_no_further_events(scheduler, simulate):
+    scheduler.every(hours=1, name="waits")(lambda ctx: ctx.sleep(600))
+    scheduler.cron("5 * * * *", name="kills")(lambda: simulation.kill("instance-1"))
+    simulation = simulate(scheduler, at=NEW_YEAR + timedelta(minutes=30))
+    simulation.advance(minutes=60)
+    assert event_summary(simulation) == [("start", 1, "scheduled")] * 2
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_finish_counts_as_committed_only_if_the_handler_returns(fails, scheduler, simulate):
+    @scheduler.every(minutes=5)
+    def job(ctx):
+        ctx.confirm("connection")
+        ctx.finish("connection")
+        assert not fails
+
+    simulation = simulate(scheduler, raise_errors=False)
+    simulation.advance(minutes=5)
+    assert event_summary(simulation)[1][0] == ("failed" if fails else "success")
+    assert simulation.store.runs("job")[0].status == ("failed" if fails else "success")
+
+
+def test_result_is_stored_with_the_run(scheduler, simulate):
+    scheduler.every(days=1, name="job")(lambda: {"invoices": 3})
+    simulation = simulate(scheduler)
+    scheduler.run_now("job")
+    assert simulation.store.runs("job")[0].result == {"invoices": 3}
+
+
+def test_schedule_override_applies_from_its_first_slot(scheduler, simulate):
+    scheduler.every(days=1, name="job")(lambda: None)
+    simulation = simulate(scheduler, instances=2)
+    scheduler.reschedule("job", leaselib.Every(minutes=1))
+    simulation.advance(minutes=3)
+    assert [run.slot.minute for run in simulation.store.runs("job")] == [3, 2, 1]
+
+
+def test_simulated_start_ignores_leaselib_disabled(scheduler, simulate, monkeypatch):
+    monkeypatch.setenv("LEASELIB_DISABLED", "1")
+    simulate(scheduler)
+    scheduler.stop()
+    assert scheduler.start().runner == "instance-2"
