@@ -112,6 +112,7 @@ def test_ctrl_c_does_not_release_a_lock_held_by_another_thread():
 
     def interrupt(engine):
         assert store.is_blocking.wait(WAIT_S)
+        until(lambda: engine._group.changed._waiters, "run_now() to wait for its claim")
         try:
             with engine.lock:
                 for wait_s in (WAIT_S, 0.1, 0.1, 0.1):
