@@ -1,0 +1,193 @@
+"""Convert requests to script operations, and their results to responses.
+
+Operation names, argument order and stored field names are spelled out, so renaming a Python class or field cannot
+change them.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+from leaselib._model import requests
+from leaselib._model.records import ClaimRequest, ClaimResponse, JobState, PastAttempt, Pong, Record, truncate_error
+from leaselib._util.clock import from_ms
+from leaselib.stores._validation import build_claim_response, validate_metadata, validate_record
+from leaselib.stores.redis._keys import EPOCH, JOB_SET, LEASE_INDEX, KeyPair, Keyspace
+
+# Lua writes large integers, such as a time in the year 9000, in exponent notation.
+_decode_metadata = json.JSONDecoder(parse_float=lambda text: int(float(text))).decode
+
+
+class Operation(NamedTuple):
+    """One step of a script call."""
+
+    keys: KeyPair
+    arguments: tuple[Any, ...]  # The name in the script's `operations` table, followed by the arguments.
+
+
+def encode_request(request: requests.AnyRequest, keyspace: Keyspace) -> list[Operation]:
+    """Return the operations for a request: one per job for GetJobStates, and otherwise exactly one."""
+    arguments: tuple[Any, ...]
+    match request:
+        case ClaimRequest():
+            arguments = ("claim", _claim_values(request))
+        case requests.Finish():
+            error = None if request.error is None else truncate_error(request.error)
+            arguments = ("finish", str(request.slot_ms), request.token, request.status, error, request.payload)
+        case requests.Heartbeat():
+            arguments = ("heartbeat", str(request.slot_ms), request.token, request.lease_ms, request.checkpoint)
+        case requests.Release():
+            arguments = ("release", str(request.slot_ms), request.token, request.checkpoint)
+        case requests.Cancel():
+            arguments = ("cancel", str(request.slot_ms), truncate_error(request.error))
+        case requests.UpdateJobMetadata():
+            arguments = ("update_metadata", request.job, request.changes)
+        case requests.Purge():
+            arguments = ("purge", request.job, request.force)
+        case requests.GetRun():
+            arguments = ("get_run", str(request.slot_ms))
+        case requests.ListRuns():
+            arguments = ("list_runs", str(max(0, request.limit)))
+        case requests.GetJobStates():
+            return [Operation(keyspace.for_job(job), ("job_state", str(request.counted))) for job in request.jobs]
+        case _:
+            return [_encode_namespace_request(request, keyspace)]
+    return [Operation(keyspace.for_job(request.job), arguments)]
+
+
+def _encode_namespace_request(request: requests.AnyRequest, keyspace: Keyspace) -> Operation:
+    match request:
+        case requests.PutEntry():
+            arguments = ("put_entry", request.name, request.text, request.keep)
+            return Operation(keyspace.for_namespace(request.kind), arguments)
+        case requests.ListEntries():
+            return Operation(keyspace.for_namespace(request.kind), ("list_entries", request.since_ms))
+        case requests.ListJobs():
+            return Operation(keyspace.for_namespace(JOB_SET), ("list_jobs",))
+        case requests.Ping() if keyspace.sharded and request.job:
+            return Operation(keyspace.for_job(request.job), ("ping_shard", request.write))
+        case requests.Ping():
+            return Operation(keyspace.for_namespace(EPOCH), ("ping", request.write))
+        case requests.ScanExpired() if keyspace.sharded:
+            # There is no index, so only read the shard's clock.
+            keys = keyspace.for_job(request.jobs[0]) if request.jobs else keyspace.for_namespace(EPOCH)
+            return Operation(keys.first_only(), ("ping_shard", False))
+        case requests.ScanExpired():
+            return Operation(keyspace.for_namespace(LEASE_INDEX), ("scan_index", request.since_ms))
+    raise TypeError(f"Unsupported request type: {type(request).__name__}")
+
+
+def _claim_values(request: ClaimRequest) -> tuple[Any, ...]:
+    """Return the values in the order that `parse_claim` in the script expects."""
+    return (
+        request.job,
+        str(request.slot_ms),
+        request.token,
+        request.runner,
+        request.lease_ms,
+        request.max_attempts,
+        request.overlap,
+        request.max_late_ms,
+        request.keep_ms,
+        request.history_size,
+        request.reason,
+        request.takeover_of,
+        request.local,
+        request.schedule,
+    )
+
+
+def encode_scan_job(keys: KeyPair, since_ms: int, slots: list[str]) -> Operation:
+    """Return the operation that checks which of a job's runs have expired."""
+    return Operation(keys.first_only(), ("scan_job", since_ms, slots))
+
+
+def encode_is_forgotten(keys: KeyPair) -> Operation:
+    """Return the operation that checks whether a job should be left out of listings."""
+    return Operation(keys, ("is_forgotten",))
+
+
+def decode_response(request: requests.AnyRequest, job: str, value: Any, now_ms: int, epoch: str) -> Any:
+    """Decode one operation's result. Raise one of `DECODE_ERRORS` if it contains malformed data."""
+    match request:
+        case ClaimRequest():
+            return _decode_claim(request, value, now_ms, epoch)
+        case requests.Finish() | requests.Release() | requests.Cancel():
+            return value == 1
+        case requests.Heartbeat():
+            return value if isinstance(value, str) else value == 1
+        case requests.UpdateJobMetadata() | requests.PutEntry():
+            return value == 1
+        case requests.ListEntries():
+            return sorted(map(tuple, value), key=lambda entry: entry[1:])  # By time, then by text.
+        case requests.Ping():
+            return Pong(now=from_ms(now_ms), epoch=value)
+        case requests.GetRun():
+            return _decode_optional_row(job, value)
+        case requests.ListRuns():
+            return _decode_rows(job, value)
+        case requests.GetJobStates():
+            return _decode_job_state(job, value)
+    return value  # The connection completes Purge, ListJobs and ScanExpired with further commands.
+
+
+def _decode_claim(request: ClaimRequest, value: Any, now_ms: int, epoch: str) -> ClaimResponse:
+    if type(value) is int:  # The fence of a first attempt.
+        return build_claim_response(request, "won", now_ms, epoch, (), value)
+    outcome, job_epoch, interrupted, row = value
+    record = decode_record(request.job, *row) if row else None
+    return build_claim_response(request, outcome, now_ms, epoch or job_epoch, interrupted, record, job_epoch or None)
+
+
+def _decode_job_state(job: str, value: Any) -> JobState:
+    running_rows, metadata, counts, newest_rows = value
+    return JobState(
+        job=job,
+        unfinished=tuple(sorted(_decode_rows(job, running_rows), key=lambda record: record.slot_ms)),
+        metadata=validate_metadata(_decode_metadata(metadata)),
+        newest=_decode_optional_row(job, newest_rows),
+        counts=dict(counts),
+    )
+
+
+def _decode_rows(job: str, rows: Iterable[Any]) -> list[Record]:
+    return [decode_record(job, text, checkpoint, past) for text, checkpoint, past in rows if text]
+
+
+def _decode_optional_row(job: str, rows: Iterable[Any]) -> Record | None:
+    records = _decode_rows(job, rows)
+    return records[0] if records else None
+
+
+def decode_record(job: str, text: str, checkpoint: Any, past: Any) -> Record:
+    """Decode and validate a run from its three hash fields. A missing field is False or None."""
+    # Invalid UTF-8 arrives as lone surrogates, for which encode() raises a ValueError.
+    f"{text}{checkpoint}{past}".encode()
+    stored = json.loads(text)
+    record = Record(
+        job=job,
+        slot_ms=stored["slot"],
+        status=stored["status"],
+        attempt=stored["attempt"],
+        handovers=stored["handovers"],
+        token=stored["token"],
+        runner=stored["runner"],
+        fence=stored["fence"],
+        lease_ms=stored["lease"],
+        lease_end_ms=stored["lease_end"],
+        released=stored["released"],
+        reason=stored["reason"],
+        started_ms=stored["started"],
+        ended_ms=stored["ended"],
+        error=stored["error"],
+        checkpoint=checkpoint or None,
+        past=tuple(_decode_past_attempt(line) for line in past.split("\n") if line) if past else (),
+    )
+    return validate_record(record)
+
+
+def _decode_past_attempt(line: str) -> PastAttempt:
+    number, runner, started_ms, ended_ms, outcome = json.loads(line)
+    return PastAttempt(number=number, runner=runner, started_ms=started_ms, ended_ms=ended_ms, outcome=outcome)

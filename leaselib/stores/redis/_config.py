@@ -1,0 +1,224 @@
+"""Parse and validate a Redis URL and the store's options. This module does not need redis-py."""
+
+from __future__ import annotations
+
+import enum
+import os
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+from urllib.parse import parse_qsl, unquote
+
+from leaselib._util.validation import check_int, check_name, clean_text, duration_ms
+from leaselib.errors import ConfigurationError
+from leaselib.stores._urls import clean_url, mask_url, unknown_parameter
+
+_DEFAULT_PORT = 6379
+_DEFAULT_SENTINEL_PORT = 26379
+_NUMERIC_DEFAULTS = {"wait_replicas": 0, "wait_timeout": 1.0, "max_connections": 64}
+_COMMON_PARAMETERS = ("namespace", *_NUMERIC_DEFAULTS, "db", "username", "password")
+_SENTINEL_PARAMETERS = ("sentinel_username", "sentinel_password")
+_TLS_FILE_PARAMETERS = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile")
+_TLS_PARAMETERS = (*_TLS_FILE_PARAMETERS, "ssl_cert_reqs", "ssl_check_hostname")
+_URL_FORMS = (
+    "redis://[user:password@]host[:port][/db], rediss:// for TLS, unix:///path/to/socket[?db=N], "
+    "redis+sentinel://host:port,host:port/master-name[/db] or redis+cluster://host:port,host:port"
+)
+# urlsplit() cannot parse a list of hosts, and it silently drops some characters from passwords.
+_URL = re.compile(
+    r"""
+    (?: (?:redis|valkey) (?P<tls>s?) (?:\+(?P<mode>sentinel|cluster))? | (?P<unix>unix|redis\+socket) )
+    :// (?P<authority>[^/?#]*) (?P<path>[^?#]*) \?? (?P<query>.*)
+    """,
+    re.IGNORECASE | re.VERBOSE,
+)
+_HOST = re.compile(r"(?:\[(?P<ipv6>[0-9A-Fa-f:.]+(?:%25\w+)?)\]|(?P<name>[\w.-]+))(?::(?P<port>[0-9]{1,5}))?")
+
+
+class Mode(enum.Enum):
+    """How the servers are reached."""
+
+    STANDALONE = "standalone"
+    UNIX = "unix"
+    SENTINEL = "sentinel"
+    CLUSTER = "cluster"
+
+
+class Address(NamedTuple):
+    """A server's address. For a Unix socket, `host` is the path and `port` is 0."""
+
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        return f"{self.host}:{self.port}"
+
+
+@dataclass(frozen=True)
+class RedisConfig:
+    """The validated settings of a store.
+
+    Attributes:
+        masked_url: The URL without secrets, for messages.
+        addresses: The server, the sentinels, or some of the cluster's nodes.
+        master_name: The name under which the sentinels monitor the primary.
+        server_options: redis-py's connection arguments for data servers.
+        sentinel_options: redis-py's connection arguments for sentinels.
+    """
+
+    masked_url: str
+    mode: Mode
+    tls: bool
+    addresses: tuple[Address, ...]
+    master_name: str
+    server_options: Mapping[str, Any] = field(repr=False)
+    sentinel_options: Mapping[str, Any] = field(repr=False)
+    namespace: str
+    wait_replicas: int
+    wait_timeout_s: float
+    max_connections: int
+
+    @property
+    def sharded(self) -> bool:
+        """Whether a script call is limited to the keys of one hash slot."""
+        return self.mode is Mode.CLUSTER
+
+
+class _InvalidURLError(Exception):
+    """The message completes a sentence whose subject is the URL."""
+
+
+def parse_config(url: str, **overrides: object) -> RedisConfig:
+    """Build a configuration, or raise ConfigurationError. Overrides other than None replace query parameters."""
+    url = clean_url(url)
+    try:
+        return _parse(url, overrides)
+    except _InvalidURLError as error:
+        raise ConfigurationError(f"{mask_url(url)!r} {error}") from None
+
+
+def _parse(url: str, overrides: Mapping[str, object]) -> RedisConfig:
+    parts = _URL.fullmatch(url) if isinstance(url, str) and url.isprintable() else None
+    if parts is None:
+        raise _InvalidURLError(f"is not a Redis URL. Use {_URL_FORMS}, without spaces or line breaks.")
+    credentials, _, hosts = parts["authority"].rpartition("@")
+    if re.search("[@#]", credentials + parts["path"] + parts["query"]):
+        raise _InvalidURLError(
+            "contains an unexpected @ or #. Give the username and password once, before the first host, and "
+            "percent-encode the characters @ / ? # % as %40 %2F %3F %23 %25."
+        )
+    mode = Mode.UNIX if parts["unix"] else Mode((parts["mode"] or "standalone").casefold())
+    tls = bool(parts["tls"])
+    query = _parse_query(parts["query"], mode, tls=tls)
+    addresses = _parse_addresses(mode, hosts, parts["path"])
+    master_name, database = _parse_path(mode, parts["path"])
+    username, _, password = credentials.partition(":")
+    tls_options = _tls_options(query) if tls else {}
+    options = _store_options(query, overrides)
+    return RedisConfig(
+        masked_url=mask_url(url),
+        mode=mode,
+        tls=tls,
+        addresses=addresses,
+        master_name=master_name,
+        server_options={
+            **tls_options,
+            "db": _parse_database(query.get("db") or database or "0"),
+            "username": unquote(username) or query.get("username"),
+            "password": unquote(password) or query.get("password"),
+        },
+        sentinel_options={
+            **tls_options,
+            "username": query.get("sentinel_username"),
+            "password": query.get("sentinel_password"),
+        },
+        namespace=check_name("namespace", options["namespace"]),
+        wait_replicas=check_int("wait_replicas", options["wait_replicas"], minimum=0),
+        wait_timeout_s=duration_ms("wait_timeout", options["wait_timeout"], min_ms=1) / 1000,
+        max_connections=check_int("max_connections", options["max_connections"], minimum=1, maximum=10_000),
+    )
+
+
+def _parse_query(text: str, mode: Mode, *, tls: bool) -> dict[str, str]:
+    supported = list(_COMMON_PARAMETERS)
+    if tls:
+        supported += _TLS_PARAMETERS
+    if mode is Mode.SENTINEL:
+        supported += _SENTINEL_PARAMETERS
+    query = dict(parse_qsl(text, keep_blank_values=True))
+    if query.keys() - supported:
+        detail = unknown_parameter(text, supported) or "hidden because it may be part of a password"
+        raise _InvalidURLError(
+            f"has an unknown parameter ({detail}). This scheme supports {', '.join(supported)}. TLS parameters need "
+            "rediss:// and Sentinel parameters need redis+sentinel://. leaselib manages timeouts and retries itself."
+        )
+    return query
+
+
+def _parse_addresses(mode: Mode, hosts: str, path: str) -> tuple[Address, ...]:
+    if mode is Mode.UNIX:
+        if hosts or not path.strip("/"):
+            raise _InvalidURLError("has no socket path. Use unix:///path/to/redis.sock, with three slashes.")
+        return (Address(host=clean_text(unquote(path)), port=0),)
+    default_port = _DEFAULT_SENTINEL_PORT if mode is Mode.SENTINEL else _DEFAULT_PORT
+    addresses = tuple(_parse_address(host, default_port) for host in hosts.split(","))
+    if mode is Mode.STANDALONE and len(addresses) > 1:
+        raise _InvalidURLError("lists several servers. Use redis+sentinel:// or redis+cluster://.")
+    return addresses
+
+
+def _parse_address(text: str, default_port: int) -> Address:
+    if match := _HOST.fullmatch(text):
+        port = int(match["port"] or default_port)
+        if 0 < port < 65536:
+            return Address(host=unquote(match["ipv6"] or match["name"]), port=port)
+    raise _InvalidURLError(f"has an invalid host or port. Use {_URL_FORMS}. Write an IPv6 address as [::1]:6379.")
+
+
+def _parse_path(mode: Mode, path: str) -> tuple[str, str]:
+    """Return the master name and the database. Each is empty if the path does not contain it."""
+    if mode is Mode.UNIX:
+        return "", ""
+    segments = [clean_text(unquote(segment)) for segment in path.split("/") if segment]
+    if mode is not Mode.SENTINEL:
+        return "", "/".join(segments)
+    if not segments:
+        raise _InvalidURLError("has no master name. Use redis+sentinel://host:26379,host:26379/master-name/0.")
+    return segments[0], "/".join(segments[1:])
+
+
+def _parse_database(text: str) -> int:
+    if re.fullmatch("[0-9]{1,9}", text) is None:
+        raise _InvalidURLError("has an invalid database. Use a number, such as /0.")
+    return int(text)
+
+
+def _tls_options(query: Mapping[str, str]) -> dict[str, Any]:
+    options: dict[str, Any] = {name: query[name] for name in _TLS_FILE_PARAMETERS if name in query}
+    for name, path in options.items():
+        if "\0" in path or not os.access(path, os.R_OK):
+            raise _InvalidURLError(f"sets {name} to a file that cannot be read. Check its path and permissions.")
+    # Celery's URLs use the names of the ssl module, such as CERT_NONE.
+    cert_reqs = query.get("ssl_cert_reqs", "required").lower().removeprefix("cert_")
+    if cert_reqs not in ("none", "optional", "required"):
+        raise _InvalidURLError("has an invalid ssl_cert_reqs. Use none, optional or required.")
+    # Always set this option, because redis-py before 6.0 does not check host names by default.
+    check_hostname = query.get("ssl_check_hostname", "").lower() not in ("false", "0", "no")
+    return {**options, "ssl_cert_reqs": cert_reqs, "ssl_check_hostname": check_hostname and cert_reqs != "none"}
+
+
+def _store_options(query: Mapping[str, str], overrides: Mapping[str, object]) -> dict[str, Any]:
+    options: dict[str, Any] = {"namespace": query.get("namespace", "default")}
+    for name, default in _NUMERIC_DEFAULTS.items():
+        options[name] = _parse_number(query[name]) if name in query else default
+    return options | {name: value for name, value in overrides.items() if value is not None}
+
+
+def _parse_number(text: str) -> float | str:
+    """Convert text to a number. Leave other text for the option's validator to judge."""
+    for number_type in (int, float):
+        with suppress(ValueError):
+            return number_type(text)
+    return text

@@ -1,0 +1,257 @@
+"""Execute batches of store requests on Redis."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from leaselib._model.metadata import DECODE_ERRORS
+from leaselib._model.records import ClaimResponse
+from leaselib._model.requests import (
+    READ_REQUESTS,
+    AnyRequest,
+    Finish,
+    GetJobStates,
+    ListJobs,
+    Ping,
+    Purge,
+    RawResponse,
+    ScanExpired,
+    UpdateJobMetadata,
+)
+from leaselib._util import clock
+from leaselib._util.logs import get_logger
+from leaselib.errors import StoreError
+from leaselib.stores._connection import Deadline
+from leaselib.stores.redis import _codec
+from leaselib.stores.redis._config import RedisConfig
+from leaselib.stores.redis._errors import DRIVER_ERRORS, malformed_data_error
+from leaselib.stores.redis._executor import Access, Result, ScriptExecutor
+from leaselib.stores.redis._keys import JOB_SET, KeyPair, Keyspace
+from leaselib.stores.redis._router import Command, Router
+from leaselib.stores.redis._scan import ExpiredLeaseScanner
+from leaselib.stores.redis._topology import Node, create_topology
+
+REGISTER_INTERVAL_NS = 60_000_000_000
+"""How often an active job is added to a sharded store's job set again, in case the set's shard missed or lost it."""
+REPLICA_WAIT_SHARE = 0.6
+"""The largest part of the remaining time that is spent waiting for replicas."""
+
+_MULTI_STEP_REQUESTS = (ScanExpired, ListJobs, Purge)
+_log = get_logger("leaselib.store")
+
+
+class SharedState:
+    """The state that all connections of a store share within one process.
+
+    Attributes:
+        epoch: The namespace's epoch at the last ping. Only used when sharded, where other calls cannot read it.
+        register_after_ns: For each job, the boot time after which it is added to the job set again.
+    """
+
+    def __init__(self, config: RedisConfig) -> None:
+        self.topology = create_topology(config)
+        self.keyspace = Keyspace(config.namespace, sharded=config.sharded)
+        self.epoch = ""
+        self.register_after_ns: dict[str, int] = {}
+
+
+@dataclass(slots=True)
+class _Executed:
+    """A request whose operation the server has executed."""
+
+    position: int  # In the batch.
+    request: AnyRequest
+    job: str | None
+    result: Result
+
+
+class RedisConnection:
+    """Implements the store's `Connection` protocol, with one socket per node."""
+
+    def __init__(self, config: RedisConfig, shared: SharedState, *, read_only: bool) -> None:
+        self._config = config
+        self._shared = shared
+        self._read_only = read_only
+        self._keyspace = shared.keyspace
+        self._router = Router(shared.topology)
+        self._executor = ScriptExecutor(config, self._keyspace, self._router)
+        self._scanner = ExpiredLeaseScanner(self._keyspace, self._router, self._executor)
+
+    def execute(self, requests: Sequence[AnyRequest], timeout: float, /) -> list[RawResponse | StoreError]:
+        """Return a response or an error for each request."""
+        try:
+            return self._execute(requests, Deadline(timeout))
+        except DRIVER_ERRORS as error:
+            self.close()
+            return [self._executor.store_error(error) for _ in requests]
+        except BaseException:
+            self.close()  # A reply may still arrive, and must not be taken for that of the next batch.
+            raise
+
+    def close(self) -> None:
+        """Close the sockets. The next batch opens new ones."""
+        self._router.close()
+
+    def shards(self, jobs: Sequence[str], timeout: float) -> list[str]:
+        """Return the address of each job's cluster node, or an empty string if it has none."""
+        try:
+            slot_map = self._shared.topology.slot_map(Deadline(timeout))
+        except DRIVER_ERRORS as error:
+            raise self._executor.store_error(error) from error
+        nodes = [slot_map[self._keyspace.for_job(job).hash_slot] for job in jobs]
+        return ["" if node is None else str(node) for node in nodes]
+
+    def _execute(self, requests: Sequence[AnyRequest], deadline: Deadline) -> list[Any]:
+        responses, executed = self._run_operations(requests, deadline)
+        if self._config.wait_replicas:
+            self._confirm_replication(executed, responses, deadline)
+        if self._config.sharded:
+            self._register_jobs(executed, responses, deadline)
+        for item in executed:
+            if isinstance(item.request, _MULTI_STEP_REQUESTS):
+                try:
+                    responses[item.position] = self._complete(item.request, item.result, deadline)
+                except (*DRIVER_ERRORS, StoreError) as error:
+                    responses[item.position] = self._executor.store_error(error)
+        return responses
+
+    def _run_operations(self, requests: Sequence[AnyRequest], deadline: Deadline) -> tuple[list[Any], list[_Executed]]:
+        """Return the preliminary responses, and the requests that may need a further step."""
+        encoded = [_codec.encode_request(request, self._keyspace) for request in requests]
+        all_operations = [operation for operations in encoded for operation in operations]
+        results = iter(self._executor.run(all_operations, self._required_access(requests), deadline))
+        responses: list[Any] = []
+        executed = []
+        for position, (request, operations) in enumerate(zip(requests, encoded, strict=True)):
+            if isinstance(request, GetJobStates):
+                states = [self._decode(request, operation.keys, next(results)) for operation in operations]
+                responses.append(_find_store_failure(states) or states)
+                continue
+            keys = operations[0].keys
+            result = next(results)
+            responses.append(self._decode(request, keys, result))
+            if isinstance(result, Result):
+                executed.append(_Executed(position, request, keys.job, result))
+        return responses, executed
+
+    def _required_access(self, requests: Sequence[AnyRequest]) -> Access:
+        access = Access.READ
+        for request in requests:
+            if type(request) in READ_REQUESTS or isinstance(request, Purge):  # Purge must work on a full server.
+                continue
+            if not isinstance(request, Ping) or request.write:
+                return Access.WRITE
+            if not self._read_only:
+                access = Access.INITIALIZE
+        return access
+
+    def _decode(self, request: AnyRequest, keys: KeyPair, result: Result | StoreError) -> Any:
+        if isinstance(result, StoreError):
+            return result
+        epoch = result.epoch or self._shared.epoch
+        try:
+            response = _codec.decode_response(request, keys.job or "", result.value, result.now_ms, epoch)
+        except DECODE_ERRORS as error:
+            return malformed_data_error(str(error), job=keys.job, key=keys.first.decode())
+        except StoreError as error:  # The epoch is invalid.
+            return self._executor.store_error(error, keys.job)
+        if keys.job is None and isinstance(request, Ping) and self._config.sharded:
+            self._shared.epoch = response.epoch
+        return response
+
+    def _complete(self, request: ScanExpired | ListJobs | Purge, result: Result, deadline: Deadline) -> Any:
+        """Finish a request that needs keys which its first operation could not declare."""
+        if isinstance(request, ScanExpired):
+            return self._scanner.complete(request, result, result.epoch or self._shared.epoch, deadline)
+        if isinstance(request, ListJobs):
+            return self._without_forgotten(sorted(result.value), deadline)
+        purged, unlisted = result.value
+        if unlisted and self._config.sharded:
+            self._shared.register_after_ns.pop(request.job, None)
+            self._update_job_set(b"SREM", [request.job], deadline)
+        return purged
+
+    def _without_forgotten(self, jobs: list[str], deadline: Deadline) -> list[str]:
+        """Remove purged jobs from a listing. Malformed jobs stay listed."""
+        if self._config.sharded:  # A listing must not wait for every shard.
+            return jobs
+        operations = [_codec.encode_is_forgotten(self._keyspace.for_job(job)) for job in jobs]
+        results = self._executor.run(operations, Access.READ, deadline)
+        if failure := _find_store_failure(results):
+            raise failure
+        pairs = zip(jobs, results, strict=True)
+        return [job for job, forgotten in pairs if isinstance(forgotten, StoreError) or not forgotten.value]
+
+    def _confirm_replication(self, executed: list[_Executed], responses: list[Any], deadline: Deadline) -> None:
+        """Replace a response with an error if it must survive a failover and too few replicas confirm it."""
+        by_node = defaultdict(list)
+        for item in executed:
+            if _needs_replication(item.request, responses[item.position]):
+                by_node[item.result.node].append(item)
+        for node, items in by_node.items():
+            try:
+                self._wait_for_replicas(node, deadline)
+            except (*DRIVER_ERRORS, StoreError) as cause:
+                self._router.discard(node)  # It may be an isolated primary that has been replaced.
+                for item in items:
+                    error = self._executor.store_error(cause, item.job)
+                    error.unreplicated = True
+                    responses[item.position] = error
+
+    def _wait_for_replicas(self, node: Node, deadline: Deadline) -> None:
+        required = self._config.wait_replicas
+        wait_s = min(self._config.wait_timeout_s, deadline.left() * REPLICA_WAIT_SHARE)
+        confirmed = self._router.wait_for_replicas(node, required, wait_s, deadline)
+        if confirmed < required:
+            raise StoreError(
+                f"{self._config.masked_url}: {confirmed} of {required} replicas confirmed the write within "
+                f"{wait_s:.3g} s. Check the replicas, or lower wait_replicas.",
+                transient=True,
+            )
+
+    def _register_jobs(self, executed: list[_Executed], responses: list[Any], deadline: Deadline) -> None:
+        """Add jobs that started a run or were updated to the job set, which a sharded script cannot reach."""
+        now_ns = clock.SYSTEM.boot_ns()
+        register_after_ns = self._shared.register_after_ns
+        jobs = []
+        for item in executed:
+            is_active = _is_won_claim(responses[item.position]) or isinstance(item.request, UpdateJobMetadata)
+            if is_active and item.job and register_after_ns.get(item.job, now_ns) <= now_ns:
+                register_after_ns[item.job] = now_ns + REGISTER_INTERVAL_NS
+                jobs.append(item.job)
+        if jobs:
+            self._update_job_set(b"SADD", jobs, deadline)
+
+    def _update_job_set(self, command_name: bytes, jobs: list[str], deadline: Deadline) -> None:
+        """Change the job set. It only serves listings, so wait briefly and log a failure."""
+        keys = self._keyspace.for_namespace(JOB_SET)
+        members = [job.encode(errors="surrogatepass") for job in jobs]
+        command = Command(arguments=[command_name, keys.first, *members], hash_slot=keys.hash_slot)
+        try:
+            self._router.send([command], Deadline(min(1.0, deadline.left() / 4)))
+            if isinstance(command.reply, Exception):
+                raise command.reply
+        except DRIVER_ERRORS as error:
+            self._router.discard(command.node)
+            _log.warning("Could not update the job list, so `leaselib status` may be out of date: %s", error)
+
+
+def _find_store_failure(results: Sequence[object]) -> StoreError | None:
+    """Return the first error that affects the whole store rather than one job."""
+    return next((result for result in results if isinstance(result, StoreError) and result.job is None), None)
+
+
+def _is_won_claim(response: object) -> bool:
+    return isinstance(response, ClaimResponse) and response.outcome == "won"
+
+
+def _needs_replication(request: AnyRequest, response: object) -> bool:
+    """Return whether to wait for replicas. Heartbeats do not wait: losing one only shortens a lease."""
+    if isinstance(request, Finish):
+        return response is True
+    if isinstance(request, Ping):
+        return request.write
+    return _is_won_claim(response)

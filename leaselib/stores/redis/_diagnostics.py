@@ -1,0 +1,243 @@
+"""Check Redis and Valkey servers for settings that put leases at risk."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from contextlib import closing
+from dataclasses import dataclass, replace
+
+import redis
+
+from leaselib.stores._connection import Deadline
+from leaselib.stores._finding import OK, Finding, error, evaluate_network, ok, warning
+from leaselib.stores._urls import is_this_machine
+from leaselib.stores.redis._config import Mode, RedisConfig
+from leaselib.stores.redis._errors import DRIVER_ERRORS, to_store_error
+from leaselib.stores.redis._keys import EPOCH, Keyspace
+from leaselib.stores.redis._node import NodeConnection
+from leaselib.stores.redis._topology import HASH_SLOTS, Topology
+
+NEARLY_FULL_RATIO = 0.9
+MAX_REPLICA_LAG_S = 5  # Healthy replicas report to their primary every second.
+MAX_CLOCK_SKEW_S = 1
+_MIB = 2**20
+_UNKNOWN = "unknown"
+
+
+@dataclass(frozen=True)
+class ServerInfo:
+    """The fields of INFO, plus `appendfsync`. Managed services may omit any of them."""
+
+    fields: Mapping[str, str]
+
+    def text(self, name: str) -> str:
+        """Return a field, or "unknown"."""
+        return self.fields.get(name, _UNKNOWN)
+
+    def number(self, name: str) -> int:
+        """Return a numeric field, or 0 if it is missing or not a number."""
+        text = self.text(name)
+        return int(text) if text.isdecimal() else 0
+
+
+def diagnose(config: RedisConfig, topology: Topology, timeout: float) -> list[Finding]:
+    """Query the servers and evaluate their settings. Raise StoreError if none can be reached."""
+    check = _diagnose_cluster if config.sharded else _diagnose_server
+    try:
+        findings = check(config, topology, Deadline(timeout))
+    except DRIVER_ERRORS as cause:
+        raise to_store_error(cause, config.masked_url) from cause
+    return [*findings, evaluate_transport(config)]
+
+
+def _diagnose_server(config: RedisConfig, topology: Topology, deadline: Deadline) -> list[Finding]:
+    with closing(topology.connect(None, deadline)) as connection:
+        findings = evaluate_server(_query_info(connection, deadline), config.wait_replicas)
+        return [*findings, *_check_database_isolation(config, connection, deadline)]
+
+
+def _diagnose_cluster(config: RedisConfig, topology: Topology, deadline: Deadline) -> list[Finding]:
+    slot_map = topology.slot_map(deadline)
+    nodes = [node for node in dict.fromkeys(slot_map) if node is not None]
+    infos: dict[str, ServerInfo | Exception] = {}
+    for index, node in enumerate(nodes):
+        share = Deadline(deadline.left() / (len(nodes) - index))
+        try:
+            with closing(topology.connect(node, share)) as connection:
+                infos[str(node)] = _query_info(connection, share)
+        except DRIVER_ERRORS as cause:
+            infos[str(node)] = cause
+    findings = evaluate_cluster(infos, config.wait_replicas)
+    if unassigned := slot_map.count(None):
+        advice = "Jobs in these hash slots cannot start. Assign the slots with redis-cli --cluster fix."
+        findings.append(error("hash slots", f"{unassigned} of {HASH_SLOTS} have no node", advice))
+    return findings
+
+
+def _query_info(connection: NodeConnection, deadline: Deadline) -> ServerInfo | Exception:
+    info_reply = connection.call("INFO", deadline=deadline)
+    return parse_info(info_reply, connection.call("CONFIG", "GET", "appendfsync", deadline=deadline))
+
+
+def parse_info(info_reply: object, config_reply: object) -> ServerInfo | Exception:
+    """Parse the replies to INFO and CONFIG GET appendfsync. Return an exception if INFO was refused."""
+    if not isinstance(info_reply, bytes):
+        return redis.ResponseError(str(info_reply))
+    lines = info_reply.decode(errors="replace").splitlines()
+    fields = dict(line.split(":", 1) for line in lines if ":" in line)
+    match config_reply:
+        case [_, bytes(value)]:
+            fields["appendfsync"] = value.decode(errors="replace")
+    return ServerInfo(fields)
+
+
+def _check_database_isolation(config: RedisConfig, connection: NodeConnection, deadline: Deadline) -> Iterator[Finding]:
+    """Detect a server that accepts SELECT but ignores it: another database then shows the same epoch."""
+    database = config.server_options["db"]
+    other = 1 if database == 0 else 0
+    key = Keyspace(config.namespace, sharded=False).for_namespace(EPOCH).first
+    epoch = connection.call("GET", key, deadline=deadline)
+    if not isinstance(epoch, bytes) or connection.call("SELECT", other, deadline=deadline) != b"OK":
+        return
+    if connection.call("GET", key, deadline=deadline) == epoch:
+        report = warning if database == 0 else error
+        yield report(
+            "databases",
+            f"/{database} and /{other} contain the same data",
+            "Applications that use different database numbers share their jobs on this server. "
+            "Use /0 and give each application its own ?namespace=.",
+        )
+
+
+def evaluate_cluster(infos: Mapping[str, ServerInfo | Exception], wait_replicas: int) -> list[Finding]:
+    """Merge the findings of all nodes. A problem that affects only some nodes lists their addresses."""
+    by_topic: dict[str, dict[Finding, list[str]]] = defaultdict(dict)
+    for node, info in infos.items():
+        for finding in evaluate_server(info, wait_replicas):
+            by_topic[finding.what].setdefault(finding, []).append(node)
+    merged = []
+    for topic, variants in by_topic.items():
+        problems = [finding for finding in variants if finding.level != OK]
+        for problem in problems:
+            nodes = variants[problem]
+            prefix = "" if len(nodes) == len(infos) else f"{', '.join(nodes)}: "
+            merged.append(replace(problem, found=prefix + problem.found))
+        if not problems:
+            merged.append(next(iter(variants)) if len(variants) == 1 else ok(topic, f"checked on {len(infos)} nodes"))
+    return [*merged, *_check_clock_skew(infos)]
+
+
+def _check_clock_skew(infos: Mapping[str, ServerInfo | Exception]) -> Iterator[Finding]:
+    times_us = [info.number("server_time_usec") for info in infos.values() if isinstance(info, ServerInfo)]
+    times_s = [time_us / 1e6 for time_us in times_us if time_us]
+    skew_s = max(times_s, default=0) - min(times_s, default=0)
+    if skew_s > MAX_CLOCK_SKEW_S:
+        advice = "Each job follows its node's clock, so some start at the wrong time. Synchronize the nodes with NTP."
+        yield warning("clocks of the nodes", f"{skew_s:.0f} s apart", advice)
+
+
+def evaluate_server(info: ServerInfo | Exception, wait_replicas: int) -> list[Finding]:
+    """Evaluate one server's settings, or report why they could not be read."""
+    if isinstance(info, redis.ResponseError):
+        advice = "Run ACL SETUSER <user> +info +config|get, or use an administrator's URL."
+        return [warning("server", f"settings are not readable: {info!s:.100}", advice)]
+    if isinstance(info, Exception):
+        advice = "Jobs on this node cannot start. Restore the node or promote a replica."
+        return [error("server", f"unavailable: {info!s:.100}", advice)]
+    return [
+        _check_role(info),
+        _check_eviction(info),
+        _check_memory(info),
+        _check_persistence(info),
+        _check_replicas(info, wait_replicas),
+    ]
+
+
+def _check_role(info: ServerInfo) -> Finding:
+    product = "Valkey" if "valkey_version" in info.fields else "Redis"
+    version = info.text(f"{product.lower()}_version")
+    found = f"{product} {version}"
+    if info.text("role") == "slave":
+        return error("server", found, "This server is a replica, so no job can start. Connect to its primary.")
+    return ok("server", found)
+
+
+def _describe_memory_limit(info: ServerInfo) -> str:
+    limit = info.number("maxmemory")
+    return f"maxmemory {limit / _MIB:,.0f} MiB" if limit else "no maxmemory"
+
+
+def _can_evict_runs(info: ServerInfo) -> bool:
+    # The other policies only evict keys that have a TTL.
+    return info.text("maxmemory_policy").startswith("allkeys")
+
+
+def _check_eviction(info: ServerInfo) -> Finding:
+    found = f"{info.text('maxmemory_policy')}, {_describe_memory_limit(info)}"
+    if not _can_evict_runs(info):
+        return ok("eviction", found)
+    report = error if info.number("maxmemory") else warning
+    advice = "A full server may evict runs, which can then start again. Set maxmemory-policy to noeviction."
+    return report("eviction", found, advice)
+
+
+def _check_memory(info: ServerInfo) -> Finding:
+    used = info.number("used_memory")
+    limit = info.number("maxmemory")
+    found = f"{used / _MIB:,.0f} MiB in use, {_describe_memory_limit(info)}"
+    nearly_full = limit > 0 and used > NEARLY_FULL_RATIO * limit
+    if not nearly_full or _can_evict_runs(info):
+        return ok("memory", found)
+    report = error if info.text("maxmemory_policy") == "noeviction" else warning
+    return report("memory", found, "A full server rejects writes, so no job can start. Increase maxmemory.")
+
+
+def _check_persistence(info: ServerInfo) -> Finding:
+    if info.text("aof_enabled") == "0":
+        report = warning if info.number("connected_slaves") else error
+        persist = "run CONFIG REWRITE" if info.fields.get("config_file") else "always start it with --appendonly yes"
+        advice = (
+            "A restart loses some or all runs, which can then start again. Run CONFIG SET appendonly yes on the live "
+            f"server, then {persist}. If you enable it only by restarting, the server starts empty."
+        )
+        return report("persistence", "no append-only file", advice)
+    fsync = info.text("appendfsync")
+    found = f"append-only file, appendfsync {fsync}" if info.text("aof_enabled") == "1" else _UNKNOWN
+    if fsync == "always":
+        return ok("persistence", found)
+    report = error if fsync == "no" else warning
+    advice = (
+        "A power failure can lose the last second of runs (about 30 s with appendfsync no), which can then start "
+        "again. Only appendfsync always prevents this."
+    )
+    return report("persistence", found, advice)
+
+
+def _check_replicas(info: ServerInfo, wait_replicas: int) -> Finding:
+    connected = info.number("connected_slaves")
+    details = " ".join(value for name, value in info.fields.items() if name.startswith("slave"))
+    lagging = [lag_s for lag_s in re.findall("lag=([0-9]+)", details) if int(lag_s) > MAX_REPLICA_LAG_S]
+    responding = connected - len(lagging)
+    found = f"{responding} of {connected} responding, wait_replicas={wait_replicas}"
+    if responding < wait_replicas:
+        return error("replicas", found, "No job can start. Start more replicas, or lower wait_replicas.")
+    if connected and not wait_replicas:
+        advice = (
+            "A failover can lose recent claims, so their runs can start again. ?wait_replicas=1 makes this rare, and "
+            "min-replicas-to-write 1 stops an isolated primary. With either, jobs need a connected replica to start."
+        )
+        return warning("replicas", found, advice)
+    return ok("replicas", found)
+
+
+def evaluate_transport(config: RedisConfig) -> Finding:
+    """Check encryption. Local sentinels and cluster nodes do not count as local: they may point to remote servers."""
+    is_local_server = config.mode is Mode.STANDALONE and is_this_machine(config.addresses[0].host)
+    return evaluate_network(
+        "TLS without server verification" if config.tls else "not encrypted",
+        is_local=config.mode is Mode.UNIX or is_local_server,
+        is_verified=bool(config.server_options.get("ssl_check_hostname")),
+        remedy="use rediss://, rediss+sentinel:// or rediss+cluster://, with ?ssl_ca_certs=FILE if needed",
+    )

@@ -1,0 +1,91 @@
+"""Translate driver and server errors into `StoreError`, with advice on how to fix them."""
+
+from __future__ import annotations
+
+import re
+
+import redis
+
+from leaselib.errors import StoreError
+
+DRIVER_ERRORS = (redis.RedisError, OSError, ValueError)
+"""What redis-py raises. ValueError comes from parsing a reply that does not follow the protocol."""
+
+ACL_RULES = (
+    "~leaselib:* +evalsha +eval +select +wait +role +asking +cluster|slots +time +get +set +hget +hmget +hset +hdel "
+    "+hkeys +zadd +zrem +zrangebyscore +zrevrangebyscore +sadd +srem +smembers +del"
+)
+"""All permissions that the store needs."""
+
+UNSUPPORTED_COMMAND = (
+    r"unknown (\w+ )?(sub)?command|unsupported command|not support|command (\S+ )?is not (available|allowed)"
+)
+
+# The first matching pattern applies. Unknown commands come first, because the server quotes their arguments.
+_PERMANENT_ERRORS = {
+    "unknown command .sentinel": (
+        "is not a sentinel. List the sentinels' addresses in the URL, or use redis:// to connect directly"
+    ),
+    f"{UNSUPPORTED_COMMAND}|bad lua script": (
+        "rejected a command that leaselib needs. It is renamed, disabled or not supported by a proxy. "
+        "Enable it or use another server"
+    ),
+    "non deterministic": "replicates whole scripts. Run CONFIG SET lua-replicate-commands yes, then CONFIG REWRITE",
+    "(noperm|no permission).*sentinel": (
+        "denied the request for the primary's address. On each sentinel, run "
+        "ACL SETUSER <user> +sentinel|get-master-addr-by-name"
+    ),
+    "noauth|wrongpass|authenticat|authorizat|password": (
+        "rejected the username or password. Check the URL and the server's ACL. "
+        "Sentinels use ?sentinel_username= and ?sentinel_password="
+    ),
+    "noperm|no permission|acl failure|executing the script can't": (
+        f"denied permission. To grant what leaselib needs, run ACL SETUSER <user> {ACL_RULES}"
+    ),
+    r"\bmoved|crossslot|same slot": "is sharded. Use redis+cluster:// in the URL, even if it has only one endpoint",
+    "cluster support disabled": "is not a Redis Cluster. Use redis:// in the URL",
+    "db index|in cluster mode|invalid database": "has no such database. Use another database number in the URL",
+    "certificate_verify_failed": (
+        "failed certificate verification. Connect with a host name that is in the certificate, and pass its "
+        "authority as ?ssl_ca_certs=FILE. Cluster nodes need cluster-announce-hostname and "
+        "cluster-preferred-endpoint-type hostname"
+    ),
+}
+# Host names and paths are removed before matching, because they may contain words such as "password".
+_LOCATIONS = re.compile(r"\S+:[0-9]+|\S*/\S+|the host name '\S+'")
+_TLS_MISMATCH = re.compile("SSL|Timeout connecting|closed by server|reset by peer|violation of protocol")
+_TLS_ADVICE = (
+    "Use rediss:// for a TLS port and redis:// for a plain port. "
+    "If the server requires a client certificate, add ?ssl_certfile=FILE&ssl_keyfile=FILE."
+)
+_MAX_DETAIL_LENGTH = 300
+
+
+def to_store_error(error: Exception, masked_url: str) -> StoreError:
+    """Classify an error. It is transient unless it is known to need a configuration change."""
+    if isinstance(error, StoreError):
+        return error
+    detail = "".join(filter(str.isprintable, f"{type(error).__name__}: {error}"[:_MAX_DETAIL_LENGTH]))
+    searchable = _LOCATIONS.sub("", detail)
+    for pattern, advice in _PERMANENT_ERRORS.items():
+        if re.search(pattern, searchable, re.IGNORECASE):
+            return StoreError(f"{masked_url} {advice} ({detail})")
+    message = f"{masked_url} is unavailable ({detail})"
+    if _TLS_MISMATCH.search(detail):
+        message += f". {_TLS_ADVICE}"
+    return StoreError(message, transient=True)
+
+
+def malformed_data_error(detail: str, *, job: str | None, key: str) -> StoreError:
+    """Describe stored data that cannot be parsed. Never use this for a command that the server refused."""
+    detail = detail[:_MAX_DETAIL_LENGTH]
+    if job is None:
+        # An error without `job` would count as an outage of the whole store.
+        return StoreError(f"Key {key!r} is malformed: {detail}. Check whether another program writes to it.", job=key)
+    if detail.startswith("unsupported layout version"):
+        return StoreError(f"Job {job!r} is stored in an {detail}. Upgrade leaselib to read it.", job=job)
+    return StoreError(
+        f"The stored records of job {job!r} are malformed: {detail}. If a newer leaselib wrote them, upgrade. "
+        "Otherwise, `leaselib purge --force URL JOB` deletes all records of the job.",
+        job=job,
+    )

@@ -1,0 +1,120 @@
+"""Run operations in as few script calls as possible, and give each operation its own result or error."""
+
+from __future__ import annotations
+
+import enum
+import json
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+import redis
+
+from leaselib._util import randomness
+from leaselib.errors import StoreError
+from leaselib.stores._connection import Deadline
+from leaselib.stores.redis._codec import Operation
+from leaselib.stores.redis._config import RedisConfig
+from leaselib.stores.redis._errors import DRIVER_ERRORS, malformed_data_error, to_store_error
+from leaselib.stores.redis._keys import EPOCH, JOB_SET, LEASE_INDEX, KeyPair, Keyspace
+from leaselib.stores.redis._router import Command, Router, script_command
+from leaselib.stores.redis._topology import Node
+
+MAX_OPERATIONS_PER_CALL = 100
+"""A script blocks the server. This many operations take a few milliseconds."""
+
+_encode_json = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode
+
+
+class Access(enum.Enum):
+    """What a script call does before it runs its operations."""
+
+    READ = enum.auto()  # Read the namespace's epoch.
+    INITIALIZE = enum.auto()  # Also create the epoch if it is missing.
+    WRITE = enum.auto()  # Also fail unless the server accepts writes.
+
+
+class Result(NamedTuple):
+    """The result of a successful operation."""
+
+    value: Any
+    now_ms: int
+    epoch: str  # Empty on a sharded store.
+    node: Node
+
+
+class ScriptExecutor:
+    """Runs script operations through a router."""
+
+    def __init__(self, config: RedisConfig, keyspace: Keyspace, router: Router) -> None:
+        self._config = config
+        self._router = router
+        names = () if config.sharded else (EPOCH, JOB_SET, LEASE_INDEX)
+        self._namespace_keys = [keyspace.for_namespace(name).first for name in names]
+
+    def run(self, operations: Sequence[Operation], access: Access, deadline: Deadline) -> list[Result | StoreError]:
+        """Return a result or an error for each operation. Operations on the same job run in order."""
+        if not operations:
+            return []
+        groups = _group_by_hash_slot(operations)
+        commands = [self._build_command([operations[index] for index in group], access) for group in groups]
+        self._router.send(commands, deadline)
+        results: dict[int, Result | StoreError] = {}
+        for group, command in zip(groups, commands, strict=True):
+            keys = [operations[index].keys for index in group]
+            results.update(zip(group, self._parse_reply(command, keys), strict=True))
+        return [results[index] for index in range(len(operations))]
+
+    def store_error(self, error: Exception, job: str | None = None) -> StoreError:
+        """Translate an error. A shard's failure affects only its jobs, and is transient because it may fail over."""
+        translated = to_store_error(error, self._config.masked_url)
+        if self._config.sharded and job is not None:
+            return StoreError(str(translated), transient=True, job=job)
+        return translated
+
+    def _build_command(self, operations: list[Operation], access: Access) -> Command:
+        keys = self._namespace_keys.copy()
+        for operation in operations:
+            keys += (operation.keys.first, operation.keys.second)
+        epoch_suffix = "" if access is Access.READ else randomness.SYSTEM.token()
+        batch = [operation.arguments for operation in operations]
+        argument = _encode_json((self._config.sharded, epoch_suffix, access is Access.WRITE, batch))
+        return script_command(keys, argument.encode(errors="surrogatepass"), operations[0].keys.hash_slot)
+
+    def _parse_reply(self, command: Command, key_pairs: list[KeyPair]) -> list[Result | StoreError]:
+        try:
+            if isinstance(command.reply, Exception):
+                raise command.reply
+            now_ms, epoch, *values = json.loads(str(command.reply, "utf-8", "surrogateescape"))
+        except (*DRIVER_ERRORS, TypeError) as error:
+            self._router.discard(command.node)
+            return [self.store_error(error, keys.job) for keys in key_pairs]
+        results: list[Result | StoreError] = []
+        for keys, value in zip(key_pairs, values, strict=True):
+            if type(value) is dict and "error" in value:
+                results.append(self._operation_error(keys, value["error"], value.get("key")))
+            else:
+                results.append(Result(value, now_ms, epoch, command.node))
+        return results
+
+    def _operation_error(self, keys: KeyPair, message: str, rejected_key: str | None) -> StoreError:
+        """Blame the stored data only if the script could not parse it, or if its key has the wrong type."""
+        if rejected_key is not None:
+            is_own_key = rejected_key.encode() in (keys.first, keys.second)
+            if "WRONGTYPE" not in message:
+                return self.store_error(redis.ResponseError(message), keys.job)
+            if not is_own_key:
+                return StoreError(f"Key {rejected_key!r} has the wrong type. Check whether another program uses it.")
+        return malformed_data_error(message, job=keys.job, key=keys.first.decode())
+
+
+def _group_by_hash_slot(operations: Sequence[Operation]) -> list[list[int]]:
+    """Return the positions of the operations that go into each script call."""
+    by_hash_slot = defaultdict(list)
+    for index, operation in enumerate(operations):
+        by_hash_slot[operation.keys.hash_slot].append(index)
+    return [
+        indexes[start : start + MAX_OPERATIONS_PER_CALL]
+        for indexes in by_hash_slot.values()
+        for start in range(0, len(indexes), MAX_OPERATIONS_PER_CALL)
+    ]

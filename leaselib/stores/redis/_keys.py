@@ -1,0 +1,58 @@
+"""Key names. They are part of the stored format and must never change."""
+
+from __future__ import annotations
+
+import functools
+from typing import NamedTuple
+from urllib.parse import quote, unquote
+
+from redis.crc import key_slot
+
+EPOCH = "epoch"
+JOB_SET = "jobs"
+LEASE_INDEX = "leases"
+
+_CACHED_JOBS = 50_000
+
+
+class KeyPair(NamedTuple):
+    """The two keys that a script operation declares. An operation on a single key declares it twice."""
+
+    first: bytes
+    second: bytes
+    hash_slot: int  # Always 0 on an unsharded server.
+    job: str | None  # None for a key of the namespace.
+
+    def first_only(self) -> KeyPair:
+        """Declare only the first key. Unlike two keys, a single one stays usable throughout a slot migration."""
+        return self._replace(second=self.first)
+
+
+class Keyspace:
+    """Builds the keys of one namespace. Names are percent-encoded, so that different names never collide."""
+
+    def __init__(self, namespace: str, *, sharded: bool) -> None:
+        self.sharded = sharded
+        self._namespace = quote(namespace, safe="")
+        self.for_job = functools.lru_cache(maxsize=_CACHED_JOBS)(self._build_job_keys)
+
+    def for_namespace(self, name: str) -> KeyPair:
+        """Return the key of the epoch, the job set, the lease index or a kind of entry."""
+        key = f"leaselib:{self._namespace}:{name}".encode()
+        return KeyPair(first=key, second=key, hash_slot=self._hash_slot(key), job=None)
+
+    def _build_job_keys(self, job: str) -> KeyPair:
+        # The braces are a hash tag, which puts both keys in one hash slot.
+        encoded_job = quote(job, safe="", errors="surrogatepass")
+        prefix = f"leaselib:{{{self._namespace}:{encoded_job}}}".encode()
+        return KeyPair(first=prefix + b":runs", second=prefix + b":slots", hash_slot=self._hash_slot(prefix), job=job)
+
+    def _hash_slot(self, key: bytes) -> int:
+        return int(key_slot(key)) if self.sharded else 0
+
+
+def parse_index_entry(entry: str) -> tuple[str, str]:
+    """Return the job and the slot of a lease index entry, `<slot> leaselib:{<namespace>:<job>}:runs`."""
+    slot, key = entry.split(" ")
+    _prefix, _namespace, job, _suffix = key.split(":")
+    return unquote(job.removesuffix("}"), errors="surrogatepass"), slot

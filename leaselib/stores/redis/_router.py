@@ -1,0 +1,157 @@
+"""Deliver commands to their nodes, with one pipeline per node, and follow cluster redirects."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from redis.exceptions import AskError, MovedError, NoScriptError, TryAgainError
+
+from leaselib.stores._connection import Deadline
+from leaselib.stores.redis import _script
+from leaselib.stores.redis._errors import DRIVER_ERRORS
+from leaselib.stores.redis._node import NodeConnection
+from leaselib.stores.redis._topology import Node, Topology, announced_address
+
+MAX_SENDS = 5
+"""How often a command is sent at most. It is resent only if the server replied that it did not execute it."""
+
+
+@dataclass(slots=True)
+class Command:
+    """A Redis command and the state of its delivery."""
+
+    arguments: list[bytes]
+    hash_slot: int
+    node: Node = None
+    asking: bool = False  # The node is still importing the hash slot, so ASKING must precede the command.
+    reply: Any = None  # The server's reply, or an exception.
+
+
+def script_command(keys: Sequence[bytes], argument: bytes, hash_slot: int) -> Command:
+    """Build a call of the Lua script."""
+    _, digest = _script.text_and_digest()
+    return Command(arguments=[b"EVALSHA", digest, b"%d" % len(keys), *keys, argument], hash_slot=hash_slot)
+
+
+class Router:
+    """Holds one connection per node. Used by one thread at a time."""
+
+    def __init__(self, topology: Topology) -> None:
+        self._topology = topology
+        self._connections: dict[Node, NodeConnection] = {}
+
+    def send(self, commands: Sequence[Command], deadline: Deadline) -> None:
+        """Set each command's `reply`. Raise one of `DRIVER_ERRORS` only if the slot map cannot be loaded."""
+        slot_map = self._topology.slot_map(deadline)
+        for command in commands:
+            command.node = slot_map[command.hash_slot]
+        for _ in range(MAX_SENDS):
+            by_node = defaultdict(list)
+            for command in commands:
+                by_node[command.node].append(command)
+            for index, (node, pipeline) in enumerate(by_node.items()):
+                # A frozen node must not use up the time of the remaining nodes.
+                self._send_pipeline(node, pipeline, Deadline(deadline.left() / (len(by_node) - index)))
+            for command in commands:
+                if command.asking and isinstance(command.reply, TryAgainError):
+                    self._run_on_importing_node(command, slot_map[command.hash_slot], deadline)
+            commands = [command for command in commands if self._prepare_resend(command)]
+            if not commands:
+                return
+
+    def wait_for_replicas(self, node: Node, replicas: int, wait_s: float, deadline: Deadline) -> int:
+        """Return how many replicas confirmed the writes made on the current connection to a node."""
+        connection = self._connections.get(node)
+        if connection is None:  # WAIT on a new connection would not cover the writes.
+            return 0
+        reply = connection.call("WAIT", replicas, max(1, int(wait_s * 1000)), deadline=deadline)
+        if isinstance(reply, Exception):
+            raise reply
+        return int(reply)
+
+    def discard(self, node: Node) -> None:
+        """Close the connection to a failed node, so that the next command rediscovers its server."""
+        self._topology.report_failure(node)
+        if node in self._connections:
+            self._connections.pop(node).close()
+
+    def close(self) -> None:
+        """Close all connections."""
+        while self._connections:
+            _, connection = self._connections.popitem()
+            connection.close()
+
+    def _connection_to(self, node: Node, deadline: Deadline) -> NodeConnection:
+        connection = self._connections.get(node)
+        if connection is not None:
+            if connection.is_usable() and self._topology.is_current(connection, deadline):
+                return connection
+            self._connections.pop(node).close()
+        connection = self._topology.connect(node, deadline)
+        self._connections[node] = connection
+        return connection
+
+    def _send_pipeline(self, node: Node, commands: list[Command], deadline: Deadline) -> None:
+        answered = 0
+        try:
+            connection = self._connection_to(node, deadline)
+            connection.send(b"".join(map(_pack, commands)), deadline)
+            for command in commands:
+                if command.asking:
+                    connection.read_reply(deadline)
+                command.reply = connection.read_reply(deadline)
+                answered += 1
+        except DRIVER_ERRORS as error:
+            self.discard(node)
+            for command in commands[answered:]:
+                command.reply = error
+
+    def _prepare_resend(self, command: Command) -> bool:
+        """Update a command after a NOSCRIPT, MOVED or ASK reply. Return whether it must be sent again."""
+        reply = command.reply
+        if isinstance(reply, NoScriptError):
+            text, _ = _script.text_and_digest()
+            command.arguments[:2] = [b"EVAL", text]
+            return True
+        if command.node is None or not isinstance(reply, AskError | MovedError):
+            return False
+        moved = isinstance(reply, MovedError)
+        if moved:
+            self._topology.report_failure(command.node)
+        command.asking = not moved
+        command.node = announced_address(reply.host, reply.port, command.node)
+        return True
+
+    def _run_on_importing_node(self, command: Command, source: Node, deadline: Deadline) -> None:
+        """Run the script for a job whose keys do not exist yet while its hash slot is migrating.
+
+        The importing node refuses a multi-key command unless it has every key, so a new job could not start until the
+        migration ends. If no key is left on the source node, it is safe to declare one key and pass all of them as
+        arguments. Otherwise the job is partly migrated, and the TRYAGAIN error stands.
+        """
+        _name, _digest, _key_count, *keys, argument = command.arguments
+        text, _ = _script.text_and_digest()
+        try:
+            connection = self._connection_to(source, deadline)
+            for key in keys:
+                if type(connection.call("HGET", key, "", deadline=deadline)) is not AskError:
+                    return
+        except DRIVER_ERRORS as error:
+            self.discard(source)
+            command.reply = error
+            return
+        fallback = Command(
+            arguments=[b"EVAL", text, b"1", keys[0], argument, *keys], hash_slot=command.hash_slot, asking=True
+        )
+        self._send_pipeline(command.node, [fallback], deadline)
+        command.reply = fallback.reply
+
+
+def _pack(command: Command) -> bytes:
+    """Encode a command in the Redis protocol. redis-py's general encoder is slow for hundreds of keys."""
+    prefix = b"*1\r\n$6\r\nASKING\r\n" if command.asking else b""
+    body = b"".join([b"$%d\r\n%b\r\n" % (len(argument), argument) for argument in command.arguments])
+    return b"%b*%d\r\n%b" % (prefix, len(command.arguments), body)

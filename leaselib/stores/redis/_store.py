@@ -1,0 +1,110 @@
+"""The public `RedisStore` class."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import timedelta
+from typing import TYPE_CHECKING
+
+from leaselib.errors import ConfigurationError
+from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
+from leaselib.stores._finding import Finding
+from leaselib.stores.redis._config import parse_config
+
+if TYPE_CHECKING:
+    from leaselib.stores.redis._connection import RedisConnection
+
+
+class RedisStore(Store):
+    """Store runs in Redis 6.2 or later, or in Valkey: standalone, behind Sentinel, or sharded.
+
+    Leases use the server's clock. In a cluster, each job uses the clock of its node. Keys have no TTL.
+    Arguments override the URL's query parameters of the same name.
+
+    Args:
+        url: `redis://host:port/db`, `rediss://` for TLS, `unix:///path`,
+            `redis+sentinel://host:port,host:port/master` or `redis+cluster://host:port,host:port`. Use the last form
+            for a sharded service with a single endpoint too. `valkey` can replace `redis` in the scheme.
+        namespace: Separates applications that share a server. Defaults to `default`.
+        wait_replicas: The number of replicas that must confirm a won claim or a finish. Defaults to 0.
+        wait_timeout: How long to wait for replicas, in seconds or as a timedelta. Defaults to 1 second.
+        max_connections: The limit on concurrent calls of the store's methods. Schedulers use their own connections
+            in addition. Defaults to 64.
+
+    Raises:
+        ConfigurationError: The URL or an argument is invalid, or redis-py is not installed.
+    """
+
+    def __init__(
+        self,
+        url: str = "redis://localhost:6379/0",
+        namespace: str | None = None,
+        *,
+        wait_replicas: int | None = None,
+        wait_timeout: float | timedelta | None = None,
+        max_connections: int | None = None,
+    ) -> None:
+        self._config = parse_config(
+            url,
+            namespace=namespace,
+            wait_replicas=wait_replicas,
+            wait_timeout=wait_timeout,
+            max_connections=max_connections,
+        )
+        self.sharded = self._config.sharded
+        self.max_connections = self._config.max_connections
+        self.wait_replicas = self._config.wait_replicas
+        self.wait_timeout = self._config.wait_timeout_s
+        super().__init__(self._config.namespace)
+
+    @classmethod
+    def from_url(cls, url: str) -> RedisStore:
+        """Create a store from a URL. This is equivalent to `RedisStore(url)`."""
+        return cls(url)
+
+    def __repr__(self) -> str:
+        return f"RedisStore({self._config.masked_url!r}, namespace={self.namespace!r})"
+
+    def shards(self, jobs: Sequence[str], timeout: float) -> list[str]:
+        """Find the cluster node that holds each job.
+
+        Args:
+            jobs: Job names.
+            timeout: The time limit in seconds.
+
+        Returns:
+            `host:port` for each job, or an empty string if the job has no node or the store is not sharded.
+
+        Raises:
+            StoreError: The cluster's slot map could not be read.
+        """
+        return self._open_connection().shards(jobs, timeout)
+
+    def diagnose(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Finding]:
+        """Check the server, or every primary of a cluster, for settings that put leases at risk.
+
+        Args:
+            timeout: The time limit in seconds.
+
+        Returns:
+            The findings. An unreachable cluster node is reported as one.
+
+        Raises:
+            StoreError: No server could be reached.
+        """
+        from leaselib.stores.redis._diagnostics import diagnose
+
+        return diagnose(self._config, self._shared.topology, timeout)
+
+    def _init_process_state(self) -> None:
+        super()._init_process_state()
+        try:
+            from leaselib.stores.redis._connection import SharedState
+        except ImportError as error:
+            raise ConfigurationError(f"RedisStore needs redis-py: pip install 'leaselib[redis]' ({error})") from error
+        self._shared = SharedState(self._config)
+
+    def _open_connection(self) -> RedisConnection:
+        from leaselib.stores.redis._connection import RedisConnection
+
+        return RedisConnection(self._config, self._shared, read_only=self.is_read_only)

@@ -1,0 +1,172 @@
+"""Find the server for a key: a standalone server, the primary behind Sentinel, or a cluster node.
+
+redis-py's Sentinel and cluster clients are not used, because they retry on their own and have no overall deadline.
+All connections of a store share one topology. It needs no lock, because its attributes are only ever replaced whole.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
+from typing import Any, TypeVar
+
+import redis
+
+from leaselib._util import clock
+from leaselib.stores._connection import Deadline
+from leaselib.stores.redis._config import Address, Mode, RedisConfig
+from leaselib.stores.redis._errors import DRIVER_ERRORS, UNSUPPORTED_COMMAND
+from leaselib.stores.redis._node import Connector, NodeConnection
+
+HASH_SLOTS = 16384
+PRIMARY_CHECK_INTERVAL_NS = 100_000_000
+"""How long a sentinel's reply is trusted. After a failover, the old primary accepts writes for about 10 seconds."""
+SENTINEL_RETRY_INTERVAL_NS = 2_000_000_000
+"""How long the current primary is used without asking again when no sentinel replies."""
+
+Node = Address | None
+"""A cluster node, or None for the topology's default server."""
+
+T = TypeVar("T")
+
+
+class Topology:
+    """A standalone server, and the base class of the other topologies. Methods raise one of `DRIVER_ERRORS`."""
+
+    def __init__(self, config: RedisConfig) -> None:
+        self._config = config
+        self._connector = Connector(config)
+        self._addresses = config.addresses  # In order of preference.
+
+    def slot_map(self, deadline: Deadline) -> Sequence[Node]:  # noqa: ARG002
+        """Return the node for each hash slot. An unsharded server has the single slot 0."""
+        return (None,)
+
+    def connect(self, node: Node, deadline: Deadline) -> NodeConnection:
+        """Open a connection to a node."""
+        return self._connector.connect(node or self._addresses[0], self._config.server_options, deadline)
+
+    def is_current(self, connection: NodeConnection, deadline: Deadline) -> bool:  # noqa: ARG002
+        """Return whether an open connection still leads to the right server."""
+        return True
+
+    def report_failure(self, node: Node) -> None:
+        """Ask other servers first from now on. A server in a minority partition does not know the new primary."""
+        suspect = node or self._addresses[0]
+        others = [address for address in self._addresses if address != suspect]
+        self._addresses = (*others, suspect)
+
+    def _discover(
+        self, query: Callable[[NodeConnection, Deadline], T], options: Mapping[str, Any], deadline: Deadline
+    ) -> T:
+        """Run a query on each known address until it succeeds, and prefer that address afterwards."""
+        failures = []
+        addresses = self._addresses
+        for index, address in enumerate(addresses):
+            # One extra share of the time is reserved for the caller's own command.
+            share = Deadline(deadline.left() / (len(addresses) - index + 1))
+            try:
+                with closing(self._connector.connect(address, options, share)) as connection:
+                    result = query(connection, share)
+            except DRIVER_ERRORS as error:
+                failures.append(f"{address}: {type(error).__name__} {error}")
+            else:
+                self._addresses = tuple(dict.fromkeys([address, *addresses]))
+                return result
+        raise redis.ConnectionError("; ".join(failures))
+
+
+class SentinelTopology(Topology):
+    """A primary whose address comes from sentinels."""
+
+    def connect(self, node: Node, deadline: Deadline) -> NodeConnection:  # noqa: ARG002
+        """Open a connection to the current primary."""
+        asked_ns = clock.SYSTEM.boot_ns()
+        connection = super().connect(self._find_primary(deadline), deadline)
+        connection.verify_after_ns = asked_ns + PRIMARY_CHECK_INTERVAL_NS
+        role = connection.call("ROLE", deadline=deadline)
+        if isinstance(role, list) and role[0] != b"master":  # An error reply is ignored: ROLE may not be permitted.
+            connection.close()
+            raise redis.ConnectionError("the primary reported by the sentinels is a replica and may have stale data")
+        return connection
+
+    def is_current(self, connection: NodeConnection, deadline: Deadline) -> bool:
+        """Return False if the sentinels report another primary."""
+        now_ns = clock.SYSTEM.boot_ns()
+        if now_ns < connection.verify_after_ns:
+            return True
+        try:
+            primary = self._find_primary(Deadline(deadline.left() / 4))
+        except DRIVER_ERRORS:
+            connection.verify_after_ns = clock.SYSTEM.boot_ns() + SENTINEL_RETRY_INTERVAL_NS
+            return True
+        connection.verify_after_ns = now_ns + PRIMARY_CHECK_INTERVAL_NS
+        return primary == connection.address
+
+    def _find_primary(self, deadline: Deadline) -> Address:
+        return self._discover(self._query_primary, self._config.sentinel_options, deadline)
+
+    def _query_primary(self, sentinel: NodeConnection, deadline: Deadline) -> Address:
+        name = self._config.master_name
+        reply = sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name, deadline=deadline)
+        host, port = _require_list(reply, f"no master named {name!r}")
+        return Address(host=host.decode(), port=int(port))
+
+
+class ClusterTopology(Topology):
+    """A Redis Cluster, or a sharded service that routes commands behind one endpoint."""
+
+    def __init__(self, config: RedisConfig) -> None:
+        super().__init__(config)
+        self._slot_map: Sequence[Node] | None = None
+
+    def slot_map(self, deadline: Deadline) -> Sequence[Node]:
+        """Return the cached slot map, loading it if necessary. Unassigned slots map to None."""
+        slot_map = self._slot_map
+        if slot_map is None:
+            slot_map = self._discover(_query_slot_map, self._config.server_options, deadline)
+            nodes = filter(None, slot_map)
+            self._addresses = tuple(dict.fromkeys([self._addresses[0], *nodes, *self._config.addresses]))
+            self._slot_map = slot_map
+        return slot_map
+
+    def report_failure(self, node: Node) -> None:
+        """Discard the slot map, and prefer other nodes when reloading it."""
+        super().report_failure(node)
+        self._slot_map = None
+
+
+def create_topology(config: RedisConfig) -> Topology:
+    """Return the topology for a configuration, without connecting."""
+    if config.mode is Mode.SENTINEL:
+        return SentinelTopology(config)
+    if config.mode is Mode.CLUSTER:
+        return ClusterTopology(config)
+    return Topology(config)
+
+
+def announced_address(host: str, port: int, announcer: Address) -> Address:
+    """Complete an address announced by a cluster node. An unknown host means the announcer's own."""
+    return Address(host=announcer.host if host in ("", "?") else host, port=port)
+
+
+def _query_slot_map(connection: NodeConnection, deadline: Deadline) -> Sequence[Node]:
+    reply = connection.call("CLUSTER", "SLOTS", deadline=deadline)
+    if isinstance(reply, redis.ResponseError) and re.search(UNSUPPORTED_COMMAND, str(reply), re.IGNORECASE):
+        # A proxy hides the shards and routes each command itself.
+        return [connection.address] * HASH_SLOTS
+    slot_map: list[Node] = [None] * HASH_SLOTS
+    for first, last, primary, *_replicas in _require_list(reply, "no hash slots are assigned"):
+        host, port, *_ = primary
+        node = announced_address((host or b"").decode(), port, connection.address)
+        slot_map[first : last + 1] = [node] * (last + 1 - first)
+    return slot_map
+
+
+def _require_list(reply: object, message_if_empty: str) -> list[Any]:
+    if isinstance(reply, Exception):
+        raise reply
+    if not isinstance(reply, list) or not reply:
+        raise redis.ResponseError(message_if_empty)
+    return reply

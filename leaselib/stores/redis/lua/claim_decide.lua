@@ -1,0 +1,254 @@
+-- Claim, step 2 of 3: decide. These functions send no commands. They update the snapshot's tables in place.
+
+local MAX_SAFE_INTEGER = 2 ^ 53
+local SKIP_OUTCOMES = { overlap = true, superseded = true, late = true, repeated = true, paused = true }
+
+local function clamp_lease(run, field, writes)
+  if is_held(run) and run.lease_end > now + run.lease then
+    run.lease_end = now + run.lease
+    writes[field] = run
+  end
+end
+
+-- Shorten leases that end more than one lease from now, which means that the clock was set back.
+local function clamp_leases(snapshot, request, writes)
+  if snapshot.run then clamp_lease(snapshot.run, request.field, writes) end
+  for i, run in ipairs(snapshot.running) do clamp_lease(run, snapshot.running_fields[i], writes) end
+end
+
+local function find_newest(runs, predicate)
+  local newest
+  for _, run in ipairs(runs) do
+    local matches = not predicate or predicate(run)
+    if matches and (not newest or run.slot > newest.slot) then newest = run end
+  end
+  return newest
+end
+
+-- Return the newest run with a live lease. Runs beyond MAX_RUNNING are assumed to be live.
+local function find_live_run(running)
+  return running[MAX_RUNNING + 1] or find_newest(running, is_live)
+end
+
+-- Return whether a newer run has started, even one that has been trimmed since.
+local function newer_run_started(snapshot, slot)
+  if snapshot.newest and snapshot.newest > slot then return true end
+  for _, bound in ipairs(snapshot.ranges) do
+    if slot < bound and bound <= horizon then return true end
+  end
+  return false
+end
+
+-- Return 'paused' or 'rescheduled' if an operator's action blocks the new run.
+local function blocked_by_operator(metadata, request)
+  if request.reason == 'manual' then return nil end
+  if metadata.paused then
+    local paused_until, since = unpack(metadata.paused)
+    local resumed_in_future = paused_until == since and since > horizon
+    local covers_slot = paused_until == null or request.slot < paused_until
+    if covers_slot and not resumed_in_future then return 'paused' end
+  end
+  if metadata.schedule then
+    local override, since = unpack(metadata.schedule)
+    local predates_change = request.slot < since and since <= horizon
+    local uses_other_schedule = override ~= null and override ~= request.schedule
+    if predates_change or uses_other_schedule then return 'rescheduled' end
+  end
+  return nil
+end
+
+-- Return whether a catch-up asks for a slot that was skipped as an overlap, and so was not missed.
+local function was_refused_as_overlap(metadata, request)
+  local skip = request.reason == 'catch-up' and current_skip(metadata)
+  return skip and skip.reason == 'overlap' and request.slot <= skip.slot
+end
+
+-- Return whether the local time already ran under another slot, as when instances' time zone data differ.
+local function repeats_local_time(metadata, request)
+  if request.local_time == null or not metadata['local'] then return false end
+  local previous_slot, previous = unpack(metadata['local'])
+  local local_time, zone = string.match(request.local_time, '^(%S*) ?(.*)$')
+  local previous_time, previous_zone = string.match(previous, '^(%S*) ?(.*)$')
+  if zone ~= previous_zone or request.slot == previous_slot then return false end
+  if request.slot > previous_slot then return local_time <= previous_time end
+  return local_time >= previous_time
+end
+
+-- Return the outcome for a slot without a record, and the run that blocks it, if any.
+local function decide_new_run(snapshot, request)
+  local metadata = snapshot.metadata
+  local exclusive = request.overlap == 'skip'
+  if request.takeover_of ~= null then return 'gone' end
+  if request.slot > horizon then return 'early' end
+  local blocked = blocked_by_operator(metadata, request)
+  if blocked then return blocked end
+  if may_have_run(snapshot.ranges, request.slot) then return exclusive and 'superseded' or 'late' end
+  if now - request.slot > request.max_late + LATE_TOLERANCE_MS then return 'late' end
+  local live_run = exclusive and find_live_run(snapshot.running)
+  if live_run then return 'overlap', live_run end
+  if was_refused_as_overlap(metadata, request) then return 'overlap', find_newest(snapshot.running) end
+  if repeats_local_time(metadata, request) then return 'repeated', find_newest(snapshot.running) end
+  if exclusive and newer_run_started(snapshot, request.slot) then return 'superseded' end
+  return 'won'
+end
+
+-- Return the outcome for a stored run, and the run to report. 'won' without a run starts the next attempt.
+local function decide_existing_run(snapshot, request)
+  local run = snapshot.run
+  if run.status ~= 'running' then return 'finished', run end
+  if run.token == request.token then
+    -- The claim was resent. A released lease must stay released.
+    if run.released then return 'running', run end
+    run.lease_end = now + run.lease
+    return 'won', run
+  end
+  if is_live(run) then return 'running', run end
+  if is_cancelled(run) then
+    close_dead_run(run)
+    return 'interrupted', run
+  end
+  if request.takeover_of ~= null and request.takeover_of ~= run.attempt then return 'gone', run end
+  if newer_run_started(snapshot, run.slot) then
+    close_dead_run(run, 'superseded')
+    return 'interrupted', run
+  end
+  if not run.released and run.attempt - run.handovers >= request.max_attempts then
+    close_dead_run(run, 'max_attempts')
+    return 'interrupted', run
+  end
+  -- This may be a delayed copy of the claim that started an earlier attempt. A token must not win twice.
+  if request.takeover_of == null and run.attempt > 1 then return 'running', run end
+  local live_run = request.overlap == 'skip' and find_live_run(snapshot.running)
+  if live_run then return 'overlap', live_run end
+  return 'won'
+end
+
+-- Return the run with its first or next attempt.
+local function start_attempt(snapshot, request)
+  local run = {
+    slot = request.slot,
+    status = 'running',
+    attempt = 1,
+    handovers = 0,
+    token = request.token,
+    runner = request.runner,
+    fence = math.max(snapshot.fence + 1, now), -- Increases even if the server lost the last fence.
+    lease = request.lease,
+    lease_end = now + request.lease,
+    released = false,
+    reason = request.reason,
+    started = now,
+    ended = null,
+    error = null,
+  }
+  local previous = snapshot.run
+  if previous then
+    -- The client never sees the values that are overwritten, so they are validated here.
+    if math.min(previous.fence, previous.lease) < 0 or math.max(previous.fence, previous.lease) > MAX_SAFE_INTEGER then
+      error('the fence or lease of slot ' .. request.field .. ' is out of range', 0)
+    end
+    run.attempt = previous.attempt + 1
+    run.handovers = previous.handovers
+    run.reason = previous.released and 'hand-over' or 'takeover'
+  end
+  return run
+end
+
+local function append_past_attempt(past, run)
+  local lines = {}
+  for line in string.gmatch(past or '', '[^\n]+') do lines[#lines + 1] = line end
+  local outcome = run.released and 'handed-over' or 'expired'
+  lines[#lines + 1] = encode({ run.attempt, run.runner, run.started, run.lease_end, outcome })
+  return table.concat(lines, '\n', math.max(1, #lines - MAX_PAST_ATTEMPTS + 1))
+end
+
+-- Update the job's fields for a new run and for the runs that it trims.
+local function record_start(snapshot, request, fields)
+  local metadata = snapshot.metadata
+  for _, field in ipairs(snapshot.trimmable) do
+    record_trimmed(snapshot.ranges, tonumber(field))
+    metadata.ran = snapshot.ranges
+    fields.floor = snapshot.ranges[#snapshot.ranges]
+  end
+  local skip = current_skip(metadata)
+  if not skip or skip.slot == request.slot then metadata.skipped = nil end
+  if request.local_time ~= null then
+    local latest = unpack(metadata['local'] or { MIN_TIME_MS })
+    if latest < request.slot or latest > horizon then metadata['local'] = { request.slot, request.local_time } end
+  end
+  metadata.keep = math.max(request.keep, metadata.keep or 0)
+  fields.count = snapshot.count + 1 - #snapshot.trimmable
+  fields.notes = encode(metadata)
+end
+
+-- Record a skipped slot, unless the job has never run or the skip is already recorded.
+local function record_skip(snapshot, request, outcome, fields)
+  if snapshot.fence == 0 or request.reason == 'manual' then return end
+  local skip = current_skip(snapshot.metadata)
+  if skip and request.slot <= skip.slot then return end
+  local streak = 1
+  if skip and (snapshot.newest or 0) < skip.slot then streak = skip.streak + 1 end
+  snapshot.metadata.skipped = { request.slot, outcome, streak }
+  fields.notes = encode(snapshot.metadata)
+end
+
+local function supersedes(started, dead_run, request)
+  return request.overlap == 'skip' or (started.attempt == 1 and dead_run.slot < started.slot)
+end
+
+-- Return the dead runs that this claim ends. `started` is the attempt that it starts, if any.
+local function find_superseded(running, started, request)
+  local dead = {}
+  local superseded = {}
+  for i = 1, math.min(#running, MAX_RUNNING) do
+    local run = running[i]
+    if not is_live(run) then
+      dead[#dead + 1] = run
+      if started and supersedes(started, run, request) then superseded[#superseded + 1] = run end
+    end
+  end
+  -- Without this, a backlog of dead runs would block a job with overlap 'skip' forever.
+  if #running > MAX_RUNNING and #superseded == 0 then return dead end
+  return superseded
+end
+
+local function decide_claim(snapshot, request)
+  local writes = {} -- Changed runs, by hash field.
+  local fields = {} -- Other changed hash fields.
+  clamp_leases(snapshot, request, writes)
+
+  local decide = snapshot.run and decide_existing_run or decide_new_run
+  local outcome, run = decide(snapshot, request)
+  local started
+  if outcome == 'won' and not run then
+    started = start_attempt(snapshot, request)
+    run = started
+    fields.fence = started.fence
+    if snapshot.run then
+      fields[request.field .. ':past'] = append_past_attempt(snapshot.past, snapshot.run)
+    else
+      record_start(snapshot, request, fields)
+    end
+  elseif not snapshot.run and SKIP_OUTCOMES[outcome] then
+    record_skip(snapshot, request, outcome, fields)
+  end
+  if outcome == 'won' or outcome == 'interrupted' then writes[request.field] = run end
+
+  local interrupted = {}
+  for i, dead_run in ipairs(find_superseded(snapshot.running, started, request)) do
+    close_dead_run(dead_run, 'superseded')
+    writes[tostring(dead_run.slot)] = dead_run
+    interrupted[i] = dead_run.slot
+  end
+
+  -- Shards lose data independently, so each job has its own epoch.
+  if sharded and not snapshot.epoch then fields.epoch = now .. '-' .. epoch_suffix end
+  return {
+    outcome = outcome,
+    run = run,
+    is_new_run = outcome == 'won' and not snapshot.run,
+    interrupted = interrupted,
+    writes = writes,
+    fields = fields,
+  }
+end

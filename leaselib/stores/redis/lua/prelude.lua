@@ -1,0 +1,79 @@
+-- The files in this directory are concatenated into one script, in the order listed in _script.py.
+-- The script executes a batch of independent operations. It implements the rules of leaselib._model.rules.
+--
+-- Input
+--   KEYS     Unless the store is sharded: the namespace's epoch, job set and lease index.
+--            Then two keys per operation, usually <job>:runs and <job>:slots.
+--   ARGV[1]  JSON: [sharded, epoch suffix, require writable, [[operation name, argument, ...], ...]]
+-- Output
+--   JSON: [now, epoch, result, ...]. The result of a failed operation is {"error": ..., "key": ...}.
+--
+-- Keys of a job, which share a hash slot
+--   <job>:runs   Hash with up to three fields per run, and the job's own fields:
+--                  <slot>             the run, as a JSON object
+--                  <slot>:checkpoint  the checkpoint, or the result payload once the run has ended
+--                  <slot>:past        earlier attempts, one JSON array per line
+--                  version            the layout version
+--                  fence              the last fence issued
+--                  floor              the trim watermark: the highest slot ever trimmed or purged
+--                  count              the number of stored runs
+--                  running            the slots whose status is "running", separated by spaces
+--                  notes              the job's metadata, as a JSON object
+--                  epoch              the job's own epoch (sharded stores only)
+--   <job>:slots  Sorted set of all stored slots. It keeps the cost of a claim independent of the history size.
+--
+-- Constraints
+--   * Use only the commands in ACL_RULES (_errors.py). Users do not change their ACLs when they upgrade.
+--   * Never build a key name. Some servers reject keys that are not declared in KEYS.
+--   * Redis does not roll back, so an operation must read and validate before its first write.
+--   * Times are whole milliseconds, which Lua formats exactly until the year 5138. Formatting is slow, so
+--     slots arrive as strings. A variable named `field` holds a slot in that form.
+
+local LATE_TOLERANCE_MS = 10000
+local EARLY_MS = 1000
+local TRIM_MARGIN_MS = 60000
+local TRIM_BATCH = 16
+local MAX_PAST_ATTEMPTS = 20
+local MAX_RUNNING = 1000
+local MIN_GAP_MS = 60000
+local MIN_TIME_MS = -62135596800000
+local MIN_ENTRY_AGE_MS = 120000
+local LAYOUT_VERSION = '1'
+
+local encode = cjson.encode
+local decode = cjson.decode
+local null = cjson.null
+local redis_call = redis.call
+
+local sharded, epoch_suffix, require_writable, batch = unpack(decode(ARGV[1]))
+
+local time = redis_call('TIME')
+local now = time[1] * 1000 + math.floor(time[2] / 1000)
+local horizon = now + EARLY_MS -- Later slots are in the server's future.
+
+local epoch_key, job_set_key, lease_index_key
+if not sharded then
+  epoch_key, job_set_key, lease_index_key = unpack(KEYS, 1, 3)
+end
+
+-- Each operation takes its two keys and its arguments, and returns JSON text or a number.
+local operations = {}
+
+-- The key of the command in progress. After an error, it distinguishes a command that the server rejected
+-- from data that the script could not parse, without depending on the server's wording.
+local active_key
+
+local function call(command, key, ...)
+  active_key = key
+  local reply = redis_call(command, key, ...)
+  active_key = nil
+  return reply
+end
+
+-- Call a function and return its result, or nil if it raises an error.
+local function try(func, ...)
+  local succeeded, result = pcall(func, ...)
+  active_key = nil
+  if succeeded then return result end
+  return nil
+end

@@ -1,0 +1,65 @@
+-- Deleting a job's runs.
+
+-- Delete every run except the kept ones, and return the deleted slots in ascending order.
+local function delete_runs_except(runs_key, slots_key, kept_fields)
+  local is_kept = to_set(kept_fields)
+  local slots = {}
+  for _, field in ipairs(call('HKEYS', runs_key)) do
+    if string.find(field, '^%-?%d+$') and not is_kept[field] then
+      delete_run(runs_key, slots_key, field)
+      unindex_run(runs_key, field)
+      slots[#slots + 1] = tonumber(field)
+    end
+  end
+  table.sort(slots)
+  return slots
+end
+
+local function is_readable_metadata(text)
+  return try(function() return trimmed_ranges(decode_metadata(text), now) end) ~= nil
+end
+
+-- Delete the ended runs. With `force`, also delete running runs, malformed data and keys of the wrong type.
+-- The slots join the trimmed ranges so that no late claim restarts them.
+-- Return [number of deleted runs, whether the job is now unlisted].
+function operations.purge(runs_key, slots_key, job, force)
+  if force and not try(call, 'HDEL', runs_key, '') then call('DEL', runs_key) end
+  -- A full server allows a script to write if its first write is a deletion, even one without effect.
+  call('HDEL', runs_key, '')
+
+  local version, watermark, running, fence_text, metadata_text = unpack(
+    call('HMGET', runs_key, 'version', 'floor', 'running', 'fence', 'notes')
+  )
+  check_layout(version)
+  local kept_fields = split_running(running)
+  if force then
+    kept_fields = {}
+    if not is_readable_metadata(metadata_text) then metadata_text = nil end
+    call('DEL', slots_key)
+  end
+  local fence = tonumber(fence_text) or 0
+  local metadata = decode_metadata(metadata_text)
+  local ranges = trimmed_ranges(metadata, tonumber(watermark))
+
+  local purged = delete_runs_except(runs_key, slots_key, kept_fields)
+  if #ranges == 0 and #purged > 0 then ranges = { MIN_TIME_MS, purged[1] } end
+  for _, slot in ipairs(purged) do record_trimmed(ranges, slot) end
+
+  local unlisted = #kept_fields == 0 and forgettable(fence, ranges[#ranges], metadata)
+  -- Without `keep`, it is unknown how late a claim may arrive, so the watermark has to stay.
+  if unlisted and metadata.keep then
+    call('DEL', runs_key, slots_key)
+    if job_set_key then try(call, 'SREM', job_set_key, job) end -- Older ACLs do not grant SREM.
+  elseif #purged > 0 or (force and version) then
+    metadata.ran = ranges
+    write_hash(runs_key, {
+      version = LAYOUT_VERSION,
+      floor = ranges[#ranges] or 0,
+      count = #kept_fields,
+      running = table.concat(kept_fields, ' '),
+      fence = fence,
+      notes = encode(metadata),
+    })
+  end
+  return encode({ #purged, unlisted })
+end

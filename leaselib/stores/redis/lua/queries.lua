@@ -1,0 +1,56 @@
+-- Operations that read runs and jobs.
+
+local function load_rows(runs_key, fields)
+  check_layout(call('HGET', runs_key, 'version'))
+  local rows = {}
+  for i, field in ipairs(fields) do rows[i] = load_row(runs_key, field) end
+  return rows
+end
+
+local function newest_fields(slots_key, limit)
+  return call('ZREVRANGEBYSCORE', slots_key, '+inf', '-inf', 'LIMIT', '0', limit)
+end
+
+-- Count runs by status. A plain text search is much faster than decoding each run.
+local function count_statuses(runs_key, fields)
+  local counts = {}
+  if #fields == 0 then return counts end
+  for _, text in ipairs(call('HMGET', runs_key, unpack(fields))) do
+    local _, position = string.find(text or '', '"status":"', 1, true)
+    local status = position and string.match(text, '^%l+', position + 1) or ''
+    counts[status] = (counts[status] or 0) + 1
+  end
+  return counts
+end
+
+function operations.get_run(runs_key, _, field)
+  return encode(load_rows(runs_key, { field }))
+end
+
+function operations.list_runs(runs_key, slots_key, limit)
+  return encode(load_rows(runs_key, newest_fields(slots_key, limit)))
+end
+
+-- Return [rows of the running runs, metadata, status counts, a list with the newest run's row].
+function operations.job_state(runs_key, slots_key, counted)
+  local running, metadata_text = unpack(call('HMGET', runs_key, 'running', 'notes'))
+  local running_fields = split_running(running)
+  local running_rows = load_rows(runs_key, running_fields)
+  for i, field in ipairs(running_fields) do
+    repair_index(runs_key, field, try(decode_run, running_rows[i][1], field))
+  end
+  local recent = newest_fields(slots_key, counted)
+  local newest_rows = load_rows(runs_key, { recent[1] })
+  return encode({ running_rows, metadata_text or '{}', count_statuses(runs_key, recent), newest_rows })
+end
+
+function operations.list_jobs(set_key)
+  return encode(call('SMEMBERS', set_key))
+end
+
+-- Return whether a member of the job set should be left out of listings.
+function operations.is_forgotten(runs_key)
+  local count, fence, watermark, metadata_text = unpack(call('HMGET', runs_key, 'count', 'fence', 'floor', 'notes'))
+  if count and count ~= '0' then return encode(false) end
+  return encode(forgettable(tonumber(fence), tonumber(watermark), decode_metadata(metadata_text)))
+end

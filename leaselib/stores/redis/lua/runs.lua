@@ -1,0 +1,71 @@
+-- Helpers for reading and ending runs.
+
+local function check_layout(version)
+  if version and version ~= LAYOUT_VERSION then
+    error('unsupported layout version ' .. version, 0)
+  end
+end
+
+local function decode_run(text, field)
+  local run = decode(text)
+  if run.slot ~= tonumber(field) then
+    error('the record stored under slot ' .. field .. ' belongs to another slot', 0)
+  end
+  return run
+end
+
+-- Return the run (nil if there is none) and the job's `running` field.
+local function load_run(runs_key, field)
+  local version, running, text = unpack(call('HMGET', runs_key, 'version', 'running', field))
+  check_layout(version)
+  if not text then return nil, running end
+  return decode_run(text, field), running
+end
+
+-- Return the three stored fields of a run, unparsed, for the client to decode.
+local function load_row(runs_key, field)
+  return call('HMGET', runs_key, field, field .. ':checkpoint', field .. ':past')
+end
+
+-- Split a job's `running` field into a list, optionally leaving out one slot.
+local function split_running(running, excluded_field)
+  local fields = {}
+  for field in string.gmatch(running or '', '%S+') do
+    if field ~= excluded_field then fields[#fields + 1] = field end
+  end
+  return fields
+end
+
+local function to_set(list)
+  local set = {}
+  for _, item in ipairs(list) do set[item] = true end
+  return set
+end
+
+local function is_held(run)
+  return run.status == 'running' and not run.released
+end
+
+local function is_live(run)
+  return is_held(run) and run.lease_end > now
+end
+
+-- While a run is running, its `error` field holds the cancel request.
+local function is_cancelled(run)
+  return run.error ~= null
+end
+
+local function end_run(run, status, message)
+  run.status = status
+  run.ended = now
+  run.error = message
+end
+
+-- End a run that has no live runner. A cancelled run counts as failed.
+local function close_dead_run(run, reason)
+  if is_cancelled(run) then
+    end_run(run, 'failed', run.error)
+  else
+    end_run(run, 'interrupted', reason)
+  end
+end
