@@ -1,9 +1,4 @@
-"""A TCP proxy for tests: passes bytes on, and on request holds, delays, slices, cuts, or drops answers.
-
-One thread accepts, one thread reads each direction of each connection, and all end with `close`. The settings are plain
-attributes that a test may change at any time from its own thread; each read looks at them anew. `answers_to_drop` and
-the counts are guarded by the proxy's lock.
-"""
+"""A TCP proxy that injects network faults. Tests may change its settings while data is flowing."""
 
 from __future__ import annotations
 
@@ -14,22 +9,24 @@ import struct
 import threading
 from collections.abc import Callable
 
-RESET = struct.pack("ii", 1, 0)
-"""SO_LINGER of 0 s: closing sends a reset."""
+LINGER_RESET = struct.pack("ii", 1, 0)
+"""The SO_LINGER value that makes close() send a TCP reset."""
 
 
 class Proxy:
-    """Listens on a port of 127.0.0.1 and passes everything on to `target`. A context manager.
+    """Forwards connections from a loopback port to `target`. Usable as a context manager.
 
     Attributes:
-        port: where it listens.
-        requests, answers: (per direction, towards the server and back) how bytes are passed on.
-        accepted: how many connections were made so far.
+        port: The listening port.
+        requests: The direction from the client to the server.
+        answers: The direction from the server to the client.
+        accepted: The number of connections so far.
     """
 
     def __init__(self, target: tuple[str, int]) -> None:
         self.target = target
-        self.requests, self.answers = Direction(), Direction()
+        self.requests = Direction()
+        self.answers = Direction()
         self.accepted = 0
         self._lock = threading.Lock()
         self._refusing = False
@@ -45,51 +42,46 @@ class Proxy:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    # ---- faults --------------------------------------------------------------------------------------------------
-
     def drop_answer(self, number: int = 1) -> None:
-        """The number-th piece that the server sends from now on isn't passed on: its connection is closed instead.
-
-        So the request went through, the server did the work, and the caller never learns.
-        """
+        """Close the connection instead of forwarding the server's n-th next piece. The request still takes effect."""
         self.answers.cut_at_piece(number)
 
     def cut_request_after(self, count: int) -> None:
-        """Closes the connection once so many bytes more went towards the server."""
+        """Close the connection after `count` more bytes have reached the server."""
         self.requests.cut_after(count)
 
     def cut_answer_after(self, count: int) -> None:
-        """Closes the connection once so many bytes more went back to the caller."""
+        """Close the connection after `count` more bytes have reached the client."""
         self.answers.cut_after(count)
 
     def hold(self) -> None:
-        """Both ways: nothing gets through any more, no connection is closed; as if the cable was out."""
+        """Stop forwarding in both directions, but keep connections open."""
         self.requests.hold()
         self.answers.hold()
 
     def go_on(self) -> None:
-        """Ends hold: what was held is passed on."""
+        """Resume forwarding, starting with the data that was held."""
         self.requests.go_on()
         self.answers.go_on()
 
     def refuse(self, refusing: bool = True) -> None:
-        """New connections are closed at once; those that exist are reset."""
+        """Reset existing connections and close new ones at once. Pass False to accept connections again."""
         self._refusing = refusing
         if refusing:
             self.reset_all()
 
     def reset_all(self) -> None:
-        """Every connection ends in a reset on both sides."""
+        """Reset every connection on both sides."""
         with self._lock:
             pairs = list(self._pairs)
         for pair in pairs:
             for sock in pair:
                 with contextlib.suppress(OSError):
-                    sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
-            _shut(*pair)
+                    sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
+            _shut_down(*pair)
 
     def close(self) -> None:
-        """Ends everything and waits for the threads."""
+        """Close all sockets and join the threads."""
         self.refuse()
         self.requests.end()
         self.answers.end()
@@ -99,8 +91,6 @@ class Proxy:
         for thread in self._threads:
             thread.join(5)
             assert not thread.is_alive(), f"the proxy's thread {thread.name} did not end"
-
-    # ---- its threads ---------------------------------------------------------------------------------------------
 
     def _start(self, work: Callable[[], None], name: str) -> None:
         thread = threading.Thread(target=work, name=f"proxy-{name}", daemon=True)
@@ -115,7 +105,7 @@ class Proxy:
                 return
             try:
                 if self._refusing:
-                    raise ConnectionRefusedError("told to refuse")
+                    raise ConnectionRefusedError
                 server = socket.create_connection(self.target, timeout=5)
             except OSError:
                 client.close()
@@ -126,40 +116,46 @@ class Proxy:
             with self._lock:
                 self.accepted += 1
                 self._pairs.add((client, server))
-            pump = functools.partial(self._pump, (client, server))
-            self._start(functools.partial(pump, client, server, self.requests), "requests")
-            self._start(functools.partial(pump, server, client, self.answers), "answers")
+            forward = functools.partial(self._forward, (client, server))
+            self._start(functools.partial(forward, client, server, self.requests), "requests")
+            self._start(functools.partial(forward, server, client, self.answers), "answers")
 
-    def _pump(
-        self, pair: tuple[socket.socket, socket.socket], source: socket.socket, sink: socket.socket, way: Direction
+    def _forward(
+        self,
+        pair: tuple[socket.socket, socket.socket],
+        source: socket.socket,
+        sink: socket.socket,
+        direction: Direction,
     ) -> None:
         with contextlib.suppress(OSError):
             while True:
                 data = source.recv(65536)
-                if not data or not way.send(data, sink):
+                if not data or not direction.send(data, sink):
                     break
-        _shut(*pair)
+        _shut_down(*pair)
         with self._lock:
-            gone = pair in self._pairs
+            first_to_exit = pair in self._pairs
             self._pairs.discard(pair)
-        if not gone:  # the other direction's thread has ended too
+        if not first_to_exit:  # The last of the two threads closes the sockets.
             for sock in pair:
                 sock.close()
 
 
 class Direction:
-    """One way through a proxy. Settings may change while bytes flow.
+    """The faults applied to one direction of every connection. A piece is the data of one recv() call.
 
     Attributes:
-        delay: seconds that each piece is held.
-        slice_size, slice_pause: pieces are cut into slices of so many bytes, with so many seconds after each.
-        passed: bytes that went through.
-        rewrite: what is done to each piece before it is passed on.
+        delay: Seconds to wait before forwarding each piece.
+        slice_size: If nonzero, forward pieces in slices of this many bytes.
+        slice_pause: Seconds to wait after each slice.
+        passed: The number of bytes forwarded.
+        rewrite: A function that transforms each piece without changing its length.
     """
 
     def __init__(self) -> None:
         self.delay = 0.0
-        self.slice_size, self.slice_pause = 0, 0.0
+        self.slice_size = 0
+        self.slice_pause = 0.0
         self.passed = 0
         self.rewrite: Callable[[bytes], bytes] | None = None
         self._open = threading.Event()
@@ -170,30 +166,30 @@ class Direction:
         self._pieces_left: int | None = None
 
     def hold(self) -> None:
-        """Nothing gets through until `go_on`."""
+        """Stop forwarding."""
         self._open.clear()
 
     def go_on(self) -> None:
-        """Ends `hold`."""
+        """Resume forwarding."""
         self._open.set()
 
     def end(self) -> None:
-        """Nothing gets through any more, and nobody waits."""
+        """Stop forwarding permanently and wake all waiting threads."""
         self._ended.set()
         self._open.set()
 
     def cut_after(self, count: int) -> None:
-        """After so many bytes more the connection is closed, once."""
+        """Close one connection after `count` more bytes."""
         with self._lock:
             self._bytes_left = count
 
     def cut_at_piece(self, number: int) -> None:
-        """Instead of the number-th piece from now on the connection is closed, once."""
+        """Close one connection instead of forwarding the n-th next piece."""
         with self._lock:
             self._pieces_left = number
 
     def send(self, data: bytes, sink: socket.socket) -> bool:
-        """Passes a piece on. False if the connection is to be closed now."""
+        """Forward a piece. Return False if the connection must be closed."""
         with self._lock:
             if self._pieces_left is not None:
                 self._pieces_left -= 1
@@ -201,9 +197,9 @@ class Direction:
                     self._pieces_left = None
                     return False
             allowed = len(data) if self._bytes_left is None else min(len(data), self._bytes_left)
-            whole = allowed == len(data) and self._bytes_left != allowed
+            stays_open = self._bytes_left is None or self._bytes_left > len(data)
             if self._bytes_left is not None:
-                self._bytes_left = self._bytes_left - allowed if whole else None
+                self._bytes_left = self._bytes_left - allowed if stays_open else None
         if self.delay:
             self._ended.wait(self.delay)
         self._open.wait()
@@ -213,14 +209,14 @@ class Direction:
         size = self.slice_size or max(1, allowed)
         for start in range(0, allowed, size):
             piece = data[start : min(start + size, allowed)]
-            self.passed += len(piece)  # before it is sent: who got it may look at once
+            self.passed += len(piece)  # Count first, because the receiver may read the counter immediately.
             sink.sendall(piece)
             if self.slice_size:
                 self._ended.wait(self.slice_pause)
-        return whole
+        return stays_open
 
 
-def _shut(*socks: socket.socket) -> None:
+def _shut_down(*socks: socket.socket) -> None:
     for sock in socks:
         with contextlib.suppress(OSError):
             sock.shutdown(socket.SHUT_RDWR)

@@ -131,9 +131,9 @@ def _on_redis(name: str, folder: str = "") -> StoreKind:
     """Describe a RedisStore on the named kind of server."""
 
     def factory(folder: Path) -> AbstractContextManager[StoreUnderTest]:
-        from tests.support import redis_servers
+        from tests.support import redis_contract
 
-        return redis_servers.under_test(name)
+        return redis_contract.under_test(name)
 
     return StoreKind(factory, server=True, folder=folder)
 

@@ -32,7 +32,7 @@ _URL = re.compile(
     (?: (?:redis|valkey) (?P<tls>s?) (?:\+(?P<mode>sentinel|cluster))? | (?P<unix>unix|redis\+socket) )
     :// (?P<authority>[^/?#]*) (?P<path>[^?#]*) \?? (?P<query>.*)
     """,
-    re.IGNORECASE | re.VERBOSE,
+    re.ASCII | re.IGNORECASE | re.VERBOSE,
 )
 _HOST = re.compile(r"(?:\[(?P<ipv6>[0-9A-Fa-f:.]+(?:%25\w+)?)\]|(?P<name>[\w.-]+))(?::(?P<port>[0-9]{1,5}))?")
 
@@ -109,7 +109,7 @@ def _parse(url: str, overrides: Mapping[str, object]) -> RedisConfig:
             "contains an unexpected @ or #. Give the username and password once, before the first host, and "
             "percent-encode the characters @ / ? # % as %40 %2F %3F %23 %25."
         )
-    mode = Mode.UNIX if parts["unix"] else Mode((parts["mode"] or "standalone").casefold())
+    mode = Mode.UNIX if parts["unix"] else Mode((parts["mode"] or "standalone").lower())
     tls = bool(parts["tls"])
     query = _parse_query(parts["query"], mode, tls=tls)
     addresses = _parse_addresses(mode, hosts, parts["path"])
@@ -151,7 +151,7 @@ def _parse_query(text: str, mode: Mode, *, tls: bool) -> dict[str, str]:
     if query.keys() - supported:
         detail = unknown_parameter(text, supported) or "hidden because it may be part of a password"
         raise _InvalidURLError(
-            f"has an unknown parameter ({detail}). This scheme supports {', '.join(supported)}. TLS parameters need "
+            f"has an unknown parameter: {detail}. This scheme supports {', '.join(supported)}. TLS parameters need "
             "rediss:// and Sentinel parameters need redis+sentinel://. leaselib manages timeouts and retries itself."
         )
     return query

@@ -18,7 +18,7 @@ from typing import Any, Literal, Protocol
 from urllib.parse import parse_qs, unquote, urlsplit, urlunsplit
 
 from leaselib._model.records import ClaimRequest, PastAttempt, Record
-from leaselib.stores.redis._script import read_record
+from leaselib.stores.redis._codec import decode_record
 from tests.support.history.base import Entry, JobProfile
 
 COLUMNS = (
@@ -380,4 +380,4 @@ end
 def _record_from_hash(job: str, slot: str, stored: Mapping[str, Any]) -> Record | None:
     """Decode a run from its job's hash, or return None if it is absent."""
     raw, checkpoint, past = (stored.get(f"{slot}{part}") for part in ("", ":checkpoint", ":past"))
-    return None if raw is None else read_record(job, raw, checkpoint, past)
+    return None if raw is None else decode_record(job, raw, checkpoint, past)

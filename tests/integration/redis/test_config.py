@@ -1,27 +1,33 @@
-"""What a Redis URL says, what is wrong with one, and that no message shows a password. No server, no network."""
+"""Parsing and validation of Redis URLs and options."""
 
 from __future__ import annotations
 
 import socket
 import subprocess
 import sys
+from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import pytest
+from hypothesis import given, seed
+from hypothesis import strategies as st
 
 from leaselib.errors import ConfigurationError, LeaselibError
 from leaselib.stores import open_store
 from leaselib.stores._urls import mask_url
 from leaselib.stores.redis import RedisStore
+from leaselib.stores.redis._config import parse_config
+from tests.support.programs import PROJECT_ROOT
 
 CANARY = "c4n4ry"
 
 
 @pytest.fixture(autouse=True)
 def no_network(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Making a store opens no socket and asks no resolver."""
+    """Verify that creating a store does not use the network."""
 
     def refuse(*args: Any, **options: Any) -> Any:
         raise AssertionError("touched the network")
@@ -31,19 +37,18 @@ def no_network(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("url", "kind", "addresses", "db", "user", "master"),
+    ("url", "mode", "addresses", "db", "credentials", "master"),
     [
-        ("redis://", None, (), 0, None, ""),
-        ("redis://localhost", "single", (("localhost", 6379),), 0, None, ""),
-        ("redis://h:7000/3", "single", (("h", 7000),), 3, None, ""),
-        ("redis://h/?db=4", "single", (("h", 6379),), 4, None, ""),
-        ("valkey://u:p%40ss@h/1", "single", (("h", 6379),), 1, ("u", "p@ss"), ""),
-        ("redis://:pw@[::1]:7000", "single", (("::1", 7000),), 0, (None, "pw"), ""),
-        ("redis://u@h?password=pw", "single", (("h", 6379),), 0, ("u", "pw"), ""),
-        ("rediss://h", "single", (("h", 6379),), 0, None, ""),
-        ("valkeys://h", "single", (("h", 6379),), 0, None, ""),
+        ("redis://localhost", "standalone", (("localhost", 6379),), 0, None, ""),
+        ("redis://h:7000/3", "standalone", (("h", 7000),), 3, None, ""),
+        ("redis://h/?db=4", "standalone", (("h", 6379),), 4, None, ""),
+        ("valkey://u:p%40ss@h/1", "standalone", (("h", 6379),), 1, ("u", "p@ss"), ""),
+        ("redis://:pw@[::1]:7000", "standalone", (("::1", 7000),), 0, (None, "pw"), ""),
+        ("redis://u@h?password=pw", "standalone", (("h", 6379),), 0, ("u", "pw"), ""),
+        ("rediss://h", "standalone", (("h", 6379),), 0, None, ""),
+        ("valkeys://h", "standalone", (("h", 6379),), 0, None, ""),
         ("unix:///run/redis.sock", "unix", (("/run/redis.sock", 0),), 0, None, ""),
-        ("redis+socket:///run/redis.sock", "unix", (("/run/redis.sock", 0),), 0, None, ""),  # as Celery has it
+        ("redis+socket:///run/redis.sock", "unix", (("/run/redis.sock", 0),), 0, None, ""),  # Celery's form.
         ("unix://u:pw@/run/my%20redis.sock?db=2", "unix", (("/run/my redis.sock", 0),), 2, ("u", "pw"), ""),
         ("redis+sentinel://a,b:1,[::2]:3/jobs", "sentinel", (("a", 26379), ("b", 1), ("::2", 3)), 0, None, "jobs"),
         ("redis+cluster://u:p[w]@[::1]:1,[::2]:3", "cluster", (("::1", 1), ("::2", 3)), 0, ("u", "p[w]"), ""),
@@ -52,69 +57,63 @@ def no_network(monkeypatch: pytest.MonkeyPatch) -> None:
         ("valkeys+cluster://a/0", "cluster", (("a", 6379),), 0, None, ""),
     ],
 )
-def test_each_form_of_url_is_understood(
-    url: str, kind: str | None, addresses: tuple[Any, ...], db: int, user: tuple[str | None, str] | None, master: str
-) -> None:
-    """Kind, places, database, credentials and the master's name; `redis://` alone names no host."""
-    if kind is None:
-        with pytest.raises(ConfigurationError):
-            RedisStore(url)
-        return
-    target = RedisStore(url).target
-    assert (target.kind, target.addresses, target.options["db"], target.master) == (kind, addresses, db, master)
-    assert (target.options["username"], target.options["password"]) == (user or (None, None))
-    assert target.tls == url.startswith(("rediss", "valkeys"))
+def test_url_is_parsed(url, mode, addresses, db, credentials, master):
+    config = parse_config(url)
+    options = config.server_options
+    assert (config.mode.value, config.addresses, options["db"], config.master_name) == (mode, addresses, db, master)
+    assert (options["username"], options["password"]) == (credentials or (None, None))
+    assert config.tls == url.startswith(("rediss", "valkeys"))
 
 
 @pytest.mark.parametrize(
-    ("url", "says"),
+    ("url", "message"),
     [
-        ("http://h", "is no Redis URL; write"),
-        ("redis:/h", "is no Redis URL"),
-        ("h:6379", "is no Redis URL"),
-        ("", "is no Redis URL"),
-        ("redis://h:0", "h:0.* is no host or host:port"),
-        ("redis://h:99999", "is no host or host:port"),
-        ("redis://h:port", "host:port; write redis"),
-        ("redis://h/x", "by its number"),
-        ("redis://h/-1", "by its number"),
-        ("redis://h/1/2", "by its number"),
+        ("http://h", "is not a Redis URL. Use"),
+        ("redis://", "invalid host"),
+        ("redis:/h", "is not a Redis URL"),
+        ("h:6379", "is not a Redis URL"),
+        ("", "is not a Redis URL"),
+        ("redis://h:0", "h:0.* invalid host or port"),
+        ("redis://h:99999", "invalid host or port"),
+        ("redis://h:port", "invalid host or port. Use redis"),
+        ("redis://h/x", "invalid database"),
+        ("redis://h/-1", "invalid database"),
+        ("redis://h/1/2", "invalid database"),
         ("redis://a,b", "redis\\+sentinel"),
-        ("redis://h?socket_timeout=3", "unknown parameter .'socket_timeout'.*Time-outs and retries are leaselib's own"),
-        ("redis://h?family=0", "unknown parameter .'family'; leave it out, if it is another program's"),
-        ("redis://h?pasword=x", "unknown parameter .'pasword'; do you mean 'password'"),
-        ("rediss://h?ssl_cert_reqs=no", "must have none, optional or required for ssl_cert_reqs"),
+        ("redis://h?socket_timeout=3", "unknown parameter: 'socket_timeout'.*manages timeouts and retries"),
+        ("redis://h?family=0", "unknown parameter: 'family'"),
+        ("redis://h?pasword=x", "unknown parameter: 'pasword'.*you mean 'password'"),
+        ("rediss://h?ssl_cert_reqs=no", "ssl_cert_reqs. Use none, optional or required"),
         ("redis://h?namespace", "1 to 200"),
         ("redis://h?namespace=%00", "control character"),
         ("redis://h?namespace=", "1 to 200"),
-        ("redis://h?wait_replicas=-1", "wait_replicas must be a whole number of at least 0"),
-        ("redis://h?wait_replicas=one", "wait_replicas must be a whole number of at least 0"),
+        ("redis://h?wait_replicas=-1", "wait_replicas must be .*at least 0"),
+        ("redis://h?wait_replicas=one", "wait_replicas must be .*at least 0"),
         ("redis://h?wait_timeout=0", "wait_timeout must be"),
         ("redis://h?wait_timeout=nan", "wait_timeout must be"),
-        ("redis://h?max_connections=0", "max_connections must be a whole number of at least 1"),
+        ("redis://h?max_connections=0", "max_connections must be .*at least 1"),
         ("unix://run/redis.sock", "three slashes"),
         ("unix://", "three slashes"),
-        ("redis+sentinel://h", "lacks the master's name"),
-        ("redis+sentinel://h,/jobs", "is no host"),
-        ("rediss://h?ssl_ca_certs=/no/such/file", "file for ssl_ca_certs that can't be read"),
-        ("rediss://h?ssl_certfile=/no/such/file", "file for ssl_certfile that can't be read"),
-        ("redis://[::1", "is no host"),
-        ("redis://h/0#part", "an @ or # too many.*%23"),
-        ("redis://u:12/34@h", "an @ or # too many.*%40"),
-        ("redis://h?namespace=a@b", "an @ or # too many.*%40"),
-        ("redis+cluster://:pw@a:1,:pw@b:2", "an @ or # too many.*once, before the first host"),
-        ("redis+sentinel://u:pw@a,u:pw@b/jobs", "an @ or # too many"),
-        ("redis://h?sentinel_password=pw", "unknown parameter.*those of sentinels redis.sentinel://"),
-        ("rediss://h?ssl_ca_certs=", "names a file for ssl_ca_certs that can't be read"),
+        ("redis+sentinel://h", "no master name"),
+        ("redis+sentinel://h,/jobs", "invalid host"),
+        ("rediss://h?ssl_ca_certs=/no/such/file", "ssl_ca_certs to a file that cannot be read"),
+        ("rediss://h?ssl_certfile=/no/such/file", "ssl_certfile to a file that cannot be read"),
+        ("redis://[::1", "invalid host"),
+        ("redis://h/0#part", "unexpected @ or #.*%23"),
+        ("redis://u:12/34@h", "unexpected @ or #.*%40"),
+        ("redis://h?namespace=a@b", "unexpected @ or #.*%40"),
+        ("redis+cluster://:pw@a:1,:pw@b:2", "unexpected @ or #.*once, before the first host"),
+        ("redis+sentinel://u:pw@a,u:pw@b/jobs", "unexpected @ or #"),
+        ("redis://h?sentinel_password=pw", "unknown parameter.*Sentinel parameters need redis.sentinel://"),
+        ("rediss://h?ssl_ca_certs=", "ssl_ca_certs to a file that cannot be read"),
     ],
 )
-def test_a_url_that_can_not_work_is_a_configuration_error(url: str, says: str) -> None:
-    """In the constructor, and it says what was found."""
-    with pytest.raises(ConfigurationError, match=says):
+def test_invalid_url_is_rejected_with_its_cause(url: str, message: str) -> None:
+    with pytest.raises(ConfigurationError, match=message):
         RedisStore.from_url(url)
 
 
-NO_HOSTS = (
+INVALID_HOSTS = (
     "", " ", "my host", "h ", "\u00a0h", "h\u200b", "h%0a", "h%20", "h%00", "${HOST}", "{host}",
     "$HOST", "<h>", "h%2Fx", "h%40x", "h%3Fx", "h\\x", '"h"', "'h'", "\ud800", "[::1", "[h]", ":1",
     "[::1%0a]", "[::1]1", "[::1]x:1", "::1", "h:", "h:0", "h:65536", "h:99999", "h:-1", "h:+1", "h: 1", "h:1 ",
@@ -123,10 +122,9 @@ NO_HOSTS = (
 
 
 @pytest.mark.parametrize("form", ["redis://u:pw@{}/0", "redis+sentinel://a,{}/m", "redis+cluster://{},b:1"])
-def test_what_is_no_host_is_found_before_anybody_looks_it_up(form: str) -> None:
-    """Behind a password, first or last in a list; the message has what was found and what to write."""
-    for host in NO_HOSTS:
-        with pytest.raises(ConfigurationError, match=r"is no host or host:port; write redis|is no Redis URL; write"):
+def test_invalid_host_is_rejected_in_every_position(form: str) -> None:
+    for host in INVALID_HOSTS:
+        with pytest.raises(ConfigurationError, match=r"invalid host or port. Use redis|is not a Redis URL. Use"):
             RedisStore(form.format(host))
 
 
@@ -134,41 +132,39 @@ def test_what_is_no_host_is_found_before_anybody_looks_it_up(form: str) -> None:
     "host",
     ["h", "h.", "my_host", "a-b.example", "bücher.example", "127.0.0.1", "[::1]", "[fe80::1%25eth0]", "x" * 63],
 )
-def test_what_is_a_host_stays_one(host: str) -> None:
-    """Names of any alphabet, and addresses."""
+def test_valid_host_is_accepted(host: str) -> None:
     for port in ("", ":1", ":65535"):
-        assert RedisStore(f"redis://{host}{port}").target.addresses[0][1] == int(port[1:] or 6379)
+        assert parse_config(f"redis://{host}{port}").addresses[0].port == int(port[1:] or 6379)
 
 
 @pytest.mark.parametrize("character", ["\0", "\t", "\n", "\r", "\x7f", "\x85", "\u2028"])
-def test_a_control_character_is_allowed_nowhere_inside(character: str) -> None:
-    """Python's own parser of URLs would drop some of them without a word: a password would be another one."""
+def test_control_character_is_rejected_in_every_position(character: str) -> None:
     url = f"redis+sentinel://user:{CANARY}@host:1,other/jobs/0?namespace=name&sentinel_password={CANARY}"
     RedisStore(url)
-    for place in range(1, len(url)):
+    for position in range(1, len(url)):
         with pytest.raises(ConfigurationError) as caught:
-            RedisStore(url[:place] + character + url[place:])
+            RedisStore(url[:position] + character + url[position:])
         assert str(caught.value).isprintable()
         assert CANARY[:3] not in str(caught.value)
 
 
 @pytest.mark.parametrize("name", ["ssl_ca_certs", "ssl_certfile", "ssl_keyfile", "ssl_cert_reqs", "ssl_check_hostname"])
-def test_options_of_tls_without_tls_are_refused(name: str) -> None:
-    """Rather than to let somebody believe that the connection is encrypted."""
+def test_tls_option_requires_a_tls_scheme(name: str) -> None:
     for form in ("redis://h", "valkey://h", "unix:///s", "redis+sentinel://h/m", "redis+cluster://h"):
-        with pytest.raises(ConfigurationError, match=r"unknown parameter.*Those of TLS need rediss://"):
+        with pytest.raises(ConfigurationError, match=r"unknown parameter.*TLS parameters need rediss://"):
             RedisStore(f"{form}?{name}=none")
 
 
-@pytest.mark.parametrize(("written", "asked"), [("CERT_NONE", "none"), ("CERT_REQUIRED", "required"), ("none", "none")])
-def test_how_certificates_are_checked_may_be_said_in_celerys_words(written: str, asked: str) -> None:
-    options = RedisStore(f"rediss://h?ssl_cert_reqs={written}").target.options
-    assert (options["ssl_cert_reqs"], options["ssl_check_hostname"]) == (asked, asked == "required")
+@pytest.mark.parametrize(
+    ("written", "expected"), [("CERT_NONE", "none"), ("CERT_REQUIRED", "required"), ("none", "none")]
+)
+def test_cert_reqs_accepts_celery_spelling(written: str, expected: str) -> None:
+    options = parse_config(f"rediss://h?ssl_cert_reqs={written}").server_options
+    assert (options["ssl_cert_reqs"], options["ssl_check_hostname"]) == (expected, expected == "required")
 
 
 @pytest.mark.parametrize("value", [None, 3, b"redis://h"])
-def test_what_is_no_text_is_no_url(value: Any) -> None:
-    """Of whatever type."""
+def test_url_must_be_a_string(value: Any) -> None:
     with pytest.raises(ConfigurationError):
         RedisStore(value)
 
@@ -186,14 +182,12 @@ def test_what_is_no_text_is_no_url(value: Any) -> None:
         {"namespace": "a\nb"},
     ],
 )
-def test_an_argument_that_can_not_work_is_a_configuration_error(options: dict[str, Any]) -> None:
-    """As in the URL."""
+def test_invalid_argument_is_rejected(options: dict[str, Any]) -> None:
     with pytest.raises(ConfigurationError):
         RedisStore("redis://h", **options)
 
 
-def test_options_come_from_the_url_and_arguments_win() -> None:
-    """Namespace, replicas and time-out."""
+def test_arguments_override_query_parameters() -> None:
     url = "redis://h?namespace=shop%20%C3%A9&wait_replicas=2&wait_timeout=0.5&max_connections=9"
     store = RedisStore(url)
     assert (store.namespace, store.wait_replicas, store.wait_timeout) == ("shop é", 2, 0.5)
@@ -203,8 +197,7 @@ def test_options_come_from_the_url_and_arguments_win() -> None:
     assert (store.namespace, store.wait_replicas) == ("default", 0)
 
 
-def test_open_store_makes_one_from_each_scheme() -> None:
-    """The URL schemes that the stores' page lists."""
+def test_open_store_supports_every_scheme() -> None:
     for url in ("redis://h", "valkey://h", "unix:///s", "redis+sentinel://h/m", "redis+cluster://h", "rediss://h"):
         assert isinstance(open_store(f"{url}?namespace=n"), RedisStore)
 
@@ -254,8 +247,7 @@ def test_open_store_makes_one_from_each_scheme() -> None:
         f"rediss://user:{CANARY}@h?ssl_ca_certs=/no/file",
     ],
 )
-def test_no_password_is_shown(url: str) -> None:
-    """Neither by repr nor by an error, and not by the errors behind an error."""
+def test_password_is_absent_from_repr_and_errors(url: str) -> None:
     try:
         shown = repr(RedisStore.from_url(url))
     except LeaselibError as error:
@@ -269,8 +261,7 @@ def test_no_password_is_shown(url: str) -> None:
     assert CANARY not in mask_url(url)
 
 
-def test_without_the_driver_a_store_names_the_extra_to_install(tmp_path: Path) -> None:
-    """And the module itself can be imported: only making a store needs the driver."""
+def test_missing_driver_error_names_the_extra(tmp_path: Path) -> None:
     (tmp_path / "redis.py").write_text("raise ImportError('No module named redis')")
     code = (
         "from leaselib.errors import ConfigurationError\n"
@@ -278,19 +269,35 @@ def test_without_the_driver_a_store_names_the_extra_to_install(tmp_path: Path) -
         "try: RedisStore('redis://h')\n"
         "except ConfigurationError as error: print(error)\n"
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", code],
         capture_output=True,
         text=True,
         check=False,
-        env={"PYTHONPATH": f"{tmp_path}:{Path(__file__).parents[2]}"},
+        env={"PYTHONPATH": f"{tmp_path}:{PROJECT_ROOT}"},
     )
-    assert "pip install 'leaselib[redis]'" in done.stdout, done.stderr
+    assert "pip install 'leaselib[redis]'" in result.stdout, result.stderr
 
 
 @pytest.mark.parametrize("secret", ["12/34", "12?34", "12#34", "a?b=c", "1/2#3?4"])
-def test_a_password_that_ends_too_early_is_never_taken_for_something_else(secret: str) -> None:
-    """No host, database or master's name is made of it: the URL is refused, whatever its kind."""
+def test_unescaped_password_is_not_parsed_as_another_component(secret: str) -> None:
     for form in ("redis://u:{}@h", "rediss://u:{}@h/0", "redis+sentinel://u:{}@h/jobs", "redis+cluster://u:{}@a,b"):
         with pytest.raises(ConfigurationError):
             RedisStore(form.format(secret))
+
+
+@seed(1)
+@given(username=st.text(min_size=1), password=st.text(min_size=1))
+def test_percent_encoded_credentials_round_trip(username, password):
+    options = parse_config(f"redis://{quote(username, safe='')}:{quote(password, safe='')}@h").server_options
+    assert (options["username"], options["password"]) == (username, password)
+
+
+@seed(1)
+@given(
+    scheme=st.sampled_from(["redis", "rediss", "unix", "redis+sentinel", "redis+cluster"]),
+    parts=st.lists(st.sampled_from([*"h1:/?&=@#%,[]é", "%00", "?db=", "?ssl_ca_certs=", "?wait_timeout="])),
+)
+def test_parser_raises_only_configuration_errors(scheme, parts):
+    with suppress(ConfigurationError):
+        parse_config(f"{scheme}://{''.join(parts)}")

@@ -1,0 +1,149 @@
+"""Snapshots of what RedisStore sends and stores. Older instances depend on the keys and the stored fields."""
+
+import json
+import re
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from leaselib._model import requests, rules
+from leaselib._model.records import ClaimRequest
+from leaselib._util.clock import to_ms
+from leaselib.stores.redis import RedisStore, _codec, _script
+from leaselib.stores.redis._keys import Keyspace
+from tests.support.claims import due
+from tests.support.redis_servers import RedisServer
+
+JOB_KEYS = (b"leaselib:{a%3Ab:my%20job}:runs", b"leaselib:{a%3Ab:my%20job}:slots")
+CLAIM = ClaimRequest(
+    job="my job",
+    slot_ms=1,
+    token="t",
+    runner="r",
+    lease_ms=2,
+    max_attempts=3,
+    overlap="skip",
+    max_late_ms=4,
+    keep_ms=5,
+    history_size=6,
+    reason="manual",
+    takeover_of=7,
+    local="local",
+    schedule="every",
+)
+RULE_CONSTANTS = (
+    "LATE_TOLERANCE_MS",
+    "EARLY_MS",
+    "TRIM_MARGIN_MS",
+    "TRIM_BATCH",
+    "MAX_PAST_ATTEMPTS",
+    "MAX_RUNNING",
+    "MIN_GAP_MS",
+    "MIN_TIME_MS",
+    "MIN_ENTRY_AGE_MS",
+)
+
+
+def encode(store_request, *, sharded=False):
+    (operation,) = _codec.encode_request(store_request, Keyspace("a:b", sharded=sharded))
+    return (operation.keys.first, operation.keys.second), operation.arguments
+
+
+@pytest.mark.parametrize(
+    ("store_request", "arguments"),
+    [
+        (CLAIM, ("claim", ("my job", "1", "t", "r", 2, 3, "skip", 4, 5, 6, "manual", 7, "local", "every"))),
+        (requests.Heartbeat("my job", 1, "t", 2, "[]"), ("heartbeat", "1", "t", 2, "[]")),
+        (requests.Finish("my job", 1, "t", "failed", "error", "{}"), ("finish", "1", "t", "failed", "error", "{}")),
+        (requests.Release("my job", 1, "t", "[]"), ("release", "1", "t", "[]")),
+        (requests.Cancel("my job", 1, "reason"), ("cancel", "1", "reason")),
+        (requests.UpdateJobMetadata("my job", "{}"), ("update_metadata", "my job", "{}")),
+        (requests.Purge("my job", True), ("purge", "my job", True)),
+        (requests.GetRun("my job", 1), ("get_run", "1")),
+        (requests.ListRuns("my job", 2), ("list_runs", "2")),
+        (requests.GetJobStates(("my job",), 2), ("job_state", "2")),
+    ],
+)
+def test_job_operations(store_request, arguments):
+    assert encode(store_request) == encode(store_request, sharded=True) == (JOB_KEYS, arguments)
+
+
+@pytest.mark.parametrize(
+    ("store_request", "key", "arguments"),
+    [
+        (requests.PutEntry("acts", "name", "text", 1), b"leaselib:a%3Ab:acts", ("put_entry", "name", "text", 1)),
+        (requests.ListEntries("acts", 1), b"leaselib:a%3Ab:acts", ("list_entries", 1)),
+        (requests.ListJobs(), b"leaselib:a%3Ab:jobs", ("list_jobs",)),
+        (requests.Ping(True, "my job"), b"leaselib:a%3Ab:epoch", ("ping", True)),
+        (requests.ScanExpired(1, ("my job",)), b"leaselib:a%3Ab:leases", ("scan_index", 1)),
+    ],
+)
+def test_namespace_operations(store_request, key, arguments):
+    assert encode(store_request) == ((key, key), arguments)
+
+
+def test_sharded_ping_goes_to_the_shard_of_its_job():
+    assert encode(requests.Ping(True, "my job"), sharded=True) == (JOB_KEYS, ("ping_shard", True))
+
+
+@pytest.mark.system
+def test_stored_layout():
+    with RedisServer() as server, closing(RedisStore(server.url())) as store:
+        slot = due(store)
+        store.claim("job", slot, "t1", "r1")
+        store.release("job", slot, "t1", "[1]")
+        response = store.claim("job", slot, "t2", "r2", takeover_of=1)
+        contents = server.contents()
+    record = response.record
+    field = str(record.slot_ms)
+    assert json.loads(contents["leaselib:{default:job}:runs"].pop(field)) == {
+        "slot": to_ms(slot),
+        "status": "running",
+        "attempt": 2,
+        "handovers": 1,
+        "token": "t2",
+        "runner": "r2",
+        "fence": record.fence,
+        "lease": 30_000,
+        "lease_end": response.now_ms + 30_000,
+        "released": False,
+        "reason": "hand-over",
+        "started": response.now_ms,
+        "ended": None,
+        "error": None,
+    }
+    assert contents == {
+        "leaselib:default:epoch": response.epoch,
+        "leaselib:default:jobs": {"job"},
+        "leaselib:default:leases": [(f"{field} leaselib:{{default:job}}:runs", record.lease_end_ms)],
+        "leaselib:{default:job}:slots": [(field, record.slot_ms)],
+        "leaselib:{default:job}:runs": {
+            "version": "1",
+            "fence": str(record.fence),
+            "count": "1",
+            "running": field,
+            "notes": '{"keep":60000}',
+            f"{field}:checkpoint": "[1]",
+            f"{field}:past": f'[1,"r1",{record.past[0].started_ms},{record.past[0].ended_ms},"handed-over"]',
+        },
+    }
+
+
+def test_script_constants_match_the_rules():
+    script = _script.text_and_digest()[0].decode()
+    definition = re.compile(r"(?m)^local ([A-Z_]+) = (-?\d+)$")
+    constants = {name: int(value) for name, value in definition.findall(script)}
+    assert constants == {name: getattr(rules, name) for name in RULE_CONSTANTS}
+    assert not re.search(r"\d{5,}", definition.sub("", script)), "large numbers must be named constants"
+
+
+def test_crlf_checkout_produces_the_same_script(tmp_path, monkeypatch):
+    expected = _script.text_and_digest()
+    sources = list(Path(_script.__file__).with_name("lua").glob("*.lua"))
+    assert {source.name for source in sources} == set(_script.SOURCE_FILES)
+    (tmp_path / "lua").mkdir()
+    for source in sources:
+        (tmp_path / "lua" / source.name).write_text(source.read_text("utf-8"), "utf-8", newline="\r\n")
+    monkeypatch.setattr(_script.resources, "files", lambda package: tmp_path)
+    assert _script.text_and_digest.__wrapped__() == expected

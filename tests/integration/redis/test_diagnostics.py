@@ -1,0 +1,191 @@
+"""Detection of unsafe server settings, from sample replies and on real servers."""
+
+import json
+import re
+
+import pytest
+import redis
+
+from leaselib.cli import main
+from leaselib.stores._finding import ERROR, OK, WARNING
+from leaselib.stores.redis import _diagnostics
+from leaselib.stores.redis._config import parse_config
+from tests.support.redis_data import PUBLISHED_ACL, create_user
+from tests.support.redis_servers import RedisCluster, RedisServer, replica_of
+
+pytestmark = pytest.mark.system
+SAFE_SETTINGS = {
+    "redis_version": "7.2.4",
+    "role": "master",
+    "maxmemory": "0",
+    "maxmemory_policy": "noeviction",
+    "used_memory": "1000000",
+    "aof_enabled": "1",
+    "appendfsync": "always",
+    "connected_slaves": "0",
+}
+
+
+def server_info(**changes):
+    return _diagnostics.ServerInfo(SAFE_SETTINGS | changes)
+
+
+def problems(findings):
+    """Return the level of each problem, and check that problems, and only problems, have advice."""
+    assert all(finding.advice.endswith(".") == (finding.level != OK) for finding in findings)
+    return {finding.what: finding.level for finding in findings if finding.level != OK}
+
+
+def finding_for(store, topic):
+    (finding,) = (finding for finding in store.diagnose() if finding.what == topic)
+    return finding
+
+
+@pytest.mark.parametrize(
+    ("changes", "wait_replicas", "expected"),
+    [
+        ({}, 0, {}),
+        ({"appendfsync": "everysec"}, 0, {"persistence": WARNING}),
+        ({"appendfsync": "no"}, 0, {"persistence": ERROR}),
+        ({"aof_enabled": "0"}, 0, {"persistence": ERROR}),
+        ({"aof_enabled": "0", "connected_slaves": "2"}, 1, {"persistence": WARNING}),
+        ({"role": "slave"}, 0, {"server": ERROR}),
+        ({"maxmemory": "5000000", "maxmemory_policy": "allkeys-lru"}, 0, {"eviction": ERROR}),
+        ({"maxmemory_policy": "allkeys-random"}, 0, {"eviction": WARNING}),
+        ({"maxmemory": "5000000", "maxmemory_policy": "volatile-lru"}, 0, {}),
+        ({"maxmemory": "1050000"}, 0, {"memory": ERROR}),
+        ({"maxmemory": "1050000", "maxmemory_policy": "volatile-lru"}, 0, {"memory": WARNING}),
+        ({"maxmemory": "1050000", "maxmemory_policy": "allkeys-lru"}, 0, {"eviction": ERROR}),
+        ({"maxmemory": "unlimited", "used_memory": ""}, 0, {}),
+        ({"connected_slaves": "1"}, 0, {"replicas": WARNING}),
+        ({"connected_slaves": "1"}, 1, {}),
+        ({"connected_slaves": "1"}, 2, {"replicas": ERROR}),
+        ({"connected_slaves": "1", "slave0": "ip=::1,state=online,lag=6"}, 1, {"replicas": ERROR}),
+        ({"connected_slaves": "1", "slave0": "ip=::1,state=online,lag=1"}, 1, {}),
+    ],
+)
+def test_settings_are_evaluated(changes, wait_replicas, expected):
+    assert problems(_diagnostics.evaluate_server(server_info(**changes), wait_replicas)) == expected
+
+
+@pytest.mark.parametrize("config_reply", [redis.ResponseError("denied"), [], [b"appendfsync"], [b"x", None], None])
+@pytest.mark.parametrize(
+    ("info_reply", "topic"),
+    [(b"aof_enabled:1", "persistence"), (b"# Server\r\n", "persistence"), (redis.ResponseError("denied"), "server")],
+)
+def test_hidden_settings_are_a_warning(info_reply, config_reply, topic):
+    info = _diagnostics.parse_info(info_reply, config_reply)
+    assert problems(_diagnostics.evaluate_server(info, 0)) == {topic: WARNING}
+
+
+def test_cluster_findings_are_merged():
+    evicting = server_info(maxmemory="5000000", maxmemory_policy="allkeys-lru")
+    findings = _diagnostics.evaluate_cluster({"a:1": server_info(), "b:2": evicting, "c:3": server_info()}, 0)
+    assert [finding.what for finding in findings] == ["server", "eviction", "memory", "persistence", "replicas"]
+    assert problems(findings) == {"eviction": ERROR}
+    assert findings[1].found.startswith("b:2: allkeys-lru")
+    assert findings[2].found == "checked on 3 nodes"
+
+
+@pytest.mark.parametrize(("skew_s", "expected"), [(1, {}), (3600, {"clocks of the nodes": WARNING})])
+def test_clock_skew_between_nodes(skew_s, expected):
+    nodes = {"a:1": server_info(server_time_usec="1000000"), "b:2": server_info(server_time_usec=f"{1 + skew_s}000000")}
+    assert problems(_diagnostics.evaluate_cluster(nodes, 0)) == expected
+
+
+@pytest.mark.parametrize(
+    ("url", "level"),
+    [
+        ("redis://localhost", OK),
+        ("redis://db", WARNING),
+        ("rediss://db", OK),
+        ("rediss://db?ssl_check_hostname=false", WARNING),
+        ("redis+sentinel://localhost/jobs", WARNING),
+    ],
+)
+def test_unverified_remote_connection_is_a_warning(url, level):
+    assert _diagnostics.evaluate_transport(parse_config(url)).level == level
+
+
+def test_check_follows_changes_to_a_real_server(server, store, capsys):
+    admin = server.client()
+    admin.config_set("appendonly", "yes")
+    admin.config_set("appendfsync", "always")
+    admin.config_set("maxmemory", "1gb")
+    assert main(["check", server.url()]) == 0
+    for setting, unsafe, safe, topic in (
+        ("maxmemory-policy", "allkeys-lru", "noeviction", "eviction"),
+        ("appendfsync", "no", "always", "persistence"),
+        ("appendonly", "no", "yes", "persistence"),
+    ):
+        admin.config_set(setting, unsafe)
+        assert problems(store.diagnose()) == {topic: ERROR}
+        assert main(["check", server.url()]) == 1
+        admin.config_set(setting, safe)
+        assert problems(store.diagnose()) == {}
+    assert "Set maxmemory-policy to noeviction." in " ".join(capsys.readouterr().out.split())
+
+
+@pytest.mark.long
+def test_advised_permissions_make_settings_readable(server, cluster, connect):
+    for deployment in (server, cluster):
+        limited = connect(create_user(deployment))
+        finding = finding_for(limited, "server")
+        assert finding.level == WARNING
+        create_user(deployment, acl=" ".join([PUBLISHED_ACL, *re.findall(r"\+[a-z|]+", finding.advice)]))
+        assert problems(limited.diagnose()) == problems(connect(deployment.url()).diagnose())
+
+
+def test_server_that_ignores_select_is_detected(tmp_path, connect):
+    config = tmp_path / "redis.conf"
+    config.write_text('rename-command SELECT ""\nrename-command WATCH SELECT\n')  # WATCH just replies OK.
+    with RedisServer({"include": str(config)}) as server:
+        for database, level in (("0", WARNING), ("1", ERROR), ("2", ERROR)):
+            store = connect(server.url(db=database))
+            store.ping()
+            assert finding_for(store, "databases").level == level
+
+
+@pytest.mark.parametrize("databases", ["1", "16"])
+def test_isolated_databases_are_not_reported(databases, connect):
+    with RedisServer({"databases": databases}) as server:
+        store = connect(server.url())
+        store.ping()
+        assert "databases" not in problems(store.diagnose())
+
+
+def test_check_reports_missing_write_permission(server, store, capsys):
+    store.ping()
+    assert main(["check", "--json", create_user(server, without=["+set", "+hset", "+zadd"])]) == 1
+    worst, *_ = json.loads(capsys.readouterr().out)["findings"]
+    assert (worst["level"], worst["what"]) == (ERROR, "writes")
+
+
+def test_replication_problems_are_detected(server, store, connect):
+    with replica_of(server) as replica:
+        assert finding_for(connect(replica.url()), "server").level == ERROR
+        assert finding_for(store, "replicas").level == WARNING
+        assert finding_for(connect(server.url(), wait_replicas=1), "replicas").level == OK
+        assert finding_for(connect(server.url(), wait_replicas=2), "replicas").level == ERROR
+
+
+@pytest.mark.long
+def test_problems_of_individual_cluster_nodes_are_detected(connect):
+    with RedisCluster() as cluster:
+        _, evicting, killed = cluster.nodes
+        evicting.client().config_set("maxmemory", "1gb")
+        evicting.client().config_set("maxmemory-policy", "allkeys-lru")
+        for node in reversed(cluster.nodes):  # The owner goes first, or it would announce the slots again.
+            node.client().execute_command("CLUSTER", "DELSLOTS", 16380, 16381)
+        killed.kill()
+        store = connect(cluster.url())
+        for topic, text in {
+            "eviction": f"127.0.0.1:{evicting.port}: allkeys-lru",
+            "server": f"127.0.0.1:{killed.port}: unavailable",
+            "hash slots": "2 of 16384 have no node",
+        }.items():
+            finding = finding_for(store, topic)
+            assert finding.level == ERROR
+            assert finding.found.startswith(text)
+        assert main(["check", cluster.url()]) == 1
+        assert main(["check", evicting.url()]) == 1
