@@ -35,7 +35,9 @@ class Completion(Enum):
 def choose_completion(attempt: ActiveAttempt, *, ran: bool) -> tuple[Completion, str | None]:
     """Return how an attempt ends, and its error text. `ran` says whether the handler was called."""
     if attempt.cancel_message is not None:
-        return Completion.FAILURE, attempt.cancel_message
+        # The failure of a hung run is recorded and reported by the claim that finds its lease expired.
+        completion = Completion.EXPIRE if attempt.hung else Completion.FAILURE
+        return completion, attempt.cancel_message
     if ran and attempt.error is None:
         if attempt.in_transaction:
             # The store refuses this failure if the handler's transaction did commit.

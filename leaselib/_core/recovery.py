@@ -69,7 +69,7 @@ class Recovery:
         """Bring a job in line with its stored state, and plan its first slot if it has none yet."""
         shard = self._shard
         shard.health.clear_job_error(job, ErrorScope.RECOVERY)
-        runs = [record for record in state.unfinished if not shard.is_runner_of(record.token)]
+        runs = [record for record in state.unfinished if not shard.is_runner_of(record)]
         try:
             settled_ms = settled_until_ms(state.metadata, shard.store_ms(now_ms))
             self._timetable.apply_override(job, schedule_override_of(state.metadata), now_ms)

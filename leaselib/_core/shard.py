@@ -18,6 +18,7 @@ from leaselib._core.state import ActiveAttempt, PendingClaim, ScheduledJob
 from leaselib._core.store_health import StoreHealth
 from leaselib._core.timing import Timing
 from leaselib._model.enums import SkipReason
+from leaselib._model.records import Record
 from leaselib._util.randomness import RandomSource
 
 MAX_HUNG_HANDLERS = 3
@@ -86,10 +87,15 @@ class Shard:
         """Request that the stored state of these jobs be loaded."""
         self.stale_jobs.update(dict.fromkeys(job_names))
 
-    def is_runner_of(self, token: str) -> bool:
-        """Return whether the token belongs to an attempt that this instance still maintains."""
-        attempt = self.attempts.get(token)
-        return attempt is not None and not attempt.hung
+    def is_runner_of(self, record: Record) -> bool:
+        """Return whether a run is executing on this instance, which therefore must not take it over.
+
+        A hung run that was cancelled is the exception, because claiming it only records its failure.
+        """
+        attempt = self.attempts.get(record.token)
+        if attempt is None:
+            return False
+        return not attempt.hung or record.cancel_request is None
 
     def backup_delay_ms(self, heartbeat_ms: int) -> int:
         """Return a random time between one and two heartbeats, within which a healthy runner renews its lease."""
