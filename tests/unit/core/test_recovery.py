@@ -1,24 +1,16 @@
-"""What an instance does when it starts: runs of others, dead runs, the latest slot, and a store that is away."""
-
-from __future__ import annotations
+"""Startup: unfinished runs, catch-up and an unavailable store."""
 
 import pytest
 
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
-from tests.support.harness import START_MS, Fate, Work, World, spec
-
-LEASE_MS = 30_000
-
-
-def died(world: World, slot_ms: int = START_MS) -> None:
-    """A run of that slot whose runner is dead from the start: claimed straight in the store."""
-    assert world.store.claim("job", from_ms(slot_ms), f"dead-{slot_ms}", "dead", overlap="allow").outcome == "won"
+from tests.support.core_scenarios import LEASE_MS, create_dead_run
+from tests.support.harness import START_MS, Delivery, Work, World, spec
 
 
-def test_a_live_run_of_another_is_backed_up_and_taken_over_after_its_lease():
+def test_live_run_is_watched_and_taken_over_after_its_lease():
     world = World()
-    died(world)
+    create_dead_run(world)
     world.advance(1_000)
     a = world.instance(spec(every=600))
     world.advance(1)
@@ -28,9 +20,9 @@ def test_a_live_run_of_another_is_backed_up_and_taken_over_after_its_lease():
     assert a.summary("start") == [("start", "takeover")]
 
 
-def test_a_dead_run_that_is_the_latest_is_taken_over_within_its_jitter():
+def test_latest_dead_run_is_taken_over_within_the_jitter():
     world = World()
-    died(world)
+    create_dead_run(world)
     world.advance(LEASE_MS + 5_000)
     a = world.instance(spec(jitter=2), share=1.0)
     world.advance(1_999)
@@ -39,18 +31,18 @@ def test_a_dead_run_that_is_the_latest_is_taken_over_within_its_jitter():
     assert a.summary("start") == [("start", "takeover")]
 
 
-def test_a_released_run_is_taken_over_at_once_as_a_hand_over():
+def test_released_run_is_taken_over_immediately():
     world = World()
-    died(world)
+    create_dead_run(world)
     assert world.store.release("job", from_ms(START_MS), f"dead-{START_MS}")
     a = world.instance(spec())
     world.advance(0)
     assert a.summary("start") == [("start", "hand-over")]
 
 
-def test_a_dead_run_is_left_alone_once_a_newer_slot_is_due():
+def test_dead_run_is_not_taken_over_if_a_newer_slot_is_due():
     world = World()
-    died(world)
+    create_dead_run(world)
     world.advance(61_000)
     a = world.instance(spec(catch_up=0))
     world.advance(50_000)
@@ -59,25 +51,25 @@ def test_a_dead_run_is_left_alone_once_a_newer_slot_is_due():
     assert a.summary("start", "interrupted") == [("interrupted", "superseded"), ("start", "scheduled")]
 
 
-def test_a_dead_run_in_the_stores_future_does_not_hide_the_latest():
-    """The store's clock was set back."""
+def test_dead_run_in_the_future_does_not_hide_the_latest_run():
+    """The store's clock has been set back."""
     world = World()
     world.store_offset_ms = 3_600_000
-    died(world, START_MS + 3_600_000)
+    create_dead_run(world, START_MS + 3_600_000)
     world.store_offset_ms = 0
-    died(world)
+    create_dead_run(world)
     world.advance(LEASE_MS + 1_000)
     a = world.instance(spec(overlap="allow"))
     world.advance(10)
     assert [(event.slot_ms, event.reason) for event in a.events("start")] == [(START_MS, "takeover")]
 
 
-def test_a_slot_that_was_refused_in_the_stores_future_keeps_none_from_being_caught_up():
-    """As above: nobody knows what was asked for at the right time."""
+def test_overlap_in_the_future_does_not_prevent_catch_up():
+    """The store's clock has been set back."""
     world = World()
     world.store_offset_ms = 3_600_000
     ahead_ms = START_MS + 3_600_000
-    died(world, ahead_ms)
+    create_dead_run(world, ahead_ms)
     world.advance(1)
     assert world.store.claim("job", from_ms(ahead_ms + 1), "other", "other").outcome == "overlap"
     assert world.store.finish("job", from_ms(ahead_ms), f"dead-{ahead_ms}", "success")
@@ -88,7 +80,7 @@ def test_a_slot_that_was_refused_in_the_stores_future_keeps_none_from_being_caug
 
 
 @pytest.mark.parametrize(("age_ms", "caught"), [(299_999, True), (300_000, False)])
-def test_only_the_latest_slot_is_caught_up_and_only_if_it_was_due_less_than_catch_up_ago(age_ms: int, caught: bool):
+def test_latest_slot_is_caught_up_only_within_the_catch_up_window(age_ms: int, caught: bool):
     world = World()
     world.advance(3_600_000 + age_ms)
     a = world.instance(spec(every=1_800))
@@ -97,7 +89,7 @@ def test_only_the_latest_slot_is_caught_up_and_only_if_it_was_due_less_than_catc
     assert [(event.slot_ms, event.reason) for event in a.events("start")] == expected
 
 
-def test_nothing_is_caught_up_with_a_catch_up_of_zero():
+def test_catch_up_zero_disables_catch_up():
     world = World()
     a = world.instance(spec(catch_up=0))
     world.advance(59_999)
@@ -106,12 +98,12 @@ def test_nothing_is_caught_up_with_a_catch_up_of_zero():
     assert a.summary("start") == [("start", "scheduled")]
 
 
-def test_a_run_by_hand_does_not_take_the_place_of_the_latest_slot():
+def test_manual_run_does_not_replace_a_catch_up():
     world = World()
     world.work = lambda instance, attempt: Work(10_000)
     a = world.instance(spec(catch_up=0))
     world.advance(500)
-    a.manual()
+    a.run_now()
     world.advance(500)
     b = world.instance(spec(overlap="allow", every=3_600), name="b")
     world.advance(1_000)
@@ -119,24 +111,24 @@ def test_a_run_by_hand_does_not_take_the_place_of_the_latest_slot():
 
 
 @pytest.mark.parametrize("share", [0.0, 0.25, 1.0])
-def test_a_catch_up_waits_a_share_of_the_jitter(share: float):
+def test_catch_up_is_delayed_by_jitter(share: float):
     world = World()
     world.advance(10_000)
     a = world.instance(spec(jitter=2), share=share)
     world.advance(2_000)
-    assert [at - START_MS for at, e in a.told if e.name == "start"] == [10_000 + round(2_000 * share)]
+    assert [at - START_MS for at, e in a.emitted if e.name == "start"] == [10_000 + round(2_000 * share)]
 
 
-def test_a_run_that_was_caught_up_by_another_is_backed_up():
+def test_instance_that_loses_a_catch_up_becomes_its_backup():
     world = World()
     world.work = lambda instance, attempt: Work(20_000)
     world.advance(10_000)
     a, b = (world.instance(spec(every=600), name=name) for name in "ab")
     world.advance(10)
-    assert (len(a.core.attempts), b.watched) == (1, [START_MS])
+    assert (len(a.coordinator.attempts), b.watched) == (1, [START_MS])
 
 
-def test_a_job_that_is_added_after_the_start_begins_as_at_a_start():
+def test_job_added_after_startup_is_caught_up():
     world = World()
     a = world.instance()
     world.advance(5_000)
@@ -145,33 +137,33 @@ def test_a_job_that_is_added_after_the_start_begins_as_at_a_start():
     assert a.summary("start") == [("start", "catch-up")]
 
 
-def test_more_jobs_than_one_question_holds_are_asked_for_in_batches_without_those_that_were_removed():
+def test_job_states_are_loaded_in_groups_without_removed_jobs():
     world = World()
     a = world.instance(*(spec(f"job{n}", every=86_400) for n in range(1_000)), start=False)
     for n in range(499):
         a.remove(f"job{n}")
     a.start()
     world.advance(1_000)
-    assert sorted(len(call.body.jobs) for call in world.sent("states")) == [1, 500]
-    assert all(job.want for job in a.core.jobs.values())
+    assert sorted(len(request.body.jobs) for request in world.sent("states")) == [1, 500]
+    assert all(job.next_claim for job in a.coordinator.jobs.values())
 
 
 @pytest.mark.parametrize("before_ms", [50, 300, 900])
 @pytest.mark.parametrize("jitter", [0, 1], ids=["at once", "with jitter"])
-def test_an_instance_that_starts_right_before_a_slot_runs_that_one(before_ms: int, jitter: float):
-    """It caught up the one before, whose run was then in the way."""
+def test_catch_up_at_startup_yields_to_an_imminent_slot(before_ms: int, jitter: float):
     world = World()
     world.work = lambda instance, attempt: Work(5_000)
     world.advance(60_000 - before_ms)
     a = world.instance(spec(jitter=jitter))
     world.advance(10_000)
     assert [(event.name, event.slot_ms) for event in a.events("start", "skip")] == [
-        ("skip", START_MS), ("start", START_MS + 60_000)
-    ]  # fmt: skip
+        ("skip", START_MS),
+        ("start", START_MS + 60_000),
+    ]
 
 
 @pytest.mark.parametrize("how", ["paused", "cut off"])
-def test_whoever_comes_back_right_before_a_slot_runs_that_one(how: str):
+def test_catch_up_after_an_interruption_yields_to_an_imminent_slot(how: str):
     world = World()
     world.work = lambda instance, attempt: Work(5_000)
     a = world.instance(spec(max_late=20, catch_up=200))
@@ -181,63 +173,79 @@ def test_whoever_comes_back_right_before_a_slot_runs_that_one(how: str):
     else:
         world.cut()
         world.advance(169_000)
-        world.mend()
+        world.restore()
     world.advance(START_MS + 189_000 - world.now_ms)
     assert [event.slot_ms - START_MS for event in a.events("start")] == [0, 180_000]
 
 
-# ---- a store that is away, or can't be read --------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize("kinds", [(), ("states",)], ids=["away", "only reads fail"])
-def test_a_store_that_is_away_at_the_start_is_one_store_error_and_jobs_begin_when_it_comes(kinds: tuple[str, ...]):
+@pytest.mark.parametrize("kinds", [(), ("states",)], ids=["unreachable", "only reads fail"])
+def test_outage_at_startup_is_reported_once_and_jobs_start_afterwards(kinds: tuple[str, ...]):
     world = World()
     world.cut(*kinds)
     a = world.instance(spec())
     world.advance(20_000)
     assert a.summary() == [("store_error", "unreachable")]
-    assert world.trips <= 30, "tries grow apart up to two seconds"
-    world.mend()
+    assert world.batch_count <= 30, "retries must back off"
+    world.restore()
     world.advance(2_000)
     assert sorted(a.summary()) == [
-        ("start", "catch-up"), ("store_error", "unreachable"), ("store_ok", None), ("success", None)
-    ]  # fmt: skip
+        ("start", "catch-up"),
+        ("store_error", "unreachable"),
+        ("store_ok", None),
+        ("success", None),
+    ]
 
 
-def test_records_that_cannot_be_read_stop_only_their_own_job():
+def test_malformed_records_stop_only_their_own_job():
     world = World()
     damaged = StoreError("the record of bad is malformed", job="bad")
-    world.fate = lambda trip: Fate(error=damaged, alone=lambda c: c.kind == "states" and "bad" in c.body.jobs)
+    world.delivery = lambda batch: Delivery(
+        error=damaged, affects=lambda c: c.kind == "states" and "bad" in c.body.jobs
+    )
     a = world.instance(spec("bad"), spec("good"))
     world.advance(29_000)
     assert [(event.job, event.reason) for event in a.events("store_error")] == [("bad", "malformed")]
     assert {event.job for event in a.events("success")} == {"good"}
     assert len(world.sent("states")) == 1
-    world.mend()
+    world.restore()
     world.advance(2_000)
     assert {event.job for event in a.events("success")} == {"good", "bad"}, "it is tried again half a minute later"
     assert [event.job for event in a.events("store_ok")] == ["bad"]
 
 
-def test_a_place_of_the_store_that_is_away_at_the_start_is_asked_again_until_it_comes():
-    """In a cluster the error names the job whose place was asked for."""
+def test_shard_that_is_down_at_startup_is_retried():
+    """A sharded store attributes the error to a job."""
     world = World()
-    world.hit(Fate(error=StoreError("no answer", transient=True, job="job")))
+    world.inject(Delivery(error=StoreError("timed out", transient=True, job="job")))
     a = world.instance(spec(catch_up=0))
     world.advance(20_000)
     assert a.summary() == [("store_error", "unreachable")]
-    assert 10 < world.trips <= 30, "tries grow apart up to two seconds"
-    world.mend()
+    assert 10 < world.batch_count <= 30, "retries must back off"
+    world.restore()
     world.advance(45_000)
     assert a.summary("store_ok", "success") == [("store_ok", None), ("success", None)]
 
 
-def test_a_job_whose_records_cannot_even_tell_the_time_is_alone_in_that():
+def test_probe_that_fails_for_one_job_is_repeated_with_another():
     world = World()
-    damaged = StoreError("another type of value is there", job="bad")
-    world.hit(Fate(error=damaged, alone=lambda call: call.job == "bad"))
+    damaged = StoreError("wrong value type", job="bad")
+    world.inject(Delivery(error=damaged, affects=lambda request: request.job == "bad"))
     a = world.instance(spec("bad", catch_up=0), spec("good", catch_up=0))
     world.advance(65_000)
     assert [(event.job, event.reason) for event in a.events("store_error")] == [("bad", "malformed")]
     assert {event.job for event in a.events("success")} == {"good"}
-    assert world.trips < 20
+    assert world.batch_count < 20
+
+
+@pytest.mark.parametrize(("shard", "rounds"), [("", 1), ("a node", 10)])
+def test_jobs_are_refreshed_periodically_without_duplicating_retries(shard: str, rounds: int):
+    world = World()
+    a = world.instance(*(spec(f"job{n}", every=86_400, catch_up=0) for n in range(1_000)), shard=shard)
+    world.advance(601_000)
+    assert [len(request.body.jobs) for request in world.sent("states", a.name)] == [500] * 2 * (1 + rounds)
+    damaged = StoreError("malformed", job="job7")
+    world.delivery = lambda batch: Delivery(
+        error=damaged, affects=lambda c: c.kind == "states" and "job7" in c.body.jobs
+    )
+    world.advance(600_000)
+    assert sum("job7" in request.body.jobs for request in world.sent("states")) <= rounds + 1 + 2 + 600 // 30

@@ -1,0 +1,89 @@
+"""A store that was emptied must not cause a slot to run twice."""
+
+import pytest
+
+from leaselib._core.claim_outcomes import PREDATES_RESET
+from tests.support.core_scenarios import LEASE_MS, SLOT_MS
+from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
+
+
+def test_slot_from_before_a_reset_is_not_claimed():
+    world = World()
+    a = world.instance(spec(jitter=5), share=1.0)
+    world.advance(61_000)  # The slot is due, but its jitter has not elapsed.
+    world.reset_store()
+    a.wall_offset_ms = 10_000  # A wall clock step triggers a probe.
+    claims = len(world.sent("claim"))
+    world.advance(10_000)
+    assert [(e.reason, e.slot_ms) for e in a.events("store_error", "skip")] == [("reset", None), ("missed", SLOT_MS)]
+    assert a.events("skip")[0].error == PREDATES_RESET
+    assert (len(world.sent("claim")), world.run(SLOT_MS)) == (claims, None)
+    world.advance(60_000)
+    assert a.events("start")[-1].slot_ms == SLOT_MS + 60_000
+    assert len(a.events("store_error")) == 1
+
+
+@pytest.mark.parametrize("end", ["", "stop", "remove", "lost response"])
+def test_won_slot_from_before_a_reset_is_failed_without_starting(end: str):
+    """A hand-over would let another instance start it."""
+    world = World()
+    a = world.instance(spec(jitter=5, catch_up=0), share=0.4)
+    b = world.instance(spec(jitter=5, catch_up=0), name="b", share=0.6)
+    world.advance(61_000)
+    world.reset_store()  # Only the claim's response reveals the reset.
+    if end == "lost response":
+        world.inject(lost_response(), "claim", of="a", times=1)
+    else:
+        world.inject(Delivery(out_ms=10, back_ms=500), "claim")
+    world.advance(1_200)
+    if end in ("stop", "remove"):
+        getattr(a, end)()
+    world.advance(2 * LEASE_MS - 10_000)
+    run = world.run(SLOT_MS)
+    assert (run.status, run.attempt, run.error) == ("failed", 1, PREDATES_RESET)
+    assert [instance.summary("start", "failed", "lost", "interrupted") for instance in (a, b)] == [[], []]
+    assert (a.summary("skip"), b.watched) == ([("skip", "missed")], [])
+
+
+def test_manual_claim_runs_even_if_it_reveals_the_reset():
+    world = World()
+    a = world.instance(spec(every=3_600, catch_up=0))
+    world.advance(5_000)
+    world.inject(Delivery(out_ms=50))
+    a.run_now()
+    world.advance(20)
+    world.reset_store()  # The claim is still in transit.
+    world.advance(1_000)
+    assert a.manual_outcomes == ["won"]
+    assert a.summary() == [("store_error", "reset"), ("start", "manual"), ("success", None)]
+
+
+def test_handler_is_aborted_when_the_store_loses_its_run():
+    world = World()
+    world.work = lambda instance, attempt: Work(60_000, abort_delay_ms=10)
+    a = world.instance(spec(every=3_600))
+    world.advance(1_000)
+    world.reset_store()
+    world.advance(10_000)
+    assert a.summary("lost", "success", "failed") == [("lost", "refused")]
+    assert list(a.signals.values()) == [(START_MS + 5_000, "refused")]
+
+
+@pytest.mark.parametrize(("own", "lost"), [(None, ["a", "b", "c"]), ("a", ["a"])])
+def test_epoch_change_of_one_job_affects_only_that_job(own: str | None, lost: list[str]):
+    health = World().instance().coordinator.health
+    for job in (None, "a", "b"):
+        health.detect_reset("900000-aa", job, 1_000_000)
+        assert not health.predates_reset("a", 0)
+    for later_ms in (10, 20):
+        health.detect_reset("950000-bb", own, 1_000_000 + later_ms)
+    assert [job for job in "abc" if health.predates_reset(job, 949_999)] == lost
+    assert [job for job in "abc" if health.predates_reset(job, 950_000)] == []
+
+
+def test_reset_time_follows_a_clock_that_is_set_back():
+    health = World().instance().coordinator.health
+    health.detect_reset("900000-aa", None, 1_000_000)
+    health.detect_reset("5000000-bb", None, 5_000_000)
+    health.detect_reset("5000000-bb", None, 1_400_000)
+    assert (health.predates_reset("job", 1_399_999), health.predates_reset("job", 1_400_000)) == (True, False)

@@ -1,0 +1,92 @@
+"""Handlers that exceed max_runtime or ignore a cancellation."""
+
+import collections
+
+import pytest
+
+from leaselib._core.leases import BLOCKED
+from tests.support.core_scenarios import END_EVENTS, HEARTBEAT_MS, LEASE_MS, heartbeat_times, running_attempt
+from tests.support.harness import START_MS, Work, World, spec
+
+
+def test_max_runtime_aborts_without_waiting_for_a_heartbeat():
+    world, a, _ = running_attempt(max_runtime=3)
+    world.advance(60_000)
+    assert list(a.signals.values()) == [(START_MS + 3_000, "timeout")]
+
+
+@pytest.mark.parametrize("policy", ["abort", "continue"])
+def test_handler_that_ignores_its_timeout_loses_the_run_after_one_lease(policy: str):
+    world, a, attempt = running_attempt(max_runtime=10, on_store_loss=policy)
+    b = world.instance(spec(every=3_600), name="b")
+    world.advance(10_000 + LEASE_MS - 1)
+    assert (a.summary("lost"), heartbeat_times(world)[-1]) == ([], 35_000)
+    a.decide(lambda now_ms: attempt.set_checkpoint("1", now_ms, flush=False))
+    world.advance(1)
+    assert a.summary("lost") == [("lost", "timeout")]
+    a.decide(lambda now_ms: attempt.set_checkpoint("2", now_ms, flush=True))
+    world.advance(LEASE_MS + 2 * HEARTBEAT_MS)
+    assert b.summary("start") == [("start", "takeover")]
+    assert a.summary("store_error", *END_EVENTS) == [("lost", "timeout")]
+    assert list(a.signals.values()) == [(START_MS + 10_000, "timeout")]
+
+
+@pytest.mark.parametrize(("others", "reported"), [(0, ("success", None)), (1, ("lost", "timeout"))])
+def test_store_decides_whether_a_hung_handler_may_still_finish(others: int, reported):
+    world, a, _ = running_attempt(Work(90_000), max_runtime=10)
+    for _ in range(others):
+        world.instance(spec(every=3_600, max_attempts=1), name="b")
+    world.advance(100_000)
+    assert a.summary(*END_EVENTS)[-1] == reported
+    assert world.run(START_MS).status == ("interrupted" if others else "success")
+    assert a.free_workers == 4
+
+
+def test_next_slot_runs_on_an_instance_with_a_hung_handler():
+    world, a, _ = running_attempt(every=30, max_runtime=10)
+    world.work = lambda instance, attempt: Work(10)
+    world.advance(100_000)
+    assert a.events("success")[0].slot_ms == START_MS + 90_000
+    assert a.free_workers == 4
+
+
+@pytest.mark.parametrize("duration_ms", [50_000, 100_000, 600_000])
+def test_handler_that_ignores_a_cancellation_loses_its_run_and_worker(duration_ms):
+    world, a, _ = running_attempt(Work(duration_ms))
+    world.store.cancel("job")
+    world.advance(HEARTBEAT_MS + LEASE_MS - 1)
+    assert a.free_workers == 3
+    world.advance(1)
+    assert a.free_workers == 4
+    world.advance(100_000)
+    assert a.summary(*END_EVENTS) == [("lost", "cancelled"), ("failed", "cancelled")]
+    assert world.run(START_MS).status == "failed"
+    assert a.free_workers == 4
+
+
+def test_job_is_blocked_while_three_of_its_handlers_are_hung():
+    world = World()
+    world.work = lambda instance, attempt: Work(400_000 if attempt.job.name == "job" else 0)
+    job = spec(max_runtime=1, lease=6)
+    a = world.instance(job, spec("other"), workers=1)
+    world.advance(200_000)
+    assert BLOCKED in a.events("lost")[-1].error
+    a.remove()
+    a.add(job)  # Replacing the job does not end its threads.
+    a.run_now()
+    world.advance(190_000)
+    assert collections.Counter(event.job for event in a.events("start")) == {"job": 3, "other": 7}
+    assert a.coordinator.blocked_jobs() == ["job"]
+    assert a.manual_outcomes == ["busy"]
+    assert {(event.reason, event.error) for event in a.events("skip")} == {("busy", BLOCKED)}
+
+    world.advance(31_000)  # The first handler returns.
+    assert a.coordinator.blocked_jobs() == []
+    assert world.run(START_MS + 420_000).status == "running"
+
+
+def test_handler_keeps_its_lease_during_a_long_shutdown():
+    world, a, _ = running_attempt(Work(3 * LEASE_MS))
+    a.stop()
+    world.advance(3 * LEASE_MS)
+    assert a.summary(*END_EVENTS) == [("success", None)]

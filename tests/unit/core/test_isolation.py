@@ -1,0 +1,108 @@
+"""An exception affects only the job or request that caused it."""
+
+import pytest
+
+from leaselib._util.clock import from_ms
+from leaselib.schedules import Every, Schedule
+from tests.support.harness import START_MS, World, spec
+
+
+class FaultySchedule(Schedule):
+    """Due every ten seconds. `fault(method_name)` runs before each calculation."""
+
+    def __init__(self, fault):
+        self.fault = fault
+        self.interval = Every(10)
+
+    def next_ms(self, after_ms):
+        self.fault("next_ms")
+        return self.interval.next_ms(after_ms)
+
+    def latest_ms(self, at_ms):
+        self.fault("latest_ms")
+        return self.interval.latest_ms(at_ms)
+
+    def count_ms(self, first_ms, last_ms, limit):
+        self.fault("count_ms")
+        return self.interval.count_ms(first_ms, last_ms, limit)
+
+    def local(self, slot_ms):
+        self.fault("local")
+
+    def describe(self):
+        return "faulty"
+
+
+def start_beside_another_job(schedule):
+    world = World()
+    a = world.instance(spec(max_late=5)._replace(schedule=schedule), spec("other", every=10))
+    a.errors = []
+    return world, a
+
+
+def started_slots(instance, job):
+    return [event.slot_ms for event in instance.events("start") if event.job == job]
+
+
+def run_with_one_failure(failing_call):
+    """Go through a startup, a suspension and a clock step. Return the instance and the schedule's calls."""
+    calls = []
+
+    def fault(method):
+        calls.append(method)
+        if len(calls) == failing_call:
+            raise OSError("calendar unavailable")
+
+    world, a = start_beside_another_job(FaultySchedule(fault))
+    world.advance(15_000)
+    a.freeze(32_000)
+    world.advance(40_000)
+    world.store_offset_ms = -3_600_000
+    world.advance(30_000)
+    return a, calls
+
+
+def test_job_recovers_from_an_exception_in_any_schedule_call():
+    reference, calls = run_with_one_failure(None)
+    assert set(calls) == {"next_ms", "latest_ms", "count_ms", "local"}
+    for failing_call in range(1, len(calls) + 1):
+        a, _ = run_with_one_failure(failing_call)
+        ((message, error),) = a.errors
+        assert "'job'" in message
+        assert isinstance(error, OSError)
+        for job in ("job", "other"):
+            assert started_slots(a, job) == started_slots(reference, job), failing_call
+        assert a.free_workers == 4
+
+
+@pytest.mark.parametrize("result", ["tomorrow", 0, float("nan"), from_ms(START_MS)])
+def test_schedule_that_returns_invalid_slots_is_retried_with_backoff(result):
+    schedule = FaultySchedule(lambda method: None)
+    schedule.next_ms = lambda after_ms: result
+    world, a = start_beside_another_job(schedule)
+    world.advance(120_000)
+    assert len(started_slots(a, "other")) == 13
+    assert len(a.errors) == 8
+    del schedule.next_ms
+    world.advance(30_000)
+    assert started_slots(a, "job")[-1] == world.now_ms
+
+
+@pytest.mark.parametrize("kind", ["Ping", "GetJobStates", "ClaimRequest", "ScanExpired"])
+def test_malformed_response_is_reported_and_its_request_retried(kind):
+    world, a = start_beside_another_job(Every(10))
+    execute = world.store.execute
+
+    def corrupt_once(requests, timeout):
+        responses = execute(requests, timeout)
+        if type(requests[0]).__name__ != kind:
+            return responses
+        world.store.execute = execute
+        return [None]
+
+    world.store.execute = corrupt_once
+    world.advance(35_000)
+    assert len(a.errors) == 1
+    assert len(a.events("success")) == 8
+    assert len(world.sent("scan")) >= 3
+    assert a.free_workers == 4

@@ -1,0 +1,132 @@
+"""Claims made by run_now."""
+
+import itertools
+
+import pytest
+
+from leaselib._core import InstanceState, WorkerCapacity
+from leaselib.errors import StoreError
+from tests.support.core_scenarios import without_catch_up
+from tests.support.harness import START_MS, Work, World, lost_response, spec
+
+
+def test_manual_run_uses_the_current_time_as_its_slot():
+    world = World()
+    a = world.instance(spec(catch_up=0, overlap="allow"))
+    world.advance(1_234)
+    a.run_now()
+    world.advance(0)
+    assert (a.manual_outcomes, a.summary()) == (["won"], [("start", "manual"), ("success", None)])
+    assert world.run(START_MS + 1_234).status == "success"
+    a.run_now()
+    a.run_now()
+    world.advance(0)
+    assert [event.slot_ms - START_MS for event in a.events("start")] == [1_234, 1_235, 1_236], "slots must be unique"
+
+
+@pytest.mark.parametrize("step_ms", [-(10**9), 10**9])
+def test_clock_step_between_responses_in_the_same_millisecond_is_detected(step_ms: int):
+    world = World()
+    a = world.instance(spec(catch_up=0, overlap="allow"))
+    world.advance(1_234)
+    for moved_ms in (0, step_ms, 0):
+        world.store_offset_ms += moved_ms
+        a.run_now()
+        world.advance(0)
+    assert a.manual_outcomes == ["won", "late" if step_ms > 0 else "early", "won"]
+
+
+def test_manual_run_without_a_free_worker_is_skipped_as_busy():
+    world = World()
+    world.work = lambda instance, attempt: Work(100_000)
+    a = world.instance(spec(), workers=1)
+    world.advance(100)
+    a.run_now()
+    assert (a.manual_outcomes, a.summary("skip")) == (["busy"], [("skip", "busy")])
+
+
+def test_manual_claim_with_a_lost_response_is_released_and_not_resent():
+    world = World()
+    a = world.instance(spec(catch_up=0))
+    world.advance(1_000)
+    world.inject(lost_response(100), "claim")
+    a.run_now()
+    world.advance(3_000)
+    assert [str(outcome) for outcome in a.manual_outcomes] == ["timed out"]
+    assert world.run(START_MS + 1_000).released is True
+    assert len(world.sent("claim")) == 1
+    assert a.summary("store_error", "store_ok") == [("store_error", "unreachable"), ("store_ok", None)]
+
+
+@pytest.mark.parametrize("connected_before", [False, True])
+def test_manual_run_fails_immediately_during_an_outage(connected_before: bool):
+    world = World()
+    if not connected_before:
+        world.cut()
+    a = world.instance(spec(every=3_600, catch_up=0))
+    a.run_now()
+    world.advance(10)
+    world.cut()
+    a.run_now()
+    world.advance(10)
+    a.run_now()
+    won = 1 if connected_before else 0
+    assert [type(outcome) for outcome in a.manual_outcomes[won:]] == [StoreError] * (3 - won)
+    world.restore()
+    world.advance(20_000)
+    assert len(a.events("start")) == won, "none of them starts later"
+
+
+def test_manual_run_after_an_outage_does_not_supersede_a_healthy_run():
+    world = World()
+    world.work = lambda instance, attempt: Work(100_000)
+    a = world.instance(spec(every=3_600, on_store_loss="continue"), name="a")
+    world.advance(10)
+    b = world.instance(spec(every=3_600, catch_up=0), name="b", share=0.0)
+    world.advance(1_000)
+    world.cut()
+    world.advance(60_000)
+    world.cut(of="a")
+    while b.coordinator.health.failing_since_ms is not None:
+        world.advance(10)
+    b.run_now()
+    world.advance(10)
+    world.restore()
+    world.advance(60_000)
+    assert b.manual_outcomes == ["busy"]
+    assert a.summary("lost", "success") == [("success", None)]
+
+
+@pytest.mark.parametrize("after_ms", [0, 10, 1_000, 3_000, 5_000])
+@pytest.mark.parametrize("began_ms", [1_000, 16_000, 29_000])
+def test_manual_run_on_an_instance_that_was_idle_during_an_outage_supersedes_nothing(began_ms: int, after_ms: int):
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    a, b = (world.instance(spec(every=86_400, catch_up=0, on_store_loss="continue"), name=name) for name in "ab")
+    world.advance(10)
+    a.run_now()
+    world.advance(began_ms)
+    world.cut()
+    world.advance(26_000)
+    world.cut(of="a")  # The runner reconnects later than the backup.
+    world.advance(after_ms)
+    b.run_now()
+    world.advance(10)
+    world.restore()
+    world.advance(40_000)
+    assert (a.events("lost"), b.events("start", "interrupted")) == ([], [])
+
+
+@pytest.mark.parametrize("shards", [[""], ["x", "y"]])
+def test_concurrent_manual_runs_do_not_wait_for_handlers(shards):
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    state = InstanceState("a", WorkerCapacity(2))
+    jobs = [without_catch_up(f"job{number}") for number in range(4)]
+    instances = [world.instance(*jobs, workers=state, shard=shard) for shard in shards]
+    world.advance(1_000)
+    for job, instance in zip(jobs, itertools.cycle(instances)):
+        instance.run_now(job.name)
+    world.advance(0)
+    outcomes = [outcome for instance in instances for outcome in instance.manual_outcomes]
+    assert sorted(outcomes) == ["busy", "busy", "won", "won"]

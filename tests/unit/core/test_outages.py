@@ -1,0 +1,165 @@
+"""Reporting of store outages, backoff, and the slots that fall into an outage."""
+
+import itertools
+
+import pytest
+
+from leaselib.errors import StoreError
+from tests.support.core_scenarios import ERROR_THEN_OK, SLOT_MS, store_events
+from tests.support.harness import START_MS, Delivery, Work, World, spec, transient_error
+
+WRITES = ("claim", "heartbeat", "finish", "release", "probe")
+
+
+@pytest.mark.parametrize("every", [10, 600, 86_400])
+@pytest.mark.parametrize("refused", [(), WRITES], ids=["unreachable", "full"])
+def test_outage_emits_one_error_and_a_prompt_store_ok(every: int, refused):
+    """A full store still serves reads, which must not end the outage."""
+    world = World()
+    a = world.instance(spec(every=every, max_late=5))
+    world.advance(5_000)
+    world.cut(*refused)
+    a.run_now()
+    world.advance(3_600_000)
+    assert store_events(a) == ERROR_THEN_OK[:1]
+    world.restore()
+    world.advance(2_100)
+    assert store_events(a) == ERROR_THEN_OK
+    assert (a.coordinator.health.failing_since_ms, a.free_workers) == (None, 4)
+
+
+def test_backoff_doubles_up_to_two_seconds():
+    world = World()
+    world.instance(spec(every=10), share=1.0)
+    world.advance(5_000)
+    world.cut()
+    world.advance(60_000)
+    sent = sorted({request.sent_ms for request in world.requests if request.sent_ms > START_MS + 5_000})
+    gaps = [later - earlier for earlier, later in itertools.pairwise(sent)]
+    assert gaps[:6] == [100, 200, 400, 800, 1_600, 2_000]
+    assert set(gaps[6:]) == {2_000}
+
+
+def test_permanent_error_is_retried_with_long_backoff():
+    world = World()
+    a = world.instance(spec(every=10))
+    world.advance(5_000)
+    world.inject(Delivery(error=StoreError("no such table")))
+    world.advance(120_000)
+    assert [(event.reason, event.error) for event in a.events("store_error")] == [("permanent", "no such table")]
+    assert 3 <= len(world.sent("probe")) <= 8
+
+
+def test_claims_are_sent_one_at_a_time_until_one_succeeds():
+    world = World()
+    a = world.instance(*(spec(f"job{n}", every=10, catch_up=0) for n in range(4)))
+    world.advance(5_000)
+    world.inject(Delivery(out_ms=10, back_ms=10, error=transient_error("disk full")), "claim")
+    world.advance(5_100)
+    first = len(world.sent("claim"))
+    world.advance(60_000)
+    times = [request.sent_ms for request in world.sent("claim")[first:]]
+    assert len(times) > 10
+    assert all(later > earlier for earlier, later in itertools.pairwise(times))
+    assert store_events(a) == ERROR_THEN_OK[:1]
+
+
+def test_replica_shortage_is_one_outage_although_heartbeats_succeed():
+    world = World()
+    a = world.instance(spec(every=10, catch_up=0), spec("long", every=3_600), share=1.0)
+    world.work = lambda instance, attempt: Work(900_000 if attempt.job.name == "long" else 10)
+    world.advance(15_000)
+    world.inject(
+        Delivery(back_ms=300, error=StoreError("0 instead of 1 replicas", transient=True, unreplicated=True)),
+        "claim",
+        "probe",
+    )
+    world.advance(60_000)
+    assert store_events(a) == ERROR_THEN_OK[:1]
+    assert len([request for request in world.sent("claim") if request.sent_ms > START_MS + 15_000]) <= 2
+    world.restore()
+    world.advance(12_100)
+    assert store_events(a) == ERROR_THEN_OK
+    assert a.events("start")[-1].slot_ms == START_MS + 80_000
+    assert a.events("lost") == []
+
+
+def test_heartbeat_outage_ends_when_no_heartbeats_are_left():
+    world = World()
+    world.work = lambda instance, attempt: Work(12_000)
+    a = world.instance(spec(every=3_600))
+    world.advance(1_000)
+    world.cut("heartbeat")
+    world.advance(9_000)
+    assert store_events(a) == ERROR_THEN_OK[:1]
+    world.advance(5_000)
+    assert store_events(a) == ERROR_THEN_OK
+    assert a.summary("success", "lost") == [("success", None)]
+
+
+def test_outage_ends_even_if_the_failed_query_is_obsolete():
+    world = World()
+    a = world.instance(spec(every=86_400, catch_up=0))
+    world.advance(5_000)
+    world.cut()
+    a.add(spec("other", every=86_400, catch_up=0))
+    world.advance(5_000)
+    a.remove("other")
+    world.restore()
+    world.advance(3_000)
+    assert store_events(a) == ERROR_THEN_OK
+    ping_count = len(world.sent("ping"))
+    a.wall_offset_ms += 3_600_000
+    world.advance(1_100)
+    assert len(world.sent("ping")) == ping_count + 1
+
+
+def test_slots_missed_in_an_outage_become_one_skip_and_one_catch_up():
+    world = World()
+    a = world.instance(spec(max_late=30))
+    world.advance(30_000)
+    world.cut()
+    world.advance(300_000)
+    assert a.events("skip") == []
+    world.restore()
+    world.advance(5_000)
+    assert [(event.slot_ms, event.reason, event.count) for event in a.events("skip")] == [(SLOT_MS, "missed", 4)]
+    assert [(event.slot_ms, event.reason) for event in a.events("start")][1:] == [(START_MS + 300_000, "catch-up")]
+
+
+@pytest.mark.parametrize("workers", [1, 4])
+def test_slot_due_in_an_outage_is_caught_up_rather_than_skipped_as_busy(workers: int):
+    world = World()
+    a = world.instance(spec("often", every=7), spec("hourly", every=3_600), workers=workers)
+    world.advance(3_590_000)
+    world.cut()
+    world.advance(100_000)
+    world.restore()
+    world.advance(20_000)
+    assert [event.reason for event in a.events("start", "skip") if event.job == "hourly"][-1] == "catch-up"
+    assert "busy" not in [event.reason for event in a.events("skip")]
+
+
+def test_slots_start_immediately_after_an_outage_shorter_than_the_lease():
+    world = World()
+    a = world.instance(spec(every=10, catch_up=0))
+    world.advance(9_000)
+    world.cut()
+    world.advance(3_000)
+    world.restore()
+    world.advance(2_000)
+    assert a.summary("start") == [("start", "scheduled")]
+
+
+@pytest.mark.parametrize("permanent", [False, True])
+def test_slots_resume_after_an_outage_even_if_state_queries_keep_failing(permanent: bool):
+    world = World()
+    b = world.instance(spec(every=10), name="b", share=None)
+    world.advance(25_000)
+    world.cut()
+    world.advance(60_000)
+    started = len(b.events("start"))
+    unreadable = StoreError("reads of runs fail", transient=not permanent, job="job")
+    world.delivery = lambda batch: Delivery(error=unreadable, affects=lambda request: request.kind == "states")
+    world.advance(300_000)
+    assert len(b.events("start")) - started >= 28

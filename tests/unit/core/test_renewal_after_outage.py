@@ -1,0 +1,213 @@
+"""After an outage, healthy runners renew their leases before other instances claim."""
+
+import random
+
+import pytest
+
+from leaselib._core import ActiveAttempt, InstanceState, Timing, WorkerCapacity
+from tests.support.harness import (
+    START_MS,
+    Delivery,
+    Instance,
+    JobSpec,
+    SentBatch,
+    Work,
+    World,
+    lost_request,
+    spec,
+    transient_error,
+)
+
+SEEDS = 40
+
+
+def runs_lost_in_outage(rng: random.Random) -> list[tuple[str, str | None]]:
+    """Put a random cluster through outages in which no instance dies. Return its lost and interrupted events."""
+    world = World()
+    jobs = [random_job(rng, f"job-{number}") for number in range(rng.randint(1, 3))]
+    work_by_run: dict[tuple[str, int], Work] = {}
+
+    def work(_: Instance, attempt: ActiveAttempt) -> Work:
+        ms = rng.choice([10, 1_000, rng.randrange(200_000), 600_000])
+        return work_by_run.setdefault((attempt.record.job, attempt.record.slot_ms), Work(ms))
+
+    def random_latency(_: SentBatch) -> Delivery:
+        return Delivery(rng.randrange(200), rng.randrange(200))
+
+    world.work = work
+    world.delivery = random_latency
+    names = "abcd"[: rng.randint(2, 4)]
+    for name in names:
+        world.instance(*jobs, name=name, share=None, workers=rng.choice([1, 2, 4]))
+    world.advance(rng.choice([1_000, 60_000, 300_000]) - rng.randrange(500))
+    if rng.random() < 0.3:
+        world.instances[rng.choice(names)].run_now(jobs[0].name)
+    for _ in range(rng.choice([1, 1, 2])):
+        first = rng.choice(names)  # This instance is disconnected slightly before the others.
+        world.delivery = lambda batch, first=first: (
+            lost_request() if batch.requests[0].instance == first else random_latency(batch)
+        )
+        world.advance(rng.choice([0, rng.randrange(2_000)]))
+        world.cut()
+        half_ms = rng.choice([8_000, 61_000, rng.randrange(2_000, 200_000)]) // 2
+        world.advance(half_ms)
+        what = rng.choice(["nothing", "nothing", "start", "add again"])
+        if what == "start" and "new" not in world.instances:
+            world.instance(*jobs, name="new", share=None)
+        elif what == "add again":
+            world.instances["a"].remove(jobs[0].name)
+            world.instances["a"].add(jobs[0])
+        world.advance(half_ms)
+        world.delivery = random_latency
+        world.advance(rng.choice([1_000, 10_000, 30_000]))
+        world.instances[rng.choice(names)].run_now(jobs[-1].name)
+    world.advance(40_000)
+    reported = [event for instance in world.instances.values() for event in instance.events("lost", "interrupted")]
+    return [(event.name, event.reason) for event in reported if event.reason != "max_attempts"]
+
+
+def runs_lost_in_shard_outage(rng: random.Random) -> list[tuple[str, str | None]]:
+    """Take one of three shards down for two leases. Return the lost and interrupted events."""
+    world = World()
+    shards = {shard: [random_job(rng, f"{shard}-{number}") for number in range(rng.randint(1, 3))] for shard in "xyz"}
+    work_by_run: dict[tuple[str, int], Work] = {}
+
+    def work(_: Instance, attempt: ActiveAttempt) -> Work:
+        ms = rng.choice([10, 1_000, rng.randrange(200_000), 600_000])
+        return work_by_run.setdefault((attempt.record.job, attempt.record.slot_ms), Work(ms))
+
+    def random_latency(_: SentBatch) -> Delivery:
+        return Delivery(rng.randrange(20), rng.randrange(20))
+
+    world.work = work
+    world.delivery = random_latency
+    for name in "abcd"[: rng.randint(2, 4)]:
+        state = InstanceState(name, WorkerCapacity(rng.choice([2, 4, 8])), Timing().without_control())
+        for shard, jobs in shards.items():
+            world.instance(*jobs, name=name, share=None, workers=state, shard=shard)
+    world.advance(rng.choice([60_000, 130_000]) + rng.randrange(5_000))
+    if rng.random() < 0.5:
+        world.instances["ax"].run_now("x-0")
+    world.advance(rng.randrange(40_000))
+    gone = Delivery(rng.randrange(20), rng.randrange(20), transient_error("connection refused"), shard_error=True)
+    world.delivery = lambda batch: gone if batch.requests[0].instance.endswith("x") else random_latency(batch)
+    world.advance(2 * max(job.options.lease_ms for job in shards["x"]))
+    world.delivery = random_latency
+    world.advance(rng.randrange(3_000))
+    world.instances["bx"].run_now("x-0")
+    world.advance(40_000)
+    reported = [event for instance in world.instances.values() for event in instance.events("lost", "interrupted")]
+    assert all(event.job for instance in world.instances.values() for event in instance.events("store_error"))
+    return [(event.name, event.reason) for event in reported if event.reason != "max_attempts"]
+
+
+def random_job(rng: random.Random, name: str) -> JobSpec:
+    return spec(
+        name,
+        every=rng.choice([5, 10, 30, 60, 300]),
+        lease=rng.choice([6, 30]),
+        jitter=rng.choice([0, 1, 3]),
+        max_late=rng.choice([5, 20, 60]),
+        catch_up=rng.choice([0, 300]),
+        overlap=rng.choice(["skip", "skip", "allow"]),
+        on_store_loss="continue",
+    )
+
+
+def test_runner_renews_as_soon_as_the_store_returns():
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    a = world.instance(spec(every=3_600))
+    world.advance(6_000)
+    world.cut()
+    world.advance(16_000)
+    world.restore()
+    world.advance(2_100)
+    back_ms = next(request.sent_ms for request in world.sent("probe") if request.sent_ms >= START_MS + 22_000)
+    heartbeats = [request.sent_ms for request in world.sent("heartbeat") if request.sent_ms >= START_MS + 22_000]
+    assert heartbeats[0] <= back_ms
+    assert a.events("lost") == []
+
+
+@pytest.mark.parametrize(("outage_ms", "times"), [(8_000, 1), (30_000, 1), (8_000, 2)])
+def test_delayed_claim_lets_the_runner_record_its_finish_first(outage_ms: int, times: int):
+    world = World()
+    world.work = lambda instance, attempt: Work(1_000)
+    a, b = (world.instance(spec(lease=5, catch_up=0), name=name, share=share) for name, share in (("a", 1.0), ("b", 0)))
+    world.advance(1_000)
+    world.cut("claim", of="b")
+    world.advance(59_500)
+    assert a.summary("start") == [("start", "scheduled")]
+    world.cut()
+    world.advance(outage_ms)
+    for _ in range(times - 1):
+        world.cut(of="a")
+        while b.coordinator.main.is_down:
+            world.advance(10)
+        world.cut()  # The store fails again before the runner has renewed.
+        world.advance(outage_ms)
+    world.restore()
+    world.advance(10_000)
+    assert a.summary("success", "lost") == [("success", None)]
+    assert b.events("start") == []
+
+
+def test_next_slot_waits_for_the_runner_to_renew():
+    world = World()
+    world.work = lambda instance, attempt: Work(25_000)
+    job = spec(every=10, lease=6, catch_up=0, on_store_loss="continue")
+    a, b = world.instance(job, name="a"), world.instance(job, name="b")
+    world.inject(Delivery(out_ms=300), of="b")
+    world.advance(18_000)
+    world.cut()
+    world.advance(7_000)
+    world.cut(of="a")  # The runner reconnects later than the backup.
+    world.advance(1_000)
+    world.restore()
+    world.advance(14_000)
+    assert a.summary("success", "lost", "interrupted") == [("success", None)]
+    assert b.events("interrupted") == []
+
+
+def test_outage_length_counts_from_the_last_response():
+    """An idle instance notices an outage late, but must still wait for runners."""
+    world = World()
+    world.work = lambda instance, attempt: Work(100_000)
+    job = spec(lease=10, heartbeat=4, catch_up=0, on_store_loss="continue")
+    a, b = (world.instance(job, name=name) for name in "ab")
+    world.advance(2_000)
+    a.run_now()  # Instance b does not know about this run.
+    world.advance(38_000)
+    world.cut()
+    world.advance(20_500)
+    world.cut(of="a")
+    world.advance(500)
+    world.restore()
+    world.advance(20_000)
+    assert a.events("lost") == b.events("interrupted") == []
+    assert b.coordinator.health._silence_ms >= 20_500
+
+
+@pytest.mark.parametrize("heartbeat", [5, 14])
+def test_deferred_slot_runs_even_after_max_late(heartbeat: float):
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000 if instance.name == "a" else 10)
+    job = spec(max_late=1, catch_up=0, heartbeat=heartbeat)
+    a, b = (world.instance(job, name=name, share=0.99) for name in "ab")
+    world.advance(10)
+    a.run_now()
+    world.advance(15_000)
+    a.kill()
+    world.cut()
+    world.advance(44_500)
+    world.restore()
+    world.advance(35_000)
+    assert b.summary("start", "skip") == [("start", "scheduled")]
+
+
+def test_random_outages_cost_no_healthy_runner_its_run():
+    assert {seed: reported for seed in range(SEEDS) if (reported := runs_lost_in_outage(random.Random(seed)))} == {}
+
+
+def test_random_shard_outages_cost_no_healthy_runner_its_run():
+    assert {seed: reported for seed in range(60) if (reported := runs_lost_in_shard_outage(random.Random(seed)))} == {}

@@ -1,0 +1,79 @@
+"""What a stopped instance still sends."""
+
+import pytest
+
+from leaselib.errors import StoreError
+from tests.support.core_scenarios import END_EVENTS, locked, running_attempt
+from tests.support.harness import START_MS, Delivery, Work, World, spec
+
+
+def test_nothing_is_claimed_after_stop():
+    world = World()
+    a = world.instance(spec(catch_up=0))
+    world.advance(1_000)
+    a.run_now()
+    a.stop()
+    world.advance(600_000)
+    assert world.sent("claim") == []
+    assert "stopped before" in str(a.manual_outcomes[0])
+    a.run_now()
+    assert a.manual_outcomes[1:] == ["busy"]
+
+
+def test_clock_set_back_after_stop_plans_no_slots():
+    world = World()
+    world.work = lambda instance, attempt: Work(60_000)
+    a = world.instance(spec(every=10, catch_up=0, lease=12, heartbeat=2))
+    world.advance(12_000)
+    a.stop()
+    claims = len(world.sent("claim"))
+    world.store_offset_ms = -3_600_000
+    a.coordinator._clock_sync.probe_needed = True
+    world.advance(60_000)
+    assert len(world.sent("claim")) == claims
+
+
+@pytest.mark.parametrize("transient", [True, False])
+@pytest.mark.parametrize("left", ["query", "release"])
+def test_stop_tries_dispensable_requests_at_most_once(left: str, transient: bool):
+    world = World()
+    a = world.instance(spec(catch_up=0))
+    refused = Delivery(error=StoreError("no", transient=transient))
+    world.inject(refused, *(["claim"] if left == "release" else []))
+    world.advance(60_010)
+    a.stop()
+    world.inject(refused)
+    world.advance(10)
+    assert a.coordinator.main.queue == []
+    assert a.coordinator.is_drained()
+
+
+@pytest.mark.parametrize("dead", [False, True])
+@pytest.mark.parametrize("kind", ["states", "claim"])
+def test_response_after_stop_plans_no_takeover(kind: str, dead: bool):
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    a = world.instance(spec(catch_up=0))
+    world.advance(60_000 if kind == "states" else 0)
+    if dead:
+        a.kill()
+    world.advance(40_000 if kind == "states" else 0)
+    world.inject(Delivery(out_ms=50, back_ms=50), kind, of="b")
+    b = world.instance(spec(catch_up=0), name="b")
+    world.advance(10 if kind == "states" else 60_010)
+    assert len(world.sent(kind, "b")) == 1
+    b.stop()
+    world.advance(200_000)
+    assert (b.watched, len(world.sent("claim", "b")), b.free_workers) == ([], 1 if kind == "claim" else 0, 4)
+
+
+@pytest.mark.parametrize("error", [locked(), StoreError("read-only")], ids=["job", "store"])
+def test_stop_immediately_resends_a_finish_that_awaits_a_retry(error):
+    world, a, _ = running_attempt(Work(1_000))
+    world.inject(Delivery(error=error), "finish", times=1)
+    world.advance(1_010)
+    assert world.run(START_MS).status == "running"
+    a.stop()
+    world.advance(0)
+    assert a.summary(*END_EVENTS) == [("success", None)]
+    assert a.coordinator.is_drained()

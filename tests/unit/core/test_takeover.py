@@ -1,0 +1,243 @@
+"""Takeover claims, including those whose response is lost."""
+
+import itertools
+
+import pytest
+
+from leaselib._util.clock import from_ms
+from tests.support.core_scenarios import (
+    HEARTBEAT_MS,
+    LEASE_MS,
+    TAKEOVER_BOUND_MS,
+    hourly,
+    runner_and_backup,
+    takeover_times,
+)
+from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
+
+
+def test_released_run_is_taken_over_within_two_heartbeats():
+    world, a, b = runner_and_backup()
+    a.kill()
+    world.store.release("job", from_ms(START_MS), world.sent("claim", "a")[0].token)
+    world.advance(2 * HEARTBEAT_MS)
+    assert b.summary("start") == [("start", "hand-over")]
+
+
+def test_losing_backup_watches_the_new_attempt():
+    world, a, b = runner_and_backup()
+    c = world.instance(hourly(), name="c", share=0.9)
+    world.advance(1_000)
+    a.kill()
+    world.advance(TAKEOVER_BOUND_MS + HEARTBEAT_MS)
+    runner, backup = (b, c) if b.coordinator.attempts else (c, b)
+    assert runner.attempt().record.attempt == 2
+    runner.kill()
+    world.advance(TAKEOVER_BOUND_MS + HEARTBEAT_MS)
+    assert backup.attempt().record.attempt == 3
+
+
+def test_exhausted_run_is_reported_interrupted_once():
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    a = world.instance(spec(every=3_600, max_attempts=1), name="a")
+    world.advance(0)
+    b = world.instance(spec(every=3_600, max_attempts=1), name="b")
+    world.advance(1_000)
+    a.kill()
+    world.advance(TAKEOVER_BOUND_MS)
+    assert b.summary() == [("interrupted", "max_attempts")]
+    assert b.watched == []
+
+
+def test_superseded_run_is_reported_once_by_the_instance_that_replaced_it():
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    a = world.instance(spec(heartbeat=14), name="a")
+    world.advance(0)
+    b = world.instance(spec(heartbeat=14), name="b", share=1.0)  # It scans at 28 s, 56 s and 84 s.
+    world.advance(29_000)
+    a.kill()  # its lease ends at 58 s
+    world.advance(31_000)
+    assert b.summary("interrupted", "start") == [("interrupted", "superseded"), ("start", "scheduled")]
+    world.advance(60_000)
+    assert len(b.events("interrupted")) == 1
+    assert max(takeover_times(world)) < START_MS + 60_000
+
+
+def test_takeover_waits_for_a_free_worker():
+    world = World()
+    world.work = lambda instance, attempt: Work(55_000 if instance.name == "b" else 600_000)
+    a = world.instance(hourly(), name="a")
+    world.advance(0)
+    b = world.instance(hourly(), hourly("busy"), name="b", workers=1)
+    world.advance(10)
+    a.kill()
+    world.advance(54_989)
+    assert ([event.job for event in b.events("start")], takeover_times(world)) == (["busy"], [])
+    world.advance(1)
+    assert len(takeover_times(world)) == 1
+    assert world.run(START_MS).runner == "b"
+
+
+def test_takeover_is_resent_with_the_same_token():
+    world, a, b = runner_and_backup()
+    a.kill()
+    world.advance(LEASE_MS - 1_000)
+    before = len(world.sent("claim", "b"))
+    world.inject(lost_response(), "claim", times=1)
+    world.advance(20_000)
+    first, second = world.sent("claim", "b")[before:][:2]
+    assert first.token == second.token
+    assert [(event.reason, event.attempt) for event in b.events("start")] == [("takeover", 2)]
+
+
+def test_unconfirmed_takeover_is_resent_after_a_newer_slot_overlaps_it():
+    """Otherwise the instance would watch its own attempt, which no worker is running."""
+    world = World()
+    job = spec(lease=12, heartbeat=2, max_attempts=5)
+    world.work = lambda instance, attempt: Work(600_000)
+    a = world.instance(job, name="a")
+    world.advance(0)
+    b = world.instance(job, name="b")
+    world.advance(44_000)
+    a.kill()
+    world.delivery = lambda batch: (
+        lost_response(3_500) if any(getattr(c.body, "takeover_of", None) == 1 for c in batch.requests) else Delivery()
+    )
+    world.advance(15_900)
+    assert world.run(START_MS).attempt == 2, "the store executed the takeover"
+    world.restore()
+    world.advance(30_000)
+    assert [(event.slot_ms, event.reason, event.attempt) for event in b.events("start")] == [(START_MS, "takeover", 2)]
+    assert [event.reason for event in b.events("skip")] == ["overlap"]
+
+
+def test_token_of_a_released_attempt_is_replaced():
+    """A store releases a won claim by itself if too few replicas confirm it."""
+    world = World()
+    a = world.instance(spec(every=3_600))
+    for attempt in (1, 2, 3):
+        named = attempt - 1 or None
+        world.delivery = lambda batch, named=named: (
+            lost_response()
+            if any(c.kind == "claim" and c.body.takeover_of == named for c in batch.requests)
+            else Delivery()
+        )
+        while ((run := world.run(START_MS)) is None or run.attempt < attempt) and world.now_ms < START_MS + 100_000:
+            world.advance(10)
+        assert world.store.release("job", from_ms(START_MS), run.token)
+        world.restore()
+        world.advance(200)  # the claim that may have been won is sent again
+    world.advance(2 * LEASE_MS)
+    assert [(event.attempt, event.reason) for event in a.events("start")] == [(4, "hand-over")]
+
+
+def test_token_of_an_unconfirmed_takeover_is_not_reused_for_a_later_attempt():
+    world, a, _ = runner_and_backup()
+    c = world.instance(hourly(), name="c", share=0.6)
+    world.advance(100)
+    a.kill()
+    world.inject(lost_response(), "claim", of="b")
+    world.advance(TAKEOVER_BOUND_MS)
+    assert world.run(START_MS).runner == "b", "the takeover won although its response was lost"
+    world.cut(of="b")
+    world.advance(TAKEOVER_BOUND_MS + HEARTBEAT_MS)
+    assert world.run(START_MS).runner == "c"
+    c.kill()
+    world.advance(LEASE_MS)
+    world.restore()
+    world.advance(TAKEOVER_BOUND_MS + HEARTBEAT_MS)
+    assert (world.run(START_MS).attempt, world.run(START_MS).runner) == (4, "b")
+    tokens = {n: {c.token for c in world.sent("claim", "b") if c.body.takeover_of == n} for n in (1, 3)}
+    assert tokens[1].isdisjoint(tokens[3])
+
+
+@pytest.mark.parametrize("end", ["remove", "stop"])
+def test_unconfirmed_takeover_is_released_on_removal_or_stop(end: str):
+    world, a, b = runner_and_backup()
+    a.kill()
+    world.advance(LEASE_MS - 1_000)
+    world.inject(lost_response(), "claim")
+    world.advance(8_000)
+    assert world.run(START_MS).attempt == 2
+    getattr(b, end)()
+    world.advance(200)
+    assert world.run(START_MS).released is True
+    assert b.events("start") == []
+
+
+def test_overlap_makes_the_instance_a_backup_of_the_blocking_run():
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    a, b = (world.instance(spec(catch_up=0), name=name) for name in "ab")
+    world.advance(2_000)
+    a.run_now()  # Instance b learns of this run from an overlap.
+    world.advance(70_000)
+    assert [event.reason for event in b.events("skip")] == ["overlap"]
+    assert b.watched == [START_MS + 2_000]
+    a.kill()
+    world.advance(TAKEOVER_BOUND_MS)
+    assert b.events("start")
+
+
+def test_slot_skipped_here_and_won_elsewhere_is_taken_over():
+    world = World()
+    world.work = lambda instance, attempt: Work(61_000 if attempt.record.slot_ms == START_MS + 60_000 else 300_000)
+    job = spec(jitter=2, catch_up=0)
+    a = world.instance(job, name="a", share=0.0)
+    b = world.instance(job, name="b", share=0.2)  # Claims the second slot during the first run.
+    c = world.instance(job, name="c", share=0.9)  # Claims it after the first run has ended.
+    world.advance(122_000)
+    assert [event.slot_ms for event in c.events("start")] == [START_MS + 120_000]
+    assert a.summary("skip") == b.summary("skip") == [("skip", "overlap")]
+    world.advance(15_000)
+    c.kill()
+    world.advance(42_000)
+    assert world.run(START_MS + 120_000).attempt == 2
+
+
+def test_takeover_in_flight_is_not_sent_twice():
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    job = spec(every=11, heartbeat=3, lease=30, catch_up=0)
+    a = world.instance(job, name="a")
+    world.advance(11_000)
+    world.instance(job, name="b")
+    world.inject(Delivery(out_ms=1_300, back_ms=1_300), of="b")
+    world.advance(10_000)
+    a.kill()
+    world.advance(60_000)
+    sent = takeover_times(world)
+    assert sent
+    assert all(later - earlier >= 2_600 for earlier, later in itertools.pairwise(sent)), "duplicate takeover"
+
+
+@pytest.mark.parametrize("ends", [True, False], ids=["ends", "is lost"])
+def test_own_run_of_a_replaced_job_is_watched_only_once_it_is_lost(ends: bool):
+    world = World()
+    world.work = lambda instance, attempt: Work(10_000)
+    a = world.instance(hourly())
+    world.advance(1_000)
+    a.remove()
+    a.add(hourly())
+    world.advance(5_000)
+    assert (len(a.coordinator.attempts), a.watched) == (1, [])
+    if not ends:
+        world.store.release("job", from_ms(START_MS), a.attempt().record.token)
+    world.advance(20_000)
+    assert len(takeover_times(world, "a")) == (0 if ends else 1)
+    assert a.summary("success", "lost")[:1] == ([("success", None)] if ends else [("lost", "refused")])
+
+
+def test_runner_that_lost_its_run_becomes_a_backup():
+    world, a, _ = runner_and_backup()
+    world.cut(of="a")
+    world.advance(TAKEOVER_BOUND_MS + HEARTBEAT_MS)
+    assert world.run(START_MS).runner == "b"
+    world.restore()
+    world.advance(5_000)
+    assert a.summary("lost") == [("lost", "unreachable")]
+    world.advance(600_000)
+    assert a.watched == []
+    assert world.run(START_MS).status == "success"
