@@ -77,9 +77,11 @@ class Timetable:
         """
         store_ms = self._shard.store_ms(now_ms)
         latest_ms = latest_slot_ms(job, store_ms)
+        if job.resume_from_ms is not None:
+            settled_ms = max(settled_ms, job.resume_from_ms - 1)
         if latest_ms is None or latest_ms <= settled_ms or latest_ms in unfinished_slots:
             self._plan(job, next_slot_ms(job, store_ms), now_ms)
-        elif job.resume_from_ms is not None and latest_ms >= job.resume_from_ms:
+        elif job.resume_from_ms is not None:
             self._plan(job, latest_ms, now_ms)
         elif store_ms - latest_ms < job.options.catch_up_ms:
             self._plan(job, latest_ms, now_ms, reason="catch-up", jitter_from_ms=store_ms)
@@ -149,8 +151,9 @@ class Timetable:
     def suspend(self, job: ScheduledJob, error: Exception, now_ms: int) -> None:
         """Report an exception that concerns one job, and restart the job after a growing delay."""
         timing = self._shard.timing
-        unclaimed_ms = None if job.next_claim is None else job.next_claim.slot_ms
-        job.resume_from_ms = earliest(job.resume_from_ms, unclaimed_ms, self._shard.store_ms(now_ms))
+        if job.started:
+            unclaimed_ms = None if job.next_claim is None else job.next_claim.slot_ms
+            job.resume_from_ms = earliest(unclaimed_ms, self._shard.store_ms(now_ms))
         job.started = False
         self._withdraw_next_claim(job, now_ms)
 

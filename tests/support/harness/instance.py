@@ -137,9 +137,6 @@ class Instance:
         if token in self._ends and self._works[token].abort_delay_ms is not None:
             self._end_handler_in(attempt, self._works[token].abort_delay_ms, "Aborted")
 
-    def handler_hung(self, attempt):
-        pass
-
     def manual_claim_resolved(self, claim):
         self.manual_outcomes.append(claim.outcome)
 

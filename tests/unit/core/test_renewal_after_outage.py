@@ -18,7 +18,7 @@ from tests.support.harness import (
     transient_error,
 )
 
-SEEDS = 40
+SEEDS = [*range(10), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(10, 60))]
 
 
 def runs_lost_in_outage(rng: random.Random) -> list[tuple[str, str | None]]:
@@ -205,9 +205,11 @@ def test_deferred_slot_runs_even_after_max_late(heartbeat: float):
     assert b.summary("start", "skip") == [("start", "scheduled")]
 
 
-def test_random_outages_cost_no_healthy_runner_its_run():
-    assert {seed: reported for seed in range(SEEDS) if (reported := runs_lost_in_outage(random.Random(seed)))} == {}
+@pytest.mark.parametrize("seed", SEEDS)
+def test_random_outages_cost_no_healthy_runner_its_run(seed):
+    assert runs_lost_in_outage(random.Random(seed)) == []
 
 
-def test_random_shard_outages_cost_no_healthy_runner_its_run():
-    assert {seed: reported for seed in range(60) if (reported := runs_lost_in_shard_outage(random.Random(seed)))} == {}
+@pytest.mark.parametrize("seed", SEEDS)
+def test_random_shard_outages_cost_no_healthy_runner_its_run(seed):
+    assert runs_lost_in_shard_outage(random.Random(seed)) == []
