@@ -173,7 +173,9 @@ class Own(Store):
         return self._kept.send_request(Release(job, slot_ms, token, checkpoint), timeout)
 
     def _unfinished(self, jobs: list[str], timeout: float) -> Any:
-        return [run for state in self._kept.send_request(GetJobStates(tuple(jobs)), timeout) for run in state.unfinished]
+        return [
+            run for state in self._kept.send_request(GetJobStates(tuple(jobs)), timeout) for run in state.unfinished
+        ]
 
     def _get(self, job: str, slot_ms: int, timeout: float) -> Any:
         return self._kept.send_request(GetRun(job, slot_ms), timeout)

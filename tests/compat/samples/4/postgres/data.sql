@@ -1,0 +1,1263 @@
+SET statement_timeout = 0;
+SET lock_timeout = 0;
+SET idle_in_transaction_session_timeout = 0;
+SET client_encoding = 'UTF8';
+SET standard_conforming_strings = on;
+SELECT pg_catalog.set_config('search_path', '', false);
+SET check_function_bodies = false;
+SET xmloption = content;
+SET client_min_messages = warning;
+SET row_security = off;
+CREATE SCHEMA leaselib;
+CREATE TYPE leaselib.claim_request_8 AS (
+	namespace text,
+	job text,
+	slot_ms bigint,
+	token text,
+	runner text,
+	lease_ms bigint,
+	max_attempts bigint,
+	skip_overlap boolean,
+	max_late_ms bigint,
+	keep_ms bigint,
+	history_size bigint,
+	reason text,
+	takeover_of bigint,
+	local_time text,
+	schedule text
+);
+SET default_tablespace = '';
+SET default_table_access_method = heap;
+CREATE TABLE leaselib.runs (
+    namespace text NOT NULL COLLATE pg_catalog."C",
+    job text NOT NULL COLLATE pg_catalog."C",
+    slot_ms bigint NOT NULL,
+    status text NOT NULL COLLATE pg_catalog."C",
+    attempt bigint NOT NULL,
+    handovers bigint NOT NULL,
+    token text NOT NULL COLLATE pg_catalog."C",
+    runner text NOT NULL COLLATE pg_catalog."C",
+    fence bigint NOT NULL,
+    lease_ms bigint NOT NULL,
+    lease_end_ms bigint NOT NULL,
+    released boolean NOT NULL,
+    reason text NOT NULL COLLATE pg_catalog."C",
+    started_ms bigint NOT NULL,
+    ended_ms bigint,
+    error text COLLATE pg_catalog."C",
+    checkpoint text COLLATE pg_catalog."C",
+    past jsonb NOT NULL
+)
+WITH (fillfactor='70');
+CREATE TYPE leaselib.claim_snapshot_8 AS (
+	now_ms bigint,
+	horizon_ms bigint,
+	fence bigint,
+	floor_ms bigint,
+	kept bigint,
+	metadata jsonb,
+	run leaselib.runs,
+	latest_run leaselib.runs,
+	live_run leaselib.runs,
+	running_count integer,
+	truncated boolean,
+	dead_slots bigint[],
+	newer_run_started boolean,
+	needs_clamping boolean
+);
+CREATE FUNCTION leaselib.apply_claim_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8, p_decision text) RETURNS json
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    v_outcome text := p_decision;
+    v_run "leaselib".runs;
+    v_fence bigint;
+    v_superseded bigint[] := '{}';
+BEGIN
+    CASE p_decision
+    WHEN 'start_run' THEN
+        v_fence := "leaselib".record_start_8(request, snapshot);
+        IF v_fence IS NULL THEN
+            RETURN NULL;
+        END IF;
+        INSERT INTO "leaselib".runs (
+            namespace, job, slot_ms, status, attempt, handovers, token, runner, fence,
+            lease_ms, lease_end_ms, released, reason, started_ms, past)
+        VALUES (
+            request.namespace, request.job, request.slot_ms, 'running', 1, 0, request.token, request.runner, v_fence,
+            request.lease_ms, snapshot.now_ms + request.lease_ms, false, request.reason, snapshot.now_ms, '[]');
+        IF snapshot.kept - snapshot.running_count > request.history_size THEN
+            PERFORM "leaselib".trim_history_8(request, snapshot);
+        END IF;
+    WHEN 'running', 'finished', 'gone', 'early', 'rescheduled' THEN
+        v_run := snapshot.run;
+    WHEN 'start_attempt' THEN
+        v_outcome := 'won';
+        v_run := "leaselib".start_attempt_8(request, snapshot);
+    WHEN 'renew' THEN
+        -- The write also makes this response wait for a synchronous standby, as the lost response did.
+        v_outcome := 'won';
+        v_run := "leaselib".restart_lease_8(snapshot.run, snapshot.now_ms);
+    WHEN 'close_cancelled', 'close_superseded', 'close_max_attempts' THEN
+        v_outcome := 'interrupted';
+        v_run := "leaselib".close_dead_run_8(
+            request.namespace, request.job, request.slot_ms, snapshot.now_ms,
+            p_cause => replace(p_decision, 'close_', ''));
+    WHEN 'overlap', 'repeated', 'superseded', 'late', 'paused' THEN
+        IF (snapshot.run).slot_ms IS NULL THEN
+            PERFORM "leaselib".record_skip_8(request, snapshot, p_decision);
+        END IF;
+        IF p_decision = 'overlap' AND request.skip_overlap THEN
+            v_run := coalesce(snapshot.live_run, snapshot.latest_run);
+        ELSIF p_decision IN ('overlap', 'repeated') THEN
+            v_run := snapshot.latest_run;
+        END IF;
+    END CASE;
+    IF cardinality(snapshot.dead_slots) > 0 THEN
+        v_superseded := "leaselib".find_superseded_8(request, snapshot, p_decision);
+        PERFORM "leaselib".close_dead_run_8(request.namespace, request.job, slot_ms, snapshot.now_ms, 'superseded')
+        FROM unnest(v_superseded) AS slot_ms;
+    END IF;
+    IF p_decision = 'start_run' THEN
+        RETURN json_build_array('won', snapshot.now_ms, v_superseded, v_fence);
+    ELSIF v_run.slot_ms IS NULL THEN
+        RETURN json_build_array(v_outcome, snapshot.now_ms, v_superseded, NULL);
+    END IF;
+    RETURN json_build_array(v_outcome, snapshot.now_ms, v_superseded, "leaselib".encode_run_8(v_run));
+END
+$$;
+CREATE FUNCTION leaselib.blocked_by_operator_8(request leaselib.claim_request_8, p_metadata jsonb, p_horizon_ms bigint) RETURNS text
+    LANGUAGE plpgsql IMMUTABLE
+    AS $$
+DECLARE
+    v_paused_until_ms CONSTANT bigint := p_metadata -> 'paused' ->> 0;
+    v_paused_since_ms CONSTANT bigint := p_metadata -> 'paused' ->> 1;
+    v_schedule_override CONSTANT text := p_metadata -> 'schedule' ->> 0;
+    v_rescheduled_ms CONSTANT bigint := p_metadata -> 'schedule' ->> 1;
+    -- A resume is stored as a pause that ends when it begins.
+    v_resumed_in_future CONSTANT boolean := v_paused_until_ms = v_paused_since_ms AND v_paused_since_ms > p_horizon_ms;
+BEGIN
+    RETURN CASE
+        WHEN request.reason = 'manual' THEN NULL
+        WHEN p_metadata ? 'paused' AND v_paused_until_ms IS NULL THEN 'paused'
+        WHEN request.slot_ms < v_paused_until_ms AND NOT v_resumed_in_future THEN 'paused'
+        WHEN request.slot_ms < v_rescheduled_ms AND v_rescheduled_ms <= p_horizon_ms THEN 'rescheduled'
+        WHEN v_schedule_override <> coalesce(request.schedule, '') THEN 'rescheduled'
+    END;
+END
+$$;
+CREATE FUNCTION leaselib.cancel_8(p_namespace text, p_job text, p_slot_ms bigint, p_cancel_request text, p_now_ms bigint) RETURNS boolean
+    LANGUAGE plpgsql
+    AS $$
+BEGIN
+    UPDATE "leaselib".runs r SET error = p_cancel_request
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms AND r.status = 'running';
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    PERFORM "leaselib".close_dead_run_8(p_namespace, p_job, p_slot_ms, p_now_ms, 'cancelled')
+    FROM "leaselib".runs r
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+        AND (r.released OR r.lease_end_ms <= p_now_ms);
+    RETURN true;
+END
+$$;
+CREATE FUNCTION leaselib.claim_1(p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_runner text, p_lease_ms bigint, p_max_attempts bigint, p_overlap text, p_max_late_ms bigint, p_keep_ms bigint, p_history_size bigint, p_reason text, p_takeover_of bigint, p_wait_ms bigint) RETURNS json
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    v_request CONSTANT jsonb := jsonb_build_array(
+        'ClaimRequest', p_job, p_slot_ms, p_token, p_runner, p_lease_ms, p_max_attempts, p_overlap, p_max_late_ms,
+        p_keep_ms, p_history_size, p_reason, p_takeover_of);
+    v_claim record;
+BEGIN
+    SELECT epoch, response ->> 0 AS outcome, (response ->> 1)::bigint AS now_ms, response -> 2 AS superseded,
+        response -> 3 AS run
+    INTO v_claim FROM "leaselib".execute_legacy_8(p_namespace, v_request, p_wait_ms);
+    IF json_typeof(v_claim.run) = 'number' THEN
+        -- These clients need the whole new run, not just its fence.
+        v_claim.run := "leaselib".get_run_8(p_namespace, p_job, p_slot_ms);
+    END IF;
+    RETURN json_build_array(
+        p_token, v_claim.outcome, v_claim.now_ms, v_claim.epoch,
+        CASE v_claim.outcome WHEN 'early' THEN p_slot_ms - v_claim.now_ms ELSE 0 END,
+        v_claim.superseded, v_claim.run);
+END
+$$;
+CREATE FUNCTION leaselib.claim_8(request leaselib.claim_request_8, p_has_waited boolean) RETURNS json
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    snapshot "leaselib".claim_snapshot_8;
+    v_job_locked boolean := false;
+    v_decision text;
+    v_response json;
+BEGIN
+    FOR v_pass IN 1..3 LOOP
+        snapshot := "leaselib".load_claim_8(request, v_job_locked, p_has_waited);
+        v_decision := "leaselib".decide_claim_8(request, snapshot);
+        IF v_job_locked OR NOT "leaselib".needs_job_lock_8(snapshot, v_decision) THEN
+            v_response := "leaselib".apply_claim_8(request, snapshot, v_decision);
+            IF v_response IS NOT NULL THEN
+                RETURN v_response;
+            END IF;
+        END IF;
+        PERFORM FROM "leaselib".jobs j WHERE j.namespace = request.namespace AND j.job = request.job FOR NO KEY UPDATE;
+        v_job_locked := true;
+    END LOOP;
+    RAISE lock_not_available USING MESSAGE = 'The job was modified repeatedly during the claim';
+END
+$$;
+CREATE FUNCTION leaselib.close_dead_run_8(p_namespace text, p_job text, p_slot_ms bigint, p_now_ms bigint, p_cause text) RETURNS leaselib.runs
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    v_run "leaselib".runs;
+BEGIN
+    UPDATE "leaselib".runs r
+    SET status = CASE WHEN r.error IS NULL THEN 'interrupted' ELSE 'failed' END,
+        error = coalesce(r.error, p_cause),
+        ended_ms = p_now_ms,
+        checkpoint = NULL
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms AND r.status = 'running'
+    RETURNING r.* INTO v_run;
+    RETURN v_run;
+END
+$$;
+CREATE FUNCTION leaselib.confirm_2(p_namespace text, p_job text, p_slot_ms bigint, p_token text) RETURNS boolean
+    LANGUAGE sql
+    AS $_$SELECT "leaselib".confirm_8($1, $2, $3, $4)$_$;
+CREATE FUNCTION leaselib.confirm_8(p_namespace text, p_job text, p_slot_ms bigint, p_token text) RETURNS boolean
+    LANGUAGE plpgsql
+    SET enable_seqscan TO 'off'
+    AS $$
+BEGIN
+    PERFORM "leaselib".shorten_keepalive_8();
+    -- FOR KEY SHARE does not block the runner's own heartbeats. However, it also succeeds on a row version that an
+    -- update has just replaced, so the row must be checked again afterwards.
+    PERFORM FROM "leaselib".runs r
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms AND r.token = p_token
+    FOR KEY SHARE;
+    IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+        -- At these levels a second read would see the same snapshot. A stronger lock raises serialization_failure if
+        -- the row has changed. Rolling back the subtransaction releases that lock again.
+        BEGIN
+            PERFORM FROM "leaselib".runs r
+            WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+            FOR NO KEY UPDATE;
+            RAISE SQLSTATE 'LEASE';
+        EXCEPTION WHEN SQLSTATE 'LEASE' THEN
+            NULL;
+        END;
+    END IF;
+    PERFORM FROM "leaselib".runs r
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+        AND r.token = p_token AND r.status = 'running' AND NOT r.released;
+    RETURN FOUND;
+END
+$$;
+CREATE FUNCTION leaselib.create_namespace_8(p_namespace text) RETURNS text
+    LANGUAGE sql
+    SET lock_timeout TO '1s'
+    AS $$
+    INSERT INTO "leaselib".namespaces AS n (namespace, epoch)
+    VALUES (p_namespace, "leaselib".now_ms_8() || '-' || replace(gen_random_uuid()::text, '-', ''))
+    ON CONFLICT (namespace) DO UPDATE SET epoch = n.epoch
+    RETURNING n.epoch
+$$;
+CREATE FUNCTION leaselib.current_skip_8(p_metadata jsonb, p_horizon_ms bigint) RETURNS jsonb
+    LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT CASE WHEN (p_metadata -> 'skipped' -> 0)::bigint <= p_horizon_ms THEN p_metadata -> 'skipped' END
+$$;
+CREATE FUNCTION leaselib.decide_claim_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8) RETURNS text
+    LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT CASE
+        WHEN (snapshot.run).slot_ms IS NULL THEN "leaselib".decide_new_run_8(request, snapshot)
+        ELSE "leaselib".decide_existing_run_8(request, snapshot, snapshot.run)
+    END
+$$;
+CREATE FUNCTION leaselib.decide_existing_run_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8, run leaselib.runs) RETURNS text
+    LANGUAGE plpgsql IMMUTABLE
+    AS $$
+BEGIN
+    IF run.status <> 'running' THEN
+        RETURN 'finished';
+    ELSIF run.token = request.token THEN
+        -- The claim was sent again. A released lease must stay released.
+        RETURN CASE WHEN run.released THEN 'running' ELSE 'renew' END;
+    ELSIF run.slot_ms <> ALL (snapshot.dead_slots) THEN
+        RETURN 'running';
+    END IF;
+    RETURN CASE
+        WHEN run.error IS NOT NULL THEN 'close_cancelled'
+        WHEN request.takeover_of <> run.attempt THEN 'gone'
+        WHEN snapshot.newer_run_started THEN 'close_superseded'
+        WHEN NOT run.released AND run.attempt - run.handovers >= request.max_attempts THEN 'close_max_attempts'
+        -- This may be a delayed copy of the claim that won an earlier attempt, and a token must not win twice.
+        WHEN request.takeover_of IS NULL AND run.attempt > 1 THEN 'running'
+        WHEN request.skip_overlap AND (snapshot.live_run).slot_ms IS NOT NULL THEN 'overlap'
+        ELSE 'start_attempt'
+    END;
+END
+$$;
+CREATE FUNCTION leaselib.decide_new_run_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8) RETURNS text
+    LANGUAGE plpgsql IMMUTABLE
+    AS $$
+DECLARE
+    c_late_tolerance_ms CONSTANT bigint := 10000;
+    v_blocked text;
+BEGIN
+    IF snapshot.metadata ? 'paused' OR snapshot.metadata ? 'schedule' THEN
+        v_blocked := "leaselib".blocked_by_operator_8(request, snapshot.metadata, snapshot.horizon_ms);
+    END IF;
+    RETURN CASE
+        WHEN request.takeover_of IS NOT NULL THEN 'gone'
+        WHEN request.slot_ms > snapshot.horizon_ms THEN 'early'
+        WHEN v_blocked IS NOT NULL THEN v_blocked
+        -- IS TRUE avoids the call when the job has no watermark.
+        WHEN (request.slot_ms <= snapshot.floor_ms) IS TRUE AND "leaselib".may_have_run_8(request.slot_ms, snapshot)
+            THEN CASE WHEN request.skip_overlap THEN 'superseded' ELSE 'late' END
+        WHEN snapshot.now_ms - request.slot_ms > request.max_late_ms + c_late_tolerance_ms THEN 'late'
+        WHEN request.skip_overlap AND (snapshot.live_run).slot_ms IS NOT NULL THEN 'overlap'
+        WHEN request.reason = 'catch-up' AND "leaselib".was_refused_as_overlap_8(request.slot_ms, snapshot) THEN 'overlap'
+        WHEN request.local_time IS NOT NULL
+            AND "leaselib".repeats_local_time_8(request.slot_ms, request.local_time, snapshot.metadata) THEN 'repeated'
+        WHEN request.skip_overlap AND snapshot.newer_run_started THEN 'superseded'
+        ELSE 'start_run'
+    END;
+END
+$$;
+CREATE FUNCTION leaselib.encode_run_8(r leaselib.runs) RETURNS json
+    LANGUAGE sql STABLE
+    AS $$
+    SELECT pg_catalog.json_build_array(
+        r.job, r.slot_ms, r.status, r.attempt, r.handovers, r.token, r.runner, r.fence, r.lease_ms, r.lease_end_ms,
+        r.released, r.reason, r.started_ms, r.ended_ms, r.error, r.checkpoint, r.past)
+$$;
+CREATE FUNCTION leaselib.execute_batch_8(p_namespace text, p_requests jsonb, p_read_only boolean, p_wait_ms integer) RETURNS text
+    LANGUAGE plpgsql
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    SET plan_cache_mode TO 'force_generic_plan'
+    SET enable_seqscan TO 'off'
+    SET lock_timeout TO '5ms'
+    AS $$
+DECLARE
+    v_now_ms CONSTANT bigint := "leaselib".now_ms_8();
+    v_epoch text;
+    v_request jsonb;
+    v_job text;
+    v_locked_job text;
+    v_response text;
+    v_output text[];
+BEGIN
+    IF pg_is_in_recovery() THEN
+        -- Reads are refused too, because a standby's data may be stale.
+        RAISE read_only_sql_transaction USING MESSAGE = 'This server is a standby';
+    END IF;
+    IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
+        PERFORM set_config('synchronous_commit', 'on', true);
+    END IF;
+    IF current_setting('client_min_messages') NOT IN ('notice', 'warning') THEN
+        -- The client must receive the warning that reports a cancelled wait for a synchronous standby.
+        PERFORM set_config('client_min_messages', 'warning', true);
+    END IF;
+    SELECT n.epoch INTO v_epoch FROM "leaselib".namespaces n WHERE n.namespace = p_namespace;
+    IF v_epoch IS NULL AND NOT p_read_only THEN
+        v_epoch := "leaselib".create_namespace_8(p_namespace);
+    END IF;
+    v_output := ARRAY[to_json(v_epoch)::text];
+    FOR v_request IN SELECT * FROM jsonb_array_elements(p_requests) LOOP
+        BEGIN
+            v_job := v_request ->> 1;
+            IF v_job = v_locked_job THEN
+                RAISE lock_not_available USING MESSAGE = 'An earlier request for this job is waiting for a lock';
+            ELSIF p_wait_ms > 0 THEN
+                PERFORM "leaselib".wait_for_job_8(p_namespace, v_job, p_wait_ms);
+            END IF;
+            v_response := "leaselib".execute_request_8(p_namespace, v_request, v_now_ms, p_has_waited => p_wait_ms > 0);
+        EXCEPTION WHEN OTHERS THEN
+            v_response := json_build_object('sqlstate', SQLSTATE, 'message', SQLERRM);
+            IF SQLSTATE = '55P03' AND p_wait_ms = 0 THEN  -- lock_not_available
+                v_locked_job := v_job;
+                -- The batch has waited once. Do not wait that long again for each further job.
+                PERFORM set_config('lock_timeout', '1ms', true);
+            END IF;
+        END;
+        v_output := array_append(v_output, v_response);
+    END LOOP;
+    RETURN '[' || array_to_string(v_output, ',', 'null') || ']';
+END
+$$;
+CREATE FUNCTION leaselib.execute_legacy_8(p_namespace text, p_request jsonb, p_wait_ms bigint, OUT epoch text, OUT response json) RETURNS record
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    v_result CONSTANT json :=
+        "leaselib".trip_6(p_namespace, jsonb_build_array(p_request), false, greatest(p_wait_ms, 1)::integer);
+BEGIN
+    epoch := v_result ->> 0;
+    response := v_result -> 1;
+    IF json_typeof(response) = 'object' THEN
+        RAISE EXCEPTION USING ERRCODE = response ->> 'sqlstate', MESSAGE = response ->> 'message';
+    END IF;
+END
+$$;
+CREATE FUNCTION leaselib.execute_request_8(p_namespace text, request jsonb, p_now_ms bigint, p_has_waited boolean) RETURNS text
+    LANGUAGE plpgsql
+    AS $$
+BEGIN
+    CASE request ->> 0
+    WHEN 'ClaimRequest' THEN
+        RETURN "leaselib".claim_8(ROW(
+            p_namespace,
+            request ->> 1,           -- job
+            request -> 2,            -- slot_ms
+            request ->> 3,           -- token
+            request ->> 4,           -- runner
+            request -> 5,            -- lease_ms
+            request -> 6,            -- max_attempts
+            request ->> 7 = 'skip',  -- skip_overlap
+            request -> 8,            -- max_late_ms
+            request -> 9,            -- keep_ms
+            request -> 10,           -- history_size
+            request ->> 11,          -- reason
+            request ->> 12,          -- takeover_of
+            request ->> 13,          -- local_time
+            request ->> 14           -- schedule
+        )::"leaselib".claim_request_8, p_has_waited);
+    WHEN 'Finish' THEN
+        RETURN "leaselib".finish_8(
+            p_namespace, p_job => request ->> 1, p_slot_ms => (request -> 2)::bigint, p_token => request ->> 3,
+            p_status => request ->> 4, p_error => request ->> 5, p_payload => request ->> 6);
+    WHEN 'Heartbeat' THEN
+        RETURN "leaselib".heartbeat_8(
+            p_namespace, p_job => request ->> 1, p_slot_ms => (request -> 2)::bigint, p_token => request ->> 3,
+            p_lease_ms => (request -> 4)::bigint, p_checkpoint => request ->> 5);
+    WHEN 'Release' THEN
+        RETURN "leaselib".release_8(
+            p_namespace, p_job => request ->> 1, p_slot_ms => (request -> 2)::bigint, p_token => request ->> 3,
+            p_checkpoint => request ->> 4);
+    WHEN 'Cancel' THEN
+        RETURN "leaselib".cancel_8(
+            p_namespace, p_job => request ->> 1, p_slot_ms => (request -> 2)::bigint,
+            p_cancel_request => request ->> 3, p_now_ms => p_now_ms);
+    WHEN 'Look' THEN
+        RETURN "leaselib".scan_expired_8(p_namespace, p_since_ms => (request -> 1)::bigint, p_now_ms => p_now_ms);
+    WHEN 'Get' THEN
+        RETURN "leaselib".get_run_8(p_namespace, p_job => request ->> 1, p_slot_ms => (request -> 2)::bigint);
+    WHEN 'Runs' THEN
+        RETURN "leaselib".list_runs_8(p_namespace, p_job => request ->> 1, p_limit => (request -> 2)::bigint);
+    WHEN 'Jobs' THEN
+        RETURN "leaselib".list_jobs_8(p_namespace);
+    WHEN 'Glances' THEN
+        RETURN "leaselib".job_states_8(p_namespace, p_jobs => request -> 1, p_counted => (request -> 2)::integer);
+    WHEN 'Steer' THEN
+        RETURN "leaselib".update_metadata_8(p_namespace, p_job => request ->> 1, p_changes => (request ->> 2)::jsonb);
+    WHEN 'Post' THEN
+        RETURN "leaselib".put_entry_8(
+            p_namespace, p_kind => request ->> 1, p_name => request ->> 2, p_text => request ->> 3,
+            p_keep => (request -> 4)::integer, p_now_ms => p_now_ms);
+    WHEN 'Board' THEN
+        RETURN "leaselib".list_entries_8(p_namespace, p_kind => request ->> 1, p_since_ms => (request -> 2)::bigint);
+    WHEN 'Purge' THEN
+        RETURN "leaselib".purge_8(p_namespace, p_job => request ->> 1, p_force => (request -> 2)::boolean);
+    WHEN 'Ping' THEN
+        RETURN "leaselib".ping_8(p_namespace, p_write => (request -> 1)::boolean);
+    END CASE;
+END
+$$;
+CREATE FUNCTION leaselib.find_superseded_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8, p_decision text) RETURNS bigint[]
+    LANGUAGE plpgsql IMMUTABLE
+    AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT dead_slot_ms FROM unnest(snapshot.dead_slots) AS dead_slot_ms
+        WHERE dead_slot_ms <> request.slot_ms AND (
+            (p_decision = 'start_run' AND dead_slot_ms < request.slot_ms)
+            -- If overlaps are forbidden, no stalled runner may renew its lease beside the new attempt.
+            OR (p_decision IN ('start_run', 'start_attempt') AND request.skip_overlap)
+            -- Reduce an oversized backlog, which would otherwise block the job permanently.
+            OR snapshot.truncated)
+        ORDER BY dead_slot_ms);
+END
+$$;
+CREATE FUNCTION leaselib.finish_1(p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_status text, p_error text, p_wait_ms bigint) RETURNS json
+    LANGUAGE sql
+    AS $$
+    SELECT json_build_array(p_token, response) FROM "leaselib".execute_legacy_8(
+        p_namespace, jsonb_build_array('Finish', p_job, p_slot_ms, p_token, p_status, p_error), p_wait_ms)
+$$;
+CREATE FUNCTION leaselib.finish_8(p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_status text, p_error text, p_payload text) RETURNS boolean
+    LANGUAGE plpgsql
+    AS $$
+BEGIN
+    UPDATE "leaselib".runs r
+    SET status = p_status, error = p_error, checkpoint = p_payload, ended_ms = "leaselib".now_ms_8()
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+        AND r.token = p_token AND r.status = 'running' AND NOT r.released;
+    IF NOT FOUND THEN
+        -- A row lock counts as a write, so a repeated finish also waits for a synchronous standby.
+        PERFORM FROM "leaselib".runs r
+        WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+            AND r.token = p_token AND r.status = p_status
+        FOR NO KEY UPDATE;
+    END IF;
+    RETURN FOUND;
+END
+$$;
+CREATE FUNCTION leaselib.finish_in_2(p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_status text) RETURNS boolean
+    LANGUAGE sql
+    AS $_$SELECT "leaselib".finish_in_transaction_8($1, $2, $3, $4, $5)$_$;
+CREATE FUNCTION leaselib.finish_in_transaction_8(p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_status text) RETURNS boolean
+    LANGUAGE sql
+    SET enable_seqscan TO 'off'
+    AS $$
+    SELECT "leaselib".shorten_keepalive_8();
+    SELECT "leaselib".finish_8(p_namespace, p_job, p_slot_ms, p_token, p_status, p_error => NULL, p_payload => NULL)
+$$;
+CREATE TABLE leaselib.jobs (
+    namespace text NOT NULL COLLATE pg_catalog."C",
+    job text NOT NULL COLLATE pg_catalog."C",
+    fence bigint NOT NULL,
+    floor_ms bigint,
+    kept bigint NOT NULL,
+    notes jsonb DEFAULT '{}'::jsonb NOT NULL
+)
+WITH (fillfactor='50');
+CREATE FUNCTION leaselib.forgettable_8(p_job leaselib.jobs) RETURNS boolean
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    c_late_tolerance_ms CONSTANT bigint := 10000;
+    c_trim_margin_ms CONSTANT bigint := 60000;
+    v_paused_until_ms CONSTANT bigint := p_job.notes -> 'paused' ->> 0;
+    v_schedule_override CONSTANT text := p_job.notes -> 'schedule' ->> 0;
+    v_rescheduled_ms CONSTANT bigint := p_job.notes -> 'schedule' ->> 1;
+    v_keep_ms CONSTANT bigint := coalesce((p_job.notes -> 'keep')::bigint, 0);
+    -- A fence is never less than the start time of its attempt.
+    v_last_activity_ms CONSTANT bigint := greatest(p_job.fence, p_job.floor_ms, v_paused_until_ms, v_rescheduled_ms);
+BEGIN
+    IF (p_job.notes ? 'paused' AND v_paused_until_ms IS NULL) OR v_schedule_override IS NOT NULL THEN
+        RETURN false;
+    END IF;
+    RETURN "leaselib".now_ms_8() - v_last_activity_ms > v_keep_ms + c_late_tolerance_ms + c_trim_margin_ms;
+END
+$$;
+CREATE FUNCTION leaselib.from_legacy_request_8(p_request jsonb) RETURNS jsonb
+    LANGUAGE sql
+    AS $$
+    SELECT CASE p_request ->> 0
+        WHEN 'States' THEN jsonb_build_array('Glances', p_request -> 1, p_request -> 2)
+        WHEN 'Unfinished' THEN jsonb_build_array('Glances', p_request -> 1, 0)
+        ELSE p_request
+    END
+$$;
+CREATE FUNCTION leaselib.get_1(p_namespace text, p_job text, p_slot_ms bigint) RETURNS SETOF json
+    LANGUAGE sql STABLE
+    AS $$
+    SELECT run FROM "leaselib".get_run_8(p_namespace, p_job, p_slot_ms) AS run WHERE run IS NOT NULL
+$$;
+CREATE FUNCTION leaselib.get_run_8(p_namespace text, p_job text, p_slot_ms bigint) RETURNS json
+    LANGUAGE plpgsql STABLE
+    AS $$
+BEGIN
+    RETURN (
+        SELECT "leaselib".encode_run_8(r) FROM "leaselib".runs r
+        WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms);
+END
+$$;
+CREATE FUNCTION leaselib.heartbeat_1(p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_lease_ms bigint, p_checkpoint text, p_wait_ms bigint) RETURNS json
+    LANGUAGE sql
+    AS $$
+    SELECT json_build_array(p_token, response) FROM "leaselib".execute_legacy_8(
+        p_namespace, jsonb_build_array('Heartbeat', p_job, p_slot_ms, p_token, p_lease_ms, p_checkpoint), p_wait_ms)
+$$;
+CREATE FUNCTION leaselib.heartbeat_8(p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_lease_ms bigint, p_checkpoint text) RETURNS json
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    v_cancel_request text;
+BEGIN
+    UPDATE "leaselib".runs r
+    SET lease_ms = p_lease_ms,
+        lease_end_ms = "leaselib".now_ms_8() + p_lease_ms,
+        checkpoint = coalesce(p_checkpoint, r.checkpoint)
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+        AND r.token = p_token AND r.status = 'running' AND NOT r.released
+    RETURNING r.error INTO v_cancel_request;
+    RETURN coalesce(to_json(v_cancel_request), to_json(FOUND));
+END
+$$;
+CREATE FUNCTION leaselib.job_states_8(p_namespace text, p_jobs jsonb, p_counted integer) RETURNS json
+    LANGUAGE plpgsql STABLE
+    AS $$
+DECLARE
+    v_job text;
+    v_unfinished json[];
+    v_metadata jsonb;
+    v_newest json;
+    v_counts json;
+    v_states json[] := '{}';
+BEGIN
+    FOR v_job IN SELECT * FROM jsonb_array_elements_text(p_jobs) LOOP
+        v_unfinished := ARRAY(
+            SELECT "leaselib".encode_run_8(r) FROM "leaselib".runs r
+            WHERE r.namespace = p_namespace AND r.job = v_job AND r.status = 'running'
+            ORDER BY r.slot_ms);
+        SELECT j.notes INTO v_metadata FROM "leaselib".jobs j WHERE j.namespace = p_namespace AND j.job = v_job;
+        IF p_counted > 0 THEN
+            v_newest := "leaselib".list_runs_8(p_namespace, v_job, p_limit => 1) -> 0;
+            WITH recent AS (
+                SELECT r.status FROM "leaselib".runs r
+                WHERE r.namespace = p_namespace AND r.job = v_job
+                ORDER BY r.slot_ms DESC LIMIT p_counted
+            ), counts AS (
+                SELECT status, count(*) AS total FROM recent GROUP BY status
+            )
+            SELECT json_object_agg(status, total) INTO v_counts FROM counts;
+        END IF;
+        v_states := v_states || json_build_array(v_unfinished, v_metadata, v_newest, coalesce(v_counts, '{}'));
+    END LOOP;
+    RETURN to_json(v_states);
+END
+$$;
+CREATE FUNCTION leaselib.jobs_1(p_namespace text) RETURNS SETOF text
+    LANGUAGE sql
+    AS $$
+    SELECT json_array_elements_text("leaselib".list_jobs_8(p_namespace))
+$$;
+CREATE FUNCTION leaselib.list_entries_8(p_namespace text, p_kind text, p_since_ms bigint) RETURNS json
+    LANGUAGE plpgsql STABLE
+    AS $$
+BEGIN
+    RETURN to_json(ARRAY(
+        SELECT json_build_array(e.name, e.at_ms, e.text) FROM "leaselib".board e
+        WHERE e.namespace = p_namespace AND e.kind = p_kind AND e.at_ms >= p_since_ms
+        ORDER BY e.at_ms, e.text));
+END
+$$;
+CREATE FUNCTION leaselib.list_jobs_8(p_namespace text) RETURNS json
+    LANGUAGE plpgsql
+    AS $$
+BEGIN
+    RETURN to_json(ARRAY(
+        SELECT j.job FROM "leaselib".jobs j
+        WHERE j.namespace = p_namespace AND (j.kept > 0 OR NOT "leaselib".forgettable_8(j))
+        ORDER BY j.job));
+END
+$$;
+CREATE FUNCTION leaselib.list_runs_8(p_namespace text, p_job text, p_limit bigint) RETURNS json
+    LANGUAGE plpgsql STABLE
+    AS $$
+BEGIN
+    RETURN to_json(ARRAY(
+        SELECT "leaselib".encode_run_8(r) FROM "leaselib".runs r
+        WHERE r.namespace = p_namespace AND r.job = p_job
+        ORDER BY r.slot_ms DESC LIMIT greatest(p_limit, 0)));
+END
+$$;
+CREATE FUNCTION leaselib.load_claim_8(request leaselib.claim_request_8, p_job_locked boolean, p_has_waited boolean) RETURNS leaselib.claim_snapshot_8
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    c_early_ms CONSTANT bigint := 1000;
+    c_max_running CONSTANT integer := 1000;
+    snapshot "leaselib".claim_snapshot_8;
+    v_run "leaselib".runs;
+BEGIN
+    snapshot.now_ms := "leaselib".now_ms_8();
+    snapshot.horizon_ms := snapshot.now_ms + c_early_ms;
+    snapshot.running_count := 0;
+    snapshot.dead_slots := '{}';
+    snapshot.newer_run_started := false;
+    snapshot.needs_clamping := false;
+    SELECT j.fence, j.floor_ms, j.kept, j.notes
+    INTO snapshot.fence, snapshot.floor_ms, snapshot.kept, snapshot.metadata
+    FROM "leaselib".jobs j WHERE j.namespace = request.namespace AND j.job = request.job;
+    IF request.slot_ms <= snapshot.floor_ms THEN
+        -- A newer run counts even if it has been trimmed.
+        snapshot.newer_run_started := EXISTS (
+            SELECT FROM unnest("leaselib".trimmed_ranges_8(snapshot.metadata, snapshot.floor_ms)) AS bound
+            WHERE bound > request.slot_ms AND bound <= snapshot.horizon_ms);
+    END IF;
+    FOR v_run IN
+        (   -- The requested run, and the next newer run that has ended.
+            SELECT r.* FROM "leaselib".runs r
+            WHERE r.namespace = request.namespace AND r.job = request.job AND r.slot_ms >= request.slot_ms
+                AND (r.slot_ms = request.slot_ms OR r.status <> 'running')
+            ORDER BY r.slot_ms LIMIT 2
+        )
+        UNION ALL
+        (   -- The other unfinished runs, oldest first. The one beyond the limit represents the rest and counts as live.
+            SELECT r.* FROM "leaselib".runs r
+            WHERE r.namespace = request.namespace AND r.job = request.job AND r.slot_ms <> request.slot_ms
+                AND r.status = 'running'
+            ORDER BY r.slot_ms LIMIT c_max_running + 1
+        )
+    LOOP
+        IF v_run.slot_ms > request.slot_ms AND v_run.slot_ms <= snapshot.horizon_ms THEN
+            snapshot.newer_run_started := true;
+        END IF;
+        IF v_run.status = 'running' THEN
+            IF (v_run.released OR v_run.lease_end_ms <= snapshot.now_ms) AND snapshot.running_count < c_max_running THEN
+                IF NOT p_job_locked OR "leaselib".lock_dead_run_8(v_run, request.token, p_has_waited) THEN
+                    snapshot.dead_slots := snapshot.dead_slots || v_run.slot_ms;
+                END IF;
+            ELSIF v_run.lease_end_ms > snapshot.now_ms + v_run.lease_ms THEN
+                IF p_job_locked THEN
+                    v_run := "leaselib".restart_lease_8(v_run, snapshot.now_ms);
+                ELSE
+                    snapshot.needs_clamping := true;
+                END IF;
+            END IF;
+        END IF;
+        IF v_run.slot_ms = request.slot_ms THEN
+            snapshot.run := v_run;
+        ELSIF v_run.status = 'running' THEN
+            snapshot.running_count := snapshot.running_count + 1;
+            snapshot.latest_run := v_run;
+            IF v_run.slot_ms <> ALL (snapshot.dead_slots) THEN
+                snapshot.live_run := v_run;
+            END IF;
+        END IF;
+    END LOOP;
+    snapshot.truncated := snapshot.running_count > c_max_running;
+    RETURN snapshot;
+END
+$$;
+CREATE FUNCTION leaselib.lock_dead_run_8(p_run leaselib.runs, p_claim_token text, p_has_waited boolean) RETURNS boolean
+    LANGUAGE plpgsql
+    AS $$
+BEGIN
+    PERFORM FROM "leaselib".runs r
+    WHERE r.namespace = p_run.namespace AND r.job = p_run.job AND r.slot_ms = p_run.slot_ms
+        AND r.token = p_run.token AND r.status = 'running' AND r.lease_end_ms = p_run.lease_end_ms
+    FOR UPDATE SKIP LOCKED;
+    IF NOT FOUND AND NOT p_has_waited AND p_run.token <> p_claim_token THEN
+        RAISE lock_not_available USING MESSAGE = 'A run of this job is locked';
+    END IF;
+    RETURN FOUND;
+END
+$$;
+CREATE FUNCTION leaselib.may_have_run_8(p_slot_ms bigint, snapshot leaselib.claim_snapshot_8) RETURNS boolean
+    LANGUAGE plpgsql IMMUTABLE
+    AS $$
+DECLARE
+    v_ranges CONSTANT bigint[] := "leaselib".trimmed_ranges_8(snapshot.metadata, snapshot.floor_ms);
+BEGIN
+    RETURN snapshot.floor_ms <= snapshot.horizon_ms
+        OR p_slot_ms BETWEEN v_ranges[1] AND v_ranges[2]
+        OR p_slot_ms BETWEEN v_ranges[3] AND v_ranges[4];
+END
+$$;
+CREATE FUNCTION leaselib.needs_job_lock_8(snapshot leaselib.claim_snapshot_8, p_decision text) RETURNS boolean
+    LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT snapshot.needs_clamping
+        OR snapshot.truncated
+        -- If no other run is unfinished, record_start_8 detects every conflicting change by itself.
+        OR (p_decision = 'start_run' AND snapshot.running_count > 0)
+        OR p_decision IN ('start_attempt', 'renew', 'close_cancelled', 'close_superseded', 'close_max_attempts')
+$$;
+CREATE FUNCTION leaselib.now_ms_8() RETURNS bigint
+    LANGUAGE sql
+    AS $$
+    SELECT pg_catalog.floor(extract(epoch FROM pg_catalog.clock_timestamp()) * 1000)::bigint
+$$;
+CREATE FUNCTION leaselib.ping_1(p_namespace text, OUT now_ms bigint, OUT epoch text) RETURNS record
+    LANGUAGE sql
+    AS $$
+    SELECT response::text::bigint, epoch FROM "leaselib".execute_legacy_8(p_namespace, '["Ping", false]', 0)
+$$;
+CREATE FUNCTION leaselib.ping_8(p_namespace text, p_write boolean) RETURNS bigint
+    LANGUAGE plpgsql
+    AS $$
+BEGIN
+    IF p_write THEN
+        UPDATE "leaselib".namespaces n SET epoch = n.epoch WHERE n.namespace = p_namespace;
+    END IF;
+    RETURN "leaselib".now_ms_8();
+END
+$$;
+CREATE FUNCTION leaselib.purge_1(p_namespace text, p_job text, p_force boolean, p_wait_ms bigint) RETURNS bigint
+    LANGUAGE sql
+    AS $$
+    SELECT response::text::bigint
+    FROM "leaselib".execute_legacy_8(p_namespace, jsonb_build_array('Purge', p_job, p_force), p_wait_ms)
+$$;
+CREATE FUNCTION leaselib.purge_8(p_namespace text, p_job text, p_force boolean) RETURNS bigint
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    c_min_time_ms CONSTANT bigint := -62135596800000;
+    v_ranges bigint[];
+    v_slots bigint[];
+BEGIN
+    SELECT "leaselib".trimmed_ranges_8(j.notes, j.floor_ms) INTO v_ranges
+    FROM "leaselib".jobs j WHERE j.namespace = p_namespace AND j.job = p_job
+    FOR NO KEY UPDATE;
+    WITH deleted AS (
+        DELETE FROM "leaselib".runs r
+        WHERE r.namespace = p_namespace AND r.job = p_job AND (p_force OR r.status <> 'running')
+        RETURNING r.slot_ms
+    )
+    SELECT array_agg(deleted.slot_ms ORDER BY deleted.slot_ms) INTO v_slots FROM deleted;
+    IF v_slots IS NOT NULL THEN
+        IF v_ranges = '{}' THEN
+            v_ranges := ARRAY[c_min_time_ms, v_slots[1]];
+        END IF;
+        PERFORM "leaselib".record_trimmed_8(p_namespace, p_job, v_ranges, v_slots);
+    END IF;
+    -- Without `keep` it is unknown how late a claim may arrive, so the job's row must stay.
+    DELETE FROM "leaselib".jobs j
+    WHERE j.namespace = p_namespace AND j.job = p_job AND j.kept = 0 AND j.notes ? 'keep' AND "leaselib".forgettable_8(j);
+    RETURN coalesce(cardinality(v_slots), 0);
+END
+$$;
+CREATE FUNCTION leaselib.put_entry_8(p_namespace text, p_kind text, p_name text, p_text text, p_keep integer, p_now_ms bigint) RETURNS boolean
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    c_min_entry_age_ms CONSTANT bigint := 120000;
+    v_existed boolean;
+BEGIN
+    IF p_text = '' THEN
+        DELETE FROM "leaselib".board e WHERE e.namespace = p_namespace AND e.kind = p_kind AND e.name = p_name;
+    ELSE
+        UPDATE "leaselib".board e SET at_ms = p_now_ms, text = coalesce(p_text, e.text)
+        WHERE e.namespace = p_namespace AND e.kind = p_kind AND e.name = p_name;
+    END IF;
+    v_existed := FOUND;
+    IF NOT v_existed AND p_text <> '' THEN
+        INSERT INTO "leaselib".board (namespace, kind, name, at_ms, text)
+        VALUES (p_namespace, p_kind, p_name, p_now_ms, p_text)
+        ON CONFLICT (namespace, kind, name) DO UPDATE SET at_ms = p_now_ms, text = p_text;
+    END IF;
+    IF p_keep > 0 THEN
+        DELETE FROM "leaselib".board e
+        WHERE e.namespace = p_namespace AND e.kind = p_kind AND e.at_ms < p_now_ms - c_min_entry_age_ms
+            AND e.name NOT IN (
+                SELECT newest.name FROM "leaselib".board newest
+                WHERE newest.namespace = p_namespace AND newest.kind = p_kind
+                ORDER BY newest.at_ms DESC, newest.text DESC LIMIT p_keep);
+    END IF;
+    RETURN v_existed;
+END
+$$;
+CREATE FUNCTION leaselib.record_skip_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8, p_reason text) RETURNS void
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    v_previous CONSTANT jsonb := "leaselib".current_skip_8(snapshot.metadata, snapshot.horizon_ms);
+    v_previous_slot_ms CONSTANT bigint := (v_previous -> 0)::bigint;
+    v_never_started CONSTANT boolean := coalesce(snapshot.fence, 0) = 0;
+    v_streak bigint := 1;
+BEGIN
+    IF v_never_started OR request.reason = 'manual' OR request.slot_ms <= v_previous_slot_ms THEN
+        RETURN;
+    END IF;
+    -- Do not wait for the lock: its holder is recording the same skip or starting a run.
+    PERFORM FROM "leaselib".jobs j WHERE j.namespace = request.namespace AND j.job = request.job
+    FOR NO KEY UPDATE SKIP LOCKED;
+    IF NOT FOUND THEN
+        RETURN;
+    END IF;
+    IF v_previous IS NOT NULL AND NOT EXISTS (
+        SELECT FROM "leaselib".runs r
+        WHERE r.namespace = request.namespace AND r.job = request.job
+            AND r.slot_ms BETWEEN v_previous_slot_ms AND snapshot.horizon_ms
+    ) THEN
+        v_streak := (v_previous -> 2)::bigint + 1;
+    END IF;
+    UPDATE "leaselib".jobs j
+    SET notes = jsonb_set(j.notes, '{skipped}', jsonb_build_array(request.slot_ms, p_reason, v_streak))
+    WHERE j.namespace = request.namespace AND j.job = request.job;
+END
+$$;
+CREATE FUNCTION leaselib.record_start_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8) RETURNS bigint
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    v_fence CONSTANT bigint := greatest(snapshot.fence + 1, snapshot.now_ms);
+    v_changes jsonb := '{}';
+    v_removed_keys text[] := '{}';
+    v_stored_slot_ms bigint;
+BEGIN
+    IF request.keep_ms > coalesce((snapshot.metadata -> 'keep')::bigint, -1) THEN
+        v_changes := jsonb_build_object('keep', request.keep_ms);
+    END IF;
+    IF request.local_time IS NOT NULL THEN
+        v_stored_slot_ms := (snapshot.metadata -> 'local' -> 0)::bigint;
+        IF v_stored_slot_ms IS NULL OR v_stored_slot_ms NOT BETWEEN request.slot_ms AND snapshot.horizon_ms THEN
+            v_changes := jsonb_set(v_changes, '{local}', jsonb_build_array(request.slot_ms, request.local_time));
+        END IF;
+    END IF;
+    IF snapshot.metadata ? 'skipped' THEN
+        -- Remove the skip if its slot runs after all, or if it is in the future.
+        v_stored_slot_ms := (snapshot.metadata -> 'skipped' -> 0)::bigint;
+        IF v_stored_slot_ms = request.slot_ms OR v_stored_slot_ms > snapshot.horizon_ms THEN
+            v_removed_keys := '{skipped}';
+        END IF;
+    END IF;
+    IF snapshot.fence IS NULL THEN
+        INSERT INTO "leaselib".jobs (namespace, job, fence, kept, notes)
+        VALUES (request.namespace, request.job, v_fence, 1, v_changes)
+        ON CONFLICT (namespace, job) DO NOTHING;
+    ELSE
+        UPDATE "leaselib".jobs j
+        SET fence = v_fence, kept = j.kept + 1, notes = (j.notes || v_changes) - v_removed_keys
+        WHERE j.namespace = request.namespace AND j.job = request.job
+            AND j.fence = snapshot.fence AND j.kept = snapshot.kept;
+    END IF;
+    RETURN CASE WHEN FOUND THEN v_fence END;
+END
+$$;
+CREATE FUNCTION leaselib.record_trimmed_8(p_namespace text, p_job text, p_ranges bigint[], p_slots bigint[]) RETURNS void
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    c_min_gap_ms CONSTANT bigint := 60000;
+    v_ranges bigint[] := p_ranges;
+    v_slot_ms bigint;
+BEGIN
+    FOREACH v_slot_ms IN ARRAY p_slots LOOP
+        IF v_slot_ms - v_ranges[cardinality(v_ranges)] BETWEEN 1 AND c_min_gap_ms THEN
+            v_ranges[cardinality(v_ranges)] := v_slot_ms;
+            CONTINUE;
+        END IF;
+        v_ranges := ARRAY(SELECT bound FROM unnest(v_ranges || v_slot_ms || v_slot_ms) AS bound ORDER BY bound);
+        CONTINUE WHEN cardinality(v_ranges) <= 4;
+        -- Merge three ranges into two. A gap may be a forward clock jump that will be corrected, so it stays relevant
+        -- after its end for as long as it is wide. Close the gap that stops being relevant first.
+        IF v_ranges[3] + (v_ranges[3] - v_ranges[2]) <= v_ranges[5] + (v_ranges[5] - v_ranges[4]) THEN
+            v_ranges := v_ranges[1] || v_ranges[4:];
+        ELSE
+            v_ranges := v_ranges[:3] || v_ranges[6];
+        END IF;
+    END LOOP;
+    UPDATE "leaselib".jobs j
+    SET kept = j.kept - cardinality(p_slots),
+        floor_ms = v_ranges[cardinality(v_ranges)],
+        notes = j.notes || jsonb_build_object('ran', v_ranges)
+    WHERE j.namespace = p_namespace AND j.job = p_job;
+END
+$$;
+CREATE FUNCTION leaselib.release_1(p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_checkpoint text, p_wait_ms bigint) RETURNS json
+    LANGUAGE sql
+    AS $$
+    SELECT json_build_array(p_token, response) FROM "leaselib".execute_legacy_8(
+        p_namespace, jsonb_build_array('Release', p_job, p_slot_ms, p_token, p_checkpoint), p_wait_ms)
+$$;
+CREATE FUNCTION leaselib.release_8(p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_checkpoint text) RETURNS boolean
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    v_run "leaselib".runs;
+BEGIN
+    -- FOR UPDATE conflicts with confirm_8, so a run is not handed over while its handler's transaction is open.
+    SELECT r.* INTO v_run FROM "leaselib".runs r
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+        AND r.token = p_token AND (r.status = 'running' OR r.released)
+    FOR UPDATE;
+    IF NOT FOUND THEN
+        RETURN false;
+    ELSIF v_run.released THEN
+        RETURN true;
+    END IF;
+    IF v_run.error IS NOT NULL THEN
+        PERFORM "leaselib".close_dead_run_8(p_namespace, p_job, p_slot_ms, "leaselib".now_ms_8(), 'cancelled');
+    ELSE
+        UPDATE "leaselib".runs r
+        SET released = true,
+            handovers = r.handovers + 1,
+            lease_end_ms = "leaselib".now_ms_8(),
+            checkpoint = coalesce(p_checkpoint, r.checkpoint)
+        WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms;
+    END IF;
+    RETURN true;
+END
+$$;
+CREATE FUNCTION leaselib.repeats_local_time_8(p_slot_ms bigint, p_local_time text, p_metadata jsonb) RETURNS boolean
+    LANGUAGE plpgsql IMMUTABLE
+    AS $$
+DECLARE
+    v_previous_slot_ms CONSTANT bigint := (p_metadata -> 'local' -> 0)::bigint;
+    v_previous_time CONSTANT text COLLATE "C" := p_metadata -> 'local' ->> 1;
+    v_same_zone CONSTANT boolean := split_part(p_local_time, ' ', 2) = split_part(v_previous_time, ' ', 2);
+BEGIN
+    RETURN v_same_zone AND (
+        (p_slot_ms > v_previous_slot_ms AND p_local_time <= v_previous_time)
+        OR (p_slot_ms < v_previous_slot_ms AND p_local_time >= v_previous_time));
+END
+$$;
+CREATE FUNCTION leaselib.restart_lease_8(p_run leaselib.runs, p_now_ms bigint) RETURNS leaselib.runs
+    LANGUAGE sql
+    AS $$
+    UPDATE "leaselib".runs r SET lease_end_ms = p_now_ms + r.lease_ms
+    WHERE r.namespace = p_run.namespace AND r.job = p_run.job AND r.slot_ms = p_run.slot_ms
+    RETURNING r.*
+$$;
+CREATE FUNCTION leaselib.runs_1(p_namespace text, p_job text, p_limit bigint) RETURNS SETOF json
+    LANGUAGE sql STABLE
+    AS $$
+    SELECT json_array_elements("leaselib".list_runs_8(p_namespace, p_job, p_limit))
+$$;
+CREATE FUNCTION leaselib.scan_expired_8(p_namespace text, p_since_ms bigint, p_now_ms bigint) RETURNS json
+    LANGUAGE plpgsql STABLE
+    AS $$
+DECLARE
+    v_running_count bigint;
+    v_expired json;
+BEGIN
+    SELECT count(*), json_agg("leaselib".encode_run_8(r)) FILTER (WHERE r.lease_end_ms BETWEEN p_since_ms AND p_now_ms)
+    INTO v_running_count, v_expired
+    FROM "leaselib".runs r WHERE r.namespace = p_namespace AND r.status = 'running';
+    RETURN json_build_array(p_now_ms, v_running_count, coalesce(v_expired, '[]'));
+END
+$$;
+CREATE FUNCTION leaselib.shorten_keepalive_8() RETURNS void
+    LANGUAGE sql
+    AS $$
+    SELECT set_config('tcp_keepalives_idle', '15', true),
+        set_config('tcp_keepalives_interval', '5', true),
+        set_config('tcp_keepalives_count', '3', true)
+$$;
+CREATE FUNCTION leaselib.start_attempt_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8) RETURNS leaselib.runs
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    c_max_past_attempts CONSTANT integer := 20;
+    c_max_safe_integer CONSTANT bigint := 9007199254740992;
+    v_fence CONSTANT bigint := greatest(snapshot.fence + 1, snapshot.now_ms);
+    v_run "leaselib".runs := snapshot.run;
+    v_past jsonb := v_run.past;
+    v_ended_attempt CONSTANT jsonb := jsonb_build_array(
+        v_run.attempt, v_run.runner, v_run.started_ms, v_run.lease_end_ms,
+        CASE WHEN v_run.released THEN 'handed-over' ELSE 'expired' END);
+BEGIN
+    -- These values are about to be overwritten, so the client would have no chance to validate them.
+    IF v_run.fence NOT BETWEEN 0 AND c_max_safe_integer OR v_run.lease_ms NOT BETWEEN 0 AND c_max_safe_integer THEN
+        RAISE data_corrupted USING MESSAGE = format(
+            'Stored data is malformed: slot %s has fence %s and lease_ms %s',
+            v_run.slot_ms, v_run.fence, v_run.lease_ms);
+    END IF;
+    IF jsonb_array_length(v_past) >= c_max_past_attempts THEN
+        v_past := v_past - 0;  -- Removes the element at index 0.
+    END IF;
+    INSERT INTO "leaselib".jobs (namespace, job, fence, kept) VALUES (request.namespace, request.job, v_fence, 1)
+    ON CONFLICT (namespace, job) DO UPDATE SET fence = v_fence;
+    UPDATE "leaselib".runs r
+    SET attempt = r.attempt + 1,
+        token = request.token,
+        runner = request.runner,
+        fence = v_fence,
+        lease_ms = request.lease_ms,
+        lease_end_ms = snapshot.now_ms + request.lease_ms,
+        released = false,
+        reason = CASE WHEN r.released THEN 'hand-over' ELSE 'takeover' END,
+        started_ms = snapshot.now_ms,
+        past = v_past || jsonb_build_array(v_ended_attempt)
+    WHERE r.namespace = request.namespace AND r.job = request.job AND r.slot_ms = request.slot_ms
+    RETURNING r.* INTO v_run;
+    RETURN v_run;
+END
+$$;
+CREATE FUNCTION leaselib.to_legacy_response_8(p_namespace text, p_request jsonb, p_response jsonb) RETURNS jsonb
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    v_operation CONSTANT text := p_request ->> 0;
+    v_length CONSTANT integer := jsonb_array_length(p_request);
+BEGIN
+    IF jsonb_typeof(p_response) = 'object' THEN
+        RETURN p_response;  -- Errors have the same format in every version.
+    ELSIF v_operation = 'ClaimRequest' AND v_length < 15 AND p_response ->> 0 IN ('paused', 'rescheduled') THEN
+        -- A client that sends no schedule does not know these outcomes.
+        RETURN jsonb_set(p_response, '{0}', '"superseded"');
+    ELSIF v_operation = 'Heartbeat' AND v_length < 7 THEN
+        -- This client expects a boolean, never a cancel request.
+        RETURN to_jsonb(p_response <> 'false');
+    ELSIF v_operation = 'States' THEN
+        -- This client expects the latest skip in place of the job's metadata.
+        RETURN to_jsonb(ARRAY(
+            SELECT jsonb_build_array(state -> 0, state -> 1 -> 'skipped', state -> 2, state -> 3)
+            FROM jsonb_array_elements(p_response) AS state));
+    ELSIF v_operation = 'Unfinished' THEN
+        RETURN to_jsonb(ARRAY(SELECT "leaselib".unfinished_1(p_namespace, p_request -> 1)));
+    END IF;
+    RETURN p_response;
+END
+$$;
+CREATE FUNCTION leaselib.trim_history_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8) RETURNS void
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    c_late_tolerance_ms CONSTANT bigint := 10000;
+    c_trim_margin_ms CONSTANT bigint := 60000;
+    c_trim_batch CONSTANT bigint := 16;
+    c_min_gap_ms CONSTANT bigint := 60000;
+    v_before_ms CONSTANT bigint := snapshot.now_ms - request.keep_ms - c_late_tolerance_ms - c_trim_margin_ms;
+    v_limit CONSTANT bigint := least(c_trim_batch, snapshot.kept - snapshot.running_count - request.history_size);
+    v_slots bigint[];
+BEGIN
+    -- Match by ctid: matching by slot would make the planner read the job's whole history.
+    WITH deleted AS (
+        DELETE FROM "leaselib".runs r
+        WHERE r.ctid = ANY (ARRAY(
+            SELECT oldest.ctid FROM "leaselib".runs oldest
+            WHERE oldest.namespace = request.namespace AND oldest.job = request.job
+                AND oldest.status <> 'running' AND oldest.slot_ms < v_before_ms
+            ORDER BY oldest.slot_ms LIMIT v_limit))
+        RETURNING r.slot_ms
+    )
+    SELECT array_agg(deleted.slot_ms ORDER BY deleted.slot_ms) INTO v_slots FROM deleted;
+    IF v_slots[1] > snapshot.floor_ms AND v_slots[cardinality(v_slots)] <= snapshot.floor_ms + c_min_gap_ms THEN
+        -- The slots continue the last range, so raising the watermark is enough.
+        UPDATE "leaselib".jobs j
+        SET kept = j.kept - cardinality(v_slots), floor_ms = v_slots[cardinality(v_slots)]
+        WHERE j.namespace = request.namespace AND j.job = request.job;
+    ELSIF v_slots IS NOT NULL THEN
+        PERFORM "leaselib".record_trimmed_8(
+            request.namespace, request.job, "leaselib".trimmed_ranges_8(snapshot.metadata, snapshot.floor_ms), v_slots);
+    END IF;
+END
+$$;
+CREATE FUNCTION leaselib.trimmed_ranges_8(p_metadata jsonb, p_floor_ms bigint) RETURNS bigint[]
+    LANGUAGE plpgsql IMMUTABLE
+    AS $$
+DECLARE
+    c_min_time_ms CONSTANT bigint := -62135596800000;
+    v_ranges bigint[] := ARRAY(SELECT bound::bigint FROM jsonb_array_elements_text(p_metadata -> 'ran') AS bound);
+BEGIN
+    IF v_ranges = '{}' AND p_floor_ms IS NOT NULL THEN
+        v_ranges := ARRAY[c_min_time_ms, p_floor_ms];
+    ELSIF p_floor_ms > v_ranges[cardinality(v_ranges)] THEN
+        v_ranges[cardinality(v_ranges)] := p_floor_ms;
+    END IF;
+    RETURN v_ranges;
+END
+$$;
+CREATE FUNCTION leaselib.trip_3(p_namespace text, p_calls jsonb, p_looks boolean, p_wait_ms integer) RETURNS text
+    LANGUAGE sql
+    AS $_$SELECT "leaselib".trip_6($1, $2, $3, $4)$_$;
+CREATE FUNCTION leaselib.trip_4(p_namespace text, p_calls jsonb, p_looks boolean, p_wait_ms integer) RETURNS text
+    LANGUAGE sql
+    AS $_$SELECT "leaselib".trip_6($1, $2, $3, $4)$_$;
+CREATE FUNCTION leaselib.trip_5(p_namespace text, p_calls jsonb, p_looks boolean, p_wait_ms integer) RETURNS text
+    LANGUAGE sql
+    AS $_$SELECT "leaselib".trip_6($1, $2, $3, $4)$_$;
+CREATE FUNCTION leaselib.trip_6(p_namespace text, p_calls jsonb, p_looks boolean, p_wait_ms integer) RETURNS text
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    v_requests CONSTANT jsonb[] := ARRAY(SELECT "leaselib".from_legacy_request_8(jsonb_array_elements(p_calls)));
+    v_result CONSTANT jsonb := "leaselib".execute_batch_8(p_namespace, to_jsonb(v_requests), p_looks, p_wait_ms);
+    v_output jsonb[] := ARRAY[v_result -> 0];
+BEGIN
+    FOR n IN 1..cardinality(v_requests) LOOP
+        v_output := v_output || "leaselib".to_legacy_response_8(p_namespace, p_calls -> (n - 1), v_result -> n);
+    END LOOP;
+    RETURN to_jsonb(v_output);
+END
+$$;
+CREATE FUNCTION leaselib.trip_7(p_namespace text, p_calls jsonb, p_looks boolean, p_wait_ms integer) RETURNS text
+    LANGUAGE sql
+    AS $_$SELECT "leaselib".execute_batch_8($1, $2, $3, $4)$_$;
+CREATE FUNCTION leaselib.unfinished_1(p_namespace text, p_jobs jsonb) RETURNS SETOF json
+    LANGUAGE sql STABLE
+    AS $$
+    SELECT "leaselib".encode_run_8(r)
+    FROM jsonb_array_elements_text(p_jobs) AS requested_job
+    JOIN "leaselib".runs r ON r.namespace = p_namespace AND r.job = requested_job AND r.status = 'running'
+    ORDER BY r.slot_ms, r.job
+$$;
+CREATE FUNCTION leaselib.update_metadata_8(p_namespace text, p_job text, p_changes jsonb) RETURNS boolean
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    v_removed_keys CONSTANT text[] := ARRAY(SELECT key FROM jsonb_each(p_changes) WHERE value = 'null');
+BEGIN
+    INSERT INTO "leaselib".jobs AS j (namespace, job, fence, kept, notes)
+    VALUES (p_namespace, p_job, 0, 0, p_changes - v_removed_keys)
+    ON CONFLICT (namespace, job) DO UPDATE SET notes = (j.notes || p_changes) - v_removed_keys;
+    RETURN true;
+END
+$$;
+CREATE FUNCTION leaselib.wait_for_job_8(p_namespace text, p_job text, p_wait_ms integer) RETURNS void
+    LANGUAGE plpgsql
+    AS $$
+BEGIN
+    PERFORM set_config('lock_timeout', p_wait_ms::text, true);
+    PERFORM FROM "leaselib".jobs j WHERE j.namespace = p_namespace AND j.job = p_job FOR NO KEY UPDATE;
+    PERFORM FROM "leaselib".runs r WHERE r.namespace = p_namespace AND r.job = p_job AND r.status = 'running'
+    FOR NO KEY UPDATE;
+EXCEPTION WHEN lock_not_available THEN
+    NULL;  -- The request may not need these locks. If it does, it reports the error itself.
+END
+$$;
+CREATE FUNCTION leaselib.was_refused_as_overlap_8(p_slot_ms bigint, snapshot leaselib.claim_snapshot_8) RETURNS boolean
+    LANGUAGE plpgsql IMMUTABLE
+    AS $$
+DECLARE
+    v_skip CONSTANT jsonb := "leaselib".current_skip_8(snapshot.metadata, snapshot.horizon_ms);
+BEGIN
+    RETURN v_skip ->> 1 = 'overlap' AND p_slot_ms <= (v_skip -> 0)::bigint;
+END
+$$;
+CREATE TABLE leaselib.board (
+    namespace text NOT NULL COLLATE pg_catalog."C",
+    kind text NOT NULL COLLATE pg_catalog."C",
+    name text NOT NULL COLLATE pg_catalog."C",
+    at_ms bigint NOT NULL,
+    text text NOT NULL COLLATE pg_catalog."C"
+);
+CREATE TABLE leaselib.namespaces (
+    namespace text NOT NULL COLLATE pg_catalog."C",
+    epoch text NOT NULL
+);
+CREATE TABLE leaselib.schema_version (
+    one boolean DEFAULT true NOT NULL,
+    version integer NOT NULL,
+    serves integer[] NOT NULL,
+    CONSTRAINT schema_version_one_check CHECK (one)
+);
+INSERT INTO leaselib.jobs VALUES ('default', 'report', 1798209153618, NULL, 2, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798209153639, NULL, 2, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798209153658, NULL, 2, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'lives', 1798209153670, NULL, 1, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'handed over', 1798209153684, NULL, 1, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'died', 1798209153717, NULL, 1, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'dead', 1798209153730, NULL, 1, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'superseded', 1798209153747, NULL, 2, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'purged', 1798209154970, 1798209152000, 1, '{"ran": [-62135596800000, 1798209054000, 1798209054000, 1798209152000], "keep": 9999000}');
+INSERT INTO leaselib.namespaces VALUES ('default', '1798209153586-00f852a9b36e49f384c67ae924a0244e');
+INSERT INTO leaselib.runs VALUES ('default', 'report', 1798208253000, 'success', 1, 0, 'report-900-1', 'api-1', 1798209153593, 30000, 1798209183593, false, 'scheduled', 1798209153593, 1798209153613, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'report', 1798208353000, 'failed', 1, 0, 'report-800-1', 'api-1', 1798209153618, 30000, 1798209183618, false, 'catch-up', 1798209153618, 1798209153625, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+second line	"quoted"', NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798208253000, 'success', 1, 0, 'Läufer ✓ -900-1', 'api-1', 1798209153627, 30000, 1798209183627, false, 'scheduled', 1798209153627, 1798209153636, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798208353000, 'failed', 1, 0, 'Läufer ✓ -800-1', 'api-1', 1798209153639, 30000, 1798209183639, false, 'catch-up', 1798209153639, 1798209153646, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+second line	"quoted"', NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798208253000, 'success', 1, 0, 'nnnnnnnnn-900-1', 'api-1', 1798209153647, 30000, 1798209183647, false, 'scheduled', 1798209153647, 1798209153656, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798208353000, 'failed', 1, 0, 'nnnnnnnnn-800-1', 'api-1', 1798209153658, 30000, 1798209183658, false, 'catch-up', 1798209153658, 1798209153668, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+second line	"quoted"', NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'lives', 1798208453000, 'running', 1, 0, 'lives-700-1', 'api-1', 1798209153670, 3000000000000, 4798209153682, false, 'scheduled', 1798209153670, NULL, NULL, '{"page": 7, "names": ["L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''", null, 1.5]}', '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'handed over', 1798208553000, 'running', 1, 1, 'handed ov-600-1', 'api-1', 1798209153684, 30000, 1798209153691, true, 'manual', 1798209153684, NULL, NULL, '[1, 2, 3]', '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'died', 1798208653000, 'interrupted', 3, 0, 'died-500-3', 'api-3', 1798209153717, 1, 1798209153718, false, 'takeover', 1798209153717, 1798209153725, 'max_attempts', NULL, '[[1, "api-1", 1798209153694, 1798209153695, "expired"], [2, "api-2", 1798209153702, 1798209153703, "expired"]]');
+INSERT INTO leaselib.runs VALUES ('default', 'dead', 1798208753000, 'running', 1, 0, 'dead-400-1', 'api-1', 1798209153730, 1, 1798209153731, false, 'scheduled', 1798209153730, NULL, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798208853000, 'interrupted', 1, 0, 'supersede-300-1', 'api-1', 1798209153737, 1, 1798209153738, false, 'scheduled', 1798209153737, 1798209153747, 'superseded', NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798208953000, 'success', 1, 0, 'supersede-200-1', 'api-1', 1798209153747, 30000, 1798209183747, false, 'scheduled', 1798209153747, 1798209153755, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'purged', 1798209153000, 'success', 1, 0, 'purged-0-1', 'api-1', 1798209154970, 30000, 1798209184970, false, 'scheduled', 1798209154970, 1798209154978, NULL, NULL, '[]');
+INSERT INTO leaselib.schema_version VALUES (true, 8, '{1,2,3,4,5,6,7,8}');
+ALTER TABLE ONLY leaselib.board
+    ADD CONSTRAINT board_pkey PRIMARY KEY (namespace, kind, name);
+ALTER TABLE ONLY leaselib.jobs
+    ADD CONSTRAINT jobs_pkey PRIMARY KEY (namespace, job);
+ALTER TABLE ONLY leaselib.namespaces
+    ADD CONSTRAINT namespaces_pkey PRIMARY KEY (namespace);
+ALTER TABLE ONLY leaselib.runs
+    ADD CONSTRAINT runs_pkey PRIMARY KEY (namespace, job, slot_ms);
+ALTER TABLE ONLY leaselib.schema_version
+    ADD CONSTRAINT schema_version_pkey PRIMARY KEY (one);
+CREATE INDEX runs_running ON leaselib.runs USING btree (namespace, job, slot_ms) WHERE (status = 'running'::text);

@@ -1,0 +1,49 @@
+"""The pool of connections for direct calls to a store."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from leaselib import MemoryStore, StoreError
+from leaselib.stores._connection import ConnectionPool
+
+
+def test_idle_connection_is_reused():
+    pool = ConnectionPool(max_connections=1)
+    connect = Mock()
+    pool.execute(connect, [], 1)
+    pool.execute(connect, [], 1)
+    connect.assert_called_once()
+
+
+def test_exhausted_pool_raises_a_transient_error():
+    pool = ConnectionPool(max_connections=1)
+    busy = Mock(execute=lambda requests, timeout: pool.execute(Mock, [], 0.01))
+    with pytest.raises(StoreError, match="max_connections") as caught:
+        pool.execute(lambda: busy, [], 1)
+    assert caught.value.transient
+
+
+def test_failure_to_connect_does_not_use_up_the_pool():
+    pool = ConnectionPool(max_connections=1)
+    for _ in range(2):
+        with pytest.raises(OSError):
+            pool.execute(Mock(side_effect=OSError), [], 1)
+
+
+def test_interrupted_connection_is_closed_and_not_reused():
+    pool = ConnectionPool(max_connections=1)
+    connection = Mock(execute=Mock(side_effect=KeyboardInterrupt))
+    with pytest.raises(KeyboardInterrupt):
+        pool.execute(lambda: connection, [], 1)
+    connection.close.assert_called_once()
+    assert pool.idle == []
+
+
+def test_temporary_connections_restores_the_pool_size():
+    store = MemoryStore()
+    for size in (0, 1):
+        with store.temporary_connections():
+            store.ping()
+        assert len(store._request_pool.idle) == size
+        store.ping()
