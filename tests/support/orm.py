@@ -1,4 +1,4 @@
-"""The ways in which programs hold a transaction with SQLAlchemy. Owns nothing; any thread may use it."""
+"""The common styles of opening a SQLAlchemy transaction."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from sqlalchemy.orm import Session
 
 
 @contextmanager
-def transaction(engine: sqlalchemy.Engine, way: str) -> Iterator[sqlalchemy.Connection]:
-    """A connection in a transaction that is committed at the end, unless something is raised.
+def transaction(engine: sqlalchemy.Engine, style: str) -> Iterator[sqlalchemy.Connection]:
+    """Yield a connection, and commit its transaction unless the block raises.
 
     Args:
-        engine: where to connect to.
-        way: `engine.begin`, `session` (its own connection), or `connect` (begins with the first statement).
+        engine: The engine to connect with.
+        style: `engine.begin`, `session`, or `connect`, in which the first statement begins the transaction.
     """
-    if way == "engine.begin":
+    if style == "engine.begin":
         with engine.begin() as connection:
             yield connection
-    elif way == "session":
+    elif style == "session":
         with Session(engine) as session:
             yield session.connection()
             session.commit()

@@ -6,6 +6,7 @@ Servers come from PATH, Debian's versioned folders or conda-forge. Tests that on
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import functools
 import itertools
@@ -17,15 +18,13 @@ import signal
 import socket
 import subprocess
 import tempfile
-import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import psycopg
 
-from leaselib import Event
 from tests.support import store_registry
 from tests.support.clock_shim import SteppedClock
 from tests.support.containers import container_port
@@ -34,11 +33,10 @@ from tests.support.programs import find_programs, require_program, skip_missing
 from tests.support.waiting import until
 
 URL_VARIABLE = "LEASELIB_TEST_POSTGRES_URL"
-DEBIAN = Path("/usr/lib/postgresql")
+DEBIAN_ROOT = Path("/usr/lib/postgresql")
 """Where Debian puts each version's programs, which are not on PATH."""
-START_TIMEOUT_S = 30.0
-QUICK = {
-    "fsync": "off",  # no test cuts the power; a killed server finds what the kernel has
+DEFAULT_SETTINGS = {
+    "fsync": "off",  # Killing a server does not lose writes that have reached the kernel.
     "max_connections": "60",
     "shared_buffers": "32MB",
     "logging_collector": "off",
@@ -46,12 +44,9 @@ QUICK = {
 }
 
 
-# ---- finding ---------------------------------------------------------------------------------------------------------
-
-
 @dataclass(frozen=True)
 class Binaries:
-    """A folder with PostgreSQL's programs."""
+    """The bin directory of a PostgreSQL installation."""
 
     folder: Path
 
@@ -59,23 +54,23 @@ class Binaries:
         return f"PostgreSQL {self.version()} in {self.folder}"
 
     def version(self) -> str:
-        """Their version, such as 15.18; empty if they don't run here."""
-        said = subprocess.run([self.folder / "postgres", "--version"], capture_output=True, text=True, check=False)
-        number = re.search(r"\d+(\.\d+)*", said.stdout)
+        """Return the version, such as 15.18, or an empty string if the server cannot run."""
+        result = subprocess.run([self.folder / "postgres", "--version"], capture_output=True, text=True, check=False)
+        number = re.search(r"\d+(\.\d+)*", result.stdout)
         return "" if number is None else number[0]
 
 
 @functools.cache
 def all_binaries() -> list[Binaries]:
     """Return the usable PostgreSQL installations: Debian's (newest first), then those on PATH or from conda-forge."""
-    debian = list(DEBIAN.glob("[0-9]*/bin/postgres"))
+    debian = list(DEBIAN_ROOT.glob("[0-9]*/bin/postgres"))
     debian.sort(key=lambda path: [int(part) for part in re.findall(r"\d+", path.parts[-3])], reverse=True)
     folders = [path.resolve().parent for path in debian + find_programs("postgres")]
     return [Binaries(folder) for folder in folders if _is_usable(folder)]
 
 
 def find_binaries() -> Binaries | None:
-    """The first of them; None if there are none."""
+    """Return the default installation, if there is one."""
     return next(iter(all_binaries()), None)
 
 
@@ -84,11 +79,8 @@ def need_binaries() -> Binaries:
     return find_binaries() or skip_missing("postgres")
 
 
-# ---- processes of another user ---------------------------------------------------------------------------------------
-
-
-def _unprivileged() -> dict[str, Any]:
-    """For subprocess: the user that servers run as. PostgreSQL refuses to be root."""
+def _server_user() -> dict[str, Any]:
+    """Return subprocess arguments that select an unprivileged user. PostgreSQL refuses to run as root."""
     if os.name != "posix" or os.getuid() != 0:
         return {}
     names = {user.pw_name: user for user in pwd.getpwall()}
@@ -98,9 +90,9 @@ def _unprivileged() -> dict[str, Any]:
 
 @contextlib.contextmanager
 def server_folder() -> Iterator[Path]:
-    """A folder that belongs to the user that servers run as; short, since sockets live in it."""
+    """Create a temporary folder that the server's user owns, with a path short enough for Unix sockets."""
     folder = Path(tempfile.mkdtemp(prefix="leaselib-pg-"))
-    user = _unprivileged()
+    user = _server_user()
     if user:
         os.chown(folder, user["user"], user["group"])
     try:
@@ -122,12 +114,12 @@ class _Process:
                 stderr=log,
                 cwd=folder,
                 env={**os.environ, "LC_ALL": "C.UTF-8", **env},
-                **_unprivileged(),
+                **_server_user(),
             )
         store_registry.keep_process(self.popen.pid)
 
     def tree(self) -> list[int]:
-        """The process and its children: PostgreSQL's backends are sessions of their own."""
+        """Return the IDs of the process and its children, which do not share a process group."""
         pids = [self.popen.pid]
         for listing in Path(f"/proc/{self.popen.pid}/task").glob("*/children"):
             with contextlib.suppress(OSError):
@@ -135,13 +127,13 @@ class _Process:
         return pids
 
     def signal_tree(self, number: int) -> None:
-        """Sends a signal to all of them, the first one first, so that it starts no new ones."""
+        """Send a signal to the process and then to its children."""
         for pid in self.tree():
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, number)
 
     def end(self, number: int) -> None:
-        """Ends the process and waits for it."""
+        """Stop the process with a signal and wait for it to exit."""
         if self.popen.poll() is None:
             self.signal_tree(signal.SIGCONT)
             if number == signal.SIGKILL:
@@ -155,18 +147,15 @@ class _Process:
             self.popen.wait(15)
 
 
-# ---- PostgreSQL ------------------------------------------------------------------------------------------------------
-
-
 class PostgresServer:
-    """A PostgreSQL server in a folder, on a port of its own of 127.0.0.1, superuser `postgres` without password.
+    """A server on 127.0.0.1 whose superuser `postgres` needs no password.
 
     Args:
-        folder: from `server_folder`.
-        binaries: from `need_binaries`.
-        options: settings beside QUICK.
-        env: environment variables, such as those of the clock shim.
-        port: given again to come back at the same address.
+        folder: A folder from `server_folder`.
+        binaries: The installation to run.
+        options: Settings that override DEFAULT_SETTINGS.
+        env: Additional environment variables.
+        port: The port to listen on. By default, a free one is chosen.
     """
 
     def __init__(
@@ -178,33 +167,34 @@ class PostgresServer:
         env: Mapping[str, str] | None = None,
         port: int | None = None,
     ) -> None:
-        self.folder, self.data = folder, folder / "data"
+        self.folder = folder
+        self.data = folder / "data"
         self.port = free_port() if port is None else port
-        self.options = {**QUICK, **(options or {})}
+        self.options = {**DEFAULT_SETTINGS, **(options or {})}
         self._env = dict(env or {})
         self._bin = binaries.folder
         self._process: _Process | None = None
 
     def initdb(self) -> None:
-        """Makes an empty database cluster."""
-        argv = ["-D", self.data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "-N"]
-        self.run("initdb", *argv)
+        """Create an empty database cluster by copying a template, which is much faster than running initdb."""
+        template = _template_cluster(Binaries(self._bin))
+        subprocess.run(["cp", "-Rp", template, self.data], check=True, cwd=self.folder, **_server_user())
 
     def run(self, program: str, *args: str | Path) -> None:
-        """Runs one of PostgreSQL's programs as the server's user."""
-        done = subprocess.run(
+        """Run one of PostgreSQL's programs as the server's user."""
+        result = subprocess.run(
             [self._bin / program, *args],
             cwd=self.folder,
             capture_output=True,
             text=True,
             env={**os.environ, "LC_ALL": "C.UTF-8"},
             check=False,
-            **_unprivileged(),
+            **_server_user(),
         )
-        assert done.returncode == 0, f"{program} failed: {done.stdout[-500:]} {done.stderr[-1500:]}"
+        assert result.returncode == 0, f"{program} failed: {result.stdout[-500:]} {result.stderr[-1500:]}"
 
     def start(self) -> None:
-        """Starts it and waits until it takes connections."""
+        """Start the server and wait until it accepts connections."""
         settings = {
             "port": str(self.port),
             "listen_addresses": "127.0.0.1",
@@ -213,26 +203,25 @@ class PostgresServer:
         }
         flags = [part for name, value in settings.items() for part in ("-c", f"{name}={value}")]
         self._process = _Process([self._bin / "postgres", "-D", self.data, *flags], self.folder, "postgres", self._env)
-        until(self._answers, f"PostgreSQL at port {self.port}; its log ends: {self.log_tail()}")
+        until(self._is_ready, f"PostgreSQL at port {self.port}; its log ends: {self.log_tail()}")
 
-    def _answers(self) -> bool:
+    def _is_ready(self) -> bool:
         assert self._process is not None
-        assert self._process.popen.poll() is None, f"PostgreSQL ended at once: {self.log_tail()}"
+        assert self._process.popen.poll() is None, f"PostgreSQL exited during startup: {self.log_tail()}"
         with contextlib.suppress(psycopg.OperationalError), self.admin(connect_timeout=2):
             return True
         return False
 
     def log_tail(self) -> str:
-        """The end of its log."""
         log = self.folder / "postgres.log"
         return log.read_text(errors="replace")[-1500:] if log.exists() else ""
 
     def stop(self) -> None:
-        """A fast shutdown: sessions are ended, what was committed is kept."""
+        """Shut the server down cleanly."""
         self._end(signal.SIGINT)
 
     def kill(self) -> None:
-        """kill -9 of every process."""
+        """Kill every server process."""
         self._end(signal.SIGKILL)
 
     def _end(self, number: int) -> None:
@@ -242,22 +231,22 @@ class PostgresServer:
         (self.data / "postmaster.pid").unlink(missing_ok=True)
 
     def freeze(self) -> None:
-        """SIGSTOP to every process: the kernel goes on answering TCP, nobody else does."""
+        """Suspend every server process. The kernel still accepts TCP connections."""
         assert self._process is not None
         self._process.signal_tree(signal.SIGSTOP)
 
     def thaw(self) -> None:
-        """SIGCONT to every process."""
+        """Resume a frozen server."""
         assert self._process is not None
         self._process.signal_tree(signal.SIGCONT)
 
     def admin(self, database: str = "postgres", **options: Any) -> psycopg.Connection[Any]:
-        """A superuser's connection, in autocommit, to close."""
+        """Open a superuser connection in autocommit mode."""
         host = {"host": "127.0.0.1", "port": self.port, "user": "postgres", "dbname": database}
         return psycopg.connect(**{**host, "connect_timeout": 10, **options}, autocommit=True)
 
     def sql(self, *statements: str, database: str = "postgres") -> list[Any]:
-        """Runs statements as superuser, each on its own; the rows of the last."""
+        """Execute statements as the superuser and return the rows of the last one."""
         with self.admin(database) as connection:
             cursor = connection.cursor()
             for statement in statements:
@@ -265,33 +254,64 @@ class PostgresServer:
             return cursor.fetchall() if cursor.description else []
 
     def url(self, user: str = "postgres", database: str = "postgres", **parameters: str) -> str:
-        """Its URL."""
         query = "&".join(f"{name}={value}" for name, value in parameters.items())
         return f"postgresql://{user}@127.0.0.1:{self.port}/{database}{'?' if query else ''}{query}"
 
-    def base_backup(self, folder: Path, name: str, *, options: Mapping[str, str] | None = None) -> PostgresServer:
-        """A streaming replica of this server, made by pg_basebackup; not started yet."""
-        replica = PostgresServer(folder, Binaries(self._bin), options={**self.options, **(options or {})})
-        source = f"host=127.0.0.1 port={self.port} user=postgres application_name={name}"
-        self.run("pg_basebackup", "-D", replica.data, "-R", "-X", "stream", "-c", "fast", "-d", source)
-        return replica
+    def reconfigure(self, name: str, value: str) -> None:
+        """Change a setting without a restart and wait until it is in effect."""
+        self.sql(f"ALTER SYSTEM SET {name} = '{value}'", "SELECT pg_reload_conf()")
+        until(lambda: self.sql(f"SHOW {name}") == [(value,)], "the server to reload its configuration")
+
+    @contextlib.contextmanager
+    def frozen(self) -> Iterator[None]:
+        """Freeze the server for the duration of the block."""
+        self.freeze()
+        try:
+            yield
+        finally:
+            self.thaw()
+
+    @contextlib.contextmanager
+    def standby(self, name: str) -> Iterator[PostgresServer]:
+        """Run a streaming replica of this server."""
+        with server_folder() as folder:
+            replica = PostgresServer(folder, Binaries(self._bin), options=self.options)
+            source = f"host=127.0.0.1 port={self.port} user=postgres application_name={name}"
+            self.run("pg_basebackup", "-D", replica.data, "-R", "-X", "stream", "-c", "fast", "--no-sync", "-d", source)
+            try:
+                replica.start()
+                until(lambda: self.sql("SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'"), "replication")
+                yield replica
+            finally:
+                replica.kill()
 
     def promote(self) -> None:
-        """Makes a replica a primary, and waits until it is one."""
+        """Promote a standby and wait until it is a primary."""
         self.sql("SELECT pg_promote(true, 30)")
+
+
+@functools.cache
+def _template_cluster(binaries: Binaries) -> Path:
+    """Run initdb once per installation and return the data directory."""
+    cleanup = contextlib.ExitStack()
+    template = PostgresServer(cleanup.enter_context(server_folder()), binaries)
+    atexit.register(cleanup.close)
+    template.run("initdb", "-D", template.data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "-N")
+    return template.data
 
 
 def _is_usable(folder: Path) -> bool:
     """Return whether the folder has initdb and the server's user may run it, which fails in root's home folder."""
     try:
-        subprocess.run([folder / "initdb", "--version"], capture_output=True, check=True, cwd="/", **_unprivileged())
+        subprocess.run([folder / "initdb", "--version"], capture_output=True, check=True, cwd="/", **_server_user())
     except (OSError, subprocess.CalledProcessError):
         return False
     return True
 
 
+@functools.cache
 def majors() -> dict[str, Binaries]:
-    """The programs of each major version on this machine; those that the ladder finds first."""
+    """Return one installation for each available major version."""
     found: dict[str, Binaries] = {}
     for binaries in all_binaries():
         found.setdefault(binaries.version().partition(".")[0], binaries)
@@ -305,7 +325,7 @@ def postgres_server(
     env: Mapping[str, str] | None = None,
     binaries: Binaries | None = None,
 ) -> Iterator[PostgresServer]:
-    """A server that may be harmed, and is gone afterwards; of the ladder's first programs, unless others are given."""
+    """Run a private server, which the caller may stop, kill or freeze."""
     binaries = need_binaries() if binaries is None else binaries
     with server_folder() as folder:
         server = PostgresServer(folder, binaries, options=options, env=env)
@@ -317,33 +337,24 @@ def postgres_server(
             server.kill()
 
 
-# ---- the session's server --------------------------------------------------------------------------------------------
-
-_session_url: list[str] = []
 _schemas = itertools.count(1)
 
 
+@functools.cache
 def session_url() -> str:
-    """The URL of a server for the whole session, which no test harms: rung 1, 2, 3 or 4 of the ladder.
-
-    Raises:
-        AssertionError: there is none; says what to install.
-    """
-    if not _session_url:
-        given = os.environ.get(URL_VARIABLE)
-        if given:
-            _session_url.append(given)
-        elif find_binaries() is not None:
-            _session_url.append(store_registry.at_session_end.enter_context(postgres_server()).url())
-        else:
-            _session_url.append(store_registry.at_session_end.enter_context(_docker_url()))
-    return _session_url[0]
+    """Return the URL of a server that the whole session shares. Tests must not stop or reconfigure it."""
+    if url := os.environ.get(URL_VARIABLE):
+        return url
+    if find_binaries() is not None:
+        return store_registry.at_session_end.enter_context(postgres_server()).url()
+    return store_registry.at_session_end.enter_context(_docker_url())
 
 
 @contextlib.contextmanager
 def place(folder: Path) -> Iterator[str]:
-    """The URL of a schema that nobody else uses, on the session's server; gone afterwards. The folder isn't needed."""
-    base, schema = session_url(), f"place_{os.getpid()}_{next(_schemas)}"
+    """Yield the URL of a temporary schema on the shared server. Only other stores use `folder`."""
+    base = session_url()
+    schema = f"place_{os.getpid()}_{next(_schemas)}"
     yield f"{base}{'&' if '?' in base else '?'}schema={schema}"
     with psycopg.connect(base, autocommit=True) as connection:
         connection.execute(f"DROP SCHEMA IF EXISTS {schema} CASCADE".encode())
@@ -351,62 +362,52 @@ def place(folder: Path) -> Iterator[str]:
 
 @contextlib.contextmanager
 def _docker_url() -> Iterator[str]:
-    """A server in a container."""
+    """Run a server in a container and yield its URL."""
     environment = {"POSTGRES_HOST_AUTH_METHOD": "trust"}
     with container_port("postgres:17-alpine", 5432, program="postgres", environment=environment) as port:
         url = f"postgresql://postgres@127.0.0.1:{port}/postgres"
 
-        def answers() -> bool:
+        def is_ready() -> bool:
             with contextlib.suppress(psycopg.OperationalError), psycopg.connect(url, connect_timeout=2):
                 return True
             return False
 
-        until(answers, "PostgreSQL in Docker", 60)
+        until(is_ready, "PostgreSQL in Docker", 60)
         yield url
 
 
-_shimmed: list[tuple[PostgresServer, SteppedClock]] = []
-
-
+@functools.cache
 def shimmed_server() -> tuple[PostgresServer, SteppedClock]:
-    """A server for the whole session whose time of day tests may move."""
-    if not _shimmed:
-        folder = store_registry.at_session_end.enter_context(server_folder())
-        clock = SteppedClock(folder)
-        server = PostgresServer(folder, need_binaries(), env=clock.environment, options={"autovacuum": "off"})
-        server.initdb()
-        server.start()
-        store_registry.at_session_end.callback(server.kill)
-        _shimmed.append((server, clock))
-    return _shimmed[0]
+    """Return a server for the whole session, and the clock with which tests change its time."""
+    clock = SteppedClock(store_registry.at_session_end.enter_context(server_folder()))
+    server = postgres_server(env=clock.environment, options={"autovacuum": "off"})
+    return store_registry.at_session_end.enter_context(server), clock
 
 
 @contextlib.contextmanager
 def store_under_test() -> Iterator[store_registry.StoreUnderTest]:
-    """A PostgresStore in a schema of its own, on the server whose clock can be moved."""
+    """Provide a store in a temporary schema on the server with the adjustable clock."""
     from leaselib.stores.postgres import PostgresStore
 
     server, clock = shimmed_server()
     schema = f"contract_{next(_schemas)}"
-    with contextlib.ExitStack() as opened:
+    with contextlib.ExitStack() as stack:
 
         def connect(namespace: str) -> PostgresStore:
             store = PostgresStore(server.url(), namespace, schema=schema)
-            opened.callback(store.close)
+            stack.callback(store.close)
             return store
 
         yield store_registry.StoreUnderTest(connect("default"), clock, connect)
     server.sql(f"DROP SCHEMA IF EXISTS {schema} CASCADE")
 
 
-# ---- pgbouncer -------------------------------------------------------------------------------------------------------
-
-
 class PgBouncer:
-    """pgbouncer in transaction mode in front of a server; `pool` server connections."""
+    """PgBouncer in transaction mode, with at most `pool` server connections."""
 
     def __init__(self, folder: Path, server: PostgresServer, pool: int = 1) -> None:
-        self.folder, self.port = folder, free_port()
+        self.folder = folder
+        self.port = free_port()
         program = require_program("pgbouncer")
         config = folder / "pgbouncer.ini"
         config.write_text(
@@ -420,40 +421,39 @@ class PgBouncer:
         self._process: _Process | None = None
 
     def start(self) -> None:
-        """Starts it and waits until it takes connections."""
+        """Start PgBouncer and wait until it accepts connections."""
         self._process = _Process(self._argv, self.folder, "pgbouncer", {})
 
-        def answers() -> bool:
+        def is_ready() -> bool:
             assert self._process is not None
             assert self._process.popen.poll() is None, self._process.log.read_text(errors="replace")[-1500:]
             with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.port), 1):
                 return True
             return False
 
-        until(answers, "pgbouncer")
+        until(is_ready, "pgbouncer")
 
     def stop(self) -> None:
-        """Ends it at once."""
+        """Kill PgBouncer."""
         if self._process is not None:
             self._process.end(signal.SIGKILL)
             self._process = None
 
     def console(self, command: str) -> list[Any]:
-        """A command of its console, such as PAUSE or SHOW POOLS."""
-        own = {"host": "127.0.0.1", "port": self.port, "user": "admin", "dbname": "pgbouncer"}
-        with psycopg.connect(**own, autocommit=True, cursor_factory=psycopg.ClientCursor) as connection:
+        """Execute an admin console command, such as PAUSE."""
+        parameters = {"host": "127.0.0.1", "port": self.port, "user": "admin", "dbname": "pgbouncer"}
+        with psycopg.connect(**parameters, autocommit=True, cursor_factory=psycopg.ClientCursor) as connection:
             cursor = connection.execute(command.encode())
             return cursor.fetchall() if cursor.description else []
 
     def url(self, user: str = "postgres", **parameters: str) -> str:
-        """The URL through it."""
         query = "&".join(f"{name}={value}" for name, value in parameters.items())
         return f"postgresql://{user}@127.0.0.1:{self.port}/postgres{'?' if query else ''}{query}"
 
 
 @contextlib.contextmanager
 def pgbouncer(server: PostgresServer, pool: int = 1) -> Iterator[PgBouncer]:
-    """A pgbouncer, gone afterwards."""
+    """Run PgBouncer in front of a server."""
     with server_folder() as folder:
         bouncer = PgBouncer(folder, server, pool)
         bouncer.start()
@@ -461,33 +461,3 @@ def pgbouncer(server: PostgresServer, pool: int = 1) -> Iterator[PgBouncer]:
             yield bouncer
         finally:
             bouncer.stop()
-
-
-# ---- schedulers on them ----------------------------------------------------------------------------------------------
-
-
-class Heard:
-    """The events of a scheduler, and waiting for what they show."""
-
-    def __init__(self) -> None:
-        self._news = threading.Condition()
-        self.events: list[Event] = []
-
-    def add(self, event: Event) -> None:
-        """A listener."""
-        with self._news:
-            self.events.append(event)
-            self._news.notify_all()
-
-    def wait(self, condition: Callable[[], bool]) -> None:
-        """Until the events fulfil it."""
-        with self._news:
-            assert self._news.wait_for(condition, 30), f"not within 30 s; heard: {self.events[-10:]}"
-
-    def count(self, name: str) -> int:
-        """How many events of that name there were."""
-        return sum(event.name == name for event in self.events)
-
-    def starts(self, job: str) -> list[Event]:
-        """What was started of a job."""
-        return [event for event in self.events if event.name == "start" and event.job == job]

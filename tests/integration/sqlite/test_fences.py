@@ -1,27 +1,24 @@
-"""The fence grows with every start of a job, though only runs that have ended write it to the job's row."""
-
-from __future__ import annotations
+"""Fences increase although a run's fence reaches the job's row only when the run ends."""
 
 import sqlite3
 from datetime import timedelta
-from pathlib import Path
 
+from leaselib import SQLiteStore
 from leaselib._util.clock import from_ms
-from leaselib.stores.sqlite import SQLiteStore
 from tests.support.store_registry import ManualClock
 
 
-def test_the_fence_grows_through_everything_that_may_happen_to_a_run(tmp_path: Path) -> None:
-    """The clock stands still, or runs backwards, so that only what is remembered makes it grow."""
+def test_fence_increases_across_finishes_takeovers_and_purges(tmp_path):
+    """The clock mostly stands still or goes back, so the increase must come from stored data."""
     clock = ManualClock()
     store = SQLiteStore(tmp_path / "leases.db", clock=clock)
     base = from_ms(clock.wall_ms()) - timedelta(seconds=50)
     fences: list[int] = []
 
-    def start(number: int, *, takeover_of: int | None = None, overlap: str = "allow") -> str:
+    def start(number, *, takeover_of=None, overlap="allow"):
         token = f"{number}-{takeover_of}"
         at = base + timedelta(seconds=number)
-        won = store.claim("job", at, token, "r", takeover_of=takeover_of, overlap=overlap, max_late=999)  # type: ignore[arg-type]
+        won = store.claim("job", at, token, "r", takeover_of=takeover_of, overlap=overlap, max_late=999)
         assert won.outcome == "won"
         assert won.record is not None
         fences.append(won.record.fence)
@@ -55,26 +52,24 @@ def test_the_fence_grows_through_everything_that_may_happen_to_a_run(tmp_path: P
     store.close()
 
 
-def test_a_start_leaves_the_row_of_its_job_alone(tmp_path: Path) -> None:
-    """What the trick is for: a start writes a page less."""
+def test_starting_a_run_does_not_rewrite_the_job_row(tmp_path):
     clock = ManualClock()
     store = SQLiteStore(tmp_path / "leases.db", clock=clock)
     slot = from_ms(clock.wall_ms())
-    raw = sqlite3.connect(tmp_path / "leases.db")
+    db = sqlite3.connect(tmp_path / "leases.db")
     rows = []
     for number in range(3):
         store.claim("job", slot - timedelta(seconds=9 - number), f"{number}", "r", overlap="allow")
-        rows.append(raw.execute("SELECT fence, floor_ms, ended FROM leaselib_jobs").fetchall())
-    assert rows == [[(clock.wall_ms(), None, 0)]] * 3  # the first one notes how late a claim may be
+        rows.append(db.execute("SELECT fence, floor_ms, ended FROM leaselib_jobs").fetchall())
+    assert rows == [[(clock.wall_ms(), None, 0)]] * 3  # Only the first claim writes the row.
     assert store.finish("job", slot - timedelta(seconds=7), "2", "success")
-    rows = raw.execute("SELECT fence, floor_ms, ended FROM leaselib_jobs").fetchall()
+    rows = db.execute("SELECT fence, floor_ms, ended FROM leaselib_jobs").fetchall()
     assert rows == [(clock.wall_ms() + 2, None, 1)]
-    raw.close()
+    db.close()
     store.close()
 
 
-def test_a_run_that_has_ended_is_known_though_a_clock_that_was_set_back_puts_it_into_the_future(tmp_path: Path) -> None:
-    """It is newer than what counts as the newest run, and yet no new one."""
+def test_finished_run_is_found_after_the_clock_is_set_back(tmp_path):
     clock = ManualClock()
     store = SQLiteStore(tmp_path / "leases.db", clock=clock)
     slot = from_ms(clock.wall_ms())
@@ -85,8 +80,8 @@ def test_a_run_that_has_ended_is_known_though_a_clock_that_was_set_back_puts_it_
     store.close()
 
 
-def test_the_dead_runs_that_a_start_ends_are_told_oldest_first_whichever_started_first(tmp_path: Path) -> None:
-    """As every store tells them; the file keeps those under way in the order of their starts."""
+def test_interrupted_slots_are_reported_in_slot_order(tmp_path):
+    """The index of unfinished runs is ordered by fence, not by slot."""
     clock = ManualClock()
     store = SQLiteStore(tmp_path / "leases.db", clock=clock)
     now = from_ms(clock.wall_ms())

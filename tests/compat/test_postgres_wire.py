@@ -1,0 +1,142 @@
+"""Snapshots of the PostgreSQL wire format and of the migrations, which other releases depend on."""
+
+import hashlib
+import json
+import re
+from pathlib import Path
+from typing import get_args
+
+import pytest
+
+from leaselib._model import requests, rules
+from leaselib._model.records import ClaimRequest, PastAttempt, Record
+from leaselib.stores.postgres import VERSION, _codec, _schema, schema_sql
+
+# Never change the checksum of a released migration; add a migration instead. After editing an unreleased one, paste
+# the line that the failing test prints.
+MIGRATION_CHECKSUMS = {
+    1: "20aba37714c9fc7f",
+    7: "5788a86814df6232",
+    8: "a665ccc8ef6442ac",
+}
+
+PACKAGE = Path(_schema.__file__).parent
+RUN = {"job": "job", "slot_ms": 1}
+ATTEMPT = {**RUN, "token": "token"}
+CLAIM = ClaimRequest(
+    **ATTEMPT,
+    runner="runner",
+    lease_ms=2,
+    max_attempts=3,
+    overlap="skip",
+    max_late_ms=4,
+    keep_ms=5,
+    history_size=6,
+    reason="manual",
+    takeover_of=7,
+    local="local",
+    schedule="schedule",
+)
+ENCODED_REQUESTS = [
+    (CLAIM, ["ClaimRequest", "job", 1, "token", "runner", 2, 3, "skip", 4, 5, 6, "manual", 7, "local", "schedule"]),
+    (requests.Heartbeat(**ATTEMPT, lease_ms=2, checkpoint="[]"), ["Heartbeat", "job", 1, "token", 2, "[]", True]),
+    (
+        requests.Finish(**ATTEMPT, status="failed", error="error", payload="{}"),
+        ["Finish", "job", 1, "token", "failed", "error", "{}"],
+    ),
+    (requests.Release(**ATTEMPT, checkpoint="[]"), ["Release", "job", 1, "token", "[]"]),
+    (requests.Cancel(**RUN, error="cancelled"), ["Cancel", "job", 1, "cancelled"]),
+    (requests.UpdateJobMetadata(job="job", changes="{}"), ["Steer", "job", "{}"]),
+    (requests.PutEntry(kind="kind", name="name", text="text", keep=2), ["Post", "kind", "name", "text", 2]),
+    (requests.ListEntries(kind="kind", since_ms=2), ["Board", "kind", 2]),
+    (requests.GetJobStates(jobs=("a", "b"), counted=2), ["Glances", ["a", "b"], 2]),
+    (requests.GetRun(**RUN), ["Get", "job", 1]),
+    (requests.ListRuns(job="job", limit=2), ["Runs", "job", 2]),
+    (requests.ListJobs(), ["Jobs"]),
+    (requests.Purge(job="job", force=True), ["Purge", "job", True]),
+    (requests.Ping(write=True), ["Ping", True, ""]),
+    (requests.ScanExpired(since_ms=2, jobs=("job",)), ["Look", 2, []]),
+]
+RULE_CONSTANTS = {
+    "early_ms": rules.EARLY_MS,
+    "late_tolerance_ms": rules.LATE_TOLERANCE_MS,
+    "max_past_attempts": rules.MAX_PAST_ATTEMPTS,
+    "max_running": rules.MAX_RUNNING,
+    "max_safe_integer": 2**53,
+    "min_entry_age_ms": rules.MIN_ENTRY_AGE_MS,
+    "min_gap_ms": rules.MIN_GAP_MS,
+    "min_time_ms": rules.MIN_TIME_MS,
+    "trim_batch": rules.TRIM_BATCH,
+    "trim_margin_ms": rules.TRIM_MARGIN_MS,
+}
+SQL_CONSTANT = re.compile(r"\bc_(\w+) CONSTANT \w+ := (-?\d+);")
+
+
+def normalize(sql):
+    """Remove comments and collapse whitespace."""
+    return " ".join(re.sub("--.*", "", sql).split())
+
+
+def checksum(version):
+    return hashlib.sha256(normalize(_schema.load_migrations()[version]).encode()).hexdigest()[:16]
+
+
+@pytest.mark.parametrize("version", MIGRATION_CHECKSUMS)
+def test_migration_is_unchanged(version):
+    assert checksum(version) == MIGRATION_CHECKSUMS[version], (
+        f"Migration {version} changed, but existing databases will not apply it again. Add a new migration. "
+        f'Only if it is unreleased, update MIGRATION_CHECKSUMS with: {version}: "{checksum(version)}",'
+    )
+
+
+def test_every_migration_is_pinned_and_the_last_defines_the_entry_point():
+    migrations = _schema.load_migrations()
+    assert migrations.keys() == MIGRATION_CHECKSUMS.keys()
+    assert max(migrations) == VERSION
+    assert f"FUNCTION {{schema}}.execute_batch_{VERSION}(" in migrations[VERSION]
+
+
+def test_current_code_calls_no_function_that_is_kept_for_old_clients():
+    legacy_file = PACKAGE / "sql/0008/90_legacy_clients.sql"
+    legacy_functions = set(re.findall(r"FUNCTION \{schema\}\.(\w+)", legacy_file.read_text("utf-8")))
+    assert {"claim_1", "confirm_2", "trip_7"} < legacy_functions
+    for file in {*PACKAGE.glob("*.py"), *PACKAGE.glob("sql/*/*.sql")} - {legacy_file}:
+        assert legacy_functions.isdisjoint(re.findall(r"\w+", file.read_text("utf-8"))), file.name
+
+
+def test_sql_constants_match_the_rules():
+    sql = normalize(schema_sql())
+    assert {(name, int(value)) for name, value in SQL_CONSTANT.findall(sql)} == set(RULE_CONSTANTS.items())
+    unnamed_large_numbers = re.findall(r"\b\d{5,}\b", SQL_CONSTANT.sub("", sql))
+    assert unnamed_large_numbers == []
+
+
+@pytest.mark.parametrize(("store_request", "encoded"), ENCODED_REQUESTS)
+def test_request_encoding(store_request, encoded):
+    assert json.loads(_codec.encode_batch([store_request])) == [encoded]
+
+
+def test_every_request_type_has_a_snapshot():
+    assert {type(request) for request, _ in ENCODED_REQUESTS} == set(get_args(requests.AnyRequest))
+
+
+def test_run_decoding():
+    past = [[1, "first", 10, 11, "expired"]]
+    encoded = ["job", 1, "failed", 3, 2, "token", "runner", 4, 5, 6, False, "takeover", 7, 8, "error", "{}", past]
+    assert _codec.decode_run(encoded) == Record(
+        **ATTEMPT,
+        status="failed",
+        attempt=3,
+        handovers=2,
+        runner="runner",
+        fence=4,
+        lease_ms=5,
+        lease_end_ms=6,
+        released=False,
+        reason="takeover",
+        started_ms=7,
+        ended_ms=8,
+        error="error",
+        checkpoint="{}",
+        past=(PastAttempt(number=1, runner="first", started_ms=10, ended_ms=11, outcome="expired"),),
+    )

@@ -1,0 +1,1 @@
+"""Tests of PostgresStore against real servers."""

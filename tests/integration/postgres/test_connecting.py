@@ -1,0 +1,143 @@
+"""Name resolution, multiple addresses and connection errors."""
+
+import socket
+import sys
+import threading
+
+import pytest
+
+from leaselib import StoreError
+from leaselib._util import threads
+from tests.support.sql_stores import (
+    raises_transient,
+)
+
+pytestmark = pytest.mark.system
+
+
+class FakeResolver:
+    """A replacement for socket.getaddrinfo. libpq's own resolver does not know these names."""
+
+    def __init__(self):
+        self.addresses = {"db.test": ["127.0.0.1"]}
+        self.lookups = 0
+        self.responding = threading.Event()
+        self.responding.set()
+
+    def __call__(self, host, port, **options):
+        self.lookups += 1
+        assert self.responding.wait(30)
+        if host not in self.addresses:
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, port)) for address in self.addresses[host]]
+
+
+@pytest.fixture
+def resolver(store, monkeypatch):
+    resolver = FakeResolver()
+    monkeypatch.setattr(socket, "getaddrinfo", resolver)
+    yield resolver
+    resolver.responding.set()
+
+
+@pytest.fixture
+def named_store(server, resolver, make_store):
+    return make_store(f"postgresql://postgres@db.test:{server.port}/postgres")
+
+
+@pytest.fixture
+def closed_port():
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield reserved.getsockname()[1]
+
+
+def test_slow_lookup_times_out_and_its_result_serves_the_retry(named_store, resolver):
+    resolver.responding.clear()
+    for operation in (named_store.ping, named_store.create_schema, named_store.diagnose):
+        with raises_transient("Could not resolve the host name within"):
+            operation(timeout=0.05)
+    resolver.responding.set()
+    named_store.ping()
+    assert resolver.lookups == 1
+
+
+def test_each_new_connection_resolves_the_name_again(named_store, resolver):
+    named_store.ping()
+    named_store.close()
+    addresses = resolver.addresses.pop("db.test")
+    with raises_transient("not known"):
+        named_store.ping()
+    resolver.addresses["db.test"] = addresses
+    named_store.ping()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs a second loopback address")
+@pytest.mark.parametrize("fault", ["refuses", pytest.param("hangs", marks=pytest.mark.timing)])
+def test_second_address_is_used_and_then_preferred(server, named_store, resolver, fault):
+    resolver.addresses["db.test"] = ["127.0.0.2", "127.0.0.1"]
+    with socket.socket() as first:
+        first.bind(("127.0.0.2", server.port))
+        if fault == "hangs":
+            first.listen()
+        named_store.ping(timeout=1.9)
+    named_store.close()
+
+    with socket.create_server(("127.0.0.2", server.port)) as first:
+        named_store.ping()
+        first.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            first.accept()
+
+
+def test_unresolvable_host_is_skipped(server, resolver, make_store):
+    make_store(f"postgresql://postgres@gone.test:{server.port},db.test:{server.port}/postgres").ping()
+
+
+def test_host_from_the_environment_is_resolved_in_python(server, resolver, make_store, monkeypatch):
+    monkeypatch.setenv("PGHOST", "db.test")
+    make_store(f"postgresql:///postgres?user=postgres&port={server.port}").ping()
+    assert resolver.lookups == 1
+
+
+def test_connects_when_no_thread_can_be_started(named_store, monkeypatch):
+    def refuse(name, target):
+        raise RuntimeError("can't create new thread at interpreter shutdown")
+
+    monkeypatch.setattr(threads, "spawn", refuse)
+    named_store.ping()
+
+
+def test_connects_through_a_unix_socket(server, make_store):
+    make_store(f"postgresql:///postgres?user=postgres&host={server.folder}&port={server.port}").ping()
+
+
+def test_service_file_can_list_several_hosts(server, closed_port, make_store, tmp_path, monkeypatch):
+    services = tmp_path / "services"
+    services.write_text(f"[jobs]\nuser=postgres\nport={closed_port},{server.port}\nhost=127.0.0.1,127.0.0.1\n")
+    monkeypatch.setenv("PGSERVICEFILE", str(services))
+    make_store("postgresql:///?service=jobs").ping()
+
+
+@pytest.mark.parametrize(
+    ("location", "message", "transient"),
+    [
+        ("unknown_role:s3cret@127.0.0.1:{port}/postgres", "unknown_role", False),
+        ("postgres:s3cret@127.0.0.1:{port}/missing", "does not exist", False),
+        ("postgres:s3cret@127.0.0.1:{port}/postgres?sslmode=require", "does not support SSL", False),
+        ("postgres:s3cret@127.0.0.1:{silent}/postgres?connect_timeout=0.2", "within 0.2 s", True),
+        ("postgres:s3cret@127.0.0.1:{closed}/postgres", "refused", True),
+        ("postgres:s3cret@127.0.0.1:{port},127.0.0.1:{closed}/missing", "does not exist.*refused", True),
+        ("postgres@127.0.0.1:{port}/postgres?password=s3cret&create=false&schema=x", "leaselib schema", False),
+    ],
+)
+def test_connection_error_names_the_cause_but_not_the_password(
+    server, closed_port, make_store, location, message, transient
+):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        ports = {"port": server.port, "closed": closed_port, "silent": silent.getsockname()[1]}
+        store = make_store("postgresql://" + location.format(**ports))
+        with pytest.raises(StoreError, match=message) as caught:
+            store.ping()
+    assert caught.value.transient is transient
+    assert "s3cret" not in f"{caught.value} {caught.value!r} {store!r}"

@@ -1,0 +1,130 @@
+"""Streaming replication: failover, and claims that wait for a synchronous standby."""
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+
+import pytest
+
+from leaselib import Every, Scheduler, StoreError
+from leaselib.stores.postgres import schema_sql
+from tests.support.postgres_servers import postgres_server
+from tests.support.sql_stores import (
+    MS,
+    background_load,
+    current_slot,
+    raises_transient,
+    record_events,
+    start_run,
+    wait_for_increase,
+)
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.system, pytest.mark.long]
+
+WAITING_FOR_STANDBY = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+
+
+@pytest.fixture
+def primary():
+    with postgres_server() as server:
+        server.sql(schema_sql())
+        yield server
+
+
+@pytest.fixture
+def standby(primary):
+    with primary.standby("standby1") as server:
+        primary.reconfigure("synchronous_standby_names", "standby1")
+        until(lambda: primary.sql("SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'"))
+        yield server
+
+
+@pytest.fixture
+def url(primary, standby):
+    """A URL that lists both servers, with the standby first."""
+    return f"postgresql://postgres@127.0.0.1:{standby.port},127.0.0.1:{primary.port}/postgres"
+
+
+def test_standby_is_never_used(standby, url, make_store):
+    store = make_store(standby.url())
+    for operation in (store.jobs, store.ping):
+        with raises_transient("25006.*List every host"):
+            operation()
+    start_run(make_store(url))
+    start_run(make_store(f"{url}?target_session_attrs=any"), "other")
+
+
+def test_scheduler_continues_on_the_promoted_standby(primary, standby, url):
+    scheduler = Scheduler(url, lease=6, heartbeat=0.5, catch_up=0, jitter=0, max_late=30)
+    successes = record_events(scheduler, "success")
+    errors = record_events(scheduler, "store_error")
+    recoveries = record_events(scheduler, "store_ok")
+    scheduler.add(lambda ctx: ctx.check(), Every(seconds=0.5), name="job")
+    with scheduler:
+        until(lambda: len(successes) >= 2)
+        primary.freeze()
+        until(lambda: len(errors) == 1, "store_error", 30)
+        standby.promote()
+        until(lambda: len(recoveries) == 1, "store_ok", 30)
+        wait_for_increase(lambda: len(successes), 3)
+    assert len({event.slot for event in successes}) == len(successes)
+
+
+def test_failover_loses_no_acknowledged_claim(primary, standby, url, make_store):
+    primary.reconfigure("synchronous_commit", "remote_apply")
+    store = make_store(url)
+    first_slot = current_slot(store)
+    won = set()
+
+    def claim(worker, number):
+        token = f"t{worker}-{number}"
+        with suppress(StoreError):
+            response = store.claim(f"job{worker}", first_slot + number * MS, token, "r", overlap="allow", timeout=1)
+            if response.outcome == "won":
+                won.add(token)
+
+    with background_load(claim, workers=3):
+        wait_for_increase(lambda: len(won), 200)
+        primary.kill()
+        standby.promote()
+        wait_for_increase(lambda: len(won), 50)
+    assert won <= {token for (token,) in standby.sql("SELECT token FROM leaselib.runs")}
+
+
+@pytest.mark.timing
+def test_no_write_or_resend_is_acknowledged_while_the_standby_is_frozen(primary, standby, make_store):
+    primary.reconfigure("synchronous_commit", "off")
+    store = make_store(primary.url())
+    claim = partial(store.claim, "claim", current_slot(store), "t1", "r")
+    heartbeat = partial(store.heartbeat, "heartbeat", start_run(store, "heartbeat"), "t1", 30)
+    finish = partial(store.finish, "finish", start_run(store, "finish"), "t1", "success")
+    release = partial(store.release, "release", start_run(store, "release"), "t1")
+    with standby.frozen():
+        for operation in [claim, heartbeat, finish, release] * 3:
+            started = time.monotonic()
+            with raises_transient("outcome is unknown|lock"):
+                operation(timeout=0.4)
+            assert time.monotonic() - started < 3
+            # Ending the waiting session makes its commit visible on the primary.
+            primary.sql(f"SELECT pg_terminate_backend(pid) {WAITING_FOR_STANDBY}")
+        assert primary.sql("SELECT status FROM leaselib.runs WHERE job = 'finish'") == [("success",)]
+    assert finish()
+    assert release()
+    response = claim()
+    assert (response.outcome, response.run.attempt) == ("won", 1)
+
+
+@pytest.mark.parametrize("message_level", ["notice", "error"])
+def test_cancelled_wait_for_the_standby_is_an_error(primary, standby, make_store, message_level):
+    """PostgreSQL reports success with a warning, which the role's settings may suppress."""
+    primary.sql(f"ALTER ROLE postgres SET client_min_messages = {message_level}")
+    store = make_store(primary.url())
+    slot = start_run(store)
+    with ThreadPoolExecutor() as pool, standby.frozen():
+        heartbeat = pool.submit(store.heartbeat, "job", slot, "t1", 30, timeout=20)
+        until(lambda: primary.sql(f"SELECT pg_cancel_backend(pid) {WAITING_FOR_STANDBY}"))
+        with raises_transient("synchronous standby was cancelled"):
+            heartbeat.result()
+    assert store.heartbeat("job", slot, "t1", 30)

@@ -1,0 +1,1 @@
+"""Tests of SQLiteStore against real files."""
