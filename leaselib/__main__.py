@@ -1,4 +1,4 @@
-"""`python -m leaselib`: the command line. Owns nothing; the main thread runs it."""
+"""The entry point for `python -m leaselib`."""
 
 from __future__ import annotations
 

@@ -1,44 +1,83 @@
-"""Run states as text, for the CLI and the dashboard."""
+"""Derived states and labels that the CLI and the dashboard share."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import datetime
+from typing import Literal
 
 from leaselib._model.views import Attempt, Run, Skip
-from leaselib._util.formatting import SECOND, format_duration, format_time
+from leaselib._monitoring.views import JobView
+from leaselib._util.formatting import format_duration, format_time
+from leaselib.stores._finding import ERROR, OK, WARNING, WORST_FIRST, Finding
+
+LeaseState = Literal["live", "expired", "released"]
 
 SKIP_REASONS = {
-    "overlap": "another run was still at work",
-    "late": "it was asked for too late",
-    "superseded": "a newer run had started",
+    "overlap": "the previous run was still running",
+    "late": "the claim arrived too late",
+    "superseded": "a newer run had already started",
     "paused": "the job was paused",
-    "repeated": "the job had run for that local time, by other time zone data",
+    "repeated": "an instance with different time zone data had already run it",
 }
-"""The reasons for which stores refuse slots, in words."""
+FINDING_LABELS = {ERROR: "error", WARNING: "warning", OK: "ok"}
 
 
-def lease_state(run: Run, now: datetime) -> tuple[str | None, float]:
-    """`live`, `expired` or `released`, None if the run ended; and the seconds until the lease ends (below 0: since)."""
-    left = (run.lease_end - now) / SECOND
+def lease_state(run: Run, now: datetime) -> LeaseState | None:
+    """Return the state of the run's lease, or None if the run has finished."""
     if run.status != "running":
-        return None, left
-    return ("released" if run.released else "live" if left > 0 else "expired"), left
+        return None
+    if run.released:
+        return "released"
+    return "live" if run.lease_end > now else "expired"
+
+
+def lease_left_s(run: Run, now: datetime) -> float:
+    """Return the seconds until the lease ends, or a negative number if it has ended."""
+    return (run.lease_end - now).total_seconds()
+
+
+def age_s(run: Run, now: datetime) -> float:
+    """Return the seconds since the run finished or, if it is unfinished, since its latest attempt started."""
+    return (now - (run.ended_at or run.started_at)).total_seconds()
+
+
+def current_runs(job: JobView) -> dict[datetime, Run]:
+    """Return the job's latest run followed by its other unfinished runs, by slot."""
+    return {run.slot: run for run in (job.last, *job.unfinished) if run is not None}
+
+
+def worst_first(findings: Iterable[Finding]) -> list[Finding]:
+    return sorted(findings, key=lambda finding: WORST_FIRST.index(finding.level))
 
 
 def format_state(run: Run, now: datetime) -> str:
-    """The status; of a run that hasn't ended, how its lease is."""
-    lease, left = lease_state(run, now)
+    """Return the status of a finished run, or the lease state of an unfinished one."""
+    lease = lease_state(run, now)
     if lease is None:
         return run.status
-    return f"running, {format_duration(left)} left" if lease == "live" else f"{lease} {format_duration(-left)} ago"
+    left_s = lease_left_s(run, now)
+    if lease == "live":
+        return f"running (lease {format_duration(left_s)})"
+    return f"{lease} {format_duration(-left_s)} ago"
 
 
 def format_skip(skip: Skip, now: datetime) -> str:
-    """Why a slot didn't run."""
-    again = f", {skip.count} in a row" if skip.count > 1 else ""
-    return f"skipped slot {format_time(skip.slot, now)}{again}: {SKIP_REASONS.get(skip.reason, skip.reason)}"
+    return f"skipped slot {format_time(skip.slot, now)}: {format_skip_reason(skip)}"
+
+
+def format_skip_reason(skip: Skip) -> str:
+    streak = f" ({skip.count} slots in a row)" if skip.count > 1 else ""
+    return SKIP_REASONS.get(skip.reason, skip.reason) + streak
 
 
 def format_run_duration(run: Run | Attempt) -> str:
-    """How long the (latest) attempt took, or a dash."""
-    return "-" if run.ended_at is None else format_duration((run.ended_at - run.started_at) / SECOND)
+    """Return the duration of an attempt or of a run's latest attempt, or a dash if it has not ended."""
+    if run.ended_at is None:
+        return "-"
+    return format_duration((run.ended_at - run.started_at).total_seconds())
+
+
+def pluralize(count: int, noun: str) -> str:
+    """Return a count with a regular noun, such as `1 run` or `3 runs`."""
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"

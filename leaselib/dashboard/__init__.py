@@ -1,20 +1,19 @@
-"""A dashboard of a store's jobs, as a WSGI application to mount, or to run alone as `leaselib dashboard URL`.
+"""A web dashboard for a store's jobs. Mount it in a WSGI application, or serve it with `leaselib dashboard URL`.
 
     from leaselib.dashboard import dashboard
 
     application = dashboard("sqlite:///jobs.db")
 
-It needs a store and no scheduler. DASHBOARD.md beside this package tells how it is mounted, and who may do what.
+The dashboard reads the store directly, so it needs no scheduler.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from leaselib.dashboard._acts import Authorize
-from leaselib.dashboard._app import Dashboard
+from leaselib.dashboard._app import Authorize, Dashboard
 from leaselib.errors import ConfigurationError
-from leaselib.stores import Store, open_store
+from leaselib.stores import MemoryStore, Store, open_store
 
 __all__ = ["Dashboard", "dashboard"]
 
@@ -27,35 +26,37 @@ def dashboard(
     secret: str | None = None,
     hosts: Iterable[str] | None = None,
 ) -> Dashboard:
-    """A WSGI application that shows a store's jobs, under any prefix. Without `authorize` it can only be looked at.
+    """Create the dashboard's WSGI application.
 
-    Whoever reaches it sees it: the application that it is mounted in, or a proxy, decides who does.
+    The dashboard has no login. Restrict access to it in your application or reverse proxy.
 
     Args:
-        store: a Store or its URL. Looks create and change nothing there.
-        authorize: `authorize(environ, act, job)` is asked before each act, and for which acts a page offers forms. It
-            returns the user's name, which is logged, or None if he may not. `act` is `run`, `pause`, `resume`,
-            `reschedule`, `cancel` or `purge`.
-        details: whether errors, results, checkpoints and the words of a progress are shown.
-        secret: what protects forms against forged requests, the same in all processes; by default one that the first
-            act's form leaves in the store.
-        hosts: the names under which it may be asked for, without ports; by default any. For a dashboard without a proxy
-            or an application before it: else a page elsewhere could give its own name this machine's address.
+        store: A store or its URL.
+        authorize: A function `authorize(environ, action, job)` that returns the user's name for the audit log, or None
+            to deny the action. The actions are `run`, `pause`, `resume`, `reschedule`, `cancel` and `purge`. It is
+            called before each action and to decide which forms to show. Without it, the dashboard is read-only.
+        details: Whether to show errors, results, checkpoints and progress texts.
+        secret: The key that signs CSRF tokens. All processes must use the same one. By default, a key is generated
+            and saved in the store when the first form is shown.
+        hosts: The allowed host names, without ports. Defaults to any. Set this to prevent DNS rebinding if no
+            application or proxy checks the Host header.
+
+    Returns:
+        A WSGI application that works under any URL prefix.
 
     Raises:
-        ConfigurationError: no store is meant, or one of memory by its URL, which would be empty; an option of a
-            wrong type.
+        ConfigurationError: An argument has the wrong type, or the URL is invalid or `memory://`.
     """
     if isinstance(store, str):
-        url, store = store, open_store(store)
-        if url.strip().lower().startswith("memory:"):
-            raise ConfigurationError("a store in memory is seen by its own program alone: give the Store itself")
+        store = open_store(store)
+        if isinstance(store, MemoryStore):
+            raise ConfigurationError("memory:// would open a new, empty store. Pass scheduler.store instead.")
     if not isinstance(store, Store):
-        raise ConfigurationError(f"dashboard() needs a Store or its URL, not {store!r:.100}")
-    if not (secret is None or isinstance(secret, str)):
-        raise ConfigurationError(f"secret must be a str, such as key.hex(); this is of type {type(secret).__name__}")
+        raise ConfigurationError(f"store must be a Store or a URL, got {store!r:.100}.")
+    if secret is not None and not isinstance(secret, str):
+        raise ConfigurationError(f"secret must be a string, got {type(secret).__name__}. For bytes, pass key.hex().")
     if isinstance(hosts, str):
-        raise ConfigurationError(f"hosts is a list of names: write hosts=[{hosts!r:.100}]")
+        raise ConfigurationError(f"hosts must be a list of names, got a string. Use hosts=[{hosts!r:.100}].")
     if authorize and not callable(authorize):
-        raise ConfigurationError(f"authorize must be a function of (environ, act, job), not {authorize!r:.100}")
+        raise ConfigurationError(f"authorize must be a function of (environ, action, job), got {authorize!r:.100}.")
     return Dashboard(store, authorize, details=details, secret=secret, hosts=hosts)

@@ -1,211 +1,191 @@
-"""The WSGI application: which page an address means, what every answer has, and what happens when something fails.
-
-Each request is served by a thread of the server's; they share what `_looks` remembers, and when trouble was logged.
-Nothing that was raised reaches a browser: it is logged.
-"""
+"""The WSGI application: routing, authorization and error handling."""
 
 from __future__ import annotations
 
-import hashlib
-import logging
-import re
-from collections.abc import Callable, Iterable, Mapping
-from importlib import resources
-from typing import Any, NamedTuple
-from urllib.parse import parse_qsl
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from datetime import datetime
+from http import HTTPStatus
+from typing import Any
 
-from leaselib._util import clock as _clock
+from leaselib._util import clock
+from leaselib._util.logs import get_logger
 from leaselib._util.validation import suggest_name
-from leaselib.dashboard import _acts, _pages
-from leaselib.dashboard._html import Html, element, join
-from leaselib.dashboard._job import job as job_page
-from leaselib.dashboard._looks import Looks
-from leaselib.dashboard._parts import PAGES, heading, layout, link_to
+from leaselib.dashboard._actions import ACTIONS, ActionRejectedError, Submission
+from leaselib.dashboard._assets import CONTENT_TYPES, serve_asset
+from leaselib.dashboard._csrf import TokenSigner, is_same_origin
+from leaselib.dashboard._http import HttpError, Request, Response, parse_int
+from leaselib.dashboard._queries import Queries
+from leaselib.dashboard._views.audit import audit_page
+from leaselib.dashboard._views.components import job_url
+from leaselib.dashboard._views.forms import JobForms
+from leaselib.dashboard._views.instances import instances_page
+from leaselib.dashboard._views.job import job_page
+from leaselib.dashboard._views.jobs import jobs_page
+from leaselib.dashboard._views.layout import Page, message_page, render_document
+from leaselib.dashboard._views.store import store_page
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.stores import Store
-from leaselib.stores._connection import NotInitializedError
+from leaselib.stores import NotInitializedError, Store
 
-_log = logging.getLogger("leaselib.dashboard")
-ASSETS = {"style.css": "text/css", "live.js": "text/javascript", "icon.svg": "image/svg+xml"}
-FILES = {name: (resources.files("leaselib.dashboard") / name).read_bytes() for name in ASSETS}
-VERSION = hashlib.sha256(b"".join(FILES.values())).hexdigest()[:12]
-MOST_BYTES = 16_384
-"""Forms are smaller."""
-QUIET_MS = 60_000
-"""Each open page asks once a second; that the store fails them is logged once in so long."""
-HEADERS = {
-    "Content-Security-Policy": "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; "
-    "connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
-    "X-Content-Type-Options": "nosniff",
-    "X-Frame-Options": "DENY",
-    "Referrer-Policy": "same-origin",
-    "Cross-Origin-Opener-Policy": "same-origin",
-    "Cross-Origin-Resource-Policy": "same-origin",
-    "Cache-Control": "no-store",
-}
-"""With every answer: nothing runs, loads or sends but what is the dashboard's own, and nobody keeps a copy."""
+_log = get_logger("leaselib.dashboard")
 
-
-class Answer(NamedTuple):
-    """What goes back."""
-
-    status: str
-    body: bytes = b""
-    headers: Mapping[str, str] = {}
-
-
-class Request(NamedTuple):
-    """What was asked."""
-
-    environ: dict[str, Any]
-    page: str  # the last part of the address
-    given: Mapping[str, str]  # behind its question mark
+Authorize = Callable[[dict[str, Any], str, str], str | None]
+"""A function of (environ, action, job) that returns the user's name, or None to deny the action."""
+OUTAGE_LOG_INTERVAL_MS = 60_000
+"""Every open page polls once a second, so an outage is logged only this often."""
 
 
 class Dashboard:
-    """See `leaselib.dashboard.dashboard`."""
+    """The thread-safe WSGI application that `dashboard()` returns. See that function for the arguments."""
 
     def __init__(
         self,
         store: Store,
-        authorize: _acts.Authorize | None,
+        authorize: Authorize | None,
         *,
         details: bool,
         secret: str | None,
         hosts: Iterable[str] | None,
     ) -> None:
-        self._store, self._looks, self._authorize, self._details = store, Looks(store), authorize, details
-        self._key, self._hosts = _acts.Key(store, secret), None if hosts is None else frozenset(hosts)
-        self._place = f"{type(store).__name__.removesuffix('Store')}, namespace {store.namespace}"
-        self._quiet_until_ms = 0
+        self._store = store
+        self._queries = Queries(store)
+        self._authorize = authorize
+        self._details = details
+        self._signer = TokenSigner(store, secret)
+        self._allowed_hosts = None if hosts is None else frozenset(hosts)
+        self._store_label = f"{type(store).__name__.removesuffix('Store')}, namespace {store.namespace}"
+        self._next_outage_log_ms = clock.SYSTEM.boot_ms()
+        self._routes: dict[tuple[str, str], Callable[[Request], Response]] = {
+            ("GET", ""): self._show_jobs,
+            ("GET", "job"): self._show_job,
+            ("GET", "instances"): self._show_instances,
+            ("GET", "store"): self._show_store,
+            ("GET", "audit"): self._show_audit_log,
+            ("GET", "log"): self._show_audit_log,
+            ("POST", "act"): self._perform_action,
+            **{("GET", name): serve_asset for name in CONTENT_TYPES},
+        }
 
     def __call__(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> list[bytes]:
-        answer = self._answer(environ)
-        headers = {**HEADERS, "Content-Type": "text/html; charset=utf-8", "Content-Length": str(len(answer.body))}
-        start_response(answer.status, list({**headers, **answer.headers}.items()))
-        return [] if environ["REQUEST_METHOD"] == "HEAD" else [answer.body]
+        """Handle one WSGI request."""
+        request = Request(environ)
+        response = self._handle(request)
+        start_response(f"{response.status.value} {response.status.phrase}", response.all_headers())
+        return [] if request.method == "HEAD" else [response.body]
 
-    def _answer(self, environ: dict[str, Any]) -> Answer:
-        path, method = environ.get("PATH_INFO", ""), environ["REQUEST_METHOD"]
-        request = Request(environ, path.rpartition("/")[2], _fields(environ.get("QUERY_STRING", "")))
+    def _handle(self, request: Request) -> Response:
+        """Turn exceptions into error pages. Unexpected messages may contain secrets, so they are only logged."""
         try:
-            host = re.sub(r":[0-9]+\Z", "", environ.get("HTTP_HOST", "").lower())
-            if self._hosts is not None and host not in self._hosts:
-                return self._say("403 Forbidden", "This dashboard has another address.")
-            if path == "" and environ.get("SCRIPT_NAME"):  # links start from the folder that the pages are in
-                folder = environ["SCRIPT_NAME"].rpartition("/")[2]
-                return Answer("308 Permanent Redirect", headers={"Location": f"{folder}/"})
-            if method == "POST" and request.page == "act":
-                return self._act(request)
-            if method not in ("GET", "HEAD"):
-                return self._say("405 Method Not Allowed", "This address is only for looking.", {"Allow": "GET, HEAD"})
-            if request.page in ASSETS:
-                return _asset(request.page, environ.get("QUERY_STRING", ""))
-            return self._page(request)
+            return self._dispatch(request)
+        except HttpError as error:
+            return self._error(error.status, str(error), error.job)
         except NotInitializedError:
-            return self._say("200 OK", "No instance has used this store yet. Start your program, and it shows here.")
+            return self._render(message_page("Jobs", "This store has not been used yet. Start a scheduler on it."))
         except StoreError as error:
-            if (now_ms := _clock.SYSTEM.boot_ms()) >= self._quiet_until_ms or method == "POST":
-                self._quiet_until_ms = now_ms + QUIET_MS
-                _log.warning("the store doesn't answer the dashboard: %s", error)
-            if method == "POST":
-                words = "The store didn't confirm that. Go back to see whether it was done; it isn't tried again."
-                return self._say("503 Service Unavailable", words)
-            return self._say("503 Service Unavailable", "The store doesn't answer. This page goes on once it does.")
-        except Exception:  # noqa: BLE001  whatever it is, browsers are told nothing of it
-            _log.exception("the dashboard failed to answer %s %r", method, path)
-            return self._say("500 Internal Server Error", "Something went wrong here. The program's log tells what.")
+            return self._store_unavailable(request, error)
+        except Exception:  # noqa: BLE001
+            _log.exception("Dashboard request failed: %s %r", request.method, request.path)
+            return self._error(HTTPStatus.INTERNAL_SERVER_ERROR, "The request failed. See the server log for details.")
 
-    def _page(self, request: Request) -> Answer:
-        looks, given, now = self._looks, request.given, self._looks.now()
-        link, title = request.page or "./", PAGES.get(request.page or "./", "")
-        if request.page == "":
-            search, page = given.get("q", "").strip(), _acts.number(given.get("page", "")) or 1
-            body = _pages.jobs(looks.jobs(search, page, now), search, now)
-        elif request.page == "job":
-            name = given.get("name", "")
-            if name not in (names := looks.names()):
-                return self._say("404 Not Found", f"This store knows no job {name!r:.200}; {suggest_name(name, names)}")
-            link, title, body = "./", name, self._job(request, name)
-        elif request.page == "instances":
-            body = _pages.instances(looks.instances(), now)
-        elif request.page == "store":
-            clock = looks.clock()
-            body = _pages.store(self._place, clock, looks.answers_ms(), looks.findings())
-        elif request.page == "log":
-            body = _pages.log(looks.acts(), now)
-        else:
-            return self._say("404 Not Found", "There is no such page.")
-        return _document("200 OK", layout(link, title, self._place, now, VERSION, body))
+    def _dispatch(self, request: Request) -> Response:
+        if self._allowed_hosts is not None and request.hostname not in self._allowed_hosts:
+            raise HttpError(HTTPStatus.FORBIDDEN, "The dashboard is not available under this host name.")
+        mount_point = request.environ.get("SCRIPT_NAME")
+        if mount_point and not request.path:  # Relative links need the trailing slash.
+            return Response(HTTPStatus.PERMANENT_REDIRECT, headers={"Location": f"{mount_point.rpartition('/')[2]}/"})
+        method = "GET" if request.method == "HEAD" else request.method
+        handler = self._routes.get((method, request.route))
+        if handler is not None:
+            return handler(request)
+        if method == "GET":
+            raise HttpError(HTTPStatus.NOT_FOUND, "This page does not exist.")
+        response = self._error(HTTPStatus.METHOD_NOT_ALLOWED, "This page accepts only GET and HEAD requests.")
+        return replace(response, headers={"Allow": "GET, HEAD"})
 
-    def _job(self, request: Request, name: str) -> Html:
-        now = self._looks.now()
-        (view,) = self._looks.views([name], now)
-        allowed = {act: by for act in _acts.ACTS if (by := self._who(request, act, name))}
-        forms = _acts.Forms(allowed, self._key, name)
-        done = _acts.message(request.given.get("done", "")) if allowed else None
-        return join(done, job_page(view, self._looks.runs(name), now, forms, details=self._details))
+    def _show_jobs(self, request: Request) -> Response:
+        now = self._queries.now()
+        search = request.query.get("q", "").strip()
+        page_number = parse_int(request.query.get("page", "")) or 1
+        return self._render(jobs_page(self._queries.job_list(search, page_number, now), now), now)
 
-    def _who(self, request: Request, act: str, job: str) -> str | None:
-        """The name of the user, if he may do that."""
-        name = self._authorize(request.environ, act, job) if self._authorize else None
-        if name is not None and not isinstance(name, str):
-            raise ConfigurationError(f"authorize returns the user's name, or None if he may not; not {name!r:.100}")
-        return name or None
+    def _show_job(self, request: Request) -> Response:
+        now = self._queries.now()
+        name = request.query.get("name", "")
+        names = self._queries.job_names()
+        if name not in names:
+            raise HttpError(HTTPStatus.NOT_FOUND, f"Unknown job {name!r:.200}. {suggest_name(name, names)}")
+        (job,) = self._queries.job_views([name], now)
+        users = {action: self._authorized_user(request, action, name) for action in ACTIONS}
+        tokens = {action: self._signer.sign(user) for action, user in users.items() if user is not None}
+        forms = JobForms(job=job, tokens=tokens, completed_action=request.query.get("done"))
+        return self._render(job_page(job, self._queries.runs(name), now, forms, details=self._details), now)
 
-    def _act(self, request: Request) -> Answer:
-        given = _form(request.environ)
-        act, job = given.get("act", ""), given.get("job", "")
-        if act not in _acts.ACTS:
-            return self._say("400 Bad Request", "There is no such act.")
-        if not _acts.is_own(request.environ):
-            _log.warning(
-                "an act from the origin %.200r was refused at the host %.200r. If that is your proxy, have it send "
-                "Host or X-Forwarded-Host as the browser did, with the port",
-                request.environ.get("HTTP_ORIGIN"),
-                request.environ.get("HTTP_HOST"),
-            )
-            return self._say("403 Forbidden", "This was sent from a page elsewhere, so nothing was done.")
-        by = self._who(request, act, job)
-        if by is None:
-            return self._say("403 Forbidden", "You may not do that to this job. Nothing was done.")
-        if not self._key.holds(given.get("token", ""), by):
-            return self._say("403 Forbidden", "That form was too old. Nothing was done: open the job again.", job=job)
+    def _show_instances(self, _request: Request) -> Response:
+        now = self._queries.now()
+        return self._render(instances_page(self._queries.instances(), now), now)
+
+    def _show_store(self, _request: Request) -> Response:
+        report = self._queries.store_report()
+        return self._render(store_page(self._store_label, report), report.clock.now)
+
+    def _show_audit_log(self, _request: Request) -> Response:
+        now = self._queries.now()
+        return self._render(audit_page(self._queries.audit_log(), now), now)
+
+    def _perform_action(self, request: Request) -> Response:
+        fields = request.read_form()
+        action = fields.get("act", "")
+        job = fields.get("job", "")
+        if action not in ACTIONS:
+            raise HttpError(HTTPStatus.BAD_REQUEST, "The form is invalid or names an unknown action.")
+        _require_same_origin(request)
+        user = self._authorized_user(request, action, job)
+        if user is None:
+            raise HttpError(HTTPStatus.FORBIDDEN, "You do not have permission for this action. Nothing was changed.")
+        if not self._signer.verify(fields.get("token", ""), user):
+            raise HttpError(HTTPStatus.FORBIDDEN, "The form has expired. Reload the job page and try again.", job)
+        submission = Submission(job=job, actor=user, reason=fields.get("why", ""), fields=fields)
         try:
-            _acts.do(self._store, act, job, by, given)
-        except _acts.Refused as refused:
-            return self._say("409 Conflict", str(refused), job=job)
-        return Answer("303 See Other", headers={"Location": f"{link_to(job)}&done={act}"})
+            ACTIONS[action].perform(self._store, submission)
+        except (ActionRejectedError, ConfigurationError) as error:
+            raise HttpError(HTTPStatus.CONFLICT, str(error), job) from error
+        return Response(HTTPStatus.SEE_OTHER, headers={"Location": f"{job_url(job)}&done={action}"})
 
-    def _say(self, status: str, words: str, headers: Mapping[str, str] | None = None, job: str | None = None) -> Answer:
-        """A page with nothing but that."""
-        back = element("p", element("a", "Back to the job", href=link_to(job))) if job else None
-        title = "Jobs" if status == "200 OK" else status.partition(" ")[2]
-        body = join(heading(title), element("p", words, class_="empty"), back)
-        return _document(status, layout("", title, self._place, None, VERSION, body), headers or {})
+    def _authorized_user(self, request: Request, action: str, job: str) -> str | None:
+        """Return the user's name if they may perform the action. Any false value from `authorize` denies it."""
+        user = self._authorize(request.environ, action, job) if self._authorize else None
+        if not user:
+            return None
+        if not isinstance(user, str):
+            raise ConfigurationError(f"authorize must return the user's name or None, got {user!r:.100}.")
+        return user
+
+    def _store_unavailable(self, request: Request, error: StoreError) -> Response:
+        is_action = request.method == "POST"
+        now_ms = clock.SYSTEM.boot_ms()
+        if is_action or now_ms >= self._next_outage_log_ms:
+            self._next_outage_log_ms = now_ms + OUTAGE_LOG_INTERVAL_MS
+            _log.warning("The dashboard cannot access the store: %s", error)
+        if is_action:
+            message = "The store did not confirm the action. It will not be retried; check whether it took effect."
+        else:
+            message = "The store is unavailable. This page retries automatically."
+        return self._error(HTTPStatus.SERVICE_UNAVAILABLE, message)
+
+    def _error(self, status: HTTPStatus, message: str, job: str | None = None) -> Response:
+        return self._render(message_page(status.phrase, message, job), status=status)
+
+    def _render(self, page: Page, now: datetime | None = None, status: HTTPStatus = HTTPStatus.OK) -> Response:
+        return Response(status, render_document(page, self._store_label, now).encode("utf-8", "replace"))
 
 
-def _document(status: str, page: Html, headers: Mapping[str, str] | None = None) -> Answer:
-    return Answer(status, page.encode("utf-8", "replace"), headers or {})
-
-
-def _asset(name: str, version: str) -> Answer:
-    """A file that never changes under the address that pages have for it."""
-    keep = "public, max-age=31536000, immutable" if version == VERSION else "no-cache"
-    return Answer("200 OK", FILES[name], {"Content-Type": f"{ASSETS[name]}; charset=utf-8", "Cache-Control": keep})
-
-
-def _fields(text: str) -> dict[str, str]:
-    try:
-        return dict(parse_qsl(text[:MOST_BYTES], keep_blank_values=True, max_num_fields=20, errors="replace"))
-    except ValueError:  # more fields than any page has
-        return {}
-
-
-def _form(environ: Mapping[str, Any]) -> dict[str, str]:
-    """What a form sent; nothing if that is no form's."""
-    length = _acts.number(str(environ.get("CONTENT_LENGTH")))
-    is_form = str(environ.get("CONTENT_TYPE")).startswith("application/x-www-form-urlencoded") and length <= MOST_BYTES
-    if is_form and (request := environ.get("werkzeug.request")) is not None:  # a hook of Flask's may have read the body
-        return dict(request.form.items())
-    return _fields(environ["wsgi.input"].read(length).decode("utf-8", "replace")) if is_form else {}
+def _require_same_origin(request: Request) -> None:
+    if is_same_origin(request.environ):
+        return
+    _log.warning(
+        "Rejected a dashboard action from origin %.200r at host %.200r. If you use a reverse proxy, make it forward "
+        "the original host and port in the Host or X-Forwarded-Host header.",
+        request.environ.get("HTTP_ORIGIN"),
+        request.environ.get("HTTP_HOST"),
+    )
+    raise HttpError(HTTPStatus.FORBIDDEN, "The request came from another site. Nothing was changed.")

@@ -1,122 +1,118 @@
-"""A dashboard asked through WSGI, and a store in memory with something to show. Used by the test's thread."""
-
-from __future__ import annotations
+"""A WSGI test client and sample data for dashboard tests."""
 
 import io
 import itertools
-import json
 import re
-from collections.abc import Sequence
-from datetime import datetime
+from contextlib import closing
 from html.parser import HTMLParser
-from typing import Any, NamedTuple
+from typing import NamedTuple
+from unittest import mock
 from urllib.parse import urlencode
 from wsgiref.util import setup_testing_defaults
 from wsgiref.validate import validator
 
-from leaselib import MemoryStore, StoreError
-from leaselib._model.requests import PutEntry, Request
+from leaselib import (
+    MemoryStore,
+    StoreError,
+)
 from leaselib._util.clock import from_ms, to_ms
-from leaselib.dashboard._html import VOID
-from tests.support.instance_info import appear
+from leaselib.dashboard._html import VOID_ELEMENTS
+from tests.support.instance_info import register_instance
 
 
-class Got(NamedTuple):
-    """An answer."""
+class PageParser(HTMLParser):
+    """Collects a page's elements and text, and asserts that its tags are properly nested."""
 
+    def __init__(self, markup):
+        super().__init__()
+        self.texts = []
+        self.elements = []
+        self._open_tags = []
+        self.feed(markup)
+        self.close()
+        assert self._open_tags == []
+
+    def handle_starttag(self, tag, attributes):
+        self.elements.append((tag, dict(attributes)))
+        if tag not in VOID_ELEMENTS:
+            self._open_tags.append(tag)
+
+    def handle_endtag(self, tag):
+        assert self._open_tags.pop() == tag
+
+    def handle_data(self, data):
+        self.texts.append(data)
+
+
+class Response(NamedTuple):
     status: int
     headers: dict[str, str]
     body: str
 
     @property
-    def text(self) -> str:
-        """What people read of it."""
-        reader = Reader()
-        reader.feed(self.body)
-        return " ".join("".join(reader.words).split())
+    def text(self):
+        """The page's text with normalized whitespace."""
+        return " ".join(word for text in PageParser(self.body).texts for word in text.split())
 
-    def all(self, pattern: str) -> list[str]:
-        """What is found in its HTML."""
+    def findall(self, pattern):
         return re.findall(pattern, self.body)
 
 
-class Reader(HTMLParser):
-    """What a browser would make of it: its elements, each closed in order, and its words."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.words: list[str] = []
-        self.tags: list[tuple[str, dict[str, str | None]]] = []
-        self.open: list[str] = []
-
-    def handle_starttag(self, tag: str, attributes: list[tuple[str, str | None]]) -> None:
-        self.tags.append((tag, dict(attributes)))
-        if tag not in VOID:
-            self.open.append(tag)
-        self.words.append(" ")
-
-    def handle_endtag(self, tag: str) -> None:
-        assert self.open.pop() == tag
-        self.words.append(" ")
-
-    def handle_data(self, data: str) -> None:
-        self.words.append(data)
-
-
-def ask(app: Any, page: str = "/", form: dict[str, str] | None = None, **environ: str) -> Got:
-    """Sends a request, and checks that both sides keep to WSGI."""
-    path, _, query = page.partition("?")
-    sent = urlencode(form or {}).encode()
-    given: dict[str, Any] = {"SCRIPT_NAME": "", "PATH_INFO": path, "QUERY_STRING": query, **environ}
-    given["wsgi.input"] = io.BytesIO(sent)
+def fetch(app, url="/", form=None, **overrides):
+    """Send a GET request, or a POST request if there is a form, and check WSGI conformance."""
+    path, _, query = url.partition("?")
+    data = urlencode(form or {}).encode()
+    environ = {"SCRIPT_NAME": "", "PATH_INFO": path, "QUERY_STRING": query, "wsgi.input": io.BytesIO(data)}
     if form is not None:
-        given |= {"REQUEST_METHOD": "POST", "CONTENT_LENGTH": str(len(sent)),
-                  "CONTENT_TYPE": "application/x-www-form-urlencoded"}  # fmt: skip
-    setup_testing_defaults(given)
-    told: list[Any] = []
-    answer = validator(app)(given, lambda status, headers, exc_info=None: told.extend((status, headers)))
-    body = b"".join(answer).decode()
-    answer.close()
-    return Got(int(told[0][:3]), dict(told[1]), body)
-
-
-class Filled:
-    """A store in memory, and what a test puts into it."""
-
-    def __init__(self) -> None:
-        self.store = MemoryStore()
-        self._numbers, self._first_ms = itertools.count(), to_ms(self.store.now()) - 5000
-
-    def run(self, job: str = "sync", end: str | None = "success", error: str | None = None, **claim: Any) -> datetime:
-        """A run that starts now; ended at once unless `end` is None."""
-        number = next(self._numbers)
-        slot, token = from_ms(self._first_ms + number), f"secret-{number}"
-        claim = {"overlap": "allow", "max_late": 10**6, "runner": "api-1", **claim}
-        checkpoint = claim.pop("checkpoint", None)
-        assert self.store.claim(job, slot, token, **claim).outcome == "won"
-        if checkpoint is not None:
-            self.store.heartbeat(job, slot, token, 30, checkpoint)
-        if end is not None:
-            self.store.finish(job, slot, token, end, error)  # type: ignore[arg-type]
-        return slot
-
-    def progress(self, job: str, slot: datetime, done: float, total: float, text: str) -> None:
-        """That run's handler has told how far it is, and nothing since."""
-        self.store.execute(
-            [PutEntry("progress", f"{to_ms(slot)} {job}", json.dumps([done, total, text, to_ms(slot)]))], 1
+        environ.update(
+            REQUEST_METHOD="POST", CONTENT_LENGTH=str(len(data)), CONTENT_TYPE="application/x-www-form-urlencoded"
         )
+    environ.update(overrides)
+    setup_testing_defaults(environ)
+    start_response = mock.Mock()
+    with closing(validator(app)(environ, start_response)) as chunks:
+        body = b"".join(chunks).decode()
+    status, headers = start_response.call_args.args
+    return Response(status=int(status[:3]), headers=dict(headers), body=body)
 
-    def appear(self, job: str, schedule: str) -> None:
-        """An instance tells that it has had that job for an hour."""
-        appear(self.store, "api-1", {job: schedule}, to_ms(self.store.now()) - 3_600_000)
+
+def hidden_fields(markup, action):
+    """Return the hidden fields of an action's form."""
+    (form,) = re.findall(rf'<details class="act {action}".*?</form>', markup)
+    return dict(re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)">', form))
 
 
-class Away(MemoryStore):
-    """A store that can be away."""
+def allow_all(environ, action, job):
+    """Authorize every action for the user in the X-User header, or else for "ann"."""
+    return environ.get("HTTP_X_USER", "ann")
 
-    away = False
 
-    def execute(self, calls: Sequence[Request], timeout: float) -> list[Any]:
-        if self.away:
-            return [StoreError("no route to 10.0.0.7", transient=True) for _ in calls]
-        return super().execute(calls, timeout)
+class SampleStore(MemoryStore):
+    """A memory store that can add sample data and simulate an outage."""
+
+    def __init__(self):
+        super().__init__()
+        self.available = True
+        self._slots_ms = itertools.count(to_ms(self.now()) - 5000)
+
+    def execute(self, requests, timeout):
+        if not self.available:
+            return [StoreError("no route to db.internal", transient=True) for _ in requests]
+        return super().execute(requests, timeout)
+
+    def add_run(self, job="sync", status="success", error=None, *, checkpoint=None, runner="api-1", lease=30):
+        """Start a run, finish it unless `status` is "running", and return it as it was when it started."""
+        slot = from_ms(next(self._slots_ms))
+        claim = self.claim(job, slot, f"token-{to_ms(slot)}", runner, lease=lease, overlap="allow", max_late=10**6)
+        assert claim.outcome == "won"
+        if checkpoint is not None:
+            self.heartbeat(job, slot, claim.run.token, lease, checkpoint)
+        if status != "running":
+            self.finish(job, slot, claim.run.token, status, error)
+        return claim.run
+
+    def add_instance(self, jobs, name="api-1", *, started_ago=3600):
+        register_instance(self, name, jobs, to_ms(self.now()) - started_ago * 1000)
+
+
+ask = fetch  # TEMPORARY

@@ -9,7 +9,7 @@ import pytest
 from leaselib import SQLiteStore
 from leaselib._util.clock import to_ms
 from leaselib.cli import main
-from tests.support.instance_info import appear
+from tests.support.instance_info import register_instance
 
 RUN = (
     "job slot status attempt handovers runner fence lease lease_end released reason started_at ended_at error "
@@ -54,7 +54,7 @@ def url(tmp_path):
     """Return the URL of a store in which every optional part of a job's status is set."""
     with closing(SQLiteStore(tmp_path / "jobs.db")) as store:
         now = store.now()
-        appear(store, "api-1", {"sync": "every 5 min"}, to_ms(now))
+        register_instance(store, "api-1", {"sync": "every 5 min"}, to_ms(now))
         store.claim("sync", now - timedelta(seconds=1), "first", "api-1")
         assert store.claim("sync", now, "second", "api-1").outcome == "overlap"
         store.pause("sync")

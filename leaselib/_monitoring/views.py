@@ -1,0 +1,113 @@
+"""The values that `overview()` returns."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any
+
+from leaselib._model.views import Override, Run, Skip
+from leaselib._util.clock import from_ms
+
+
+@dataclass(frozen=True, slots=True)
+class ProgressView:
+    """The progress that a handler last reported.
+
+    Attributes:
+        done: The amount of work completed.
+        total: The total amount of work, if the handler gave one.
+        text: The handler's description of its current work.
+        at: When the store received the report.
+        left: The estimated remaining time, or None if there is no estimate or it has been exceeded.
+    """
+
+    done: float
+    total: float | None
+    text: str
+    at: datetime
+    left: timedelta | None = None
+
+    @property
+    def fraction(self) -> float | None:
+        """The completed share of the work from 0 to 1, or None without a total."""
+        if not self.total:
+            return None
+        return min(1.0, max(0.0, self.done / self.total))
+
+    @property
+    def part(self) -> float | None:
+        """An alias of `fraction`."""
+        return self.fraction
+
+
+@dataclass(frozen=True, slots=True)
+class JobDefinition:
+    """A job's schedule and options, with the instances that register the job this way.
+
+    Attributes:
+        schedule: The schedule, in the format of `Schedule.describe()`.
+        options: The options that differ from their defaults. Durations are in milliseconds.
+        instances: The names of the instances, running ones first.
+        alive: The number of running instances.
+        since: When the first of the instances started.
+        until: When any of them was last seen.
+        stopped: Whether all of them have shut down cleanly.
+    """
+
+    schedule: str
+    options: dict[str, Any]
+    instances: tuple[str, ...]
+    alive: int
+    since: datetime
+    until: datetime
+    stopped: bool = False
+
+    @property
+    def running_instances(self) -> tuple[str, ...]:
+        """The names of the running instances."""
+        return self.instances[: self.alive]
+
+
+@dataclass(frozen=True, slots=True)
+class JobView:
+    """The state of a job, as `leaselib status` and the dashboard show it.
+
+    Attributes:
+        name: The job name.
+        schedule: The effective schedule: an operator's override, or else that of the newest definition.
+        next: The next slot. None if the job is paused indefinitely or no running instance registers it.
+        overdue: The latest slot that neither ran nor was skipped in time, if the job is overdue.
+        overdue_since: The first of the consecutive overdue slots.
+        versions: The job's definitions. Those of running instances come first, newest first.
+        last: The latest run.
+        unfinished: The runs whose status is `running`, oldest first. Their leases may have expired.
+        progress: The progress of the unfinished runs that report it, by slot.
+        counts: The number of runs with each status among the last 100.
+        skipped: The latest skipped slot.
+        paused: The active pause.
+        rescheduled: The active schedule override.
+        error: Why the job's records cannot be read, if so.
+        steered_ms: `override_changed_at` in milliseconds since the Unix epoch, or 0.
+    """
+
+    name: str
+    schedule: str | None
+    next: datetime | None
+    overdue: datetime | None
+    overdue_since: datetime | None
+    versions: tuple[JobDefinition, ...]
+    last: Run | None
+    unfinished: tuple[Run, ...]
+    progress: dict[datetime, ProgressView]
+    counts: dict[str, int]
+    skipped: Skip | None
+    paused: Override | None
+    rescheduled: Override | None
+    error: str | None
+    steered_ms: int
+
+    @property
+    def override_changed_at(self) -> datetime | None:
+        """The end of the last pause or the last schedule change, whichever is later. Earlier slots are not due."""
+        return from_ms(self.steered_ms) if self.steered_ms else None

@@ -1,0 +1,85 @@
+"""Arguments and argument types that several commands share."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser, ArgumentTypeError
+
+URL_VARIABLE = "LEASELIB_URL"
+MIN_SECONDS = 0.01
+MAX_SECONDS = 86_400
+MAX_INTEGER = 10**9
+
+
+def seconds(text: str) -> float:
+    """Parse a number of seconds. argparse shows this function's name in errors."""
+    value = float(text)
+    if not MIN_SECONDS <= value <= MAX_SECONDS:
+        raise ArgumentTypeError(f"expected a number of seconds from {MIN_SECONDS} to {MAX_SECONDS}, got {text!r:.100}")
+    return value
+
+
+def integer(text: str) -> int:
+    """Parse a positive integer. argparse shows this function's name in errors."""
+    value = int(text)
+    if not 1 <= value <= MAX_INTEGER:
+        raise ArgumentTypeError(f"expected an integer from 1 to {MAX_INTEGER}, got {text!r:.100}")
+    return value
+
+
+def add_store(parser: ArgumentParser) -> None:
+    url_help = (
+        "The store, such as sqlite:///jobs.db, redis://host/0 or postgresql://user@host/database. Optional if the "
+        f"environment variable {URL_VARIABLE} is set, which keeps passwords out of the process list."
+    )
+    parser.add_argument("url", metavar="URL", nargs="?" if parser.get_default("url") else None, help=url_help)
+    parser.add_argument(
+        "--timeout",
+        type=seconds,
+        default=10,
+        metavar="SECONDS",
+        help="Wait this long for each response from the store (default: %(default)s).",
+    )
+
+
+def add_job(parser: ArgumentParser) -> None:
+    parser.add_argument("job", metavar="JOB", help="The job name. Put -- before a name that starts with a dash.")
+
+
+def add_job_or_all(parser: ArgumentParser) -> None:
+    parser.add_argument("job", metavar="JOB", nargs="?", help="The job name (default: all jobs).")
+
+
+def add_job_filter(parser: ArgumentParser) -> None:
+    parser.add_argument(
+        "job",
+        metavar="JOB",
+        nargs="?",
+        help="Filter by job name. Without an exact match, match any name that contains this text, ignoring case.",
+    )
+
+
+def add_audit_fields(parser: ArgumentParser) -> None:
+    parser.add_argument("--reason", "--why", metavar="TEXT", default="", help="Record this reason in the audit log.")
+    parser.add_argument(
+        "--actor", "--by", metavar="NAME", help="Record this name in the audit log (default: user@host)."
+    )
+
+
+def add_limit(parser: ArgumentParser) -> None:
+    parser.add_argument(
+        "--limit", type=integer, default=20, metavar="N", help="Show at most N rows (default: %(default)s)."
+    )
+
+
+def add_json(parser: ArgumentParser) -> None:
+    parser.add_argument("--json", action="store_true", help="Print the result as one line of JSON.")
+
+
+def add_plain(parser: ArgumentParser) -> None:
+    parser.add_argument("--plain", action="store_true", help="Print lines instead of updating the screen in place.")
+
+
+def add_tokens(parser: ArgumentParser) -> None:
+    parser.add_argument(
+        "--tokens", action="store_true", help="Show lease tokens. Anyone with a run's token can end that run."
+    )

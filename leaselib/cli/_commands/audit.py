@@ -1,0 +1,61 @@
+"""Show the audit log, newest first.
+
+The audit log records who paused, resumed, ran, cancelled, rescheduled or purged a job. The store keeps the last 100
+entries. For a job's results and errors, use `leaselib runs`.
+
+Exit codes: 0 on success; 1 if the store is unavailable.
+"""
+
+from __future__ import annotations
+
+import argparse
+from datetime import datetime
+
+from leaselib._model.views import AuditEntry
+from leaselib._util.formatting import format_time
+from leaselib.cli import _arguments, _json
+from leaselib.cli._output import ExitCode, print_json, print_lines, print_text
+from leaselib.cli._store import open_existing_store
+from leaselib.cli._table import Row, format_table
+
+COLUMNS = ("TIME", "ACTOR", "JOB", "ACTION", "REASON")
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    _arguments.add_store(parser)
+    _arguments.add_limit(parser)
+    _arguments.add_json(parser)
+
+
+def run(args: argparse.Namespace) -> ExitCode:
+    with open_existing_store(args) as store:
+        entries = store.audit_log(args.limit, timeout=args.timeout)
+        now = store.now(timeout=args.timeout)
+    if args.json:
+        print_json({"now": now, "acts": [_json.encode_audit_entry(entry) for entry in entries]})
+    elif not entries:
+        print_text("The audit log is empty.")
+    else:
+        print_lines(format_table(COLUMNS, [_row(entry, now) for entry in entries]))
+    return ExitCode.SUCCESS
+
+
+def _row(entry: AuditEntry, now: datetime) -> Row:
+    cells = {
+        "TIME": format_time(entry.at, now),
+        "ACTOR": entry.actor,
+        "JOB": entry.job,
+        "ACTION": _describe_action(entry, now),
+        "REASON": entry.reason,
+    }
+    return Row(cells)
+
+
+def _describe_action(entry: AuditEntry, now: datetime) -> str:
+    if entry.action == "reschedule":
+        return f"reschedule: {entry.schedule or 'reset'}"
+    if entry.action == "cancel" and entry.slot is not None:
+        return f"cancel slot {format_time(entry.slot, now)}"
+    if entry.until is not None:
+        return f"{entry.action} until {format_time(entry.until, now)}"
+    return entry.action

@@ -1,0 +1,59 @@
+"""Cancel a running job.
+
+The handler is signalled to stop at its next heartbeat. The run ends as failed, and no other instance takes it over.
+
+Exit codes: 0 on success, even if the job was not running; 1 if SLOT has no unfinished run, the store is unavailable or
+read-only, or the job is unknown.
+"""
+
+from __future__ import annotations
+
+import argparse
+from datetime import datetime
+
+from leaselib._model.views import Run
+from leaselib._util.formatting import format_iso, format_time
+from leaselib.cli import _arguments, _json
+from leaselib.cli._output import ExitCode, print_json, print_text
+from leaselib.cli._store import open_existing_store, require_job
+from leaselib.errors import StoreError
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    _arguments.add_store(parser)
+    _arguments.add_job(parser)
+    parser.add_argument(
+        "slot",
+        metavar="SLOT",
+        nargs="?",
+        help="The run's scheduled time, as `leaselib status` shows it (default: all unfinished runs).",
+    )
+    _arguments.add_audit_fields(parser)
+    _arguments.add_json(parser)
+
+
+def run(args: argparse.Namespace) -> ExitCode:
+    with open_existing_store(args) as store:
+        require_job(store, args.job, args.timeout)
+        now = store.now(timeout=args.timeout)
+        slot = None
+        if args.slot is not None:
+            slot = _match_slot(args.slot, store.unfinished([args.job], timeout=args.timeout), now)
+        cancelled = store.cancel(args.job, slot, reason=args.reason, actor=args.actor, timeout=args.timeout)
+    if args.json:
+        print_json({"cancelled": [_json.encode_run(run, now) for run in cancelled]})
+    elif not cancelled:
+        print_text(f"Job {args.job} is not running.")
+    else:
+        for run in cancelled:
+            print_text(f"Cancelled {run.job} (slot {format_time(run.slot, now)}) on {run.runner}.")
+    return ExitCode.SUCCESS
+
+
+def _match_slot(text: str, unfinished: list[Run], now: datetime) -> datetime:
+    """Find the slot that was copied from a table, from JSON output or from Python."""
+    for run in unfinished:
+        if text in (format_time(run.slot, now), format_iso(run.slot), str(run.slot)):
+            return run.slot
+    choices = ", ".join(format_time(run.slot, now) for run in unfinished) or "none"
+    raise StoreError(f"Slot {text!r:.100} has no unfinished run. Unfinished slots: {choices:.500}")

@@ -1,0 +1,65 @@
+"""Delete a job's run history.
+
+Only finished runs are deleted by default. The store remembers their slots for as long as a delayed claim could start
+one of them again, and then forgets the job.
+
+With --force, unfinished runs are deleted too. A handler that is still running is signalled to stop at its next
+heartbeat, and its result is rejected. The job's next run may overlap with it. If standard input is a terminal, the
+command asks before deleting unfinished runs.
+
+Exit codes: 0 on success, even if there was nothing to delete; 1 if the store is unavailable, the job is unknown or you
+declined.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Sequence
+from datetime import datetime
+
+from leaselib._model.views import Run
+from leaselib._monitoring.display import (
+    lease_state,
+    pluralize,
+)
+from leaselib.cli import _arguments
+from leaselib.cli._output import ExitCode, print_error, print_json, print_text
+from leaselib.cli._store import open_existing_store, require_job
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    _arguments.add_store(parser)
+    _arguments.add_job(parser)
+    parser.add_argument("--force", action="store_true", help="Also delete unfinished runs, including active ones.")
+    parser.add_argument("-y", "--yes", action="store_true", help="Do not ask for confirmation.")
+    _arguments.add_audit_fields(parser)
+    _arguments.add_json(parser)
+
+
+def run(args: argparse.Namespace) -> ExitCode:
+    with open_existing_store(args) as store:
+        unfinished = require_job(store, args.job, args.timeout).unfinished
+        must_confirm = args.force and unfinished and not args.yes and sys.stdin.isatty()
+        if must_confirm and not _confirm(unfinished, store.now(timeout=args.timeout)):
+            print_error("Nothing was deleted.")
+            return ExitCode.FAILURE
+        removed = store.purge_and_log(
+            args.job, force=args.force, reason=args.reason, actor=args.actor, timeout=args.timeout
+        )
+        (status,) = store.status([args.job], timeout=args.timeout)
+    remaining = None if status.error else len(status.unfinished)
+    if args.json:
+        print_json({"job": args.job, "removed": removed, "unfinished": remaining})
+    else:
+        print_text(f"Deleted {pluralize(removed, 'run')} of {args.job}.")
+        if remaining:
+            print_text(f"Kept {pluralize(remaining, 'unfinished run')}. Use --force to delete all runs.")
+    return ExitCode.SUCCESS
+
+
+def _confirm(unfinished: Sequence[Run], now: datetime) -> bool:
+    live = [run for run in unfinished if lease_state(run, now) == "live"]
+    question = f"Delete {pluralize(len(unfinished), 'unfinished run')} ({len(live)} with a live lease)? [y/N] "
+    print(question, end="", file=sys.stderr, flush=True)
+    return sys.stdin.readline().strip().lower() in ("y", "yes")

@@ -1,0 +1,63 @@
+"""Override a job's schedule.
+
+The override applies to all instances, including those that start later, until you remove it with --reset. Changing the
+schedule does not start a run.
+
+Exit codes: 0 on success; 1 if the store is unavailable or read-only, or the job is unknown.
+"""
+
+from __future__ import annotations
+
+import argparse
+
+from leaselib._util.formatting import format_time
+from leaselib._util.timeparse import parse_duration
+from leaselib.cli import _arguments
+from leaselib.cli._output import ExitCode, print_json, print_text
+from leaselib.cli._store import open_existing_store, require_job
+from leaselib.errors import ConfigurationError
+from leaselib.schedules import Cron, Every, Schedule
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    _arguments.add_store(parser)
+    _arguments.add_job(parser)
+    schedule = parser.add_mutually_exclusive_group(required=True)
+    schedule.add_argument(
+        "--every", metavar="INTERVAL", help="Run at an interval such as 5min, aligned to the Unix epoch."
+    )
+    schedule.add_argument("--cron", metavar="EXPRESSION", help="Run on a cron schedule such as '0 6 * * *'.")
+    schedule.add_argument("--reset", "--back", action="store_true", help="Restore the schedule defined in code.")
+    parser.add_argument("--tz", metavar="ZONE", help="Use a time zone such as Europe/Paris for --cron (default: UTC).")
+    _arguments.add_audit_fields(parser)
+    _arguments.add_json(parser)
+
+
+def run(args: argparse.Namespace) -> ExitCode:
+    schedule = _parse_schedule(args)
+    with open_existing_store(args) as store:
+        require_job(store, args.job, args.timeout)
+        store.reschedule(args.job, schedule, reason=args.reason, actor=args.actor, timeout=args.timeout)
+        now = store.now(timeout=args.timeout)
+    description = None if schedule is None else schedule.describe()
+    next_slot = None if schedule is None else schedule.next(now)
+    if args.json:
+        print_json({"job": args.job, "schedule": description, "next": next_slot})
+    elif next_slot is None:
+        print_text(f"Job {args.job} now uses the schedule defined in code.")
+    else:
+        print_text(f"Rescheduled {args.job} to {description}. Next run: {format_time(next_slot, now)}.")
+    return ExitCode.SUCCESS
+
+
+def _parse_schedule(args: argparse.Namespace) -> Schedule | None:
+    if args.cron is not None:
+        return Cron(args.cron, args.tz or "UTC")
+    if args.tz:
+        raise ConfigurationError("--tz requires --cron.")
+    if args.reset:
+        return None
+    interval = parse_duration(args.every)
+    if interval is None:
+        raise ConfigurationError(f"Cannot parse --every {args.every!r:.100} as an interval. Examples: 30s, 1h30min.")
+    return Every(interval)

@@ -1,0 +1,106 @@
+"""Describe runs and jobs as unescaped text."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from datetime import datetime
+from enum import Enum, auto
+
+from leaselib._model.views import Override, Run
+from leaselib._monitoring.display import age_s, format_run_duration, format_skip, format_state
+from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
+from leaselib._util.formatting import format_duration, format_time
+
+PROGRESS_BAR_WIDTH = 20
+
+
+class Condition(Enum):
+    """A state of a job that gets a line of its own below the job's row."""
+
+    OVERDUE = auto()
+    PAUSED = auto()
+    RESCHEDULED = auto()
+    DEFINITIONS_DIFFER = auto()
+    NO_INSTANCE = auto()
+    SKIPPED = auto()
+
+
+def describe_conditions(job: JobView, now: datetime) -> dict[Condition, str]:
+    """Describe each condition that applies to the job."""
+    lines = {}
+    active = [definition for definition in job.versions if definition.alive]
+    if job.overdue_since:
+        last_run = f"last run: {format_time(job.last.slot, now)}" if job.last else "no runs recorded"
+        lines[Condition.OVERDUE] = f"overdue since slot {format_time(job.overdue_since, now)}; {last_run}"
+    if job.paused:
+        until = f" until {format_time(job.paused.until, now)}" if job.paused.until else ""
+        lines[Condition.PAUSED] = f"paused{until} {_attribution(job.paused, now)}"
+    if job.rescheduled:
+        lines[Condition.RESCHEDULED] = f"rescheduled to {job.rescheduled.schedule} {_attribution(job.rescheduled, now)}"
+    if len(active) > 1:
+        definitions = "; ".join(_describe_definition(definition) for definition in active)
+        lines[Condition.DEFINITIONS_DIFFER] = f"job definitions differ: {definitions}"
+    if job.versions and not active:
+        last_seen = max(definition.until for definition in job.versions)
+        lines[Condition.NO_INSTANCE] = f"no running instance has this job; last seen {format_time(last_seen, now)}"
+    if job.skipped:
+        lines[Condition.SKIPPED] = format_skip(job.skipped, now)
+    return lines
+
+
+def _attribution(override: Override, now: datetime) -> str:
+    reason = f": {override.reason}" if override.reason else ""
+    return f"by {override.actor} at {format_time(override.since, now)}{reason}"
+
+
+def _describe_definition(definition: JobDefinition) -> str:
+    options = "".join(f", {name}={value}" for name, value in definition.options.items())
+    return f"{definition.schedule}{options} on {abbreviate_names(definition.running_instances)}"
+
+
+def abbreviate_names(names: Sequence[str]) -> str:
+    """Return the first name and the number of others, such as `api-1 + 2`."""
+    if len(names) > 1:
+        return f"{names[0]} + {len(names) - 1}"
+    return names[0] if names else "-"
+
+
+def describe_progress(progress: ProgressView) -> str:
+    """Describe progress, with a bar if the handler reported a total."""
+    done = round(progress.done, 6)
+    if progress.fraction is None:
+        return f"{done} {progress.text}".rstrip()
+    bar = "#" * round(PROGRESS_BAR_WIDTH * progress.fraction)
+    text = f"[{bar.ljust(PROGRESS_BAR_WIDTH, '.')}] {done}/{progress.total} {progress.text}".rstrip()
+    if progress.left is not None:
+        text += f", about {format_duration(progress.left.total_seconds())} left"
+    return text
+
+
+def describe_result(run: Run) -> Iterator[str]:
+    """Yield the final progress and the return value of a finished run."""
+    with suppress(TypeError, ValueError, OverflowError):  # The stored progress is missing or malformed.
+        done, total, text, _ = run.progress
+        progress = ProgressView(done=done, total=total, text=text, at=run.started_at)
+        yield f"progress: {describe_progress(progress)}"
+    if run.result is not None:
+        yield f"result: {json.dumps(run.result, ensure_ascii=False)}"
+
+
+def run_cells(run: Run, now: datetime) -> dict[str, str]:
+    """Return every table cell that describes a run, by column title."""
+    return {
+        "JOB": run.job,
+        "SLOT": format_time(run.slot, now),
+        "STATE": format_state(run, now),
+        "TOKEN": run.token,
+        "ATTEMPT": str(run.attempt),
+        "TRIGGER": run.reason,
+        "RUNNER": run.runner,
+        "DELAY": format_duration((run.started_at - run.slot).total_seconds()),
+        "DURATION": format_run_duration(run),
+        "AGE": format_duration(age_s(run, now)),
+        "ERROR": run.error or "",
+    }

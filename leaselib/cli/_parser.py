@@ -1,0 +1,146 @@
+"""Assemble the argument parser from the command modules."""
+
+from __future__ import annotations
+
+import argparse
+import inspect
+import sys
+import textwrap
+from collections.abc import Sequence
+from typing import Any, NoReturn, Protocol
+
+from leaselib._version import __version__
+from leaselib.cli._commands import (
+    audit,
+    cancel,
+    check,
+    dashboard,
+    demo,
+    instances,
+    pause,
+    purge,
+    reschedule,
+    resume,
+    run,
+    runs,
+    schema,
+    status,
+    watch,
+)
+from leaselib.cli._output import ExitCode
+from leaselib.errors import ConfigurationError
+
+
+class Command(Protocol):
+    """A command module. Its docstring is its help text."""
+
+    def add_arguments(self, parser: argparse.ArgumentParser) -> None:
+        """Declare the command's arguments."""
+
+    def run(self, args: argparse.Namespace) -> ExitCode:
+        """Execute the command. Raise ConfigurationError for a usage error and StoreError for a failure."""
+
+
+COMMANDS: dict[str, Command] = {
+    "demo": demo,
+    "status": status,
+    "instances": instances,
+    "runs": runs,
+    "watch": watch,
+    "dashboard": dashboard,
+    "pause": pause,
+    "resume": resume,
+    "run": run,
+    "cancel": cancel,
+    "reschedule": reschedule,
+    "audit": audit,
+    "check": check,
+    "purge": purge,
+    "schema": schema,
+}
+ALIASES = {"audit": ["log"]}
+POSITIONALS = ("url", "job", "slot")
+"""The positional arguments that commands use, in command-line order."""
+
+EPILOG = """
+Run `leaselib COMMAND --help` for details. Commands never create a missing store and never print passwords.
+
+Exit codes: 0 success, 1 failure, 2 usage error, 130 interrupted by Ctrl-C.
+"""
+
+
+class _HelpFormatter(argparse.HelpFormatter):
+    """A formatter that keeps paragraphs apart and each command on the same line as its summary."""
+
+    def __init__(self, prog: str, **options: Any) -> None:
+        super().__init__(prog, **options)
+        self._action_max_length = 16  # argparse ignores the indentation of subcommands when it sizes this column.
+
+    def _fill_text(self, text: str, width: int, indent: str) -> str:
+        paragraphs = text.strip().split("\n\n")
+        return "\n\n".join(
+            textwrap.fill(part, width, initial_indent=indent, break_on_hyphens=False) for part in paragraphs
+        )
+
+
+class _Parser(argparse.ArgumentParser):
+    """A parser that raises its errors, so that the caller can mask passwords before printing them."""
+
+    def error(self, message: str) -> NoReturn:
+        self.print_usage(sys.stderr)
+        raise ConfigurationError(message)
+
+
+def build_parser() -> argparse.ArgumentParser:
+    """Build the argument parser, for generating documentation or shell completions.
+
+    Returns:
+        A parser with one subparser per command. It does not depend on the environment.
+    """
+    parser, _ = _build_parsers(default_url=None)
+    return parser
+
+
+def parse_arguments(argv: Sequence[str], default_url: str | None) -> argparse.Namespace:
+    """Parse a command line. The URL may be omitted if there is a default."""
+    parser, subparsers = _build_parsers(default_url)
+    if not argv:
+        parser.print_help(sys.stderr)
+        sys.exit(ExitCode.USAGE)
+    if argv[0] not in subparsers:
+        return parser.parse_args(argv)  # Prints the help, the version or an error.
+    # Only a parser without subcommands can accept options between its positional arguments.
+    args = subparsers[argv[0]].parse_intermixed_args(argv[1:])
+    if default_url:
+        _insert_omitted_url(args, default_url)
+    return args
+
+
+def _build_parsers(default_url: str | None) -> tuple[_Parser, dict[str, _Parser]]:
+    parser = _Parser(
+        "leaselib", description="Monitor and manage scheduled jobs.", epilog=EPILOG, formatter_class=_HelpFormatter
+    )
+    parser.add_argument("--version", action="version", version=f"leaselib {__version__}")
+    subparsers = parser.add_subparsers(title="commands", metavar="COMMAND", required=True)
+    for name, command in COMMANDS.items():
+        summary, _, details = (inspect.getdoc(command) or "").partition("\n\n")
+        subparser = subparsers.add_parser(
+            name,
+            aliases=ALIASES.get(name, []),
+            help=summary,
+            description=summary,
+            epilog=details,
+            formatter_class=_HelpFormatter,
+            allow_abbrev=False,
+        )
+        subparser.set_defaults(run=command.run, url=default_url, json=False)
+        command.add_arguments(subparser)
+    return parser, subparsers.choices
+
+
+def _insert_omitted_url(args: argparse.Namespace, default_url: str) -> None:
+    """Shift the positional arguments if argparse took a job name for the URL, as in `leaselib pause JOB`."""
+    names = [name for name in POSITIONALS if name in args]
+    values = [getattr(args, name) for name in names]
+    if "://" not in args.url and values[-1] is None:
+        vars(args).update(zip(names, [default_url, *values[:-1]], strict=True))

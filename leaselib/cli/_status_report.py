@@ -1,0 +1,93 @@
+"""The text report that `status` and `watch` print."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from leaselib._model.records import epoch_ms
+from leaselib._model.views import Run
+from leaselib._monitoring.display import current_runs, pluralize
+from leaselib._monitoring.views import JobView, ProgressView
+from leaselib._util.clock import from_ms
+from leaselib._util.formatting import format_time
+from leaselib.cli._describe import abbreviate_names, describe_conditions, describe_progress, run_cells
+from leaselib.cli._output import Color, colorize, wrap
+from leaselib.cli._store import Snapshot
+from leaselib.cli._table import DETAIL_INDENT, Row, format_table
+from leaselib.stores import mask_url
+
+COLUMNS = ("JOB", "SLOT", "STATE", "TOKEN", "ATTEMPT", "RUNNER", "AGE", "NEXT", "RUNS", "INSTANCES", "SCHEDULE")
+OPTIONAL_COLUMNS = ("SCHEDULE", "INSTANCES", "ATTEMPT", "SLOT", "RUNS", "RUNNER", "AGE", "NEXT")
+LABEL_WIDTH = 9
+
+
+def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
+    """Return the lines that describe the store, followed by an empty line."""
+    clock = snapshot.clock
+    created = "this namespace has not been used yet"
+    if clock.epoch:
+        created = format_time(from_ms(epoch_ms(clock.epoch)), clock.now)
+    running = [instance for instance in snapshot.instances if instance.alive]
+    fields = {
+        "store": f"{mask_url(url)}  namespace {namespace}",
+        "clock": f"{clock.now:%Y-%m-%d %H:%M:%SZ}, {clock.describe_offset()}",
+        "created": created,
+        "online": pluralize(len(running), "instance"),
+    }
+    lines = []
+    for label, value in fields.items():
+        lines.extend(wrap(label.ljust(LABEL_WIDTH) + value, LABEL_WIDTH))
+    return [*lines, ""]
+
+
+def format_jobs(snapshot: Snapshot, *, tokens: bool = False) -> list[str]:
+    """Return the job table, followed by the errors of unreadable jobs."""
+    if not snapshot.jobs:
+        return ["No jobs found."]
+    columns = [column for column in COLUMNS if tokens or column != "TOKEN"]
+    rows = [row for job in snapshot.jobs for row in _job_rows(job, snapshot.clock.now)]
+    lines = format_table(columns, rows, OPTIONAL_COLUMNS)
+    for error in dict.fromkeys(snapshot.errors):
+        lines.extend(colorize(line, Color.RED) for line in wrap(error, DETAIL_INDENT))
+    return lines
+
+
+def _job_rows(job: JobView, now: datetime) -> list[Row]:
+    """Return one row per current run. The first row also describes the job itself."""
+    rows = [_run_row(run, job.progress.get(slot), now) for slot, run in current_runs(job).items()]
+    if not rows:
+        rows = [Row({"JOB": job.name, "STATE": "unreadable" if job.error else "no runs"})]
+    instances = [name for definition in job.versions for name in definition.running_instances]
+    rows[0].cells |= {
+        "NEXT": _format_next(job, now),
+        "RUNS": _format_counts(job),
+        "INSTANCES": abbreviate_names(instances),
+        "SCHEDULE": job.schedule or "-",
+    }
+    rows[0].details.extend(describe_conditions(job, now).values())
+    return rows
+
+
+def _run_row(run: Run, progress: ProgressView | None, now: datetime) -> Row:
+    row = Row(run_cells(run, now))
+    if progress is not None:
+        row.details.append(describe_progress(progress))
+    if run.status == "running" and run.error:  # The error of an unfinished run is a cancellation request.
+        row.details.append(f"{run.error}; waiting for the handler to stop")
+    return row
+
+
+def _format_next(job: JobView, now: datetime) -> str:
+    if job.next is not None:
+        return format_time(job.next, now)
+    return "paused" if job.paused else "-"
+
+
+def _format_counts(job: JobView) -> str:
+    counts = {
+        "ok": job.counts.get("success"),
+        "failed": job.counts.get("failed"),
+        "interrupted": job.counts.get("interrupted"),
+        "unfinished": len(job.unfinished),
+    }
+    return ", ".join(f"{count} {label}" for label, count in counts.items() if count) or "-"

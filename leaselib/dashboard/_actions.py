@@ -1,0 +1,157 @@
+"""Carry out the actions that an authorized user submits."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from datetime import timedelta
+
+from leaselib._monitoring.display import lease_state
+from leaselib._util.clock import from_ms
+from leaselib._util.timeparse import parse_duration
+from leaselib.dashboard._http import parse_int
+from leaselib.errors import ConfigurationError, StoreError
+from leaselib.schedules import Cron, Every, Schedule, parse_schedule
+from leaselib.stores import Store
+
+PAUSE_HOURS = {"": "Until resumed", "1": "1 hour", "8": "8 hours", "24": "1 day", "168": "1 week"}
+"""The values and labels of the pause form's duration field."""
+RUN_WAIT_S = 10.0
+"""How long "Run now" waits for an instance to start the run. Instances poll for requests several times meanwhile."""
+CRON_FIELD_COUNTS = (1, 5, 6)  # One field is a macro such as @daily.
+
+
+class ActionRejectedError(Exception):
+    """The action is not possible as requested. The message is shown to the user."""
+
+
+@dataclass(frozen=True)
+class Submission:
+    """A submitted form and the user who sent it."""
+
+    job: str
+    actor: str
+    reason: str
+    fields: Mapping[str, str]
+
+
+@dataclass(frozen=True)
+class Action:
+    """An action's implementation and its texts."""
+
+    perform: Callable[[Store, Submission], None]
+    title: str
+    button: str
+    confirmation: str
+    audit_phrase: str
+
+
+def _run(store: Store, form: Submission) -> None:
+    try:
+        store.run_now(form.job, wait=RUN_WAIT_S, reason=form.reason, actor=form.actor)
+    except StoreError as error:
+        (status,) = store.status([form.job])  # This raises too if the cause is an outage.
+        now = store.now()
+        if any(lease_state(run, now) == "live" for run in status.unfinished):
+            raise ActionRejectedError("A new run has not started, because the job is already running.") from error
+        raise ActionRejectedError("The run has not started. All instances with this job are busy or down.") from error
+
+
+def _pause(store: Store, form: Submission) -> None:
+    hours = form.fields.get("hours", "")
+    if hours not in PAUSE_HOURS:
+        raise ActionRejectedError(f"Unknown pause duration {hours!r:.100}. Choose one from the list.")
+    until = store.now() + timedelta(hours=int(hours)) if hours else None
+    store.pause(form.job, until=until, reason=form.reason, actor=form.actor)
+
+
+def _resume(store: Store, form: Submission) -> None:
+    store.resume(form.job, reason=form.reason, actor=form.actor)
+
+
+def _reschedule(store: Store, form: Submission) -> None:
+    schedule = parse_schedule_input(form.fields.get("schedule", ""))
+    store.reschedule(form.job, schedule, reason=form.reason, actor=form.actor)
+
+
+def _cancel(store: Store, form: Submission) -> None:
+    slot_ms = parse_int(form.fields.get("slot", ""))
+    if slot_ms is None:
+        raise ActionRejectedError("The form does not identify a run. Reload the job page and try again.")
+    if not store.cancel(form.job, from_ms(slot_ms), reason=form.reason, actor=form.actor):
+        raise ActionRejectedError("The run has already finished.")
+
+
+def _purge(store: Store, form: Submission) -> None:
+    store.purge_and_log(form.job, reason=form.reason, actor=form.actor)
+
+
+ACTIONS = {
+    "run": Action(
+        perform=_run,
+        title="Run now",
+        button="Start run",
+        confirmation="Run started.",
+        audit_phrase="ran",
+    ),
+    "pause": Action(
+        perform=_pause,
+        title="Pause",
+        button="Pause job",
+        confirmation="Job paused.",
+        audit_phrase="paused",
+    ),
+    "resume": Action(
+        perform=_resume,
+        title="Resume",
+        button="Resume job",
+        confirmation="Job resumed.",
+        audit_phrase="resumed",
+    ),
+    "reschedule": Action(
+        perform=_reschedule,
+        title="Change schedule",
+        button="Save schedule",
+        confirmation="Schedule changed.",
+        audit_phrase="rescheduled",
+    ),
+    "cancel": Action(
+        perform=_cancel,
+        title="Cancel",
+        button="Cancel this run",
+        confirmation="Cancellation requested.",
+        audit_phrase="cancelled a run of",
+    ),
+    "purge": Action(
+        perform=_purge,
+        title="Delete history",
+        button="Delete all finished runs",
+        confirmation="History deleted.",
+        audit_phrase="deleted the history of",
+    ),
+}
+
+
+def parse_schedule_input(text: str) -> Schedule | None:
+    """Parse an interval, or a cron expression with an optional time zone. Return None for empty input.
+
+    Raises:
+        ConfigurationError: The text is neither.
+    """
+    text = " ".join(text.split())
+    if not text:
+        return None
+    if text.startswith("cron "):
+        return parse_schedule(text)
+    interval = parse_duration(text.removeprefix("every "))
+    if interval is not None:
+        return Every(interval)
+    if text.startswith("every "):
+        raise ConfigurationError(f"Cannot parse {text!r:.100} as an interval. Examples: every 30 s, every 1h30min.")
+    try:
+        return Cron(text)
+    except ConfigurationError:
+        expression, _, zone = text.rpartition(" ")
+        if zone[:1].isalpha() and len(expression.split()) in CRON_FIELD_COUNTS:
+            return Cron(expression, zone)
+        raise

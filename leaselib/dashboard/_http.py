@@ -1,0 +1,84 @@
+"""Minimal WSGI request and response types."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import Any
+from urllib.parse import parse_qsl
+
+MAX_FORM_BYTES = 16_384
+MAX_FORM_FIELDS = 20
+DEFAULT_HEADERS = {
+    "Content-Security-Policy": (
+        "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; "
+        "connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+    ),
+    "X-Content-Type-Options": "nosniff",
+    "X-Frame-Options": "DENY",
+    "Referrer-Policy": "same-origin",
+    "Cross-Origin-Opener-Policy": "same-origin",
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Cache-Control": "no-store",
+    "Content-Type": "text/html; charset=utf-8",
+}
+
+
+class Request:
+    """A parsed WSGI request."""
+
+    def __init__(self, environ: dict[str, Any]) -> None:
+        self.environ = environ
+        self.method: str = environ["REQUEST_METHOD"]
+        self.path: str = environ.get("PATH_INFO", "")
+        self.route = self.path.rpartition("/")[2]  # Only the last segment counts, so that any prefix works.
+        self.query = _parse_fields(environ.get("QUERY_STRING", ""))
+        self.hostname = re.sub(r":[0-9]+\Z", "", environ.get("HTTP_HOST", "").lower())
+
+    def read_form(self) -> dict[str, str]:
+        """Return the submitted fields, or no fields if the body is too large or not a form."""
+        length = parse_int(str(self.environ.get("CONTENT_LENGTH"))) or 0
+        is_form = str(self.environ.get("CONTENT_TYPE")).startswith("application/x-www-form-urlencoded")
+        if not is_form or length > MAX_FORM_BYTES:
+            return {}
+        flask_request = self.environ.get("werkzeug.request")
+        if flask_request is not None:  # A Flask hook may have consumed the body already.
+            return dict(flask_request.form.items())
+        return _parse_fields(self.environ["wsgi.input"].read(length).decode("utf-8", "replace"))
+
+
+@dataclass(frozen=True)
+class Response:
+    """An HTTP response. Its headers override `DEFAULT_HEADERS`."""
+
+    status: HTTPStatus
+    body: bytes = b""
+    headers: Mapping[str, str] = field(default_factory=dict)
+
+    def all_headers(self) -> list[tuple[str, str]]:
+        headers = {**DEFAULT_HEADERS, "Content-Length": str(len(self.body)), **self.headers}
+        return list(headers.items())
+
+
+class HttpError(Exception):
+    """An error whose message is safe to show. If `job` is given, the error page links back to that job."""
+
+    def __init__(self, status: HTTPStatus, message: str, job: str | None = None) -> None:
+        super().__init__(message)
+        self.status = status
+        self.job = job
+
+
+def parse_int(text: str) -> int | None:
+    """Parse a non-negative integer that is small enough to be a time in milliseconds, or return None."""
+    return int(text) if re.fullmatch("[0-9]{1,14}", text) else None
+
+
+def _parse_fields(text: str) -> dict[str, str]:
+    try:
+        pairs = parse_qsl(text[:MAX_FORM_BYTES], keep_blank_values=True, max_num_fields=MAX_FORM_FIELDS)
+    except ValueError:  # There are too many fields.
+        return {}
+    return dict(pairs)

@@ -1,0 +1,47 @@
+"""The audit log of operator actions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+
+from leaselib._model.views import AuditEntry
+from leaselib._util.formatting import format_iso
+from leaselib.dashboard._actions import ACTIONS
+from leaselib.dashboard._html import Html, element, join
+from leaselib.dashboard._views.components import (
+    Row,
+    describe_schedule,
+    empty_state,
+    heading,
+    job_link,
+    relative_time,
+    table,
+)
+from leaselib.dashboard._views.layout import Page
+
+COLUMNS = ("Time", "Actor", "Action", "Reason")
+
+
+def audit_page(entries: Sequence[AuditEntry], now: datetime) -> Page:
+    if entries:
+        body = table("Audit log", COLUMNS, [_row(entry, now) for entry in entries], "audit")
+    else:
+        body = empty_state("The audit log is empty. Actions such as pausing or cancelling a job appear here.")
+    return Page(title="Audit log", tab="audit", content=join(heading("Audit log"), body))
+
+
+def _row(entry: AuditEntry, now: datetime) -> Row:
+    reason = element("bdi", entry.reason) if entry.reason else None
+    cells = [relative_time(entry.at, now), element("bdi", entry.actor), _describe_action(entry, now), reason]
+    return Row(key=f"{format_iso(entry.at)} {entry.job}", cells=cells)
+
+
+def _describe_action(entry: AuditEntry, now: datetime) -> Html:
+    phrase = ACTIONS[entry.action].audit_phrase if entry.action in ACTIONS else entry.action
+    detail = None
+    if entry.action == "reschedule":
+        detail = f": {describe_schedule(entry.schedule)}" if entry.schedule else ": restored the schedule in code"
+    elif entry.until is not None:
+        detail = join(", ending ", relative_time(entry.until, now))
+    return join(phrase, " ", job_link(entry.job), detail)

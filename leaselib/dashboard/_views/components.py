@@ -1,0 +1,134 @@
+"""Elements that several pages share."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+from typing import NamedTuple
+from urllib.parse import urlencode
+
+from leaselib._model.views import Run
+from leaselib._monitoring.display import (
+    lease_left_s,
+    lease_state,
+    pluralize,
+)
+from leaselib._monitoring.overview import read_schedule
+from leaselib._monitoring.views import JobView
+from leaselib._util.formatting import format_duration, format_iso, format_time
+from leaselib.dashboard._html import Html, element
+from leaselib.dashboard._views.graphics import badge
+from leaselib.schedules import explain_schedule
+
+
+class Row(NamedTuple):
+    """A table row. The key identifies it across refreshes."""
+
+    key: str
+    cells: Sequence[object]
+
+
+def heading(title: object, *extras: object, count: str | None = None) -> Html:
+    counter = element("span", count, class_="muted") if count else None
+    return element("div", element("h1", title), counter, *extras, class_="heading")
+
+
+def empty_state(message: str) -> Html:
+    return element("p", message, class_="empty")
+
+
+def definition_list(items: Iterable[tuple[str, object]]) -> Html:
+    return element("dl", *(element("div", element("dt", term), element("dd", value)) for term, value in items))
+
+
+def table(caption: str, columns: Sequence[str], rows: Iterable[Row], css_class: str) -> Html:
+    """Build a table. ARIA roles are explicit, because some browsers drop them in the narrow-screen layout."""
+    headers = [element("th", column, scope="col", role="columnheader") for column in columns]
+    return element(
+        "table",
+        element("caption", caption),
+        element("thead", element("tr", *headers, role="row"), role="rowgroup"),
+        element("tbody", *(_table_row(columns, row) for row in rows), role="rowgroup"),
+        class_=css_class,
+        role="table",
+    )
+
+
+def _table_row(columns: Sequence[str], row: Row) -> Html:
+    cells = [element("th", row.cells[0], scope="row", role="rowheader")]
+    for column, content in zip(columns[1:], row.cells[1:], strict=True):
+        cells.append(element("td", content, role="cell", data_title=column))
+    return element("tr", *cells, role="row", data_key=row.key)
+
+
+def job_url(name: str) -> str:
+    return f"job?{urlencode({'name': name}, errors='replace')}"
+
+
+def job_link(name: str) -> Html:
+    return element("a", element("bdi", name), href=job_url(name))
+
+
+def runner_name(name: str) -> Html:
+    return element("span", name, class_="runner")
+
+
+def relative_time(instant: datetime, now: datetime) -> Html:
+    """Show a time as its distance from now, followed by the time in UTC."""
+    seconds = (instant - now).total_seconds()
+    relative = f"in {format_duration(seconds)}" if seconds >= 0 else f"{format_duration(-seconds)} ago"
+    absolute = format_time(instant.replace(microsecond=0), now).replace("Z", " UTC")
+    return element("time", relative, " ", element("small", absolute), datetime=format_iso(instant))
+
+
+def describe_schedule(text: str | None) -> str:
+    schedule = read_schedule(text)
+    if schedule is not None:
+        return explain_schedule(schedule)
+    return text or "not registered by any instance"
+
+
+def live_run(job: JobView, now: datetime) -> Run | None:
+    """Return the job's latest run that holds a live lease."""
+    return next((run for run in reversed(job.unfinished) if lease_state(run, now) == "live"), None)
+
+
+def job_badges(job: JobView, now: datetime) -> list[Html]:
+    badges = [_main_badge(job, now)]
+    if job.overdue_since:
+        badges.append(badge("overdue", f"overdue {format_duration((now - job.overdue_since).total_seconds())}"))
+    if job.paused:
+        badges.append(badge("paused"))
+    if job.rescheduled:
+        badges.append(badge("rescheduled"))
+    return badges
+
+
+def _main_badge(job: JobView, now: datetime) -> Html:
+    if job.error:
+        return badge("error", "unreadable")
+    if job.unfinished:
+        return run_badge(live_run(job, now) or job.unfinished[-1], now)
+    if job.last:
+        return run_badge(job.last, now)
+    return badge("waiting", "no runs yet")
+
+
+def run_badge(run: Run, now: datetime) -> Html:
+    lease = lease_state(run, now)
+    if lease is None or lease == "live":
+        return badge(run.status)
+    return badge(lease, f"lease {lease} {format_duration(-lease_left_s(run, now))} ago")
+
+
+def success_rate(job: JobView) -> str:
+    succeeded = job.counts.get("success", 0)
+    finished = succeeded + job.counts.get("failed", 0) + job.counts.get("interrupted", 0)
+    if not finished:
+        return "–"
+    return element(
+        "span",
+        f"{succeeded / finished:.0%}",
+        class_="has-failures" if succeeded < finished else None,
+        title=f"{succeeded} of the last {pluralize(finished, 'finished run')}",
+    )

@@ -1,0 +1,87 @@
+"""The table of a job's runs."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from datetime import datetime
+
+from leaselib._model.views import Run, Skip
+from leaselib._monitoring.display import (
+    format_skip_reason,
+)
+from leaselib._util.formatting import format_duration, format_iso
+from leaselib.dashboard._html import Html, element, join
+from leaselib.dashboard._queries import HISTORY_RUNS
+from leaselib.dashboard._views import graphics
+from leaselib.dashboard._views.components import (
+    Row,
+    empty_state,
+    relative_time,
+    run_badge,
+    runner_name,
+    table,
+)
+
+COLUMNS = ("Scheduled for", "State", "Timeline", "Duration", "Runner")
+MAX_ERROR_SUMMARY_LENGTH = 120
+
+
+def run_history(runs: Sequence[Run], skipped: Skip | None, now: datetime, *, details: bool) -> Html:
+    """List the runs and the latest skipped slot, newest first."""
+    if not runs and skipped is None:
+        return empty_state("No runs recorded.")
+    scale_s = graphics.timeline_scale_s(runs, now)
+    rows = [_run_row(run, now, scale_s, details=details) for run in runs]
+    if skipped is not None:
+        newer_runs = [run for run in runs if run.slot >= skipped.slot]
+        rows.insert(len(newer_runs), _skip_row(skipped, now))
+    return join(
+        table("Runs", COLUMNS, rows, "runs"),
+        _legend() if any(len(run.attempts) > 1 for run in runs) else None,
+        element("p", f"Showing the last {HISTORY_RUNS} runs.", class_="muted") if len(runs) == HISTORY_RUNS else None,
+    )
+
+
+def _legend() -> Html:
+    takeover = element("span", graphics.failover_mark("expired"), " Takeover: the lease expired")
+    handover = element("span", graphics.failover_mark("handed-over"), " Hand-over: the instance shut down")
+    return element("p", takeover, handover, class_="legend")
+
+
+def _skip_row(skip: Skip, now: datetime) -> Row:
+    state = join(graphics.badge("skipped"), element("small", format_skip_reason(skip)))
+    return Row(key=f"skip {format_iso(skip.slot)}", cells=[relative_time(skip.slot, now), state, None, None, None])
+
+
+def _run_row(run: Run, now: datetime, scale_s: float, *, details: bool) -> Row:
+    trigger = None if run.reason == "scheduled" else element("span", run.reason, class_="muted")
+    cells = [
+        relative_time(run.slot, now),
+        join(run_badge(run, now), trigger, _expandable_details(run, now, details=details)),
+        graphics.timeline(run, now, scale_s),
+        format_duration(graphics.duration_s(run, now)),
+        runner_name(run.runner),
+    ]
+    return Row(key=f"run {format_iso(run.slot)}", cells=cells)
+
+
+def _expandable_details(run: Run, now: datetime, *, details: bool) -> Html | None:
+    summary = "Details"
+    blocks = []
+    if len(run.attempts) > 1:
+        summary = f"{len(run.attempts)} attempts"
+        items = [element("li", graphics.describe_attempt(attempt, now)) for attempt in run.attempts]
+        blocks.append(element("ol", *items))
+    if details:
+        values = {"result": run.result, "progress": run.progress, "checkpoint": run.checkpoint}
+        for name, value in values.items():
+            if value is not None:
+                blocks.append(element("pre", f"{name}: {json.dumps(value, ensure_ascii=False)}", tabindex="0"))
+        if run.error:
+            first_line = run.error.strip().partition("\n")[0]
+            summary = first_line[:MAX_ERROR_SUMMARY_LENGTH]
+            blocks.append(element("pre", run.error, tabindex="0"))
+    if not blocks:
+        return None
+    return element("details", element("summary", summary), *blocks, data_key="details")

@@ -1,0 +1,74 @@
+"""The document that surrounds every page."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime
+
+from leaselib._util.formatting import format_iso
+from leaselib.dashboard._assets import asset_url
+from leaselib.dashboard._html import Html, element, join
+from leaselib.dashboard._views.components import empty_state, heading, job_url
+from leaselib.dashboard._views.graphics import logo
+
+TABS = {"./": "Jobs", "instances": "Instances", "store": "Store", "audit": "Audit log"}
+
+
+@dataclass(frozen=True)
+class Page:
+    """A page's title and main content, and the key in `TABS` to highlight."""
+
+    title: str
+    content: Html
+    tab: str | None = None
+
+
+def message_page(title: str, message: str, job: str | None = None) -> Page:
+    back_link = element("p", element("a", "Back to the job", href=job_url(job))) if job else None
+    return Page(title=title, content=join(heading(title), empty_state(message), back_link))
+
+
+def render_document(page: Page, store_label: str, now: datetime | None) -> Html:
+    body = element(
+        "body",
+        element("a", "Skip to content", class_="skip-link", href="#page"),
+        _header(page.tab, store_label),
+        element("p", id="refresh-error", role="status"),
+        element("main", page.content, id="page", tabindex="-1"),
+        _footer(now),
+    )
+    return join(Html("<!doctype html>\n"), element("html", _head(page.title), body, lang="en"))
+
+
+def _head(title: str) -> Html:
+    return element(
+        "head",
+        element("meta", charset="utf-8"),
+        element("meta", name="viewport", content="width=device-width, initial-scale=1"),
+        element("meta", name="color-scheme", content="light dark"),
+        element("title", f"{title} · leaselib"),
+        element("link", rel="icon", href=asset_url("icon.svg"), type="image/svg+xml"),
+        element("link", rel="stylesheet", href=asset_url("style.css")),
+        element("script", src=asset_url("live.js"), defer=True),
+    )
+
+
+def _header(current_tab: str | None, store_label: str) -> Html:
+    tabs = [
+        element("li", element("a", label, href=url, aria_current="page" if url == current_tab else None))
+        for url, label in TABS.items()
+    ]
+    return element(
+        "header",
+        element("a", logo(), "leaselib", class_="brand", href="./"),
+        element("nav", element("ul", *tabs), aria_label="Main"),
+        element("p", store_label, class_="store-label"),
+    )
+
+
+def _footer(now: datetime | None) -> Html:
+    store_time = None
+    if now is not None:
+        store_time = join("Store time: ", element("time", f"{now:%H:%M:%S}", datetime=format_iso(now)), " UTC")
+    toggle = element("button", "Pause updates", type="button", id="toggle-updates", hidden=True)
+    return element("footer", element("p", store_time, id="clock"), toggle)

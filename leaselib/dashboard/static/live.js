@@ -1,0 +1,163 @@
+// Refreshes the page once a second. The DOM is patched in place, which preserves focus, scroll position, open
+// <details> elements and form input. All pages also work without this script.
+"use strict";
+
+const REFRESH_INTERVAL_MS = 1000;
+const REQUEST_TIMEOUT_MS = 15000;
+const BACKOFF_FACTOR = 3;
+const MAX_BACKOFF_MS = 15000;
+const CONFIRMATION_DURATION_MS = 6000;
+
+const toggleButton = document.getElementById("toggle-updates");
+const errorBanner = document.getElementById("refresh-error");
+let refreshTimer = null;
+let paused = false;
+
+// Elements with a data-key attribute keep their identity when their position changes.
+function keyOf(node) {
+  return node.dataset?.key;
+}
+
+// Nodes without a key are matched by position. SVG elements must also have the same class.
+function canReuse(current, fresh) {
+  return (
+    current !== null &&
+    keyOf(current) === undefined &&
+    current.nodeName === fresh.nodeName &&
+    current.className?.baseVal === fresh.className?.baseVal
+  );
+}
+
+function patchNode(current, fresh) {
+  if (current.nodeType === Node.ELEMENT_NODE) {
+    patchAttributes(current, fresh);
+    patchChildren(current, fresh);
+  } else if (current.data !== fresh.data) {
+    current.data = fresh.data;
+  }
+}
+
+function patchAttributes(current, fresh) {
+  for (const name of current.getAttributeNames()) {
+    const openedByUser = name === "open" && current.localName === "details";
+    if (!fresh.hasAttribute(name) && !openedByUser) current.removeAttribute(name);
+  }
+  for (const { name, value } of fresh.attributes) {
+    if (current.getAttribute(name) !== value) current.setAttribute(name, value);
+  }
+}
+
+// Removes the keyed children that no longer exist, and returns the others by key. Doing this first avoids moving the
+// remaining children, which would make them lose focus.
+function pruneKeyedChildren(current, fresh) {
+  const freshKeys = new Set([...fresh.children].map(keyOf));
+  const remaining = new Map();
+  for (const child of [...current.children]) {
+    const key = keyOf(child);
+    if (key === undefined) continue;
+    if (freshKeys.has(key)) remaining.set(key, child);
+    else child.remove();
+  }
+  return remaining;
+}
+
+function patchChildren(current, fresh) {
+  const keyedChildren = pruneKeyedChildren(current, fresh);
+  let cursor = current.firstChild;
+  for (const child of fresh.childNodes) {
+    const key = keyOf(child);
+    const match = key === undefined && canReuse(cursor, child) ? cursor : keyedChildren.get(key);
+    if (match === undefined) {
+      current.insertBefore(document.importNode(child, true), cursor);
+      continue;
+    }
+    keyedChildren.delete(key); // A later sibling with the same key needs an element of its own.
+    if (match === cursor) cursor = cursor.nextSibling;
+    else current.insertBefore(match, cursor);
+    patchNode(match, child);
+  }
+  while (cursor !== null) {
+    const obsolete = cursor;
+    cursor = cursor.nextSibling;
+    obsolete.remove();
+  }
+}
+
+function showError(message) {
+  const updatedAt = document.querySelector("#clock time")?.dateTime.slice(0, 19).replace("T", " ");
+  const text = updatedAt ? `${message} Last updated ${updatedAt} UTC.` : message;
+  if (errorBanner.textContent !== text) errorBanner.textContent = text; // Screen readers announce every assignment.
+  document.documentElement.classList.add("stale");
+}
+
+function showPage(fresh) {
+  errorBanner.textContent = "";
+  document.documentElement.classList.remove("stale");
+  document.title = fresh.title;
+  for (const id of ["page", "clock"]) patchNode(document.getElementById(id), fresh.getElementById(id));
+}
+
+async function refresh() {
+  const url = location.href;
+  try {
+    const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
+    const response = await fetch(url, { cache: "no-store", redirect: "manual", signal });
+    const fresh = new DOMParser().parseFromString(await response.text(), "text/html");
+    if (url !== location.href) return; // The search text has changed since the request was sent.
+    if (response.status === 503) showError("The store is unavailable.");
+    else if (fresh.getElementById("page")) showPage(fresh);
+    else if (response.status >= 500) showError(`The server returned error ${response.status}.`);
+    else showError("Access denied. Your session may have expired; reload the page.");
+  } catch {
+    showError("Cannot reach the dashboard server.");
+  }
+}
+
+async function poll({ force = false } = {}) {
+  clearTimeout(refreshTimer);
+  const startedAt = performance.now();
+  if (force || !(paused || document.hidden)) await refresh();
+  // Back off after a slow failure: while the store hangs, each request blocks one of the application's workers.
+  const elapsedMs = performance.now() - startedAt;
+  const backoffMs = errorBanner.textContent ? Math.min(BACKOFF_FACTOR * elapsedMs, MAX_BACKOFF_MS) : 0;
+  schedulePoll(REFRESH_INTERVAL_MS + backoffMs);
+}
+
+function schedulePoll(delayMs) {
+  clearTimeout(refreshTimer);
+  refreshTimer = setTimeout(() => poll(), delayMs);
+}
+
+function toggleUpdates() {
+  paused = !paused;
+  toggleButton.textContent = paused ? "Resume updates" : "Pause updates";
+  poll();
+}
+
+function searchAsYouType({ target }) {
+  if (target.id !== "q") return;
+  const url = new URL("./", location.href);
+  if (target.value) url.searchParams.set("q", target.value);
+  history.replaceState(null, "", url);
+  poll({ force: true });
+}
+
+function dismissConfirmation() {
+  const url = new URL(location.href);
+  url.searchParams.delete("done");
+  history.replaceState(null, "", url);
+}
+
+function start() {
+  toggleButton.hidden = false;
+  toggleButton.addEventListener("click", toggleUpdates);
+  document.addEventListener("input", searchAsYouType);
+  document.addEventListener("visibilitychange", () => {
+    if (!document.hidden) poll();
+  });
+  setTimeout(dismissConfirmation, CONFIRMATION_DURATION_MS);
+  schedulePoll(REFRESH_INTERVAL_MS);
+}
+
+// The response to a failed action cannot be fetched again, and its message must stay visible.
+if (!location.pathname.endsWith("/act")) start();

@@ -1,0 +1,139 @@
+"""The `pause`, `resume`, `cancel`, `reschedule` and `audit` commands."""
+
+import os
+import re
+from contextlib import closing, contextmanager
+
+import pytest
+
+from leaselib import (
+    PostgresStore,
+    open_store,
+)
+from leaselib.stores import default_actor
+from leaselib.stores.postgres._schema import grants_sql
+from tests.support import postgres_servers, redis_servers
+from tests.support.cli import HOSTILE_TEXT, assert_no_control_characters
+
+
+def test_timed_pause_prints_local_and_utc_end(cli, db):
+    db.add_run()
+    result = cli("pause", db.url, "sync", "--until", "2h", "--reason", "the \x1b[2Jdisk", "--actor", "ann")
+    pause = db.store.status(["sync"])[0].paused
+    assert (pause.actor, pause.reason) == ("ann", "the \x1b[2Jdisk")
+    assert (result.code, result.err) == (0, "")
+    assert result.out.startswith(f"Paused sync until {pause.until.astimezone():%Y-%m-%d %H:%M:%S %Z} (")
+    assert f"{pause.until:%H:%M:%S}Z" in result.out
+    assert cli("resume", db.url, "sync") == (0, "Resumed sync.\n", "")
+    assert db.store.status(["sync"])[0].paused is None
+    assert cli("resume", db.url, "sync") == (0, "Job sync is not paused.\n", "")
+
+
+def test_pause_and_resume_default_to_all_jobs(cli, db):
+    assert cli("pause", db.url) == (0, "No jobs found.\n", "")
+    db.add_run("a")
+    db.add_run("b\u202e")
+    assert cli("pause", db.url).out == "Paused a.\nPaused b\\u202e.\n"
+    assert cli("pause", db.url, "--json").json()["until"] is None
+    assert len(cli("resume", db.url, "--json").json()["resumed"]) == 2
+    assert cli("resume", db.url) == (0, "No jobs are paused.\n", "")
+
+
+def test_cancel_accepts_a_slot_from_its_own_error_message(cli, db):
+    for ago in (300, 200, 100):
+        db.add_run("sync", "running", ago=ago)
+    result = cli("cancel", db.url, "sync", "12:00")
+    assert (result.code, result.out) == (1, "")
+    slot = result.err.partition("Unfinished slots: ")[2].split(", ")[1]
+    assert cli("cancel", db.url, "sync", slot).out == f"Cancelled sync (slot {slot}) on api-1.\n"
+    assert [run.error is not None for run in db.store.unfinished(["sync"])] == [False, True, False]
+
+
+def test_cancel_defaults_to_all_unfinished_runs(cli, db):
+    db.add_run(ago=300)
+    assert cli("cancel", db.url, "sync") == (0, "Job sync is not running.\n", "")
+    for ago in (200, 100):
+        db.add_run("sync", "running", ago=ago)
+    cancelled = cli("cancel", db.url, "sync", "--reason", "enough", "--actor", "ann", "--json").json()["cancelled"]
+    assert "token" not in cancelled[0]
+    assert {run.error for run in db.store.unfinished(["sync"])} == {"cancelled by ann: enough"}
+
+
+@pytest.mark.parametrize(
+    ("options", "schedule"),
+    [
+        (["--every", "5min"], "every 5 min"),
+        (["--cron", "0 6 * * *"], "cron '0 6 * * *' UTC"),
+        (["--cron", "0 6 * * *", "--tz", "Europe/Paris"], "cron '0 6 * * *' Europe/Paris"),
+    ],
+)
+def test_schedule_override_applies_until_reset(cli, db, options, schedule):
+    db.add_run()
+    assert f"Rescheduled sync to {schedule}. Next run: " in cli("reschedule", db.url, "sync", *options).out
+    assert db.store.status(["sync"])[0].rescheduled.schedule == schedule
+    assert cli("reschedule", db.url, "sync", "--reset") == (0, "Job sync now uses the schedule defined in code.\n", "")
+    assert db.store.status(["sync"])[0].rescheduled is None
+
+
+@pytest.mark.parametrize(
+    ("options", "hint"),
+    [
+        ([], "one of the arguments"),
+        (["--reset", "--every", "5min"], "not allowed with"),
+        (["--every", "5min", "--tz", "UTC"], "--tz requires --cron"),
+        (["--every", "5"], "Examples: 30s"),
+        (["--every", "9000000d"], "Examples: 30s"),
+        (["--cron", "whenever"], "whenever"),
+        (["--cron", "0 6 * * *", "--tz", "Paris"], "Europe/Paris"),
+    ],
+)
+def test_invalid_schedule_is_a_usage_error(cli, db, options, hint):
+    db.add_run()
+    result = cli("reschedule", db.url, "sync", *options)
+    assert (result.code, result.out) == (2, "")
+    assert hint in result.err
+
+
+def test_audit_log_is_newest_first(cli, db):
+    assert cli("audit", db.url) == (0, "The audit log is empty.\n", "")
+    db.add_run("sync", "running")
+    cli("pause", db.url, "sync", "--until", "2h", "--reason", HOSTILE_TEXT, "--actor", "ann")
+    cli("reschedule", db.url, "sync", "--every", "5min")
+    cli("cancel", db.url, "sync")
+    output = cli("audit", db.url).out
+    assert_no_control_characters(output)
+    assert re.findall(r" sync +(\w+)", output) == ["cancel", "reschedule", "pause"]
+    entries = cli("audit", db.url, "--json", "--limit", "2").json()["acts"]
+    assert [entry["verb"] for entry in entries] == ["cancel", "reschedule"]
+    assert {entry["by"] for entry in entries} == {default_actor()}
+    assert os.environ.get("USER", "") in default_actor()
+
+
+@contextmanager
+def redis_owner_and_reader():
+    with redis_servers.RedisServer() as server:
+        commands = ["+eval", "+evalsha", "+time", "+get", "+hget", "+hmget", "+smembers", "+zrevrangebyscore"]
+        server.client().execute_command("ACL", "SETUSER", "reader", "on", ">pw", "~leaselib:*", "-@all", *commands)
+        yield server.url(), server.url().replace("://", "://reader:pw@")
+
+
+@contextmanager
+def postgres_owner_and_reader():
+    with postgres_servers.postgres_server() as server:
+        PostgresStore(server.url()).create_schema()
+        server.sql("CREATE ROLE reader LOGIN", grants_sql("leaselib", "reader", read_only=True))
+        yield server.url(), server.url("reader")
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("server_urls", [redis_owner_and_reader, postgres_owner_and_reader])
+def test_read_only_user_can_monitor_and_gets_one_line_errors_for_actions(cli, server_urls):
+    with server_urls() as (owner_url, reader_url):
+        with closing(open_store(owner_url)) as store:
+            store.claim("sync", store.now(), "token", "app-1")
+        for command_line in ("status", "instances", "audit", "runs sync", "watch --count 1"):
+            assert cli(*command_line.split(), default_url=reader_url).code == 0
+        for command_line in ("pause", "pause sync", "cancel sync", "reschedule sync --reset"):
+            result = cli(*command_line.split(), default_url=reader_url)
+            assert (result.code, result.out, result.err.count("\n")) == (1, "", 1)
+            assert re.search("(?i)leaselib needs|grant", result.err)

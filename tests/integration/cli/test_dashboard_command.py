@@ -1,0 +1,59 @@
+"""The `dashboard` command."""
+
+from contextlib import closing
+from http.client import HTTPConnection
+from unittest import mock
+
+import pytest
+
+from leaselib.stores import default_actor
+from tests.support.dashboard import fetch, hidden_fields
+from tests.support.ports import free_port
+from tests.support.terminal import LEASELIB, TIMEOUT_S, TerminalProcess
+
+
+def get(port, path, host="127.0.0.1"):
+    with closing(HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S)) as connection:
+        connection.request("GET", path, headers={"Host": host})
+        response = connection.getresponse()
+        return response.status, response.read().decode()
+
+
+@pytest.mark.system
+def test_default_server_is_local_and_read_only(db):
+    db.add_run("sync", "running")
+    port = free_port()
+    command = [*LEASELIB, "dashboard", db.url, "--port", str(port)]
+    with TerminalProcess(*command) as server:
+        server.wait_for(f"http://127.0.0.1:{port}/")
+        status, page = get(port, "/job?name=sync")
+        assert status == 200
+        assert "api-1" in page
+        assert "<form" not in page
+        assert get(port, "/", host="rebound.example")[0] == 403
+        with TerminalProcess(*command) as second_server:
+            assert second_server.wait_exit() == 1
+        assert "Choose another --port" in second_server.text
+
+
+@pytest.fixture
+def create_server():
+    with mock.patch("waitress.create_server") as function:
+        yield function
+
+
+@pytest.mark.parametrize("host", ["0.0.0.0", "", "ops.example"])
+def test_actions_require_loopback_host(cli, db, create_server, host):
+    result = cli("dashboard", db.url, "--allow-actions", "--host", host)
+    assert result.code == 2
+    assert "requires a loopback --host" in result.err
+    create_server.assert_not_called()
+
+
+def test_actions_are_attributed_to_current_user(cli, db, create_server):
+    db.add_run()
+    assert cli("dashboard", db.url, "--allow-actions").code == 0
+    assert create_server.call_args.kwargs["host"] == "127.0.0.1"
+    (app,) = create_server.call_args.args
+    assert fetch(app, "/act", hidden_fields(fetch(app, "/job?name=sync").body, "pause")).status == 303
+    assert db.store.audit_log()[0].actor == default_actor()

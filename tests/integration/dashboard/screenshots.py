@@ -1,0 +1,108 @@
+"""Regenerate the documentation's screenshots: `python -m tests.integration.dashboard.screenshots`.
+
+Three real instances run for about two minutes. One is killed during an import, and the screenshots show the takeover.
+"""
+
+import random
+import subprocess
+import sys
+import tempfile
+from contextlib import ExitStack, closing
+
+from leaselib import (
+    Cron,
+    Every,
+    Scheduler,
+    open_store,
+)
+from tests.support.browser import launch_browser, serve_dashboard
+from tests.support.dashboard import allow_all
+from tests.support.programs import PROJECT_ROOT
+from tests.support.waiting import until
+
+RUNNERS = ("api-1", "api-2", "worker-1")
+IMAGES = PROJECT_ROOT / "leaselib" / "docs" / "images"
+ROUTES = {"jobs": "", "job": "job?name=import+catalog"}
+FILE_COUNT = 30
+
+
+def simulated_work(min_s, max_s):
+    return lambda ctx: ctx.sleep(random.uniform(min_s, max_s))
+
+
+def send_mail(ctx):
+    ctx.sleep(random.uniform(0.1, 0.6))
+    if ctx.slot.second == 0:
+        raise ConnectionError("smtp.example.org refused the connection")
+
+
+def import_catalog(ctx):
+    for number in range(ctx.resume or 0, FILE_COUNT):
+        ctx.progress(number, FILE_COUNT, f"catalog-{number:02}.csv")
+        ctx.checkpoint(number)
+        ctx.sleep(1)
+    return {"rows": 48_211}
+
+
+def run_instance(url, runner):
+    scheduler = Scheduler(url, runner=runner, lease=8, heartbeat=1)
+    scheduler.add(send_mail, Every(seconds=3), name="send mail")
+    scheduler.add(simulated_work(0.3, 1.2), Every(seconds=4), name="refresh prices")
+    scheduler.add(simulated_work(0.2, 0.4), Every(seconds=5), name="sync stock")
+    scheduler.add(import_catalog, Every(minutes=1), name="import catalog")
+    scheduler.add(simulated_work(1, 2), Cron("0 6 * * mon-fri", "Europe/Paris"), name="daily report")
+    scheduler.add(simulated_work(0.1, 0.2), Cron("*/15 * * * *"), name="expire sessions")
+    scheduler.run_forever()
+
+
+def wait_for_import(store, *, attempt, files):
+    """Wait until an attempt of the import is at one of the given file numbers, and return its run."""
+
+    def matching_runs():
+        return [
+            run for run in store.unfinished(["import catalog"]) if run.attempt == attempt and run.checkpoint in files
+        ]
+
+    return until(matching_runs, f"attempt {attempt} of the import", 180)[0]
+
+
+def stage_takeover(store, processes):
+    until(lambda: len(store.runs("send mail")) > 24, "enough history for a chart", 120)
+    store.pause("expire sessions", reason="database migration", actor="ann")
+    store.reschedule("sync stock", Every(seconds=6), reason="reduce load during the sale", actor="bob")
+    run = wait_for_import(store, attempt=1, files=range(9, 14))
+    processes[run.runner].kill()
+    wait_for_import(store, attempt=2, files=range(18, 23))
+
+
+def take_screenshots(page, url):
+    for name, route in ROUTES.items():
+        page.goto(url + route)
+        for color_scheme in ("light", "dark"):
+            page.emulate_media(color_scheme=color_scheme)
+            path = IMAGES / f"{name}-{color_scheme}.png"
+            page.screenshot(path=path, full_page=True)
+            print(path)
+
+
+def main():
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as cleanup:
+        store_url = f"sqlite:///{folder}/jobs.db"
+        processes = {}
+        for runner in RUNNERS:
+            process = subprocess.Popen([sys.executable, "-m", __spec__.name, store_url, runner])
+            processes[runner] = cleanup.enter_context(process)
+            cleanup.callback(process.terminate)
+        store = cleanup.enter_context(closing(open_store(store_url)))
+        url = cleanup.enter_context(serve_dashboard(store, allow_all))
+        # Start the browser first, because the takeover is visible for only a few seconds.
+        page = cleanup.enter_context(launch_browser()).new_page(viewport={"width": 1200, "height": 690})
+        stage_takeover(store, processes)
+        take_screenshots(page, url)
+
+
+if __name__ == "__main__":
+    if len(sys.argv) > 1:
+        run_instance(*sys.argv[1:])
+    else:
+        main()

@@ -1,0 +1,224 @@
+"""Dashboard actions, authorization and CSRF protection."""
+
+import re
+from datetime import timedelta
+
+import pytest
+from leaselib._core.timing import Timing
+
+from leaselib import (
+    ConfigurationError,
+    Cron,
+    Every,
+)
+from leaselib._model.metadata import EntryKind
+from leaselib._model.requests import PutEntry
+from leaselib._util.clock import SystemClock, to_ms
+from leaselib.dashboard import dashboard
+from leaselib.dashboard._actions import ACTIONS, RUN_WAIT_S, parse_schedule_input
+from tests.support.dashboard import allow_all, fetch, hidden_fields
+from tests.support.waiting import until
+
+
+@pytest.fixture
+def app(store):
+    store.add_run("sync")
+    return dashboard(store, authorize=allow_all)
+
+
+def load_form(app, action, job="sync", **fields):
+    return hidden_fields(fetch(app, f"/job?name={job}").body, action) | fields
+
+
+def submit(app, form, **environ):
+    return fetch(app, "/act", form, HTTP_SEC_FETCH_SITE="same-origin", **environ)
+
+
+def test_pause_resume_and_reschedule_are_applied_and_audited(app, store):
+    response = submit(app, load_form(app, "pause", hours="8", why="the supplier is down"))
+    assert (response.status, response.headers["Location"]) == (303, "job?name=sync&done=pause")
+    pause = store.status(["sync"])[0].paused
+    assert (pause.actor, pause.reason) == ("ann", "the supplier is down")
+    assert round((pause.until - pause.since) / timedelta(hours=1)) == 8
+    assert re.search(r"Job paused\..* by ann", fetch(app, "/job?name=sync&done=pause").text)
+
+    assert submit(app, load_form(app, "resume")).status == 303
+    assert submit(app, load_form(app, "reschedule", schedule="0 6 * * mon-fri Europe/Paris")).status == 303
+    (status,) = store.status(["sync"])
+    assert status.paused is None
+    assert status.rescheduled is not None
+    assert "at 06:00, from Monday to Friday, Europe/Paris time" in fetch(app, "/job?name=sync").text
+    assert [entry.action for entry in store.audit_log()] == ["reschedule", "resume", "pause"]
+    assert "ann paused sync" in fetch(app, "/audit").text
+
+
+def test_purge_is_applied_and_audited(app, store):
+    assert submit(app, load_form(app, "purge")).status == 303
+    assert store.runs("sync") == []
+    assert "deleted the history of sync" in fetch(app, "/audit").text
+
+
+def test_run_and_cancel(live_store):
+    app = dashboard(live_store, authorize=allow_all)
+    assert "api-1" in fetch(app, "/instances").text
+    assert submit(app, load_form(app, "run", "import")).status == 303
+    assert [run.reason for run in live_store.unfinished(["import"])] == ["manual"]
+    assert "already running" in submit(app, load_form(app, "run", "import")).text
+    cancel = load_form(app, "cancel", "import", why="wrong file")
+    assert submit(app, cancel).status == 303
+    until(lambda: not live_store.unfinished(["import"]), "the run to end")
+    assert live_store.runs("import")[0].error == "cancelled by ann: wrong file"
+    assert submit(app, cancel).status == 409
+
+
+def test_run_request_outlasts_a_missed_poll():
+    assert 3 * Timing().action_poll_interval_ms <= RUN_WAIT_S * 1000
+
+
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ({"act": "reschedule", "schedule": "<b>often</b>"}, "<b>often"),
+        ({"act": "run"}, "The run has not started"),
+        ({"act": "pause", "hours": "2"}, "Unknown pause duration"),
+        ({"act": "cancel", "slot": "x"}, "does not identify a run"),
+    ],
+)
+def test_impossible_action_is_explained(app, store, fields, message):
+    response = submit(app, load_form(app, "pause", **fields))
+    assert response.status == 409
+    assert message in response.text
+    assert store.audit_log() == []
+
+
+def test_action_during_outage_promises_no_retry(app, store):
+    form = load_form(app, "pause")
+    store.available = False
+    response = submit(app, form)
+    assert response.status == 503
+    assert "will not be retried" in response.text
+
+
+@pytest.mark.parametrize("authorize", [None, lambda *_: None, lambda *_: False, lambda *_: ""])
+def test_unauthorized_user_gets_read_only_page(app, store, authorize):
+    read_only = dashboard(store, authorize=authorize)
+    page = fetch(read_only, "/job?name=sync")
+    assert page.status == 200
+    assert "<form" not in page.body
+    for action in ACTIONS:
+        assert submit(read_only, load_form(app, "pause", act=action)).status == 403
+    assert store.audit_log() == []
+
+
+def test_each_action_is_authorized_separately(store):
+    store.add_run()
+    checked = set()
+
+    def allow_pause(environ, action, job):
+        checked.add((action, job))
+        return "bob" if action == "pause" else None
+
+    app = dashboard(store, authorize=allow_pause)
+    assert fetch(app, "/job?name=sync").findall(r'name="act" value="(\w+)"') == ["pause"]
+    assert checked == {(action, "sync") for action in ACTIONS}
+    for action in ACTIONS.keys() - {"pause"}:
+        assert submit(app, load_form(app, "pause", act=action)).status == 403
+    assert store.audit_log() == []
+    assert len(store.runs("sync")) == 1
+
+
+def test_authorize_returning_true_is_an_error(app, store):
+    misconfigured = dashboard(store, authorize=lambda *_: True)
+    assert submit(misconfigured, load_form(app, "pause")).status == 500
+    assert store.audit_log() == []
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"HTTP_SEC_FETCH_SITE": "cross-site"},
+        {"HTTP_SEC_FETCH_SITE": "same-site"},
+        {"HTTP_ORIGIN": "http://evil.example"},
+        {"HTTP_ORIGIN": "null"},
+    ],
+)
+def test_cross_origin_request_is_rejected(app, store, headers):
+    assert fetch(app, "/act", load_form(app, "pause"), **headers).status == 403
+    assert store.audit_log() == []
+
+
+def test_token_is_valid_for_one_user_and_one_day(app, store, monkeypatch):
+    form = load_form(app, "pause")
+    assert submit(app, form, HTTP_X_USER="bob").status == 403
+    for token in ("", "-", "x-y", "9" * 30, form["token"][:-1], "²-" + form["token"], form["token"] + "²"):
+        assert submit(app, form | {"token": token}).status == 403
+    tomorrow_ms = to_ms(store.now() + timedelta(hours=25))
+    monkeypatch.setattr(SystemClock, "wall_ms", lambda self: tomorrow_ms)
+    response = submit(app, form)
+    assert response.status == 403
+    assert "The form has expired" in response.text
+    assert store.audit_log() == []
+
+
+def test_another_process_behind_proxy_accepts_form(app, store):
+    other = dashboard(store, authorize=allow_all)
+    headers = {
+        "HTTP_HOST": "backend:8000",
+        "HTTP_X_FORWARDED_HOST": "ops.example",
+        "HTTP_ORIGIN": "https://ops.example",
+    }
+    response = fetch(other, "/act", load_form(app, "pause"), **headers)
+    assert (response.status, response.headers["Location"]) == (303, "job?name=sync&done=pause")
+
+
+@pytest.mark.parametrize(("secret", "status"), [("same", 303), ("different", 403)])
+def test_explicit_secrets_must_match(store, secret, status):
+    store.add_run()
+    form = load_form(dashboard(store, authorize=allow_all, secret="same"), "pause")
+    assert submit(dashboard(store, authorize=allow_all, secret=secret), form).status == status
+
+
+def test_proxy_that_drops_port_is_diagnosed_in_log(app, caplog):
+    form = load_form(app, "pause")
+    for host, status in (("ops.example", 403), ("ops.example:81", 303)):
+        assert fetch(app, "/act", form, HTTP_HOST=host, HTTP_ORIGIN="http://ops.example:81").status == status
+    assert "from origin 'http://ops.example:81' at host 'ops.example'" in caplog.text
+
+
+def test_concurrently_generated_key_does_not_invalidate_forms(app, store):
+    form = load_form(app, "pause")
+    store.send_request(PutEntry(EntryKind.DASHBOARD, "0", "another key"), 1)
+    assert submit(app, form).status == 303
+
+
+def test_invalid_form_is_rejected(app):
+    form = load_form(app, "pause")
+    assert submit(app, form | {"act": "drop"}).status == 400
+    assert submit(app, form | {"why": "x" * 20_000}).status == 400
+    assert submit(app, form, CONTENT_TYPE="text/plain").status == 400
+    assert fetch(app, "/act").status == 404
+
+
+@pytest.mark.parametrize(
+    ("text", "schedule"),
+    [
+        ("", None),
+        ("every 5 min", Every(minutes=5)),
+        ("every 90 minutes", Every(minutes=90)),
+        ("every 500 ms", Every(0.5)),
+        ("1h30min", Every(minutes=90)),
+        ("*/5 * * * *", Cron("*/5 * * * *")),
+        ("0 0 6 * * MON-FRI", Cron("0 0 6 * * MON-FRI")),
+        ("0 6 * * * Europe/Paris", Cron("0 6 * * *", "Europe/Paris")),
+        ("@daily Europe/Paris", Cron("@daily", "Europe/Paris")),
+        ("cron '0 6 * * *' UTC", Cron("0 6 * * *")),
+    ],
+)
+def test_valid_schedule_input(text, schedule):
+    assert parse_schedule_input(text) == schedule
+
+
+@pytest.mark.parametrize("text", ["often", "0 6 * *", "0 6 * * * Mars/Base", "every now and then"])
+def test_invalid_schedule_input(text):
+    with pytest.raises(ConfigurationError):
+        parse_schedule_input(text)

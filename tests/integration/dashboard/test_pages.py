@@ -1,0 +1,179 @@
+"""The content of the dashboard's pages."""
+
+import re
+from unittest import mock
+from urllib.parse import quote
+
+import pytest
+
+from leaselib._model.requests import GetJobStates
+from leaselib.dashboard import dashboard
+from leaselib.dashboard._queries import JOBS_PER_PAGE
+from tests.support.dashboard import PageParser, fetch
+from tests.support.instance_info import report_progress
+from tests.support.waiting import until
+
+HOSTILE_MARKUP = "</td><script>alert(1)</script><img src=x onerror='alert(2)'>\"'&amp;"
+CONTROL_CHARACTERS = "\x1b[2J\u202e\x00\x9b31m"
+EXPECTED_TAGS = (
+    "html head meta title link script body a header nav ul li p main footer button time small div h1 h2 span form "
+    "label input table caption thead tbody tr th td bdi svg path rect dl dt dd strong section details summary pre ol "
+    "select option"
+)
+TABLE_ROW = r'<tr role="row" data-key.*?</tr>'
+
+
+def job_page(store, **options):
+    return fetch(dashboard(store, **options), "/job?name=sync")
+
+
+def test_job_list_shows_state_lease_and_success_rate(store):
+    store.add_run("sync")
+    store.add_run("sync", "failed", "no route to host")
+    store.add_run("report", "running", lease=3000)
+    response = fetch(dashboard(store))
+    assert response.status == 200
+    report, sync = response.findall(TABLE_ROW)
+    assert "running" in report
+    assert re.search(r'class="meter-value" width="(99|100)\.\d%"', report)
+    assert ">50%<" in sync
+    assert "last 2 runs: 1 failed, 1 success" in sync
+    assert "api-1" in sync
+
+
+def test_takeover_is_marked_in_timeline_and_legend(store):
+    run = store.add_run("sync", "running", lease=0.001)
+    until(lambda: store.now() >= run.lease_end, "the lease to expire")
+    assert store.claim("sync", run.slot, "next", "api-2", takeover_of=1).outcome == "won"
+    page = job_page(store)
+    assert "attempt 1 on api-1: expired" in page.text
+    assert "attempt 2 on api-2: running" in page.text
+    assert page.body.count('<svg class="mark expired"') == 2
+
+
+def test_handover_and_skipped_slot_are_marked(store):
+    run = store.add_run("sync", "running")
+    store.release("sync", run.slot, run.token)
+    assert store.claim("sync", run.slot, "next", "api-2", takeover_of=1).outcome == "won"
+    store.claim("sync", store.now(), "later", "api-2")
+    page = job_page(store)
+    assert "attempt 1 on api-1: handed-over" in page.text
+    assert page.body.count('<svg class="mark handed-over"') == 2
+    assert "skipped the previous run was still running" in page.text
+
+
+def test_details_option_hides_application_data(store):
+    store.add_run("sync", "failed", "customer name", checkpoint='"step 7"')
+    run = store.add_run("sync", "running", checkpoint='"step 8"')
+    report_progress(store, "sync", run.slot, 1_234_567, 25_000_000, "invoices")
+    page = job_page(store)
+    assert "customer name" in page.text
+    assert "step 8" in page.text
+    assert page.findall("1,234,567 of 25,000,000[^<]*: invoices")
+    assert job_page(store, details=False).findall("customer|step|invoices") == []
+
+
+def test_error_is_summarized_by_its_first_line(store):
+    store.add_run("sync", "failed", "UndefinedTable: orders\nLINE 1: TABLE orders\n              ^")
+    assert job_page(store).findall("<summary>(.*?)<") == ["UndefinedTable: orders"]
+
+
+def test_times_are_labelled_as_utc(store):
+    store.add_instance({"sync": "cron '0 6 * * *' Asia/Tokyo"})
+    assert "21:00:00 UTC</small>" in fetch(dashboard(store)).body
+
+
+@pytest.mark.parametrize(
+    ("url", "title"),
+    [("/", "Jobs"), ("/instances", "Instances"), ("/store", "Store"), ("/audit", "Audit log"), ("/log", "Audit log")],
+)
+def test_page_has_heading_and_current_tab(store, url, title):
+    store.add_run()
+    response = fetch(dashboard(store), url)
+    assert response.status == 200
+    assert f"<h1>{title}</h1>" in response.body
+    assert response.findall('aria-current="page">(.*?)<') == [title]
+
+
+def test_unknown_page_and_job_are_not_found(store):
+    store.add_run()
+    assert fetch(dashboard(store), "/nothing").status == 404
+    response = fetch(dashboard(store), "/job?name=sycn")
+    assert response.status == 404
+    assert "Did you mean 'sync'?" in response.text
+
+
+def assert_no_injected_markup(body):
+    for tag, attributes in PageParser(body).elements:
+        assert tag in EXPECTED_TAGS.split()
+        assert not [name for name in attributes if name.startswith("on") or name == "style"]
+        assert tag != "script" or attributes["src"].startswith("live.js?")
+        assert not attributes.get("href", "").lower().startswith(("javascript", "//", "http"))
+    assert not re.search("[\x00-\x09\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]", body)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [HOSTILE_MARKUP, HOSTILE_MARKUP * 60, "x" * 4096, "\n" * 500, CONTROL_CHARACTERS + HOSTILE_MARKUP],
+    ids=["markup", "long markup", "long word", "newlines", "control characters"],
+)
+def test_stored_and_requested_text_is_escaped(store, text):
+    name = re.sub("[\x00-\x1f\x9b]", "", text)[:200] or "lines"
+    store.add_run(name, "failed", text, runner=name)
+    run = store.add_run(name, "running", runner=name, checkpoint='{"<script>": "<b>"}')
+    report_progress(store, name, run.slot, 1, 2, text)
+    store.add_instance({name: "every 1 h"}, name)
+    store.pause(name, reason=text, actor=name)
+    app = dashboard(store, authorize=lambda *_: name)
+    job_url = f"/job?name={quote(name)}"
+    for url in ("/", job_url, "/audit", "/instances", f"/?q={quote(name)}", f"{job_url}&done=<b>"):
+        response = fetch(app, url)
+        assert response.status == 200
+        assert_no_injected_markup(response.body)
+    assert_no_injected_markup(fetch(app, f"/job?name={quote(text)}").body)
+
+
+def test_only_visible_jobs_are_read(store):
+    for number in range(3 * JOBS_PER_PAGE + 1):
+        store.add_run(f"job {number:04}")
+    app = dashboard(store)
+
+    def jobs_read_for(url):
+        with mock.patch.object(store, "execute", wraps=store.execute) as execute:
+            fetch(app, url)
+        requests = [request for call in execute.call_args_list for request in call.args[0]]
+        return [job for request in requests if isinstance(request, GetJobStates) for job in request.jobs]
+
+    assert len(jobs_read_for("/")) == JOBS_PER_PAGE
+    assert jobs_read_for("/?q=JOB+0042") == ["job 0042"]
+    assert "1 of 91" in fetch(app, "/?q=JOB+0042").text
+    assert "job 0090" in fetch(app, "/?page=4").text
+    for url, page_number in (("/", 1), ("/?page=-7", 1), ("/?page=99999", 4)):
+        assert f"Page {page_number} of 4" in fetch(app, url).text
+
+
+def test_job_is_overdue_from_first_missed_slot_until_it_runs(store):
+    store.add_instance({"sync": "every 2 min"}, started_ago=3600)
+    app = dashboard(store)
+    assert re.search(r"overdue (5[7-9]|60) min", fetch(app).text)
+    assert "did not start" in job_page(store).text
+    store.add_run()
+    assert "overdue" not in fetch(app).text
+
+
+def test_job_with_one_remaining_slot_has_a_page(store):
+    store.add_instance({"sync": "every 2900000 d"})
+    assert "Next runs in " in job_page(store).text
+
+
+@pytest.mark.parametrize("reports_last", ["old", "other", "new"])
+def test_only_instance_with_outdated_definition_is_flagged(store, reports_last):
+    jobs = {
+        "old": {"sync": "every 1 h", "mail": "every 5 min"},
+        "other": {"report": "every 1 d"},
+        "new": {"sync": "every 2 h"},
+    }
+    for name in [*jobs, reports_last]:
+        store.add_instance(jobs[name], name, started_ago=0 if name == "new" else 3600)
+    (flagged,) = [row for row in fetch(dashboard(store), "/instances").findall(TABLE_ROW) if "differ" in row]
+    assert ">old<" in flagged

@@ -1,0 +1,30 @@
+"""An open dashboard page follows a real cluster through a takeover."""
+
+import pytest
+
+from tests.support.browser import expect, launch_browser, open_page, serve_dashboard
+from tests.support.cluster import due_in
+
+pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timing]
+
+
+def test_page_shows_start_and_takeover_within_two_seconds(cluster):
+    instances = cluster.boot(2)
+    with launch_browser() as browser, open_page(browser) as page, serve_dashboard(cluster.url) as url:
+        page.goto(url)
+        cluster.add(instances, name="import", do="hold", every_ms=due_in(0.5))
+        first = cluster.wait("start", job="import")
+        row = page.get_by_role("row", name="import")
+        expect(row).to_contain_text("running", timeout=2000)
+        expect(row).to_contain_text(cluster.stored("import", first["slot"]).runner)
+        lease_bar = row.locator("rect.meter-value")
+        for _ in range(2):
+            expect(lease_bar).not_to_have_attribute("width", lease_bar.get_attribute("width"))
+
+        cluster.instance_of(first).kill()
+        cluster.wait("start", job="import", attempt=2)
+        expect(row).to_contain_text(cluster.stored("import", first["slot"]).runner, timeout=2000)
+        row.get_by_role("link").click()
+        expect(page.get_by_role("table")).to_contain_text("2 attempts")
+        cluster.unblock("import")
+        expect(page.get_by_role("table")).to_contain_text("success", timeout=3000)
