@@ -1,6 +1,4 @@
-"""An instance as `instance_program` is one, but that it also runs jobs by hand when it is told to, and has a job at
-local times.
-"""
+"""Extend `instance_program` with manual runs and a cron job."""
 
 from __future__ import annotations
 
@@ -9,22 +7,23 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 import leaselib
-from tests.system import instance_program
+from tests.support import instance_program
 
-ZONE = "Chaos"  # which the nemesis writes
+ZONE = "Chaos"  # The fault injector writes this zone's data.
 add_interval = instance_program.add
 
 
-def tell_local_time(ctx: leaselib.RunContext, job: dict[str, Any]) -> None:
-    """Notes which local time a new run stands for, by this instance's time zone data."""
-    began, local = time.monotonic(), ctx.slot.astimezone(ZoneInfo(ZONE)).replace(tzinfo=None)
+def record_local_time(ctx: leaselib.RunContext, job: dict[str, Any]) -> None:
+    """Log the local time of a new run according to this instance's time zone data."""
+    began = time.monotonic()
+    local = ctx.slot.astimezone(ZoneInfo(ZONE)).replace(tzinfo=None)
     ctx.check()
     if ctx.attempt == 1:
         instance_program.note("local", **instance_program.who(ctx), local=local, at=began)
 
 
 def add(scheduler: leaselib.Scheduler, job: dict[str, Any]) -> None:
-    """A job may have `cron` instead of an interval."""
+    """Register a job that has either a `cron` expression or an interval."""
     if "cron" in job:
         scheduler.add(instance_program.handler_of(job), leaselib.Cron(job["cron"], ZONE), name=job["name"])
     else:
@@ -33,6 +32,6 @@ def add(scheduler: leaselib.Scheduler, job: dict[str, Any]) -> None:
 
 if __name__ == "__main__":
     instance_program.add = add
-    instance_program.DO["tell_local_time"] = tell_local_time
+    instance_program.DO["record_local_time"] = record_local_time
     instance_program.COMMANDS["run-now"] = lambda scheduler, command: scheduler.run_now(command["name"])
     instance_program.main()

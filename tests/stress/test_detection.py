@@ -1,0 +1,29 @@
+"""The stress tests detect known defects of the previous release. `pytest -rP` shows the detection rates."""
+
+import pytest
+
+from tests.stress.checks import check_report, run_scenario
+from tests.stress.scenarios import make_scenario
+from tests.support.releases import PREVIOUS_RELEASE, extract_release
+
+pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(600)]
+
+
+@pytest.mark.parametrize(
+    ("workload", "backend", "invariant"),
+    [
+        pytest.param("idle", "memory", "L1", id="lost worker wake-up"),
+        pytest.param("restarts", "redis", "L2", id="run missing from the Redis lease index"),
+        pytest.param("heartbeat-failures", "memory", "S10", id="unreachable attempt released as a hand-over"),
+    ],
+)
+def test_known_defect_is_detected(workload, invariant, new_store, effort, tmp_path):
+    package_root = extract_release(PREVIOUS_RELEASE, tmp_path)
+    seeds = range(5 * effort)
+    detected = []
+    for seed in seeds:
+        report = run_scenario(workload, seed, new_store(), package_root)
+        if any(violation.id == invariant for violation in check_report(make_scenario(workload, seed), report)):
+            detected.append(seed)
+    print(f"Detected with {len(detected)} of {len(seeds)} seeds: {detected}")
+    assert detected

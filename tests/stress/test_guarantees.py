@@ -1,0 +1,32 @@
+"""The threaded runtime keeps its guarantees when timeouts, polls and wake-ups collide."""
+
+import pytest
+
+from tests.stress.checks import check_report, run_scenario
+from tests.stress.scenarios import WORKLOADS, make_scenario
+
+pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+
+
+def assert_guarantees(workload, seeds, new_store):
+    for seed in seeds:
+        report = run_scenario(workload, seed, new_store())
+        violations = check_report(make_scenario(workload, seed), report)
+        assert not violations, f"{workload}, seed {seed}:\n" + "\n".join(map(str, violations[:10]))
+
+
+@pytest.mark.parametrize("workload", WORKLOADS)
+@pytest.mark.parametrize("backend", ["memory", "redis"])
+def test_guarantees_hold(workload, new_store, effort):
+    assert_guarantees(workload, range(effort), new_store)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("workload", WORKLOADS)
+@pytest.mark.parametrize(("backend", "seeds"), [("memory", 6), ("sqlite", 1), ("redis-cluster", 1), ("postgres", 1)])
+def test_guarantees_hold_with_more_seeds_and_stores(workload, seeds, new_store, effort):
+    assert_guarantees(workload, range(1_000, 1_000 + seeds * effort), new_store)
+
+
+def test_same_seed_gives_the_same_report():
+    assert run_scenario("heartbeat-failures", 1) == run_scenario("heartbeat-failures", 1)
