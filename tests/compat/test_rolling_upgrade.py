@@ -34,7 +34,7 @@ class Deployment:
         self._old_root = old_root
 
     def start_old(self, *jobs):
-        config = self.cluster.configured(list(jobs), {"lease": LEASE_S}, then="forever")
+        config = self.cluster.make_config(list(jobs), {"lease": LEASE_S}, then="forever")
         instance = self.cluster.run([sys.executable, "-c", OLD_PROGRAM, str(self._old_root)], config, {})
         self.cluster.wait("up", TIMEOUT_S, pid=instance.pid)
         return instance
@@ -93,7 +93,7 @@ def test_operator_actions_survive_an_upgrade_and_a_rollback(deployment, release,
     assert {start["pid"] for start in starts} == (set() if old_obeys_pause else {old.pid})
 
     old.terminate()
-    old.ended(TIMEOUT_S)
+    old.wait_exit(TIMEOUT_S)
     cluster.until(lambda: store.get("long", cancelled.slot).status == "failed", "the cancelled run has failed")
     assert store.run_now("tick").reason == "manual"
     assert store.resume() == ["tick"], "the pause must survive the old version's claims"

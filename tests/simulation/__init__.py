@@ -1,8 +1,10 @@
-"""Whole clusters in one thread on virtual time: the decision objects of real instances, a store that is the pure rules.
+"""Simulate clusters of real coordinators in one thread on virtual time. A seed determines the whole history.
 
-`plan` draws from a seed what a history is made of, `cluster` carries it out with `member` (an instance), `network`,
-`store` and `split`; `checks` has it judged, `shown` puts it in words, `runner` runs many and shrinks those that fail,
-`pairs` tries each pair of faults at each step of one run. The instances are those of `tests/harness.py`, so a change
-there changes every history. Nothing here starts a thread, sleeps, or reads a clock but to measure itself; the same
-seed gives the same history, to the byte. `python -m tests.simulation --help` from the project's root.
+- `generator` derives a `plan` of jobs and faults from a seed; `pairs` enumerates plans with two faults.
+- `cluster` executes a plan with `member` instances, a faulty `network`, the `injector` and a recording `store`.
+  `real_store` sends the same requests to SQLite, Redis or PostgreSQL.
+- `monitor` checks each instance while it runs, and `checks` evaluates the finished history.
+- `runner` runs many seeds and shrinks failures, and `timeline` prints a history.
+
+See `python -m tests.simulation --help`.
 """

@@ -1,115 +1,105 @@
-"""Looks for a history that breaks an invariant: clusters of instances with random faults, on virtual time.
+"""Search simulated clusters with random faults for violations of the invariants.
 
-One that fails is reported with the command that replays it: --seed with --faults, which prints all that happened. Exit
-code 1 if an invariant was broken or, from 2000 histories on, a branch of the decisions was never reached.
+Each failure prints a command that replays it. The exit code is 1 if an invariant was violated, or if at least 2000
+seeds never reached some branch.
 """
-
-from __future__ import annotations
 
 import argparse
 import itertools
 import random
 import sys
-import time
-from collections.abc import Iterable
 
-from tests.simulation import checks, pairs, runner, shown
-from tests.simulation.plan import crowded, plan
-from tests.simulation.shown import since_start
+from tests.simulation import pairs, runner
+from tests.simulation.branches import BRANCHES
+from tests.simulation.checks import simulate
+from tests.simulation.generator import is_large_cluster, make_plan
+from tests.simulation.timeline import format_timeline, relative_times
+
+MAX_SHRUNK_FAILURES = 3
 
 
-def main() -> int:
-    """The command."""
+def main():
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
-    parser.add_argument("--seeds", type=int, default=2_000, metavar="N", help="so many histories (default: 2000)")
-    parser.add_argument("--first", type=int, metavar="SEED", help="the first seed (default: 0; with --forever, any)")
-    parser.add_argument("--jobs", type=int, default=2, metavar="N", help="in so many processes (default: 2)")
-    parser.add_argument("--forever", action="store_true", help="go on until one fails, or until Ctrl-C")
-    parser.add_argument("--seed", type=int, metavar="SEED", help="replay only this one, and print what happened")
-    parser.add_argument(
-        "--faults", metavar="LIST", help="with --seed: only these of its faults, as 0,3,7 or none (default: all)"
-    )
-    parser.add_argument("--pairs", action="store_true", help="every pair of faults at every step of one run's life")
+    parser.add_argument("--seeds", type=int, default=2_000, metavar="N", help="Run N seeds (default: 2000).")
+    parser.add_argument("--first", type=int, metavar="SEED", help="Start here (default: 0, or random with --forever).")
+    parser.add_argument("--jobs", type=int, default=2, metavar="N", help="Use N processes (default: 2).")
+    parser.add_argument("--forever", action="store_true", help="Run until a seed fails or Ctrl-C is pressed.")
+    parser.add_argument("--seed", type=int, help="Replay one seed and print its timeline.")
+    parser.add_argument("--faults", metavar="LIST", help="Replay only these faults, such as 0,3,7 or none.")
+    parser.add_argument("--pairs", action="store_true", help="Try every pair of faults at every step of a run.")
     options = parser.parse_args()
     if options.pairs:
-        return _pairs()
-    if options.seed is not None:
-        count = len(plan(options.seed).faults)
-        try:
-            kept = _numbers(options.faults, count)
-        except ValueError:
-            parser.error(f"--faults: write none, or numbers below {count} with commas between them, as 0,3,7")
-        return _replay(options.seed, kept)
-    return _run(options)
-
-
-def _run(options: argparse.Namespace) -> int:
-    began, summary, first = time.monotonic(), runner.Summary(), options.first
-    if first is None:  # others than the gate's, which hold
-        first = random.randrange(1_000_000, 1_000_000_000) if options.forever else 0
-    seeds: Iterable[int] = itertools.count(first)
-    if not options.forever:  # those that take longest come first, so that no process is left alone with one
-        seeds = sorted(range(first, first + options.seeds), key=crowded, reverse=True)
+        return _run_pairs()
+    if options.seed is None:
+        return _search(options)
+    plan = make_plan(options.seed)
     try:
-        for result in runner.many(seeds, options.jobs):
+        kept = _parse_indexes(options.faults, len(plan.faults))
+    except ValueError:
+        parser.error(f"--faults must be `none` or comma-separated numbers below {len(plan.faults)}.")
+    return _replay(plan, kept)
+
+
+def _seeds(options):
+    if options.forever:
+        return itertools.count(random.randrange(10**6, 10**9) if options.first is None else options.first)
+    first = options.first or 0
+    # Start the slowest seeds first, so that all processes finish at about the same time.
+    return sorted(range(first, first + options.seeds), key=is_large_cluster, reverse=True)
+
+
+def _search(options):
+    summary = runner.Summary()
+    try:
+        for result in runner.run_seeds(_seeds(options), options.jobs):
             summary.add(result)
+            if result.violations:
+                print(f"seed {result.plan.seed}: {relative_times(str(result.violations[0]))}", flush=True)
+                if options.forever:
+                    break
             if summary.histories % 200 == 0:
-                print(f"{summary.histories} histories in {time.monotonic() - began:.0f} s", flush=True)
-            if options.forever and summary.failed:
-                break
+                print(f"{summary.histories} histories", flush=True)
     except KeyboardInterrupt:
-        print("interrupted")
-    for failed in summary.failed[:3]:
-        print(runner.report(failed))
-    for failed in summary.failed[3:]:
-        print(f"seed {failed.seed}: {failed.problems[0][0]}: {since_start(failed.problems[0][1])}")
-    for branch in checks.BRANCHES:
-        print(f"  {summary.reached[branch]:>10}  {branch}")
-    branches = f"{len(summary.missed())} branches never reached ({', '.join(summary.missed()) or 'none'})"
-    if summary.histories < runner.BRANCHES_FROM:
-        branches = f"branches not judged (only from {runner.BRANCHES_FROM} histories on)"
-    print(
-        f"{summary.histories} histories, {summary.slots} slots, {summary.decisions} decisions of the store, "
-        f"{len(summary.failed)} failed, {branches}, {time.monotonic() - began:.0f} s"
-    )
-    return 1 if summary.failed or summary.missed() else 0
+        print("Interrupted.")
+    for result in summary.failures[:MAX_SHRUNK_FAILURES]:
+        print(runner.describe_failure(result))
+    for branch in BRANCHES:
+        print(f"  {summary.branches[branch]:>10}  {branch}")
+    if summary.missed_branches():
+        print(f"Never reached: {', '.join(summary.missed_branches())}")
+    totals = f"{summary.histories} histories, {summary.slots} slots, {summary.decisions} store decisions"
+    print(f"{totals}, {len(summary.failures)} failed")
+    return 1 if summary.failures or summary.missed_branches() else 0
 
 
-def _pairs() -> int:
-    began, count, failed = time.monotonic(), 0, 0
-    for name, problems in pairs.sweep():
-        count += 1
-        failed += bool(problems)
-        if problems and failed <= 20:
-            print(f"{name}: {problems[0][0]}: {since_start(problems[0][1])}", flush=True)
-    print(f"{count} pairs of faults at steps, {failed} failed, {time.monotonic() - began:.0f} s")
-    return 1 if failed else 0
+def _run_pairs():
+    summary = runner.Summary()
+    for description, plan in pairs.plans():
+        result = runner.run_plan(plan)
+        summary.add(result)
+        if result.violations:
+            print(f"{description}: {relative_times(str(result.violations[0]))}", flush=True)
+    print(f"{summary.histories} pairs, {len(summary.failures)} failed")
+    return 1 if summary.failures else 0
 
 
-def _numbers(faults: str | None, count: int) -> list[int]:
-    """What `--faults` asks for, of so many.
-
-    Raises:
-        ValueError: it can't be had.
-    """
-    if faults is None:
+def _parse_indexes(text, count):
+    if text is None:
         return list(range(count))
-    kept = [] if faults == "none" else [int(number) for number in faults.split(",")]
-    if not all(0 <= number < count for number in kept):
-        raise ValueError(faults)
-    return kept
+    indexes = [] if text == "none" else [int(part) for part in text.split(",")]
+    if not all(0 <= index < count for index in indexes):
+        raise ValueError(text)
+    return indexes
 
 
-def _replay(seed: int, kept: list[int]) -> int:
-    made = plan(seed).keeping(kept)
-    cluster, problems = checks.run(made)
-    print("times are milliseconds since the history's start; at_ms and slot_ms are on the store's clock")
-    for line in shown.lines(cluster, dict(zip(kept, made.faults, strict=True))):
-        print(line)
-    for identifier, text in problems:
-        print(f"{identifier}: {since_start(text)}")
-    print(f"{len(problems)} problems; digest {cluster.digest()}")
-    return 1 if problems else 0
+def _replay(plan, kept):
+    cluster, violations = simulate(plan.keeping(kept))
+    print("Times are milliseconds since the start. Slots are on the store's clock.")
+    print("\n".join(format_timeline(cluster, kept)))
+    for violation in violations:
+        print(relative_times(str(violation)))
+    print(f"{len(violations)} violations; digest {cluster.digest()}")
+    return 1 if violations else 0
 
 
 if __name__ == "__main__":

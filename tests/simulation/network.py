@@ -1,119 +1,136 @@
-"""The network between the instances and their store: what becomes of each trip, in how many copies. One thread.
+"""The network between instances and the store, which delays, drops and duplicates batches."""
 
-What chance decides is drawn from the sender's own generator, always as many draws, whatever faults are on.
-"""
-
-from __future__ import annotations
-
-import random
-from collections.abc import Callable
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
 
-from tests.support.harness import START_MS, Fate, Trip, away
+from tests.support.harness import START_MS, Delivery, transient_error
 
-if TYPE_CHECKING:
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.member import Member
-    from tests.simulation.split import OldPrimary
-
-LATENCY_MS = 12
-"""A message travels for up to so long when nothing is wrong."""
+MAX_LATENCY_MS = 12
+"""The longest one-way latency without faults."""
 
 
-class Sent:
-    """A trip that was sent: what comes first, answers, a failure or the time-out, is what its sender hears of it."""
+@dataclass(frozen=True)
+class Packet:
+    """One copy of a batch, with its travel times. A `response_ms` of None means that the response is lost."""
 
-    def __init__(self, member: Member, trip: Trip, back: Callable[[list[Any]], None]) -> None:
-        self._member, self._cluster, self._trip, self._back = member, member.world, trip, back
-        self._open = True
+    request_ms: int
+    response_ms: int | None
+    is_duplicate: bool = False
 
-    def go(self, way: Way) -> None:
-        """On its way, in as many copies as the network makes of it."""
+
+@dataclass(frozen=True)
+class Route:
+    """The copies of a batch that reach the store, and when the sender sees a connection reset, if ever."""
+
+    packets: tuple[Packet, ...]
+    reset_ms: int | None = None
+
+
+def choose_route(rng, cluster, host, channel):
+    """Decide what happens to a batch. Always draw five numbers, so that faults do not shift later draws."""
+    request_ms = 1 + int(rng.random() * MAX_LATENCY_MS)
+    response_ms = 1 + int(rng.random() * MAX_LATENCY_MS)
+    request_draw = rng.random()
+    response_draw = rng.random()
+    duplicate_draw = rng.random()
+    find = partial(cluster.injector.find, host=host)
+    if find("cut") or (channel == "heartbeat" and find("cut-heartbeats")):
+        return Route(packets=(), reset_ms=1 + int(request_draw * 20) if response_draw < 0.5 else None)
+    if delay := find("delay"):
+        request_ms += int(request_draw * delay.amount_ms)
+        response_ms += int(response_draw * delay.amount_ms)
+    if (hold := find("hold")) and request_draw < 0.5:
+        request_ms += hold.amount_ms
+    reset_ms = None
+    if find("drop-responses"):
+        response_ms = None
+        reset_ms = request_ms + 5 if response_draw < 0.5 else None
+    packet = Packet(request_ms=request_ms, response_ms=response_ms)
+    duplicate = find("duplicate")
+    if duplicate is None:
+        return Route(packets=(packet,), reset_ms=reset_ms)
+    lag_ms = duplicate.amount_ms or int(duplicate_draw * 2_000)
+    if request_draw < 0.3 and not duplicate.amount_ms:
+        # Late enough for a takeover to come first, but before the cluster has to recover.
+        lag_ms = max(lag_ms, min(10 * lag_ms, START_MS + cluster.plan.faults_end_ms - cluster.now_ms))
+    return Route(packets=_duplicated(packet, lag_ms, response_draw), reset_ms=reset_ms)
+
+
+def _duplicated(packet, lag_ms, draw):
+    """Return a packet and its duplicate. Sometimes the original's response arrives last, or is lost."""
+    duplicate = replace(packet, request_ms=packet.request_ms + 1 + lag_ms, is_duplicate=True)
+    if packet.response_ms is None or draw >= 0.4:
+        return packet, duplicate
+    response_ms = packet.response_ms + lag_ms + MAX_LATENCY_MS if draw < 0.2 else None
+    return replace(packet, response_ms=response_ms), duplicate
+
+
+class Transmission:
+    """A batch in flight. The sender receives whichever comes first: responses, a reset or the timeout."""
+
+    def __init__(self, member, batch, on_responses):
+        self._member = member
+        self._cluster = member.world
+        self._batch = batch
+        self._on_responses = on_responses
+        self._completed = False
+
+    def send(self, route):
         cluster = self._cluster
-        for number, (out_ms, back_ms) in enumerate(way.copies):
-            arrive = partial(self._arrive, number, back_ms)
-            cluster.at(cluster.now_ms + out_ms, None, arrive)
-        if way.refused_ms is not None:
-            self._fail(0, way.refused_ms, "connection reset")
-        late = self._failed("timed out")
-        cluster.at(cluster.now_ms + self._trip.timeout_ms, self._member, lambda: self._settle(late))
+        for packet in route.packets:
+            cluster.at(cluster.now_ms + packet.request_ms, None, partial(self._arrive, packet))
+        if route.reset_ms is not None:
+            cluster.at(cluster.now_ms + route.reset_ms, self._member, partial(self._fail, "connection reset"))
+        cluster.at(cluster.now_ms + self._batch.timeout_ms, self._member, partial(self._fail, "timed out"))
 
-    def _failed(self, text: str) -> list[Any]:
-        fate = Fate(error=away(text), place=bool(self._cluster.plan.place))
-        return [fate.error_of(call) or fate.error for call in self._trip.calls]
+    def _errors(self, message):
+        delivery = Delivery(error=transient_error(message), shard_error=bool(self._cluster.plan.shard))
+        return [delivery.error_of(request) or delivery.error for request in self._batch.requests]
 
-    def _fail(self, copy: int, back_ms: int | None, text: str) -> None:
-        self._reply(copy, back_ms, self._failed(text))
+    def _fail(self, message):
+        if not self._completed:
+            self._complete(self._errors(message))
 
-    def _reply(self, copy: int, back_ms: int | None, answers: list[Any]) -> None:
-        if back_ms is not None:
-            self._cluster.at(self._cluster.now_ms + back_ms, self._member, lambda: self._settle(answers, copy))
+    def _reply(self, packet, responses, wait_ms=0):
+        if packet.response_ms is not None:
+            complete = partial(self._complete, responses, from_duplicate=packet.is_duplicate)
+            self._cluster.at(self._cluster.now_ms + wait_ms + packet.response_ms, self._member, complete)
 
-    def _settle(self, answers: list[Any], copy: int = 0) -> None:
-        if self._open:
-            self._open = False
-            self._cluster.counts["a copy's answer"] += copy
-            self._back(answers)
+    def _complete(self, responses, *, from_duplicate=False):
+        if self._completed:
+            return
+        self._completed = True
+        if from_duplicate:
+            self._cluster.counts["response to a duplicate"] += 1
+        self._on_responses(responses)
 
-    def _arrive(self, copy: int, back_ms: int | None) -> None:
-        cluster = self._cluster
-        frozen = cluster.faces("freeze-store")
-        if cluster.old is not None and self._member.place in cluster.old.places:
-            self._arrive_at(cluster.old, copy, back_ms)
-        elif frozen is not None:
-            thawed_ms = START_MS + frozen.at_ms + frozen.for_ms + 1
-            cluster.at(thawed_ms + (back_ms or 0), None, lambda: self._arrive(copy, back_ms))
-        elif cluster.faces("outage") is not None:
-            self._fail(copy, back_ms, "connection refused")
-        elif self._trip.writes and cluster.faces("refuse-writes") is not None:
-            self._fail(copy, back_ms, "out of memory")
+    def _arrive(self, packet):
+        injector = self._cluster.injector
+        if injector.old_primary is not None and self._member.host in injector.old_primary.hosts:
+            self._arrive_at_old_primary(injector.old_primary, packet)
+        elif frozen := injector.find("freeze-store"):
+            thaw_ms = START_MS + frozen.end_ms + 1 + (packet.response_ms or 0)
+            self._cluster.at(thaw_ms, None, partial(self._arrive, packet))
+        elif injector.find("outage"):
+            self._reply(packet, self._errors("connection refused"))
+        elif injector.find("refuse-writes") and self._batch.writes:
+            self._reply(packet, self._errors("out of memory"))
+        elif injector.find("fail-heartbeats"):
+            self._reply(packet, self._execute_except_heartbeats())
         else:
-            self._reply(copy, back_ms, cluster.store.execute([call.body for call in self._trip.calls], 1))
+            self._reply(packet, self._cluster.store.execute([request.body for request in self._batch.requests], 1))
 
-    def _arrive_at(self, old: OldPrimary, copy: int, back_ms: int | None) -> None:
-        if self._trip.writes and self._cluster.now_ms >= old.refuses_ms:
+    def _execute_except_heartbeats(self):
+        responses = self._errors("heartbeat failed")
+        for index, request in enumerate(self._batch.requests):
+            if request.kind != "heartbeat":
+                (responses[index],) = self._cluster.store.execute([request.body], 1)
+        return responses
+
+    def _arrive_at_old_primary(self, primary, packet):
+        if self._batch.writes and self._cluster.now_ms >= primary.read_only_from_ms:
             self._cluster.counts["refused by the old primary"] += 1
-            self._fail(copy, back_ms, "not enough good replicas to write")
+            self._reply(packet, self._errors("not enough good replicas to write"))
         else:
-            answers, waited_ms = old.answer(self._trip)
-            self._reply(copy, None if back_ms is None else back_ms + waited_ms, answers)
-
-
-class Way:
-    """What the network does with one trip.
-
-    copies: for each copy of the request when it arrives, and how long its answer travels; None: it is lost.
-    refused_ms: when the sender is told that its connection broke, or None.
-    """
-
-    def __init__(self, chance: random.Random, cluster: Cluster, place: str) -> None:
-        draw = chance.random  # five draws, whatever is on
-        out_ms, back_ms = 1 + int(draw() * LATENCY_MS), 1 + int(draw() * LATENCY_MS)
-        draws = (draw(), draw(), draw())
-        self.copies: list[tuple[int, int | None]] = [(out_ms, back_ms)]
-        self.refused_ms: int | None = None
-        if not cluster.active:
-            return
-        if cluster.faces("cut", place):
-            self.copies = []
-            self.refused_ms = 1 + int(draws[0] * 20) if draws[1] < 0.5 else None
-            return
-        delay, hold = cluster.faces("delay", place), cluster.faces("hold", place)
-        if delay is not None:
-            out_ms, back_ms = out_ms + int(draws[0] * delay.amount), back_ms + int(draws[1] * delay.amount)
-        if hold is not None and draws[0] < 0.5:
-            out_ms += hold.amount
-        answer_ms: int | None = back_ms
-        if cluster.faces("drop-answers", place):
-            answer_ms = None
-            self.refused_ms = out_ms + 5 if draws[1] < 0.5 else None
-        self.copies = [(out_ms, answer_ms)]
-        duplicate = cluster.faces("duplicate", place)
-        if duplicate is not None:
-            later_ms = duplicate.amount or int(draws[2] * 2_000)
-            if draws[0] < 0.3 and not duplicate.amount:  # for others to have taken over, and over in the calm time
-                later_ms = max(later_ms, min(10 * later_ms, START_MS + cluster.plan.calm_ms - cluster.now_ms))
-            self.copies.append((out_ms + 1 + later_ms, answer_ms))
-            if draws[1] < 0.4 and answer_ms is not None:  # the copy's answer comes first, or none but that
-                self.copies[0] = (out_ms, answer_ms + later_ms + LATENCY_MS if draws[1] < 0.2 else None)
+            responses, wait_ms = primary.execute(self._batch)
+            self._reply(packet, responses, wait_ms)

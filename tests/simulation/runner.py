@@ -1,127 +1,109 @@
-"""Runs many histories, in several processes if asked, and shrinks those that fail. Main thread only.
-
-A failing history is reported with the command that replays it; shrinking leaves out faults, halves of them first, as
-long as one of the same invariants is broken.
-"""
-
-from __future__ import annotations
+"""Run many seeds, and shrink a failing plan to the faults that matter."""
 
 import multiprocessing
 import signal
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
-from tests.simulation import checks
-from tests.simulation.plan import Plan, plan
-from tests.simulation.shown import since_start
+from tests.simulation.branches import BRANCHES, count_branches
+from tests.simulation.checks import simulate
+from tests.simulation.generator import make_plan
+from tests.simulation.plan import Plan
+from tests.simulation.timeline import relative_times
+from tests.support.history import Violation
 
-TRIES = 200
-"""A shrink tries at most so many histories."""
-BRANCHES_FROM = 2_000
-"""So many histories must go through every branch; fewer may miss a rare one."""
+MAX_SHRINK_RUNS = 200
+MIN_SEEDS_FOR_BRANCHES = 2_000
+"""Fewer seeds may miss a rare branch by chance."""
 
 
 @dataclass
 class Result:
-    """What a history showed: the problems as (invariant, text), and the branches that it went through."""
-
-    seed: int
-    problems: list[tuple[str, str]]
-    reached: Counter[str]
-    slots: int
-    decisions: int
+    plan: Plan
+    violations: list[Violation]
+    branches: Counter[str] = field(default_factory=Counter)
+    decisions: int = 0
 
 
 @dataclass
 class Summary:
-    """What many histories showed."""
-
     histories: int = 0
     slots: int = 0
     decisions: int = 0
-    reached: Counter[str] = field(default_factory=Counter)
-    failed: list[Result] = field(default_factory=list)
+    branches: Counter[str] = field(default_factory=Counter)
+    failures: list[Result] = field(default_factory=list)
 
-    def add(self, result: Result) -> None:
-        """Takes one history in."""
+    def add(self, result):
         self.histories += 1
-        self.slots += result.slots
+        self.slots += result.plan.slot_count
         self.decisions += result.decisions
-        self.reached += result.reached
-        if result.problems:
-            self.failed.append(result)
+        self.branches += result.branches
+        if result.violations:
+            self.failures.append(result)
 
-    def missed(self) -> list[str]:
-        """The branches that no history went through, if there were enough of them to tell."""
-        if self.histories < BRANCHES_FROM:
+    def missed_branches(self):
+        """Return the branches that were never reached, if there were enough histories to expect all of them."""
+        if self.histories < MIN_SEEDS_FOR_BRANCHES:
             return []
-        return [branch for branch in checks.BRANCHES if not self.reached[branch]]
+        return [branch for branch in BRANCHES if not self.branches[branch]]
 
 
-def one(seed: int) -> Result:
-    """The history of a seed."""
-    made = plan(seed)
-    slots = sum(made.end_ms // job.every_ms for job in made.jobs)
+def run_plan(plan):
+    """Simulate a plan. An exception becomes a violation named `crash`, so that it is shrunk like any other."""
     try:
-        cluster, problems = checks.run(made)
-    except Exception as error:
-        return Result(seed, [_crash(error)], Counter(), slots, 0)
-    return Result(seed, problems, checks.reached(cluster), slots, len(cluster.entries))
+        cluster, violations = simulate(plan)
+    except Exception:
+        return Result(plan=plan, violations=[Violation("crash", traceback.format_exc(limit=-3))])
+    return Result(plan=plan, violations=violations, branches=count_branches(cluster), decisions=len(cluster.entries))
 
 
-def many(seeds: Iterable[int], jobs: int) -> Iterator[Result]:
-    """The histories of these seeds, in as many processes; in no particular order if there are several."""
-    if jobs == 1:
-        yield from map(one, seeds)
+def run_seed(seed):
+    return run_plan(make_plan(seed))
+
+
+def run_seeds(seeds, processes):
+    """Yield the result of each seed, in any order."""
+    if processes == 1:
+        yield from map(run_seed, seeds)
         return
-    quiet = (signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is the parent's to hear
-    with multiprocessing.get_context("spawn").Pool(jobs, signal.signal, quiet) as pool:
-        yield from pool.imap_unordered(one, seeds, chunksize=4)
+    context = multiprocessing.get_context("spawn")
+    with context.Pool(processes, initializer=signal.signal, initargs=(signal.SIGINT, signal.SIG_IGN)) as pool:
+        yield from pool.imap_unordered(run_seed, seeds, chunksize=4)
 
 
-def shrunk(made: Plan, judge: Callable[[Plan], set[str]]) -> tuple[Plan, list[int]]:
-    """The plan with as few of its faults as still break one of the same invariants, and which those are.
+def violated_invariants(plan):
+    return {violation.id for violation in run_plan(plan).violations}
 
-    `judge` gives the invariants that a plan's history breaks.
-    """
-    wanted, kept = judge(made), list(range(len(made.faults)))
-    assert wanted, f"seed {made.seed} breaks nothing; there is nothing to shrink"
-    size, tries = max(1, len(kept) // 2), 0
-    while kept and tries < TRIES:
-        for start in range(0, len(kept), size):
-            fewer = kept[:start] + kept[start + size :]
-            tries += 1
-            if judge(made.keeping(fewer)) & wanted:
-                kept = fewer
+
+def shrink(plan, still_fails):
+    """Return the indexes of a minimal set of faults for which `still_fails(plan)` is true."""
+    kept = list(range(len(plan.faults)))
+    chunk = max(1, len(kept) // 2)
+    runs = 0
+    while chunk > 0 and runs < MAX_SHRINK_RUNS:
+        for start in range(0, len(kept), chunk):
+            candidate = kept[:start] + kept[start + chunk :]
+            runs += 1
+            if still_fails(plan.keeping(candidate)):
+                kept = candidate
                 break
         else:
-            if size == 1:
-                break
-            size = max(1, size // 2)
-    return made.keeping(kept), kept
+            chunk //= 2
+    return kept
 
 
-def broken(made: Plan) -> set[str]:
-    """The invariants that a plan's history breaks."""
-    try:
-        return {identifier for identifier, _ in checks.run(made)[1]}
-    except Exception as error:
-        return {_crash(error)[0]}
-
-
-def _crash(error: Exception) -> tuple[str, str]:
-    """A decision that raised is a problem like others: it has a seed, and is shrunk."""
-    return "crash", "".join(traceback.format_exception(error)[-3:]).strip()
-
-
-def report(result: Result) -> str:
-    """What went wrong in a history, shrunk, and the command that shows it again."""
-    made, kept = shrunk(plan(result.seed), broken)
-    lines = [f"seed {result.seed}: {len(result.problems)} problems"]
-    lines += [f"  {identifier}: {since_start(text)}" for identifier, text in result.problems[:5]]
-    lines += [f"  jobs: {', '.join(map(str, made.jobs))}", f"  instances: {len(made.instances)}"]
-    lines += [f"  fault {index} at {fault}" for index, fault in zip(kept, made.faults, strict=True)]
-    faults = ",".join(map(str, kept)) or "none"
-    return "\n".join([*lines, f"  replay: python -m tests.simulation --seed {result.seed} --faults {faults}"])
+def describe_failure(result):
+    """Return the violations, the faults that cause them, and the command that replays them."""
+    plan = result.plan
+    invariants = {violation.id for violation in result.violations}
+    kept = shrink(plan, lambda candidate: violated_invariants(candidate) & invariants)
+    lines = [
+        f"seed {plan.seed}: {len(result.violations)} violations",
+        *(relative_times(str(violation)) for violation in result.violations[:5]),
+        *map(str, plan.jobs),
+        f"instances={len(plan.hosts)} workers={plan.workers} shard={plan.shard!r} settled_ms={plan.settled_ms}",
+        *(f"fault {index}: {plan.faults[index]}" for index in kept),
+        f"replay: python -m tests.simulation --seed {plan.seed} --faults {','.join(map(str, kept)) or 'none'}",
+    ]
+    return "\n  ".join(lines)

@@ -1,119 +1,116 @@
-"""The simulated store: the rules on dictionaries, which writes down each decision, and can lose its newest writes.
-
-One thread uses it. Its clock is the world's, moved by `store_offset_ms`.
-"""
-
-from __future__ import annotations
+"""An in-memory store that reports each decision and can lose its newest writes."""
 
 import json
-from collections.abc import Callable, Iterable, Sequence
-from typing import Any
+from dataclasses import replace
 
-from leaselib._model.records import ClaimRequest, ClaimResponse, Record
-from leaselib._model.requests import Cancel, Finish, Heartbeat, Purge, Release, Request, UpdateJobMetadata
-from leaselib._util import clock as _clock
-from leaselib.stores._memory import MemoryStore, MemoryTable, Notices
-from leaselib.stores._table import carry_out
+from leaselib._model.records import ClaimRequest, ClaimResponse
+from leaselib._model.requests import Cancel, Finish, Heartbeat, Purge, Release, UpdateJobMetadata
+from leaselib.stores import execute_request
+from leaselib.stores._memory import MemoryStore, MemoryTable
 from tests.support.history import Entry
-from tests.support.values import replace
-
-Told = Callable[[Entry], None]
 
 
 class SimulatedStore(MemoryStore):
-    """A MemoryStore that tells `told` each of its decisions, in its own order."""
+    """A memory store with a fixed epoch that passes each decision to `on_decision`."""
 
-    def __init__(self, clock: _clock.Clock, epoch: str, told: Told, place: str = "") -> None:
+    def __init__(self, clock, epoch, on_decision, shard=""):
         super().__init__(clock=clock)
-        self.place = place
-        self.epoch, self._told = epoch, told  # an epoch of its own: the usual one is drawn at random
+        self._epoch = epoch
+        self._on_decision = on_decision
+        self._shard = shard
 
-    def execute(self, calls: Sequence[Request], timeout: float) -> list[Any]:
-        """See MemoryStore; each decision is told by itself."""
-        return [self._one(call) for call in calls]
+    def execute(self, requests, timeout):
+        return [self._execute_one(request) for request in requests]
 
-    def _one(self, call: Request) -> Any:
-        table = _Written(self._jobs, self._board, self._clock.wall_ms(), self.epoch)
-        answer = carry_out(table, call)
-        if self.place and isinstance(answer, ClaimResponse):
-            answer = replace(answer, job_epoch=self.epoch)
-        if isinstance(call, ClaimRequest):
-            self._tell("claim", call, answer, table, request=call)
-        elif isinstance(call, Heartbeat):
-            self._tell("heartbeat", call, answer, table, checkpoint=call.checkpoint)
-        elif isinstance(call, Finish):
-            self._tell("finish", call, answer, table, status=call.status, error=call.error, checkpoint=call.words)
-        elif isinstance(call, Release):
-            self._tell("release", call, answer, table, checkpoint=call.checkpoint)
-        elif isinstance(call, Purge):
-            drops = tuple(table.drops)
-            self._told(Entry("purge", call.job, table.now_ms, answer, drops=drops, force=call.force))
-        elif isinstance(call, Cancel):
-            entry = Entry("cancel", call.job, table.now_ms, answer, tuple(table.puts), slot_ms=call.slot_ms)
-            self._told(replace(entry, error=call.error))
-        elif isinstance(call, UpdateJobMetadata):
-            self._told(Entry("steer", call.job, table.now_ms, answer, tuple(table.puts), notes=json.loads(call.notes)))
-        else:
-            assert not table.puts
-        return answer
+    def _execute_one(self, request):
+        table = _RecordingTable(self._jobs, self._entries, self._clock.wall_ms(), self._epoch)
+        response = execute_request(table, request)
+        if self._shard and isinstance(response, ClaimResponse):
+            response = replace(response, job_epoch=self._epoch)
+        fields = _entry_fields(request)
+        if fields is None:
+            assert not table.puts, f"{request} changed runs"
+            return response
+        entry = Entry(
+            job=request.job,
+            now_ms=table.now_ms,
+            answer=response,
+            puts=tuple(table.puts),
+            drops=tuple(table.drops),
+            slot_ms=getattr(request, "slot_ms", 0),
+            token=getattr(request, "token", ""),
+            **fields,
+        )
+        self._on_decision(entry)
+        return response
 
-    def _tell(self, op: Any, call: Any, answer: Any, table: _Written, **brought: Any) -> None:
-        puts, drops = tuple(table.puts), tuple(table.drops)
-        self._told(Entry(op, call.job, table.now_ms, answer, puts, drops, call.slot_ms, call.token, **brought))
+    def all_records(self):
+        """Return all runs, sorted by job and slot."""
+        return [record for name in sorted(self._jobs) for record in _records(self._jobs[name])]
 
-    def all_records(self) -> Iterable[Record]:
-        """Every run that is stored, by job and slot."""
-        for job in sorted(self._jobs):
-            yield from (self._jobs[job].runs[slot] for slot in self._jobs[job].slots)
+    def snapshot(self):
+        return _copy_jobs(self._jobs)
 
-    def snapshot(self) -> dict[str, Any]:
-        """Everything that is stored: what a replica has that hears nothing more from here on."""
-        return _copied(self._jobs)
+    def unrecorded_copy(self):
+        copy = SimulatedStore(self._clock, self._epoch, lambda entry: None, self._shard)
+        copy._jobs = self.snapshot()
+        copy._entries = {kind: dict(entries) for kind, entries in self._entries.items()}
+        return copy
 
-    def twin(self) -> SimulatedStore:
-        """Another server with all that this one has now, which tells nobody of its decisions."""
-        other = SimulatedStore(self._clock, self.epoch, lambda _: None, self.place)
-        other._jobs, other._board = self.snapshot(), {kind: dict(notices) for kind, notices in self._board.items()}
-        return other
-
-    def restore(self, snapshot: dict[str, Any]) -> bool:
-        """A failover: what was written after the snapshot is lost; what another failover lost since may be back.
-
-        Returns whether anything is another now.
-        """
-        lost = self._jobs
-        self._jobs = _copied(snapshot)
-        for job in sorted({*lost, *snapshot}):
-            data = self._jobs.get(job)
-            survivors = () if data is None else tuple(data.runs[slot] for slot in data.slots)
-            loss = Entry("loss", job, self._clock.wall_ms(), puts=survivors)
-            self._told(loss if data is None else replace(loss, floor_ms=data.meta.floor_ms, notes=data.meta.notes))
-        return lost != snapshot
+    def restore(self, snapshot):
+        """Fail over to a snapshot and return whether that changed anything."""
+        previous = self._jobs
+        self._jobs = _copy_jobs(snapshot)
+        for name in sorted({*previous, *snapshot}):
+            loss = Entry("loss", name, self._clock.wall_ms())
+            if (job := snapshot.get(name)) is not None:
+                loss = replace(loss, puts=_records(job), floor_ms=job.record.floor_ms, notes=job.record.metadata)
+            self._on_decision(loss)
+        return previous != snapshot
 
 
-class _Written(MemoryTable):
-    """A transaction that remembers what was written in it. One thread uses the store, so that nothing is locked."""
+class _RecordingTable(MemoryTable):
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.puts = []
+        self.drops = []
 
-    def __init__(self, jobs: dict[str, Any], board: dict[str, Notices], now_ms: int, epoch: str) -> None:
-        super().__init__(jobs, board, now_ms, epoch)
-        self.puts: list[Record] = []
-        self.drops: list[tuple[str, int]] = []
-
-    def put(self, record: Record) -> None:
-        """See MemoryTable."""
+    def put_run(self, record):
         self.puts.append(record)
-        super().put(record)
+        super().put_run(record)
 
-    def drop(self, job: str, slots: Iterable[int]) -> None:
-        """See MemoryTable."""
+    def delete_runs(self, job, slots):
         slots = list(slots)
-        self.drops += [(job, slot) for slot in slots]
-        super().drop(job, slots)
+        self.drops += [(job, slot_ms) for slot_ms in slots]
+        super().delete_runs(job, slots)
 
 
-def _copied(jobs: dict[str, Any]) -> dict[str, Any]:
-    """A copy of the tables; the records in them are frozen."""
+def _entry_fields(request):
+    """Return the `Entry` fields that depend on the kind of request, or None if it decides nothing."""
+    match request:
+        case ClaimRequest():
+            return {"op": "claim", "request": request}
+        case Heartbeat():
+            return {"op": "heartbeat", "checkpoint": request.checkpoint}
+        case Finish():
+            return {"op": "finish", "status": request.status, "error": request.error, "checkpoint": request.payload}
+        case Release():
+            return {"op": "release", "checkpoint": request.checkpoint}
+        case Purge():
+            return {"op": "purge", "force": request.force}
+        case Cancel():
+            return {"op": "cancel", "error": request.error}
+        case UpdateJobMetadata():
+            return {"op": "steer", "notes": json.loads(request.changes)}
+    return None
+
+
+def _records(job):
+    return tuple(job.runs[slot_ms] for slot_ms in job.sorted_slots)
+
+
+def _copy_jobs(jobs):
     return {
-        name: replace(data, runs=dict(data.runs), slots=list(data.slots), running=set(data.running))
-        for name, data in jobs.items()
+        name: replace(job, runs=dict(job.runs), sorted_slots=list(job.sorted_slots), running_slots=set(job.running_slots))
+        for name, job in jobs.items()
     }

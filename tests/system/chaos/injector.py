@@ -123,7 +123,7 @@ class FaultInjector:
 
     def _spawn(self, member: Member) -> None:
         env = {} if member.clock is None else member.clock.environment
-        conf = self.cluster.configured(self.jobs, {"max_workers": 12}, then="forever", url=member.url)
+        conf = self.cluster.make_config(self.jobs, {"max_workers": 12}, then="forever", url=member.url)
         member.instance = self.cluster.run(
             [sys.executable, str(PROGRAM)], conf, {**env, **self._zone_environment(member)}
         )
@@ -137,13 +137,13 @@ class FaultInjector:
 
     def release_hung_handlers(self, member: Member) -> None:
         """Let handlers that ignore their abort signal return, so that they do not delay a shutdown."""
-        member.process.tell("go", name="hanging")
+        member.process.call("go", name="hanging")
 
     def _wait_until_up(self, member: Member) -> None:
         process = member.process
         end = time.monotonic() + STARTUP_TIMEOUT_S
         while not self.cluster.facts("up", pid=process.pid):
-            assert process.alive(), f"instance {member.number} exited during startup; {self.cluster.complaints()}"
+            assert process.alive(), f"instance {member.number} exited during startup; {self.cluster.output()}"
             assert time.monotonic() < end, f"instance {member.number} is not up within {STARTUP_TIMEOUT_S} s"
             time.sleep(0.1)
 
@@ -187,7 +187,7 @@ class FaultInjector:
     def _kill_during_manual_run(self, member: Member) -> Callable[[], None]:
         """Start a manual run, which no other instance knows about, and kill its process."""
         self._wait_until_up(member)
-        self.log_fault("manual run", outcome=member.process.tell("run-now", name=self.jobs[-1]["name"]))
+        self.log_fault("manual run", outcome=member.process.call("run-now", name=self.jobs[-1]["name"]))
         return self._kill(member)
 
     def _freeze(self, member: Member) -> Callable[[], None]:
@@ -203,7 +203,7 @@ class FaultInjector:
         process.terminate()
 
         def restart() -> None:
-            process.ended(EXIT_TIMEOUT_S)
+            process.wait_exit(EXIT_TIMEOUT_S)
             self._spawn(member)
 
         return restart

@@ -15,7 +15,7 @@ from typing import Any
 import leaselib
 from leaselib._model.records import ClaimRequest
 from leaselib._model.requests import Finish, Heartbeat, Release
-from tests.support.cluster import Recorder, due_in, tap
+from tests.support.cluster import Recorder, due_in, intercept_requests
 from tests.support.proxy import Proxy
 from tests.support.waiting import until
 
@@ -75,7 +75,7 @@ class ResponseDropper:
             response = execute()
             return leaselib.StoreError("the response was lost", transient=True) if first else response
 
-        tap(store, drop_first)
+        intercept_requests(store, drop_first)
 
 
 @dataclass

@@ -24,7 +24,7 @@ from tests.support.waiting import until
 NAME = "managed"
 INTERVAL_MS = 800
 OVERRIDE_INTERVAL_MS = 1300
-JOB: Mapping[str, Any] = {"name": NAME, "do": "work", "seconds": 0.6, "every_ms": INTERVAL_MS}
+JOB: Mapping[str, Any] = {"name": NAME, "do": "work", "seconds": 0.6, "every_ms": INTERVAL_MS, "report_progress": True}
 TIMEOUT_S = 30.0
 T = TypeVar("T")
 

@@ -19,19 +19,19 @@ def record_local_time(ctx: leaselib.RunContext, job: dict[str, Any]) -> None:
     local = ctx.slot.astimezone(ZoneInfo(ZONE)).replace(tzinfo=None)
     ctx.check()
     if ctx.attempt == 1:
-        instance_program.note("local", **instance_program.who(ctx), local=local, at=began)
+        instance_program.record("local", **instance_program.attempt_fields(ctx), local=local, at=began)
 
 
 def add(scheduler: leaselib.Scheduler, job: dict[str, Any]) -> None:
     """Register a job that has either a `cron` expression or an interval."""
     if "cron" in job:
-        scheduler.add(instance_program.handler_of(job), leaselib.Cron(job["cron"], ZONE), name=job["name"])
+        scheduler.add(instance_program.make_handler(job), leaselib.Cron(job["cron"], ZONE), name=job["name"])
     else:
         add_interval(scheduler, job)
 
 
 if __name__ == "__main__":
     instance_program.add = add
-    instance_program.DO["record_local_time"] = record_local_time
+    instance_program.HANDLERS["record_local_time"] = record_local_time
     instance_program.COMMANDS["run-now"] = lambda scheduler, command: scheduler.run_now(command["name"])
     instance_program.main()

@@ -16,7 +16,7 @@ from leaselib._util.clock import to_ms
 from tests.support import history
 from tests.support.clock_shim import SteppedClock
 from tests.support.cluster import (
-    BEAT_S,
+    HEARTBEAT_S,
     LEASE_S,
     SLACK_S,
     TAKEOVER_S,
@@ -48,7 +48,7 @@ MANUAL_JOB: Mapping[str, Any] = {"name": "manual", "do": "work", "seconds": 1.0,
 """A job that is run manually just before its process is killed."""
 LOCAL_TIME_JOB: Mapping[str, Any] = {"name": "local", "do": "record_local_time", "cron": "*/2 * * 1-31 * 1"}
 """A job at local times on which instances disagree. The day fields keep it from being treated as an interval."""
-HANGING_JOB: Mapping[str, Any] = {"name": "hanging", "do": "deaf", "seconds": 6.0, "every_ms": 3000, "max_runtime": 0.2}
+HANGING_JOB: Mapping[str, Any] = {"name": "hanging", "do": "ignore_abort", "seconds": 6.0, "every_ms": 3000, "max_runtime": 0.2}
 """A job whose handler ignores its abort signal."""
 TIMEOUT_S = 30.0
 """How long to keep waiting for a job, so that the report can distinguish late from never."""
@@ -256,7 +256,7 @@ def _check_slots(facts: list[Fact], first_ms: int, last_ms: int) -> list[history
 def _check_dead_runs(cluster: Cluster, ahead_ms: int) -> list[history.Violation]:
     """Check that expired runs are resolved. `ahead_ms` is the offset of the instances' shared SQLite clock."""
     names = [str(job["name"]) for job in (*JOBS, MANUAL_JOB)]
-    allowed_ms = round((2 * BEAT_S + SLACK_S) * 1000)
+    allowed_ms = round((2 * HEARTBEAT_S + SLACK_S) * 1000)
     end = time.monotonic() + TAKEOVER_S + max(job["every_ms"] for job in JOBS) / 1000 + SLACK_S
     while True:
         records = cluster.store.unfinished(names)
