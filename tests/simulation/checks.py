@@ -9,7 +9,7 @@ from collections import Counter, defaultdict
 from leaselib._monitoring.overdue import find_overdue
 from leaselib._util.clock import to_ms
 from tests.simulation.cluster import Cluster
-from tests.simulation.plan import MAX_REQUEST_MS, OUTAGES
+from tests.simulation.plan import OUTAGES
 from tests.simulation.store import SimulatedStore
 from tests.support import history
 from tests.support.harness import START_MS
@@ -185,10 +185,17 @@ def _check_takeovers(cluster):
             continue
         if any(run.expired_ms <= at_ms <= run.resolved_ms for at_ms, _ in cluster.unstable_periods):
             continue  # A clock step or a data loss makes the time of the expiry unknown.
+        backups = [member for member in cluster.members if not _hung_on(member, run)]
         for since_ms, until_ms in _undisturbed_parts(cluster, run.expired_ms, run.resolved_ms):
-            if _anyone_could_claim(cluster, run.job, since_ms, until_ms, allowed_ms):
+            if any(member.monitor.could_claim(run.job, since_ms, until_ms, allowed_ms) for member in backups):
                 yield from guarantees.check_takeover(run, allowed_ms)
                 break
+
+
+def _hung_on(member, run):
+    """Return whether the member's own handler hung on the run. An instance leaves such a run to the others."""
+    hung = {(event.job, event.slot_ms) for event in member.events("lost") if event.reason == "timeout"}
+    return (run.job, run.slot_ms) in hung
 
 
 def _undisturbed_parts(cluster, since_ms, until_ms):

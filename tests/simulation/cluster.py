@@ -11,8 +11,6 @@ import json
 from collections import Counter
 from random import Random
 
-from leaselib._core import AttemptState
-from leaselib._model.records import ClaimResponse
 from tests.simulation.injector import FaultInjector
 from tests.simulation.member import Member
 from tests.simulation.monitor import THAW_MS

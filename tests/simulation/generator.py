@@ -8,7 +8,17 @@ from itertools import pairwise
 from random import Random
 
 from tests.simulation.plan import (
-    FAULTS, OPERATOR_ACTIONS, PERMANENT_FAULTS, RUNNER, SPLIT, STORE_FAULTS, WINDOW_FAULTS, Fault, Host, JobPlan, Plan,
+    FAULTS,
+    OPERATOR_ACTIONS,
+    PERMANENT_FAULTS,
+    RUNNER,
+    SPLIT,
+    STORE_FAULTS,
+    WINDOW_FAULTS,
+    Fault,
+    Host,
+    JobPlan,
+    Plan,
 )
 
 MIN_SLOTS = 200
@@ -192,6 +202,8 @@ def _long_runs(rng: Random, seed: int) -> Plan:
         kind = rng.choice(("crash", "crash", "crash", "stop", "fail-heartbeats", "cut-heartbeats"))
         target = None if kind in STORE_FAULTS else RUNNER
         faults.append(Fault(kind, earliest_ms + rng.randrange(12_000), target=target, duration_ms=10_000))
+        if kind == "crash" and seed % 3 == 0:
+            faults.append(Fault("cancel", faults[-1].at_ms + 500, job=rng.choice(jobs).name))
     return plan.adding(faults)
 
 

@@ -2,13 +2,11 @@
 
 import json
 import math
-from fractions import Fraction
 from random import Random
 
 from leaselib._core import AttemptState, InstanceState, Timing, WorkerCapacity
 from leaselib._model.metadata import Progress
 from leaselib._model.records import ClaimResponse
-from leaselib._model.requests import Finish
 from leaselib.errors import StoreError
 from tests.simulation.monitor import Monitor
 from tests.simulation.network import Transmission, choose_route
@@ -130,7 +128,14 @@ class Member(Instance):
         for at_ms, event in self.emitted:
             if event.token is not None or event.name in ("store_error", "store_ok", "stopped"):
                 run = {"job": event.job, "slot": event.slot_ms, "attempt": event.attempt, "token": event.token}
-                yield {"t": at_ms, "fact": "event", "pid": self.name, "event": event.name, "reason": event.reason, **run}
+                yield {
+                    "t": at_ms,
+                    "fact": "event",
+                    "pid": self.name,
+                    "event": event.name,
+                    "reason": event.reason,
+                    **run,
+                }
 
     def _send(self, batch, on_responses):
         sent_boot_ms = self.boot_ms

@@ -5,7 +5,6 @@ second hits the same instance in one plan and the other instance in another.
 """
 
 import itertools
-from dataclasses import replace
 
 from tests.simulation.cluster import Cluster
 from tests.simulation.plan import FAULTS, STORE_FAULTS, Fault, Host, JobPlan, Plan

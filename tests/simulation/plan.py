@@ -3,13 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import Any
 
-from leaselib._config.options import JobOptions, job_options
 from tests.support.harness import JobSpec, LocalTimes, spec
 
-STORE_FAULTS = ("outage", "freeze-store", "refuse-writes", "fail-heartbeats", "failover", "reset", "store-step", "purge")
+STORE_FAULTS = (
+    "outage",
+    "freeze-store",
+    "refuse-writes",
+    "fail-heartbeats",
+    "failover",
+    "reset",
+    "store-step",
+    "purge",
+)
 """`fail-heartbeats` fails heartbeats on every connection while claims work. `failover` loses the newest writes."""
 NETWORK_FAULTS = ("cut", "cut-heartbeats", "drop-responses", "delay", "duplicate", "hold")
 """`cut-heartbeats` cuts only the heartbeat connection. `hold` delivers half of the requests very late."""

@@ -111,6 +111,8 @@ def _records(job):
 
 def _copy_jobs(jobs):
     return {
-        name: replace(job, runs=dict(job.runs), sorted_slots=list(job.sorted_slots), running_slots=set(job.running_slots))
+        name: replace(
+            job, runs=dict(job.runs), sorted_slots=list(job.sorted_slots), running_slots=set(job.running_slots)
+        )
         for name, job in jobs.items()
     }

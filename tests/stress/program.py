@@ -6,6 +6,7 @@ The program also works with the previous release on PYTHONPATH. It imports lease
 installed.
 """
 
+import functools
 import json
 import sys
 import time
@@ -28,6 +29,24 @@ def now_ms():
 
 def to_ms(instant):
     return None if instant is None else round(instant.timestamp() * 1_000)
+
+
+def shrink_timeouts(scheduler):
+    from leaselib._core import Timing
+    from leaselib._runtime.engine import Engine
+    from leaselib._runtime.settings import RuntimeSettings
+
+    timing = Timing(
+        poll_interval_ms=50,
+        action_poll_interval_ms=200,
+        presence_interval_ms=500,
+        presence_debounce_ms=10,
+        job_refresh_interval_ms=900,
+        shard_job_refresh_interval_ms=900,
+        overdue_scan_interval_ms=900,
+    )
+    settings = RuntimeSettings(timing=timing, worker_idle_s=0.01, max_sleep_ms=100)
+    scheduler._launcher.runtime_factory = functools.partial(Engine, settings=settings)
 
 
 class FaultyConnection:
@@ -81,6 +100,8 @@ class Instance:
             )
         for name in EVENT_NAMES:
             self._scheduler.on(name, self._on_event)
+        if cluster.scenario.short_timeouts:
+            shrink_timeouts(self._scheduler)
         self._scheduler.start()
 
     def _open_store(self):

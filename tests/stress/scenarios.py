@@ -38,6 +38,7 @@ class Scenario:
     workers: int
     duration_s: int
     faults: tuple[Fault, ...] = ()
+    short_timeouts: bool = False
 
 
 def _idle(rng):
@@ -55,6 +56,14 @@ def _busy(rng):
         for number in range(6)
     )
     return Scenario(jobs=jobs, instances=rng.randint(1, 2), workers=rng.randint(1, 4), duration_s=240)
+
+
+def _short_timeouts(rng):
+    """Shrink idle timeouts and poll intervals to the size of the injected delays, so that they collide constantly."""
+    jobs = tuple(
+        Job(name=f"job-{number}", interval_s=1, durations_s=(0,), jitter_s=0.1) for number in range(rng.randint(2, 5))
+    )
+    return Scenario(jobs=jobs, instances=1, workers=rng.randint(1, 4), duration_s=120, short_timeouts=True)
 
 
 def _restarts(rng):
@@ -77,7 +86,13 @@ def _heartbeat_failures(rng):
     return Scenario(jobs=jobs, instances=rng.randint(1, 3), workers=4, duration_s=540, faults=(fault,))
 
 
-WORKLOADS = {"idle": _idle, "busy": _busy, "restarts": _restarts, "heartbeat-failures": _heartbeat_failures}
+WORKLOADS = {
+    "idle": _idle,
+    "short-timeouts": _short_timeouts,
+    "busy": _busy,
+    "restarts": _restarts,
+    "heartbeat-failures": _heartbeat_failures,
+}
 
 
 def make_scenario(workload, seed):

@@ -1,9 +1,12 @@
-"""The stress tests detect known defects of the previous release. `pytest -rP` shows the detection rates."""
+"""The stress tests detect known defects in the product. `pytest -rP` shows the detection rates."""
+
+import shutil
 
 import pytest
 
 from tests.stress.checks import check_report, run_scenario
 from tests.stress.scenarios import make_scenario
+from tests.support.programs import PROJECT_ROOT
 from tests.support.releases import PREVIOUS_RELEASE, extract_release
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(600)]
@@ -17,8 +20,24 @@ pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(600)]
         pytest.param("heartbeat-failures", "memory", "S10", id="unreachable attempt released as a hand-over"),
     ],
 )
-def test_known_defect_is_detected(workload, invariant, new_store, effort, tmp_path):
-    package_root = extract_release(PREVIOUS_RELEASE, tmp_path)
+def test_defect_of_the_previous_release_is_detected(workload, invariant, new_store, effort, tmp_path):
+    assert_detected(workload, invariant, new_store, effort, extract_release(PREVIOUS_RELEASE, tmp_path))
+
+
+@pytest.mark.parametrize("workload", ["idle", "short-timeouts"])
+@pytest.mark.parametrize("backend", ["memory"])
+def test_lost_wake_up_in_the_current_pool_is_detected(workload, new_store, effort, tmp_path):
+    """Let a worker exit after its idle timeout without checking for a wake-up that arrived at the same moment."""
+    package = shutil.copytree(PROJECT_ROOT / "leaselib", tmp_path / "leaselib")
+    pool = package / "_runtime" / "worker_pool.py"
+    statement = "self._idle_workers -= 1\n"
+    source = pool.read_text()
+    assert source.count(statement) == 1, "the pool has changed; update this test"
+    pool.write_text(source.replace(statement, f"{statement}            if timed_out: return False\n"))
+    assert_detected(workload, "L1", new_store, effort, tmp_path)
+
+
+def assert_detected(workload, invariant, new_store, effort, package_root):
     seeds = range(5 * effort)
     detected = []
     for seed in seeds:

@@ -48,7 +48,13 @@ MANUAL_JOB: Mapping[str, Any] = {"name": "manual", "do": "work", "seconds": 1.0,
 """A job that is run manually just before its process is killed."""
 LOCAL_TIME_JOB: Mapping[str, Any] = {"name": "local", "do": "record_local_time", "cron": "*/2 * * 1-31 * 1"}
 """A job at local times on which instances disagree. The day fields keep it from being treated as an interval."""
-HANGING_JOB: Mapping[str, Any] = {"name": "hanging", "do": "ignore_abort", "seconds": 6.0, "every_ms": 3000, "max_runtime": 0.2}
+HANGING_JOB: Mapping[str, Any] = {
+    "name": "hanging",
+    "do": "ignore_abort",
+    "seconds": 6.0,
+    "every_ms": 3000,
+    "max_runtime": 0.2,
+}
 """A job whose handler ignores its abort signal."""
 TIMEOUT_S = 30.0
 """How long to keep waiting for a job, so that the report can distinguish late from never."""
