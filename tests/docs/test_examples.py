@@ -1,0 +1,119 @@
+"""The examples run as written and do what their pages say."""
+
+import sqlite3
+from contextlib import closing
+from datetime import timedelta
+
+import pytest
+
+from leaselib import open_store
+from leaselib.testing import Simulation
+from tests.docs import pages
+from tests.support import postgres_servers
+
+RUN_EXAMPLE = ("tests.docs.run_example", "example.py")
+
+
+def standalone_examples():
+    """Yield the examples that need no setup. Those with a file name or a database have their own tests."""
+    for page in pages.PAGES:
+        if page.name in ("api.md", "idempotency.md"):
+            continue
+        for number, block in enumerate(pages.code_blocks(page), start=1):
+            if pages.file_name(block) is None:
+                yield pytest.param(block, id=f"{page.stem}-{number}")
+
+
+def test_no_example_is_missed_because_of_its_language_tag():
+    assert len(list(standalone_examples())) >= 8
+    for page in pages.PAGES:
+        assert pages.block_languages(page) <= {"python", "shell", "sql", "text", "mermaid", "nginx", "ini", "yaml"}, (
+            page
+        )
+
+
+def test_readme_example_has_at_most_ten_lines():
+    assert len(pages.example(pages.README, "Scheduler").splitlines()) <= 10
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("block", list(standalone_examples()))
+def test_example_runs_as_a_script(project, block):
+    project.write("example.py", block)
+    assert "Traceback" not in project.run(*RUN_EXAMPLE)
+
+
+@pytest.mark.system
+@pytest.mark.long
+def test_quickstart_runs_as_a_script(project):
+    project.write("example.py", pages.example("quickstart.md", "worker.py"))
+    assert "Importing order 9 in attempt 1" in project.run(*RUN_EXAMPLE)
+
+
+@pytest.mark.system
+def test_pytest_example_passes(project):
+    for block in pages.code_blocks("testing.md"):
+        project.write(pages.file_name(block), block)
+    project.environment.update(PYTEST_ADDOPTS="", PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+    assert "3 passed" in project.run("pytest")
+
+
+def successful_slots(url):
+    with closing(open_store(url)) as store:
+        slots = [run.slot for run in store.runs("book") if run.status == "success"]
+    assert slots
+    return slots
+
+
+@pytest.mark.system
+def test_sqlite_transaction_books_once_per_successful_run(project):
+    project.write("example.py", pages.example("idempotency.md", "sqlite3"))
+    assert "Traceback" not in project.run(*RUN_EXAMPLE)
+    database = project.folder / "shop.db"
+    with closing(sqlite3.connect(database)) as connection:
+        booked = [slot for (slot,) in connection.execute("SELECT slot FROM booking ORDER BY slot DESC")]
+    assert booked == [slot.isoformat() for slot in successful_slots(f"sqlite:///{database}")]
+
+
+@pytest.mark.system
+def test_postgresql_transaction_books_once_per_successful_run(project):
+    project.write("example.py", pages.example("idempotency.md", "DATABASE_URL"))
+    with postgres_servers.postgres_server() as server:
+        project.environment["DATABASE_URL"] = server.url()
+        project.run(*RUN_EXAMPLE)
+        booked = [slot for (slot,) in server.sql("SELECT slot FROM booking ORDER BY slot DESC")]
+        assert booked == successful_slots(server.url())
+
+
+def test_fencing_sql_rejects_writes_from_earlier_attempts():
+    create_table, upsert = pages.code_blocks("idempotency.md", "sql")
+    with closing(sqlite3.connect(":memory:")) as connection:
+        connection.execute(create_table)
+
+        def write(fence, total):
+            """Return the number of affected rows and the stored total."""
+            cursor = connection.execute(upsert, {"day": "2026-03-01", "total": total, "fence": fence})
+            return cursor.rowcount, connection.execute("SELECT total FROM daily_total").fetchone()[0]
+
+        assert write(fence=5, total=10) == (1, 10)
+        assert write(fence=4, total=99) == (0, 10)
+        assert write(fence=5, total=11) == (1, 11)
+        assert write(fence=6, total=12) == (1, 12)
+        assert write(fence=5, total=99) == (0, 12)
+
+
+def test_failed_reminder_is_retried_until_it_is_sent(load_example):
+    tries = []
+
+    def fail_once(label, reminder_id):
+        tries.append(reminder_id)
+        if len(tries) == 1:
+            raise ConnectionError
+
+    example = load_example(pages.example("handlers.md", "add_reminder"), print=fail_once)
+    with Simulation(example["scheduler"], raise_errors=False) as simulation:
+        example["add_reminder"](simulation.now + timedelta(minutes=5))
+        simulation.advance(minutes=4)
+        assert tries == []
+        simulation.advance(minutes=10)
+    assert tries == [1, 1]

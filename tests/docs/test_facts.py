@@ -1,0 +1,188 @@
+"""The manual's tables, defaults and commands agree with the code."""
+
+import ast
+import configparser
+import dataclasses
+import inspect
+import os
+import re
+import shlex
+from contextlib import closing
+from typing import get_args
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+import leaselib
+from leaselib._config.options import JobOptionsDict, default_workers, job_options
+from leaselib._model import enums
+from leaselib.cli._parser import COMMANDS, parse_arguments
+from leaselib.events import EVENT_NAMES
+from leaselib.integrations.prometheus import observe
+from leaselib.stores.postgres import grants_sql
+from tests.docs import pages
+from tests.support.programs import PROJECT_ROOT
+from tests.support.redis_data import PUBLISHED_ACL
+
+HOUR_MS = 3_600_000
+
+
+def documented_default(row):
+    return ast.literal_eval(row["Default"].strip("`"))
+
+
+def test_scheduler_options_and_defaults():
+    table, _ = pages.tables("configuration.md", "Option")
+    parameters = inspect.signature(leaselib.Scheduler).parameters
+    assert set(table) == {name for name, parameter in parameters.items() if parameter.kind is parameter.KEYWORD_ONLY}
+    for name in ("stop_timeout", "handle_sigterm"):
+        assert documented_default(table[name]) == parameters[name].default
+    formula = table["max_workers"]["Default"].strip("`")
+    assert eval(formula, {"cpus": os.cpu_count() or 1}) == default_workers()
+
+
+def test_job_options_and_defaults():
+    _, table = pages.tables("configuration.md", "Option")
+    assert set(table) == set(JobOptionsDict.__annotations__)
+    defaults = job_options({})
+    for name, row in table.items():
+        documented = documented_default(row)
+        if name == "jitter":
+            assert defaults.jitter(HOUR_MS) == documented * 1000
+        elif row["Type"] == "duration":
+            documented_ms = None if documented is None else documented * 1000
+            assert getattr(defaults, f"{name}_ms") == documented_ms, name
+        else:
+            assert getattr(defaults, name) == documented, name
+
+
+def test_default_heartbeat_is_a_sixth_of_a_short_lease():
+    assert job_options({"lease": 6}).heartbeat_ms == 1000
+
+
+def test_default_takeover_time():
+    defaults = job_options({})
+    seconds = (defaults.lease_ms + 2 * defaults.heartbeat_ms) // 1000
+    assert f"`lease + 2 * heartbeat` | {seconds} s" in pages.read("concepts.md")
+    assert f"within {seconds} seconds" in pages.read(pages.README)
+
+
+@pytest.mark.parametrize(
+    ("page", "column", "values"),
+    [
+        ("concepts.md", "Outcome", enums.Outcome),
+        ("handlers.md", "`ctx.abort_reason`", enums.AbortReason),
+        ("troubleshooting.md", "Reason", enums.SkipReason),
+    ],
+)
+def test_table_lists_every_value(page, column, values):
+    assert set(pages.table(page, column)) == set(get_args(values))
+
+
+def test_events_and_their_reasons():
+    table = pages.table("monitoring.md", "Event")
+    assert tuple(table) == EVENT_NAMES
+    reasons = {name: set(pages.code_spans(row["Reasons"])) for name, row in table.items()}
+    assert reasons["start"] == set(get_args(enums.Reason))
+    assert reasons["store_error"] == set(get_args(enums.StoreErrorReason))
+    for name in ("skip", "lost", "interrupted"):
+        (docstring_line,) = re.findall(rf"- `{name}`: (.*)", leaselib.Event.__doc__)
+        assert reasons[name] == set(pages.code_spans(docstring_line)), name
+    all_reasons = {reason for group in get_args(enums.EventReason) for reason in get_args(group)}
+    assert set().union(*reasons.values()) == all_reasons
+
+
+@pytest.mark.parametrize("record", [leaselib.Event, leaselib.Health])
+def test_docstring_describes_every_field(record):
+    described = re.findall(r"^    (\w+): ", inspect.getdoc(record), re.MULTILINE)
+    assert described == [field.name for field in dataclasses.fields(record)]
+
+
+def test_every_context_member_is_in_the_reference():
+    members = [name for name in vars(leaselib.RunContext) if not name.startswith("_")]
+    assert {f"runcontext{name}" for name in members} <= pages.anchors("api.md")
+
+
+def test_every_metric_is_documented():
+    registry = CollectorRegistry()
+    observe(leaselib.Scheduler("memory://"), registry)
+    exposed = {f"{metric.name}_total" if metric.type == "counter" else metric.name for metric in registry.collect()}
+    instance_metrics, store_metrics = pages.tables("metrics.md", "Metric")
+    assert {*instance_metrics, *store_metrics} == exposed
+
+
+def test_every_extra_is_documented():
+    setup = configparser.ConfigParser()
+    setup.read(PROJECT_ROOT / "setup.cfg")
+    assert set(pages.table("quickstart.md", "Extra")) == set(setup["options.extras_require"])
+
+
+def test_shell_examples_are_valid_commands():
+    script = "".join(block for page in pages.PAGES for block in pages.code_blocks(page, "shell"))
+    commands = re.findall(r"^leaselib ([^>\n]+)", script, re.MULTILINE)
+    assert commands
+    for command in commands:
+        parse_arguments(shlex.split(command, comments=True), default_url="sqlite:///jobs.db")
+
+
+def test_postgresql_grants():
+    assert pages.example("postgresql.md", "GRANT", "sql") == grants_sql("leaselib", "app")
+
+
+def test_redis_acl_is_the_one_that_the_store_is_tested_with():
+    rules = pages.example("redis.md", "ACL SETUSER", "text").split()
+    assert [rule for rule in rules if rule.startswith(("~", "+"))] == PUBLISHED_ACL.split()
+    assert "+info +config|get" in pages.read("redis.md")
+
+
+@pytest.mark.parametrize("url", pages.table("stores.md", "URL"))
+def test_store_url_is_accepted(url, tmp_path, monkeypatch):
+    """Stores connect on first use, so this needs no server."""
+    monkeypatch.chdir(tmp_path)
+    with closing(leaselib.open_store(url)) as store:
+        assert isinstance(store, leaselib.Store)
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_suggested_cron_expressions_are_valid():
+    strings = re.findall(r'`"([^`"]+)"`', pages.read("migrating.md") + pages.read("schedules.md"))
+    expressions = [text for text in strings if len(text.split()) >= 5]
+    assert len(expressions) > 10
+    for expression in expressions:
+        leaselib.Cron(expression)
+
+
+@pytest.mark.parametrize(
+    "expression",
+    [
+        "H * * * *",
+        "R * * * *",
+        "0 0 * * * * 2026",
+        "0 0 15W * *",
+        "0 0 * * 5L",
+        "5-5 * * * *",
+        "*/0 * * * *",
+        "*/61 * * * *",
+        "0 0 * * 5#2,3",
+        "@reboot",
+        "@every 5m",
+        "TZ=UTC 0 0 * * *",
+        "0 0 30 2 *",
+    ],
+)
+def test_cron_forms_documented_as_invalid_are_rejected(expression):
+    with pytest.raises(leaselib.ConfigurationError):
+        leaselib.Cron(expression)
+
+
+def test_changelog_covers_the_version_and_every_public_name():
+    changelog = pages.read(pages.CHANGELOG)
+    assert f"## [{leaselib.__version__}]" in changelog
+    mentioned = set(re.findall(r"\w+", " ".join(pages.code_spans(changelog))))
+    assert {*leaselib.__all__, *COMMANDS, *EVENT_NAMES} <= mentioned
+
+
+def test_every_server_command_has_a_host_test():
+    host_tests = (PROJECT_ROOT / "tests" / "system" / "test_hosts.py").read_text("utf-8")
+    for command in pages.table("deployment.md", "Server"):
+        assert all(word in host_tests for word in command.split()), command

@@ -1,0 +1,184 @@
+"""The framework, dashboard, health check and metrics examples work in real projects."""
+
+import re
+import urllib.request
+
+import django
+import pytest
+
+from tests.docs import pages
+from tests.support.ports import free_port
+from tests.support.waiting import until
+from tests.support.web import responds
+
+pytestmark = pytest.mark.system
+
+SETTINGS_FILE = "website/settings.py"
+
+
+def add_example(project, page, containing):
+    """Write an example to the file that its first line names."""
+    block = pages.example(page, containing)
+    project.write(pages.file_name(block), block)
+
+
+def run_checks(project, script):
+    project.write("checks.py", script)
+    project.run("checks.py")
+
+
+def test_flask_example_runs_its_job(project):
+    add_example(project, "frameworks.md", "Jobs()")
+    with project.running("flask", "--app", "shop", "run", "--port", str(free_port())):
+        project.wait_for_success("refresh_prices")
+
+
+@pytest.mark.long
+def test_fastapi_example_runs_its_job(project):
+    add_example(project, "frameworks.md", "FastAPI")
+    with project.running("uvicorn", "main:app", "--port", str(free_port())):
+        project.wait_for_success("refresh_prices")
+
+
+@pytest.fixture
+def django_project(project):
+    project.url = f"sqlite:///{project.folder}/db.sqlite3"
+    project.run("django", "startproject", "website", ".")
+    project.write("shop/__init__.py", "")
+    project.append(SETTINGS_FILE, pages.example("frameworks.md", "INSTALLED_APPS"))
+    project.append(SETTINGS_FILE, pages.example("frameworks.md", "transaction_mode"))
+    project.run("manage.py", "migrate")
+    return project
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("position", "job"), list(enumerate(["clear_sessions", "clear_sessions", "report"])))
+def test_django_example_runs_its_job(django_project, position, job):
+    job_modules = [block for block in pages.code_blocks("frameworks.md") if pages.file_name(block) == "shop/jobs.py"]
+    django_project.write("shop/jobs.py", job_modules[position])
+    tasks = pages.example("frameworks.md", "@task")
+    if django.VERSION < (6,):
+        tasks = tasks.replace("django.tasks", "django_tasks")
+    django_project.write("shop/tasks.py", tasks)
+    with django_project.running("manage.py", "leaselib", "worker"):
+        django_project.wait_for_success(job)
+
+
+DJANGO_DASHBOARD_CHECKS = """
+from django.conf import settings
+from django.contrib.auth.models import User
+from django.test import Client
+from leaselib import open_store
+
+open_store(settings.LEASELIB["URL"]).ping()
+client = Client(HTTP_HOST="localhost")
+assert client.get("/jobs/").status_code == 302
+client.force_login(User.objects.create_superuser("ann"))
+assert client.get("/jobs/").status_code == 200
+"""
+
+
+@pytest.mark.long
+def test_django_dashboard_requires_a_login(django_project):
+    add_example(django_project, "dashboard.md", "urlpatterns")
+    django_project.run("manage.py", "shell", "-c", DJANGO_DASHBOARD_CHECKS)
+
+
+DASHBOARD_CHECKS = """
+import re
+from leaselib import open_store
+from werkzeug.test import Client
+import web, wsgi
+
+store = open_store("sqlite:///jobs.db")
+store.claim("sync", store.now().replace(microsecond=0), "token", "api-1")
+web.app.secret_key = "test"
+client = web.app.test_client()
+assert client.get("/jobs/").status_code == 403
+with client.session_transaction() as session:
+    session["user"] = "ann"
+assert "sync" in client.get("/jobs/").text
+(form,) = re.findall('class="act pause".*?</form>', client.get("/jobs/job?name=sync").text)
+fields = dict(re.findall('type="hidden" name="(.*?)" value="(.*?)"', form))
+assert client.post("/jobs/act", data=fields).status_code == 303
+assert [(entry.action, entry.actor) for entry in store.audit_log()] == [("pause", "ann")]
+
+assert Client(wsgi.application).get("/").status_code == 200
+assert wsgi.authorize({"REMOTE_USER": "ann"}, "pause", "sync") == "ann"
+assert wsgi.authorize({"REMOTE_USER": "ann"}, "purge", "sync") is None
+"""
+
+
+def test_flask_and_wsgi_dashboards_restrict_access(project):
+    add_example(project, "dashboard.md", "Flask(")
+    add_example(project, "dashboard.md", "REMOTE_USER")
+    run_checks(project, DASHBOARD_CHECKS)
+
+
+HEALTH_CHECKS = """
+from tests.support.waiting import until
+from web import app, scheduler
+
+client = app.test_client()
+assert client.get("/healthz").status_code == 200
+until(lambda: client.get("/readyz").status_code == 200, "readiness", 30)
+scheduler.stop()
+assert client.get("/healthz").status_code == 503
+assert client.get("/readyz").status_code == 503
+"""
+
+
+def test_health_routes_succeed_only_while_the_scheduler_runs(project):
+    add_example(project, "deployment.md", "/healthz")
+    run_checks(project, HEALTH_CHECKS)
+
+
+def wait_for_success_metric(port):
+    def scrape():
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=30) as response:
+            return response.read().decode()
+
+    until(lambda: responds(port), "the metrics server", 40)
+    sample = r'leaselib_runs_total\{job_name="refresh_prices",status="success"\} [1-9]'
+    until(lambda: re.search(sample, scrape()), "a successful run in the metrics", 40)
+
+
+def test_prometheus_example_serves_metrics(project):
+    port = free_port()
+    program = pages.example("metrics.md", "start_http_server")
+    project.write("worker.py", program.replace("9100", f"{port}, addr='127.0.0.1'"))
+    with project.running("worker.py"):
+        wait_for_success_metric(port)
+
+
+@pytest.mark.long
+def test_prometheus_multiprocess_example_serves_metrics(project, tmp_path_factory):
+    port = free_port()
+    add_example(project, "metrics.md", "MultiProcessCollector")
+    project.environment["PROMETHEUS_MULTIPROC_DIR"] = str(tmp_path_factory.mktemp("metrics"))
+    with project.running("gunicorn", "--workers", "2", "--bind", f"127.0.0.1:{port}", "shop:app"):
+        wait_for_success_metric(port)
+
+
+TRACING_CHECKS = """
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from tests.support.waiting import until
+from traced import scheduler
+
+exporter = InMemorySpanExporter()
+provider = TracerProvider()
+provider.add_span_processor(SimpleSpanProcessor(exporter))
+trace.set_tracer_provider(provider)
+with scheduler:
+    span = until(exporter.get_finished_spans, "a span", 30)[0]
+assert span.name == "refresh_prices"
+assert span.status.is_ok
+"""
+
+
+def test_opentelemetry_example_creates_a_span(project):
+    project.write("traced.py", pages.example("metrics.md", "around=span"))
+    run_checks(project, TRACING_CHECKS)
