@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Any
 
 from leaselib._model.records import ClaimResponse, Pong
 from leaselib._model.views import Attempt, AuditEntry, Instance, JobStatus, Override, Run, Skip
-from leaselib._monitoring.overview import JobView, overview
+from leaselib._monitoring.overview import overview
+from leaselib._monitoring.views import JobView
 from leaselib._runtime.health import Health
 from leaselib._version import __version__ as __version__
 from leaselib.context import RunContext

@@ -25,7 +25,6 @@ OnStoreLoss = Literal["abort", "continue"]
 
 DEFAULT_LEASE_S = 30
 HEARTBEATS_PER_LEASE = 6
-BEATS_IN_LEASE = HEARTBEATS_PER_LEASE  # TEMPORARY
 
 
 class JobOptionsDict(TypedDict, total=False):

@@ -148,7 +148,6 @@ class JobState(NamedTuple):
     metadata: JobMetadata = {}  # noqa: RUF012  Metadata is replaced, never modified.
     newest: Record | None = None  # A store may omit its past attempts.
     counts: Mapping[str, int] = {}  # The number of recent runs by status.
-    notes = property(lambda self: self.metadata)  # TEMPORARY
 
     def to_status(self, now_ms: int) -> JobStatus:
         """Convert to the public representation as of the given time."""

@@ -26,7 +26,6 @@ T_co = TypeVar("T_co", covariant=True)
 
 RawResponse = Any
 """What a connection returns for a request. The request's `parse_response` declares the exact type."""
-Response = RawResponse  # TEMPORARY
 
 
 class Request(Protocol[T_co]):

@@ -43,8 +43,6 @@ _MARKER_TEXT = "-"
 _DELETE = ""  # Writing an empty text deletes an entry.
 
 
-
-
 class Overdue(NamedTuple):
     """A slot that neither ran nor was skipped, with the likely cause."""
 

@@ -287,10 +287,3 @@ def _function(frame: FrameType) -> tuple[str, str]:
 def _package(frame: FrameType) -> str:
     module, _ = _function(frame)
     return module.partition(".")[0]
-
-
-HOLD_S = START_DELAY_S  # TEMPORARY
-why_not = disabled_reason  # TEMPORARY
-start_in = start_delay_s  # TEMPORARY
-loading_command = loading_django_command  # TEMPORARY
-is_helper = is_pool_worker  # TEMPORARY

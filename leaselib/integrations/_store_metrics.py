@@ -7,7 +7,8 @@ from datetime import timedelta
 from typing import NamedTuple
 
 from leaselib import ConfigurationError, Instance, Run, Store
-from leaselib._monitoring.overview import JobView, job_names, overview, recent
+from leaselib._monitoring.overview import job_names, overview, run_histories
+from leaselib._monitoring.views import JobView
 from leaselib._util.clock import from_ms
 from leaselib.schedules import parse_schedule
 
@@ -94,7 +95,7 @@ def _recent_runs(store: Store, jobs: list[str], limit: int, timeout_s: float) ->
     batch_size = MAX_RUNS_PER_BATCH // limit
     for offset in range(0, len(jobs), batch_size):
         batch = jobs[offset : offset + batch_size]
-        for runs in recent(store, batch, limit, timeout=timeout_s).values():
+        for runs in run_histories(store, batch, limit, timeout=timeout_s).values():
             yield from runs
 
 

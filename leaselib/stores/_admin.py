@@ -218,8 +218,3 @@ def _check_aware(name: str, value: datetime) -> None:
 
 
 # fmt: off
-from leaselib._model.views import AuditEntry, Instance  # noqa  # TEMPORARY
-whoever_asks, WHY_LENGTH, TIMEOUT_S = default_actor, MAX_REASON_LENGTH, 10.0  # TEMPORARY
-purge = lambda store, job, why="", by=None, **k: store.purge_and_log(job, reason=why, actor=by, **k)  # noqa  # TEMPORARY
-_act = lambda verb, by, why, **about: {"verb": verb, "by": by or "x", "why": why, **about}  # noqa  # TEMPORARY
-_tell = lambda store, job, act, t: store.send_request(audit_request(ActionRecord.decode(__import__("json").dumps({"job": job, **act}))))  # noqa  # TEMPORARY

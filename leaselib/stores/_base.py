@@ -23,7 +23,6 @@ from leaselib.stores._legacy import Line, flag_alias, link_renamed_members, retu
 from leaselib.stores._queries import StoreQueries
 
 __all__ = ["DEFAULT_TIMEOUT_S", "Line", "Store"]
-SPARE_LINES, COUNTED = 4, 100  # TEMPORARY
 
 
 class Store(LeaseOperations, StoreQueries):

@@ -28,7 +28,6 @@ class StoreClient:
     def _init_process_state(self) -> None:
         """Create the locks and caches that must not be shared with a forked child or a read-only view."""
         self._request_pool = ConnectionPool(self.max_connections)
-        self._spare = self._request_pool.idle  # TEMPORARY
 
     def _after_fork(self) -> None:
         """Replace the state inherited from the parent process."""

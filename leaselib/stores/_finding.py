@@ -60,6 +60,3 @@ def evaluate_network(found: str, *, is_local: bool, is_verified: bool, remedy: s
         return ok("network", "TLS, verified")
     risk = "An attacker on the network can read the traffic or impersonate the server."
     return warning("network", found, f"{risk} Unless you trust the network, {remedy}.")
-
-
-fine, note, trouble, judge, judge_network = ok, warning, error, evaluate, evaluate_network  # TEMPORARY

@@ -204,8 +204,6 @@ class TableAdapter:
         return tuple(self._table.slots(job, ended_only))
 
     def __getattr__(self, name: str) -> Any:
-        if name == "scan_expired" and hasattr(self._table, "expired"):  # TEMPORARY
-            return self._table.expired  # TEMPORARY
         return getattr(self._table, _TABLE_METHODS.get(name, name))
 
 

@@ -21,7 +21,6 @@ from leaselib.stores._connection import Connection
 from leaselib.stores._table import execute_request
 
 EntriesByKind = dict[str, dict[str, Entry]]
-Notices = dict  # TEMPORARY
 
 
 @dataclass

@@ -126,8 +126,6 @@ class StoreQueries(StoreClient):
         """Return the metadata table's entries of one kind that were written at or after `since_ms`, oldest first."""
         return self.send_request(ListEntries(kind, since_ms), timeout)
 
-    entries = list_entries  # TEMPORARY
-
     def progress_reports(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> dict[RunKey, Progress]:
         """Return the latest progress report of each run, with `at_ms` set to when the store received it."""
         entries = self.list_entries(EntryKind.PROGRESS, timeout=timeout)

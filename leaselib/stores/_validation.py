@@ -14,7 +14,6 @@ from typing import Any, cast, get_args
 
 from leaselib._model.enums import Outcome, Reason, Status
 from leaselib._model.metadata import JobMetadata
-from leaselib._model.metadata import skip_invalid as skip_invalid  # noqa: PLC0414  # TEMPORARY
 from leaselib._model.records import ClaimRequest, ClaimResponse, PastAttempt, Record, first_attempt
 from leaselib._util.clock import to_ms
 from leaselib.errors import ConfigurationError

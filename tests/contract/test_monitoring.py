@@ -8,7 +8,7 @@ from leaselib._model.requests import PutEntry
 from leaselib._monitoring.overdue import find_overdue
 from leaselib.dashboard import dashboard
 from leaselib.stores import NotInitializedError
-from tests.support.dashboard import ask
+from tests.support.dashboard import fetch
 
 
 def test_overdue_slot_is_reported_by_only_one_of_two_concurrent_scans(driver):
@@ -51,7 +51,7 @@ def epoch_if_initialized(store):
 def test_dashboard_does_not_initialize_an_unused_namespace(sut):
     unused = sut.connect("unused")
     epoch = epoch_if_initialized(unused)
-    assert ask(dashboard(unused)).status == 200
+    assert fetch(dashboard(unused)).status == 200
     assert epoch_if_initialized(unused) == epoch
 
 
@@ -60,13 +60,13 @@ def test_dashboard_shows_runs_and_performs_actions(driver):
     driver.win(job="sync", runner="api-1")
     viewer = dashboard(store)
     for page in ("/", "/job?name=sync", "/instances", "/store", "/log"):
-        assert ask(viewer, page).status == 200, page
-    assert "api-1" in ask(viewer).text
+        assert fetch(viewer, page).status == 200, page
+    assert "api-1" in fetch(viewer).text
     assert store.list_entries(EntryKind.DASHBOARD) == [], "a read-only dashboard must not store a secret"
 
     admin = dashboard(store, authorize=lambda environ, action, job: "ann")
-    (form,) = re.findall(r'class="act pause".*?</form>', ask(admin, "/job?name=sync").body)
+    (form,) = re.findall(r'class="act pause".*?</form>', fetch(admin, "/job?name=sync").body)
     fields = dict(re.findall(r'type="hidden" name="(.*?)" value="(.*?)"', form))
-    assert ask(admin, "/act", fields).status == 303
+    assert fetch(admin, "/act", fields).status == 303
     assert [(entry.action, entry.actor) for entry in store.audit_log()] == [("pause", "ann")]
-    assert "paused" in ask(viewer).text
+    assert "paused" in fetch(viewer).text

@@ -5,7 +5,7 @@ writes. Later it refuses writes, as with `min-replicas-to-write`. Its decisions 
 """
 
 from leaselib.errors import StoreError
-from leaselib.stores.redis._line import _matters as needs_replication
+from leaselib.stores.redis._connection import _needs_replication as needs_replication
 
 WAIT_TIMEOUT_MS = 1_000
 

@@ -113,6 +113,3 @@ class SampleStore(MemoryStore):
 
     def add_instance(self, jobs, name="api-1", *, started_ago=3600):
         register_instance(self, name, jobs, to_ms(self.now()) - started_ago * 1000)
-
-
-ask = fetch  # TEMPORARY

@@ -20,6 +20,3 @@ def report_progress(store, job, slot, done, total, text="", *, runner_time_ms=0)
     """Store a progress report, as `ctx.progress` does."""
     key = RunKey(job, to_ms(slot)).encode()
     store.send_request(PutEntry(EntryKind.PROGRESS, key, json.dumps([done, total, text, runner_time_ms])), 5)
-
-
-appear = register_instance  # TEMPORARY

@@ -197,8 +197,6 @@ def work(ctx, job):
     for number in effects(ctx, job):
         if job.get("report_progress"):
             ctx.progress(number, text=ctx.token)
-        if job["name"] == "steered":  # TEMPORARY
-            ctx.progress(number, text=ctx.token)  # TEMPORARY
 
 
 @register_in(HANDLERS)
@@ -480,7 +478,5 @@ def main():
     record("main-end")
 
 
-note, who, handler_of, DO = record, attempt_fields, make_handler, HANDLERS  # TEMPORARY
-HANDLERS["deaf"] = ignore_abort  # TEMPORARY
 if __name__ == "__main__":
     main()

@@ -52,4 +52,3 @@ __all__ = [
     "trim_limit",
     "update_metadata",
 ]
-MOST_RUNNING, YOUNG_MS = MAX_RUNNING, MIN_ENTRY_AGE_MS  # TEMPORARY

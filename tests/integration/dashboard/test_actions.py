@@ -4,13 +4,13 @@ import re
 from datetime import timedelta
 
 import pytest
-from leaselib._core.timing import Timing
 
 from leaselib import (
     ConfigurationError,
     Cron,
     Every,
 )
+from leaselib._core.timing import Timing
 from leaselib._model.metadata import EntryKind
 from leaselib._model.requests import PutEntry
 from leaselib._util.clock import SystemClock, to_ms

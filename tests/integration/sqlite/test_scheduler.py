@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import Scheduler, SQLiteStore
-from leaselib._monitoring.overview import clock_of
+from leaselib._monitoring.store_clock import read_clock
 from leaselib._util import clock
 from tests.support.sql_stores import (
     RARELY,
@@ -42,6 +42,6 @@ def test_clock_offset_is_positive_when_the_store_is_ahead(tmp_path, ahead_s):
     scheduler.add(lambda: None, RARELY, name="job")
     with scheduler:
         offset_s = until(lambda: scheduler.health().clock_offset, "the store's first response")
-        offsets = [offset_s, clock_of(store, 5).offset]
+        offsets = [offset_s, read_clock(store, 5).offset]
     store.close()
     assert offsets == pytest.approx([ahead_s] * 2, abs=60)

@@ -53,5 +53,3 @@ __all__ = [
     "start_audit",
     "wall_ms",
 ]
-BEAT_S = HEARTBEAT_S  # TEMPORARY
-tap = intercept_requests  # TEMPORARY

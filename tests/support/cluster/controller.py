@@ -68,7 +68,6 @@ class Cluster:
         paths = [str(PROJECT_ROOT)]
         if env.get("PYTHONPATH"):
             paths.append(env["PYTHONPATH"])
-        paths.append(str(PROJECT_ROOT / "tests" / "support"))  # TEMPORARY
         return {**os.environ, "LEASELIB_TEST": json.dumps(conf), **env, "PYTHONPATH": os.pathsep.join(paths)}
 
     def run(self, command, conf, env):
@@ -239,9 +238,3 @@ class Cluster:
                     os.kill(pid, signal.SIGKILL)
                     self.killed.add(pid)
                     until(lambda pid=pid: has_exited(pid), f"process {pid} to exit")
-
-    configured = make_config  # TEMPORARY
-    complaints = output  # TEMPORARY
-    of = instance_of  # TEMPORARY
-    go = unblock  # TEMPORARY
-    at = to_monotonic  # TEMPORARY

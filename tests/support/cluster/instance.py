@@ -97,6 +97,3 @@ class Instance:
 
     def wait_reply(self, command_id):
         return self._cluster.wait("answer", pid=self.pid, id=command_id)["answer"]
-
-    ended = wait_exit  # TEMPORARY
-    tell = call  # TEMPORARY

@@ -63,9 +63,6 @@ class Recorder:
             ended = {event.token for event in self._events if event.name in processes.LAST}
         return started <= ended
 
-    made = []  # noqa: RUF012 TEMPORARY
-    told_all = all_attempts_ended  # TEMPORARY
-
 
 def recorded_history(recorders, url, store_audit):
     """Build the history of stopped schedulers from their events and their store."""

@@ -14,7 +14,7 @@ from leaselib._model.requests import PutEntry
 from leaselib._monitoring.overdue import find_overdue
 from leaselib._util.clock import to_ms
 from leaselib.testing import FakeContext
-from tests.support.instance_info import appear
+from tests.support.instance_info import register_instance
 from tests.support.store_registry import ManualClock
 from tests.support.waiting import until
 
@@ -91,7 +91,7 @@ def test_run_now_fails_immediately_without_an_instance(store: MemoryStore) -> No
 
 def test_run_now_returns_a_scheduled_run_that_starts_first() -> None:
     store = MemoryStore()
-    appear(store, "api-1", {"work": {}}, to_ms(store.now()))
+    register_instance(store, "api-1", {"work": {}}, to_ms(store.now()))
 
     def start_next() -> None:
         requested = until(store.audit_log, "the run request")[0].slot
@@ -181,15 +181,15 @@ def test_cancel_rejects_an_invalid_slot(store: MemoryStore, slot: Any) -> None:
 
 
 def test_run_now_accepts_a_timedelta(store: MemoryStore) -> None:
-    appear(store, "api-1", {"new": {}}, to_ms(NOW))
+    register_instance(store, "api-1", {"new": {}}, to_ms(NOW))
     with pytest.raises(StoreError, match=r"within 0\.01 s"):
         store.run_now("new", wait=timedelta(milliseconds=10))
 
 
 def test_overview_includes_new_jobs_and_lists_live_instances_first(store: MemoryStore) -> None:
-    appear(store, "a", {"new": "every 1 h"}, to_ms(NOW))
-    appear(store, "b", {"new": "every 1 h"}, to_ms(NOW), ended=True)
-    appear(store, "c", {"new": "every 1 h", "sync": "every 1 h"}, to_ms(NOW))
+    register_instance(store, "a", {"new": "every 1 h"}, to_ms(NOW))
+    register_instance(store, "b", {"new": "every 1 h"}, to_ms(NOW), ended=True)
+    register_instance(store, "c", {"new": "every 1 h", "sync": "every 1 h"}, to_ms(NOW))
     new, _ = overview(store)
     assert (new.name, new.next, new.versions[0].instances) == ("new", NOW + timedelta(hours=1), ("a", "c", "b"))
 
