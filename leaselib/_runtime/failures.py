@@ -32,6 +32,7 @@ def capture_failure(error: BaseException) -> Failure:
     except Exception:  # noqa: BLE001  The exception's __getattr__ may raise.
         lines = [*traceback.format_tb(error.__traceback__), summary]
     text = "".join(lines)[-MAX_TRACEBACK_LENGTH:].rstrip()
+    text = text.encode(errors="backslashreplace").decode()  # A log file would reject a lone surrogate.
     return Failure(exception=error, summary=summary, traceback=text)
 
 

@@ -53,7 +53,7 @@ FAILING_HANDLERS = {
 }
 
 
-def test_any_exception_fails_the_run_once_and_keeps_the_worker(make_scheduler):
+def test_any_exception_fails_the_run_once_and_keeps_the_worker(make_scheduler, caplog):
     scheduler, recorder = make_scheduler(max_workers=2)
     for expected, handler in FAILING_HANDLERS.items():
         scheduler.add(handler, once_in(), name=expected)
@@ -70,6 +70,7 @@ def test_any_exception_fails_the_run_once_and_keeps_the_worker(make_scheduler):
         recorder.wait("success", job="tick", count=ticks_so_far + 2)
         until(lambda: scheduler.health().attempts_running == 0, "idle workers")
         assert scheduler.health().internal_errors == 0
+    assert rb"lone surrogate \ud800" in caplog.text.encode()
     for name in FAILING_HANDLERS:
         assert len(recorder.events("start", job=name)) == 1
         assert len(recorder.events("failed", job=name)) == 1

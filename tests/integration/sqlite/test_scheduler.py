@@ -42,6 +42,6 @@ def test_clock_offset_is_positive_when_the_store_is_ahead(tmp_path, ahead_s):
     scheduler.add(lambda: None, RARELY, name="job")
     with scheduler:
         offset_s = until(lambda: scheduler.health().clock_offset, "the store's first response")
-        offsets = [offset_s, read_clock(store, 5).offset]
+        offsets = [offset_s, read_clock(store, 5).offset_s]
     store.close()
     assert offsets == pytest.approx([ahead_s] * 2, abs=60)
