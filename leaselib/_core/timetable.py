@@ -153,7 +153,7 @@ class Timetable:
         timing = self._shard.timing
         if job.started:
             unclaimed_ms = None if job.next_claim is None else job.next_claim.slot_ms
-            job.resume_from_ms = earliest(unclaimed_ms, self._shard.store_ms(now_ms))
+            job.resume_from_ms = earliest(unclaimed_ms, self._shard.store_ms(now_ms) + 1)
         job.started = False
         self._withdraw_next_claim(job, now_ms)
 

@@ -42,10 +42,10 @@ def engine(path):
 def run(store, db):
     """A function that runs a handler once and returns the run's status and the number of effects."""
 
-    def run(handler, **options):
+    def run(handler, *, event_error=None, **options):
         event = run_once(store, handler, **options)
         (stored,) = store.runs("job")
-        assert (event.name, event.error) == (stored.status, stored.error)
+        assert (event.name, event.error) == (stored.status, stored.error or event_error)
         return stored.status, len(db.execute("SELECT * FROM effects").fetchall())
 
     return run
@@ -71,7 +71,8 @@ def test_exception_fails_the_run_only_if_the_finish_was_not_committed(db, run, l
         write_effect(db, ctx, last_statement)
         raise RuntimeError("after the transaction")
 
-    assert run(handler) == expected
+    # The event reports the exception even if the store has already recorded a success.
+    assert run(handler, event_error="RuntimeError: after the transaction") == expected
 
 
 @pytest.mark.parametrize("last_statement", ["ROLLBACK", "SELECT 1"], ids=["rolled back", "closed"])
