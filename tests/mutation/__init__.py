@@ -1,0 +1,1 @@
+"""Mutation tests of the Lua and SQL code, which mutmut cannot mutate."""
