@@ -24,7 +24,7 @@ from leaselib.context import RunContext
 from leaselib.errors import Aborted, ConfigurationError, LeaselibError, StoreError
 from leaselib.events import Event
 from leaselib.scheduler import Job, RunningAttempt, Scheduler
-from leaselib.schedules import Cron, Every, Schedule
+from leaselib.schedules import At, Cron, Every, Schedule
 from leaselib.stores import MemoryStore, SQLiteStore, Store, open_store
 from leaselib.stores._finding import Finding
 
@@ -40,6 +40,7 @@ Setting = Override
 __all__ = [
     "Aborted",
     "Act",
+    "At",
     "Attempt",
     "AuditEntry",
     "ClaimAnswer",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, tzinfo
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
 
@@ -24,6 +24,7 @@ from leaselib._util.validation import Duration, check_int, check_name, duration_
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.events import Listener
 from leaselib.schedules import Cron, Every, Schedule
+from leaselib.schedules._zones import DEFAULT_ZONE, chosen_zone
 from leaselib.stores import MemoryStore, Store
 
 if TYPE_CHECKING:
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 
 F = TypeVar("F", bound=Callable[..., Any])
 L = TypeVar("L", bound=Listener)
+S = TypeVar("S")
 
 FORWARDED_RUN_TIMEOUT_S = 5.0
 STOP_POLL_INTERVAL_S = 0.1
@@ -77,6 +79,7 @@ class Scheduler:
         max_workers: The most handlers that run at once on this instance. The default is `min(32, cpus + 4)`.
         stop_timeout: How long `stop()` waits for handlers, in seconds or as a timedelta.
         handle_sigterm: Whether to hand runs over on SIGTERM, if the application does not handle that signal.
+        tz: The time zone of schedules that do not name one, such as `Europe/Paris`, or `local` for this machine's.
         **options: Defaults for the job options, such as `lease` and `max_attempts`.
 
     Raises:
@@ -91,11 +94,13 @@ class Scheduler:
         max_workers: int | None = None,
         stop_timeout: Duration = 10,
         handle_sigterm: bool = True,
+        tz: str | tzinfo = DEFAULT_ZONE,
         **options: Unpack[JobOptionsDict],
     ) -> None:
         if max_workers is None:
             max_workers = default_workers()
         self._stop_timeout_ms = duration_ms("stop_timeout", stop_timeout, min_ms=0)
+        self._tz = chosen_zone(tz) or DEFAULT_ZONE
         self._defaults: dict[str, Any] = dict(options)
         job_options(self._defaults, Scheduler.__init__)
         self._jobs: dict[str, _Registration] = {}
@@ -152,7 +157,7 @@ class Scheduler:
         self,
         expression: str,
         *,
-        tz: Any = "UTC",
+        tz: str | tzinfo = DEFAULT_ZONE,
         name: str | None = None,
         replace: bool = False,
         **options: Unpack[JobOptionsDict],
@@ -161,7 +166,7 @@ class Scheduler:
 
         Args:
             expression: A cron expression, such as `"0 6 * * *"`.
-            tz: The expression's time zone, as a name or a tzinfo.
+            tz: The expression's time zone, as a name or a tzinfo. The default is the scheduler's.
             name: The job's name. The default is the function's name.
             replace: Replace an existing job of that name, as in `add()`.
             **options: Job options that override the scheduler's defaults.
@@ -202,7 +207,7 @@ class Scheduler:
         Raises:
             ConfigurationError: An argument is invalid, or the name is taken.
         """
-        registration = _validate_job(func, schedule, name, {**self._defaults, **options})
+        registration = _validate_job(func, self._in_own_zone(schedule), name, {**self._defaults, **options})
         name = registration.job.name
         self._remove_from_other_schedulers(registration.job, replace=replace)
         with self._process.lock:
@@ -217,6 +222,10 @@ class Scheduler:
             if runtime := self._launcher.runtime:
                 runtime.add_job(registration.to_scheduled_job())
         return func
+
+    def _in_own_zone(self, schedule: S) -> S | Schedule:
+        """Give the scheduler's `tz` to a schedule that names no zone. Return any other value unchanged."""
+        return schedule._with_default_zone(self._tz) if isinstance(schedule, Schedule) else schedule
 
     def _remove_from_other_schedulers(self, job: Job, *, replace: bool) -> None:
         for other in registry.schedulers:
@@ -468,7 +477,7 @@ class Scheduler:
             ConfigurationError: An argument is invalid.
             StoreError: The store request failed.
         """
-        self.store.reschedule(name, schedule, reason=reason or why, actor=actor or self.runner)
+        self.store.reschedule(name, self._in_own_zone(schedule), reason=reason or why, actor=actor or self.runner)
 
     def cancel(
         self, name: str, slot: datetime | None = None, *, reason: str = "", actor: str | None = None, why: str = ""
@@ -499,7 +508,7 @@ def _validate_job(
     name = check_name("job name", name_of(func) if name is None else name)
     if not isinstance(schedule, Schedule):
         raise ConfigurationError(
-            f"schedule must be a leaselib.Every or Cron, such as Every(minutes=5), got {schedule!r:.100}."
+            f"schedule must be a leaselib.Every, Cron or At, such as Every(minutes=5), got {schedule!r:.100}."
         )
     options = job_options(given, Scheduler.add)
     if "ping" in given:

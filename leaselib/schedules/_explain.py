@@ -7,10 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from leaselib.schedules._at import At
 from leaselib.schedules._base import Schedule
 from leaselib.schedules._cron import Cron
 from leaselib.schedules._cron_fields import ALL_DAYS, ALL_HOURS, ALL_MONTHS, ALL_WEEKDAYS, CronFields
 from leaselib.schedules._every import Every
+from leaselib.schedules._instants import explain_instant
 
 _UNITS = {"d": "day", "h": "hour", "min": "minute", "s": "second", "ms": "millisecond"}
 _MONTHS = (
@@ -34,6 +36,8 @@ _MAX_LISTED_TIMES = 6
 
 def explain_schedule(schedule: Schedule) -> str:
     """Return a plain English explanation of a schedule. For a custom schedule, return its `describe()` text."""
+    if isinstance(schedule, At):
+        return f"once, at {explain_instant(schedule.slot_ms)}"
     if isinstance(schedule, Every):
         _, count, unit = schedule.describe().split()
         return _every(int(count), _UNITS[unit])

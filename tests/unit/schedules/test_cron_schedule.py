@@ -56,8 +56,6 @@ HELP = "is not a time zone name. Use a name such as tz="
         ("America/Chicaco", "America/Chicago"),
         # No zone is named after these, and the most similar name is that of another country or offset.
         ("CEST", "Europe/Paris"),
-        ("Z", "Europe/Paris"),
-        ("local", "Europe/Paris"),
         ("France", "Europe/Paris"),
         ("GMT+2", "Europe/Paris"),
         ("Asia/Mumbai", "Europe/Paris"),
@@ -76,7 +74,7 @@ def test_unknown_zone_is_rejected_with_a_suggestion(tz: str, example: str) -> No
 @pytest.mark.parametrize(
     "tz",
     [
-        "utc", "EUROPE/PARIS", "Europe", "Europe/", "", " ", "UTC+2", "+02:00", "GMT -5", "../etc", "/etc/localtime",
+        "EUROPE/PARIS", "Europe", "Europe/", "", " ", "UTC+2", "+02:00", "GMT -5", "../etc", "/etc/localtime",
         "Europe/../Europe/Paris", "Europe\\Paris", "Europe/Paris\x00", "\ud800", "zone.tab",
         "a" * 300,
         "localtime", "posixrules", "right/Europe/Paris", "posix/Europe/Paris",  # each machine has its own, or none
@@ -103,7 +101,7 @@ def test_zoneinfo_without_a_key_is_rejected() -> None:
 
 
 def test_wrongly_capitalized_zone_gets_the_right_suggestion() -> None:
-    for zone in sorted(available_timezones() - {"localtime"})[::15]:
+    for zone in sorted(name for name in available_timezones() if not re.search("localtime|GMT|UTC", name))[::15]:
         for typed in {zone.lower(), zone.upper().replace("_", " ")} - available_timezones():
             with pytest.raises(ConfigurationError, match=re.escape(f"such as tz={zone!r}")):
                 Cron("0 6 * * *", tz=typed)

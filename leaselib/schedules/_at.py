@@ -1,0 +1,49 @@
+"""The schedule with a single slot."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime, tzinfo
+
+from leaselib._util.clock import from_ms
+from leaselib.schedules._base import Schedule
+from leaselib.schedules._instants import Instant, format_instant, instant_ms
+from leaselib.schedules._zones import DEFAULT_ZONE, chosen_zone
+
+
+@dataclass(frozen=True, init=False, repr=False)
+class At(Schedule):
+    """A schedule that is due once.
+
+    Args:
+        when: A datetime or ISO 8601 text. It is rounded down to a whole millisecond.
+        tz: The time zone of `when`, required if `when` has no UTC offset.
+
+    Raises:
+        ConfigurationError: `when` is not a time or has no time zone, or the zone is unknown.
+
+    Attributes:
+        slot_ms: The slot in milliseconds since the Unix epoch.
+    """
+
+    slot_ms: int
+
+    def __init__(self, when: Instant, tz: str | tzinfo = DEFAULT_ZONE) -> None:
+        object.__setattr__(self, "slot_ms", instant_ms("The time", when, chosen_zone(tz)))
+
+    @property
+    def when(self) -> datetime:
+        """The slot in UTC."""
+        return from_ms(self.slot_ms)
+
+    def next_ms(self, after_ms: int) -> int | None:
+        return self.slot_ms if self.slot_ms > after_ms else None
+
+    def latest_ms(self, at_ms: int) -> int | None:
+        return self.slot_ms if self.slot_ms <= at_ms else None
+
+    def count_ms(self, first_ms: int, last_ms: int, limit: int) -> int:
+        return int(limit > 0 and first_ms <= self.slot_ms <= last_ms)
+
+    def describe(self) -> str:
+        return f"at {format_instant(self.slot_ms)}"

@@ -1,0 +1,65 @@
+"""Read and write the points in time that schedules contain: `At`'s slot, and `start` and `end`."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from datetime import date, datetime, time, tzinfo
+
+from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.validation import clean_text
+from leaselib.errors import ConfigurationError
+from leaselib.schedules._base import END_MS, MIN_MS
+
+Instant = datetime | date | str
+
+INSTANT_PATTERN = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{3})?Z"
+"""Matches the result of `format_instant`."""
+
+
+def instant_ms(what: str, value: object, zone: tzinfo | None) -> int:
+    """Convert a datetime, a date or ISO 8601 text to milliseconds, or raise ConfigurationError.
+
+    A value without a UTC offset is local time in `zone`. Without a zone it is refused, because it would mean a
+    different time on each machine.
+    """
+    instant = _to_datetime(value)
+    if instant is not None and instant.utcoffset() is None:
+        if zone is None:
+            raise ConfigurationError(
+                f"{what} {value!r:.100} has no time zone. Use an aware datetime, such as datetime.now(timezone.utc), "
+                f"or name the zone with tz='Europe/Paris' or tz='local'."
+            )
+        instant = instant.replace(tzinfo=zone)
+    if instant is None or not MIN_MS <= to_ms(instant) < END_MS:
+        raise ConfigurationError(
+            f"{what} must be a datetime or ISO 8601 text such as '2026-01-31T09:00:00Z', before the year 9999, "
+            f"got {value!r:.100}."
+        )
+    return to_ms(instant)
+
+
+def _to_datetime(value: object) -> datetime | None:
+    if isinstance(value, datetime):
+        return value
+    if isinstance(value, date):
+        return datetime.combine(value, time())
+    # fromisoformat() takes any character as the separator, so it would read 2026-01-31+02:00 as two o'clock.
+    if isinstance(value, str) and re.fullmatch(r"\d{4}-\d\d-\d\d([Tt ].{1,40})?", text := clean_text(value)):
+        with suppress(ValueError):
+            return datetime.fromisoformat(re.sub(" ?(Z|UTC)$", "+00:00", text))  # Python 3.10 does not read Z.
+    return None
+
+
+def format_instant(at_ms: int) -> str:
+    """Format a time for `describe()`. The result is stored, so the format must never change."""
+    return _isoformat(at_ms, "T") + "Z"
+
+
+def explain_instant(at_ms: int) -> str:
+    """Format a time for an explanation in plain English."""
+    return _isoformat(at_ms, " ") + " UTC"
+
+
+def _isoformat(at_ms: int, separator: str) -> str:
+    return from_ms(at_ms).replace(tzinfo=None).isoformat(separator, "milliseconds" if at_ms % 1_000 else "seconds")
