@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import datetime, tzinfo
+from datetime import datetime, timedelta, tzinfo
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
 
@@ -20,7 +20,7 @@ from leaselib._runtime.interface import Application, Launcher
 from leaselib._runtime.launcher import ProcessLauncher
 from leaselib._util import clock
 from leaselib._util.logs import get_logger
-from leaselib._util.validation import Duration, check_int, check_name, duration_ms, suggest_name
+from leaselib._util.validation import Duration, check_bool, check_int, check_name, duration_ms, suggest_name
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.events import Listener
 from leaselib.schedules import Cron, Every, Schedule
@@ -113,7 +113,7 @@ class Scheduler:
             store,
             self._application,
             runner=None if runner is None else check_name("runner", runner),
-            handle_sigterm=handle_sigterm,
+            handle_sigterm=check_bool("handle_sigterm", handle_sigterm),
             stop_at_exit=self.stop,
         )
         self._launcher: Launcher = self._process
@@ -209,6 +209,7 @@ class Scheduler:
         """
         registration = _validate_job(func, self._in_own_zone(schedule), name, {**self._defaults, **options})
         name = registration.job.name
+        replace = check_bool("replace", replace)
         self._remove_from_other_schedulers(registration.job, replace=replace)
         with self._process.lock:
             if name in self._jobs:
@@ -426,7 +427,7 @@ class Scheduler:
         self,
         name: str | None = None,
         *,
-        until: datetime | None = None,
+        until: datetime | timedelta | str | None = None,
         reason: str = "",
         actor: str | None = None,
         why: str = "",
@@ -435,7 +436,7 @@ class Scheduler:
 
         Args:
             name: The job's name, or None for all jobs.
-            until: When the pause ends. By default it lasts until `resume()`.
+            until: When the pause ends, as in `Store.pause`. By default it lasts until `resume()`.
             reason: An explanation for the audit log.
             actor: The name in the audit log. The default is this instance's name.
             why: An alias of `reason`.
@@ -480,7 +481,13 @@ class Scheduler:
         self.store.reschedule(name, self._in_own_zone(schedule), reason=reason or why, actor=actor or self.runner)
 
     def cancel(
-        self, name: str, slot: datetime | None = None, *, reason: str = "", actor: str | None = None, why: str = ""
+        self,
+        name: str,
+        slot: datetime | str | None = None,
+        *,
+        reason: str = "",
+        actor: str | None = None,
+        why: str = "",
     ) -> list[Run]:
         """Cancel a job's active runs on any instance, by signalling their handlers to stop.
 

@@ -15,7 +15,9 @@ from types import FrameType, ModuleType
 from typing import Any
 
 from leaselib._util import clock, threads
-from leaselib._util.validation import clean_text
+from leaselib._util.logs import get_logger
+from leaselib._util.validation import check_bool
+from leaselib.errors import ConfigurationError
 
 START_DELAY_S = 1.0
 """How long a scheduler waits before starting when the role of its process is not yet known."""
@@ -41,6 +43,8 @@ _DJANGO_COMMAND = ("django.core.management", "execute")
 _GUNICORN_WORKER = ("gunicorn.workers.base", "init_process")
 _POOL_TASK = ("concurrent.futures.thread", "run")
 
+_log = get_logger("leaselib.scheduler")
+
 
 def loaded_module(name: str) -> ModuleType | None:
     """Return a module if the application has imported it. Never import it."""
@@ -52,13 +56,21 @@ def loaded_module(name: str) -> ModuleType | None:
 
 def disabled_reason() -> str | None:
     """Return why this process must not run jobs, or None if it may."""
-    if clean_text(os.environ.get("LEASELIB_DISABLED", "")).lower() not in ("", "0", "false", "no", "off"):
+    if _is_disabled_by_environment():
         return "LEASELIB_DISABLED is set"
     if is_pool_worker() and not _is_called_by_pool_task():
         return "this process is a pool worker; call start() from a task or initializer to run jobs in it"
     if _is_reloader_parent():
         return "this process only watches files for a debug reloader"
     return None
+
+
+def _is_disabled_by_environment() -> bool:
+    try:
+        return check_bool("LEASELIB_DISABLED", os.environ.get("LEASELIB_DISABLED"))
+    except ConfigurationError as error:  # Raising would take the application down, possibly from a fork hook.
+        _log.warning("This process runs no jobs: %s", error)
+        return True
 
 
 def start_delay_s() -> float:

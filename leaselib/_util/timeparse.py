@@ -1,54 +1,212 @@
-"""Parse times and durations as people type them: `18:00`, `2026-12-24 08:00`, `2h`, `5min`."""
+"""Parse times as people type them and as leaselib prints them: `18:00`, `9am`, `in 2h`, `2026-12-24 08:00:00Z`.
+
+General-purpose date parsers guess when text is ambiguous. This one refuses it and gives the cause.
+"""
 
 from __future__ import annotations
 
 import re
-from datetime import datetime, time, timedelta, timezone
+from datetime import date, datetime, time, timedelta, timezone, tzinfo
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from leaselib._util.validation import MAX_DURATION_MS
+from leaselib._util.parsing import ParseError, is_number, normalize, parse_duration
+from leaselib._util.validation import MAX_DURATION_MS, clean_text, explain
 from leaselib.errors import ConfigurationError
 
-_PART = r"(\d+(?:\.\d+)?) ?([a-z]+) ?"
-_UNITS = {"seconds": 1, "minutes": 60, "hours": 3600, "days": 86_400, "weeks": 604_800, "milliseconds": 0.001}
-"""Seconds per unit. Any prefix names a unit; `m` means minutes and `ms` milliseconds."""
+_MONTHS = "january february march april may june july august september october november december".split()  # noqa: SIM905
+_WEEKDAYS = "monday tuesday wednesday thursday friday saturday sunday".split()  # noqa: SIM905
+_DAYS_FROM_TODAY = {"today": 0, "tomorrow": 1}
+_MAX_OFFSET = timedelta(hours=14)
+_FLAGS = re.ASCII | re.IGNORECASE
+
+_RELATIVE = re.compile(r"(?:in |\+ ?)(.+)|(.+) from now", _FLAGS)
+_RANGE = re.compile(
+    r"(?<![\dT:+-])\d\d?(?::\d\d| ?[ap]m)(?:-| - | ?\N{EN DASH} ?| to )\d\d?(?::\d\d)?(?: ?[ap]m)?$", _FLAGS
+)
+_WEEKDAY = re.compile(rf"({'|'.join(f'{name}|{name[:3]}' for name in _WEEKDAYS)}),? ", _FLAGS)
+_DATES = [
+    re.compile(pattern + r"(?:$|T|,? (?:at )?)", _FLAGS)
+    for pattern in (
+        r"(?P<year>\d{4})[-/.](?P<month>\d\d?)[-/.](?P<day>\d\d?)",
+        r"(?P<year>\d{4})(?P<month>\d\d)(?P<day>\d\d)",
+        r"(?P<day>\d\d?)\.(?P<month>\d\d?)\.(?P<year>\d{4})",
+        r"(?P<day>\d\d?)(?:st|nd|rd|th)?[ -](?P<month>[a-z]{3,9})[ -](?P<year>\d{4})",
+        r"(?P<month>[a-z]{3,9})\.? (?P<day>\d\d?)(?:st|nd|rd|th)?,? (?P<year>\d{4})",
+        r"(?P<first>\d\d?)[-/](?P<second>\d\d?)[-/](?P<year>\d{4})",
+        r"(?P<word>today|tomorrow)",
+    )
+]
+_COMPACT_CLOCK = re.compile(r"(?<=\dT)(\d\d)(\d\d)?(\d\d)?(?![\d:])", _FLAGS)
+_CLOCK = re.compile(
+    r"(?P<hour>\d\d?)(?::(?P<minute>\d\d)(?::(?P<second>\d\d)(?:[.,](?P<fraction>\d+))?)?)?"
+    r"(?: ?(?P<half>[ap])\.?m\.?(?![a-z]))? ?(?P<zone>[a-z+-].*)?",
+    _FLAGS,
+)
+_OFFSET = re.compile(r"(?:UTC|GMT)?([+-])(\d\d?)(?::?([0-5]\d))?", _FLAGS)
 
 
-def parse_duration(text: str) -> timedelta | None:
-    """Parse text such as `2h`, `5 min` or `1h30min`. Return None if it is not a duration."""
-    typed = text.strip().lower()
-    if not re.fullmatch(f"(?:{_PART})+", typed):
-        return None
-    seconds = 0.0
-    for number, word in re.findall(_PART, typed):
-        prefix = "milli" if word == "ms" else word.removesuffix("s")
-        unit = next((unit for unit in _UNITS if unit.startswith(prefix)), None)
-        if unit is None:
-            return None
-        seconds += float(number) * _UNITS[unit]
-    return timedelta(seconds=seconds) if 0 < seconds * 1000 <= MAX_DURATION_MS else None
+def parse_time(text: str, now: datetime, *, upcoming: bool = True) -> datetime:
+    """Parse a duration from now, a time of day, or a date with an optional time. Return it in UTC.
 
+    Times are local to this machine unless they include an offset or a zone, as in `18:00Z` or `9am Europe/Paris`.
 
-def parse_time(text: str, now: datetime) -> datetime:
-    """Parse a duration from now, the next occurrence of a time of day, or a date and time.
-
-    Times are local to this machine unless they include an offset, as in `18:00Z` or `18:00+01:00`.
+    Args:
+        text: The text to parse.
+        now: The current time.
+        upcoming: Whether a time of day means its next occurrence. Otherwise it means today, as in `format_time`.
 
     Raises:
-        ConfigurationError: The text cannot be parsed.
+        ConfigurationError: The text is not a time, or is ambiguous.
     """
-    duration = parse_duration(text)
-    typed = re.sub(r"(?<!\d)(\d:)", r"0\1", text.strip()).replace("Z", "+00:00")
     try:
-        if duration is not None:
-            return (now + duration).replace(microsecond=0)
-        if re.match(r"\d\d:", typed):
-            clock = time.fromisoformat(typed)
-            today = now.astimezone(clock.tzinfo)
-            candidates = (datetime.combine(today + timedelta(days=n), clock).astimezone(timezone.utc) for n in range(3))
-            return next(instant for instant in candidates if instant > now)
-        return datetime.fromisoformat(typed).astimezone(timezone.utc)
-    except (ValueError, OverflowError, OSError):
+        typed = normalize(clean_text(text))
+        return _parse_absolute(typed, now, upcoming=upcoming) or _parse_relative(typed, now)
+    except (ValueError, OverflowError, OSError) as error:
         raise ConfigurationError(
-            f"Cannot parse {text!r:.100} as a time or duration. Examples: '2026-12-24 08:00', 18:00, 2h, 30min. "
-            f"Times are local to this machine; write 18:00Z for UTC."
+            f"Cannot parse {text!r:.100} as a time or duration.{explain(error)} Examples: '2026-12-24 08:00', 18:00, "
+            f"9am, 2h, 30min. Times are local to this machine; write 18:00Z for UTC."
         ) from None
+
+
+def to_datetime(what: str, value: object, now: datetime, *, upcoming: bool = True) -> datetime:
+    """Convert an aware datetime, a timedelta from now or text for `parse_time`, or raise ConfigurationError."""
+    if isinstance(value, str):
+        value = parse_time(value, now, upcoming=upcoming)
+    elif isinstance(value, timedelta) and abs(value) <= timedelta(milliseconds=MAX_DURATION_MS):
+        value = now + value
+    if not isinstance(value, datetime) or value.utcoffset() is None or value.year >= date.max.year:
+        raise ConfigurationError(
+            f"{what} must be an aware datetime before the year {date.max.year}, a timedelta, or text such as "
+            f"'2026-12-24 08:00Z', got {value!r:.100}."
+        )
+    return value
+
+
+def _parse_relative(typed: str, now: datetime) -> datetime:
+    if relative := _RELATIVE.fullmatch(typed):
+        typed = relative[1] or relative[2]
+    if is_number(typed):
+        raise ParseError("A number alone could be a time of day or a duration; add minutes or a unit.")
+    duration = parse_duration(typed)
+    if not timedelta() < duration <= timedelta(milliseconds=MAX_DURATION_MS):
+        raise ParseError("A duration must be positive and at most 100 years.")
+    later = (now + duration).astimezone(timezone.utc)
+    return later if duration.microseconds else later.replace(microsecond=0)
+
+
+def _parse_absolute(typed: str, now: datetime, *, upcoming: bool) -> datetime | None:
+    """Return None if the text has neither a date nor a time of day."""
+    if _RANGE.search(typed):
+        raise ParseError("It looks like a range. Give one time, and write a negative offset as in 18:00 UTC-05:00.")
+    typed = _COMPACT_CLOCK.sub(lambda match: ":".join(match.groups("00")), typed)
+    weekday = _WEEKDAY.match(typed)
+    rest = typed[weekday.end() :] if weekday else typed
+    date_match = next(filter(None, (pattern.match(rest) for pattern in _DATES)), None)
+    if date_match is None:
+        if weekday:
+            raise ParseError("A weekday needs a date.")
+        return _parse_time_of_day(typed, now, upcoming=upcoming)
+
+    rest = rest[date_match.end() :]
+    if not rest and "word" in date_match.groupdict():
+        raise ParseError("Add a time of day, as in 'tomorrow 9am'.")
+    parsed_clock = _parse_clock(rest or "00:00")
+    if parsed_clock is None:
+        raise ParseError(f"Expected a time of day after the date, got {rest!r}.")
+    clock, zone = parsed_clock
+    day = _parse_date(date_match.groupdict(), now.astimezone(_parse_zone(zone)).date())
+    if weekday and not _WEEKDAYS[day.weekday()].startswith(weekday[1].lower()):
+        raise ParseError(f"{day} is a {_WEEKDAYS[day.weekday()].title()}.")
+    return _to_utc(datetime.combine(day, clock), zone)
+
+
+def _parse_time_of_day(typed: str, now: datetime, *, upcoming: bool) -> datetime | None:
+    parsed_clock = _parse_clock(typed)
+    if parsed_clock is None:
+        return None
+    clock, zone_text = parsed_clock
+    zone = _parse_zone(zone_text)
+    local = datetime.combine(now.astimezone(zone), clock)
+    if upcoming and max(_readings(local, zone)) <= now:
+        local += timedelta(days=1)
+    return _to_utc(local, zone_text)
+
+
+def _parse_date(fields: dict[str, str], today: date) -> date:
+    if "word" in fields:
+        return today + timedelta(days=_DAYS_FROM_TODAY[fields["word"].lower()])
+    if "first" in fields:
+        month, day = sorted((int(fields["first"]), int(fields["second"])))
+        if month != day <= len(_MONTHS):
+            raise ParseError("The order of day and month is ambiguous; write the year first, as in 2026-12-24.")
+    else:
+        month, day = _parse_month(fields["month"].lower()), int(fields["day"])
+    try:
+        return date(int(fields["year"]), month, day)
+    except ValueError:
+        raise ParseError("That date does not exist.") from None
+
+
+def _parse_month(text: str) -> int:
+    if text.isdigit():
+        return int(text)
+    for number, name in enumerate(_MONTHS, start=1):
+        if name.startswith(text):
+            return number
+    raise ParseError(f"The month {text!r} is unknown.")
+
+
+def _parse_clock(text: str) -> tuple[time, str] | None:
+    """Return a time of day and the text of its zone, or None if the text is not a time of day."""
+    match = _CLOCK.fullmatch(re.sub(r"^noon\b", "12:00", text, flags=_FLAGS))
+    if match is None or not (match["minute"] or match["half"]):
+        return None
+    hour = int(match["hour"])
+    if match["half"]:
+        if not 1 <= hour <= 12:
+            raise ParseError("With am or pm, the hour must be from 1 to 12.")
+        hour = hour % 12 + (12 if match["half"].lower() == "p" else 0)
+    microsecond = int((match["fraction"] or "")[:6].ljust(6, "0"))
+    try:
+        return time(hour, int(match["minute"] or 0), int(match["second"] or 0), microsecond), match["zone"] or ""
+    except ValueError:
+        raise ParseError("That time of day does not exist.") from None
+
+
+def _parse_zone(text: str) -> tzinfo | None:
+    """Return None for the local zone. Other text, such as `CET`, can only be an abbreviation of the local zone."""
+    if text.upper() in ("Z", "UTC", "GMT"):
+        return timezone.utc
+    if match := _OFFSET.fullmatch(text):
+        offset = timedelta(hours=int(match[2]), minutes=int(match[3] or 0))
+        if offset > _MAX_OFFSET:
+            raise ParseError(f"No time zone has the offset {text}.")
+        return timezone(-offset if match[1] == "-" else offset)
+    if "/" not in text:
+        return None
+    try:
+        return ZoneInfo(text)
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        raise ParseError(f"The time zone {text!r} is unknown.") from None
+
+
+def _readings(local: datetime, zone: tzinfo | None) -> set[datetime]:
+    """Return a local time in UTC. There are two results if a clock change skips or repeats it."""
+    return {local.replace(tzinfo=zone, fold=fold).astimezone(timezone.utc) for fold in (0, 1)}
+
+
+def _to_utc(local: datetime, zone_text: str) -> datetime:
+    zone = _parse_zone(zone_text)
+    instants = [instant for instant in _readings(local, zone) if instant.astimezone(zone).replace(tzinfo=None) == local]
+    if not instants:
+        raise ParseError(f"A daylight saving time change skips {local:%Y-%m-%d %H:%M}.")
+    if zone is None and zone_text:
+        instants = [instant for instant in instants if str(instant.astimezone().tzname()).lower() == zone_text.lower()]
+        if not instants:
+            raise ParseError(
+                f"{zone_text!r} is not this machine's time zone at that time, and abbreviations are ambiguous; use an "
+                f"offset such as +01:00 or a name such as Europe/Paris."
+            )
+    if len(instants) > 1:
+        raise ParseError(f"A daylight saving time change repeats {local:%Y-%m-%d %H:%M}; add an offset such as +01:00.")
+    return instants[0]

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, ArgumentTypeError
 
+from leaselib._util.parsing import ParseError, parse_int
+from leaselib._util.validation import clean_text, explain, to_timedelta
+
 URL_VARIABLE = "LEASELIB_URL"
 MIN_SECONDS = 0.01
 MAX_SECONDS = 86_400
@@ -11,19 +14,30 @@ MAX_INTEGER = 10**9
 
 
 def seconds(text: str) -> float:
-    """Parse a number of seconds. argparse shows this function's name in errors."""
-    value = float(text)
-    if not MIN_SECONDS <= value <= MAX_SECONDS:
-        raise ArgumentTypeError(f"expected a number of seconds from {MIN_SECONDS} to {MAX_SECONDS}, got {text!r:.100}")
-    return value
+    """Parse a duration and return it in seconds."""
+    cause = ""
+    try:
+        value = to_timedelta(text).total_seconds()
+        if MIN_SECONDS <= value <= MAX_SECONDS:
+            return value
+    except ParseError as error:
+        cause = explain(error)
+    raise ArgumentTypeError(
+        f"expected a number of seconds from {MIN_SECONDS} to {MAX_SECONDS}, or a duration such as 2min, got "
+        f"{text!r:.100}.{cause}"
+    )
 
 
 def integer(text: str) -> int:
-    """Parse a positive integer. argparse shows this function's name in errors."""
-    value = int(text)
-    if not 1 <= value <= MAX_INTEGER:
-        raise ArgumentTypeError(f"expected an integer from 1 to {MAX_INTEGER}, got {text!r:.100}")
-    return value
+    """Parse a positive integer."""
+    cause = ""
+    try:
+        value = parse_int(clean_text(text))
+        if 1 <= value <= MAX_INTEGER:
+            return value
+    except ParseError as error:
+        cause = explain(error)
+    raise ArgumentTypeError(f"expected an integer from 1 to {MAX_INTEGER}, got {text!r:.100}.{cause}")
 
 
 def add_store(parser: ArgumentParser) -> None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from leaselib._util.validation import check_bool
 from leaselib.dashboard._app import Authorize, Dashboard
 from leaselib.errors import ConfigurationError
 from leaselib.stores import MemoryStore, Store, open_store
@@ -59,4 +60,4 @@ def dashboard(
         raise ConfigurationError(f"hosts must be a list of names, got a string. Use hosts=[{hosts!r:.100}].")
     if authorize and not callable(authorize):
         raise ConfigurationError(f"authorize must be a function of (environ, action, job), got {authorize!r:.100}.")
-    return Dashboard(store, authorize, details=details, secret=secret, hosts=hosts)
+    return Dashboard(store, authorize, details=check_bool("details", details), secret=secret, hosts=hosts)

@@ -8,17 +8,16 @@ from datetime import timedelta
 
 from leaselib._monitoring.display import lease_state
 from leaselib._util.clock import from_ms
-from leaselib._util.timeparse import parse_duration
 from leaselib.dashboard._http import parse_int
-from leaselib.errors import ConfigurationError, StoreError
-from leaselib.schedules import Cron, Every, Schedule, parse_schedule
+from leaselib.errors import StoreError
+from leaselib.schedules import Schedule
+from leaselib.schedules._typed import parse_typed_schedule
 from leaselib.stores import Store
 
 PAUSE_HOURS = {"": "Until resumed", "1": "1 hour", "8": "8 hours", "24": "1 day", "168": "1 week"}
 """The values and labels of the pause form's duration field."""
 RUN_WAIT_S = 10.0
 """How long "Run now" waits for an instance to start the run. Instances poll for requests several times meanwhile."""
-CRON_FIELD_COUNTS = (1, 5, 6)  # One field is a macro such as @daily.
 
 
 class ActionRejectedError(Exception):
@@ -138,20 +137,4 @@ def parse_schedule_input(text: str) -> Schedule | None:
     Raises:
         ConfigurationError: The text is neither.
     """
-    text = " ".join(text.split())
-    if not text:
-        return None
-    if text.startswith("cron "):
-        return parse_schedule(text)
-    interval = parse_duration(text.removeprefix("every "))
-    if interval is not None:
-        return Every(interval)
-    if text.startswith("every "):
-        raise ConfigurationError(f"Cannot parse {text!r:.100} as an interval. Examples: every 30 s, every 1h30min.")
-    try:
-        return Cron(text)
-    except ConfigurationError:
-        expression, _, zone = text.rpartition(" ")
-        if zone[:1].isalpha() and len(expression.split()) in CRON_FIELD_COUNTS:
-            return Cron(expression, zone)
-        raise
+    return parse_typed_schedule(text) if text.strip() else None

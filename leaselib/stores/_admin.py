@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 import getpass
 import socket
-from datetime import MAXYEAR, datetime
+from datetime import datetime, timedelta
 
 from leaselib._model.metadata import ActionRecord, EntryKind, Pause, ScheduleOverride
 from leaselib._model.requests import MAX_AUDIT_ENTRIES, Cancel, PutEntry, Request, UpdateJobMetadata
@@ -18,9 +18,11 @@ from leaselib._process import registry
 from leaselib._util import clock, randomness
 from leaselib._util.clock import to_ms
 from leaselib._util.logs import get_logger
+from leaselib._util.timeparse import to_datetime
 from leaselib._util.validation import MAX_NAME_LENGTH, Duration, check_name, duration_ms, suggest_name
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Schedule, parse_schedule
+from leaselib.schedules._typed import parse_typed_schedule
 from leaselib.stores._queries import StoreQueries, batched
 
 _log = get_logger("leaselib.store")
@@ -58,11 +60,11 @@ class Admin:
         self._reason = _clean_reason(reason)
         self._timeout = timeout
 
-    def pause(self, job: str | None, until: datetime | None) -> list[str]:
+    def pause(self, job: str | None, until: datetime | timedelta | str | None) -> list[str]:
         now = self._now()
         until_ms = None
         if until is not None:
-            _check_aware("until", until)
+            until = to_datetime("until", until, now)
             until_ms = to_ms(until)
             if until_ms <= to_ms(now):
                 raise ConfigurationError(f"until must be in the future, got {until}. The store's time is {now}.")
@@ -114,10 +116,10 @@ class Admin:
             transient=True,
         )
 
-    def cancel(self, job: str, slot: datetime | None) -> list[Run]:
+    def cancel(self, job: str, slot: datetime | str | None) -> list[Run]:
         self._check_known(job)
         if slot is not None:
-            _check_aware("slot", slot)
+            slot = to_datetime("slot", slot, self._now(), upcoming=False)
         error = f"cancelled by {self._actor}"
         if self._reason:
             error += f": {self._reason}"
@@ -203,18 +205,13 @@ def _describe_schedule(schedule: Schedule | str | None) -> str | None:
     if schedule is None:
         return None
     if isinstance(schedule, str):
-        schedule = parse_schedule(schedule)
+        schedule = parse_typed_schedule(schedule)
     if not isinstance(schedule, Schedule):
         raise ConfigurationError(
             f"schedule must be a Schedule such as Every(minutes=5), a string or None, got {schedule!r:.100}."
         )
     # Parsing the description proves that other instances can rebuild the schedule from it.
     return parse_schedule(schedule.describe()).describe()
-
-
-def _check_aware(name: str, value: datetime) -> None:
-    if not isinstance(value, datetime) or value.utcoffset() is None or value.year >= MAXYEAR:
-        raise ConfigurationError(f"{name} must be an aware datetime before the year {MAXYEAR}, got {value!r:.100}.")
 
 
 # fmt: off

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any
 
 from leaselib._model.requests import RUN_REQUEST_TTL_MS, Purge
 from leaselib._model.views import Run
 from leaselib._process import register_store
-from leaselib._util.validation import Duration, check_name
+from leaselib._util.validation import Duration, check_bool, check_name
 from leaselib.schedules import Schedule
 from leaselib.stores._admin import Admin
 from leaselib.stores._client import DEFAULT_TIMEOUT_S, StoreClient
@@ -81,7 +81,7 @@ class Store(LeaseOperations, StoreQueries):
         store,
         job: str | None = None,
         *,
-        until: datetime | None = None,
+        until: datetime | timedelta | str | None = None,
         reason: str = "",
         actor: str | None = None,
         timeout: float = DEFAULT_TIMEOUT_S,
@@ -92,7 +92,8 @@ class Store(LeaseOperations, StoreQueries):
 
         Args:
             job: The job's name, or None for all known jobs.
-            until: When the job resumes automatically. By default it stays paused until `resume` is called.
+            until: When the job resumes: an aware datetime, a timedelta, or text such as `"18:00"` or `"2h"`. By default
+                it stays paused until `resume` is called.
             reason: The reason to record in the audit log.
             actor: Who performs the action. The default is `user@host`.
             timeout: The time limit per round trip, in seconds.
@@ -103,7 +104,7 @@ class Store(LeaseOperations, StoreQueries):
             The names of the paused jobs.
 
         Raises:
-            ConfigurationError: The job is unknown, or `until` is not an aware datetime in the future.
+            ConfigurationError: The job is unknown, or `until` is not a time in the future.
         """
         admin = Admin(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
         return admin.pause(job, until)
@@ -201,7 +202,7 @@ class Store(LeaseOperations, StoreQueries):
     def cancel(
         store,
         job: str,
-        slot: datetime | None = None,
+        slot: datetime | str | None = None,
         *,
         reason: str = "",
         actor: str | None = None,
@@ -226,7 +227,7 @@ class Store(LeaseOperations, StoreQueries):
             The cancelled runs, as they were before the cancellation.
 
         Raises:
-            ConfigurationError: The job is unknown, or `slot` is not an aware datetime.
+            ConfigurationError: The job is unknown, or `slot` is not a time.
         """
         admin = Admin(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
         return admin.cancel(job, slot)
@@ -242,7 +243,7 @@ class Store(LeaseOperations, StoreQueries):
         Returns:
             The number of deleted runs.
         """
-        return self.send_request(Purge(check_name("job", job), force), timeout)
+        return self.send_request(Purge(check_name("job", job), check_bool("force", force)), timeout)
 
     def purge_and_log(
         self,

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from typing import TypeVar, cast
 
 from leaselib._model.requests import AnyRequest, Request
+from leaselib._util.validation import timeout_s
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Connection, ConnectionPool
 from leaselib.stores._legacy import HookConnection
@@ -84,7 +85,7 @@ class StoreClient:
         if not requests:
             return []
         batch = cast("Sequence[AnyRequest]", requests)
-        raw_responses = self._request_pool.execute(self._open_connection, batch, timeout)
+        raw_responses = self._request_pool.execute(self._open_connection, batch, timeout_s(timeout))
         return [
             raw if isinstance(raw, StoreError) else request.parse_response(raw)
             for request, raw in zip(requests, raw_responses, strict=True)

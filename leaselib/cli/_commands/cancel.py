@@ -12,7 +12,8 @@ import argparse
 from datetime import datetime
 
 from leaselib._model.views import Run
-from leaselib._util.formatting import format_iso, format_time
+from leaselib._util.formatting import format_time
+from leaselib._util.timeparse import parse_time
 from leaselib.cli import _arguments, _json
 from leaselib.cli._output import ExitCode, print_json, print_text
 from leaselib.cli._store import open_existing_store, require_job
@@ -52,8 +53,8 @@ def run(args: argparse.Namespace) -> ExitCode:
 
 def _match_slot(text: str, unfinished: list[Run], now: datetime) -> datetime:
     """Find the slot that was copied from a table, from JSON output or from Python."""
-    for run in unfinished:
-        if text in (format_time(run.slot, now), format_iso(run.slot), str(run.slot)):
-            return run.slot
+    slot = parse_time(text, now, upcoming=False)
+    if any(run.slot == slot for run in unfinished):
+        return slot
     choices = ", ".join(format_time(run.slot, now) for run in unfinished) or "none"
     raise StoreError(f"Slot {text!r:.100} has no unfinished run. Unfinished slots: {choices:.500}")

@@ -11,12 +11,12 @@ from __future__ import annotations
 import argparse
 
 from leaselib._util.formatting import format_time
-from leaselib._util.timeparse import parse_duration
 from leaselib.cli import _arguments
 from leaselib.cli._output import ExitCode, print_json, print_text
 from leaselib.cli._store import open_existing_store, require_job
 from leaselib.errors import ConfigurationError
-from leaselib.schedules import Cron, Every, Schedule
+from leaselib.schedules import Cron, Schedule
+from leaselib.schedules._typed import parse_interval
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -57,7 +57,4 @@ def _parse_schedule(args: argparse.Namespace) -> Schedule | None:
         raise ConfigurationError("--tz requires --cron.")
     if args.reset:
         return None
-    interval = parse_duration(args.every)
-    if interval is None:
-        raise ConfigurationError(f"Cannot parse --every {args.every!r:.100} as an interval. Examples: 30s, 1h30min.")
-    return Every(interval)
+    return parse_interval(args.every)

@@ -14,7 +14,7 @@ from urllib.parse import unquote
 from psycopg import Error, pq
 from psycopg.conninfo import conninfo_to_dict
 
-from leaselib._util.validation import check_choice, check_int, check_name
+from leaselib._util.validation import check_bool, check_int, check_name
 from leaselib.errors import ConfigurationError
 from leaselib.stores._connection import MAX_IDLE_CONNECTIONS
 from leaselib.stores._urls import clean_url, may_hold_a_password, unknown_parameter
@@ -27,8 +27,6 @@ _INVALID_URL = (
 )
 _STORE_OPTIONS = ("namespace", "schema", "create", "max_connections")
 _DEFAULT_PARAMETERS = {"fallback_application_name": "leaselib", "keepalives_idle": "15", "keepalives_interval": "5"}
-_TRUE = ("true", "1", "yes", "on")
-_FALSE = ("false", "0", "no", "off")
 # SQLAlchemy URLs name a driver, as in postgresql+psycopg://.
 _SCHEME = re.compile(r"postgres(ql)?(\+\w+)?://", re.IGNORECASE)
 # asyncpg and JDBC URLs use `ssl` in place of `sslmode`.
@@ -80,11 +78,10 @@ def parse_config(
     parameters = _parse_libpq_parameters(credentials, location, libpq_query)
     connect_timeout = parameters.pop("connect_timeout", None) or os.environ.get("PGCONNECT_TIMEOUT")
     user_prefix = credentials.partition(":")[0] + "@" if credentials else ""
-    create_text = options.get("create", str(create)).lower()
     return PostgresConfig(
         namespace=check_name("namespace", options.get("namespace", namespace)),
         schema=check_schema(options.get("schema", schema)),
-        create=check_choice("create", create_text, _TRUE + _FALSE) in _TRUE,
+        create=check_bool("create", options.get("create", create)),
         max_connections=_parse_max_connections(options.get("max_connections", max_connections)),
         display_url=f"postgresql://{user_prefix}{location}",
         connect_timeout_s=_parse_connect_timeout(connect_timeout),
@@ -154,8 +151,6 @@ def _may_have_several_hosts(parameters: Mapping[str, str]) -> bool:
 
 
 def _parse_max_connections(value: str | int) -> int:
-    if isinstance(value, str) and re.fullmatch("[0-9]{1,9}", value):
-        value = int(value)
     return check_int("max_connections", value, minimum=1, maximum=10_000)
 
 

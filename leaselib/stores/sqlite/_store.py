@@ -8,7 +8,7 @@ from typing import Any
 from leaselib._model import rules
 from leaselib._model.requests import Finish, GetRun
 from leaselib._util.clock import SYSTEM, Clock
-from leaselib._util.validation import check_choice
+from leaselib._util.validation import check_bool, check_choice
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._connection import Connection
 from leaselib.stores._finding import Finding
@@ -54,7 +54,7 @@ class SQLiteStore(Store):
         self.path = parse_path(path)
         self.synchronous = check_choice("synchronous", synchronous, SYNCHRONOUS_LEVELS)
         self.clock = clock
-        self.allow_network_fs = allow_network_fs
+        self.allow_network_fs = check_bool("allow_network_fs", allow_network_fs)
         super().__init__(namespace)
 
     def __repr__(self) -> str:

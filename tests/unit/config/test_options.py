@@ -85,7 +85,7 @@ def test_duration_accepts_seconds_and_timedelta(value: Any, ms: int):
     assert duration_ms("lease", value, min_ms=0) == ms
 
 
-@pytest.mark.parametrize("value", [True, "30", None, b"1", 3j, [30], object()])
+@pytest.mark.parametrize("value", [True, "soon", None, b"1", 3j, [30], object()])
 def test_non_duration_is_rejected_with_an_example(value: object):
     with pytest.raises(ConfigurationError, match=r"catch_up must be a number of seconds or a timedelta.*Example: "):
         duration_ms("catch_up", value, min_ms=0)
@@ -127,7 +127,7 @@ def test_maximum_duration_is_100_years():
         ({"overlap": None}, ["overlap must be 'skip' or 'allow'", "None"]),
         ({"on_store_loss": "stop"}, ["on_store_loss must be 'abort' or 'continue'", "'stop'"]),
         ({"jitter": -1}, ["jitter must be", "from 0 seconds", "-1"]),
-        ({"catch_up": "5m"}, ["catch_up must be a number of seconds or a timedelta", "'5m'"]),
+        ({"catch_up": "5mo"}, ["catch_up must be a number of seconds or a timedelta", "'5mo'"]),
         ({"max_late": -5}, ["max_late must be", "from 0 seconds", "-5"]),
         ({"max_runtime": 0}, ["max_runtime must be a number of seconds", "from 0.001 seconds", "got 0"]),
         ({"around": generator}, ["@contextlib.contextmanager"]),

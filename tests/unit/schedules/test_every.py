@@ -60,7 +60,7 @@ def test_interval_is_converted_to_whole_milliseconds(every: Every, interval_ms: 
 @pytest.mark.parametrize(
     "interval",
     [
-        True, False, "300", b"300", "5m", "00:05:00", [300], 3 + 0j, Decimal("nan"), Decimal("sNaN"), Fraction(1, 3),
+        True, False, "soon", b"300", "0m", "-00:05:00", [300], 3 + 0j, Decimal("nan"), Decimal("sNaN"), Fraction(1, 3),
         float("nan"), float("inf"), float("-inf"), 0, 0.0, -0.0, -1, -0.001,
         0.0001, 1e-9, 5e-324, 0.0015, 1.0004, 1.00001,
         1e300, 10**400, 86_400 * 10**9,
@@ -81,7 +81,7 @@ def test_invalid_interval_is_rejected_with_advice(interval: object) -> None:
     ("keywords", "written"),
     [
         ({"minutes": True}, "minutes=True"),
-        ({"hours": "2"}, "hours='2'"),
+        ({"hours": "2h"}, "hours='2h'"),
         ({"seconds": timedelta(1)}, "seconds=datetime.timedelta(days=1)"),
         ({"days": float("nan")}, "days=nan"),
         ({"minutes": 0, "seconds": 0}, "seconds=0, minutes=0"),

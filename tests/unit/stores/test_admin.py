@@ -37,7 +37,7 @@ def test_unknown_job_error_suggests_a_similar_name(store: MemoryStore, action: s
     assert store.audit_log() == []
 
 
-@pytest.mark.parametrize("until", [NOW, NOW.replace(tzinfo=None), NOW.replace(year=9999), "18:00"])
+@pytest.mark.parametrize("until", [NOW, NOW.replace(tzinfo=None), NOW.replace(year=9999), "2020-01-01 18:00Z"])
 def test_pause_end_must_be_an_aware_future_time(store: MemoryStore, until: object) -> None:
     with pytest.raises(ConfigurationError, match="until must be"):
         store.pause("sync", until=until)
@@ -131,7 +131,7 @@ def test_requested_run_reports_progress_and_keeps_its_result_when_cancelled() ->
         assert (ended.progress[:3], ended.result) == ([1, 4, "invoices"], {"invoices": 4})
 
 
-@pytest.mark.parametrize("arguments", [(None,), (None, 4), ("5", 10), (True,), (1, float("inf")), (10**400, 1)])
+@pytest.mark.parametrize("arguments", [(None,), (None, 4), ("five", 10), (True,), (1, float("inf")), (10**400, 1)])
 def test_non_numeric_progress_is_rejected(arguments: Any) -> None:
     with pytest.raises(ConfigurationError, match=r"must be a finite number"):
         FakeContext().progress(*arguments)
@@ -174,9 +174,9 @@ def test_repeating_the_current_schedule_does_not_refuse_a_due_slot(store: Memory
     assert store.claim("sync", NOW + timedelta(minutes=1), "next", "api-1", schedule="every 1 min").outcome == "won"
 
 
-@pytest.mark.parametrize("slot", [NOW.replace(tzinfo=None), NOW.isoformat(), "wrong file"])
+@pytest.mark.parametrize("slot", [NOW.replace(tzinfo=None), 1772452800, "wrong file"])
 def test_cancel_rejects_an_invalid_slot(store: MemoryStore, slot: Any) -> None:
-    with pytest.raises(ConfigurationError, match="slot must be an aware datetime"):
+    with pytest.raises(ConfigurationError, match=r"slot must be an aware datetime|Cannot parse 'wrong file' as a time"):
         store.cancel("sync", slot)
 
 

@@ -1,14 +1,17 @@
-"""Parsing the durations and times that operators type."""
+"""Parsing the times that operators type."""
 
 import time
 from datetime import datetime, timedelta, timezone
 
 import pytest
+from hypothesis import given, seed
+from hypothesis import strategies as st
 
 from leaselib import (
     ConfigurationError,
 )
-from leaselib._util.timeparse import parse_duration, parse_time
+from leaselib._util.formatting import format_iso, format_time
+from leaselib._util.timeparse import parse_time, to_datetime
 from tests.support.cli import HOSTILE_TEXT
 
 NOW = datetime(2026, 12, 22, 12, tzinfo=timezone.utc)
@@ -21,32 +24,6 @@ def local_zone_is_paris(monkeypatch):
         time.tzset()
         yield
     time.tzset()
-
-
-@pytest.mark.parametrize(
-    ("text", "seconds"),
-    [
-        ("2h", 7200),
-        ("5min", 300),
-        ("5 min", 300),
-        ("1h30min", 5400),
-        ("1 hour 30 mins", 5400),
-        ("1.5h", 5400),
-        ("90S", 90),
-        ("2 weeks", 1_209_600),
-        ("1d", 86_400),
-        ("2m", 120),
-        ("500ms", 0.5),
-        ("1s 20 milliseconds", 1.02),
-    ],
-)
-def test_valid_duration(text, seconds):
-    assert parse_duration(text) == timedelta(seconds=seconds)
-
-
-@pytest.mark.parametrize("text", ["", "5", "min", "h2", "0s", "2 moons", "-2h", "2h!", "9" * 400 + "h", HOSTILE_TEXT])
-def test_invalid_duration_returns_none(text):
-    assert parse_duration(text) is None
 
 
 @pytest.mark.usefixtures("local_zone_is_paris")
@@ -63,6 +40,27 @@ def test_invalid_duration_returns_none(text):
         ("2026-07-24 8:00:30", "2026-07-24 06:00:30"),
         ("2026-12-24T08:00:00.000Z", "2026-12-24 08:00"),
         ("2026-12-24", "2026-12-23 23:00"),
+        ("in 2h", "2026-12-22 14:00"),
+        ("+PT2H", "2026-12-22 14:00"),
+        ("2 hours from now", "2026-12-22 14:00"),
+        ("9am", "2026-12-23 08:00"),
+        ("6:30 P.M.", "2026-12-22 17:30"),
+        ("12am", "2026-12-22 23:00"),
+        ("12pm utc", "2026-12-23 12:00"),
+        ("tomorrow at noon", "2026-12-23 11:00"),
+        ("9am America/New_York", "2026-12-22 14:00"),
+        ("18:00 UTC-05:00", "2026-12-22 23:00"),
+        ("2026-12-24T08:00-05:00", "2026-12-24 13:00"),
+        ("2026-12-24 08:00:00-05:00", "2026-12-24 13:00"),
+        ("2026-12-24 08:00:00 -03", "2026-12-24 11:00"),
+        ("2026-10-25 02:30:00 CEST", "2026-10-25 00:30"),
+        ("2026-10-25 02:30:00 CET", "2026-10-25 01:30"),
+        ("20261224T0800Z", "2026-12-24 08:00"),
+        ("24.12.2026 8:00", "2026-12-24 07:00"),
+        ("12/24/2026 8:00 AM", "2026-12-24 07:00"),
+        ("Thu, 24 Dec 2026 08:00:00 GMT", "2026-12-24 08:00"),
+        ("December 24th, 2026 at 8am", "2026-12-24 07:00"),
+        ("\ufeff'18:00'\r\n", "2026-12-22 17:00"),
     ],
 )
 def test_time_is_local_unless_it_has_an_offset(text, utc):
@@ -76,3 +74,63 @@ def test_time_is_local_unless_it_has_an_offset(text, utc):
 def test_invalid_time_error_gives_examples(text):
     with pytest.raises(ConfigurationError, match="Examples: '2026-12-24 08:00', 18:00"):
         parse_time(text, NOW)
+
+
+@pytest.mark.usefixtures("local_zone_is_paris")
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("18:00-20:00", "range"),
+        ("22:00-06:00", "range"),
+        ("9am-5pm", "range"),
+        ("2026-12-24 08:00-10:00", "range"),
+        ("18:00+20:00", "No time zone has the offset"),
+        ("18", "number alone"),
+        ("01/02/2027", "order of day and month"),
+        ("18:00 EST", "abbreviations are ambiguous"),
+        ("18:00 Mars/Olympus", "is unknown"),
+        ("2027-03-28 02:30", "skips"),
+        ("2027-10-31 02:30", "repeats"),
+        ("2027-02-30", "does not exist"),
+        ("Fri 2026-12-24", "is a Thursday"),
+        ("13pm", "from 1 to 12"),
+        ("in 1 month", "vary in length"),
+        ("0s", "positive"),
+        pytest.param("1h" * 500_000, "the limit is 200", id="oversized"),
+    ],
+)
+def test_ambiguous_time_is_refused_with_the_cause(text, cause):
+    with pytest.raises(ConfigurationError, match=cause):
+        parse_time(text, NOW)
+
+
+@seed(1)
+@given(st.integers(-(10**11), 10**11) | st.integers(-(10**8), 10**8))
+def test_printed_time_is_read_back(offset_ms):
+    instant = NOW + timedelta(milliseconds=offset_ms)
+    for text in (format_iso(instant), format_time(instant, NOW), str(instant), f"{instant:%Y-%m-%d %H:%M:%S.%f} UTC"):
+        assert parse_time(text, NOW, upcoming=False) == instant
+
+
+FRAGMENTS = ["2026-12-24", "9999-12-31", "0001-01-01", "18", ":", "00", "T", "Z", "+", "-", " ", "am", "in ", "h", "a/"]
+
+
+@seed(1)
+@given(st.text() | st.lists(st.sampled_from(FRAGMENTS), max_size=8).map("".join))
+def test_any_text_gives_a_utc_time_or_a_short_error(text):
+    try:
+        is_valid = parse_time(text, NOW).utcoffset() == timedelta()
+    except ConfigurationError as error:
+        is_valid = len(str(error)) < 1000
+    assert is_valid
+
+
+@pytest.mark.parametrize("value", ["2h", timedelta(hours=2), NOW + timedelta(hours=2)])
+def test_time_argument_may_be_text_a_timedelta_or_a_datetime(value):
+    assert to_datetime("until", value, NOW) == NOW + timedelta(hours=2)
+
+
+@pytest.mark.parametrize("value", [7200, NOW.replace(tzinfo=None), NOW.date(), timedelta.max])
+def test_other_time_argument_is_refused(value):
+    with pytest.raises(ConfigurationError, match="until must be an aware datetime"):
+        to_datetime("until", value, NOW)

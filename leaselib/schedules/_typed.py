@@ -1,0 +1,67 @@
+"""Parse a schedule as an operator types it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import timedelta
+
+from leaselib._util.parsing import MAX_TEXT_LENGTH, ParseError, is_number, normalize, parse_duration
+from leaselib._util.validation import MAX_DURATION_MS, clean_text, explain
+from leaselib.errors import ConfigurationError
+from leaselib.schedules._base import Schedule
+from leaselib.schedules._cron import Cron
+from leaselib.schedules._every import Every
+from leaselib.schedules._stored import parse_schedule
+
+CRON_FIELD_COUNTS = (1, 5, 6)  # One field is a macro such as @daily.
+
+
+def parse_interval(text: str) -> Every:
+    """Parse an interval such as `5min` or `every 1h30min`, or raise ConfigurationError."""
+    try:
+        typed = normalize(clean_text(text))
+        if typed.lower().startswith("every "):
+            typed = typed.partition(" ")[2]
+        if is_number(typed):  # An operator who meant minutes would run the job 60 times too often.
+            raise ParseError(f"The number {typed} has no unit.")
+        interval = parse_duration(typed)
+        if interval > timedelta(milliseconds=MAX_DURATION_MS):
+            raise ParseError("The limit is 100 years.")
+    except ParseError as error:
+        raise ConfigurationError(
+            f"Cannot parse {text!r:.100} as an interval.{explain(error)} Examples: 30s, 1h30min."
+        ) from None
+    return Every(interval)
+
+
+def parse_typed_schedule(text: str) -> Schedule:
+    """Parse an interval, a cron expression with an optional time zone, or a schedule's description.
+
+    Raises:
+        ConfigurationError: The text is none of these.
+    """
+    text = " ".join(clean_text(text).split())
+    if text.startswith(("cron ", "at ")):
+        return parse_schedule(text)
+    with suppress(ConfigurationError):
+        return parse_schedule(text)
+    if _looks_like_interval(text):
+        return parse_interval(text)
+    try:
+        return Cron(text)
+    except ConfigurationError:
+        expression, _, zone = text.rpartition(" ")
+        if zone[:1].isalpha() and len(expression.split()) in CRON_FIELD_COUNTS:
+            return Cron(expression, zone)
+        raise
+
+
+def _looks_like_interval(text: str) -> bool:
+    if text.lower().startswith("every "):
+        return True
+    try:
+        parse_duration(text)
+    except ParseError as error:
+        # A specific cause, such as an unknown unit, is more useful than a complaint about the number of cron fields.
+        return bool(str(error)) and len(text) <= MAX_TEXT_LENGTH and len(text.split()) <= 2
+    return True
