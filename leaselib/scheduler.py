@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -74,7 +75,7 @@ class Scheduler:
     """Runs each scheduled run on one of the instances that share a store. All methods are thread-safe.
 
     Args:
-        store: A `Store`, or a URL for `open_store`.
+        store: A `Store`, a URL for `open_store`, or the `Path` of a SQLite file.
         runner: This instance's name. The default combines the host name, the process ID and a random suffix.
         max_workers: The most handlers that run at once on this instance. The default is `min(32, cpus + 4)`.
         stop_timeout: How long `stop()` waits for handlers, in seconds or as a timedelta.
@@ -88,7 +89,7 @@ class Scheduler:
 
     def __init__(
         self,
-        store: Store | str,
+        store: Store | str | os.PathLike[str],
         *,
         runner: str | None = None,
         max_workers: int | None = None,

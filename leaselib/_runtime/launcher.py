@@ -41,7 +41,7 @@ class ProcessLauncher:
 
     def __init__(
         self,
-        store: Store | str,
+        store: Store | str | os.PathLike[str],
         application: Application,
         *,
         runner: str | None,

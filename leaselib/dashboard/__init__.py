@@ -9,6 +9,7 @@ The dashboard reads the store directly, so it needs no scheduler.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
 
 from leaselib._util.validation import check_bool
@@ -20,7 +21,7 @@ __all__ = ["Dashboard", "dashboard"]
 
 
 def dashboard(
-    store: Store | str,
+    store: Store | str | os.PathLike[str],
     *,
     authorize: Authorize | None = None,
     details: bool = True,
@@ -48,7 +49,7 @@ def dashboard(
     Raises:
         ConfigurationError: An argument has the wrong type, or the URL is invalid or `memory://`.
     """
-    if isinstance(store, str):
+    if isinstance(store, str | os.PathLike):
         store = open_store(store)
         if isinstance(store, MemoryStore):
             raise ConfigurationError("memory:// would open a new, empty store. Pass scheduler.store instead.")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from urllib.parse import parse_qsl, unquote
 
@@ -18,13 +19,13 @@ _EXAMPLES = (
 )
 
 
-def open_store(url: str) -> Store:
+def open_store(url: str | os.PathLike[str]) -> Store:
     """Create a store from a URL.
 
     Args:
         url: `memory://`, `sqlite:///relative.db`, `sqlite:////absolute.db`, `postgresql://`, `redis://`, `rediss://`,
             `unix://` (a Redis socket), `redis+sentinel://host:port,host:port/master-name/db` or `redis+cluster://`.
-            `valkey` can replace `redis`. Every URL accepts `?namespace=NAME`.
+            `valkey` can replace `redis`. Every URL accepts `?namespace=NAME`. A `Path` names a SQLite file.
 
     Returns:
         The store. It connects on first use.
@@ -32,9 +33,11 @@ def open_store(url: str) -> Store:
     Raises:
         ConfigurationError: The URL is invalid, or the store's driver is not installed.
     """
+    if isinstance(url, os.PathLike):
+        return SQLiteStore(url)
     url = clean_url(url)
     if not isinstance(url, str) or ":" not in url:
-        shown = mask_url(url) if url else url
+        shown = mask_url(str(url)) if url else url
         raise ConfigurationError(f"Invalid store URL {shown!r:.200}. Use one of: {_EXAMPLES}")
     scheme = url.partition(":")[0].lower()
     backend = scheme.partition("+")[0]  # A SQLAlchemy driver or a Redis topology can follow the "+".
@@ -63,9 +66,11 @@ def open_store(url: str) -> Store:
 
 def _parse_local_url(url: str) -> tuple[str, str]:
     """Return the path and namespace of a URL that must not have a host."""
-    scheme, _, rest = url.partition("://")
-    location, _, query = rest.partition("?")
+    base, _, query = url.partition("?")
+    scheme, _, location = base.partition("://")
     host, _, path = location.partition("/")
+    if re.search("[&;#]namespace=", path):
+        raise ConfigurationError("The URL's namespace would become part of the path. Write it as ?namespace=NAME.")
     if host:
         raise ConfigurationError(f"{scheme}:// takes no host, got {mask_url(url)}. Use {scheme}:///path.")
     parameters = parse_qsl(query, keep_blank_values=True)

@@ -82,7 +82,7 @@ def mask_url(url: str) -> str:
         user = _MASK
     if "?" in credentials:  # The "@" may be inside a password given as a query parameter.
         location = _MASK
-    location = location.partition("?")[0]
+    location = location.partition("?")[0].rstrip()
     hosts, slash, path = location.partition("/")
     if may_hold_a_password(hosts):
         hosts = _MASK

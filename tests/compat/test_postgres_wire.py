@@ -140,3 +140,14 @@ def test_run_decoding():
         checkpoint="{}",
         past=(PastAttempt(number=1, runner="first", started_ms=10, ended_ms=11, outcome="expired"),),
     )
+
+
+def test_crlf_checkout_produces_the_same_sql(tmp_path, monkeypatch):
+    expected = schema_sql()
+    for source in PACKAGE.glob("sql/**/*.sql"):
+        copy = tmp_path / source.relative_to(PACKAGE)
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        copy.write_text(source.read_text("utf-8"), "utf-8", newline="\r\n")
+    monkeypatch.setattr(_schema, "_SQL_FOLDER", tmp_path / "sql")
+    monkeypatch.setattr(_schema, "load_migrations", _schema.load_migrations.__wrapped__)
+    assert schema_sql() == expected

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import inspect
 import math
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import zip_longest
@@ -41,6 +42,7 @@ class PostgresConfig:
         display_url: The URL without its password and parameters, for use in messages.
         connect_timeout_s: The time limit for connecting to one address; infinite if none is configured.
         parameters: The connection parameters for libpq, which may include the password.
+        password_provider: The function that returns the password for each new connection, if any.
     """
 
     namespace: str
@@ -50,6 +52,7 @@ class PostgresConfig:
     display_url: str
     connect_timeout_s: float
     parameters: Mapping[str, str] = field(repr=False)
+    password_provider: Callable[[], str] | None = field(default=None, repr=False)
 
     @property
     def hosts(self) -> list[str]:
@@ -71,11 +74,16 @@ def parse_config(
     schema: str = DEFAULT_SCHEMA,
     create: bool = True,
     max_connections: int = MAX_IDLE_CONNECTIONS,
+    password: str | Callable[[], str] | None = None,
 ) -> PostgresConfig:
     """Validate a store's arguments. Options in the URL override the keyword arguments."""
     credentials, location, query = _split_url(url)
     options, libpq_query = _split_query(query)
     parameters = _parse_libpq_parameters(credentials, location, libpq_query)
+    if password is not None:
+        _check_password_argument(password, parameters)
+    if isinstance(password, str):
+        parameters["password"] = password
     connect_timeout = parameters.pop("connect_timeout", None) or os.environ.get("PGCONNECT_TIMEOUT")
     user_prefix = credentials.partition(":")[0] + "@" if credentials else ""
     return PostgresConfig(
@@ -86,7 +94,23 @@ def parse_config(
         display_url=f"postgresql://{user_prefix}{location}",
         connect_timeout_s=_parse_connect_timeout(connect_timeout),
         parameters=parameters,
+        password_provider=password if callable(password) else None,
     )
+
+
+def is_valid_password(value: object) -> bool:
+    """Return whether a value is a non-empty string that libpq can receive whole."""
+    return isinstance(value, str) and re.fullmatch("[^\0\ud800-\udfff]+", value) is not None
+
+
+def _check_password_argument(password: object, parameters: Mapping[str, str]) -> None:
+    if inspect.iscoroutinefunction(password) or not (callable(password) or is_valid_password(password)):
+        raise ConfigurationError(
+            "password must be non-empty text or a synchronous function that returns it, "
+            f"got a value of type {type(password).__name__}."
+        )
+    if parameters.get("password"):
+        raise ConfigurationError("The PostgreSQL URL already contains a password. Remove it or the password argument.")
 
 
 def _split_url(url: str) -> tuple[str, str, str]:

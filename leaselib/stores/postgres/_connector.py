@@ -2,58 +2,19 @@
 
 from __future__ import annotations
 
-import os
-import threading
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from psycopg import Error, OperationalError
 from psycopg.conninfo import conninfo_attempts
 
-from leaselib._util import clock, threads
+from leaselib.stores._bounded_call import BoundedCall, describe_failure
 from leaselib.stores._connection import Deadline
-from leaselib.stores.postgres._config import PostgresConfig
+from leaselib.stores.postgres._config import PostgresConfig, is_valid_password
 from leaselib.stores.postgres._session import Session, address_of
-
-MAX_LOOKUP_AGE_MS = 60_000
-"""How long the result of a lookup that outlasted its caller remains usable."""
 
 Target = Mapping[str, Any]
 """The libpq parameters for one address."""
-
-
-class _Lookup:
-    """Expand connection parameters into one target per address, with the function that `psycopg.connect` uses.
-
-    Name resolution has no timeout and cannot be interrupted, so it runs in its own thread.
-    """
-
-    def __init__(self, parameters: Mapping[str, str]) -> None:
-        self.done = threading.Event()
-        self.targets: Sequence[Target] = ()
-        self.failure: str | None = None
-        self._parameters = parameters
-        self._pid = os.getpid()
-        self._started_ms = clock.SYSTEM.boot_ms()
-        try:
-            threads.spawn("resolver", self._resolve)
-        except RuntimeError:
-            # Threads cannot be started during interpreter shutdown, when runs may still have to be handed over.
-            self._resolve()
-
-    def is_reusable(self) -> bool:
-        """Return whether the lookup belongs to this process and is either in progress or recent."""
-        if self._pid != os.getpid():
-            return False
-        return not self.done.is_set() or clock.SYSTEM.boot_ms() - self._started_ms < MAX_LOOKUP_AGE_MS
-
-    def _resolve(self) -> None:
-        try:
-            self.targets = conninfo_attempts(dict(self._parameters))
-        except Exception as error:  # noqa: BLE001 - The waiting thread reports it.
-            self.failure = str(error)
-        finally:
-            self.done.set()
 
 
 class Connector:
@@ -61,22 +22,29 @@ class Connector:
 
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
-        self._lookup: _Lookup | None = None
+        # psycopg.connect uses the same function to expand the parameters into one target per address.
+        self._lookup = BoundedCall("resolver", lambda: conninfo_attempts(dict(config.parameters)))
+        provider = config.password_provider
+        self._password_call = None if provider is None else BoundedCall("credentials", provider)
         self._failed_addresses: list[str] = []  # The most recent failure comes last.
 
     def connect(self, deadline: Deadline) -> Session:
         """Open a session, or raise a psycopg.Error that lists the failure of each address."""
         targets = self._prioritize(self._resolve(deadline))
+        login = self._fetch_password(deadline)
         errors = []
         for target in targets:
             # An unresponsive address must leave time for the remaining ones.
             available_s = deadline.left() if target is targets[-1] else deadline.left() / 2
             try:
-                return Session(target, Deadline(min(available_s, self._config.connect_timeout_s)))
+                return Session({**target, **login}, Deadline(min(available_s, self._config.connect_timeout_s)))
             except Error as error:
                 self.mark_failed(address_of(target))
                 errors.append(error)
-        raise _combine(errors)
+        combined = _combine(errors)
+        if login and "authentication failed" in str(combined):
+            combined.sqlstate = None  # The error is transient, because the next password may be accepted.
+        raise combined
 
     def mark_failed(self, address: str) -> None:
         """Make later connections try this address last."""
@@ -84,21 +52,28 @@ class Connector:
         self._failed_addresses = [*others, address]
 
     def _resolve(self, deadline: Deadline) -> Sequence[Target]:
-        """Wait for the addresses.
-
-        A lookup that times out is left for the next caller. A slow name server therefore occupies only one thread, and
-        a retry succeeds even if every lookup takes longer than the deadline.
-        """
-        lookup = self._lookup
-        if lookup is None or not lookup.is_reusable():
-            lookup = _Lookup(self._config.parameters)
-            self._lookup = lookup
-        if not lookup.done.wait(deadline.left()):
+        call = self._lookup.run(deadline)
+        if call is None:
             raise OperationalError(f"Could not resolve the host name within {deadline.seconds:.3g} s. Check DNS.")
-        self._lookup = None
-        if lookup.failure is not None:
-            raise OperationalError(lookup.failure)
-        return lookup.targets
+        if (error := call.error) is not None:
+            raise OperationalError(str(error))
+        return call.result
+
+    def _fetch_password(self, deadline: Deadline) -> dict[str, str]:
+        """Return the libpq parameter with the current password, or nothing if the password is static."""
+        if self._password_call is None:
+            return {}
+        call = self._password_call.run(deadline)
+        if call is None:
+            raise OperationalError(f"The password function did not return within {deadline.seconds:.3g} s.")
+        if (error := call.error) is not None:
+            raise OperationalError(f"The password function raised {describe_failure(error)}") from error
+        password = call.result
+        if not is_valid_password(password):
+            raise OperationalError(
+                f"The password function must return non-empty text, got a value of type {type(password).__name__}."
+            )
+        return {"password": password}
 
     def _prioritize(self, targets: Sequence[Target]) -> list[Target]:
         """Move addresses that have failed to the end, and forget those that the hosts no longer resolve to."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from typing import Any
 
@@ -35,7 +35,8 @@ class PostgresStore(Store):
     """Store leases in PostgreSQL 13 or newer.
 
     The URL accepts libpq's parameters, such as `sslmode=verify-full`. If it lists several hosts, the store uses the one
-    that accepts writes. The other arguments can also be given as URL parameters, which take precedence.
+    that accepts writes. `namespace`, `schema`, `create` and `max_connections` can also be URL parameters, which take
+    precedence.
 
     Args:
         url: A URL such as `postgresql://user:password@host:5432/database`.
@@ -45,6 +46,8 @@ class PostgresStore(Store):
             privileges, it raises a StoreError with instructions for the database administrator.
         max_connections: The maximum number of connections for direct calls such as `runs()`. Each running scheduler
             has its own connections in addition.
+        password: The password, if the URL has none. For rotating credentials such as IAM tokens, pass a function
+            without arguments. It is called for each new connection.
 
     Attributes:
         schema: The name of the schema.
@@ -62,12 +65,15 @@ class PostgresStore(Store):
         schema: str = DEFAULT_SCHEMA,
         create: bool = True,
         max_connections: int = MAX_IDLE_CONNECTIONS,
+        password: str | Callable[[], str] | None = None,
     ) -> None:
         if _driver_error is not None:
             raise ConfigurationError(
                 f"PostgresStore requires psycopg ({_driver_error}). Install it with: pip install 'leaselib[postgres]'"
             ) from _driver_error
-        config = parse_config(url, namespace=namespace, schema=schema, create=create, max_connections=max_connections)
+        config = parse_config(
+            url, namespace=namespace, schema=schema, create=create, max_connections=max_connections, password=password
+        )
         self._config = config
         self._connector = Connector(config)
         self.schema = config.schema

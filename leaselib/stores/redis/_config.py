@@ -3,25 +3,24 @@
 from __future__ import annotations
 
 import enum
-import os
 import re
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 from urllib.parse import parse_qsl, unquote
 
 from leaselib._util.validation import check_int, check_name, clean_text, duration_ms
 from leaselib.errors import ConfigurationError
 from leaselib.stores._urls import clean_url, mask_url, unknown_parameter
+from leaselib.stores.redis import _driver_options
+from leaselib.stores.redis._driver_options import InvalidURLError
 
 _DEFAULT_PORT = 6379
 _DEFAULT_SENTINEL_PORT = 26379
 _NUMERIC_DEFAULTS = {"wait_replicas": 0, "wait_timeout": 1.0, "max_connections": 64}
 _COMMON_PARAMETERS = ("namespace", *_NUMERIC_DEFAULTS, "db", "username", "password")
 _SENTINEL_PARAMETERS = ("sentinel_username", "sentinel_password")
-_TLS_FILE_PARAMETERS = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile")
-_TLS_PARAMETERS = (*_TLS_FILE_PARAMETERS, "ssl_cert_reqs", "ssl_check_hostname")
 _URL_FORMS = (
     "redis://[user:password@]host[:port][/db], rediss:// for TLS, unix:///path/to/socket[?db=N], "
     "redis+sentinel://host:port,host:port/master-name[/db] or redis+cluster://host:port,host:port"
@@ -44,6 +43,13 @@ class Mode(enum.Enum):
     UNIX = "unix"
     SENTINEL = "sentinel"
     CLUSTER = "cluster"
+
+
+class CredentialProvider(Protocol):
+    """The part of redis-py's `CredentialProvider` that leaselib uses."""
+
+    def get_credentials(self) -> tuple[str] | tuple[str, str]:
+        """Return `(username, password)` or `(password,)`."""
 
 
 class Address(NamedTuple):
@@ -86,26 +92,22 @@ class RedisConfig:
         return self.mode is Mode.CLUSTER
 
 
-class _InvalidURLError(Exception):
-    """The message completes a sentence whose subject is the URL."""
-
-
-def parse_config(url: str, **overrides: object) -> RedisConfig:
+def parse_config(url: str, credential_provider: CredentialProvider | None = None, **overrides: object) -> RedisConfig:
     """Build a configuration, or raise ConfigurationError. Overrides other than None replace query parameters."""
     url = clean_url(url)
     try:
-        return _parse(url, overrides)
-    except _InvalidURLError as error:
+        return _parse(url, credential_provider, overrides)
+    except InvalidURLError as error:
         raise ConfigurationError(f"{mask_url(url)!r} {error}") from None
 
 
-def _parse(url: str, overrides: Mapping[str, object]) -> RedisConfig:
+def _parse(url: str, provider: CredentialProvider | None, overrides: Mapping[str, object]) -> RedisConfig:
     parts = _URL.fullmatch(url) if isinstance(url, str) and url.isprintable() else None
     if parts is None:
-        raise _InvalidURLError(f"is not a Redis URL. Use {_URL_FORMS}, without spaces or line breaks.")
+        raise InvalidURLError(f"is not a Redis URL. Use {_URL_FORMS}, without spaces or line breaks.")
     credentials, _, hosts = parts["authority"].rpartition("@")
     if re.search("[@#]", credentials + parts["path"] + parts["query"]):
-        raise _InvalidURLError(
+        raise InvalidURLError(
             "contains an unexpected @ or #. Give the username and password once, before the first host, and "
             "percent-encode the characters @ / ? # % as %40 %2F %3F %23 %25."
         )
@@ -114,8 +116,7 @@ def _parse(url: str, overrides: Mapping[str, object]) -> RedisConfig:
     query = _parse_query(parts["query"], mode, tls=tls)
     addresses = _parse_addresses(mode, hosts, parts["path"])
     master_name, database = _parse_path(mode, parts["path"])
-    username, _, password = credentials.partition(":")
-    tls_options = _tls_options(query) if tls else {}
+    transport_options = _driver_options.transport_options(query, tls=tls)
     options = _store_options(query, overrides)
     return RedisConfig(
         masked_url=mask_url(url),
@@ -124,13 +125,13 @@ def _parse(url: str, overrides: Mapping[str, object]) -> RedisConfig:
         addresses=addresses,
         master_name=master_name,
         server_options={
-            **tls_options,
+            **transport_options,
+            **_driver_options.server_options(query),
+            **_login_options(credentials, query, provider),
             "db": _parse_database(query.get("db") or database or "0"),
-            "username": unquote(username) or query.get("username"),
-            "password": unquote(password) or query.get("password"),
         },
         sentinel_options={
-            **tls_options,
+            **transport_options,
             "username": query.get("sentinel_username"),
             "password": query.get("sentinel_password"),
         },
@@ -142,17 +143,17 @@ def _parse(url: str, overrides: Mapping[str, object]) -> RedisConfig:
 
 
 def _parse_query(text: str, mode: Mode, *, tls: bool) -> dict[str, str]:
-    supported = list(_COMMON_PARAMETERS)
+    supported = [*_COMMON_PARAMETERS, *_driver_options.PARAMETERS]
     if tls:
-        supported += _TLS_PARAMETERS
+        supported += _driver_options.TLS_PARAMETERS
     if mode is Mode.SENTINEL:
         supported += _SENTINEL_PARAMETERS
     query = dict(parse_qsl(text, keep_blank_values=True))
     if query.keys() - supported:
         detail = unknown_parameter(text, supported) or "hidden because it may be part of a password"
-        raise _InvalidURLError(
-            f"has an unknown parameter: {detail}. This scheme supports {', '.join(supported)}. TLS parameters need "
-            "rediss:// and Sentinel parameters need redis+sentinel://. leaselib manages timeouts and retries itself."
+        raise InvalidURLError(
+            f"has an unknown parameter: {detail}. The URL accepts {', '.join(_COMMON_PARAMETERS)} and the parameters "
+            "of redis.from_url(). TLS parameters need rediss:// and Sentinel parameters need redis+sentinel://."
         )
     return query
 
@@ -160,12 +161,12 @@ def _parse_query(text: str, mode: Mode, *, tls: bool) -> dict[str, str]:
 def _parse_addresses(mode: Mode, hosts: str, path: str) -> tuple[Address, ...]:
     if mode is Mode.UNIX:
         if hosts or not path.strip("/"):
-            raise _InvalidURLError("has no socket path. Use unix:///path/to/redis.sock, with three slashes.")
+            raise InvalidURLError("has no socket path. Use unix:///path/to/redis.sock, with three slashes.")
         return (Address(host=clean_text(unquote(path)), port=0),)
     default_port = _DEFAULT_SENTINEL_PORT if mode is Mode.SENTINEL else _DEFAULT_PORT
     addresses = tuple(_parse_address(host, default_port) for host in hosts.split(","))
     if mode is Mode.STANDALONE and len(addresses) > 1:
-        raise _InvalidURLError("lists several servers. Use redis+sentinel:// or redis+cluster://.")
+        raise InvalidURLError("lists several servers. Use redis+sentinel:// or redis+cluster://.")
     return addresses
 
 
@@ -174,7 +175,7 @@ def _parse_address(text: str, default_port: int) -> Address:
         port = int(match["port"] or default_port)
         if 0 < port < 65536:
             return Address(host=unquote(match["ipv6"] or match["name"]), port=port)
-    raise _InvalidURLError(f"has an invalid host or port. Use {_URL_FORMS}. Write an IPv6 address as [::1]:6379.")
+    raise InvalidURLError(f"has an invalid host or port. Use {_URL_FORMS}. Write an IPv6 address as [::1]:6379.")
 
 
 def _parse_path(mode: Mode, path: str) -> tuple[str, str]:
@@ -185,28 +186,32 @@ def _parse_path(mode: Mode, path: str) -> tuple[str, str]:
     if mode is not Mode.SENTINEL:
         return "", "/".join(segments)
     if not segments:
-        raise _InvalidURLError("has no master name. Use redis+sentinel://host:26379,host:26379/master-name/0.")
+        raise InvalidURLError("has no master name. Use redis+sentinel://host:26379,host:26379/master-name/0.")
     return segments[0], "/".join(segments[1:])
 
 
 def _parse_database(text: str) -> int:
     if re.fullmatch("[0-9]{1,9}", text) is None:
-        raise _InvalidURLError("has an invalid database. Use a number, such as /0.")
+        raise InvalidURLError("has an invalid database. Use a number, such as /0.")
     return int(text)
 
 
-def _tls_options(query: Mapping[str, str]) -> dict[str, Any]:
-    options: dict[str, Any] = {name: query[name] for name in _TLS_FILE_PARAMETERS if name in query}
-    for name, path in options.items():
-        if "\0" in path or not os.access(path, os.R_OK):
-            raise _InvalidURLError(f"sets {name} to a file that cannot be read. Check its path and permissions.")
-    # Celery's URLs use the names of the ssl module, such as CERT_NONE.
-    cert_reqs = query.get("ssl_cert_reqs", "required").lower().removeprefix("cert_")
-    if cert_reqs not in ("none", "optional", "required"):
-        raise _InvalidURLError("has an invalid ssl_cert_reqs. Use none, optional or required.")
-    # Always set this option, because redis-py before 6.0 does not check host names by default.
-    check_hostname = query.get("ssl_check_hostname", "").lower() not in ("false", "0", "no")
-    return {**options, "ssl_cert_reqs": cert_reqs, "ssl_check_hostname": check_hostname and cert_reqs != "none"}
+def _login_options(credentials: str, query: Mapping[str, str], provider: CredentialProvider | None) -> dict[str, Any]:
+    username, _, password = credentials.partition(":")
+    options: dict[str, Any] = {
+        "username": unquote(username) or query.get("username"),
+        "password": unquote(password) or query.get("password"),
+    }
+    if provider is None:
+        return options
+    if isinstance(provider, type) or not callable(getattr(provider, "get_credentials", None)):
+        raise ConfigurationError(
+            "credential_provider must be an object with a get_credentials() method, such as an instance of "
+            f"redis.CredentialProvider, got a value of type {type(provider).__name__}."
+        )
+    if any(options.values()):
+        raise InvalidURLError("contains a username or password. Remove it, because credential_provider supplies both.")
+    return {"credential_provider": provider}
 
 
 def _store_options(query: Mapping[str, str], overrides: Mapping[str, object]) -> dict[str, Any]:

@@ -17,6 +17,8 @@ ACL_RULES = (
 )
 """All permissions that the store needs."""
 
+PROVIDER_FAILURE = "credential_provider failed"
+
 UNSUPPORTED_COMMAND = (
     r"unknown (\w+ )?(sub)?command|unsupported command|not support|command (\S+ )?is not (available|allowed)"
 )
@@ -34,6 +36,9 @@ _PERMANENT_ERRORS = {
     "(noperm|no permission).*sentinel": (
         "denied the request for the primary's address. On each sentinel, run "
         "ACL SETUSER <user> +sentinel|get-master-addr-by-name"
+    ),
+    "(noperm|no permission).*'client": (
+        "denied permission to set client_name. Remove it from the URL, or run ACL SETUSER <user> +client|setname"
     ),
     "noauth|wrongpass|authenticat|authorizat|password": (
         "rejected the username or password. Check the URL and the server's ACL. "
@@ -66,6 +71,8 @@ def to_store_error(error: Exception, masked_url: str) -> StoreError:
     if isinstance(error, StoreError):
         return error
     detail = "".join(filter(str.isprintable, f"{type(error).__name__}: {error}"[:_MAX_DETAIL_LENGTH]))
+    if PROVIDER_FAILURE in detail:
+        return StoreError(f"{masked_url} is unavailable ({detail})", transient=True)
     searchable = _LOCATIONS.sub("", detail)
     for pattern, advice in _PERMANENT_ERRORS.items():
         if re.search(pattern, searchable, re.IGNORECASE):

@@ -5,6 +5,8 @@ redis-py connects and parses replies. Its retries are disabled, and every wait i
 
 from __future__ import annotations
 
+import inspect
+import math
 import socket
 import threading
 from collections.abc import Mapping
@@ -13,11 +15,17 @@ from typing import Any
 
 import redis
 from redis.backoff import NoBackoff
+from redis.exceptions import AskError, MovedError, TryAgainError
 from redis.retry import Retry
 
-from leaselib._util import threads
+from leaselib._util import clock, threads
+from leaselib.errors import ConfigurationError
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis._config import Address, Mode, RedisConfig
+from leaselib.stores.redis._credentials import Credentials, provider_error
+from leaselib.stores.redis._errors import DRIVER_ERRORS
+
+_REDIRECTS = {"ASK": AskError, "MOVED": MovedError, "TRYAGAIN": TryAgainError}
 
 
 class NodeConnection:
@@ -25,26 +33,32 @@ class NodeConnection:
 
     Attributes:
         verify_after_ns: The boot time after which the sentinels must confirm that this server is still the primary.
+        sentinel: The connection to the sentinel that last confirmed it. It is closed together with this one.
     """
 
-    def __init__(self, address: Address, driver: Any) -> None:
+    def __init__(self, address: Address, driver: Any, options: Mapping[str, Any]) -> None:
         self.address = address
         self.verify_after_ns = 0
+        self.sentinel: NodeConnection | None = None
         self._driver = driver
+        self._socket_timeout_s: float = options.get("socket_timeout", math.inf)
+        self._health_check_interval_s: float = options.get("health_check_interval") or math.inf
         self._has_replied = False
+        self._last_used_ns = clock.SYSTEM.boot_ns()
 
     def send(self, payload: bytes, deadline: Deadline) -> None:
         """Send one or more encoded commands."""
-        self._driver._sock.settimeout(deadline.left())
+        self._limit_wait(deadline)
+        self._last_used_ns = clock.SYSTEM.boot_ns()
         self._driver.send_packed_command([payload], check_health=False)
 
     def read_reply(self, deadline: Deadline) -> Any:
         """Read the next reply. An error reply is returned, whereas a connection failure is raised."""
-        self._driver._sock.settimeout(deadline.left())
+        self._limit_wait(deadline)
         try:
             reply = self._driver.read_response()
         except redis.ResponseError as error:
-            reply = error
+            reply = _typed_redirect(error)
         except redis.ConnectionError as error:
             if self._has_replied and type(error) is redis.ConnectionError:
                 # The driver's wording would be mistaken for a TLS mismatch.
@@ -58,16 +72,28 @@ class NodeConnection:
         self.send(b"".join(self._driver.pack_command(*arguments)), deadline)
         return self.read_reply(deadline)
 
-    def is_usable(self) -> bool:
-        """Return whether the connection is still open and has no unexpected data waiting."""
+    def is_usable(self, deadline: Deadline) -> bool:
+        """Return whether the connection is still open and has no unexpected data waiting.
+
+        After `health_check_interval` of idleness, the server must also reply to a PING. A refusal counts as a reply.
+        """
         try:
-            return not self._driver.can_read()
-        except redis.ConnectionError:
+            if self._driver.can_read():
+                return False
+            if clock.SYSTEM.boot_ns() - self._last_used_ns > self._health_check_interval_s * 1e9:
+                self.call("PING", deadline=Deadline(deadline.left() / 4))
+        except DRIVER_ERRORS:
             return False
+        return True
 
     def close(self) -> None:
         """Close the socket."""
         self._driver.disconnect()
+        if self.sentinel is not None:
+            self.sentinel.close()
+
+    def _limit_wait(self, deadline: Deadline) -> None:
+        self._driver._sock.settimeout(min(deadline.left(), self._socket_timeout_s))
 
 
 class Connector:
@@ -76,27 +102,42 @@ class Connector:
     def __init__(self, config: RedisConfig) -> None:
         self._config = config
         self._lookups: dict[str, threading.Thread] = {}
+        provider = config.server_options.get("credential_provider")
+        self._credentials = None if provider is None else Credentials(provider)
+        _check_tls_support(config.server_options)
 
     def connect(self, address: Address, options: Mapping[str, Any], deadline: Deadline) -> NodeConnection:
         """Connect and authenticate with the given redis-py options."""
+        if self._credentials is None or "credential_provider" not in options:
+            return self._open(address, options, deadline)
+        try:
+            return self._open(address, {**options, "credential_provider": self._credentials.fetch(deadline)}, deadline)
+        except redis.AuthenticationError as error:
+            raise provider_error(f"the server rejected its credentials: {error}") from error
+
+    def _open(self, address: Address, options: Mapping[str, Any], deadline: Deadline) -> NodeConnection:
+        # The driver's own health check would reconnect without a deadline.
+        arguments = {**options, "protocol": 2, "retry": Retry(NoBackoff(), 0), "health_check_interval": 0}
+        keepalive = arguments.pop("socket_keepalive", True)
         driver_class: Any
         if self._config.mode is Mode.UNIX:
             driver_class = redis.UnixDomainSocketConnection
-            options = {**options, "path": address.host}
+            arguments.update(path=address.host)
         else:
             self._wait_for_resolver(address.host, deadline)
             driver_class = redis.SSLConnection if self._config.tls else redis.Connection
-            options = {**options, "host": address.host, "port": address.port, "socket_keepalive": True}
-        driver = driver_class(**options, protocol=2, retry=Retry(NoBackoff(), 0))
+            arguments.update(host=address.host, port=address.port, socket_keepalive=keepalive)
+        driver = driver_class(**arguments)
         # Leave half of the time for the host's second address and for the command itself.
-        driver.socket_connect_timeout = deadline.left() / 2
-        driver.socket_timeout = driver.socket_connect_timeout
+        available_s = deadline.left() / 2
+        driver.socket_timeout = min(available_s, options.get("socket_timeout", math.inf))
+        driver.socket_connect_timeout = min(available_s, options.get("socket_connect_timeout", driver.socket_timeout))
         # Skip CLIENT SETINFO, which costs round trips and needs another permission.
         driver.lib_name = None
         driver.lib_version = None
         driver.driver_info = None
         driver.connect()
-        return NodeConnection(address, driver)
+        return NodeConnection(address, driver, options)
 
     def _wait_for_resolver(self, host: str, deadline: Deadline) -> None:
         """Raise TimeoutError if the resolver hangs. It has no timeout, so it runs in one thread per host."""
@@ -115,3 +156,16 @@ class Connector:
         thread.join(deadline.left())
         if thread.is_alive():
             raise TimeoutError(f"the host name {host!r} was not resolved in time")
+
+
+def _typed_redirect(error: redis.ResponseError) -> Any:
+    """Give a cluster redirect its exception class. redis-py 5 does this only inside its own cluster client."""
+    code, _, detail = str(error).partition(" ")
+    return _REDIRECTS[code](detail) if code in _REDIRECTS else error
+
+
+def _check_tls_support(options: Mapping[str, Any]) -> None:
+    """Raise ConfigurationError for a TLS option that is newer than the installed redis-py."""
+    for name in options:
+        if name.startswith("ssl_") and name not in inspect.signature(redis.SSLConnection).parameters:
+            raise ConfigurationError(f"The installed redis-py does not support {name}. Upgrade redis-py.")

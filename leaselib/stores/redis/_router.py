@@ -87,7 +87,7 @@ class Router:
     def _connection_to(self, node: Node, deadline: Deadline) -> NodeConnection:
         connection = self._connections.get(node)
         if connection is not None:
-            if connection.is_usable() and self._topology.is_current(connection, deadline):
+            if connection.is_usable(deadline) and self._topology.is_current(connection, deadline):
                 return connection
             self._connections.pop(node).close()
         connection = self._topology.connect(node, deadline)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from leaselib.errors import ConfigurationError
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._finding import Finding
-from leaselib.stores.redis._config import parse_config
+from leaselib.stores.redis._config import CredentialProvider, parse_config
 
 if TYPE_CHECKING:
     from leaselib.stores.redis._connection import RedisConnection
@@ -19,7 +19,7 @@ class RedisStore(Store):
     """Store runs in Redis 6.2 or later, or in Valkey: standalone, behind Sentinel, or sharded.
 
     Leases use the server's clock. In a cluster, each job uses the clock of its node. Keys have no TTL.
-    Arguments override the URL's query parameters of the same name.
+    Arguments override the URL's query parameters of the same name. The URL also accepts redis-py's parameters.
 
     Args:
         url: `redis://host:port/db`, `rediss://` for TLS, `unix:///path`,
@@ -30,6 +30,8 @@ class RedisStore(Store):
         wait_timeout: How long to wait for replicas, in seconds or as a timedelta. Defaults to 1 second.
         max_connections: The limit on concurrent calls of the store's methods. Schedulers use their own connections
             in addition. Defaults to 64.
+        credential_provider: A redis-py `CredentialProvider` for rotating credentials, such as IAM tokens. Its
+            `get_credentials()` is called for each new connection to a data server.
 
     Raises:
         ConfigurationError: The URL or an argument is invalid, or redis-py is not installed.
@@ -43,9 +45,11 @@ class RedisStore(Store):
         wait_replicas: int | None = None,
         wait_timeout: float | timedelta | None = None,
         max_connections: int | None = None,
+        credential_provider: CredentialProvider | None = None,
     ) -> None:
         self._config = parse_config(
             url,
+            credential_provider,
             namespace=namespace,
             wait_replicas=wait_replicas,
             wait_timeout=wait_timeout,

@@ -7,8 +7,8 @@ All connections of a store share one topology. It needs no lock, because its att
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any, TypeVar
 
 import redis
@@ -59,21 +59,25 @@ class Topology:
 
     def _discover(
         self, query: Callable[[NodeConnection, Deadline], T], options: Mapping[str, Any], deadline: Deadline
-    ) -> T:
-        """Run a query on each known address until it succeeds, and prefer that address afterwards."""
+    ) -> tuple[T, NodeConnection]:
+        """Run a query on each known address until it succeeds, and prefer that address afterwards.
+
+        Return the result and the connection that produced it, which the caller must close.
+        """
         failures = []
         addresses = self._addresses
         for index, address in enumerate(addresses):
             # One extra share of the time is reserved for the caller's own command.
             share = Deadline(deadline.left() / (len(addresses) - index + 1))
             try:
-                with closing(self._connector.connect(address, options, share)) as connection:
+                connection = self._connector.connect(address, options, share)
+                with _closing_on_error(connection):
                     result = query(connection, share)
             except DRIVER_ERRORS as error:
                 failures.append(f"{address}: {type(error).__name__} {error}")
             else:
                 self._addresses = tuple(dict.fromkeys([address, *addresses]))
-                return result
+                return result, connection
         raise redis.ConnectionError("; ".join(failures))
 
 
@@ -83,12 +87,17 @@ class SentinelTopology(Topology):
     def connect(self, node: Node, deadline: Deadline) -> NodeConnection:  # noqa: ARG002
         """Open a connection to the current primary."""
         asked_ns = clock.SYSTEM.boot_ns()
-        connection = super().connect(self._find_primary(deadline), deadline)
+        primary, sentinel = self._discover(self._query_primary, self._config.sentinel_options, deadline)
+        with _closing_on_error(sentinel):
+            connection = super().connect(primary, deadline)
+        connection.sentinel = sentinel
         connection.verify_after_ns = asked_ns + PRIMARY_CHECK_INTERVAL_NS
-        role = connection.call("ROLE", deadline=deadline)
-        if isinstance(role, list) and role[0] != b"master":  # An error reply is ignored: ROLE may not be permitted.
-            connection.close()
-            raise redis.ConnectionError("the primary reported by the sentinels is a replica and may have stale data")
+        with _closing_on_error(connection):
+            role = connection.call("ROLE", deadline=deadline)
+            if isinstance(role, list) and role[0] != b"master":  # An error is ignored: ROLE may not be permitted.
+                raise redis.ConnectionError(
+                    "the primary reported by the sentinels is a replica and may have stale data"
+                )
         return connection
 
     def is_current(self, connection: NodeConnection, deadline: Deadline) -> bool:
@@ -97,15 +106,24 @@ class SentinelTopology(Topology):
         if now_ns < connection.verify_after_ns:
             return True
         try:
-            primary = self._find_primary(Deadline(deadline.left() / 4))
+            primary = self._find_primary(connection, Deadline(deadline.left() / 4))
         except DRIVER_ERRORS:
             connection.verify_after_ns = clock.SYSTEM.boot_ns() + SENTINEL_RETRY_INTERVAL_NS
             return True
         connection.verify_after_ns = now_ns + PRIMARY_CHECK_INTERVAL_NS
         return primary == connection.address
 
-    def _find_primary(self, deadline: Deadline) -> Address:
-        return self._discover(self._query_primary, self._config.sentinel_options, deadline)
+    def _find_primary(self, connection: NodeConnection, deadline: Deadline) -> Address:
+        """Ask the connection's own sentinel, and replace it if it fails or another sentinel is now preferred."""
+        sentinel = connection.sentinel
+        if sentinel is not None:
+            if sentinel.address == self._addresses[0]:
+                with suppress(*DRIVER_ERRORS):
+                    return self._query_primary(sentinel, Deadline(deadline.left() / (len(self._addresses) + 1)))
+            sentinel.close()
+            connection.sentinel = None
+        primary, connection.sentinel = self._discover(self._query_primary, self._config.sentinel_options, deadline)
+        return primary
 
     def _query_primary(self, sentinel: NodeConnection, deadline: Deadline) -> Address:
         name = self._config.master_name
@@ -125,7 +143,7 @@ class ClusterTopology(Topology):
         """Return the cached slot map, loading it if necessary. Unassigned slots map to None."""
         slot_map = self._slot_map
         if slot_map is None:
-            slot_map = self._discover(_query_slot_map, self._config.server_options, deadline)
+            slot_map = self._load_slot_map(deadline)
             nodes = filter(None, slot_map)
             self._addresses = tuple(dict.fromkeys([self._addresses[0], *nodes, *self._config.addresses]))
             self._slot_map = slot_map
@@ -135,6 +153,11 @@ class ClusterTopology(Topology):
         """Discard the slot map, and prefer other nodes when reloading it."""
         super().report_failure(node)
         self._slot_map = None
+
+    def _load_slot_map(self, deadline: Deadline) -> Sequence[Node]:
+        slot_map, connection = self._discover(_query_slot_map, self._config.server_options, deadline)
+        connection.close()
+        return slot_map
 
 
 def create_topology(config: RedisConfig) -> Topology:
@@ -149,6 +172,15 @@ def create_topology(config: RedisConfig) -> Topology:
 def announced_address(host: str, port: int, announcer: Address) -> Address:
     """Complete an address announced by a cluster node. An unknown host means the announcer's own."""
     return Address(host=announcer.host if host in ("", "?") else host, port=port)
+
+
+@contextmanager
+def _closing_on_error(connection: NodeConnection) -> Iterator[None]:
+    try:
+        yield
+    except BaseException:
+        connection.close()
+        raise
 
 
 def _query_slot_map(connection: NodeConnection, deadline: Deadline) -> Sequence[Node]:

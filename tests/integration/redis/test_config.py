@@ -80,7 +80,16 @@ def test_url_is_parsed(url, mode, addresses, db, credentials, master):
         ("redis://h/-1", "invalid database"),
         ("redis://h/1/2", "invalid database"),
         ("redis://a,b", "redis\\+sentinel"),
-        ("redis://h?socket_timeout=3", "unknown parameter: 'socket_timeout'.*manages timeouts and retries"),
+        ("redis://h?socket_timeout=soon", "invalid socket_timeout. Use a number of seconds"),
+        ("redis://h?socket_timeout=0", "invalid socket_timeout. Use a positive"),
+        ("redis://h?socket_connect_timeout=nan", "invalid socket_connect_timeout"),
+        ("redis://h?health_check_interval=-1", "invalid health_check_interval"),
+        ("redis://h?socket_read_size=0", "invalid socket_read_size"),
+        ("redis://h?client_name=my%20app", "invalid client_name.*without spaces"),
+        ("redis://h?socket_timout=3", "unknown parameter: 'socket_timout'.*you mean 'socket_timeout'"),
+        ("rediss://h?ssl_min_version=1.2", "invalid ssl_min_version. Use 771"),
+        ("rediss://h?ssl_include_verify_flags=STRICT", "invalid ssl_include_verify_flags"),
+        ("rediss://h?ssl_ca_path=/no/such/folder", "ssl_ca_path to a file that cannot be read"),
         ("redis://h?family=0", "unknown parameter: 'family'"),
         ("redis://h?pasword=x", "unknown parameter: 'pasword'.*you mean 'password'"),
         ("rediss://h?ssl_cert_reqs=no", "ssl_cert_reqs. Use none, optional or required"),
@@ -296,7 +305,19 @@ def test_percent_encoded_credentials_round_trip(username, password):
 @seed(1)
 @given(
     scheme=st.sampled_from(["redis", "rediss", "unix", "redis+sentinel", "redis+cluster"]),
-    parts=st.lists(st.sampled_from([*"h1:/?&=@#%,[]é", "%00", "?db=", "?ssl_ca_certs=", "?wait_timeout="])),
+    parts=st.lists(
+        st.sampled_from(
+            [
+                *"h1:/?&=@#%,[]é",
+                "%00",
+                "?db=",
+                "?ssl_ca_certs=",
+                "?wait_timeout=",
+                "?socket_timeout=",
+                "?ssl_min_version=",
+            ]
+        )
+    ),
 )
 def test_parser_raises_only_configuration_errors(scheme, parts):
     with suppress(ConfigurationError):

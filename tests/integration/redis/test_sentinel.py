@@ -71,6 +71,21 @@ def test_client_isolated_with_the_old_primary_cannot_win(primary, connect, wait_
         assert connect(replica.url()).get("other", slot)
 
 
+def test_connection_to_the_sentinel_is_reused_replaced_and_closed(primary, connect, monkeypatch):
+    monkeypatch.setattr("leaselib.stores.redis._topology.PRIMARY_CHECK_INTERVAL_NS", 0)
+    with sentinel(primary) as monitor:
+        client = monitor.client()
+        before = client.info()["total_connections_received"]
+        store = connect(sentinel_url(monitor.port))
+        for expected in (1, 2):
+            client.client_kill_filter(_type="normal", skipme=True)
+            for _ in range(5):
+                store.ping()
+            assert client.info()["total_connections_received"] == before + expected
+        store.close()
+        until(lambda: client.info()["connected_clients"] == 1, "the connection to close")
+
+
 def test_replica_reported_as_primary_is_not_used(server, connect):
     with sentinel(server, down_after_ms=60_000) as monitor:
         assert connect(sentinel_url(monitor.port)).jobs() == []

@@ -1,7 +1,10 @@
 """TLS connections to servers, sentinels and cluster nodes."""
 
+import shutil
 import ssl
+import subprocess
 from functools import partial
+from urllib.parse import quote
 
 import pytest
 
@@ -35,6 +38,14 @@ def server_context(certificates, subject):
 def test_trusted_certificate_is_accepted(certificates, tls_port, connect):
     exercise_store(connect(f"rediss://localhost:{tls_port}?ssl_ca_certs={certificates.authority}"))
     exercise_store(connect(f"valkeys://127.0.0.1:{tls_port}/3?ssl_ca_certs={certificates.authority}"))
+
+
+def test_authority_can_be_a_folder_or_inline_text(certificates, tls_port, connect, tmp_path):
+    shutil.copy(certificates.authority, tmp_path / "authority.pem")
+    subprocess.run(["openssl", "rehash", tmp_path], check=True)
+    assert connect(f"rediss://localhost:{tls_port}?ssl_ca_path={tmp_path}").ping()
+    text = quote((tmp_path / "authority.pem").read_text())
+    assert connect(f"rediss://localhost:{tls_port}?ssl_ca_data={text}").ping()
 
 
 def test_unknown_authority_is_rejected_unless_verification_is_disabled(tls_port, connect):

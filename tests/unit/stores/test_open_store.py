@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
+from leaselib import Scheduler
 from leaselib.errors import ConfigurationError
 from leaselib.stores import MemoryStore, SQLiteStore, open_store
 from leaselib.stores._urls import mask_url
@@ -44,6 +46,7 @@ MISTYPED_URLS = [
         ("memory:", "default"),
         ("memory://?namespace=shop", "shop"),
         ("memory://?namespace=a%20b", "a b"),
+        ("memory:?namespace=shop", "shop"),
     ],
 )
 def test_memory_url(url: str, namespace: str):
@@ -90,12 +93,7 @@ def test_quotes_and_whitespace_around_a_url_are_ignored(url: str, template: str)
     ["sqlite:///jobs.db", "unix:///run/redis.sock", "redis://h/1", "redis+sentinel://h/jobs", "postgresql://h/shop"],
 )
 def test_whitespace_around_url_parts_is_ignored(url: str):
-    found = []
-    for store in (open_store(f"{url}?namespace=shop"), open_store(f"{url} ?namespace= shop%0A")):
-        target = getattr(store, "target", None)  # The repr of a RedisStore shows the original URL.
-        location = (target.addresses, target.options["db"], target.master) if target else repr(store)
-        found.append((store.namespace, location))
-    assert found[0] == found[1]
+    assert repr(open_store(f"{url} ?namespace= shop%0A")) == repr(open_store(f"{url}?namespace=shop"))
 
 
 @pytest.mark.parametrize("url", ["sqlite://jobs.db", "sqlite://localhost/jobs.db", "memory://host"])
@@ -116,6 +114,35 @@ def test_sqlite_url_without_a_path_is_rejected(url: str):
 def test_unknown_parameter_is_rejected(url: str):
     assert "Unknown URL parameter" in error_message(url)
     assert "only namespace" in error_message(url)
+
+
+def test_path_object_names_a_sqlite_file(tmp_path):
+    path = tmp_path / "100%25 jobs?.db"
+    assert open_store(path).path == Scheduler(path).store.path == str(path)
+
+
+@pytest.mark.parametrize("url", ["redis://u:hunter2@h/0", "postgresql+psycopg://u:hunter2@h/db", "memory://"])
+def test_url_wrapped_in_a_path_is_rejected(url: str):
+    message = error_message(Path(url))
+    assert "as a string" in message
+    assert "hunter2" not in message
+
+
+def test_home_directory_is_expanded(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    monkeypatch.chdir(tmp_path)
+    for store in (open_store("sqlite:///~/a.db"), open_store(Path("~/a.db")), SQLiteStore("~/a.db")):
+        assert store.path == str(tmp_path / "home" / "a.db")
+    assert open_store("sqlite:///~root").path == str(tmp_path / "~root")
+    assert "Cannot find the home directory" in error_message("sqlite:///~no-such-user/a.db")
+    (tmp_path / "~").mkdir()
+    (tmp_path / "~" / "a.db").touch()
+    assert "ambiguous" in error_message("sqlite:///~/a.db")
+
+
+@pytest.mark.parametrize("separator", "&;#")
+def test_namespace_after_the_wrong_separator_is_rejected(separator: str):
+    assert "?namespace=NAME" in error_message(f"sqlite:///a.db{separator}namespace=shop")
 
 
 def test_empty_namespace_is_rejected():

@@ -1,0 +1,78 @@
+"""A deadline for calls that cannot be interrupted, such as name resolution or a user's credential provider."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable
+from typing import Generic, TypeVar
+
+from leaselib._util import clock, threads
+from leaselib.stores._connection import Deadline
+
+MAX_RESULT_AGE_MS = 60_000
+"""How long the result of a call that outlasted its caller remains usable."""
+
+T = TypeVar("T")
+
+
+class BoundedCall(Generic[T]):
+    """Call a function in a background thread, and wait for it until a deadline.
+
+    A call that times out is left for the next caller. A slow function therefore occupies only one thread, and a retry
+    succeeds even if every call takes longer than the deadline. Threads share the object without a lock: a race only
+    repeats a call.
+    """
+
+    def __init__(self, thread_name: str, function: Callable[[], T]) -> None:
+        self._thread_name = thread_name
+        self._function = function
+        self._pending: Call[T] | None = None
+
+    def run(self, deadline: Deadline) -> Call[T] | None:
+        """Return the completed call, or None if the deadline passes first."""
+        call = self._pending
+        if call is None or not call.is_reusable():
+            call = Call(self._thread_name, self._function)
+            self._pending = call
+        if not call.done.wait(deadline.left()):
+            return None
+        self._pending = None
+        return call
+
+
+class Call(Generic[T]):
+    """One call of the function. Once `done` is set, it has either an `error` or a `result`."""
+
+    result: T
+
+    def __init__(self, thread_name: str, function: Callable[[], T]) -> None:
+        self.done = threading.Event()
+        self.error: BaseException | None = None
+        self._function = function
+        self._pid = os.getpid()
+        self._started_ms = clock.SYSTEM.boot_ms()
+        try:
+            threads.spawn(thread_name, self._run)
+        except RuntimeError:
+            # Threads cannot be started during interpreter shutdown, when runs may still have to be handed over.
+            self._run()
+
+    def is_reusable(self) -> bool:
+        """Return whether the call belongs to this process and is either in progress or recent."""
+        if self._pid != os.getpid():
+            return False
+        return not self.done.is_set() or clock.SYSTEM.boot_ms() - self._started_ms < MAX_RESULT_AGE_MS
+
+    def _run(self) -> None:
+        try:
+            self.result = self._function()
+        except BaseException as error:  # noqa: BLE001 - The waiting thread reports it.
+            self.error = error
+        finally:
+            self.done.set()
+
+
+def describe_failure(error: BaseException) -> str:
+    """Describe an exception from a user's function in one short line."""
+    return " ".join(f"{type(error).__name__}: {error}".split())[:200]
