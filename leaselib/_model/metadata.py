@@ -5,13 +5,17 @@ Instances of different releases share these formats, so JSON keys and array orde
 
 from __future__ import annotations
 
+import hashlib
 import json
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple, TypedDict, TypeVar
 
 T = TypeVar("T")
 Row = TypeVar("Row")
+
+PRESENCE_INTERVAL_MS = 30_000
+"""How often an instance reports that it is alive, unless it polls less often."""
 
 DECODE_ERRORS = (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError)
 """The exceptions that decoding a malformed stored value can raise."""
@@ -37,6 +41,18 @@ class JobMetadata(TypedDict, total=False):
         local: The fields of a `LastLocalTime`.
         paused: The fields of a `Pause`.
         schedule: The fields of a `ScheduleOverride`.
+        since: When the job's current schedule was defined. Present if the job has a definition.
+        due: The next slot that has been neither started nor refused with a reason. Absent if there is none.
+        overdue_after: How many milliseconds after `due` the job is overdue.
+        failed: Present if the run that ended last did not succeed.
+        failures: The slots of the most recent unsuccessful runs, oldest first. They are exempt from trimming.
+        removed: When the job was removed. A removed job is not listed.
+        expires: When the job and its runs may be deleted.
+        version: For a stored job, the random identity of its definition. A claim for a new run must carry it.
+        handler: For a stored job, the name of its handler.
+        retention: For a stored job, how many milliseconds after its last slot was claimed it expires.
+
+    Each `RunRequest` has a key of its own. No store interprets any other key.
     """
 
     ran: list[int]
@@ -45,6 +61,16 @@ class JobMetadata(TypedDict, total=False):
     local: list[Any]
     paused: list[Any]
     schedule: list[Any]
+    since: int
+    due: int
+    overdue_after: int
+    failed: bool
+    failures: list[int]
+    removed: int
+    expires: int
+    version: str
+    handler: str
+    retention: int
 
 
 class Pause(NamedTuple):
@@ -97,6 +123,40 @@ class LastLocalTime(NamedTuple):
     local: str
 
 
+REQUEST_KEY_PREFIX = "request:"
+
+
+class RunRequest(NamedTuple):
+    """A request for a manual run, stored in its job's metadata. The claim that starts the run consumes it.
+
+    Attributes:
+        deadline_ms: The time after which the request can no longer start a run.
+        slot_ms: The slot of the run that the request started, or None.
+        rerun_of_ms: For a rerun, the scheduled time that the handler sees as `ctx.slot`.
+    """
+
+    deadline_ms: int
+    slot_ms: int | None = None
+    rerun_of_ms: int | None = None
+
+    def is_pending(self, now_ms: int) -> bool:
+        """Return whether the request can still start a run."""
+        return self.slot_ms is None and now_ms <= self.deadline_ms
+
+    def to_json(self) -> list[int | None]:
+        """Return the stored value."""
+        return [self.deadline_ms, self.slot_ms, self.rerun_of_ms]
+
+
+def run_requests_of(metadata: Mapping[str, Any]) -> dict[str, RunRequest]:
+    """Return the job's run requests by ID, including consumed and expired ones."""
+    return {
+        key.removeprefix(REQUEST_KEY_PREFIX): RunRequest(*value)
+        for key, value in metadata.items()
+        if key.startswith(REQUEST_KEY_PREFIX)
+    }
+
+
 def pause_of(metadata: JobMetadata) -> Pause | None:
     """Return the job's last pause, which may have ended."""
     return Pause(*metadata["paused"]) if "paused" in metadata else None
@@ -130,7 +190,7 @@ class EntryKind:
 
     AUDIT: Final = "acts"  # An ActionRecord under a random name.
     INSTANCES: Final = "instances"  # An InstanceInfo under its `entry_name`.
-    JOB_DEFINITIONS: Final = "code"  # The jobs of an instance under their digest.
+    JOB_DEFINITIONS: Final = "code"  # The jobs of an instance under their digest. Only older releases write these.
     PROGRESS: Final = "progress"  # A Progress under a RunKey.
     OVERDUE: Final = "overdue"  # A marker under the RunKey of a slot that was reported as overdue.
     OVERDUE_ELECTION: Final = "watch"  # A marker per scan period. Its first writer performs the scan.
@@ -196,35 +256,70 @@ class ActionRecord(NamedTuple):
 
 
 class InstanceInfo(NamedTuple):
-    """The presence report of a scheduler instance."""
+    """The presence report of a scheduler instance.
+
+    Attributes:
+        name: The runner name.
+        version: The leaselib version.
+        workers: The value of `max_workers`.
+        since_ms: When the instance started.
+        jobs_digest: For an older release, the name of its job definitions entry. Otherwise empty.
+        added_ms: For an older release, when it last registered a job.
+        stopped: Whether it has shut down cleanly.
+        group: The digest of the jobs that it started with. See `registry`. None for an older release.
+        related_groups: Other groups that have registered some of its jobs, such as the previous release's.
+        job_count: The number of its jobs that are defined in code.
+        handlers: The names of its handlers for stored jobs.
+        interval_ms: How often it reports.
+    """
 
     name: str
     version: str
     workers: int
     since_ms: int
-    jobs_digest: str  # The name of its job definitions entry.
-    added_ms: int | None = None  # When it last registered a job.
+    jobs_digest: str = ""
+    added_ms: int | None = None
     stopped: bool = False
+    group: str | None = None
+    related_groups: tuple[str, ...] = ()
+    job_count: int | None = None
+    handlers: tuple[str, ...] = ()
+    interval_ms: int = PRESENCE_INTERVAL_MS
 
     @property
     def entry_name(self) -> str:
         """The entry name. It includes the start time, so that a restart does not overwrite the previous report."""
         return f"{self.since_ms} {self.name}"
 
+    @property
+    def key(self) -> str:
+        """A short identifier, under which the instance registers the jobs that it adds or removes after its start."""
+        return short_digest(self.entry_name)
+
+    def is_alive(self, seen_ms: int, now_ms: int) -> bool:
+        """Return whether the instance counts as running. This tolerates one lost report and the jitter."""
+        return not self.stopped and now_ms - seen_ms < 3 * self.interval_ms
+
     def encode(self) -> str:
         """Return the entry text."""
-        fields = {
+        required = {
             "name": self.name,
             "version": self.version,
             "workers": self.workers,
             "since": self.since_ms,
             "jobs": self.jobs_digest,
         }
-        if self.added_ms is not None:
-            fields["added"] = self.added_ms
-        if self.stopped:
-            fields["ended"] = True
-        return json.dumps(fields)
+        optional = {
+            "added": self.added_ms,
+            "ended": self.stopped or None,
+            "group": self.group,
+            "related": self.related_groups or None,
+            "job_count": self.job_count,
+            "handlers": self.handlers or None,
+            "interval": None if self.interval_ms == PRESENCE_INTERVAL_MS else self.interval_ms,
+        }
+        present = {key: value for key, value in optional.items() if value is not None}
+        return json.dumps({**required, **present})
 
     @classmethod
     def decode(cls, entry: Entry) -> InstanceInfo:
@@ -238,7 +333,17 @@ class InstanceInfo(NamedTuple):
             jobs_digest=_required(fields["jobs"], str),
             added_ms=_optional(fields.get("added"), int),
             stopped=bool(fields.get("ended")),
+            group=_optional(fields.get("group"), str),
+            related_groups=tuple(_required(group, str) for group in fields.get("related", ())),
+            job_count=_optional(fields.get("job_count"), int),
+            handlers=tuple(_required(handler, str) for handler in fields.get("handlers", ())),
+            interval_ms=_required(fields.get("interval", PRESENCE_INTERVAL_MS), int),
         )
+
+
+def short_digest(text: str) -> str:
+    """Return 16 hexadecimal digits that identify a text."""
+    return hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest()[:16]
 
 
 class Progress(NamedTuple):

@@ -17,6 +17,7 @@ from typing import Literal, NamedTuple
 from leaselib._model.checkpoints import RunPayload, decode_payload
 from leaselib._model.enums import Outcome, Overlap, Reason, Status
 from leaselib._model.metadata import JobMetadata, last_skip_of, pause_of, schedule_override_of
+from leaselib._model.run_input import RunInput
 from leaselib._model.views import Attempt, JobStatus, Override, Run, Skip
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
@@ -69,6 +70,7 @@ class Record(NamedTuple):
     error: str | None = None
     checkpoint: str | None = None
     past: tuple[PastAttempt, ...] = ()
+    run_input: str | None = None  # An encoded `RunInput`. The first attempt's claim sets it, and it never changes.
 
     @property
     def cancel_request(self) -> str | None:
@@ -103,6 +105,7 @@ class Record(NamedTuple):
             outcome=None if self.status == "running" else self.status,
         )
         payload = self.payload()
+        run_input = RunInput.decode(self.run_input)
         return Run(
             job=self.job,
             slot=from_ms(self.slot_ms),
@@ -123,6 +126,7 @@ class Record(NamedTuple):
             attempts=(*earlier, latest),
             progress=payload.progress,
             result=payload.result,
+            rerun_of=optional_time(run_input.rerun_of_ms),
         )
 
 
@@ -188,7 +192,16 @@ def _active_schedule_override(metadata: JobMetadata) -> Override | None:
 
 
 class ClaimRequest(NamedTuple):
-    """Start a run or its next attempt. See `Store.claim` for the meaning of the fields."""
+    """Start a run or its next attempt. See `Store.claim` for the meaning of the fields up to `schedule`.
+
+    Attributes:
+        overridden: Whether the slot comes from a schedule override. It is refused once the override has been reset.
+        sets_due: Whether the job's due time moves to `next_slot_ms` when this slot is started or skipped.
+        next_slot_ms: The slot that follows this one, or None if this is the last.
+        version: For a stored job, the version of the definition under which a new run would start.
+        request_id: The `RunRequest` that a new run consumes.
+        run_input: The `Record.run_input` of a new run.
+    """
 
     job: str
     slot_ms: int
@@ -204,6 +217,17 @@ class ClaimRequest(NamedTuple):
     takeover_of: int | None
     local: str | None = None
     schedule: str | None = None
+    overridden: bool = False
+    sets_due: bool = False
+    next_slot_ms: int | None = None
+    version: str | None = None
+    request_id: str | None = None
+    run_input: str | None = None
+
+    @property
+    def is_one_off(self) -> bool:
+        """Whether this is the last slot of a stored job. It waits out a pause or an overlap, since none follows."""
+        return self.version is not None and self.sets_due and self.next_slot_ms is None
 
     def parse_response(self, raw: ClaimResponse) -> ClaimResponse:
         """Return the store's decision."""
@@ -226,6 +250,7 @@ def first_attempt(request: ClaimRequest, now_ms: int, fence: int) -> Record:
         released=False,
         reason=request.reason,
         started_ms=now_ms,
+        run_input=request.run_input,
     )
 
 

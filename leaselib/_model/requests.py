@@ -6,19 +6,17 @@ same token has no further effect. Custom stores unpack these tuples, so the orde
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import json
+from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from leaselib._model.enums import FinishStatus
+from leaselib._model.enums import FinishStatus, IndexName
 from leaselib._model.metadata import Entry
 from leaselib._model.records import ClaimRequest, JobState, Pong, Record
+from leaselib._model.rules.limits import MAX_TIME_MS, MIN_TIME_MS
 from leaselib.errors import StoreError
 
 MAX_AUDIT_ENTRIES = 100
-PRESENCE_INTERVAL_MS = 30_000
-"""How often an instance reports that it is alive."""
-INSTANCE_TIMEOUT_MS = 3 * PRESENCE_INTERVAL_MS
-"""How long after its last report an instance counts as dead. This tolerates one lost report and the jitter."""
 RUN_REQUEST_TTL_MS = 30_000
 """How long a request for a manual run stays valid by default."""
 
@@ -102,10 +100,25 @@ class Cancel(NamedTuple):
 
 
 class UpdateJobMetadata(NamedTuple):
-    """Merge a JSON object into a job's metadata. A null value removes its key."""
+    """Merge a JSON object into a job's metadata.
+
+    Attributes:
+        job: The job's name.
+        changes: The JSON object to merge. A null value removes its key.
+        expected: A JSON object of the values that the metadata must have, or None to update unconditionally. A null
+            value requires its key to be absent. The values are scalars or flat arrays.
+    """
 
     job: str
     changes: str
+    expected: str | None = None
+
+    @classmethod
+    def of(
+        cls, job: str, changes: Mapping[str, object], expected: Mapping[str, object] | None = None
+    ) -> UpdateJobMetadata:
+        """Create the request from values that are not encoded yet."""
+        return cls(job, json.dumps(changes), None if expected is None else json.dumps(expected))
 
     @property
     def notes(self) -> str:
@@ -113,7 +126,7 @@ class UpdateJobMetadata(NamedTuple):
         return self.changes
 
     def parse_response(self, raw: bool) -> bool:
-        """Return True, because an update is never refused."""
+        """Return whether the metadata had the expected values and was updated."""
         return bool(raw)
 
 
@@ -182,11 +195,64 @@ class ListRuns(NamedTuple):
 
 
 class ListJobs(NamedTuple):
-    """List the jobs that have runs or are not yet `rules.forgettable`."""
+    """List the jobs for which `rules.is_listed` holds."""
 
     def parse_response(self, raw: Iterable[str]) -> list[str]:
         """Return the names, which the store has sorted."""
         return list(raw)
+
+
+class IndexedJob(NamedTuple):
+    """A job and its time in an index."""
+
+    time_ms: int
+    job: str
+
+
+class FoundJobs(NamedTuple):
+    """The result of `FindJobs`."""
+
+    jobs: tuple[IndexedJob, ...]
+    total: int  # The number of matches regardless of `offset` and `limit`, but at most `count_limit`.
+
+
+class FindJobs(NamedTuple):
+    """Read a range of a job index, ordered by time and then by name.
+
+    `rules.index_times` defines the indexes. The cost grows with `offset`, `limit` and `count_limit`, but not with the
+    number of jobs in the store. Only `running` and `abandoned` may inspect every unfinished run.
+
+    Attributes:
+        index_name: The index to read.
+        handler: For the index `due`, the handler whose jobs are wanted.
+        min_ms: The lowest time to include.
+        max_ms: The highest time to include.
+        offset: The number of matches to skip.
+        limit: The maximum number of jobs to return.
+        count_limit: The number of matches at which counting stops.
+    """
+
+    index_name: IndexName
+    handler: str = ""
+    min_ms: int = MIN_TIME_MS
+    max_ms: int = MAX_TIME_MS
+    offset: int = 0
+    limit: int = 100
+    count_limit: int = 0
+
+    def parse_response(self, raw: FoundJobs) -> FoundJobs:
+        """Return the jobs and their count."""
+        return raw
+
+
+class DeleteExpiredJob(NamedTuple):
+    """Delete a job and all its runs if `rules.has_expired` allows it."""
+
+    job: str
+
+    def parse_response(self, raw: bool) -> bool:
+        """Return whether the job was deleted."""
+        return bool(raw)
 
 
 class Purge(NamedTuple):
@@ -249,10 +315,12 @@ AnyRequest = (
     | GetRun
     | ListRuns
     | ListJobs
+    | FindJobs
+    | DeleteExpiredJob
     | Purge
     | Ping
     | ScanExpired
 )
 
-READ_REQUESTS = frozenset((GetJobStates, GetRun, ListRuns, ListJobs, ScanExpired, ListEntries))
+READ_REQUESTS = frozenset((GetJobStates, GetRun, ListRuns, ListJobs, FindJobs, ScanExpired, ListEntries))
 """The request types that never write. `Ping` is not one of them, because the first ping initializes a namespace."""

@@ -57,6 +57,7 @@ class Run:
         attempts: The latest attempt and up to 20 before it, oldest first.
         progress: The last progress report of an ended run, as `[done, total, text, milliseconds since 1970]`.
         result: The handler's return value, if it was a JSON value of at most 16 KiB.
+        rerun_of: For a rerun, the slot of the original run. The handler sees it as `ctx.slot`.
     """
 
     job: str
@@ -78,6 +79,7 @@ class Run:
     attempts: tuple[Attempt, ...]
     progress: Any = None
     result: Any = None
+    rerun_of: datetime | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,10 +17,13 @@ from leaselib._model.records import ClaimRequest, JobState
 from leaselib._model.requests import (
     AnyRequest,
     ExpiredRuns,
+    FindJobs,
     Finish,
+    FoundJobs,
     GetJobStates,
     GetRun,
     Heartbeat,
+    IndexedJob,
     ListEntries,
     ListJobs,
     ListRuns,
@@ -34,6 +37,7 @@ from leaselib._model.requests import (
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Connection
+from leaselib.stores._index import scan_jobs, select_range
 
 # Each table maps a current name to its earlier name.
 _METHODS = {
@@ -203,6 +207,9 @@ class TableAdapter:
     def list_slots(self, job: str, *, ended_only: bool) -> tuple[int, ...]:
         return tuple(self._table.slots(job, ended_only))
 
+    def find_jobs(self, request: FindJobs) -> FoundJobs:
+        return scan_jobs(self, request)
+
     def __getattr__(self, name: str) -> Any:
         return getattr(self._table, _TABLE_METHODS.get(name, name))
 
@@ -247,6 +254,9 @@ class HookConnection:
                 return self._scan_expired(request, timeout)
             case ListJobs():
                 return store.jobs(timeout=timeout)
+            case FindJobs():
+                jobs = store.jobs(timeout=timeout) if request.index_name == "all" else []
+                return select_range([IndexedJob(0, job) for job in jobs], request)
             case ListEntries():
                 return []
             case PutEntry():

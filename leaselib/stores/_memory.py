@@ -12,25 +12,34 @@ from itertools import islice, takewhile
 from leaselib._model import rules
 from leaselib._model.metadata import Entry
 from leaselib._model.records import ClaimRequest, JobRecord, JobState, Record
-from leaselib._model.requests import AnyRequest, RawResponse
+from leaselib._model.requests import AnyRequest, FindJobs, FoundJobs, RawResponse
 from leaselib._util import randomness
 from leaselib._util.clock import SYSTEM, Clock
 from leaselib.errors import StoreError
 from leaselib.stores._base import Store
 from leaselib.stores._connection import Connection
+from leaselib.stores._index import SortedIndexes, scan_jobs
 from leaselib.stores._table import execute_request
-
-EntriesByKind = dict[str, dict[str, Entry]]
 
 
 @dataclass
-class StoredJob:
+class JobData:
     """A job's record and runs, with two indexes of their slots."""
 
     record: JobRecord = field(default_factory=JobRecord)
     runs: dict[int, Record] = field(default_factory=dict)
     sorted_slots: list[int] = field(default_factory=list)
     running_slots: set[int] = field(default_factory=set)
+
+
+@dataclass
+class MemoryData:
+    """The contents of a memory store."""
+
+    jobs: dict[str, JobData] = field(default_factory=dict)
+    entries: dict[str, dict[str, Entry]] = field(default_factory=dict)  # By kind and name.
+    indexes: SortedIndexes = field(default_factory=SortedIndexes)
+    running_jobs: set[str] = field(default_factory=set)
 
 
 class MemoryStore(Store):
@@ -48,8 +57,7 @@ class MemoryStore(Store):
     def __init__(self, namespace: str = "default", *, clock: Clock = SYSTEM) -> None:
         super().__init__(namespace)
         self._clock = clock
-        self._jobs: dict[str, StoredJob] = {}
-        self._entries: EntriesByKind = {}
+        self._data = MemoryData()
         self._epoch = f"{clock.wall_ms()}-{randomness.SYSTEM.token()}"
 
     def __repr__(self) -> str:
@@ -69,7 +77,7 @@ class MemoryStore(Store):
     def execute(self, calls: Sequence[AnyRequest], timeout: float) -> list[RawResponse | StoreError]:  # noqa: ARG002
         """Execute a batch of requests, as `Connection.execute` describes."""
         with self._lock:
-            table = MemoryTable(self._jobs, self._entries, self._clock.wall_ms(), self._epoch)
+            table = MemoryTable(self._data, self._clock.wall_ms(), self._epoch)
             return [execute_request(table, request) for request in calls]
 
 
@@ -87,18 +95,21 @@ class _MemoryConnection:
 class MemoryTable:
     """The `Table` implementation for dictionaries. The caller holds the lock that protects them."""
 
-    def __init__(self, jobs: dict[str, StoredJob], entries: EntriesByKind, now_ms: int, epoch: str) -> None:
-        self._jobs = jobs
-        self._entries = entries
+    def __init__(self, data: MemoryData, now_ms: int, epoch: str) -> None:
+        self._jobs = data.jobs
+        self._entries = data.entries
+        self._indexes = data.indexes
+        self._running_jobs = data.running_jobs
         self.now_ms = now_ms
         self.epoch = epoch
 
-    def _get_or_empty(self, job: str) -> StoredJob:
-        return self._jobs.get(job) or StoredJob()
+    def _get_or_empty(self, job: str) -> JobData:
+        return self._jobs.get(job) or JobData()
 
-    def _get_or_create(self, job: str) -> StoredJob:
+    def _get_or_create(self, job: str) -> JobData:
         if job not in self._jobs:
-            self._jobs[job] = StoredJob()
+            self._jobs[job] = JobData()
+            self._indexes.update(job, before=None, after={})
         return self._jobs[job]
 
     def load_claim(self, request: ClaimRequest) -> rules.ClaimSnapshot:
@@ -123,17 +134,24 @@ class MemoryTable:
         return self.load_job(job)
 
     def put_job(self, job: str, record: JobRecord) -> None:
-        self._get_or_create(job).record = record
+        stored = self._get_or_create(job)
+        if record.metadata is not stored.record.metadata:
+            self._indexes.update(job, before=stored.record.metadata, after=record.metadata)
+        stored.record = record
 
     def delete_job(self, job: str) -> None:
-        self._jobs.pop(job, None)
+        if stored := self._jobs.pop(job, None):
+            self._indexes.update(job, before=stored.record.metadata, after=None)
 
     def list_jobs(self) -> list[str]:
         return sorted(
-            job
-            for job, stored in self._jobs.items()
-            if stored.runs or not rules.forgettable(stored.record, self.now_ms)
+            job for job, stored in self._jobs.items() if rules.is_listed(stored.record, bool(stored.runs), self.now_ms)
         )
+
+    def find_jobs(self, request: FindJobs) -> FoundJobs:
+        if request.index_name in ("running", "abandoned"):
+            return scan_jobs(self, request, self._running_jobs)
+        return self._indexes.find(request)
 
     def job_state(self, job: str, counted: int) -> JobState:
         stored = self._get_or_empty(job)
@@ -156,15 +174,22 @@ class MemoryTable:
         stored.runs[record.slot_ms] = record
         if record.status == "running":
             stored.running_slots.add(record.slot_ms)
+            self._running_jobs.add(record.job)
         else:
-            stored.running_slots.discard(record.slot_ms)
+            self._unmark_running(record.job, record.slot_ms)
+
+    def _unmark_running(self, job: str, slot_ms: int) -> None:
+        running_slots = self._jobs[job].running_slots
+        running_slots.discard(slot_ms)
+        if not running_slots:
+            self._running_jobs.discard(job)
 
     def delete_runs(self, job: str, slots: Iterable[int]) -> None:
         stored = self._get_or_empty(job)
         for slot in sorted(slots, reverse=True):  # Deleting from the end avoids shifting the list during a purge.
             del stored.runs[slot]
             del stored.sorted_slots[bisect_left(stored.sorted_slots, slot)]
-            stored.running_slots.discard(slot)
+            self._unmark_running(job, slot)
 
     def list_runs(self, job: str, limit: int) -> list[Record]:
         stored = self._get_or_empty(job)
@@ -177,7 +202,8 @@ class MemoryTable:
         return tuple(stored.sorted_slots)
 
     def scan_expired(self, since_ms: int) -> tuple[int, tuple[Record, ...]]:
-        running = [stored.runs[slot] for stored in self._jobs.values() for slot in stored.running_slots]
+        jobs = [self._jobs[job] for job in sorted(self._running_jobs)]
+        running = [stored.runs[slot] for stored in jobs for slot in stored.running_slots]
         expired = tuple(run for run in running if since_ms <= run.lease_end_ms <= self.now_ms)
         return len(running), expired
 

@@ -11,7 +11,6 @@ from typing import Any
 from leaselib._model.metadata import ActionRecord, Entry, EntryKind, InstanceInfo, Progress, RunKey, skip_invalid
 from leaselib._model.records import JobState, Pong, Record, optional_time
 from leaselib._model.requests import (
-    INSTANCE_TIMEOUT_MS,
     MAX_AUDIT_ENTRIES,
     GetJobStates,
     GetRun,
@@ -192,7 +191,7 @@ def _decode_instance(entry: Entry, definitions: Mapping[str, JobDefinitions], no
         workers=info.workers,
         since=from_ms(info.since_ms),
         seen=from_ms(entry.at_ms),
-        alive=not info.stopped and now_ms - entry.at_ms < INSTANCE_TIMEOUT_MS,
+        alive=info.is_alive(entry.at_ms, now_ms),
         jobs=definitions.get(info.jobs_digest, {}),
         stopped=info.stopped,
     )

@@ -43,7 +43,10 @@ class Table(Protocol):
         """Delete the record of a job that has no runs."""
 
     def list_jobs(self) -> list[str]:
-        """Return the sorted names of the jobs that have runs or are not `rules.forgettable`."""
+        """Return the sorted names of the jobs for which `rules.is_listed` holds."""
+
+    def find_jobs(self, request: requests.FindJobs, /) -> requests.FoundJobs:
+        """Read a range of a job index. A table without indexes can return `scan_jobs(self, request)`."""
 
     def job_state(self, job: str, counted: int, /) -> JobState | StoreError:
         """Summarize a job and its newest `counted` runs, or return an error if its data is malformed."""
@@ -98,9 +101,8 @@ def execute_request(table: Table, request: AnyRequest) -> RawResponse:  # noqa: 
             return _heartbeat(table, request)
         case requests.Finish() | requests.Release() | requests.Cancel():
             return _update_run(table, request)
-        case requests.UpdateJobMetadata(job, changes):
-            table.put_job(job, rules.update_metadata(table.load_job(job), json.loads(changes)))
-            return True
+        case requests.UpdateJobMetadata():
+            return _update_metadata(table, request)
         case requests.PutEntry(kind, name, text, keep):
             return table.put_entry(kind, name, text, keep)
         case requests.ListEntries(kind, since_ms):
@@ -122,6 +124,10 @@ def execute_request(table: Table, request: AnyRequest) -> RawResponse:  # noqa: 
             return table.list_runs(job, limit)
         case requests.ListJobs():
             return table.list_jobs()
+        case requests.FindJobs():
+            return table.find_jobs(request)
+        case requests.DeleteExpiredJob(job):
+            return _delete_expired_job(table, job)
     raise TypeError(f"Expected a store request, got {type(request).__name__}.")
 
 
@@ -163,10 +169,29 @@ def _update_run(table: Table, request: requests.Finish | requests.Release | requ
         accepted, record = rules.cancel(run, request.error, table.now_ms)
     if record is not None:
         if record.status != "running":
-            job = table.loaded_job(record.job)
-            table.put_job(record.job, job._replace(ended=job.ended + 1))
+            table.put_job(record.job, rules.record_end(table.loaded_job(record.job), record))
         table.put_run(record)
     return accepted
+
+
+def _update_metadata(table: Table, request: requests.UpdateJobMetadata) -> bool:
+    job = table.load_job(request.job)
+    if request.expected is not None and not rules.has_expected_values(job, json.loads(request.expected)):
+        return False
+    table.put_job(request.job, rules.update_metadata(job, json.loads(request.changes)))
+    return True
+
+
+def _delete_expired_job(table: Table, job: str) -> bool:
+    state = table.job_state(job, 0)
+    if isinstance(state, StoreError):
+        raise state
+    slots = table.list_slots(job, ended_only=False)
+    if not rules.has_expired(table.loaded_job(job), state.unfinished, table.now_ms):
+        return False
+    table.delete_runs(job, slots)
+    table.delete_job(job)
+    return True
 
 
 def _purge(table: Table, request: requests.Purge) -> int:

@@ -6,15 +6,15 @@ lease rules and to convert to its public form.
 
 from __future__ import annotations
 
-import functools
 import json
 from collections.abc import Callable, Iterable
 from datetime import datetime, timezone
 from typing import Any, cast, get_args
 
 from leaselib._model.enums import Outcome, Reason, Status
-from leaselib._model.metadata import JobMetadata
+from leaselib._model.metadata import DECODE_ERRORS, REQUEST_KEY_PREFIX, JobMetadata
 from leaselib._model.records import ClaimRequest, ClaimResponse, PastAttempt, Record, first_attempt
+from leaselib._model.run_input import RunInput
 from leaselib._util.clock import to_ms
 from leaselib.errors import ConfigurationError
 
@@ -77,7 +77,16 @@ def _has_valid_state(record: Record) -> bool:
         and has_valid_end
         and _is_optional_text(record.error)
         and (record.checkpoint is None or _is_json(record.checkpoint))
+        and (record.run_input is None or _is_valid_run_input(record.run_input))
     )
+
+
+def _is_valid_run_input(text: str) -> bool:
+    try:
+        run_input = RunInput.decode(text)
+    except DECODE_ERRORS:
+        return False
+    return _is_optional_time(run_input.rerun_of_ms) and _is_optional_text(run_input.definition)
 
 
 def _has_valid_attempts(record: Record) -> bool:
@@ -112,9 +121,8 @@ def _is_valid_past_attempt(attempt: PastAttempt) -> bool:
     )
 
 
-@functools.lru_cache(maxsize=10_000)  # A job's metadata rarely changes between claims.
 def decode_metadata(text: str) -> JobMetadata:
-    """Parse a job's metadata, or raise `ValueError`. The result is shared and must not be modified."""
+    """Parse a job's metadata, or raise `ValueError`."""
     return validate_metadata(json.loads(text))
 
 
@@ -127,8 +135,14 @@ def validate_metadata(metadata: Any) -> JobMetadata:
 
 def _is_valid_metadata_value(key: str, value: object) -> bool:
     match key:
-        case "keep":
+        case "keep" | "overdue_after" | "retention" | "expires":
             return _is_integer(value)
+        case "since" | "due" | "removed":
+            return _is_time(value)
+        case "version" | "handler":
+            return _is_text(value)
+        case "failures":
+            return isinstance(value, list) and all(map(_is_time, value))
         case "ran":  # Up to two ranges with two bounds each.
             return isinstance(value, list) and len(value) in (0, 2, 4) and all(map(_is_integer, value))
         case "skipped":
@@ -139,6 +153,8 @@ def _is_valid_metadata_value(key: str, value: object) -> bool:
             return _is_array_of(value, _is_optional_time, _is_time, _is_text, _is_text)
         case "schedule":
             return _is_array_of(value, _is_optional_text, _is_time, _is_text, _is_text)
+    if key.startswith(REQUEST_KEY_PREFIX):
+        return _is_array_of(value, _is_time, _is_optional_time, _is_optional_time)
     return True  # A later release may have added the key.
 
 

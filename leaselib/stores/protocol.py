@@ -24,11 +24,15 @@ from leaselib._model.records import ClaimRequest, ClaimResponse, JobRecord, JobS
 from leaselib._model.requests import (
     AnyRequest,
     Cancel,
+    DeleteExpiredJob,
     ExpiredRuns,
+    FindJobs,
     Finish,
+    FoundJobs,
     GetJobStates,
     GetRun,
     Heartbeat,
+    IndexedJob,
     ListEntries,
     ListJobs,
     ListRuns,
@@ -45,6 +49,7 @@ from leaselib._model.rules import ClaimSnapshot
 from leaselib.errors import StoreError
 from leaselib.stores._base import Store
 from leaselib.stores._connection import Connection, Deadline, NotInitializedError
+from leaselib.stores._index import scan_jobs
 from leaselib.stores._table import Table, execute_request
 from leaselib.stores._validation import validate_metadata, validate_record
 
@@ -56,12 +61,16 @@ __all__ = [
     "ClaimSnapshot",
     "Connection",
     "Deadline",
+    "DeleteExpiredJob",
     "Entry",
     "ExpiredRuns",
+    "FindJobs",
     "Finish",
+    "FoundJobs",
     "GetJobStates",
     "GetRun",
     "Heartbeat",
+    "IndexedJob",
     "JobMetadata",
     "JobRecord",
     "JobState",
@@ -85,6 +94,7 @@ __all__ = [
     "UpdateJobMetadata",
     "execute_request",
     "rules",
+    "scan_jobs",
     "validate_metadata",
     "validate_record",
 ]

@@ -10,7 +10,7 @@ import pytest
 from leaselib import Every, MemoryStore, Scheduler, SQLiteStore, Store, StoreError
 from leaselib.stores import protocol
 from leaselib.stores._base import Line
-from leaselib.stores._memory import MemoryTable
+from leaselib.stores._memory import MemoryData, MemoryTable
 from leaselib.stores._table import carry_out
 from tests.support.claims import due, win
 
@@ -65,11 +65,10 @@ class Database:
 
     def __init__(self):
         self.lock = threading.Lock()
-        self._jobs = {}
-        self._entries = {}
+        self._data = MemoryData()
 
     def table(self):
-        return MemoryTable(self._jobs, self._entries, now_ms=int(time.time() * 1000), epoch="1-abc")
+        return MemoryTable(self._data, now_ms=int(time.time() * 1000), epoch="1-abc")
 
     def table_with_earlier_names(self):
         table = self.table()

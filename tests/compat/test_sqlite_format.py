@@ -13,6 +13,7 @@ from leaselib.stores.sqlite import _queries
 from tests.support.store_registry import ManualClock
 
 NOW_MS = 1_800_000_000_000
+INDEXES = [f"index_{name}" for name in ("all", "code", "failed", "paused", "overdue", "due", "requested", "expires")]
 
 
 def test_stored_rows(tmp_path):
@@ -37,7 +38,12 @@ def test_stored_rows(tmp_path):
             "fence": NOW_MS + 2000,
             "floor_ms": None,
             "ended": 1,
-            "notes": '{"keep": 60000}',
+            "notes": f'{{"keep": 60000, "failed": true, "failures": [{NOW_MS - 1}]}}',
+            "handler": None,
+            **dict.fromkeys(INDEXES),
+            "index_all": 0,
+            "index_code": 0,
+            "index_failed": 0,
         },
         "leaselib_runs": {
             "job_id": 1,
@@ -60,10 +66,12 @@ def test_stored_rows(tmp_path):
         },
         "leaselib_board": {"namespace": "shop", "kind": "kind", "name": "name", "at_ms": NOW_MS + 3000, "text": "text"},
     }
+    other_objects = ["leaselib_runs_running", "leaselib_run_inputs", "leaselib_delete_run_input"]
+    other_objects += [f"leaselib_{index}" for index in INDEXES]
     with closing(sqlite3.connect(store.path)) as db:
         db.row_factory = sqlite3.Row
         names = {name for (name,) in db.execute("SELECT name FROM sqlite_master WHERE name LIKE 'leaselib%'")}
-        assert names == {*expected, "leaselib_runs_running"}
+        assert names == {*expected, *other_objects}
         for table, columns in expected.items():
             (row,) = db.execute(f"SELECT * FROM {table}")
             assert list(dict(row).items()) == list(columns.items())

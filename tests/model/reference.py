@@ -32,7 +32,7 @@ class Reference:
         return sorted(
             job
             for job, job_record in self.job_records.items()
-            if self.runs_of(job) or not rules.forgettable(job_record, now_ms)
+            if rules.is_listed(job_record, bool(self.runs_of(job)), now_ms)
         )
 
     def unfinished(self, jobs: list[str]) -> list[Record]:
@@ -148,6 +148,8 @@ class Reference:
 
     def _write(self, entry: Entry, record: Record | None) -> bool:
         if record is not None:
+            if record.status != "running":
+                self.job_records[record.job] = rules.record_end(self._job_record(record.job), record)
             self.records[record.job, record.slot_ms] = record
             entry = replace(entry, puts=(record,))
         self._log(entry)

@@ -6,7 +6,7 @@ from dataclasses import replace
 from leaselib._model.records import ClaimRequest, ClaimResponse
 from leaselib._model.requests import Cancel, Finish, Heartbeat, Purge, Release, UpdateJobMetadata
 from leaselib.stores import execute_request
-from leaselib.stores._memory import MemoryStore, MemoryTable
+from leaselib.stores._memory import MemoryData, MemoryStore, MemoryTable
 from tests.support.history import Entry
 
 
@@ -23,7 +23,7 @@ class SimulatedStore(MemoryStore):
         return [self._execute_one(request) for request in requests]
 
     def _execute_one(self, request):
-        table = _RecordingTable(self._jobs, self._entries, self._clock.wall_ms(), self._epoch)
+        table = _RecordingTable(self._data, self._clock.wall_ms(), self._epoch)
         response = execute_request(table, request)
         if self._shard and isinstance(response, ClaimResponse):
             response = replace(response, job_epoch=self._epoch)
@@ -46,21 +46,22 @@ class SimulatedStore(MemoryStore):
 
     def all_records(self):
         """Return all runs, sorted by job and slot."""
-        return [record for name in sorted(self._jobs) for record in _records(self._jobs[name])]
+        jobs = self._data.jobs
+        return [record for name in sorted(jobs) for record in _records(jobs[name])]
 
     def snapshot(self):
-        return _copy_jobs(self._jobs)
+        return _copy_jobs(self._data.jobs)
 
     def unrecorded_copy(self):
         copy = SimulatedStore(self._clock, self._epoch, lambda entry: None, self._shard)
-        copy._jobs = self.snapshot()
-        copy._entries = {kind: dict(entries) for kind, entries in self._entries.items()}
+        entries = {kind: dict(entries) for kind, entries in self._data.entries.items()}
+        copy._data = _indexed(self.snapshot(), entries)
         return copy
 
     def restore(self, snapshot):
         """Fail over to a snapshot and return whether that changed anything."""
-        previous = self._jobs
-        self._jobs = _copy_jobs(snapshot)
+        previous = self._data.jobs
+        self._data = _indexed(_copy_jobs(snapshot), self._data.entries)
         for name in sorted({*previous, *snapshot}):
             loss = Entry("loss", name, self._clock.wall_ms())
             if (job := snapshot.get(name)) is not None:
@@ -107,6 +108,13 @@ def _entry_fields(request):
 
 def _records(job):
     return tuple(job.runs[slot_ms] for slot_ms in job.sorted_slots)
+
+
+def _indexed(jobs, entries):
+    data = MemoryData(jobs, entries, running_jobs={name for name, job in jobs.items() if job.running_slots})
+    for name, job in jobs.items():
+        data.indexes.update(name, before=None, after=job.record.metadata)
+    return data
 
 
 def _copy_jobs(jobs):

@@ -8,7 +8,10 @@ from contextlib import contextmanager
 from datetime import datetime, timedelta
 from typing import Any, Literal
 
-from leaselib._model.records import ClaimResponse
+from leaselib._model.enums import IndexName
+from leaselib._model.metadata import JobMetadata
+from leaselib._model.records import ClaimRequest, ClaimResponse
+from leaselib._model.requests import FindJobs, GetJobStates, UpdateJobMetadata
 from leaselib._model.views import Run
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
@@ -73,6 +76,38 @@ class StoreDriver:
             response = self.store.claim(job, self.slot(at), token, runner, **options)
         assert response.token == token, "a response must carry the token of its claim"
         return response
+
+    def send_claim(self, at: float = 0.0, *, job: str = JOB, **fields: Any) -> ClaimResponse:
+        """Claim a slot with fields of `ClaimRequest` that `Store.claim` does not offer."""
+        request = ClaimRequest(
+            job=job,
+            slot_ms=self.slot_ms(at),
+            token=self.token(),
+            runner="runner-1",
+            lease_ms=30_000,
+            max_attempts=3,
+            overlap="skip",
+            max_late_ms=60_000,
+            keep_ms=60_000,
+            history_size=100,
+            reason="scheduled",
+            takeover_of=None,
+        )
+        return self.store.send_request(request._replace(**fields))
+
+    def update(self, job: str = JOB, /, **changes: Any) -> None:
+        """Merge values into a job's metadata."""
+        assert self.store.send_request(UpdateJobMetadata.of(job, changes))
+
+    def metadata(self, job: str = JOB) -> JobMetadata:
+        (state,) = self.store.send_request(GetJobStates((job,)))
+        assert not isinstance(state, StoreError), state
+        return state.metadata
+
+    def index(self, index_name: IndexName, **options: Any) -> dict[str, int]:
+        """Return the time of each job in an index, in the order of the index."""
+        found = self.store.send_request(FindJobs(index_name, **options))
+        return {job: time_ms for time_ms, job in found.jobs}
 
     def win(self, at: float = 0.0, **options: Any) -> ClaimResponse:
         """Claim a slot and assert that the claim wins."""

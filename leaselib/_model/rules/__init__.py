@@ -12,12 +12,25 @@ and SQL implementations with it, request by request. Comments refer to the rules
 """
 
 from leaselib._model.rules.claims import ClaimSnapshot, Decision, decide_claim
-from leaselib._model.rules.jobs import forgettable, purge, trim_before_ms, trim_limit, update_metadata
+from leaselib._model.rules.indexes import index_times, run_index_times
+from leaselib._model.rules.jobs import (
+    forgettable,
+    has_expected_values,
+    has_expired,
+    is_listed,
+    purge,
+    record_end,
+    trim_before_ms,
+    trim_limit,
+    update_metadata,
+)
 from leaselib._model.rules.limits import (
     EARLY_MS,
     LATE_TOLERANCE_MS,
+    MAX_KEPT_FAILURES,
     MAX_PAST_ATTEMPTS,
     MAX_RUNNING,
+    MAX_TIME_MS,
     MIN_ENTRY_AGE_MS,
     MIN_GAP_MS,
     MIN_TIME_MS,
@@ -30,8 +43,10 @@ from leaselib._model.rules.runs import cancel, finish, heartbeat, holds, release
 __all__ = [
     "EARLY_MS",
     "LATE_TOLERANCE_MS",
+    "MAX_KEPT_FAILURES",
     "MAX_PAST_ATTEMPTS",
     "MAX_RUNNING",
+    "MAX_TIME_MS",
     "MIN_ENTRY_AGE_MS",
     "MIN_GAP_MS",
     "MIN_TIME_MS",
@@ -43,11 +58,17 @@ __all__ = [
     "decide_claim",
     "finish",
     "forgettable",
+    "has_expected_values",
+    "has_expired",
     "heartbeat",
     "holds",
     "horizon_ms",
+    "index_times",
+    "is_listed",
     "purge",
+    "record_end",
     "release",
+    "run_index_times",
     "trim_before_ms",
     "trim_limit",
     "update_metadata",

@@ -9,11 +9,14 @@ from __future__ import annotations
 from typing import NamedTuple, get_args
 
 from leaselib._model.enums import Outcome, SkipReason
-from leaselib._model.metadata import last_local_time_of, pause_of, schedule_override_of
+from leaselib._model.metadata import last_local_time_of, pause_of, run_requests_of, schedule_override_of
 from leaselib._model.records import ClaimRequest, ClaimResponse, JobRecord, PastAttempt, Record, first_attempt
 from leaselib._model.rules.jobs import (
     current_skip,
+    kept_failures,
     may_have_run,
+    record_due,
+    record_end,
     record_skip,
     record_start,
     record_trimmed,
@@ -81,8 +84,9 @@ def decide_claim(snapshot: ClaimSnapshot, request: ClaimRequest, now_ms: int, ep
     superseded = find_superseded(snapshot.running, verdict, request, now_ms)
     for run in superseded:
         writes[run.slot_ms] = close_dead_run(run, now_ms, "superseded")
-    if superseded:
-        job = job._replace(ended=job.ended + len(superseded))
+        job = record_end(job, writes[run.slot_ms])
+    if moves_due_time(snapshot, verdict, request):
+        job = record_due(job, request, now_ms)
 
     response = ClaimResponse(
         outcome=verdict.outcome,
@@ -105,15 +109,37 @@ def _update_job(
     trimmed: tuple[int, ...] = ()
     if verdict.started and verdict.run is not None:
         if snapshot.run is None:
-            trimmed = snapshot.trimmable
+            kept = kept_failures(request, job)
+            trimmed = tuple(slot_ms for slot_ms in snapshot.trimmable if slot_ms not in kept)
             job = record_trimmed(job, trimmed)
             job = record_start(job, request, now_ms)
         job = job._replace(fence=verdict.run.fence, ended=job.ended - len(trimmed))
-    elif verdict.outcome == "interrupted":
-        job = job._replace(ended=job.ended + 1)
-    elif snapshot.run is None and verdict.outcome in _SKIP_REASONS:
+    elif verdict.outcome == "interrupted" and verdict.run is not None:
+        job = record_end(job, verdict.run)
+    elif snapshot.run is None and verdict.outcome in _SKIP_REASONS and not must_wait(verdict, request):
         job = record_skip(job, request, verdict.outcome, snapshot.newest_ms, now_ms)
     return job, trimmed
+
+
+def must_wait(verdict: Verdict, request: ClaimRequest) -> bool:
+    """Return whether a refused slot stays due, so that it is claimed again later."""
+    return request.is_one_off and verdict.outcome in ("overlap", "paused")
+
+
+def moves_due_time(snapshot: ClaimSnapshot, verdict: Verdict, request: ClaimRequest) -> bool:
+    """Return whether the claim moves the job's due time to the next slot.
+
+    A start always does. Otherwise, the first claim to find that the due slot was started or skipped does. A late slot
+    stays due, because it was missed.
+    """
+    metadata = snapshot.job.metadata
+    if not request.sets_due or request.version != metadata.get("version"):
+        return False
+    if verdict.started and snapshot.run is None:
+        return True
+    if verdict.outcome in ("early", "late", "gone", "rescheduled") or must_wait(verdict, request):
+        return False
+    return "due" in metadata and metadata["due"] <= request.slot_ms
 
 
 def clamp_leases(snapshot: ClaimSnapshot, now_ms: int) -> tuple[ClaimSnapshot, dict[int, Record]]:
@@ -144,14 +170,14 @@ def decide_new_run(snapshot: ClaimSnapshot, request: ClaimRequest, now_ms: int) 
         return Verdict("gone")
     if request.slot_ms > horizon_ms(now_ms):
         return Verdict("early")
-    if refusal := blocked_by_operator(snapshot.job, request, now_ms):
+    if refusal := find_outdated(snapshot.job, request, now_ms) or blocked_by_operator(snapshot.job, request, now_ms):
         return Verdict(refusal)
     if may_have_run(snapshot.job, request.slot_ms, now_ms):
         return Verdict("superseded" if exclusive else "late")
     if now_ms - request.slot_ms > request.max_late_ms + LATE_TOLERANCE_MS:  # Rule 6
         return Verdict("late")
-    if exclusive and (live_run := find_live_run(snapshot.running, now_ms)):  # Rule 5
-        return Verdict("overlap", live_run)
+    if blocking_run := find_blocking_run(snapshot.running, request, now_ms):
+        return Verdict("overlap", blocking_run)
     if was_refused_as_overlap(snapshot.job, request, now_ms):
         return Verdict("overlap", newest_unfinished)
     if repeats_local_time(snapshot.job, request):
@@ -239,6 +265,16 @@ def supersedes(started: Record, other: Record, request: ClaimRequest, now_ms: in
     return started.attempt == 1 and other.slot_ms < started.slot_ms
 
 
+def find_blocking_run(running: tuple[Record, ...], request: ClaimRequest, now_ms: int) -> Record | None:
+    """Return the unfinished run that keeps a new run from starting, if any."""
+    if request.overlap == "skip" and (live_run := find_live_run(running, now_ms)):  # Rule 5
+        return live_run
+    if request.reason == "manual":
+        # Its start would supersede a run that is waiting for a takeover.
+        return next((run for run in reversed(running[:MAX_RUNNING]) if not run.live(now_ms)), None)
+    return None
+
+
 def find_live_run(running: tuple[Record, ...], now_ms: int) -> Record | None:
     """Return the newest run that has a live lease or, beyond `MAX_RUNNING`, is assumed to have one."""
     if len(running) > MAX_RUNNING:
@@ -284,22 +320,32 @@ def repeats_local_time(job: JobRecord, request: ClaimRequest) -> bool:
     return local_time >= previous_time
 
 
+def find_outdated(job: JobRecord, request: ClaimRequest, now_ms: int) -> Outcome | None:
+    """Return the refusal for a claim whose definition or run request is no longer in the store, if any."""
+    if request.version != job.metadata.get("version"):
+        return "rescheduled"
+    if request.request_id is not None:
+        run_request = run_requests_of(job.metadata).get(request.request_id)
+        if run_request is None or not run_request.is_pending(now_ms):
+            return "gone"
+    return None
+
+
 def blocked_by_operator(job: JobRecord, request: ClaimRequest, now_ms: int) -> Outcome | None:
     """Return the refusal that a pause or a schedule override causes, if any. Manual runs are exempt.
 
-    A slot that was due before a resume or a schedule change stays refused afterwards.
+    A slot that was due before a resume or a schedule change stays refused afterwards, unless it is a one-off.
     """
     if request.reason == "manual":
         return None
     pause = pause_of(job.metadata)
-    if pause is not None and pause.covers(request.slot_ms):
+    if pause is not None and pause.covers(now_ms if request.is_one_off else request.slot_ms):
         resumed_beyond_horizon = pause.is_resume and pause.since_ms > horizon_ms(now_ms)
         if not resumed_beyond_horizon:
             return "paused"
     override = schedule_override_of(job.metadata)
-    if override is not None:
-        due_before_change = request.slot_ms < override.since_ms <= horizon_ms(now_ms)
-        uses_other_schedule = override.schedule is not None and override.schedule != request.schedule
-        if due_before_change or uses_other_schedule:
-            return "rescheduled"
-    return None
+    if override is not None and request.slot_ms < override.since_ms <= horizon_ms(now_ms):
+        return "rescheduled"
+    if override is None or override.schedule is None:
+        return "rescheduled" if request.overridden else None
+    return None if override.schedule == request.schedule else "rescheduled"

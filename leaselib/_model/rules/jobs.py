@@ -1,4 +1,4 @@
-"""The rules for a job's own record: trimming, purging and metadata updates.
+"""The rules for a job's own record: trimming, outcomes, due times, metadata updates and deletion.
 
 A deleted run must never start again. The job therefore records the highest deleted slot (the trim watermark,
 `floor_ms`) and up to two ranges that contain all deleted slots. The ranges matter only when the store's clock has run
@@ -7,21 +7,24 @@ ahead and been set back: the watermark is then in the future, and the slots outs
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import cast
 
 from leaselib._model.enums import Outcome
 from leaselib._model.metadata import (
+    REQUEST_KEY_PREFIX,
     JobMetadata,
     LastSkip,
     last_local_time_of,
     last_skip_of,
     pause_of,
+    run_requests_of,
     schedule_override_of,
 )
-from leaselib._model.records import ClaimRequest, JobRecord
+from leaselib._model.records import ClaimRequest, JobRecord, Record
 from leaselib._model.rules.limits import (
     LATE_TOLERANCE_MS,
+    MAX_KEPT_FAILURES,
     MIN_GAP_MS,
     MIN_TIME_MS,
     TRIM_BATCH,
@@ -38,9 +41,16 @@ def trim_before_ms(request: ClaimRequest, now_ms: int) -> int:
 
 
 def trim_limit(request: ClaimRequest, job: JobRecord) -> int:
-    """Return how many runs the claim may trim if it starts a new run."""
+    """Return how many of the oldest ended runs are candidates for trimming if the claim starts a new run."""
     excess = job.ended - request.history_size
-    return max(0, min(TRIM_BATCH, excess))
+    return max(0, min(TRIM_BATCH + len(kept_failures(request, job)), excess))
+
+
+def kept_failures(request: ClaimRequest, job: JobRecord) -> list[int]:
+    """Return the slots of the unsuccessful runs that are not trimmed, however many runs have followed them."""
+    if request.history_size == 0:
+        return []
+    return job.metadata.get("failures", [])[-request.history_size :]
 
 
 def trimmed_ranges(job: JobRecord) -> list[int]:
@@ -104,6 +114,11 @@ def _gap_expiry_ms(start_ms: int, end_ms: int) -> int:
 
 def record_start(job: JobRecord, request: ClaimRequest, now_ms: int) -> JobRecord:
     """Return the job with its metadata updated for the start of a new run."""
+    if "removed" in job.metadata:  # Some instance still has the job.
+        job = update_metadata(job, {"removed": None, "expires": None})
+    if request.request_id is not None:
+        consumed = run_requests_of(job.metadata)[request.request_id]._replace(slot_ms=request.slot_ms)
+        job = update_metadata(job, {REQUEST_KEY_PREFIX + request.request_id: consumed.to_json()})
     metadata = job.metadata
     if "skipped" in metadata:
         skip = current_skip(job, now_ms)
@@ -144,6 +159,28 @@ def record_skip(
     return job._replace(metadata={**job.metadata, "skipped": [request.slot_ms, outcome, streak]})
 
 
+def record_end(job: JobRecord, run: Record) -> JobRecord:
+    """Return the job with the outcome of a run that has just ended."""
+    job = job._replace(ended=job.ended + 1)
+    if run.status == "success":
+        return update_metadata(job, {"failed": None}) if "failed" in job.metadata else job
+    failures = sorted([*job.metadata.get("failures", []), run.slot_ms])
+    return update_metadata(job, {"failed": True, "failures": failures[-MAX_KEPT_FAILURES:]})
+
+
+def record_due(job: JobRecord, request: ClaimRequest, now_ms: int) -> JobRecord:
+    """Return the job with its due time moved past the claimed slot. A stored job expires after its last slot."""
+    changes = {"due": request.next_slot_ms}
+    if request.is_one_off and "retention" in job.metadata:
+        changes["expires"] = now_ms + job.metadata["retention"]
+    return update_metadata(job, changes)
+
+
+def has_expected_values(job: JobRecord, expected: Mapping[str, object]) -> bool:
+    """Return whether the job's metadata has these values. A value of None requires its key to be absent."""
+    return all(job.metadata.get(key) == value for key, value in expected.items())
+
+
 def update_metadata(job: JobRecord, changes: Mapping[str, object]) -> JobRecord:
     """Return the job with the changes merged into its metadata. A value of None removes its key."""
     merged = {**job.metadata, **changes}
@@ -154,14 +191,22 @@ def update_metadata(job: JobRecord, changes: Mapping[str, object]) -> JobRecord:
 def purge(job: JobRecord, slots: tuple[int, ...], has_other_runs: bool, now_ms: int) -> JobRecord | None:
     """Return the job after a purge of `slots`, which include all its ended runs, or None if it can be deleted."""
     job = record_trimmed(job, slots, purged=True)._replace(ended=0)
+    job = update_metadata(job, {"failed": None, "failures": None})
     # Older releases do not store "keep". Without it, there is no bound on how late a claim can arrive.
     if has_other_runs or "keep" not in job.metadata or not forgettable(job, now_ms):
         return job
     return None
 
 
+def is_listed(job: JobRecord, has_runs: bool, now_ms: int) -> bool:
+    """Return whether `ListJobs` includes the job."""
+    return "removed" not in job.metadata and (has_runs or not forgettable(job, now_ms))
+
+
 def forgettable(job: JobRecord, now_ms: int) -> bool:
-    """Return whether a job without runs is no longer needed to refuse any claim."""
+    """Return whether a job without runs has no definition and is no longer needed to refuse any claim."""
+    if "since" in job.metadata:
+        return False
     relevant_times = [job.fence, job.floor_ms or 0]  # A fence is at least the start time of its attempt.
     pause = pause_of(job.metadata)
     if pause is not None:
@@ -175,3 +220,12 @@ def forgettable(job: JobRecord, now_ms: int) -> bool:
         relevant_times.append(override.since_ms)
     late_claim_window_ms = job.metadata.get("keep", 0) + LATE_TOLERANCE_MS + TRIM_MARGIN_MS
     return now_ms - max(relevant_times) > late_claim_window_ms
+
+
+def has_expired(job: JobRecord, unfinished: Sequence[Record], now_ms: int) -> bool:
+    """Return whether a job and all its runs can be deleted without letting a late claim repeat one of them."""
+    if "expires" not in job.metadata or now_ms < job.metadata["expires"]:
+        return False
+    if "version" in job.metadata:
+        return not unfinished  # Late claims carry the version, which no longer matches after the deletion.
+    return forgettable(job, now_ms) and not any(run.live(now_ms) for run in unfinished)

@@ -14,6 +14,9 @@ TRIM_MARGIN_MS = 60_000
 TRIM_BATCH = 16
 """The maximum number of runs that one claim trims, which keeps its cost independent of the history size."""
 
+MAX_KEPT_FAILURES = 20
+"""How many of a job's most recent unsuccessful runs are exempt from trimming, unless `history_size` is smaller."""
+
 MAX_PAST_ATTEMPTS = 20
 """The maximum number of earlier attempts stored with a run. The oldest are dropped first."""
 
@@ -28,6 +31,9 @@ MIN_ENTRY_AGE_MS = 120_000
 
 MIN_TIME_MS = -62_135_596_800_000
 """The start of year 1. No slot is earlier."""
+
+MAX_TIME_MS = 253_402_300_800_000
+"""The end of year 9999. Every slot is earlier."""
 
 
 def horizon_ms(now_ms: int) -> int:

@@ -10,6 +10,9 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
+from leaselib._model import rules
+from leaselib._model.enums import IndexName
+from leaselib._model.metadata import JobMetadata
 from leaselib._model.records import JobRecord, PastAttempt, Record
 from leaselib.stores._validation import MAX_SAFE_INTEGER, decode_metadata, validate_record
 
@@ -33,6 +36,18 @@ RUN_COLUMNS = (
     "past",
 )
 
+INDEX_COLUMNS: dict[IndexName, str] = {
+    "all": "index_all",
+    "code": "index_code",
+    "failed": "index_failed",
+    "paused": "index_paused",
+    "overdue": "index_overdue",
+    "due": "index_due",
+    "requested": "index_requested",
+    "expires": "index_expires",
+}
+"""The columns of `leaselib_jobs` that hold the times of `rules.index_times`. NULL means that the job is no member."""
+
 _BOOLEANS = {0: False, 1: True}
 _EMPTY_LIST = "[]"
 
@@ -43,6 +58,12 @@ def decode_job(fence: Any, floor_ms: Any, ended: Any, metadata_json: Any) -> Job
         if type(number) is not int or abs(number) > MAX_SAFE_INTEGER:
             raise ValueError(f"invalid fence, floor_ms or ended: {(fence, floor_ms, ended)!r:.100}")
     return JobRecord(fence=fence, floor_ms=floor_ms, ended=ended, metadata=decode_metadata(metadata_json))
+
+
+def encode_indexes(metadata: JobMetadata) -> tuple[object, ...]:
+    """Return the values of the column `handler` and of INDEX_COLUMNS."""
+    times = rules.index_times(metadata)
+    return (metadata.get("handler"), *map(times.get, INDEX_COLUMNS))
 
 
 def encode_run(run: Record) -> tuple[object, ...]:
@@ -68,7 +89,7 @@ def encode_run(run: Record) -> tuple[object, ...]:
 
 
 def decode_run(job: str, values: Sequence[Any]) -> Record:
-    """Decode the values of RUN_COLUMNS."""
+    """Decode the values of RUN_COLUMNS, followed by the run's input."""
     record = Record(
         job=job,
         slot_ms=values[0],
@@ -87,6 +108,7 @@ def decode_run(job: str, values: Sequence[Any]) -> Record:
         error=values[13],
         checkpoint=values[14],
         past=_decode_past(values[15]),
+        run_input=values[16],
     )
     return validate_record(record)
 

@@ -7,10 +7,11 @@ INDEXED BY prevents the planner from scanning a job's whole history.
 # The statements interpolate only the constant column lists.
 # ruff: noqa: S608
 
-from leaselib.stores.sqlite._codec import JOB_COLUMNS, RUN_COLUMNS
+from leaselib.stores.sqlite._codec import INDEX_COLUMNS, JOB_COLUMNS, RUN_COLUMNS
 
 _JOB = ", ".join(f"j.{column}" for column in JOB_COLUMNS)
-_RUN = ", ".join(f"r.{column}" for column in RUN_COLUMNS)
+_RUN_INPUT = "(SELECT text FROM leaselib_run_inputs WHERE job_id = r.job_id AND slot_ms = r.slot_ms)"
+_RUN = ", ".join([*(f"r.{column}" for column in RUN_COLUMNS), _RUN_INPUT])
 
 GET_VERSION_AND_EPOCH = "SELECT schema_version, epoch FROM leaselib_meta"
 SET_EPOCH = "UPDATE leaselib_meta SET epoch = ?"
@@ -33,6 +34,12 @@ LIST_JOBS = f"""
 """
 INSERT_JOB = "INSERT INTO leaselib_jobs (namespace, name, fence, floor_ms, ended) VALUES (?, ?, 0, NULL, 0)"
 UPDATE_JOB = "UPDATE leaselib_jobs SET fence = ?, floor_ms = ?, ended = ?, notes = ? WHERE id = ?"
+UPDATE_JOB_INDEXES = f"UPDATE leaselib_jobs SET handler = ?, {' = ?, '.join(INDEX_COLUMNS.values())} = ? WHERE id = ?"
+# SQLite rewrites the index entries of every assigned column, so the usual claim assigns only those that it changes.
+UPDATE_JOB_AND_DUE_TIME = """
+    UPDATE leaselib_jobs SET fence = ?, floor_ms = ?, ended = ?, notes = ?, index_overdue = ?, index_due = ?
+    WHERE id = ?
+"""
 DELETE_JOB = "DELETE FROM leaselib_jobs WHERE id = ?"
 
 # A job with some of its runs. If no run matches, there is one row whose run columns are NULL.
@@ -87,11 +94,16 @@ PUT_RUN = f"""
     INSERT OR REPLACE INTO leaselib_runs (job_id, {", ".join(RUN_COLUMNS)})
     VALUES (?, {", ".join("?" for _ in RUN_COLUMNS)})
 """
+PUT_RUN_INPUT = "INSERT OR IGNORE INTO leaselib_run_inputs (job_id, slot_ms, text) VALUES (?, ?, ?)"
 DELETE_RUN = "DELETE FROM leaselib_runs WHERE job_id = ? AND slot_ms = ?"
+# This applies only to a success that leaves the job's metadata unchanged.
 # The comparisons with 1e15 exclude malformed values, which COUNT_FINISHED_RUN would otherwise compute with.
 FINISH_RUN = """
     UPDATE leaselib_runs SET status = ?, ended_ms = ?, error = ?, checkpoint = ?
-    WHERE job_id = (SELECT id FROM leaselib_jobs WHERE namespace = ? AND name = ? AND ended < 1e15 AND fence < 1e15)
+    WHERE job_id = (
+            SELECT id FROM leaselib_jobs
+            WHERE namespace = ? AND name = ? AND ended < 1e15 AND fence < 1e15 AND NOT instr(notes, '"failed"')
+        )
         AND slot_ms = ? AND token = ? AND status = 'running' AND released = 0 AND fence < 1e15
 """
 COUNT_FINISHED_RUN = """
@@ -99,6 +111,39 @@ COUNT_FINISHED_RUN = """
     SET ended = ended + 1, fence = max(fence, (SELECT fence FROM leaselib_runs WHERE job_id = id AND slot_ms = ?))
     WHERE namespace = ? AND name = ?
 """
+
+# Job indexes. Each value is a query for the time and name of the members.
+
+_UNFINISHED_JOBS = """
+    SELECT DISTINCT 0 AS time_ms, j.name AS name
+    FROM leaselib_runs AS r INDEXED BY leaselib_runs_running
+    CROSS JOIN leaselib_jobs AS j ON j.id = r.job_id
+    WHERE r.status = 'running' AND j.namespace = :namespace
+"""
+_INDEX_MEMBERS = {
+    index_name: f"""
+        SELECT {column} AS time_ms, name FROM leaselib_jobs INDEXED BY leaselib_{column}
+        WHERE namespace = :namespace AND {column} NOT NULL
+    """
+    for index_name, column in INDEX_COLUMNS.items()
+}
+_INDEX_MEMBERS["due"] += " AND handler = :handler"
+_INDEX_MEMBERS["running"] = _UNFINISHED_JOBS
+_INDEX_MEMBERS["abandoned"] = f"""
+    {_UNFINISHED_JOBS} AND (r.released OR r.lease_end_ms <= :now_ms) AND {_RUN_INPUT} NOT NULL
+"""
+_IN_RANGE = "time_ms BETWEEN :min_ms AND :max_ms"
+FIND_JOBS = {
+    index_name: f"""
+        SELECT time_ms, CAST(name AS BLOB) FROM ({members}) WHERE {_IN_RANGE}
+        ORDER BY time_ms, name LIMIT :limit OFFSET :offset
+    """
+    for index_name, members in _INDEX_MEMBERS.items()
+}
+COUNT_JOBS = {
+    index_name: f"SELECT count(*) FROM (SELECT 1 FROM ({members}) WHERE {_IN_RANGE} LIMIT :count_limit)"
+    for index_name, members in _INDEX_MEMBERS.items()
+}
 
 # Entries of the metadata table
 

@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from leaselib._model import rules
+from leaselib._model.metadata import JobMetadata
 from leaselib._model.records import ClaimRequest, JobRecord, JobState, Record, check_epoch, truncate_error
-from leaselib._model.requests import AnyRequest, Finish, RawResponse
+from leaselib._model.requests import AnyRequest, FindJobs, Finish, FoundJobs, IndexedJob, RawResponse
 from leaselib.errors import StoreError
 from leaselib.stores._table import execute_request
 from leaselib.stores._validation import LAST_MS
@@ -21,6 +22,8 @@ from leaselib.stores.sqlite._errors import file_error, is_malformed_data
 _NO_LIMIT = -1
 _EMPTY_JOB = JobRecord()
 _FIRST_RUN_COLUMN = len(_codec.JOB_COLUMNS)
+_SLOT_KEYS = {"due": None, "local": None, "ran": None, "keep": None}
+"""The metadata keys that an ordinary start changes. They affect no index but `overdue` and `due`."""
 
 
 @dataclass(slots=True)
@@ -52,7 +55,7 @@ class SQLiteTable:
     def execute(self, request: AnyRequest) -> RawResponse:
         """Execute one request. If its job's data is malformed, raise StoreError and leave the data unchanged."""
         try:
-            if isinstance(request, Finish) and self._try_finish_directly(request):
+            if isinstance(request, Finish) and request.status == "success" and self._try_finish_directly(request):
                 return True
             return execute_request(self, request)
         except Exception as error:
@@ -98,8 +101,15 @@ class SQLiteTable:
             # The started run's own row holds the fence until the run ends. This saves one page write per claim.
             return
         metadata_json = self._job.metadata_json if same_metadata else json.dumps(record.metadata)
+        columns = (record.fence, record.floor_ms, record.ended, metadata_json)
         row_id = self._ensure_job_row()
-        self._cursor.execute(_queries.UPDATE_JOB, (record.fence, record.floor_ms, record.ended, metadata_json, row_id))
+        if self._job.loaded_for_claim and _differ_only_in_slots(stored.metadata, record.metadata):
+            times = rules.index_times(record.metadata)
+            due_times = (times.get("overdue"), times.get("due"))
+            self._cursor.execute(_queries.UPDATE_JOB_AND_DUE_TIME, (*columns, *due_times, row_id))
+        else:
+            self._cursor.execute(_queries.UPDATE_JOB, (*columns, row_id))
+            self._cursor.execute(_queries.UPDATE_JOB_INDEXES, (*_codec.encode_indexes(record.metadata), row_id))
 
     def delete_job(self, _job: str, /) -> None:
         self._cursor.execute(_queries.DELETE_JOB, (self._job.row_id,))
@@ -107,9 +117,15 @@ class SQLiteTable:
     def list_jobs(self) -> list[str]:
         names = []
         for name, has_runs, _row_id, *columns in self._cursor.execute(_queries.LIST_JOBS, (self._namespace,)):
-            if has_runs or not self._is_forgettable(columns):
-                names.append(name.decode("utf-8", "backslashreplace"))
+            if self._is_listed(columns, has_runs):
+                names.append(_decode_name(name))
         return sorted(names)
+
+    def find_jobs(self, request: FindJobs) -> FoundJobs:
+        parameters = {**request._asdict(), "namespace": self._namespace, "now_ms": self.now_ms}
+        rows = self._cursor.execute(_queries.FIND_JOBS[request.index_name], parameters).fetchall()
+        (total,) = self._cursor.execute(_queries.COUNT_JOBS[request.index_name], parameters).fetchone()
+        return FoundJobs(jobs=tuple(IndexedJob(time_ms, _decode_name(name)) for time_ms, name in rows), total=total)
 
     def job_state(self, job: str, counted: int) -> JobState | StoreError:
         try:
@@ -126,6 +142,8 @@ class SQLiteTable:
     def put_run(self, run: Record) -> None:
         row_id = self._ensure_job_row()
         self._cursor.execute(_queries.PUT_RUN, (row_id, *_codec.encode_run(run)))
+        if run.run_input is not None:
+            self._cursor.execute(_queries.PUT_RUN_INPUT, (row_id, run.slot_ms, run.run_input))
 
     def delete_runs(self, _job: str, slots: Iterable[int], /) -> None:
         self._cursor.executemany(_queries.DELETE_RUN, [(self._job.row_id, slot_ms) for slot_ms in slots])
@@ -208,13 +226,13 @@ class SQLiteTable:
         counts = dict(self._cursor.execute(_queries.COUNT_BY_STATUS, (self._job.row_id, counted)))
         return state._replace(newest=newest[0] if newest else None, counts=counts)
 
-    def _is_forgettable(self, columns: list[Any]) -> bool:
-        """Apply `rules.forgettable`. Malformed and empty rows stay listed so that an operator can find them."""
+    def _is_listed(self, columns: list[Any], has_runs: bool) -> bool:
+        """Apply `rules.is_listed`. Malformed and empty rows stay listed so that an operator can find them."""
         try:
             record = _codec.decode_job(*columns)
         except (TypeError, ValueError, RecursionError):
-            return False
-        return record != _EMPTY_JOB and rules.forgettable(record, self.now_ms)
+            return True
+        return record == _EMPTY_JOB or rules.is_listed(record, has_runs, self.now_ms)
 
     def _query_job(self, name: str, query: str, **parameters: int | str) -> list[Any]:
         """Run a query whose rows start with the job's columns, and make that job the loaded one."""
@@ -256,3 +274,11 @@ class SQLiteTable:
             f"leaselib_runs or leaselib_jobs (job id {self._job.row_id}). Other jobs are not affected."
         )
         return file_error(self._path, message, job=self._job.name)
+
+
+def _differ_only_in_slots(before: JobMetadata, after: JobMetadata) -> bool:
+    return {**before, **_SLOT_KEYS} == {**after, **_SLOT_KEYS}
+
+
+def _decode_name(name: bytes) -> str:
+    return name.decode("utf-8", "backslashreplace")

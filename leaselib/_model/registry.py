@@ -1,0 +1,126 @@
+"""Job definitions, as they are stored in each job's metadata.
+
+A job that is defined in code has one `Registration` per *holder*. Instances that start with identical jobs form a
+group and share a holder, so that a restart writes nothing. An instance that adds or removes a job later uses its own
+key as the holder, which takes precedence over its group's registration.
+
+A stored job has a `StoredDefinition` instead.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
+
+from leaselib._model.metadata import Entry, InstanceInfo, skip_invalid
+
+REGISTRATION_KEY_PREFIX = "registered:"
+STORED_DEFINITION_KEY = "stored"
+
+DEFAULT_MAX_LATE_MS = 60_000
+OVERDUE_GRACE_MS = 15_000
+"""A slot becomes overdue this long after the job's `max_late` has passed."""
+
+
+class Registration(NamedTuple):
+    """One holder's definition of a job.
+
+    Attributes:
+        definition: A JSON object with `schedule`, `function` and the options that differ from their defaults. None
+            means that the instance has removed the job, although its group has it.
+        since_ms: When any holder first registered this definition.
+        registered_ms: When this holder registered it. The most recent registration is the one in force.
+    """
+
+    definition: str | None
+    since_ms: int
+    registered_ms: int
+
+    def fields(self) -> dict[str, Any]:
+        """Return the decoded definition, which is empty for a removal."""
+        return {} if self.definition is None else dict(json.loads(self.definition))
+
+    def to_json(self) -> list[object]:
+        """Return the stored value."""
+        return [self.definition, self.since_ms, self.registered_ms]
+
+
+def registrations_of(metadata: Mapping[str, Any]) -> dict[str, Registration]:
+    """Return a job's registrations by holder, oldest first. Malformed ones are left out."""
+    items = [item for item in metadata.items() if item[0].startswith(REGISTRATION_KEY_PREFIX)]
+    decoded = skip_invalid(_decode_registration, items)
+    return dict(sorted(decoded, key=lambda item: (item[1].registered_ms, item[0])))
+
+
+def _decode_registration(item: tuple[str, Any]) -> tuple[str, Registration]:
+    key, (definition, since_ms, registered_ms) = item
+    registration = Registration(definition, int(since_ms), int(registered_ms))
+    if definition is not None and not isinstance(registration.fields()["schedule"], str):
+        raise TypeError("the schedule must be a string")
+    return key.removeprefix(REGISTRATION_KEY_PREFIX), registration
+
+
+def registration_of(instance: InstanceInfo, registrations: Mapping[str, Registration]) -> Registration | None:
+    """Return the registration that applies to an instance, or None if the instance does not have the job."""
+    registration = registrations.get(instance.key) or registrations.get(instance.group or "")
+    return None if registration is None or registration.definition is None else registration
+
+
+def newest_registration(registrations: Iterable[Registration]) -> Registration | None:
+    """Return the most recent registration that has a definition."""
+    defined = [registration for registration in registrations if registration.definition is not None]
+    return max(defined, key=lambda registration: registration.registered_ms, default=None)
+
+
+def running_instances(entries: Iterable[Entry], now_ms: int) -> list[InstanceInfo]:
+    """Decode presence reports, and return those of the instances that are running."""
+    reports = skip_invalid(lambda entry: (InstanceInfo.decode(entry), entry.at_ms), entries)
+    return [instance for instance, seen_ms in reports if instance.is_alive(seen_ms, now_ms)]
+
+
+class StoredDefinition(NamedTuple):
+    """The definition of a stored job.
+
+    Attributes:
+        handler: The name under which instances register the handler.
+        schedule: A `Schedule.describe()` text.
+        kwargs: The handler's keyword arguments.
+        options: The job options that were given. Durations are in seconds.
+    """
+
+    handler: str
+    schedule: str
+    kwargs: dict[str, Any]
+    options: dict[str, Any]
+
+    def encode(self) -> str:
+        """Return the stored text. Equal definitions have equal texts."""
+        fields = {"handler": self.handler, "schedule": self.schedule, "kwargs": self.kwargs, "options": self.options}
+        return json.dumps(fields, sort_keys=True, separators=(",", ":"))
+
+    @classmethod
+    def decode(cls, text: str) -> StoredDefinition:
+        """Parse a stored text, or raise one of `DECODE_ERRORS`."""
+        fields = json.loads(text)
+        definition = cls(fields["handler"], fields["schedule"], fields["kwargs"], fields["options"])
+        if [type(value) for value in definition] != [str, str, dict, dict]:
+            raise TypeError("a field of the definition has the wrong type")
+        return definition
+
+
+def stored_definition_of(metadata: Mapping[str, Any]) -> StoredDefinition | None:
+    """Return the definition of a stored job, or None for any other job. Raise one of `DECODE_ERRORS` if malformed."""
+    if "version" not in metadata:
+        return None
+    return StoredDefinition.decode(metadata[STORED_DEFINITION_KEY])
+
+
+def removal(metadata: Mapping[str, Any], now_ms: int, keep_for_ms: int = 0) -> dict[str, object]:
+    """Return the metadata changes that remove a job's definition and unlist it.
+
+    Its runs are deleted after `keep_for_ms`, but not before `rules.has_expired` allows it.
+    """
+    keys = ["since", "changed", "due", "overdue_after", "version", "handler", "retention", STORED_DEFINITION_KEY]
+    keys += [key for key in metadata if key.startswith(REGISTRATION_KEY_PREFIX)]
+    return {**dict.fromkeys(keys), "removed": now_ms, "expires": now_ms + keep_for_ms}

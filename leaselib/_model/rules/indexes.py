@@ -1,0 +1,73 @@
+"""The job indexes that `FindJobs` reads. Each maps some of the jobs to a time, which is 0 if only membership matters.
+
+| index | jobs | time |
+| --- | --- | --- |
+| `all` | not removed | 0 |
+| `code` | not removed and not stored | 0 |
+| `failed` | the run that ended last did not succeed | 0 |
+| `paused` | paused and not resumed | the end of the pause, which may have passed |
+| `overdue` | with a due slot | when the job becomes overdue |
+| `due` | stored, with a due slot; there is one such index per handler | when the slot can start |
+| `requested` | with a run request in any state | 0 |
+| `expires` | waiting to be deleted | when they may be deleted |
+| `running` | with an unfinished run | 0 |
+| `abandoned` | with an unfinished run that has an input and no live lease | 0 |
+
+A store updates its indexes whenever it writes a job.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from leaselib._model.enums import IndexName
+from leaselib._model.metadata import REQUEST_KEY_PREFIX, JobMetadata, pause_of
+from leaselib._model.records import Record
+from leaselib._model.rules.limits import MAX_TIME_MS
+
+
+def index_times(metadata: JobMetadata) -> dict[IndexName, int]:
+    """Return a job's time in each index that follows from its metadata and contains it."""
+    times = {} if "removed" in metadata else _listed_job_times(metadata)
+    if any(key.startswith(REQUEST_KEY_PREFIX) for key in metadata):
+        times["requested"] = 0
+    if "expires" in metadata:
+        times["expires"] = metadata["expires"]
+    return times
+
+
+def run_index_times(unfinished: Sequence[Record], now_ms: int) -> dict[IndexName, int]:
+    """Return a job's time in each index that follows from its unfinished runs and contains it."""
+    times: dict[IndexName, int] = {}
+    if unfinished:
+        times["running"] = 0
+    if any(run.run_input is not None and not run.live(now_ms) for run in unfinished):
+        times["abandoned"] = 0
+    return times
+
+
+def _listed_job_times(metadata: JobMetadata) -> dict[IndexName, int]:
+    times: dict[IndexName, int] = {"all": 0}
+    if "version" not in metadata:
+        times["code"] = 0
+    if "failed" in metadata:
+        times["failed"] = 0
+    pause = pause_of(metadata)
+    if pause is not None and not pause.is_resume:
+        times["paused"] = MAX_TIME_MS if pause.until_ms is None else pause.until_ms
+    start_ms = _earliest_start_ms(metadata)
+    if start_ms is not None and "handler" in metadata:
+        times["due"] = start_ms
+    if start_ms is not None and "overdue_after" in metadata:
+        times["overdue"] = start_ms + metadata["overdue_after"]
+    return times
+
+
+def _earliest_start_ms(metadata: JobMetadata) -> int | None:
+    """Return the due time, postponed to the end of the last pause. Return None if nothing is going to start."""
+    if "due" not in metadata:
+        return None
+    pause = pause_of(metadata)
+    if pause is None:
+        return metadata["due"]
+    return None if pause.until_ms is None else max(metadata["due"], pause.until_ms)

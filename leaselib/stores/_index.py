@@ -1,0 +1,93 @@
+"""Implementations of `FindJobs` for tables that are not backed by a database's own indexes."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Iterable, Sequence
+from typing import Protocol
+
+from leaselib._model import rules
+from leaselib._model.enums import IndexName
+from leaselib._model.metadata import JobMetadata
+from leaselib._model.records import JobState
+from leaselib._model.requests import FindJobs, FoundJobs, IndexedJob
+from leaselib.errors import StoreError
+
+_IndexKey = tuple[IndexName, str]
+"""The name of an index and, for `due`, the handler."""
+
+
+class ScannableTable(Protocol):
+    """The part of `Table` that `scan_jobs` uses."""
+
+    now_ms: int
+
+    def list_jobs(self) -> list[str]:
+        """See `Table.list_jobs`."""
+
+    def job_state(self, job: str, counted: int, /) -> JobState | StoreError:
+        """See `Table.job_state`."""
+
+
+def scan_jobs(table: ScannableTable, request: FindJobs, jobs: Iterable[str] | None = None) -> FoundJobs:
+    """Answer a request by reading jobs one by one.
+
+    Args:
+        table: The open transaction.
+        request: The request to answer.
+        jobs: The candidates. The default is `table.list_jobs()`.
+
+    Returns:
+        The value that `Table.find_jobs` must return.
+    """
+    members = []
+    for job in table.list_jobs() if jobs is None else jobs:
+        state = table.job_state(job, 0)
+        if isinstance(state, StoreError):
+            state = JobState(job)  # A malformed job stays listed, so that an operator can find it.
+        times = rules.index_times(state.metadata) | rules.run_index_times(state.unfinished, table.now_ms)
+        has_other_handler = request.index_name == "due" and state.metadata.get("handler") != request.handler
+        if request.index_name in times and not has_other_handler:
+            members.append(IndexedJob(times[request.index_name], job))
+    return select_range(sorted(members), request)
+
+
+def select_range(members: Sequence[IndexedJob], request: FindJobs) -> FoundJobs:
+    """Return the requested part of a sorted index."""
+    start = bisect_left(members, request.min_ms, key=lambda member: member.time_ms)
+    end = max(start, bisect_right(members, request.max_ms, key=lambda member: member.time_ms))
+    first = start + request.offset
+    page = members[first : min(end, first + request.limit)]
+    return FoundJobs(jobs=tuple(page), total=min(end - start, request.count_limit))
+
+
+class SortedIndexes:
+    """The indexes of `rules.index_times`, kept in memory."""
+
+    def __init__(self) -> None:
+        self._members: dict[_IndexKey, list[IndexedJob]] = {}
+
+    def update(self, job: str, before: JobMetadata | None, after: JobMetadata | None) -> None:
+        """Account for a change of a job's metadata. None stands for a job that does not exist."""
+        old_entries = _entries(before)
+        new_entries = _entries(after)
+        for key, time_ms in old_entries - new_entries:
+            members = self._members[key]
+            del members[bisect_left(members, IndexedJob(time_ms, job))]
+        for key, time_ms in new_entries - old_entries:
+            insort(self._members.setdefault(key, []), IndexedJob(time_ms, job))
+
+    def find(self, request: FindJobs) -> FoundJobs:
+        """Answer a request for one of these indexes."""
+        return select_range(self._members.get(_key(request.index_name, request.handler), []), request)
+
+
+def _key(index_name: IndexName, handler: str) -> _IndexKey:
+    return index_name, handler if index_name == "due" else ""
+
+
+def _entries(metadata: JobMetadata | None) -> set[tuple[_IndexKey, int]]:
+    if metadata is None:
+        return set()
+    handler = metadata.get("handler", "")
+    return {(_key(index_name, handler), time_ms) for index_name, time_ms in rules.index_times(metadata).items()}

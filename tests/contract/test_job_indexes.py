@@ -1,0 +1,97 @@
+"""`FindJobs` reads indexes that follow every change of a job."""
+
+from leaselib._model import rules
+from leaselib._model.metadata import RunRequest
+from leaselib._model.requests import FindJobs
+from tests.support.store_driver import JOB
+
+
+def test_jobs_are_listed_by_name_in_pages(driver):
+    for job in ("b", "é", "a b"):
+        driver.complete(job=job)
+    driver.update("B", version="v1")
+    assert list(driver.index("all")) == ["B", "a b", "b", "é"]
+    assert list(driver.index("code")) == ["a b", "b", "é"]
+    assert list(driver.index("all", offset=1, limit=2)) == ["a b", "b"]
+    assert driver.index("all", offset=4) == driver.index("all", limit=0) == {}
+
+
+def test_count_ignores_the_page_and_stops_at_its_limit(driver):
+    for number in range(5):
+        driver.update(f"job-{number}", expires=number)
+    for count_limit, total in ((0, 0), (3, 3), (10, 4)):
+        request = FindJobs("expires", min_ms=1, offset=2, limit=1, count_limit=count_limit)
+        assert driver.store.send_request(request) == (((3, "job-3"),), total)
+    assert driver.store.send_request(FindJobs("all", limit=0, count_limit=10)).total == 5
+
+
+def test_due_index_has_one_range_per_handler(driver):
+    for job, handler, due in (("c", "send", 10), ("b", "send", 20), ("a", "send", 20), ("d", "send ", 15)):
+        driver.update(job, handler=handler, version="v1", due=due)
+    assert list(driver.index("due", handler="send").items()) == [("c", 10), ("a", 20), ("b", 20)]
+    assert list(driver.index("due", handler="send", max_ms=10)) == ["c"]
+    assert list(driver.index("due", handler="send", min_ms=20)) == ["a", "b"]
+    driver.update("c", handler="other")
+    driver.update("a", due=5)
+    driver.update("b", handler=None, version=None, due=None)
+    assert driver.index("due", handler="send") == {"a": 5}
+    assert driver.index("due", handler="other") == {"c": 10}
+
+
+def test_claim_moves_a_job_in_the_due_and_overdue_indexes(driver):
+    driver.update(handler="send", version="v1", due=driver.slot_ms(0), overdue_after=500)
+    assert driver.index("overdue") == {JOB: driver.slot_ms(0.5)}
+    assert driver.finish(driver.send_claim(version="v1", sets_due=True, next_slot_ms=driver.slot_ms(0.5)))
+    assert driver.index("due", handler="send") == {JOB: driver.slot_ms(0.5)}
+    assert driver.index("overdue") == {JOB: driver.slot_ms(1)}
+    assert driver.send_claim(0.5, version="v1", sets_due=True).outcome == "won"
+    assert driver.index("due", handler="send") == driver.index("overdue") == {}
+
+
+def test_pause_postpones_the_due_and_overdue_times(driver):
+    def times():
+        return [driver.index(index_name, handler="send").get(JOB) for index_name in ("paused", "due", "overdue")]
+
+    driver.update(handler="send", version="v1", due=1000, overdue_after=500)
+    driver.update(paused=[None, 10, "operator", ""])
+    assert times() == [rules.MAX_TIME_MS, None, None]
+    driver.update(paused=[3000, 10, "operator", ""])
+    assert times() == [3000, 3000, 3500]
+    driver.update(paused=[20, 20, "operator", "resumed"])
+    assert times() == [None, 1000, 1500]
+
+
+def test_job_is_requested_while_it_has_a_run_request(driver):
+    request = RunRequest(deadline_ms=driver.slot_ms(30)).to_json()
+    driver.update(**{"request:a": request, "request:b": request})
+    driver.update(**{"request:a": None})
+    assert driver.index("requested") == {JOB: 0}
+    driver.update(**{"request:b": None})
+    assert driver.index("requested") == {}
+
+
+def test_running_and_abandoned_indexes_follow_the_leases(driver):
+    driver.win(job="plain", lease=5)
+    driver.win(-1, job="plain", lease=5, overlap="allow")
+    expiring = driver.send_claim(job="expiring", run_input="{}", lease_ms=5000)
+    released = driver.send_claim(job="released", run_input="{}")
+    driver.complete(job="ended")
+    assert list(driver.index("running")) == ["expiring", "plain", "released"]
+    assert driver.index("abandoned") == {}
+
+    driver.release(released)
+    assert list(driver.index("abandoned")) == ["released"]
+    driver.expire(expiring)
+    assert list(driver.index("abandoned")) == ["expiring", "released"]
+    driver.finish(expiring)
+    assert driver.send_claim(job="released", takeover_of=1).outcome == "won"
+    assert list(driver.index("running")) == ["plain", "released"]
+    assert driver.index("abandoned") == {}
+
+
+def test_namespaces_have_separate_indexes(driver):
+    driver.update(handler="send", version="v1", due=1, failed=True)
+    driver.send_claim(version="v1")
+    other = driver.connect("other")
+    for index_name in ("all", "due", "failed", "running"):
+        assert other.send_request(FindJobs(index_name, handler="send", count_limit=10)) == ((), 0)
