@@ -1,10 +1,10 @@
-"""Fills a store with what programs leave there, and writes it down as a text that later versions have to open whole.
+"""Fill a store with runs in every state, and save it as a sample that later versions must read in full.
 
-    cd CHECKOUT && python .../tests/formats/make.py URL FOLDER
+    cd CHECKOUT && python .../tests/compat/make_sample.py URL FOLDER
 
-CHECKOUT is the version whose format is kept. URL is an empty store: a SQLite file, a Redis server, or a PostgreSQL
-database whose `pg_dump` is on the PATH. FOLDER gets `data.sql` or `data.json`, and `runs.json`: what that version
-itself said of it.
+CHECKOUT is the version whose format is saved. URL is an empty store: a SQLite file, a Redis server, or a PostgreSQL
+database whose `pg_dump` is on the PATH. FOLDER receives `data.sql` or `data.json`, and `runs.json`, which holds the
+runs as that version reads them.
 """
 
 from __future__ import annotations
@@ -23,28 +23,28 @@ sys.path.insert(0, os.getcwd())
 
 import leaselib
 
-FOR_EVER_S = 3_000_000_000
+FOREVER_S = 3_000_000_000
 TEXT = "Läufer ✓ 漢字 {a}:b/'x'"
 
 
 def fill(store: leaselib.Store) -> None:
-    """A run in each state that there is, names and texts of all kinds, and a job that has forgotten runs."""
+    """Store a run in every state, unusual names and strings, and a job with purged runs."""
     now = store.now().replace(microsecond=0)
 
-    def claim(job: str, ago: int, attempt: int = 1, **more: object) -> tuple[str, object, str]:
-        given = {"lease": 30, "max_late": 9_999, "keep": 9_999, "overlap": "allow", **more}
+    def claim(job: str, ago: int, attempt: int = 1, **overrides: object) -> tuple[str, object, str]:
+        options = {"lease": 30, "max_late": 9_999, "keep": 9_999, "overlap": "allow", **overrides}
         if attempt > 1:
-            given["takeover_of"] = attempt - 1
+            options["takeover_of"] = attempt - 1
         run = job, now - timedelta(seconds=ago), f"{job[:9]}-{ago}-{attempt}"
-        assert store.claim(*run, f"api-{attempt}", **given).outcome == "won", run
-        time.sleep(0.005)  # the shortest leases are over by then
+        assert store.claim(*run, f"api-{attempt}", **options).outcome == "won", run
+        time.sleep(0.005)  # Let the shortest leases expire.
         return run
 
     for job in ("report", TEXT, "n" * 200):
         assert store.finish(*claim(job, 900), "success")
         assert store.finish(*claim(job, 800, reason="catch-up"), "failed", f'ValueError: {TEXT}\nsecond line\t"quoted"')
-    lived = claim("lives", 700, lease=FOR_EVER_S)
-    assert store.heartbeat(*lived, FOR_EVER_S, json.dumps({"page": 7, "names": [TEXT, None, 1.5]}))
+    lived = claim("lives", 700, lease=FOREVER_S)
+    assert store.heartbeat(*lived, FOREVER_S, json.dumps({"page": 7, "names": [TEXT, None, 1.5]}))
     assert store.release(*claim("handed over", 600, reason="manual"), json.dumps([1, 2, 3]))
     for attempt in (1, 2, 3):
         claim("died", 500, attempt, lease=0.001)
@@ -59,7 +59,7 @@ def fill(store: leaselib.Store) -> None:
 
 
 def dump(url: str) -> str | list[list[object]]:
-    """All that is stored, as SQL or as Redis commands."""
+    """Return the store's contents as SQL or as Redis commands."""
     if url.startswith("sqlite:"):
         with sqlite3.connect(url.removeprefix("sqlite:///")) as database:
             return "\n".join(database.iterdump())
@@ -69,7 +69,8 @@ def dump(url: str) -> str | list[list[object]]:
         return "\n".join(line for line in text.splitlines() if line.strip() and not line.startswith(("--", "\\")))
     import redis
 
-    client, commands = redis.Redis.from_url(url, decode_responses=True), []
+    client = redis.Redis.from_url(url, decode_responses=True)
+    commands = []
     for key in sorted(client.scan_iter("leaselib:*")):
         kind = client.type(key)
         if kind == "hash":
@@ -85,18 +86,18 @@ def dump(url: str) -> str | list[list[object]]:
 
 
 def main(url: str, folder: str) -> None:
-    """The command."""
-    store, place = leaselib.open_store(url), Path(folder)
+    store = leaselib.open_store(url)
+    sample = Path(folder)
     fill(store)
     runs = {job: [asdict(run) for run in store.runs(job, limit=1_000)] for job in store.jobs()}
     store.close()
-    place.mkdir(parents=True, exist_ok=True)
-    (place / "runs.json").write_text(json.dumps(runs, indent=1, ensure_ascii=False, default=str) + "\n", "utf-8")
+    sample.mkdir(parents=True, exist_ok=True)
+    (sample / "runs.json").write_text(json.dumps(runs, indent=1, ensure_ascii=False, default=str) + "\n", "utf-8")
     data = dump(url)
     if isinstance(data, str):
-        (place / "data.sql").write_text(data + "\n", "utf-8")
+        (sample / "data.sql").write_text(data + "\n", "utf-8")
     else:
-        (place / "data.json").write_text(json.dumps(data, indent=0, ensure_ascii=False) + "\n", "utf-8")
+        (sample / "data.json").write_text(json.dumps(data, indent=0, ensure_ascii=False) + "\n", "utf-8")
 
 
 if __name__ == "__main__":
