@@ -65,6 +65,8 @@ def pytest_generate_tests(metafunc):
             marks.append(pytest.mark.long)
         if kind.applies_to(metafunc.definition.path):
             parameters.append(pytest.param(name, marks=marks))
+    if not parameters:
+        parameters.append(pytest.param(None, marks=pytest.mark.skip("The selected stores run only tests/contract.")))
     metafunc.parametrize("store_name", parameters)
 
 
