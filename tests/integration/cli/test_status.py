@@ -54,6 +54,7 @@ def test_counts_last_100_runs_and_lists_older_unfinished_run(cli, db):
     assert "old-runner" in older
 
 
+@pytest.mark.timing
 def test_json_values(cli, db):
     slot = db.add_run("sync", "running", ago=10, lease=100, runner="api-7", checkpoint='{"at": 3}')
     result = cli("status", db.url, "--json")

@@ -218,6 +218,7 @@ def test_hanging_host_does_not_block_runs_other_hosts_or_stop(monitor, scheduler
     for number in range(3):
         run(scheduler, lambda ctx: None, f"job{number}", ping=f"{monitor.url}/1")
         assert ended.acquire(timeout=20)
+    monitor.expect("/1/start")  # Pings to different hosts are not ordered.
     run(scheduler, lambda ctx: None, ping={"success": f"http://localhost:{monitor.server_port}/2"})
     monitor.expect("/1/start", "/2")
     assert scheduler.stop()

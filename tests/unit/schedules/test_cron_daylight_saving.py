@@ -12,6 +12,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from leaselib.schedules import Cron
+from tests.support.work import at_most_calls
 
 UTC = timezone.utc
 
@@ -530,10 +531,9 @@ def test_date_line_jump_drops_the_skipped_times() -> None:
 
 def test_date_line_jump_does_not_enumerate_the_skipped_seconds() -> None:
     schedule = Cron("0-59 0-59 0-23 * * *", "Pacific/Apia")
-    started = time.thread_time()
-    assert schedule.next(utc("2011-12-29T23:59:59-10:00")) == utc("2011-12-31T00:00+14:00")
-    assert schedule.latest(utc("2011-12-30T23:59:59.500+14:00")) == utc("2011-12-29T23:59:59-10:00")
-    assert time.thread_time() - started < 0.25
+    with at_most_calls(20_000):
+        assert schedule.next(utc("2011-12-29T23:59:59-10:00")) == utc("2011-12-31T00:00+14:00")
+        assert schedule.latest(utc("2011-12-30T23:59:59.500+14:00")) == utc("2011-12-29T23:59:59-10:00")
 
 
 def test_seconds_field_does_not_affect_the_fixed_time_rule() -> None:

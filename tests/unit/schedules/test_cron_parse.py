@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import suppress
 from datetime import datetime, timezone
 
@@ -14,6 +13,7 @@ from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron
 from leaselib.schedules._cron_parse import parse
 from tests.support import cron_oracle
+from tests.support.work import at_most_calls
 
 UTC = timezone.utc
 
@@ -58,10 +58,8 @@ REFUSED = {
 
 @pytest.mark.parametrize(("message", "expression"), [(message, e) for message, texts in REFUSED.items() for e in texts])
 def test_invalid_or_ambiguous_expression_is_rejected_with_advice(message: str, expression: str) -> None:
-    started = time.thread_time()
-    with pytest.raises(ConfigurationError) as raised:
+    with at_most_calls(40_000), pytest.raises(ConfigurationError) as raised:
         Cron(expression)
-    assert time.thread_time() - started < 0.5
     assert repr(" ".join(expression.split())) in str(raised.value)
     assert message in str(raised.value)
 

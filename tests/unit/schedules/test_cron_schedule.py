@@ -7,8 +7,6 @@ import importlib.resources
 import pickle
 import re
 import threading
-import time
-from collections.abc import Callable
 from datetime import date, datetime, timedelta, timezone
 from zoneinfo import ZoneInfo, available_timezones
 
@@ -18,6 +16,7 @@ from dateutil import tz as dateutil
 
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron, Every, Schedule, _cron_search, _zones
+from tests.support.work import at_most_calls
 
 UTC = timezone.utc
 
@@ -30,13 +29,6 @@ def utc(*parts: int) -> datetime:
 def ms(*parts: int) -> int:
     """An instant in UTC as milliseconds since the epoch."""
     return round(utc(*parts).timestamp() * 1_000)
-
-
-def cpu_s(work: Callable[[], object]) -> float:
-    """Return the CPU time that this thread spends on a call."""
-    started = time.thread_time()
-    work()
-    return time.thread_time() - started
 
 
 # --- zones -----------------------------------------------------------------------------------------------------------
@@ -225,7 +217,8 @@ def test_rare_dates_are_found_in_both_directions(
     assert schedule.next(started) == first
     assert schedule.next(first) == second
     assert schedule.latest(second - timedelta(microseconds=1)) == first
-    assert cpu_s(lambda: (schedule.next(started), schedule.latest(second))) < 0.1
+    with at_most_calls(5_000):
+        assert (schedule.next(started), schedule.latest(second)) == (first, second)
 
 
 @pytest.mark.parametrize(
@@ -244,17 +237,16 @@ def test_search_is_bounded_from_any_start_time(expression: str, zone: str) -> No
     schedule = Cron(expression, zone)
     for year in (1, 1582, 1899, 1970, 2026, 2400, 9900):
         instant = utc(year, 3, 1)
-        assert cpu_s(lambda: (schedule.next(instant), schedule.latest(instant))) < 0.5, year  # noqa: B023
+        with at_most_calls(400_000):
+            schedule.next(instant)
+            schedule.latest(instant)
 
 
 def test_expression_that_daylight_saving_always_skips_is_rejected() -> None:
     _cron_search._spans.cache_clear()
-    started = time.thread_time()
-    with pytest.raises(
-        ConfigurationError, match=r"'\*/15 2 \* 3 0#2' America/New_York never matches: .*always skips its times"
-    ):
+    message = r"'\*/15 2 \* 3 0#2' America/New_York never matches: .*always skips its times"
+    with at_most_calls(3_000_000), pytest.raises(ConfigurationError, match=message):
         Cron("*/15 2 * 3 0#2", "America/New_York")
-    assert time.thread_time() - started < 1.0
     fixed = Cron("15 2 * 3 0#2", "America/New_York")
     assert fixed.next(utc(2026, 1, 1)) == utc(2026, 3, 8, 7)
     assert Cron("*/15 2 * 3 0#2", "UTC").next(utc(2026, 1, 1)) == utc(2026, 3, 8, 2)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from dataclasses import replace
 
 import pytest
 
@@ -92,8 +93,8 @@ def test_quotes_and_whitespace_around_a_url_are_ignored(url: str, template: str)
 def test_whitespace_around_url_parts_is_ignored(url: str):
     found = []
     for store in (open_store(f"{url}?namespace=shop"), open_store(f"{url} ?namespace= shop%0A")):
-        target = getattr(store, "target", None)  # The repr of a RedisStore shows the original URL.
-        location = (target.addresses, target.options["db"], target.master) if target else repr(store)
+        # The repr of a RedisStore shows the URL as it was typed, so compare the parsed settings.
+        location = replace(store._config, masked_url="") if isinstance(store, RedisStore) else repr(store)
         found.append((store.namespace, location))
     assert found[0] == found[1]
 
