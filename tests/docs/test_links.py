@@ -25,7 +25,7 @@ def test_relative_links_resolve(page):
 @each_page
 def test_mentioned_files_and_test_commands_exist(page):
     text = pages.read(page)
-    for path in re.findall(r"[` ]((?:leaselib|tests)/[\w/.]*\w)", text):
+    for path in re.findall(r"[` ]((?:benchmarks|leaselib|tests)/[\w/.]*\w)", text):
         assert (PROJECT_ROOT / path).exists(), path
     for module in re.findall(r"python -m (tests[\w.]+)", text):
         path = PROJECT_ROOT / module.replace(".", "/")

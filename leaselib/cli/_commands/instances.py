@@ -1,7 +1,7 @@
 """List running and recently stopped instances.
 
 An instance is a started scheduler. Each one reports to the store every 30 seconds; SEEN is the age of its last report.
-Running instances are listed first.
+Running instances are listed first. An instance that crashed is shown as `up` until 90 seconds after its last report.
 
 Exit codes: 0 on success; 1 if the store is unavailable or the job is unknown.
 """
