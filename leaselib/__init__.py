@@ -25,8 +25,7 @@ from leaselib.errors import Aborted, ConfigurationError, LeaselibError, StoreErr
 from leaselib.events import Event
 from leaselib.scheduler import Job, RunningAttempt, Scheduler
 from leaselib.schedules import Cron, Every, Schedule
-from leaselib.stores import MemoryStore, SQLiteStore, Store, open_store
-from leaselib.stores._finding import Finding
+from leaselib.stores import Finding, MemoryStore, SQLiteStore, Store, open_store
 
 if TYPE_CHECKING:
     from leaselib.stores.postgres import PostgresStore

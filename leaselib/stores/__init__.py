@@ -4,15 +4,21 @@ from leaselib.stores._admin import MAX_REASON_LENGTH, default_actor
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._connection import Connection, Deadline, NotInitializedError
 from leaselib.stores._factory import open_store
-from leaselib.stores._finding import Finding
+from leaselib.stores._finding import ERROR, OK, WARNING, WORST_FIRST, Finding
 from leaselib.stores._memory import MemoryStore
+from leaselib.stores._queries import COUNTED_RUNS
 from leaselib.stores._table import Table, execute_request
-from leaselib.stores._urls import mask_url
+from leaselib.stores._urls import is_this_machine, mask_url
 from leaselib.stores.sqlite import SQLiteStore
 
 __all__ = [
+    "COUNTED_RUNS",
     "DEFAULT_TIMEOUT_S",
+    "ERROR",
     "MAX_REASON_LENGTH",
+    "OK",
+    "WARNING",
+    "WORST_FIRST",
     "Connection",
     "Deadline",
     "Finding",
@@ -23,6 +29,7 @@ __all__ = [
     "Table",
     "default_actor",
     "execute_request",
+    "is_this_machine",
     "mask_url",
     "open_store",
 ]

@@ -34,8 +34,7 @@ from leaselib.cli._output import ExitCode, print_json, print_lines
 from leaselib.cli._store import open_existing_store
 from leaselib.cli._table import Row, format_table
 from leaselib.errors import StoreError
-from leaselib.stores import Finding, NotInitializedError, Store
-from leaselib.stores._finding import ERROR, OK, WARNING, error, ok, warning
+from leaselib.stores import ERROR, OK, WARNING, Finding, NotInitializedError, Store
 
 MAX_TEST_WRITES = 20
 MAX_WRITE_TEST_S = 2.0
@@ -77,15 +76,15 @@ def _test_store(store: Store, timeout: float) -> list[Finding]:
         reading = read_clock(store, timeout)
         if not reading.epoch:
             advice = "Writes were not tested. Start your application once, then run this check again."
-            return [warning("writes", "this namespace has not been used yet", advice), check_clock(reading)]
+            return [Finding(WARNING, "writes", "this namespace has not been used yet", advice), check_clock(reading)]
         store.is_read_only = False  # A probe only rewrites an existing value.
         durations_s: list[float] = []
         while len(durations_s) < MAX_TEST_WRITES and sum(durations_s) < MAX_WRITE_TEST_S:
             durations_s.append(measure_s(lambda: store.probe(timeout=timeout)))
     except NotInitializedError as cause:
-        return [warning("writes", "this store has not been used yet", str(cause))]
+        return [Finding(WARNING, "writes", "this store has not been used yet", str(cause))]
     except StoreError as cause:
-        return [error("writes", "a test write failed, so no job can start", f"{str(cause).rstrip('.')}.")]
+        return [Finding(ERROR, "writes", "a test write failed, so no job can start", f"{str(cause).rstrip('.')}.")]
     return [check_write_latency(durations_s), check_clock(reading)]
 
 
@@ -97,30 +96,31 @@ def check_write_latency(durations_s: Sequence[float]) -> Finding:
     min_lease_s = math.ceil(2 * slowest_s * HEARTBEATS_PER_LEASE)
     if min_lease_s > DEFAULT_LEASE_S:
         advice = f"Leases may expire before they are renewed. Speed up the store, or use a lease of {min_lease_s} s."
-        return error("writes", found, advice)
+        return Finding(ERROR, "writes", found, advice)
     if min_lease_s > DEFAULT_LEASE_S / HEARTBEATS_PER_LEASE:
         advice = f"The default lease of {DEFAULT_LEASE_S:g} s is safe. Do not use a lease under {min_lease_s} s."
-        return warning("writes", found, advice)
-    return ok("writes", found)
+        return Finding(WARNING, "writes", found, advice)
+    return Finding(OK, "writes", found)
 
 
 def check_clock(reading: ClockReading) -> Finding:
     if abs(reading.offset_s) - reading.uncertainty_s <= MAX_CLOCK_OFFSET_S:
-        return ok("clock", reading.describe_offset())
+        return Finding(OK, "clock", reading.describe_offset())
     advice = "Leases are unaffected, but schedules follow the store's clock. Synchronize both machines with NTP."
-    return warning("clock", reading.describe_offset(), advice)
+    return Finding(WARNING, "clock", reading.describe_offset(), advice)
 
 
 def check_time_zones() -> Finding:
     """Report which time zone database Python uses: the system's, or else the tzdata package."""
     for folder in map(Path, zoneinfo.TZPATH):
         if (folder / "Europe" / "Paris").is_file():
-            return ok("time zones", f"{_system_tzdata_version(folder)}, from {folder}")
+            return Finding(OK, "time zones", f"{_system_tzdata_version(folder)}, from {folder}")
     try:
         tzdata = importlib.import_module("tzdata")
     except ImportError:
-        return warning("time zones", "no data", "Only UTC schedules work. Install the tzdata package on all machines.")
-    return ok("time zones", f"{tzdata.IANA_VERSION}, from the tzdata package")
+        advice = "Only UTC schedules work. Install the tzdata package on all machines."
+        return Finding(WARNING, "time zones", "no data", advice)
+    return Finding(OK, "time zones", f"{tzdata.IANA_VERSION}, from the tzdata package")
 
 
 def _system_tzdata_version(folder: Path) -> str:

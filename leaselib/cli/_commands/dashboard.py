@@ -18,8 +18,7 @@ from leaselib.cli._output import ExitCode
 from leaselib.cli._store import open_existing_store
 from leaselib.dashboard import dashboard
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.stores import default_actor
-from leaselib.stores._urls import is_this_machine
+from leaselib.stores import default_actor, is_this_machine
 
 SERVER_THREADS = 8
 LOOPBACK_NAMES = ("localhost", "127.0.0.1", "[::1]")

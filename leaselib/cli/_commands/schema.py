@@ -23,14 +23,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> ExitCode:
-    # Import these here, so that the other commands work without the PostgreSQL driver.
-    from leaselib.stores.postgres import PostgresStore
+    # Import these here, so that the other commands start faster.
+    from leaselib.stores.postgres import PostgresStore, grants_sql, schema_sql
 
     schema = PostgresStore(args.url).schema
     if args.read_only and args.grant is None:
         raise ConfigurationError("--read-only requires --grant ROLE.")
-    from leaselib.stores.postgres._schema import grants_sql, schema_sql
-
     print(schema_sql(schema).rstrip())
     if args.grant is not None:
         print(grants_sql(schema, args.grant, read_only=args.read_only).rstrip())

@@ -217,7 +217,7 @@ def _store_options(query: Mapping[str, str], overrides: Mapping[str, object]) ->
 
 
 def _parse_number(text: str) -> float | str:
-    """Convert text to a number. Leave other text for the option's validator to judge."""
+    """Convert text to a number. Leave other text for the option's validator to reject."""
     for number_type in (int, float):
         with suppress(ValueError):
             return number_type(text)
