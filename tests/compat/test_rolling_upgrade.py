@@ -71,7 +71,7 @@ def deployment(release, backend, tmp_path):
             yield Deployment(cluster, old_root)
             assert not cluster.events("store_error", reason={"permanent", "malformed", "reset"})
         finally:
-            cluster.close(judged=False)
+            cluster.close(check_invariants=False)
 
 
 def test_operator_actions_survive_an_upgrade_and_a_rollback(deployment, release, backend):

@@ -40,8 +40,8 @@ class Audited:
         """Win a run and return its token."""
         token = secrets.token_hex(8)
         arguments: dict[str, object] = {"max_late": 300, **options}
-        answer = self.store.claim(JOB, self.slot(number), token, "r", lease=lease, **arguments)
-        assert answer.outcome == "won"
+        response = self.store.claim(JOB, self.slot(number), token, "r", lease=lease, **arguments)
+        assert response.outcome == "won"
         return token
 
     def change(self, assignments: str) -> None:

@@ -79,7 +79,7 @@ class Reference:
                 op="claim",
                 job=request.job,
                 now_ms=now_ms,
-                answer=decision.response,
+                response=decision.response,
                 puts=decision.writes,
                 drops=drops,
                 slot_ms=request.slot_ms,
@@ -125,7 +125,7 @@ class Reference:
 
     def update_metadata(self, job: str, changes: dict[str, Any], now_ms: int) -> None:
         self.job_records[job] = rules.update_metadata(self._job_record(job), changes)
-        self._log(Entry("steer", job, now_ms, True, notes=changes))
+        self._log(Entry("update_metadata", job, now_ms, True, metadata=changes))
 
     def purge(self, job: str, force: bool, now_ms: int) -> int:
         slots = tuple(record.slot_ms for record in self.runs_of(job) if force or record.status != "running")
@@ -151,7 +151,7 @@ class Reference:
             self.records[record.job, record.slot_ms] = record
             entry = replace(entry, puts=(record,))
         self._log(entry)
-        return bool(entry.answer)
+        return bool(entry.response)
 
     def _log(self, entry: Entry) -> None:
         self.entries.append(replace(entry, namespace=self.namespace))

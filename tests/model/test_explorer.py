@@ -29,22 +29,22 @@ def test_walks_reach_every_outcome() -> None:
         walk = Walk(seed)
         walk.report()
         for entry in walk.store.entries:
-            if isinstance(entry.answer, ClaimResponse):
-                started = entry.answer.record is not None and entry.answer.record.started_ms == entry.now_ms
-                reached[entry.answer.outcome] += 1
-                if entry.answer.outcome == "won" and not started:
+            if isinstance(entry.response, ClaimResponse):
+                started = entry.response.record is not None and entry.response.record.started_ms == entry.now_ms
+                reached[entry.response.outcome] += 1
+                if entry.response.outcome == "won" and not started:
                     reached["won again"] += 1
-                if entry.answer.interrupted:
+                if entry.response.interrupted:
                     reached["interrupts others"] += 1
                 if entry.drops:
                     reached["trims"] += 1
             else:
-                reached[f"{entry.op} {bool(entry.answer)}"] += 1
-                if entry.answer is True and not entry.puts:
+                reached[f"{entry.op} {bool(entry.response)}"] += 1
+                if entry.response is True and not entry.puts:
                     reached[f"{entry.op} repeated"] += 1
     expected = ["won", "running", "finished", "interrupted", "overlap", "superseded", "late", "early", "gone"]
     expected += ["repeated", "won again", "interrupts others", "trims", "finish repeated", "release repeated"]
-    expected += [f"{op} {answer}" for op in ("heartbeat", "finish", "release", "purge") for answer in (True, False)]
+    expected += [f"{op} {response}" for op in ("heartbeat", "finish", "release", "purge") for response in (True, False)]
     assert [name for name in expected if reached[name] < 10] == []
 
 

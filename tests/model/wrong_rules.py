@@ -232,7 +232,7 @@ def attempts_are_not_numbered_on(patch: pytest.MonkeyPatch) -> None:
 
 
 @mutant("S28")
-def answers_to_another_question(patch: pytest.MonkeyPatch) -> None:
+def response_belongs_to_another_claim(patch: pytest.MonkeyPatch) -> None:
     """Respond with the runner's token instead of the claimant's."""
 
     def claim(original: Any, *arguments: Any) -> Any:

@@ -41,22 +41,22 @@ def _decision_branches(entries):
         if entry.op == "claim":
             yield from _claim_branches(entry)
             took_over = any(run.attempt > 1 and run.started_ms == entry.now_ms for run in entry.puts)
-            if entry.answer.outcome == "overlap":
+            if entry.response.outcome == "overlap":
                 last_overlap_ms[entry.job] = max(entry.slot_ms, last_overlap_ms.get(entry.job, 0))
             elif took_over and entry.slot_ms < last_overlap_ms.get(entry.job, 0):
                 yield "takeover after an overlap"
-        elif not entry.answer:
+        elif not entry.response:
             yield f"refused {entry.op}"
         else:
             yield f"accepted {entry.op}" if entry.puts else f"repeated {entry.op}"
 
 
 def _claim_branches(entry):
-    outcome = entry.answer.outcome
-    record = entry.answer.record
+    outcome = entry.response.outcome
+    record = entry.response.record
     if entry.drops:
         yield "trimmed"
-    if entry.answer.interrupted:
+    if entry.response.interrupted:
         yield "closed dead run"
     if outcome != "won":
         yield outcome

@@ -67,7 +67,7 @@ def _handled_times(cluster):
     """Return the store time at which each slot was first claimed or skipped."""
     handled = {}
     for index, entry in enumerate(cluster.entries):
-        if entry.op == "claim" and entry.answer.outcome != "early":
+        if entry.op == "claim" and entry.response.outcome != "early":
             # Times from before recovery are not comparable, because the clock may have been stepped since.
             handled.setdefault((entry.job, entry.slot_ms), entry.now_ms if index >= cluster.settled_index else 0)
     for key, at_ms in _reported_skips(cluster):
@@ -78,7 +78,7 @@ def _handled_times(cluster):
 def _check_slots(cluster):
     """Check that each slot after recovery got a run or a `skip` event, within its jitter if a worker was free."""
     explained = {key for key, _ in _reported_skips(cluster)}
-    explained |= {(entry.job, entry.slot_ms) for entry in _claims(cluster.entries) if entry.answer.outcome == "won"}
+    explained |= {(entry.job, entry.slot_ms) for entry in _claims(cluster.entries) if entry.response.outcome == "won"}
     deadlines = {}
     for job in cluster.plan.jobs:
         allowed_ms = job.option_ms("jitter") + REQUEST_ALLOWANCE_MS
@@ -150,7 +150,7 @@ def _check_progress(cluster):
     outcomes = defaultdict(Counter)
     for entry in _claims(cluster.entries[cluster.settled_index :]):
         if entry.request.takeover_of is None:
-            outcomes[entry.job][entry.answer.outcome] += 1
+            outcomes[entry.job][entry.response.outcome] += 1
     for job, counts in outcomes.items():
         yield from liveness.job_progress(job, counts)
 
@@ -243,7 +243,7 @@ def _check_overdue_reports(cluster):
     decided = {
         (entry.job, entry.slot_ms)
         for entry in _claims(cluster.entries[cluster.settled_index :])
-        if entry.answer.outcome in ("won", "overlap", "paused", "rescheduled")
+        if entry.response.outcome in ("won", "overlap", "paused", "rescheduled")
     }
     for job, slot_ms, reason in find_overdue(cluster.store, lambda: True):
         if (job, slot_ms) in decided:

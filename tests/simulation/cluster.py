@@ -172,9 +172,9 @@ class Cluster(World):
         self.entry_times.append(self.now_ms)
         if entry.op == "release" and entry.puts and self._owner(entry.token).stopped_ms is not None:
             self.stop_releases.append((entry.job, entry.slot_ms))
-        if entry.op == "claim" and entry.answer.outcome == "won" and entry.answer.record.started_ms == entry.now_ms:
-            self.record_fact("decided", self._owner(entry.token), entry.answer.record, overlap=entry.request.overlap)
-            self._record_passing_checks(entry.answer.record)
+        if entry.op == "claim" and entry.response.outcome == "won" and entry.response.record.started_ms == entry.now_ms:
+            self.record_fact("decided", self._owner(entry.token), entry.response.record, overlap=entry.request.overlap)
+            self._record_passing_checks(entry.response.record)
 
     def _record_passing_checks(self, started):
         """Record an effect for each other handler of the job whose `ctx.check()` would pass at this moment."""

@@ -34,7 +34,7 @@ class SimulatedStore(MemoryStore):
         entry = Entry(
             job=request.job,
             now_ms=table.now_ms,
-            answer=response,
+            response=response,
             puts=tuple(table.puts),
             drops=tuple(table.drops),
             slot_ms=getattr(request, "slot_ms", 0),
@@ -64,7 +64,7 @@ class SimulatedStore(MemoryStore):
         for name in sorted({*previous, *snapshot}):
             loss = Entry("loss", name, self._clock.wall_ms())
             if (job := snapshot.get(name)) is not None:
-                loss = replace(loss, puts=_records(job), floor_ms=job.record.floor_ms, notes=job.record.metadata)
+                loss = replace(loss, puts=_records(job), floor_ms=job.record.floor_ms, metadata=job.record.metadata)
             self._on_decision(loss)
         return previous != snapshot
 
@@ -101,7 +101,7 @@ def _entry_fields(request):
         case Cancel():
             return {"op": "cancel", "error": request.error}
         case UpdateJobMetadata():
-            return {"op": "steer", "notes": json.loads(request.changes)}
+            return {"op": "update_metadata", "metadata": json.loads(request.changes)}
     return None
 
 

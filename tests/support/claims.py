@@ -34,16 +34,16 @@ def win(store: Store, slot: datetime, job: str = "job", **options: Any) -> Run:
     return response.run
 
 
-def assert_transient(call: Callable[[], Any], says: str = ".") -> None:
+def assert_transient(call: Callable[[], Any], match: str = ".") -> None:
     """Assert that the call raises a transient error for the whole store."""
-    with pytest.raises(StoreError, match=says) as caught:
+    with pytest.raises(StoreError, match=match) as caught:
         call()
     assert (caught.value.transient, caught.value.job) == (True, None), caught.value
 
 
-def can_look_and_not_steer(owner: Store, store: Store, says: str) -> None:
+def assert_read_only(owner: Store, store: Store, match: str) -> None:
     """Assert that `store` reads the same data as `owner`, and that every action fails with a permanent error."""
-    run = win(owner, due(owner), "looked at")
+    run = win(owner, due(owner), "read-only")
     owner.send_request(
         PutEntry("instances", "r", json.dumps({"version": "1", "workers": 1, "since": 0, "jobs": "x"})), 10
     )
@@ -62,7 +62,7 @@ def can_look_and_not_steer(owner: Store, store: Store, says: str) -> None:
         "run": lambda: store.run_now(run.job, wait=0),
     }
     for name, action in actions.items():
-        with pytest.raises(StoreError, match=says) as caught:
+        with pytest.raises(StoreError, match=match) as caught:
             action()
         assert not caught.value.transient, name
         assert "\n" not in str(caught.value), name

@@ -55,7 +55,7 @@ def cluster(cluster_url, tmp_path, request):
     """An empty cluster on each selected store."""
     cluster = Cluster(cluster_url, tmp_path)
     yield cluster
-    cluster.close(judged=has_passed(request))
+    cluster.close(check_invariants=has_passed(request))
 
 
 @pytest.fixture
@@ -64,7 +64,7 @@ def sqlite_cluster(tmp_path, request):
     with CLUSTER_STORES["sqlite"](tmp_path) as url:
         cluster = Cluster(url, tmp_path)
         yield cluster
-        cluster.close(judged=has_passed(request))
+        cluster.close(check_invariants=has_passed(request))
 
 
 @pytest.fixture

@@ -41,7 +41,7 @@ BEGIN
 END
 $leaselib$;
 
--- trip_7: carries out a list of calls in one transaction, each judged by itself. Answer: the namespace's epoch, then an
+-- trip_7: carries out a list of calls in one transaction, each check_invariants by itself. Answer: the namespace's epoch, then an
 -- answer for each call; for one that failed an object with its `sqlstate` and `message`.
 --
 -- p_calls: each as [its type, its values ...], sorted by job. p_looks: a new namespace isn't begun. p_wait_ms: 0 the

@@ -8,7 +8,7 @@ import pytest
 
 from leaselib.cli import main
 from leaselib.stores.postgres import VERSION, grants_sql, schema_sql
-from tests.support.claims import can_look_and_not_steer
+from tests.support.claims import assert_read_only
 from tests.support.postgres_schemas import describe_schema, run_released_script
 from tests.support.postgres_servers import pgbouncer
 from tests.support.sql_stores import (
@@ -133,7 +133,7 @@ def test_read_only_role_can_read_but_not_write(server, store, role, make_store, 
     assert reader.ping().epoch == store.ping().epoch
     with raises_permanent("permission denied.*leaselib schema URL"):
         reader.heartbeat("job", slot, "t1", 30)
-    can_look_and_not_steer(store, reader, "permission denied.*Grant the role")
+    assert_read_only(store, reader, "permission denied.*Grant the role")
     for url in (server.url(role), server.url()):
         assert main(["status", url]) == 0
         assert main(["status", f"{url}?namespace=typo"]) == 0

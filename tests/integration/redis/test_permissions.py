@@ -8,7 +8,7 @@ import redis
 from leaselib.cli import main
 from leaselib.stores.redis import _script
 from leaselib.stores.redis._errors import ACL_RULES
-from tests.support.claims import assert_transient, can_look_and_not_steer, claim, due, win
+from tests.support.claims import assert_read_only, assert_transient, claim, due, win
 from tests.support.redis_data import PUBLISHED_ACL, assert_permanent, create_user, current_second, exercise_store
 from tests.support.redis_servers import sentinel
 
@@ -66,7 +66,7 @@ def test_advised_sentinel_permission_is_sufficient(server, connect):
 
 def test_read_only_user_can_read_but_not_manage_jobs(server, store, connect):
     url = create_user(server, without=["+set", "+hset", "+hdel", "+zadd", "+zrem", "+sadd", "+srem", "+del"])
-    can_look_and_not_steer(store, connect(url), "denied permission")
+    assert_read_only(store, connect(url), "denied permission")
 
 
 def test_read_only_commands_write_nothing(server, store, capsys):

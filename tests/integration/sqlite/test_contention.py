@@ -81,7 +81,7 @@ def test_busy_processes_create_and_share_the_file_fairly(store, path):
     assert {(run.slot, run.status) for run in store.runs("shared", 10**6)} == {(slot(n), "success") for n in wins}
     for result in results:
         assert len(store.runs(result.job, 10**6)) == len(result.durations_ms)
-        assert liveness.waits(result.durations_ms, most_ms=20_000, usual_ms=2_000) == []
+        assert liveness.waits(result.durations_ms, max_ms=20_000, p99_ms=2_000) == []
     shares = [len(result.durations_ms) for result in results]
     assert min(shares) > statistics.mean(shares) / 5, shares
 
@@ -117,7 +117,7 @@ def test_busy_threads_do_not_starve_heartbeats(path):
         with background_load(complete_run, workers=12):
             durations_ms = repeat_for(1.5, heartbeat)
     assert len(durations_ms) > 10
-    assert liveness.waits(durations_ms, most_ms=4_000, usual_ms=2_000) == []
+    assert liveness.waits(durations_ms, max_ms=4_000, p99_ms=2_000) == []
 
 
 def _lock_holder(pipe, path, seconds):

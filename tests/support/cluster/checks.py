@@ -29,7 +29,7 @@ def unreported_slots(facts, job, slots_ms):
     return [slot for slot in slots_ms if slot not in reported]
 
 
-def assert_all_started(facts, job, slots_ms, most_skipped=None):
+def assert_all_started(facts, job, slots_ms, max_skipped=None):
     """Assert that every slot started, apart from a few reported skips (by default, up to a third).
 
     On a busy machine, a slot can become due before the previous run's result has reached the store.
@@ -38,9 +38,9 @@ def assert_all_started(facts, job, slots_ms, most_skipped=None):
     unreported = unreported_slots(facts, job, slots_ms)
     assert not unreported, f"{job}: slots {unreported} were neither started nor skipped"
     skipped = set(slots_ms) - _started_slots(facts, job)
-    if most_skipped is None:
-        most_skipped = max(2, len(slots_ms) // 3)
-    assert len(skipped) <= most_skipped, f"{job}: {len(skipped)} of {len(slots_ms)} slots were skipped"
+    if max_skipped is None:
+        max_skipped = max(2, len(slots_ms) // 3)
+    assert len(skipped) <= max_skipped, f"{job}: {len(skipped)} of {len(slots_ms)} slots were skipped"
 
 
 def _started_slots(facts, job):

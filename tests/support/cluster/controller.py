@@ -213,7 +213,7 @@ class Cluster:
         assert why
         self._excused.update(invariant_ids)
 
-    def close(self, *, judged=True):
+    def close(self, *, check_invariants=True):
         """Kill all remaining processes, check the invariants if requested, and check the output."""
         for instance in self.instances:
             with contextlib.suppress(BrokenPipeError):
@@ -222,7 +222,7 @@ class Cluster:
                 instance.kill()
         self._kill_descendants()
         with contextlib.closing(self.store), contextlib.closing(self.journal):
-            if judged:
+            if check_invariants:
                 assert_invariants(self.history(), self._excused)
         output = self.output()
         assert not any(text in output.lower() for text in FORBIDDEN_OUTPUT), output

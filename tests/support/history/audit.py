@@ -111,7 +111,7 @@ class _JobTransaction:
                 "claim",
                 self.job,
                 main.started_ms if started else main.ended_ms or 0,
-                answer=None,
+                response=None,
                 puts=tuple(record for _, record in self.puts.values()),
                 drops=drops,
                 slot_ms=main.slot_ms,
@@ -121,7 +121,7 @@ class _JobTransaction:
             )
         elif drops:
             yield Entry(
-                "purge", self.job, last_ms, answer=len(drops), puts=(), drops=drops, force=True, namespace=namespace
+                "purge", self.job, last_ms, response=len(drops), puts=(), drops=drops, force=True, namespace=namespace
             )
         else:
             for before, record in self.puts.values():
@@ -171,7 +171,7 @@ def _runner_entry(before: Record, record: Record, namespace: str) -> Entry:
         op,
         record.job,
         now_ms,
-        answer=True,
+        response=True,
         puts=(record,),
         slot_ms=record.slot_ms,
         token=record.token,

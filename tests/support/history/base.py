@@ -48,7 +48,7 @@ class Entry:
     Attributes:
         job: The job's name. An empty name in a `loss` means the whole namespace.
         now_ms: The store's time.
-        answer: The store's response, or None if only the changes were observed.
+        response: The store's response, or None if only the changes were observed.
         puts: The records that were written. For a `loss`, the records that survived.
         drops: The job and slot of each deleted record.
         request: The request of a claim.
@@ -58,13 +58,13 @@ class Entry:
         force: Whether a purge may delete running runs.
         elsewhere: Other namespaces that the decision changed.
         floor_ms: For a `loss`, the highest deleted slot that the store still remembers.
-        notes: The job metadata that was set. For a `loss`, the metadata that survived.
+        metadata: The job metadata that was set. For a `loss`, the metadata that survived.
     """
 
-    op: Literal["claim", "heartbeat", "finish", "release", "purge", "loss", "cancel", "steer"]
+    op: Literal["claim", "heartbeat", "finish", "release", "purge", "loss", "cancel", "update_metadata"]
     job: str
     now_ms: int
-    answer: ClaimResponse | bool | int | None = 0
+    response: ClaimResponse | bool | int | None = 0
     puts: tuple[Record, ...] = ()
     drops: tuple[tuple[str, int], ...] = ()
     slot_ms: int = 0
@@ -77,7 +77,7 @@ class Entry:
     namespace: str = "default"
     elsewhere: tuple[str, ...] = ()
     floor_ms: int | None = None
-    notes: Mapping[str, Any] = field(default_factory=dict)
+    metadata: Mapping[str, Any] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)

@@ -19,7 +19,7 @@ def check(history: History, attempts: dict[str, Attempt]) -> Iterator[Violation]
             for record in entry.puts:
                 if record.token == entry.token and record.started_ms == entry.now_ms and record.status == "running":
                     won.setdefault(entry.token, []).append(record)
-        elif entry.op == "finish" and entry.answer is True:
+        elif entry.op == "finish" and entry.response is True:
             accepted.add((entry.token, entry.status))
     for attempt in attempts.values():
         if attempt.began:

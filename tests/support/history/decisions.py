@@ -91,28 +91,28 @@ def _check_isolation(entry: Entry) -> Problems:
 
 
 def _check_response(job: JobModel, entry: Entry) -> Problems:
-    if isinstance(entry.answer, ClaimResponse):
-        if entry.answer.token != entry.token:
-            yield "S28", f"the response to {entry.token!r} contains token {entry.answer.token!r}"
-        if entry.answer.outcome == "won":
+    if isinstance(entry.response, ClaimResponse):
+        if entry.response.token != entry.token:
+            yield "S28", f"the response to {entry.token!r} contains token {entry.response.token!r}"
+        if entry.response.outcome == "won":
             yield from _check_win(job, entry)
         elif entry.request is not None:
             yield from _check_refusal(job, entry)
-    elif entry.op == "steer":
-        job.settings.update(entry.notes)
+    elif entry.op == "update_metadata":
+        job.settings.update(entry.metadata)
         if entry.puts:
             yield "S32", f"a metadata update of {job.name!r} changed the runs {entry.puts}"
     elif entry.op == "cancel":
         if any(record.slot_ms != entry.slot_ms for record in entry.puts):
             yield "S32", f"cancelling slot {entry.slot_ms} changed {entry.puts}"
-        if entry.answer:
+        if entry.response:
             job.slots[entry.slot_ms].cancel_message = truncate_error(entry.error or "")
     elif entry.op in ("heartbeat", "finish", "release"):
         yield from _check_runner_request(job, entry)
 
 
 def _check_win(job: JobModel, entry: Entry) -> Problems:
-    record = entry.answer.record
+    record = entry.response.record
     if record is None or record.token != entry.token:
         yield "S14", f"{entry.token!r} won, but received {record}"
         return
@@ -128,7 +128,7 @@ def _check_win(job: JobModel, entry: Entry) -> Problems:
 
 
 def _check_refusal(job: JobModel, entry: Entry) -> Problems:
-    outcome = entry.answer.outcome
+    outcome = entry.response.outcome
     run = job.runs.get(entry.slot_ms)
     if run is None and entry.request.reason != "manual":
         job.record_refusal(entry.slot_ms, outcome)
@@ -176,7 +176,7 @@ def _check_runner_request(job: JobModel, entry: Entry) -> Problems:
     """Check a heartbeat, finish or release."""
     slot = job.slots[entry.slot_ms]
     run = job.runs.get(entry.slot_ms)
-    accepted = bool(entry.answer)
+    accepted = bool(entry.response)
     holds_run = run is not None and run.token == entry.token and run.status == "running" and not run.released
     repeats_finish = entry.op == "finish" and slot.finish_status_by_token.get(entry.token) == entry.status
     repeats_release = entry.op == "release" and entry.token in slot.released_tokens

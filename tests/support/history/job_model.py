@@ -202,7 +202,7 @@ class JobModel:
         self.last_skip_reason = None
         self.slot_by_local_time = {time: slot for time, slot in self.slot_by_local_time.items() if slot in known_slots}
         self.settings = OperatorSettings()
-        self.settings.update(entry.notes)
+        self.settings.update(entry.metadata)
         self.surviving_fence = max((record.fence for record in survivors), default=0)
         self.lower_fence_after_loss(entry.now_ms)
 

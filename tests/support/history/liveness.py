@@ -71,12 +71,12 @@ def manual_runs(job: str, requested: int, started: int) -> list[Violation]:
     return [Violation("S35", f"{started} manual runs of {job} started, but {requested} were requested")]
 
 
-def waits(waited_ms: Iterable[int], most_ms: int, usual_ms: int) -> list[Violation]:
-    """Check the longest lock wait against `most_ms` and the 99th percentile against `usual_ms`."""
+def waits(waited_ms: Iterable[int], max_ms: int, p99_ms: int) -> list[Violation]:
+    """Check the longest lock wait against `max_ms` and the 99th percentile against `p99_ms`."""
     ordered = sorted(waited_ms)
     p99 = ordered[math.ceil(len(ordered) * 0.99) - 1]
     longest = ordered[-1]
-    if p99 <= usual_ms and longest <= most_ms:
+    if p99 <= p99_ms and longest <= max_ms:
         return []
     return [Violation("L13", f"{len(ordered)} lock waits had a p99 of {p99} ms and a maximum of {longest} ms")]
 

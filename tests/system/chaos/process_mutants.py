@@ -46,7 +46,7 @@ def _start_and_stop(folder, instances, patch):
         cluster.stop_all(within_s=60)
         return history.check(cluster.history())
     finally:
-        cluster.close(judged=False)
+        cluster.close(check_invariants=False)
 
 
 def slow_stop(folder, *, mutated):
@@ -78,7 +78,7 @@ def slow_lock_retry(folder, *, mutated):
             patch.setattr(_locking, "MIN_RETRY_DELAY_S", 2)
             patch.setattr(_locking, "MAX_RETRY_DELAY_S", 4)
         store.probe()
-    return liveness.waits(waits_ms, most_ms=10_000, usual_ms=500)
+    return liveness.waits(waits_ms, max_ms=10_000, p99_ms=500)
 
 
 PROCESS_MUTANTS = {"L7": slow_stop, "S26": shared_runner_name, "L13": slow_lock_retry}

@@ -178,7 +178,7 @@ def run(store: str, seed: int, seconds: float, folder: Path) -> Result:
         with contextlib.ExitStack() as stack:
             url, server = stack.enter_context(dedicated_store(store, folder))
             cluster = Cluster(url, folder, own_server=True)
-            stack.callback(cluster.close, judged=False)
+            stack.callback(cluster.close, check_invariants=False)
             stalls = StallMonitor()
             stack.callback(stalls.close)
             instances = stack.enter_context(members(url, server, folder))
@@ -253,7 +253,7 @@ def _check_slots(facts: list[Fact], first_ms: int, last_ms: int) -> list[history
         if "overlap" not in job and job["every_ms"] < 1000:
             try:
                 slots = slots_between(job["every_ms"], first_ms, last_ms)
-                assert_all_started(facts, job["name"], slots, most_skipped=max(2, len(slots) // 10))
+                assert_all_started(facts, job["name"], slots, max_skipped=max(2, len(slots) // 10))
             except AssertionError as error:
                 problems.append(history.Violation("L1", str(error)))
     return problems

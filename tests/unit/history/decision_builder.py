@@ -74,7 +74,7 @@ class Decisions:
     ) -> Record:
         """Add a claim for `run`, which also writes the records in `more`."""
         claim_request = request(run.slot_ms, run.token, **options)
-        answer = ClaimResponse(outcome=outcome, token=run.token, now_ms=now_ms, epoch="1-0", record=run)
+        response = ClaimResponse(outcome=outcome, token=run.token, now_ms=now_ms, epoch="1-0", record=run)
         puts = (run, *more) if put else more
         dropped = tuple((JOB, slot) for slot in drops)
         self.entries.append(
@@ -82,7 +82,7 @@ class Decisions:
                 "claim",
                 JOB,
                 now_ms,
-                answer=answer,
+                response=response,
                 puts=puts,
                 drops=dropped,
                 slot_ms=run.slot_ms,
@@ -92,7 +92,7 @@ class Decisions:
         )
         return run
 
-    def op(self, op: str, run: Record, now_ms: int, answer: bool = True, **changes: Any) -> Record:
+    def op(self, op: str, run: Record, now_ms: int, response: bool = True, **changes: Any) -> Record:
         """Add a heartbeat, finish or release.
 
         `by` overrides the token, `sent_*` arguments are request fields, and other arguments change the run.
@@ -102,7 +102,7 @@ class Decisions:
         changed = replace(run, **changes)
         puts = (changed,) if changes else ()
         self.entries.append(
-            Entry(op, JOB, now_ms, answer=answer, puts=puts, drops=(), slot_ms=run.slot_ms, token=token, **sent)
+            Entry(op, JOB, now_ms, response=response, puts=puts, drops=(), slot_ms=run.slot_ms, token=token, **sent)
         )
         return changed
 

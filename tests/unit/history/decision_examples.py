@@ -115,7 +115,7 @@ def finish_after_release_is_accepted(history: Decisions) -> None:
 
 @violates("S4", "S21")
 def refused_heartbeat_leaves_a_checkpoint(history: Decisions) -> None:
-    history.op("heartbeat", history.released(), T0 + 2_000, answer=False, sent_checkpoint="1", checkpoint="1")
+    history.op("heartbeat", history.released(), T0 + 2_000, response=False, sent_checkpoint="1", checkpoint="1")
 
 
 @violates("S4", "S6")
@@ -174,7 +174,7 @@ def older_slot_starts_after_a_newer_one(history: Decisions) -> None:
 @violates("S7")
 def older_slot_starts_after_a_newer_one_was_purged(history: Decisions) -> None:
     history.ended(T0)
-    history.entries.append(Entry("purge", JOB, T0 + 1_500, answer=1, drops=((JOB, T0),)))
+    history.entries.append(Entry("purge", JOB, T0 + 1_500, response=1, drops=((JOB, T0),)))
     history.won(T0 - 5_000, "b", T0 + 2_000)
 
 
@@ -195,7 +195,7 @@ def released_run_is_taken_over_after_a_newer_one_started(history: Decisions) -> 
 @violates("S9")
 def purged_slot_starts_again(history: Decisions) -> None:
     history.ended(T0)
-    history.entries.append(Entry("purge", JOB, T0 + 1_500, answer=1, drops=((JOB, T0),)))
+    history.entries.append(Entry("purge", JOB, T0 + 1_500, response=1, drops=((JOB, T0),)))
     history.won(T0, "b", T0 + 2_000)
 
 
@@ -287,23 +287,31 @@ def claim_is_won_and_nothing_was_started(history: Decisions) -> None:
 @violates("S14")
 def won_response_contains_a_foreign_attempt(history: Decisions) -> None:
     run = history.won()
-    answer = ClaimResponse(outcome="won", token="b", now_ms=T0 + 1_000, epoch="1-0", record=run)
+    response = ClaimResponse(outcome="won", token="b", now_ms=T0 + 1_000, epoch="1-0", record=run)
     history.entries.append(
         Entry(
-            "claim", JOB, T0 + 1_000, answer=answer, puts=(), drops=(), slot_ms=T0, token="b", request=request(T0, "b")
+            "claim",
+            JOB,
+            T0 + 1_000,
+            response=response,
+            puts=(),
+            drops=(),
+            slot_ms=T0,
+            token="b",
+            request=request(T0, "b"),
         )
     )
 
 
 @violates("S18")
 def finish_is_accepted_after_a_heartbeat_was_refused(history: Decisions) -> None:
-    run = history.op("heartbeat", history.won(), T0 + 1_000, answer=False)
+    run = history.op("heartbeat", history.won(), T0 + 1_000, response=False)
     history.op("finish", run, T0 + 2_000, sent_status="success", status="success", ended_ms=T0 + 2_000)
 
 
 @violates("S18")
 def heartbeat_is_accepted_after_one_was_refused(history: Decisions) -> None:
-    run = history.op("heartbeat", history.won(), T0 + 1_000, answer=False)
+    run = history.op("heartbeat", history.won(), T0 + 1_000, response=False)
     history.op("heartbeat", run, T0 + 2_000, lease_end_ms=T0 + 12_000)
 
 
@@ -360,13 +368,13 @@ def slot_that_comes_early_repeats_yesterdays_local_time(history: Decisions) -> N
 
 def _overlap(history: Decisions, slot_ms: int, run: Record) -> None:
     """Add a claim that is refused because `run` is live."""
-    answer = ClaimResponse(outcome="overlap", token="x", now_ms=slot_ms, epoch="1-0", record=run)
+    response = ClaimResponse(outcome="overlap", token="x", now_ms=slot_ms, epoch="1-0", record=run)
     history.entries.append(
         Entry(
             "claim",
             JOB,
             slot_ms,
-            answer=answer,
+            response=response,
             puts=(),
             drops=(),
             slot_ms=slot_ms,
@@ -417,7 +425,7 @@ def heartbeat_removes_a_run(history: Decisions) -> None:
     history.won(T0 + 900_000, "b")
     history.entries.append(
         Entry(
-            "heartbeat", JOB, T0 + 900_001, answer=False, puts=(), drops=((JOB, T0),), slot_ms=T0 + 900_000, token="b"
+            "heartbeat", JOB, T0 + 900_001, response=False, puts=(), drops=((JOB, T0),), slot_ms=T0 + 900_000, token="b"
         )
     )
 
@@ -425,7 +433,7 @@ def heartbeat_removes_a_run(history: Decisions) -> None:
 @violates("S22")
 def purge_deletes_a_running_run_without_force(history: Decisions) -> None:
     history.won()
-    history.entries.append(Entry("purge", JOB, T0 + 900_000, answer=1, drops=((JOB, T0),)))
+    history.entries.append(Entry("purge", JOB, T0 + 900_000, response=1, drops=((JOB, T0),)))
 
 
 @violates("S24")
@@ -435,23 +443,23 @@ def claim_writes_to_another_job(history: Decisions) -> None:
 
 @violates("S24")
 def purge_removes_another_jobs_run(history: Decisions) -> None:
-    history.entries.append(Entry("purge", JOB, T0, answer=1, drops=(("job*", T0),)))
+    history.entries.append(Entry("purge", JOB, T0, response=1, drops=(("job*", T0),)))
 
 
 @violates("S24")
 def finish_changes_another_namespace(history: Decisions) -> None:
-    history.entries.append(Entry("finish", JOB, T0, answer=False, slot_ms=T0, token="a", elsewhere=("other",)))
+    history.entries.append(Entry("finish", JOB, T0, response=False, slot_ms=T0, token="a", elsewhere=("other",)))
 
 
 @violates("S28")
 def response_has_the_wrong_token(history: Decisions) -> None:
-    answer = ClaimResponse(outcome="early", token="b", now_ms=T0, epoch="1-0")
+    response = ClaimResponse(outcome="early", token="b", now_ms=T0, epoch="1-0")
     history.entries.append(
         Entry(
             "claim",
             JOB,
             T0,
-            answer=answer,
+            response=response,
             puts=(),
             drops=(),
             slot_ms=T0 + 5_000,
@@ -464,10 +472,18 @@ def response_has_the_wrong_token(history: Decisions) -> None:
 @violates("S28")
 def refusal_has_the_token_of_the_blocking_run(history: Decisions) -> None:
     run = history.won()
-    answer = ClaimResponse(outcome="running", token=run.token, now_ms=T0 + 1_000, epoch="1-0", record=run)
+    response = ClaimResponse(outcome="running", token=run.token, now_ms=T0 + 1_000, epoch="1-0", record=run)
     history.entries.append(
         Entry(
-            "claim", JOB, T0 + 1_000, answer=answer, puts=(), drops=(), slot_ms=T0, token="b", request=request(T0, "b")
+            "claim",
+            JOB,
+            T0 + 1_000,
+            response=response,
+            puts=(),
+            drops=(),
+            slot_ms=T0,
+            token="b",
+            request=request(T0, "b"),
         )
     )
 
@@ -493,9 +509,11 @@ def _refused(outcome: str, late_ms: int = 0, **options: Any) -> Build:
     def build(history: Decisions) -> None:
         now_ms = T0 + late_ms
         claim_request = request(**options)
-        answer = ClaimResponse(outcome=outcome, token="a", now_ms=now_ms, epoch="1-0")
+        response = ClaimResponse(outcome=outcome, token="a", now_ms=now_ms, epoch="1-0")
         history.entries.append(
-            Entry("claim", JOB, now_ms, answer=answer, puts=(), drops=(), slot_ms=T0, token="a", request=claim_request)
+            Entry(
+                "claim", JOB, now_ms, response=response, puts=(), drops=(), slot_ms=T0, token="a", request=claim_request
+            )
         )
 
     return build
@@ -507,22 +525,24 @@ def _refused_while_live(outcome: str, **options: Any) -> Build:
     def build(history: Decisions) -> None:
         run = history.won()
         claim_request = request(T0, "b", **options)
-        answer = ClaimResponse(outcome=outcome, token="b", now_ms=T0 + 1, epoch="1-0", record=run)
+        response = ClaimResponse(outcome=outcome, token="b", now_ms=T0 + 1, epoch="1-0", record=run)
         history.entries.append(
-            Entry("claim", JOB, T0 + 1, answer=answer, puts=(), drops=(), slot_ms=T0, token="b", request=claim_request)
+            Entry(
+                "claim", JOB, T0 + 1, response=response, puts=(), drops=(), slot_ms=T0, token="b", request=claim_request
+            )
         )
 
     return build
 
 
-def _update_metadata(history: Decisions, now_ms: int, **notes: Any) -> None:
-    history.entries.append(Entry("steer", JOB, now_ms, answer=True, notes=notes))
+def _update_metadata(history: Decisions, now_ms: int, **metadata: Any) -> None:
+    history.entries.append(Entry("update_metadata", JOB, now_ms, response=True, metadata=metadata))
 
 
 def _cancelled(history: Decisions, run: Record, now_ms: int) -> Record:
     cancelled = replace(run, error="by ann")
     history.entries.append(
-        Entry("cancel", JOB, now_ms, answer=True, puts=(cancelled,), slot_ms=run.slot_ms, error="by ann")
+        Entry("cancel", JOB, now_ms, response=True, puts=(cancelled,), slot_ms=run.slot_ms, error="by ann")
     )
     return cancelled
 
@@ -544,7 +564,7 @@ def slot_due_during_a_pause_starts_after_resume(history: Decisions) -> None:
 def pause_ends_a_run(history: Decisions) -> None:
     run = replace(history.won(), released=True, handovers=1, lease_end_ms=T0 + 1)
     history.entries.append(
-        Entry("steer", JOB, T0 + 1, answer=True, puts=(run,), notes={"paused": [None, T0, "ann", ""]})
+        Entry("update_metadata", JOB, T0 + 1, response=True, puts=(run,), metadata={"paused": [None, T0, "ann", ""]})
     )
 
 
@@ -586,13 +606,13 @@ def _rescheduled_with_the_current_schedule(history: Decisions) -> None:
 def _overlap_with_a_dead_run(history: Decisions) -> None:
     run = history.won()
     claim_request = request(T0 + 20_000, "b")
-    answer = ClaimResponse(outcome="overlap", token="b", now_ms=T0 + 20_000, epoch="1-0", record=run)
+    response = ClaimResponse(outcome="overlap", token="b", now_ms=T0 + 20_000, epoch="1-0", record=run)
     history.entries.append(
         Entry(
             "claim",
             JOB,
             T0 + 20_000,
-            answer=answer,
+            response=response,
             puts=(),
             drops=(),
             slot_ms=T0 + 20_000,
@@ -604,10 +624,18 @@ def _overlap_with_a_dead_run(history: Decisions) -> None:
 
 def _running_after_the_end(history: Decisions) -> None:
     run = history.ended()
-    answer = ClaimResponse(outcome="running", token="b", now_ms=T0 + 2_000, epoch="1-0", record=run)
+    response = ClaimResponse(outcome="running", token="b", now_ms=T0 + 2_000, epoch="1-0", record=run)
     history.entries.append(
         Entry(
-            "claim", JOB, T0 + 2_000, answer=answer, puts=(), drops=(), slot_ms=T0, token="b", request=request(T0, "b")
+            "claim",
+            JOB,
+            T0 + 2_000,
+            response=response,
+            puts=(),
+            drops=(),
+            slot_ms=T0,
+            token="b",
+            request=request(T0, "b"),
         )
     )
 
@@ -615,13 +643,13 @@ def _running_after_the_end(history: Decisions) -> None:
 def _repeated_at_the_next_local_time(history: Decisions) -> None:
     history.claim(record(), local="2026-11-05T06:00:00 America/Vancouver")
     claim_request = request(T0 + 20_000, "b", local="2026-11-05T06:00:20 America/Vancouver")
-    answer = ClaimResponse(outcome="repeated", token="b", now_ms=T0 + 20_000, epoch="1-0")
+    response = ClaimResponse(outcome="repeated", token="b", now_ms=T0 + 20_000, epoch="1-0")
     history.entries.append(
         Entry(
             "claim",
             JOB,
             T0 + 20_000,
-            answer=answer,
+            response=response,
             puts=(),
             drops=(),
             slot_ms=T0 + 20_000,

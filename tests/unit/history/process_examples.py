@@ -366,13 +366,13 @@ def decisions(checkpoint: str | None = None, status: str | None = None, fence: i
 
     def claim(run: Record, now_ms: int) -> None:
         claim_request = replace(request, token=run.token)
-        answer = ClaimResponse(outcome="won", token=run.token, now_ms=now_ms, epoch="1-0", record=run)
+        response = ClaimResponse(outcome="won", token=run.token, now_ms=now_ms, epoch="1-0", record=run)
         entries.append(
             Entry(
                 "claim",
                 "job",
                 now_ms,
-                answer=answer,
+                response=response,
                 puts=(run,),
                 drops=(),
                 slot_ms=SLOT_MS,
@@ -382,7 +382,7 @@ def decisions(checkpoint: str | None = None, status: str | None = None, fence: i
         )
 
     def update(op: Any, run: Record, now_ms: int, **sent: Any) -> None:
-        entries.append(Entry(op, "job", now_ms, answer=True, puts=(run,), slot_ms=SLOT_MS, token=run.token, **sent))
+        entries.append(Entry(op, "job", now_ms, response=True, puts=(run,), slot_ms=SLOT_MS, token=run.token, **sent))
 
     claim(run, SLOT_MS)
     if checkpoint is not None:

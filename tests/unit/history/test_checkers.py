@@ -92,7 +92,7 @@ def test_backward_clock_step_or_data_loss_makes_a_history_unstable() -> None:
     history = Decisions([])
     history.ended(T0)
     assert decisions.check(history.entries).stable
-    stepped = [*history.entries, Entry("purge", JOB, T0 - 1, answer=0)]
+    stepped = [*history.entries, Entry("purge", JOB, T0 - 1, response=0)]
     lost = [*history.entries, Entry("loss", "", T0 + 9_000)]
     assert not decisions.check(stepped).stable
     assert not decisions.check(lost).stable
