@@ -226,7 +226,8 @@ def _check_replicas(info: ServerInfo, wait_replicas: int) -> Finding:
     if connected and not wait_replicas:
         advice = (
             "A failover can lose recent claims, so their runs can start again. ?wait_replicas=1 makes this rare, and "
-            "min-replicas-to-write 1 stops an isolated primary. With either, jobs need a connected replica to start."
+            "min-replicas-to-write 1 stops an isolated primary (Redis 7 or later). With either, jobs need a connected "
+            "replica to start."
         )
         return warning("replicas", found, advice)
     return ok("replicas", found)

@@ -144,9 +144,12 @@ def test_failed_snapshot_rejects_writes(server, store, run):
     assert renew(store, run)
 
 
-def test_min_replicas_setting_rejects_writes(server, store, run):
+def test_min_replicas_setting_rejects_writes_since_redis_7(server, store, run):
     server.client().config_set("min-replicas-to-write", "1")
-    assert_writes_are_rejected(server, store, run, "NOREPLICAS")
+    if server.program.version.startswith("6."):  # Redis 6 does not apply the setting to scripts.
+        assert renew(store, run)
+    else:
+        assert_writes_are_rejected(server, store, run, "NOREPLICAS")
     server.client().config_set("min-replicas-to-write", "0")
     assert renew(store, run)
 
