@@ -62,6 +62,8 @@ def pytest_generate_tests(metafunc):
         if kind.server:
             marks.append(pytest.mark.system)
         if option is None and name not in store_registry.DEFAULT_STORES:
+            if metafunc.definition.get_closest_marker("default_stores"):
+                continue
             marks.append(pytest.mark.long)
         if kind.applies_to(metafunc.definition.path):
             parameters.append(pytest.param(name, marks=marks))

@@ -137,11 +137,10 @@ def test_every_name_identifies_a_separate_job(driver: StoreDriver) -> None:
 def test_purge_does_not_treat_a_name_as_a_pattern(driver: StoreDriver) -> None:
     for name in UNUSUAL_NAMES:
         driver.complete(job=name)
-    remaining = dict.fromkeys(UNUSUAL_NAMES)
     for name in UNUSUAL_NAMES:
+        assert len(driver.store.runs(name)) == 1, f"Purging another job deleted the run of {name!r}."
         assert driver.store.purge(name) == 1
-        del remaining[name]
-        assert [other for other in UNUSUAL_NAMES if driver.store.runs(other)] == list(remaining)
+        assert not driver.store.runs(name)
 
 
 def test_names_with_the_same_crc32_are_separate_jobs(driver: StoreDriver) -> None:

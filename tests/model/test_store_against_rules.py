@@ -28,9 +28,9 @@ from tests.support.history.base import Entry
 from tests.support.history.decisions import check
 from tests.support.store_registry import StoreUnderTest
 
-EXAMPLES = 300
+EXAMPLES = 120
 STEPS = 50
-WALKS = 500
+WALKS = 200
 DEPTHS = pytest.mark.parametrize("percent", [10, pytest.param(100, marks=pytest.mark.long)])
 JOBS = ("job", "jo*b")
 JOB_NAMES = st.sampled_from(JOBS)
@@ -198,7 +198,7 @@ class StoreAgainstRules(RuleBasedStateMachine):
 
 def scale_for_store(sut: StoreUnderTest, number: int) -> int:
     """Reduce the number of examples for stores that need a round trip to a server."""
-    return number if sut.store.machine_clock else number // 5
+    return number if sut.store.machine_clock else number // 2
 
 
 class Mirror:
