@@ -62,9 +62,13 @@ def pytest_generate_tests(metafunc):
         if kind.server:
             marks.append(pytest.mark.system)
         if option is None and name not in store_registry.DEFAULT_STORES:
+            if metafunc.definition.get_closest_marker("default_stores"):
+                continue
             marks.append(pytest.mark.long)
         if kind.applies_to(metafunc.definition.path):
             parameters.append(pytest.param(name, marks=marks))
+    if not parameters:
+        parameters.append(pytest.param(None, marks=pytest.mark.skip("The selected stores run only tests/contract.")))
     metafunc.parametrize("store_name", parameters)
 
 
