@@ -5,38 +5,63 @@ The URLs may contain secrets, so error messages and reprs never show them.
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cache
 from typing import TYPE_CHECKING
 from urllib.parse import SplitResult, quote, urlsplit
+from uuid import UUID
 
+from leaselib._config.ping_services import JOB, RUN_ID, SLUG, explicit_template, slugify, templates_for
 from leaselib._util.validation import clean_text
 from leaselib.errors import ConfigurationError
 
 if TYPE_CHECKING:
     from urllib.request import OpenerDirector
 
-JOB = "{job}"
-"""The placeholder for the job's name in a URL."""
-_CRONITOR_STATES = ("run", "complete", "fail")
+MAX_URL_LENGTH = 8_000
+_PLACEHOLDER = re.compile("|".join(map(re.escape, (JOB, SLUG, RUN_ID))))
 _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]+)(:[0-9]*)?")
 _EXAMPLE = "ping='https://hc-ping.com/your-uuid' or ping={'start': url, 'success': url, 'failed': url}"
 
 
 @dataclass(frozen=True, slots=True)
 class PingURLs:
-    """The URL to request for each event, if any."""
+    """The URL template for each event, if any."""
 
     start: str | None = field(default=None, repr=False)
     success: str | None = field(default=None, repr=False)
     failed: str | None = field(default=None, repr=False)
 
-    def of(self, job: str) -> dict[str, str]:
-        """Return a job's URLs by event name."""
-        urls = {name: getattr(self, name) for name in self.__slots__}
-        return {name: url.replace(JOB, quote(job, safe="")) for name, url in urls.items() if url is not None}
+    @property
+    def uses_slug(self) -> bool:
+        """Whether the URLs identify a job only by its slug."""
+        templates = " ".join(self._templates().values())
+        return SLUG in templates and JOB not in templates
+
+    def check_of(self, job: str) -> str:
+        """Return text that is equal for jobs that report to the same check."""
+        return _expand(" ".join(self._templates().values()), job, run_id="")
+
+    def of(self, job: str, slot_ms: int) -> dict[str, str]:
+        """Return a run's URLs by event name.
+
+        All attempts of a run have the same run ID, so the result of a takeover completes the start of the lost attempt.
+        """
+        identity = f"{self.check_of(job)} {slot_ms} {job}".encode(errors="surrogatepass")
+        run_id = str(UUID(bytes=hashlib.sha256(identity).digest()[:16], version=4))
+        return {event: _expand(template, job, run_id) for event, template in self._templates().items()}
+
+    def _templates(self) -> dict[str, str]:
+        return {event: template for event in self.__slots__ if (template := getattr(self, event)) is not None}
+
+
+def _expand(template: str, job: str, run_id: str) -> str:
+    if SLUG in template:
+        template = template.replace(SLUG, slugify(job))
+    return template.replace(JOB, quote(job, safe="", errors="surrogatepass")).replace(RUN_ID, run_id)
 
 
 @cache
@@ -62,26 +87,21 @@ def ping_urls(value: object) -> PingURLs | None:
         return _derive_urls(_parse_url("ping", value))
     if isinstance(value, Mapping) and value and set(value) <= set(PingURLs.__slots__):
         given = {name: url for name, url in value.items() if url is not None}
-        return PingURLs(**{name: _parse_url(f"ping's {name!r}", url).geturl() for name, url in given.items()})
+        return PingURLs(**{name: explicit_template(_parse_url(f"ping's {name!r}", url)) for name, url in given.items()})
     kind = "a mapping with other keys" if isinstance(value, Mapping) else f"a value of type {type(value).__name__:.100}"
     raise ConfigurationError(f"ping must be a URL or a mapping of events to URLs, got {kind}. Use {_EXAMPLE}")
 
 
 def _derive_urls(parts: SplitResult) -> PingURLs:
-    """Derive the three URLs from one, in Cronitor's form for its host and in healthchecks.io's form otherwise."""
-    if parts.hostname == "cronitor.link":
-        others = [pair for pair in parts.query.split("&") if pair and not pair.startswith("state=")]
-        return PingURLs(
-            *(parts._replace(query="&".join([*others, f"state={state}"])).geturl() for state in _CRONITOR_STATES)
-        )
-    path = parts.path.rstrip("/")
-    if not path:
+    if not parts.path.strip("/"):
         raise ConfigurationError(f"ping names a host but no check. Use the full URL: {_EXAMPLE}")
-    return PingURLs(*(parts._replace(path=path + end).geturl() for end in ("/start", "", "/fail")))
+    return PingURLs(**templates_for(parts))
 
 
 def _parse_url(what: str, url: object) -> SplitResult:
     """Split and validate one URL."""
+    if isinstance(url, str) and len(url) > MAX_URL_LENGTH:
+        raise ConfigurationError(f"{what} is limited to {MAX_URL_LENGTH} characters, got {len(url)}. Use {_EXAMPLE}")
     text = clean_text(url) if isinstance(url, str) else ""
     try:
         parts = urlsplit(text)._replace(fragment="")
@@ -93,8 +113,10 @@ def _parse_url(what: str, url: object) -> SplitResult:
         problem = "must begin with https:// or http://"
     elif not usable:
         problem = "needs a valid host, without a user name or password"
-    elif not re.fullmatch(r"[!-z|~]*", text.replace(JOB, "")):
-        problem = f"has characters that must be percent-encoded, such as %20; the only placeholder is {JOB}"
+    elif not re.fullmatch(r"[!-z|~]*", _PLACEHOLDER.sub("", text)):
+        problem = (
+            f"has characters that must be percent-encoded, such as %20; placeholders are {JOB}, {SLUG} and {RUN_ID}"
+        )
     else:
         return parts
     raise ConfigurationError(f"{what} {problem}. The URL is not shown because it may be secret. Use {_EXAMPLE}")

@@ -56,11 +56,6 @@ class BackgroundQueue(Generic[Item]):
             self._closed = True
             self._changed.notify_all()
 
-    def wait_until_closed(self, timeout_s: float) -> bool:
-        """Wait for a call to `close`, and return whether there was one."""
-        with self._changed:
-            return self._changed.wait_for(lambda: self._closed, timeout_s)
-
     def join(self, timeout_s: float) -> None:
         """Wait for the consumer of a closed queue to finish, unless the caller is that consumer."""
         if not self.in_consumer_thread():
@@ -74,13 +69,6 @@ class BackgroundQueue(Generic[Item]):
                 return
             self._consumer = threading.current_thread()
         self._run()
-
-    def clear(self) -> int:
-        """Discard the queued items and return their number."""
-        with self._changed:
-            count = len(self._items)
-            self._items.clear()
-            return count
 
     def _run(self) -> None:
         while (item := self._next()) is not None:

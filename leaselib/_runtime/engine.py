@@ -214,7 +214,7 @@ class Engine:
         for shard in self.shards.values():
             attempt = shard.coordinator.attempts.get(record.token)
             if attempt is not None and attempt.job.options.ping is not None:
-                self._pings.put(event, record.job, attempt.job.options.ping)
+                self._pings.put(event, record.job, attempt.job.options.ping, record.slot_ms)
 
     def start_overdue_scan(self) -> None:
         try:

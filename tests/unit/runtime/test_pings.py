@@ -2,6 +2,7 @@
 
 import logging
 import os
+import re
 import socket
 import subprocess
 import sys
@@ -13,9 +14,11 @@ import pytest
 
 from leaselib import Every, MemoryStore, Scheduler
 from leaselib._config.options import job_options
-from leaselib._config.ping_urls import PingURLs
+from leaselib._config.ping_urls import PingURLs, ping_urls
 from leaselib._model.requests import ListEntries
-from leaselib._runtime.pings import Pings
+from leaselib._runtime.ping_request import TransientPingError, send_ping
+from leaselib._runtime.pings import Pings, _retry_delay_s
+from leaselib._runtime.settings import RuntimeSettings
 from leaselib.testing import Simulation
 from tests.support.programs import PROJECT_ROOT
 from tests.support.runtime import RARELY, started
@@ -25,7 +28,10 @@ FAST_RETRIES = {"ping_retry_delays_s": (0.01, 0.01, 0.01)}
 
 
 class Monitor(ThreadingHTTPServer):
-    """Records requests. `responses` lists a path's next responses: a status, "hang", "close" or a redirect."""
+    """Records requests, without their run IDs.
+
+    `responses` lists a path's next responses: a status, a body, (status, headers), "hang", "close" or a redirect.
+    """
 
     daemon_threads = True
 
@@ -33,6 +39,7 @@ class Monitor(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.received = []
+        self.run_ids = []
         self.responses = {}
         self.unblock = threading.Event()
 
@@ -48,17 +55,28 @@ class Handler(BaseHTTPRequestHandler):
     server: Monitor
 
     def do_GET(self):
-        self.server.received.append(self.path)
-        responses = self.server.responses.get(self.path)
+        path, *run_id = re.split(r"\?rid=", self.path)
+        self.server.run_ids += run_id
+        self.server.received.append(path)
+        responses = self.server.responses.get(path)
         response = responses.pop(0) if responses else 200
         if response == "hang":
             self.server.unblock.wait(60)
+        elif isinstance(response, bytes):
+            self.respond(200, {}, response)
+        elif isinstance(response, tuple):
+            self.respond(*response)
+        elif isinstance(response, int):
+            self.respond(response, {})
         elif response != "close":
-            self.send_response(302 if isinstance(response, str) else response)
-            if isinstance(response, str):
-                self.send_header("Location", response)
-            self.send_header("Content-Length", "0")
-            self.end_headers()
+            self.respond(302, {"Location": response})
+
+    def respond(self, status, headers, body=b""):
+        self.send_response(status)
+        for name, value in {"Content-Length": str(len(body)), **headers}.items():
+            self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(body)
 
     def log_message(self, *_):
         pass
@@ -162,7 +180,7 @@ def test_simulation_sends_no_pings(monitor):
     assert monitor.received == []
 
 
-@pytest.mark.parametrize("response", [500, 503, 429, 408, "close"])
+@pytest.mark.parametrize("response", [500, 503, 429, 408, "close", b"OK (rate limited)"])
 def test_ping_is_retried_before_the_next_is_sent(response, monitor, scheduler):
     monitor.responses["/1/start"] = [response, response]
     run(scheduler, lambda ctx: None, ping=f"{monitor.url}/1")
@@ -174,6 +192,89 @@ def test_ping_is_given_up_after_three_retries(monitor, scheduler, caplog):
     run(scheduler, lambda: None, ping=f"{monitor.url}/1")
     monitor.expect(*["/1/start"] * 4, "/1")
     assert "HTTP status 500" in caplog.text
+
+
+def test_start_and_result_share_a_run_id_across_a_handover(monitor):
+    store = MemoryStore()
+    with Scheduler(store, catch_up=0) as first:
+        run(first, lambda ctx: ctx.sleep(60), ping=f"{monitor.url}/1")
+        monitor.expect("/1/start")
+    second = Scheduler(store, catch_up=0)
+    second.add(lambda ctx: None, RARELY, name="job", ping=f"{monitor.url}/1")
+    with second:
+        monitor.expect("/1/start", "/1/start", "/1")
+        assert second.run_now("job") == "won"
+        monitor.expect("/1/start", "/1/start", "/1", "/1/start", "/1")
+    assert list(Counter(monitor.run_ids).values()) == [3, 2]
+
+
+@pytest.mark.parametrize("scheduler", [{"ping_retry_delays_s": (3600,)}], indirect=True)
+@pytest.mark.parametrize("response", [429, 503, b"OK (rate limited)"])
+def test_check_that_backs_off_does_not_delay_other_checks(response, monitor, scheduler):
+    monitor.responses["/poll/start"] = [response]
+    run(scheduler, lambda ctx: None, "poll", ping=f"{monitor.url}/{{job}}")
+    monitor.expect("/poll/start")
+    run(scheduler, fail, "backup", ping=f"{monitor.url}/{{job}}")
+    monitor.expect("/poll/start", "/backup/start", "/backup/fail")
+    scheduler.stop()
+    assert monitor.received[3:] == ["/poll/start", "/poll"]
+
+
+def test_rate_limited_check_catches_up_with_its_latest_failure_and_run(monitor, caplog):
+    monitor.responses["/1/start"] = ["hang", 429]
+    urls = ping_urls(f"{monitor.url}/1")
+    pings = Pings(RuntimeSettings(**FAST_RETRIES))
+    for slot, result in enumerate(["success", "failed", "failed", "success", "success"]):
+        pings.put("start", "job", urls, slot)
+        pings.put(result, "job", urls, slot)
+    monitor.unblock.set()
+    pings.close(20000)
+    assert monitor.received[2:] == ["/1/start", "/1/fail", "/1/start", "/1"]
+    assert monitor.run_ids[2:] == [urls.of("job", slot)["start"].partition("=")[2] for slot in (2, 2, 4, 4)]
+    assert caplog.text.count("are rate limited") == 1
+
+
+def test_lasting_rate_limit_is_reported(monitor, scheduler, caplog):
+    monitor.responses["/1"] = [b"OK (rate limited)"] * 10
+    run(scheduler, lambda: None, ping={"success": f"{monitor.url}/1"})
+    until(lambda: "the check is rate limited" in caplog.text)
+    assert monitor.received == ["/1"] * 7
+
+
+@pytest.mark.parametrize(("header", "seconds"), [("7", 7), ("99999", 300), ("soon", 0), ("-1", 0)])
+@pytest.mark.parametrize("status", [429, 503])
+def test_retry_after_lengthens_the_delay(status, header, seconds, monitor):
+    monitor.responses["/1"] = [(status, {"Retry-After": header})]
+    with pytest.raises(TransientPingError) as caught:
+        send_ping(f"{monitor.url}/1", 20)
+    assert _retry_delay_s(caught.value, 0, (0.5,)) == max(0.5, seconds)
+
+
+def test_unknown_check_is_reported_despite_status_200(monitor, scheduler, caplog):
+    monitor.responses["/1"] = [b"OK (not found)"]
+    run(scheduler, lambda: None, ping={"success": f"{monitor.url}/1"})
+    until(lambda: "the check was not found" in caplog.text)
+    assert monitor.received == ["/1"]
+
+
+@pytest.mark.parametrize(
+    "response", [b"OK", b"x" * 100_000, (200, {"Transfer-Encoding": "chunked"})], ids=["short", "long", "broken"]
+)
+def test_other_bodies_count_as_delivered(response, monitor, scheduler, caplog):
+    monitor.responses["/1/start"] = [response]
+    run(scheduler, lambda: None, ping=f"{monitor.url}/1")
+    monitor.expect("/1/start", "/1")
+    assert "did not reach" not in caplog.text
+
+
+def test_jobs_that_share_a_slug_cause_one_warning(monitor, caplog):
+    pings = Pings()
+    for url in (f"{monitor.url}/{{job}}", f"{monitor.url}/shared"):
+        for job in ("a.b", "A b", "A b", "other"):
+            pings.put("success", job, ping_urls(url), 0)
+    pings.close(20000)
+    assert Counter(monitor.received) == {"/a-b": 3, "/other": 1, "/shared": 4}
+    assert caplog.text.count("share the slug") == caplog.text.count("Jobs 'a.b' and 'A b' share the slug 'a-b'") == 1
 
 
 def test_redirect_is_followed(monitor, scheduler):
@@ -238,12 +339,11 @@ def test_full_queue_drops_the_oldest_pings_and_warns_once(monitor, monkeypatch, 
     monitor.responses["/0"] = ["hang"]
     pings = Pings()
     for number in range(6):
-        pings.put("success", "job", PingURLs(success=f"{monitor.url}/{number}"))
+        pings.put("success", "job", PingURLs(success=f"{monitor.url}/{number}"), number)
         until(lambda: monitor.received)
     monitor.unblock.set()
     pings.close(20000)
-    assert monitor.received[-2:] == ["/4", "/5"]
-    assert {"/1", "/2", "/3"}.isdisjoint(monitor.received)
+    assert [path for path in monitor.received if path != "/0"] == ["/4", "/5"]
     assert caplog.text.count("too slow") == 1
 
 
@@ -251,7 +351,7 @@ def test_pings_are_sent_after_close(monitor):
     """A handler may outlast stop()."""
     pings = Pings()
     for number in range(3):
-        pings.put("success", "job", PingURLs(success=f"{monitor.url}/{number}"))
+        pings.put("success", "job", PingURLs(success=f"{monitor.url}/{number}"), number)
         pings.close(20000)
     monitor.expect("/0", "/1", "/2")
 

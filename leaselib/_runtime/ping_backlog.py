@@ -1,0 +1,124 @@
+"""Decide which ping to send next. This module has no I/O, clocks or locks.
+
+A check is what a monitoring service tracks, usually one job. The pings of a check are sent in order, because a start
+that arrived after its result would look like a hung run. Each check backs off separately.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from leaselib._config.ping_urls import PingURLs
+
+
+class Ping(NamedTuple):
+    """One request to send."""
+
+    job: str
+    slot_ms: int
+    event: str
+    url: str
+    templates: PingURLs
+    retries: int = 0
+
+    @property
+    def check(self) -> str:
+        """The check that receives the ping. Like `url`, it contains a secret."""
+        return self.templates.check_of(self.job)
+
+    @property
+    def run(self) -> tuple[str, int]:
+        """The run that the ping reports."""
+        return self.job, self.slot_ms
+
+
+@dataclass(slots=True)
+class _Check:
+    pings: list[Ping] = field(default_factory=list)
+    since_ms: int = 0  # When the check was last served or held, or else when its first ping was queued.
+    delay_ms: int = 0
+
+
+class PingBacklog:
+    """The unsent pings for one host.
+
+    Attributes:
+        overflowed: Whether a ping has been dropped because the backlog was full.
+        max_delay_ms: A limit on retry delays, including those that have already begun.
+    """
+
+    def __init__(self, capacity: int) -> None:
+        self.overflowed = False
+        self.max_delay_ms = float("inf")
+        self._capacity = capacity
+        self._checks: dict[str, _Check] = {}
+        self._size = 0
+
+    def __len__(self) -> int:
+        return self._size
+
+    def add(self, ping: Ping, now_ms: int) -> None:
+        """Queue a ping. If the backlog is full, the check with the most pings loses its oldest."""
+        if self._size >= self._capacity:
+            self.overflowed = True
+            self._pop(max(self._checks, key=lambda name: len(self._checks[name].pings)))
+        self._checks.setdefault(ping.check, _Check(since_ms=now_ms)).pings.append(ping)
+        self._size += 1
+
+    def next_due_ms(self) -> float | None:
+        """Return when `take` will have a ping, or None if the backlog is empty."""
+        return min(map(self._due_ms, self._checks.values()), default=None)
+
+    def take(self, now_ms: int) -> Ping | None:
+        """Remove and return a ping of the check that has been due for longest, if any."""
+        name = min(self._checks, key=lambda name: self._due_ms(self._checks[name]), default=None)
+        if name is None or self._due_ms(self._checks[name]) > now_ms:
+            return None
+        self._checks[name].since_ms = now_ms
+        self._checks[name].delay_ms = 0
+        return self._pop(name)
+
+    def retry(self, ping: Ping, now_ms: int, delay_ms: int) -> None:
+        """Put a ping back at the head of its check, and hold the check for a delay."""
+        check = self._checks.setdefault(ping.check, _Check())
+        check.pings.insert(0, ping._replace(retries=ping.retries + 1))
+        check.since_ms = now_ms
+        check.delay_ms = delay_ms
+        self._size += 1
+
+    def drop_outdated(self, name: str) -> int:
+        """Drop the ended runs of a rate-limited check, except the latest one and the latest failure.
+
+        The result of a run whose start was delivered is also kept, or the service would consider it hung. Return the
+        number of dropped pings.
+        """
+        check = self._checks[name]
+        results = [ping for ping in check.pings if ping.event != "start"]
+        failures = [ping for ping in results if ping.event == "failed"]
+        unsent_starts = {ping.run for ping in check.pings if ping.event == "start"}
+        outdated = {ping.run for ping in results if ping.run in unsent_starts or ping.templates.start is None}
+        outdated -= {ping.run for ping in results[-1:] + failures[-1:]}
+        kept = [ping for ping in check.pings if ping.run not in outdated]
+        dropped = len(check.pings) - len(kept)
+        kept[0] = kept[0]._replace(retries=check.pings[0].retries)  # The backoff continues.
+        check.pings = kept
+        self._size -= dropped
+        return dropped
+
+    def clear(self) -> int:
+        """Drop all pings and return their number."""
+        count = self._size
+        self._checks.clear()
+        self._size = 0
+        return count
+
+    def _due_ms(self, check: _Check) -> float:
+        return check.since_ms + min(check.delay_ms, self.max_delay_ms)
+
+    def _pop(self, name: str) -> Ping:
+        pings = self._checks[name].pings
+        if len(pings) == 1:
+            del self._checks[name]
+        self._size -= 1
+        return pings.pop(0)
