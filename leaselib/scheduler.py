@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import datetime, timedelta, tzinfo
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from leaselib._config.handlers import Handler, handler_of, is_defined_anew, name_of
-from leaselib._config.options import JobOptions, JobOptionsDict, default_workers, job_options
+from leaselib._config.handlers import is_defined_anew
+from leaselib._config.jobs import Job as Job  # noqa: PLC0414  It is public here.
+from leaselib._config.jobs import Registration, validate_job
+from leaselib._config.options import JobOptionsDict, default_workers, job_options
 from leaselib._core import AttemptState, ScheduledJob
 from leaselib._model.views import Run
 from leaselib._process import detection, register_scheduler, registry, signals
@@ -24,7 +25,9 @@ from leaselib._util.logs import get_logger
 from leaselib._util.validation import Duration, check_bool, check_int, check_name, duration_ms, suggest_name
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.events import Listener
-from leaselib.schedules import Cron, Every, Schedule
+from leaselib.schedules import At, Cron, Every, Schedule
+from leaselib.schedules._calendar import FieldValue
+from leaselib.schedules._instants import Instant
 from leaselib.schedules._zones import DEFAULT_ZONE, chosen_zone
 from leaselib.stores import MemoryStore, Store
 
@@ -41,34 +44,8 @@ STOP_POLL_INTERVAL_S = 0.1
 _log = get_logger("leaselib.scheduler")
 
 
-@dataclass(frozen=True, slots=True)
-class Job:
-    """A registered job.
-
-    Attributes:
-        name: The name that identifies the job on all instances.
-        schedule: The schedule defined in code.
-        func: The handler.
-        options: The options that were given, including the scheduler's defaults.
-    """
-
-    name: str
-    schedule: Schedule
-    func: Callable[..., Any]
-    options: Mapping[str, Any]
-
-
 RunningAttempt = Run
 """The type of the items in `Scheduler.running`."""
-
-
-class _Registration(NamedTuple):
-    job: Job
-    options: JobOptions
-    handler: Handler
-
-    def to_scheduled_job(self) -> ScheduledJob:
-        return ScheduledJob(name=self.job.name, schedule=self.job.schedule, options=self.options, handler=self.handler)
 
 
 class Scheduler:
@@ -104,11 +81,11 @@ class Scheduler:
         self._tz = chosen_zone(tz) or DEFAULT_ZONE
         self._defaults: dict[str, Any] = dict(options)
         job_options(self._defaults, Scheduler.__init__)
-        self._jobs: dict[str, _Registration] = {}
+        self._jobs: dict[str, Registration] = {}
         self._application = Application(
             max_workers=check_int("max_workers", max_workers, minimum=1, maximum=4096),
             listeners=Listeners(),
-            create_jobs=lambda: [registration.to_scheduled_job() for registration in self._jobs.values()],
+            create_jobs=lambda: [_to_scheduled_job(registration) for registration in self._jobs.values()],
         )
         self._process = ProcessLauncher(
             store,
@@ -132,14 +109,24 @@ class Scheduler:
         hours: float | None = None,
         days: float | None = None,
         weeks: float | None = None,
+        start: Instant | None = None,
+        end: Instant | None = None,
+        tz: str | tzinfo = DEFAULT_ZONE,
+        args: Sequence[Any] | None = None,
+        kwargs: Mapping[str, Any] | None = None,
         replace: bool = False,
         **options: Unpack[JobOptionsDict],
     ) -> Callable[[F], F]:
-        """Run the decorated function at every multiple of an interval since 1970-01-01T00:00:00Z.
+        """Run the decorated function at every multiple of an interval since 1970-01-01T00:00:00Z, or since `start`.
 
         Args:
             interval: Seconds or a timedelta. Alternatively, give `seconds`, `minutes`, `hours`, `days` or `weeks`.
+            start: The first slot, as a datetime or ISO 8601 text. Give every instance the same value.
+            end: The latest possible slot.
+            tz: The time zone of `start` and `end` if they have no UTC offset. The default is the scheduler's.
             name: The job's name. The default is the function's name.
+            args: Positional arguments for the function.
+            kwargs: Keyword arguments for the function.
             replace: Replace an existing job of that name, as in `add()`.
             **options: Job options that override the scheduler's defaults.
 
@@ -151,24 +138,42 @@ class Scheduler:
         """
         # Check the options first, so that every(minute=5) reports the typo and not a missing interval.
         job_options({**self._defaults, **options}, Scheduler.every)
-        schedule = Every(interval, seconds=seconds, minutes=minutes, hours=hours, days=days, weeks=weeks)
-        return lambda func: self.add(func, schedule, name=name, replace=replace, **options)
+        parts: dict[str, Any] = {"seconds": seconds, "minutes": minutes, "hours": hours, "days": days, "weeks": weeks}
+        schedule = Every(interval, **parts, start=start, end=end, tz=chosen_zone(tz) or self._tz)
+        return lambda func: self.add(func, schedule, name=name, args=args, kwargs=kwargs, replace=replace, **options)
 
     def cron(
         self,
-        expression: str,
+        expression: str | None = None,
         *,
+        second: FieldValue | None = None,
+        minute: FieldValue | None = None,
+        hour: FieldValue | None = None,
+        weekday: FieldValue | None = None,
+        week: FieldValue | None = None,
+        day: FieldValue | None = None,
+        month: FieldValue | None = None,
+        year: FieldValue | None = None,
+        start: Instant | None = None,
+        end: Instant | None = None,
         tz: str | tzinfo = DEFAULT_ZONE,
         name: str | None = None,
+        args: Sequence[Any] | None = None,
+        kwargs: Mapping[str, Any] | None = None,
         replace: bool = False,
         **options: Unpack[JobOptionsDict],
     ) -> Callable[[F], F]:
         """Run the decorated function on a cron schedule.
 
         Args:
-            expression: A cron expression, such as `"0 6 * * *"`.
-            tz: The expression's time zone, as a name or a tzinfo. The default is the scheduler's.
+            expression: A cron expression, such as `"0 6 * * *"`. Alternatively, give calendar fields such as `hour`
+                and `weekday`; see `Cron`.
+            start: The earliest possible slot, as a datetime or ISO 8601 text.
+            end: The latest possible slot.
+            tz: The schedule's time zone, as a name or a tzinfo. The default is the scheduler's.
             name: The job's name. The default is the function's name.
+            args: Positional arguments for the function.
+            kwargs: Keyword arguments for the function.
             replace: Replace an existing job of that name, as in `add()`.
             **options: Job options that override the scheduler's defaults.
 
@@ -179,8 +184,37 @@ class Scheduler:
             ConfigurationError: An argument is invalid.
         """
         job_options({**self._defaults, **options}, Scheduler.cron)
-        schedule = Cron(expression, tz)
-        return lambda func: self.add(func, schedule, name=name, replace=replace, **options)
+        times: dict[str, Any] = {"second": second, "minute": minute, "hour": hour, "start": start, "end": end}
+        dates: dict[str, Any] = {"weekday": weekday, "week": week, "day": day, "month": month, "year": year}
+        schedule = Cron(expression, chosen_zone(tz) or self._tz, **times, **dates)
+        return lambda func: self.add(func, schedule, name=name, args=args, kwargs=kwargs, replace=replace, **options)
+
+    def at(
+        self,
+        when: Instant,
+        *,
+        tz: str | tzinfo = DEFAULT_ZONE,
+        name: str | None = None,
+        args: Sequence[Any] | None = None,
+        kwargs: Mapping[str, Any] | None = None,
+        replace: bool = False,
+        **options: Unpack[JobOptionsDict],
+    ) -> Callable[[F], F]:
+        """Run the decorated function once. The other arguments are those of `add()`.
+
+        Args:
+            when: A datetime or ISO 8601 text. Give every instance the same value.
+            tz: The time zone of `when` if it has no UTC offset. The default is the scheduler's.
+
+        Returns:
+            A decorator that registers the function and returns it unchanged.
+
+        Raises:
+            ConfigurationError: An argument is invalid.
+        """
+        job_options({**self._defaults, **options}, Scheduler.at)
+        schedule = At(when, chosen_zone(tz) or self._tz)
+        return lambda func: self.add(func, schedule, name=name, args=args, kwargs=kwargs, replace=replace, **options)
 
     def add(
         self,
@@ -188,15 +222,19 @@ class Scheduler:
         schedule: Schedule,
         *,
         name: str | None = None,
+        args: Sequence[Any] | None = None,
+        kwargs: Mapping[str, Any] | None = None,
         replace: bool = False,
         **options: Unpack[JobOptionsDict],
     ) -> F:
         """Register a job, before or after `start()`.
 
         Args:
-            func: The handler. It takes a `RunContext` or no argument.
+            func: The handler. It may take a `RunContext` in addition to `args` and `kwargs`.
             schedule: When the job runs.
             name: The job's name. The default is the function's name.
+            args: Positional arguments for the function.
+            kwargs: Keyword arguments for the function.
             replace: Replace an existing job of that name, and remove it from this process's other started schedulers
                 on the same store. That removal is automatic when the function has been redefined, for example by
                 rerunning a notebook cell. Active runs continue.
@@ -208,7 +246,15 @@ class Scheduler:
         Raises:
             ConfigurationError: An argument is invalid, or the name is taken.
         """
-        registration = _validate_job(func, self._in_own_zone(schedule), name, {**self._defaults, **options})
+        registration = validate_job(
+            func,
+            self._in_own_zone(schedule),
+            name=name,
+            args=args,
+            kwargs=kwargs,
+            given={**self._defaults, **options},
+            caller=Scheduler.add,
+        )
         name = registration.job.name
         replace = check_bool("replace", replace)
         self._remove_from_other_schedulers(registration.job, replace=replace)
@@ -222,8 +268,13 @@ class Scheduler:
                 self.remove(name)
             self._jobs[name] = registration
             if runtime := self._launcher.runtime:
-                runtime.add_job(registration.to_scheduled_job())
+                runtime.add_job(_to_scheduled_job(registration))
+        self._log_warnings(registration)
         return func
+
+    def _log_warnings(self, registration: Registration) -> None:
+        for message in registration.warnings(clock.SYSTEM.wall_ms()):
+            _log.warning("Job %r: %s", registration.job.name, message)
 
     def _in_own_zone(self, schedule: S) -> S | Schedule:
         """Give the scheduler's `tz` to a schedule that names no zone. Return any other value unchanged."""
@@ -509,17 +560,6 @@ class Scheduler:
         return self.store.cancel(name, slot, reason=reason or why, actor=actor or self.runner)
 
 
-def _validate_job(
-    func: Callable[..., Any], schedule: Schedule, name: str | None, given: dict[str, Any]
-) -> _Registration:
-    handler = handler_of(func)
-    name = check_name("job name", name_of(func) if name is None else name)
-    if not isinstance(schedule, Schedule):
-        raise ConfigurationError(
-            f"schedule must be a leaselib.Every, Cron or At, such as Every(minutes=5), got {schedule!r:.100}."
-        )
-    options = job_options(given, Scheduler.add)
-    if "ping" in given:
-        given["ping"] = options.ping  # Its repr hides the URLs, which contain secrets.
-    job = Job(name=name, schedule=schedule, func=func, options=MappingProxyType(given))
-    return _Registration(job=job, options=options, handler=handler)
+def _to_scheduled_job(registration: Registration) -> ScheduledJob:
+    job, options, handler = registration
+    return ScheduledJob(name=job.name, schedule=job.schedule, options=options, handler=handler)

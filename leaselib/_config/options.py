@@ -11,11 +11,11 @@ from typing import Any, Literal, TypedDict
 from leaselib._config.handlers import handler_of
 from leaselib._config.ping_urls import PingURLs, ping_urls
 from leaselib._model.enums import Overlap
+from leaselib._util.foreign_options import unknown_option
 from leaselib._util.validation import (
     Duration,
     check_choice,
     check_int,
-    closest_name,
     duration_ms,
 )
 from leaselib.errors import ConfigurationError
@@ -156,10 +156,7 @@ def job_options(given: Mapping[str, Any], caller: Callable[..., Any] | None = No
     """
     for name in given:
         if name not in _OPTION_NAMES:
-            valid_names = (*(getattr(caller, "__kwdefaults__", None) or ()), *_OPTION_NAMES)
-            closest = closest_name(str(name), valid_names)
-            advice = f"Did you mean {closest!r}?" if closest else f"Choose from: {', '.join(valid_names)}."
-            raise ConfigurationError(f"Unknown option {name!r:.100}. {advice}")
+            raise unknown_option(name, (*(getattr(caller, "__kwdefaults__", None) or ()), *_OPTION_NAMES))
     lease_ms = duration_ms("lease", given.get("lease", DEFAULT_LEASE_S), min_ms=10)
     default_ms = max(1, min(5000, lease_ms // HEARTBEATS_PER_LEASE))
     heartbeat_ms = duration_ms("heartbeat", given.get("heartbeat", default_ms / 1000), min_ms=1)

@@ -33,6 +33,11 @@ from leaselib.integrations import _command, _hosting
 F = TypeVar("F", bound=Callable[..., Any])
 
 
+class _Validator(Scheduler):
+    def _log_warnings(self, registration: object) -> None:
+        """Leave warnings to the application's scheduler, so that each is logged once."""
+
+
 class Jobs:
     """Scheduled jobs that run in a Flask application context. They can be registered before or after `init_app`.
 
@@ -45,7 +50,7 @@ class Jobs:
         self._schedulers: weakref.WeakSet[Scheduler] = weakref.WeakSet()
         # This scheduler is never started. It reports mistakes at the decorator, before any application exists. Its
         # lease is long enough for any heartbeat, because the real lease comes from the application's configuration.
-        self._validator = Scheduler(MemoryStore(), lease=timedelta(days=365))
+        self._validator = _Validator(MemoryStore(), lease=timedelta(days=365), tz="UTC")
         if app is not None:
             self.init_app(app)
 
@@ -64,11 +69,11 @@ class Jobs:
         """
         return self._decorator(lambda scheduler: scheduler.every(interval, **options))
 
-    def cron(self, expression: str, **options: Any) -> Callable[[F], F]:
+    def cron(self, expression: str | None = None, **options: Any) -> Callable[[F], F]:
         """Run the decorated function on a cron schedule.
 
         Args:
-            expression: A cron expression, such as `"0 6 * * mon-fri"`.
+            expression: A cron expression, such as `"0 6 * * mon-fri"`. Alternatively, pass fields such as `hour=6`.
             **options: The keyword arguments of `Scheduler.cron`.
 
         Returns:
@@ -78,6 +83,21 @@ class Jobs:
             ConfigurationError: The expression or an option is invalid.
         """
         return self._decorator(lambda scheduler: scheduler.cron(expression, **options))
+
+    def at(self, when: Any, **options: Any) -> Callable[[F], F]:
+        """Run the decorated function once.
+
+        Args:
+            when: A datetime or ISO 8601 text.
+            **options: The keyword arguments of `Scheduler.at`.
+
+        Returns:
+            A decorator that returns the function unchanged.
+
+        Raises:
+            ConfigurationError: The time or an option is invalid.
+        """
+        return self._decorator(lambda scheduler: scheduler.at(when, **options))
 
     def on(self, event: str) -> Callable[[F], F]:
         """Register the decorated function as an event listener.

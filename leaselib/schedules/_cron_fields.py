@@ -1,7 +1,8 @@
 """The values that a cron expression matches, and the search for matching local times.
 
-croniter does the search. It receives only explicit value lists and local times without a zone, so leaselib's grammar
-and daylight saving policy do not depend on croniter's. Local times are seconds since 1970-01-01 00:00 local time.
+croniter does the search, and its matches are filtered by week and year. It receives only explicit value lists and local
+times without a zone, so leaselib's grammar and daylight saving policy do not depend on croniter's. Local times are
+seconds since 1970-01-01 00:00 local time.
 """
 
 from __future__ import annotations
@@ -10,8 +11,10 @@ import copy
 from calendar import timegm
 from collections.abc import Iterable
 from dataclasses import dataclass
+from datetime import date, timedelta
 from enum import IntEnum
 from functools import lru_cache
+from itertools import count
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
@@ -22,11 +25,27 @@ ALL_DAYS = tuple(range(1, 32))
 ALL_MONTHS = tuple(range(1, 13))
 ALL_WEEKDAYS = tuple(range(7))
 LAST_OCCURRENCE = 6
+MONTHS = (
+    "January",
+    "February",
+    "March",
+    "April",
+    "May",
+    "June",
+    "July",
+    "August",
+    "September",
+    "October",
+    "November",
+    "December",
+)
+WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
 
 # The calendar, including weekdays, repeats every 400 years. Searches are shifted into one such cycle, which keeps
 # croniter's timestamps within the range that every platform supports.
 CALENDAR_CYCLE_YEARS = 400
-_CYCLE_S = 146_097 * 86_400
+_DAY_S = 86_400
+_CYCLE_S = 146_097 * _DAY_S
 _CYCLE_START_S = timegm((2025, 1, 1, 0, 0, 0))
 # The rarest date, 29 February on a given weekday, recurs within 40 years.
 _MAX_YEARS_BETWEEN_MATCHES = 45
@@ -56,6 +75,8 @@ class CronFields:
         weekdays: Days of the week, with Sunday as 0. Empty if `nth_weekdays` is used.
         either_day: Whether a date may match just one of the two day fields, rather than both.
         fixed_time: Whether the daylight saving rules for fixed times apply. See `Cron`.
+        weeks: ISO week numbers. Empty if any week matches.
+        years: Calendar years. Empty if any year matches.
     """
 
     seconds: tuple[int, ...]
@@ -68,16 +89,55 @@ class CronFields:
     nth_weekdays: tuple[NthWeekday, ...]
     either_day: bool
     fixed_time: bool
+    weeks: tuple[int, ...] = ()
+    years: tuple[int, ...] = ()
 
     @property
     def matches_every_hour(self) -> bool:
         """Whether only the minute and second fields are restricted."""
+        if self.weeks or self.years:
+            return False
         return (self.hours, self.days, self.months, self.weekdays) == (ALL_HOURS, ALL_DAYS, ALL_MONTHS, ALL_WEEKDAYS)
 
 
 @lru_cache(maxsize=4_096)  # Jobs with equal schedules ask for the same times.
 def find_match(fields: CronFields, local_s: int, direction: Direction) -> int | None:
     """Return the nearest matching local time, starting at and including `local_s`. Return None if nothing matches."""
+    from_s: int | None = local_s
+    while from_s is not None and abs(from_s - local_s) <= _CYCLE_S:
+        match_s = _search(fields, from_s, direction)
+        if match_s is None or not (fields.weeks or fields.years):
+            return match_s
+        from_s = _skip_excluded_dates(fields, match_s, direction)
+        if from_s == match_s:
+            return match_s
+    return None
+
+
+def _skip_excluded_dates(fields: CronFields, local_s: int, direction: Direction) -> int | None:
+    """Return `local_s` if its year and week match. Otherwise return where to continue, or None after the last year."""
+    cycles, offset_s = divmod(local_s, _CYCLE_S)
+    day = date(1970, 1, 1) + timedelta(days=offset_s // _DAY_S)
+    year = day.year + cycles * CALENDAR_CYCLE_YEARS
+    forward = direction is Direction.FORWARD
+    if fields.years and year not in fields.years:
+        remaining = [other for other in fields.years[::direction] if (other > year) == forward]
+        if not remaining:
+            return None
+        return year_start_s(remaining[0]) if forward else year_start_s(remaining[0] + 1) - 1
+    if not fields.weeks or day.isocalendar().week in fields.weeks:
+        return local_s
+    weeks = next(n for n in count(0, direction) if (day + timedelta(weeks=n)).isocalendar().week in fields.weeks)
+    monday_s = (local_s // _DAY_S - day.weekday() + 7 * weeks) * _DAY_S
+    return monday_s if forward else monday_s + 7 * _DAY_S - 1
+
+
+def year_start_s(year: int) -> int:
+    """Return the local time at which a year begins."""
+    return timegm((year, 1, 1, 0, 0, 0))
+
+
+def _search(fields: CronFields, local_s: int, direction: Direction) -> int | None:
     from croniter import CroniterBadDateError
 
     shift_s = (local_s - _CYCLE_START_S) // _CYCLE_S * _CYCLE_S

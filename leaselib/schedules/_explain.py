@@ -6,30 +6,16 @@ The text is built from the parsed values rather than from the expression, so it 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import product
 
 from leaselib.schedules._at import At
 from leaselib.schedules._base import Schedule
 from leaselib.schedules._cron import Cron
-from leaselib.schedules._cron_fields import ALL_DAYS, ALL_HOURS, ALL_MONTHS, ALL_WEEKDAYS, CronFields
+from leaselib.schedules._cron_fields import ALL_DAYS, ALL_HOURS, ALL_MONTHS, ALL_WEEKDAYS, MONTHS, WEEKDAYS, CronFields
 from leaselib.schedules._every import Every
 from leaselib.schedules._instants import explain_instant
 
 _UNITS = {"d": "day", "h": "hour", "min": "minute", "s": "second", "ms": "millisecond"}
-_MONTHS = (
-    "January",
-    "February",
-    "March",
-    "April",
-    "May",
-    "June",
-    "July",
-    "August",
-    "September",
-    "October",
-    "November",
-    "December",
-)
-_WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
 _OCCURRENCES = ("first", "second", "third", "fourth", "fifth", "last")
 _MAX_LISTED_TIMES = 6
 
@@ -39,10 +25,14 @@ def explain_schedule(schedule: Schedule) -> str:
     if isinstance(schedule, At):
         return f"once, at {explain_instant(schedule.slot_ms)}"
     if isinstance(schedule, Every):
-        _, count, unit = schedule.describe().split()
-        return _every(int(count), _UNITS[unit])
-    if not isinstance(schedule, Cron):
-        return schedule.describe()
+        count, unit = schedule._count_and_unit()
+        return _every(count, _UNITS[unit]) + schedule._bounds.explain()
+    if isinstance(schedule, Cron):
+        return _explain_cron(schedule) + schedule._bounds.explain()
+    return schedule.describe()
+
+
+def _explain_cron(schedule: Cron) -> str:
     fields = schedule._fields
     times = _explain_times(fields)
     if fields.matches_every_hour and _is_plain_interval(fields):
@@ -64,6 +54,9 @@ def _even_step(values: tuple[int, ...]) -> int | None:
 
 
 def _explain_times(fields: CronFields) -> str:
+    if fields.seconds != (0,) and len(fields.seconds) * len(fields.minutes) * len(fields.hours) <= _MAX_LISTED_TIMES:
+        times = product(fields.hours, fields.minutes, fields.seconds)
+        return "at " + _join([f"{hour:02}:{minute:02}:{second:02}" for hour, minute, second in times])
     if fields.seconds != (0,):
         text = _explain_frequency(fields.seconds, unit="second", period="minute")
         if len(fields.minutes) < 60:
@@ -96,9 +89,23 @@ def _explain_dates(fields: CronFields) -> str:
     else:
         conjunction = ", and also " if fields.either_day else ", if it is "
         text = conjunction.join(conditions)
-    if fields.months == ALL_MONTHS:
-        return text
-    return f"{text} in {_list_ranges(fields.months, lambda month: _MONTHS[month - 1])}"
+    if fields.months != ALL_MONTHS:
+        # Without "but only", the months would seem to restrict only the second alternative.
+        text += ", but only in " if fields.either_day and len(conditions) == 2 else " in "
+        text += _list_ranges(fields.months, lambda month: MONTHS[month - 1])
+    if fields.weeks:
+        text += f", in {_list_or_step('ISO week', fields.weeks)}"
+    if fields.years:
+        text += f", in {_list_or_step('year', fields.years)}"
+    return text
+
+
+def _list_or_step(unit: str, values: tuple[int, ...]) -> str:
+    if len(values) > _MAX_LISTED_TIMES:
+        first, second, *_, last = values
+        if second - first > 1 and values == tuple(range(first, last + 1, second - first)):
+            return f"{unit} {first} to {last} in steps of {second - first}"
+    return f"{unit} {_list_ranges(values)}"
 
 
 def _explain_days_of_month(fields: CronFields) -> str:
@@ -110,12 +117,12 @@ def _explain_days_of_month(fields: CronFields) -> str:
 
 def _explain_weekdays(fields: CronFields) -> str:
     if fields.nth_weekdays:
-        names = [f"the {_OCCURRENCES[day.occurrence - 1]} {_WEEKDAYS[day.weekday]}" for day in fields.nth_weekdays]
+        names = [f"the {_OCCURRENCES[day.occurrence - 1]} {WEEKDAYS[day.weekday]}" for day in fields.nth_weekdays]
         return f"on {_join(names)} of the month"
     days = sorted(day or 7 for day in fields.weekdays)  # List Sunday last.
     if len(days) > 2 and len(_consecutive_groups(days)) == 1:
-        return f"from {_WEEKDAYS[days[0]]} to {_WEEKDAYS[days[-1]]}"
-    return "on " + _join([f"{_WEEKDAYS[day]}s" for day in days])
+        return f"from {WEEKDAYS[days[0]]} to {WEEKDAYS[days[-1] % 7]}"
+    return "on " + _join([f"{WEEKDAYS[day % 7]}s" for day in days])
 
 
 def _every(count: int, unit: str) -> str:

@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
+from datetime import timedelta
+from typing import Any
 
 from leaselib.errors import ConfigurationError
 from leaselib.schedules._at import At
 from leaselib.schedules._base import Schedule
+from leaselib.schedules._calendar import FIELDS, split_fields
 from leaselib.schedules._cron import Cron
 from leaselib.schedules._every import UNITS_MS, Every
 from leaselib.schedules._instants import INSTANT_PATTERN
 
 _AT = re.compile(f"at ({INSTANT_PATTERN})")
-_EVERY = re.compile(r"every (\d{1,18}) (\w+)")
-_CRON = re.compile(r"cron '([^']*)' (\S+)")
+_BOUNDS = f"(?: from (?P<start>{INSTANT_PATTERN}))?(?: until (?P<end>{INSTANT_PATTERN}))?"
+_EVERY = re.compile(rf"every (\d{{1,18}}) ({'|'.join(UNITS_MS)}){_BOUNDS}")
+_CRON = re.compile(rf"cron '([^']*)' (\S+){_BOUNDS}")
+_CALENDAR = re.compile(rf"cron ((?:(?:{'|'.join(FIELDS)})=\S+ ){{1,8}})([^\s=]+){_BOUNDS}")
 
 
 def parse_schedule(text: str) -> Schedule:
@@ -30,8 +36,13 @@ def parse_schedule(text: str) -> Schedule:
     """
     if at := _AT.fullmatch(text):
         return At(at[1])
-    if (every := _EVERY.fullmatch(text)) and every[2] in UNITS_MS:
-        return Every(int(every[1]) * UNITS_MS[every[2]] / 1000)
+    if every := _EVERY.fullmatch(text):
+        with suppress(OverflowError):
+            interval = timedelta(milliseconds=int(every[1]) * UNITS_MS[every[2]])
+            return Every(interval, start=every["start"], end=every["end"])
     if cron := _CRON.fullmatch(text):
-        return Cron(cron[1], cron[2])
+        return Cron(cron[1], cron[2], start=cron["start"], end=cron["end"])
+    if cron := _CALENDAR.fullmatch(text):
+        fields: dict[str, Any] = split_fields(cron[1])
+        return Cron(**fields, tz=cron[2], start=cron["start"], end=cron["end"])
     raise ConfigurationError(f"Cannot read the stored schedule {text!r:.200}. Expected text such as 'every 5 min'.")

@@ -14,7 +14,7 @@ from leaselib._monitoring.views import JobView
 from leaselib._util.clock import to_ms
 from leaselib.dashboard._actions import ACTIONS, PAUSE_HOURS
 from leaselib.dashboard._html import Html, element, join
-from leaselib.schedules import Cron, Every
+from leaselib.schedules import Cron
 from leaselib.stores import MAX_REASON_LENGTH
 
 SCHEDULE_LABEL = (
@@ -80,9 +80,9 @@ def _duration_field() -> Html:
 def _schedule_field(current: str | None) -> Html:
     schedule = read_schedule(current)
     value = ""
-    if isinstance(schedule, Cron):
+    if isinstance(schedule, Cron) and current == f"cron {schedule.expression!r} {schedule.tz}":
         value = f"{schedule.expression} {schedule.tz}"
-    elif isinstance(schedule, Every):
+    elif schedule is not None:
         value = schedule.describe()
     control = element("input", name="schedule", value=value, autocomplete="off", spellcheck="false")
     return _labelled(SCHEDULE_LABEL, control)

@@ -117,10 +117,10 @@ def test_misspelled_interval_unit_is_reported():
 
 def test_unknown_option_error_lists_the_method_arguments_too():
     scheduler = Scheduler(MemoryStore())
-    with pytest.raises(ConfigurationError, match=r"Unknown option 'id'. Choose from: name, .* lease"):
-        scheduler.every(5, id="x")
-    with pytest.raises(ConfigurationError, match=r"Unknown option 'timezone'. Choose from: tz, name, .* lease"):
-        scheduler.cron("@daily", timezone="Europe/Paris")
+    with pytest.raises(ConfigurationError, match=r"Unknown option 'priority'. Choose from: name, .* lease"):
+        scheduler.every(5, priority="x")
+    with pytest.raises(ConfigurationError, match=r"Unknown option 'zone'. Choose from: .* tz, name, .* lease"):
+        scheduler.cron("@daily", zone="Europe/Paris")
     with pytest.raises(ConfigurationError, match=r"Unknown option 'max_worker'. Did you mean 'max_workers'"):
         Scheduler(MemoryStore(), max_worker=3)
 

@@ -1,0 +1,146 @@
+"""Parse calendar fields, such as `hour=9, weekday="wed"`, into the values that each field matches.
+
+The fields are first written as text, `hour=9 weekday=wed`. That text identifies the schedule and is stored.
+"""
+
+from __future__ import annotations
+
+import operator
+import re
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from functools import lru_cache
+from itertools import islice
+from typing import Any
+
+from leaselib.errors import ConfigurationError
+from leaselib.schedules import _cron_parse as syntax
+from leaselib.schedules._cron_fields import LAST_OCCURRENCE, MONTHS, WEEKDAYS, CronFields, NthWeekday
+
+FieldValue = int | str | Iterable[int | str]
+
+# From the finest to the coarsest. The order is part of the stored text.
+FIELDS = {
+    "second": syntax.SECOND,
+    "minute": syntax.MINUTE,
+    "hour": syntax.HOUR,
+    "weekday": syntax.WEEKDAY,
+    "week": syntax.Field("week", 1, 53),
+    "day": syntax.DAY,
+    "month": syntax.MONTH,
+    "year": syntax.Field("year", 1970, 2199),
+}
+_ABBREVIATIONS = {name.lower(): name[:3].lower() for name in (*MONTHS, *WEEKDAYS)}
+_WEEKDAY = "|".join(name[:3].lower() for name in WEEKDAYS)
+_WEEKDAY_RANGE = re.compile(rf"\*|(?:{_WEEKDAY})(?:-(?:{_WEEKDAY}))?")
+_NTH_WEEKDAY = re.compile(rf"({_WEEKDAY})#([1-5]|last)")
+_ORDINAL_WEEKDAY = re.compile(rf"\b(?:([1-5])(?:st|nd|rd|th)|(last)) ({_WEEKDAY})\b")
+
+
+def format_fields(given: Mapping[str, object]) -> str:
+    """Write the given fields as text, or raise ConfigurationError if a value has the wrong type or size."""
+    columns = {name: _format_value(name, given[name]) for name in FIELDS if name in given}
+    if "#" in columns.get("day", "") and "weekday" not in columns:  # APScheduler writes day="2nd fri".
+        columns["weekday"] = columns["day"]
+        columns["day"] = "*"
+    return " ".join(f"{name}={columns[name]}" for name in FIELDS if name in columns)
+
+
+def _format_value(name: str, value: Any) -> str:
+    is_list = isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping)
+    try:
+        items = [_format_item(item) for item in (islice(value, syntax.MAX_LENGTH) if is_list else [value])]
+    except TypeError:
+        raise _field_error(name, value) from None
+    text = ",".join(sorted(items) if isinstance(value, set | frozenset) else items)  # Set order differs by process.
+    syntax.check_length(name, text)
+    text = re.sub("[a-z]+", lambda word: _ABBREVIATIONS.get(word[0], word[0]), " ".join(text.lower().split()))
+    text = _ORDINAL_WEEKDAY.sub(lambda day: f"{day[3]}#{day[1] or day[2]}", text)
+    text = re.sub(" ?([-,/]) ?", r"\1", text)
+    if not re.fullmatch("[-a-z0-9*,/#]+", text):
+        raise _field_error(name, value)
+    return text
+
+
+def _format_item(item: Any) -> str:
+    if isinstance(item, str):
+        return item
+    if isinstance(item, bool) or abs(operator.index(item)) > 10**9:
+        raise TypeError
+    return str(operator.index(item))
+
+
+def split_fields(text: str) -> dict[str, str]:
+    """Reverse `format_fields`."""
+    return {name: value for name, _, value in (field.partition("=") for field in text.split())}
+
+
+@lru_cache(maxsize=4_096)
+def parse_fields(text: str) -> CronFields:
+    """Parse the result of `format_fields`, or raise ConfigurationError. This does not check that the dates exist."""
+    columns = _with_defaults(split_fields(text))
+
+    def values(name: str) -> tuple[int, ...]:
+        items = columns[name].upper().split(",")
+        if name == "day":
+            items = [re.sub("-L(AST)?", "-31", item) for item in items if item not in ("L", "LAST")]
+        with suppress(ValueError):
+            return syntax.parse_items(FIELDS[name], items)
+        raise _field_error(name, columns[name])
+
+    weekdays, nth_weekdays = _parse_weekdays(columns["weekday"])
+    return CronFields(
+        seconds=values("second"),
+        minutes=values("minute"),
+        hours=values("hour"),
+        days=values("day"),
+        last_day=not {"l", "last"}.isdisjoint(columns["day"].split(",")),
+        months=values("month"),
+        weekdays=weekdays,
+        nth_weekdays=nth_weekdays,
+        either_day=False,
+        fixed_time=not columns["minute"].startswith("*") and not columns["hour"].startswith("*"),
+        weeks=() if columns["week"] == "*" else values("week"),
+        years=() if columns["year"] == "*" else values("year"),
+    )
+
+
+def _with_defaults(given: dict[str, str]) -> dict[str, str]:
+    """Give the fields that are finer than all given ones their minimum. The others match any value."""
+    columns = dict.fromkeys(FIELDS, "*") | given
+    for name, field in FIELDS.items():
+        if name in given:
+            break
+        if name not in ("weekday", "week"):
+            columns[name] = str(field.minimum)
+    if "week" in given and given.keys().isdisjoint(("second", "minute", "hour", "weekday", "day")):
+        columns["weekday"] = "mon"
+    return columns
+
+
+def _parse_weekdays(column: str) -> tuple[tuple[int, ...], tuple[NthWeekday, ...]]:
+    items = column.split(",")
+    if all(_NTH_WEEKDAY.fullmatch(item) for item in items):
+        days = {
+            NthWeekday(LAST_OCCURRENCE if nth == "last" else int(nth), syntax.WEEKDAY.parse_value(name.upper()))
+            for name, nth in (item.split("#") for item in items)
+        }
+        return (), tuple(sorted(days))
+    if all(_WEEKDAY_RANGE.fullmatch(item) for item in items):
+        with suppress(ValueError):
+            return syntax.parse_items(syntax.WEEKDAY, column.upper().split(",")), ()
+    raise _field_error("weekday", column)
+
+
+def _field_error(name: str, value: object) -> ConfigurationError:
+    field = FIELDS[name]
+    if name == "weekday":
+        advice = (
+            "Use names, such as 'mon', 'mon-fri' or 'sat,sun', or else '2nd fri' or 'last fri'. Numbers are not "
+            "accepted, because 0 is Monday in APScheduler and Sunday in cron."
+        )
+    else:
+        first = field.minimum
+        advice = f"Use values from {first} to {field.maximum}, such as {first}, '{first}-{first + 4}', '*/2' or a list."
+    shown = f"{value!r:.100}" if not isinstance(value, int) or value.bit_length() < 64 else "a very large number"
+    return ConfigurationError(f"{name}={shown} is invalid or ambiguous. {advice}")

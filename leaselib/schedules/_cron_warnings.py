@@ -1,0 +1,64 @@
+"""Recognize valid cron text that was probably meant differently."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from leaselib.errors import ConfigurationError
+from leaselib.schedules._base import Schedule
+from leaselib.schedules._cron import Cron
+from leaselib.schedules._cron_fields import ALL_DAYS, ALL_WEEKDAYS, CronFields
+from leaselib.schedules._cron_parse import parse
+from leaselib.schedules._explain import explain_schedule
+
+_FRIDAY = 5
+
+
+def schedule_warnings(schedule: Schedule) -> list[str]:
+    """Return a message for each likely mistake in a schedule. The schedule keeps its meaning."""
+    if not isinstance(schedule, Cron) or schedule._has_calendar_fields or schedule.expression.startswith("@"):
+        return []
+    return [
+        f"Cron expression {schedule.expression!r} is due {explain_schedule(schedule)}. {advice}"
+        for advice in _advice(schedule.expression.split(), schedule._fields)
+    ]
+
+
+def _advice(columns: list[str], fields: CronFields) -> Iterator[str]:
+    if _wants_both_days(fields):
+        yield (
+            "In cron text a date needs to match only one of the two day fields. To require both, use calendar fields, "
+            "as in cron(hour=9, day='1-7', weekday='tue')."
+        )
+    if len(columns) == 6 and _has_seconds_last(columns):
+        yield "With six fields, the first is the second and the last is the weekday. Move the seconds to the front."
+        return
+    units = [("second", 60), ("minute", 60), ("hour", 24)][6 - len(columns) :]
+    if columns[0] == "*" and re.fullmatch(r"\d+|\*/0*([2-9]|[1-9]\d)", columns[1]):
+        yield f"The leading * matches every {units[0][0]}. Write 0 to run once, or 0-59 to confirm it."
+    for (unit, size), column in zip(units, columns, strict=False):
+        if (step := re.fullmatch(r"\*/(\d+)", column)) and size / 2 < int(step[1]) < size:
+            yield f"The step {column} restarts at {unit} 0. For equal gaps, use every({unit}s={step[1]})."
+
+
+def _wants_both_days(fields: CronFields) -> bool:
+    """Return whether the day fields look like a filter, such as "the first Tuesday" or "the 1st, if a working day".
+
+    A few separate dates plus a weekday, as in `1,15 * fri`, are a normal use of cron's rule.
+    """
+    if not fields.either_day or (fields.days, fields.weekdays) == (ALL_DAYS, ALL_WEEKDAYS):
+        return False
+    has_day_range = any({day + 1, day + 2} <= set(fields.days) for day in fields.days)
+    return has_day_range or len(fields.weekdays) >= 5 or (fields.days, fields.weekdays) == ((13,), (_FRIDAY,))
+
+
+def _has_seconds_last(columns: list[str]) -> bool:
+    """Return whether six fields are unusual as they stand, and plausible in croniter's order."""
+    first, _, hour, *_, last = columns
+    typical_seconds = last == "0" or last.startswith("*/")
+    unusual = (typical_seconds and (first != "0" or hour == "*")) or (first == "*" and last.isdecimal())
+    try:
+        return unusual and bool(parse(" ".join([last, *columns[:-1]])))
+    except ConfigurationError:
+        return False
