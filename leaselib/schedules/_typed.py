@@ -41,7 +41,7 @@ def parse_typed_schedule(text: str) -> Schedule:
         ConfigurationError: The text is none of these.
     """
     text = " ".join(clean_text(text).split())
-    if text.startswith(("cron ", "at ")):
+    if text.startswith(("cron ", "at ")) or " until " in text or " from " in text:
         return parse_schedule(text)
     with suppress(ConfigurationError):
         return parse_schedule(text)

@@ -21,7 +21,7 @@ from leaselib._util.logs import get_logger
 from leaselib._util.timeparse import to_datetime
 from leaselib._util.validation import MAX_NAME_LENGTH, Duration, check_name, duration_ms, suggest_name
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.schedules import Schedule, parse_schedule
+from leaselib.schedules import Schedule, parse_schedule, schedule_warnings
 from leaselib.schedules._typed import parse_typed_schedule
 from leaselib.stores._queries import StoreQueries, batched
 
@@ -210,6 +210,8 @@ def _describe_schedule(schedule: Schedule | str | None) -> str | None:
         raise ConfigurationError(
             f"schedule must be a Schedule such as Every(minutes=5), a string or None, got {schedule!r:.100}."
         )
+    for message in schedule_warnings(schedule):
+        _log.warning("%s", message)
     # Parsing the description proves that other instances can rebuild the schedule from it.
     return parse_schedule(schedule.describe()).describe()
 
