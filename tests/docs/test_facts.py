@@ -147,7 +147,7 @@ def test_store_url_is_accepted(url, tmp_path, monkeypatch):
 def test_suggested_cron_expressions_are_valid():
     strings = re.findall(r'`"([^`"]+)"`', pages.read("migrating.md") + pages.read("schedules.md"))
     expressions = [text for text in strings if len(text.split()) >= 5]
-    assert len(expressions) >= 5
+    assert len(expressions) > 10
     for expression in expressions:
         leaselib.Cron(expression)
 
