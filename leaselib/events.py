@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
+from typing import Literal, get_args
 
 from leaselib._model.enums import EventReason
 
-EVENT_NAMES = (
+EventName = Literal[
     "start",
     "success",
     "failed",
@@ -20,7 +21,9 @@ EVENT_NAMES = (
     "store_error",
     "store_ok",
     "stopped",
-)
+]
+"""The names that `Scheduler.on` accepts."""
+EVENT_NAMES: tuple[EventName, ...] = get_args(EventName)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +54,7 @@ class Event:
         count: For `skip`, the number of skipped slots, capped at 1000.
     """
 
-    name: str
+    name: EventName
     job: str | None
     slot: datetime | None
     attempt: int | None

@@ -12,7 +12,13 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 from leaselib._config.handlers import is_defined_anew
 from leaselib._config.jobs import Job as Job  # noqa: PLC0414  It is public here.
 from leaselib._config.jobs import Registration, validate_job
-from leaselib._config.options import JobOptionsDict, default_workers, job_options
+from leaselib._config.options import (
+    DEFAULT_STOP_TIMEOUT_S,
+    RELOAD_STOP_TIMEOUT_S,
+    JobOptionsDict,
+    default_workers,
+    job_options,
+)
 from leaselib._core import AttemptState, ScheduledJob
 from leaselib._model.views import Run
 from leaselib._process import detection, register_scheduler, registry, signals
@@ -24,7 +30,7 @@ from leaselib._util import clock
 from leaselib._util.logs import get_logger
 from leaselib._util.validation import Duration, check_bool, check_int, check_name, duration_ms, suggest_name
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.events import Listener
+from leaselib.events import EventName, Listener
 from leaselib.schedules import At, Cron, Every, Schedule
 from leaselib.schedules._calendar import FieldValue
 from leaselib.schedules._instants import Instant
@@ -55,7 +61,7 @@ class Scheduler:
         store: A `Store`, a URL for `open_store`, or the `Path` of a SQLite file.
         runner: This instance's name. The default combines the host name, the process ID and a random suffix.
         max_workers: The most handlers that run at once on this instance. The default is `min(32, cpus + 4)`.
-        stop_timeout: How long `stop()` waits for handlers, in seconds or as a timedelta.
+        stop_timeout: How long `stop()` waits for handlers. Under a debug reloader, the default is 1 second.
         handle_sigterm: Whether to hand runs over on SIGTERM, if the application does not handle that signal.
         tz: The time zone of schedules that do not name one, such as `Europe/Paris`, or `local` for this machine's.
         **options: Defaults for the job options, such as `lease` and `max_attempts`.
@@ -70,13 +76,15 @@ class Scheduler:
         *,
         runner: str | None = None,
         max_workers: int | None = None,
-        stop_timeout: Duration = 10,
+        stop_timeout: Duration = DEFAULT_STOP_TIMEOUT_S,
         handle_sigterm: bool = True,
         tz: str | tzinfo = DEFAULT_ZONE,
         **options: Unpack[JobOptionsDict],
     ) -> None:
         if max_workers is None:
             max_workers = default_workers()
+        if stop_timeout is DEFAULT_STOP_TIMEOUT_S and detection.is_reloader_child():
+            stop_timeout = RELOAD_STOP_TIMEOUT_S
         self._stop_timeout_ms = duration_ms("stop_timeout", stop_timeout, min_ms=0)
         self._tz = chosen_zone(tz) or DEFAULT_ZONE
         self._defaults: dict[str, Any] = dict(options)
@@ -320,12 +328,12 @@ class Scheduler:
                 raise ConfigurationError(f"There is no job {name!r:.200}. {suggest_name(name, self._jobs)}")
 
     @overload
-    def on(self, event: str, func: L) -> L: ...
+    def on(self, event: EventName, func: L) -> L: ...
 
     @overload
-    def on(self, event: str) -> Callable[[L], L]: ...
+    def on(self, event: EventName) -> Callable[[L], L]: ...
 
-    def on(self, event: str, func: L | None = None) -> L | Callable[[L], L]:
+    def on(self, event: EventName, func: L | None = None) -> L | Callable[[L], L]:
         """Add an event listener. Listeners run in order on one thread, and their exceptions are only logged.
 
         Args:

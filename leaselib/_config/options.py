@@ -27,6 +27,15 @@ DEFAULT_LEASE_S = 30
 HEARTBEATS_PER_LEASE = 6
 
 
+class _DefaultSeconds(int):
+    """A default that can be told apart from the same number passed explicitly."""
+
+
+DEFAULT_STOP_TIMEOUT_S: int = _DefaultSeconds(10)
+RELOAD_STOP_TIMEOUT_S = 1
+"""Replaces the default under a debug reloader, where a developer waits for every restart."""
+
+
 class JobOptionsDict(TypedDict, total=False):
     """The options that users pass to a scheduler as defaults, or to a single job. Durations are in seconds."""
 

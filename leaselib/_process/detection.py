@@ -95,6 +95,13 @@ def loading_django_command() -> str | None:
     return command
 
 
+def is_django_test_command() -> bool:
+    """Return whether the main thread is running Django's `test` command."""
+    if sys.argv[1:2] != ["test"]:
+        return False
+    return any(_function(frame) == _DJANGO_COMMAND for frame in _thread_stack(threading.main_thread()))
+
+
 def is_interactive() -> bool:
     """Return whether this is a console or a notebook."""
     return hasattr(sys, "ps1")
@@ -106,7 +113,7 @@ def is_interactive() -> bool:
 def is_web_server() -> bool:
     """Return whether the program is a known server, such as `gunicorn`, `python -m gunicorn` or `waitress-serve`."""
     program = Path(sys.argv[0])
-    name = program.parent.name if program.name == "__main__.py" else program.stem
+    name = program.parent.stem if program.name == "__main__.py" else program.stem
     return name.partition("-")[0] in _WEB_SERVERS
 
 
@@ -203,7 +210,10 @@ def _is_called_by_pool_task() -> bool:
 
 
 def is_reloader_child() -> bool:
-    """Return whether Flask's or Django's debug reloader started this process to serve."""
+    """Return whether Flask's, Django's or uvicorn's debug reloader started this process to serve."""
+    uvicorn_config = getattr(multiprocessing_process(), "_kwargs", {}).get("config")
+    if getattr(uvicorn_config, "should_reload", False) is True:
+        return True
     return "true" in (os.environ.get("WERKZEUG_RUN_MAIN"), os.environ.get("RUN_MAIN"))
 
 

@@ -28,6 +28,7 @@ MAX_CHAINED_EXCEPTIONS = 20
 
 # subprocess reports death by a signal as its negated number. Shells add 128 to the number.
 _TERMINATED_RETURN_CODES = [code for number in signals.STOP_SIGNALS for code in (-number, 128 + number)]
+_TERMINATED_RETURN_CODES.append(0xC000013A)  # Windows ends a process with this status on Ctrl-C or Ctrl-Break.
 
 
 def child_exit_marker() -> object:

@@ -17,7 +17,9 @@ from leaselib._util import clock, threads
 
 SignalHandler = Callable[[int, FrameType | None], object]
 
-STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+# Windows never delivers SIGTERM. Its consoles and service wrappers send SIGBREAK.
+TERMINATION_SIGNALS = tuple(getattr(signal, name) for name in ("SIGTERM", "SIGBREAK") if hasattr(signal, name))
+STOP_SIGNALS = (*TERMINATION_SIGNALS, signal.SIGINT)
 EXIT_POLL_INTERVAL_S = 0.1
 
 
@@ -48,14 +50,14 @@ def remove_hooks() -> None:
 
 
 def stop_signal_received() -> bool:
-    """Return whether an installed hook has received SIGTERM or SIGINT."""
+    """Return whether an installed hook has received a stop signal."""
     handlers = [signal.getsignal(number) for number in STOP_SIGNALS]
     return any(isinstance(handler, SignalHook) and handler.received for handler in handlers)
 
 
 @contextlib.contextmanager
 def catch_stop_signals() -> Iterator[Callable[[], bool]]:
-    """Catch SIGTERM and SIGINT within the block, and yield a function that returns whether one has arrived.
+    """Catch the stop signals within the block, and yield a function that returns whether one has arrived.
 
     Only the main thread can install signal handlers. In other threads the function always returns False.
     """
@@ -68,22 +70,23 @@ def catch_stop_signals() -> Iterator[Callable[[], bool]]:
 
 
 class GracefulShutdown:
-    """A SIGTERM handler that stops all schedulers and then lets the signal end the process.
+    """A SIGTERM or SIGBREAK handler that stops all schedulers and then lets the signal end the process.
 
     The schedulers are stopped on another thread, because the main thread may hold a lock that a job needs to finish.
-    That thread then sends SIGTERM again, because only the main thread can restore the default action.
+    That thread then sends the signal again, because only the main thread can restore the default action.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, number: signal.Signals) -> None:
+        self._number = number
         self._exiting_pid: int | None = None  # A process ID, so that a forked child does not consider itself exiting.
         self._schedulers_stopped = False
         atexit.register(self._wait_for_termination)  # Registered before any stop(), so it runs after them.
 
     def __call__(self, _number: int, _frame: FrameType | None) -> None:
         if self._schedulers_stopped:
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)
-            signal.raise_signal(signal.SIGTERM)
-            os._exit(128 + signal.SIGTERM)  # The kernel ignores the default action for PID 1 of a container.
+            signal.signal(self._number, signal.SIG_DFL)
+            signal.raise_signal(self._number)
+            os._exit(128 + self._number)  # The kernel ignores the default action for PID 1 of a container.
         if self._exiting_pid == os.getpid():
             return
         self._exiting_pid = os.getpid()
@@ -97,11 +100,11 @@ class GracefulShutdown:
             shutdown.stop_all_schedulers()
         finally:
             self._schedulers_stopped = True
-            os.kill(os.getpid(), signal.SIGTERM)
+            os.kill(os.getpid(), self._number)
             # A signal that arrives just before the main thread blocks is not handled until it wakes, so repeat it.
-            while isinstance(signal.getsignal(signal.SIGTERM), SignalHook):
+            while isinstance(signal.getsignal(self._number), SignalHook):
                 clock.sleep(EXIT_POLL_INTERVAL_S)
-                os.kill(os.getpid(), signal.SIGTERM)
+                os.kill(os.getpid(), self._number)
             # The application's own handler forwarded the signal to this one, and decides how the process ends.
             self._exiting_pid = None
 
@@ -112,15 +115,16 @@ class GracefulShutdown:
 
 
 def install_sigterm_handler() -> None:
-    """Hand runs over on SIGTERM. Do nothing outside the main thread, or if other code handles the signal."""
+    """Hand runs over on SIGTERM and SIGBREAK. Do nothing outside the main thread, or if other code handles them."""
     if not _in_main_thread():
         return
     if sys.version_info >= (3, 13) and detection.was_forked_from_thread():
         return  # Python runs handlers late or never in such a process, so SIGTERM would be ignored.
+    for number in TERMINATION_SIGNALS:
+        if _has_default_action(number):
+            SignalHook(number, GracefulShutdown(number))
     current = signal.getsignal(signal.SIGTERM)
-    if _has_default_action(signal.SIGTERM):
-        SignalHook(signal.SIGTERM, GracefulShutdown())
-    elif callable(current) and _is_uvicorn_handler(current) and hasattr(signal, "pthread_sigmask"):
+    if callable(current) and _is_uvicorn_handler(current) and hasattr(signal, "pthread_sigmask"):
         _wrap_uvicorn_handler(current)
 
 

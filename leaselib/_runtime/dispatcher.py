@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from leaselib._config.handlers import refuse_method, takes
 from leaselib._model.records import Record
 from leaselib._runtime.background_queue import BackgroundQueue
+from leaselib._runtime.django_connections import close_stale_django_connections
 from leaselib._runtime.event_log import is_logged, log_event
 from leaselib._runtime.failures import Failure
 from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
 from leaselib.errors import ConfigurationError
-from leaselib.events import EVENT_NAMES, Event, Listener
+from leaselib.events import EVENT_NAMES, Event, EventName, Listener
 
 QUEUE_SIZE = 10_000
 
@@ -43,7 +44,9 @@ def build_event(
         token = record.token
     slot = None if slot_ms is None else from_ms(slot_ms)
     duration = None if duration_ms is None else duration_ms / 1000
-    return Event(name=name, job=job, slot=slot, attempt=attempt, token=token, duration=duration, **fields)
+    return Event(
+        name=cast("EventName", name), job=job, slot=slot, attempt=attempt, token=token, duration=duration, **fields
+    )
 
 
 def check_event_name(name: str) -> None:
@@ -53,9 +56,14 @@ def check_event_name(name: str) -> None:
 
 
 class Listeners:
-    """A scheduler's listeners. No lock is needed, because the only change is an atomic append."""
+    """A scheduler's listeners. No lock is needed, because the only change is an atomic append.
+
+    Attributes:
+        context: Returns the context manager in which each listener runs. Framework integrations replace it.
+    """
 
     def __init__(self) -> None:
+        self.context: Callable[[], AbstractContextManager[object]] = nullcontext
         self._by_event: dict[str, list[Listener]] = {name: [] for name in EVENT_NAMES}
 
     def add(self, name: str, listener: Listener) -> None:
@@ -69,6 +77,11 @@ class Listeners:
     def for_event(self, name: str) -> tuple[Listener, ...]:
         """Return an event's listeners in the order in which they were added."""
         return tuple(self._by_event[name])
+
+    def call(self, listener: Listener, event: Event) -> None:
+        """Call a listener in the framework's context."""
+        with self.context():
+            listener(event)
 
 
 class Dispatcher:
@@ -114,9 +127,11 @@ class Dispatcher:
 
     def _deliver(self, event: Event, failure: Failure | None) -> None:
         for listener in self._listeners.for_event(event.name):
+            close_stale_django_connections()
             try:
-                listener(event)
+                self._listeners.call(listener, event)
             except BaseException:  # noqa: BLE001  Even SystemExit must not affect the other listeners.
                 with suppress(BaseException):
                     _log.exception("Listener %r for event %r raised an exception.", listener, event.name)
+            close_stale_django_connections()
         log_event(event, failure)

@@ -8,8 +8,9 @@ from contextlib import contextmanager
 
 from leaselib._core import ActiveAttempt
 from leaselib._model.enums import AbortReason
-from leaselib._process import detection, fork
+from leaselib._process import fork
 from leaselib._process.failures import child_exit_marker, wait_for_pending_stop
+from leaselib._runtime.django_connections import close_stale_django_connections
 from leaselib._runtime.executor import Executor
 from leaselib._runtime.failures import Failure, capture_failure, exit_status, release_frames
 from leaselib._runtime.heartbeats import Heartbeats
@@ -103,16 +104,3 @@ class ThreadedExecutor(Executor):
 
     def _must_stop(self) -> bool:
         return self._group.in_forked_child() or super()._must_stop()
-
-
-def close_stale_django_connections() -> None:
-    """Close this thread's broken or expired Django connections, as Django does around each request."""
-    close = getattr(detection.loaded_module("django.db"), "close_old_connections", None)
-    if close is None:
-        return
-    conf = detection.loaded_module("django.conf")
-    try:
-        if conf is not None and conf.settings.configured:
-            close()
-    except Exception:  # noqa: BLE001  This must not change the run's outcome.
-        _log.exception("Django could not close this thread's database connections.")

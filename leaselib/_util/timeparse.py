@@ -59,13 +59,38 @@ def parse_time(text: str, now: datetime, *, upcoming: bool = True) -> datetime:
         ConfigurationError: The text is not a time, or is ambiguous.
     """
     try:
-        typed = normalize(clean_text(text))
-        return _parse_absolute(typed, now, upcoming=upcoming) or _parse_relative(typed, now)
+        typed = _prepare(text)
+        if dated := _parse_date_and_clock(typed, now):
+            return _to_utc(*dated)
+        return _parse_time_of_day(typed, now, upcoming=upcoming) or _parse_relative(typed, now)
     except (ValueError, OverflowError, OSError) as error:
         raise ConfigurationError(
             f"Cannot parse {text!r:.100} as a time or duration.{explain(error)} Examples: '2026-12-24 08:00', 18:00, "
             f"9am, 2h, 30min. Times are local to this machine; write 18:00Z for UTC."
         ) from None
+
+
+def parse_datetime(text: str) -> datetime:
+    """Parse a date with an optional time, independently of the current time and this machine's zone.
+
+    Returns:
+        A naive datetime, unless the text includes an offset or a zone.
+
+    Raises:
+        ParseError: The text has no date, or is ambiguous.
+    """
+    dated = _parse_date_and_clock(_prepare(text), None)
+    if dated is None:
+        raise ParseError
+    local, zone = dated
+    if not zone:
+        return local
+    if _parse_zone(zone) is None:
+        raise ParseError(f"{zone!r} is ambiguous; use an offset such as +01:00 or a name such as Europe/Paris.")
+    try:
+        return _to_utc(local, zone)
+    except OverflowError:
+        raise ParseError from None
 
 
 def to_datetime(what: str, value: object, now: datetime, *, upcoming: bool = True) -> datetime:
@@ -94,30 +119,41 @@ def _parse_relative(typed: str, now: datetime) -> datetime:
     return later if duration.microseconds else later.replace(microsecond=0)
 
 
-def _parse_absolute(typed: str, now: datetime, *, upcoming: bool) -> datetime | None:
-    """Return None if the text has neither a date nor a time of day."""
+def _prepare(text: str) -> str:
+    """Normalize the text, and write ISO 8601's compact `T0800` as `T08:00:00`."""
+    typed = normalize(clean_text(text))
     if _RANGE.search(typed):
         raise ParseError("It looks like a range. Give one time, and write a negative offset as in 18:00 UTC-05:00.")
-    typed = _COMPACT_CLOCK.sub(lambda match: ":".join(match.groups("00")), typed)
+    return _COMPACT_CLOCK.sub(lambda match: ":".join(match.groups("00")), typed)
+
+
+def _parse_date_and_clock(typed: str, now: datetime | None) -> tuple[datetime, str] | None:
+    """Return a naive datetime and the text of its zone, or None if the text does not start with a date."""
     weekday = _WEEKDAY.match(typed)
     rest = typed[weekday.end() :] if weekday else typed
     date_match = next(filter(None, (pattern.match(rest) for pattern in _DATES)), None)
     if date_match is None:
         if weekday:
             raise ParseError("A weekday needs a date.")
-        return _parse_time_of_day(typed, now, upcoming=upcoming)
+        return None
 
     rest = rest[date_match.end() :]
-    if not rest and "word" in date_match.groupdict():
-        raise ParseError("Add a time of day, as in 'tomorrow 9am'.")
     parsed_clock = _parse_clock(rest or "00:00")
     if parsed_clock is None:
         raise ParseError(f"Expected a time of day after the date, got {rest!r}.")
     clock, zone = parsed_clock
-    day = _parse_date(date_match.groupdict(), now.astimezone(_parse_zone(zone)).date())
+    word = date_match.groupdict().get("word")
+    if word is None:
+        day = _parse_date(date_match.groupdict())
+    elif now is None:
+        raise ParseError(f"{word!r} changes its meaning every day; give a date.")
+    elif not rest:
+        raise ParseError("Add a time of day, as in 'tomorrow 9am'.")
+    else:
+        day = now.astimezone(_parse_zone(zone)).date() + timedelta(days=_DAYS_FROM_TODAY[word.lower()])
     if weekday and not _WEEKDAYS[day.weekday()].startswith(weekday[1].lower()):
         raise ParseError(f"{day} is a {_WEEKDAYS[day.weekday()].title()}.")
-    return _to_utc(datetime.combine(day, clock), zone)
+    return datetime.combine(day, clock), zone
 
 
 def _parse_time_of_day(typed: str, now: datetime, *, upcoming: bool) -> datetime | None:
@@ -132,9 +168,7 @@ def _parse_time_of_day(typed: str, now: datetime, *, upcoming: bool) -> datetime
     return _to_utc(local, zone_text)
 
 
-def _parse_date(fields: dict[str, str], today: date) -> date:
-    if "word" in fields:
-        return today + timedelta(days=_DAYS_FROM_TODAY[fields["word"].lower()])
+def _parse_date(fields: dict[str, str]) -> date:
     if "first" in fields:
         month, day = sorted((int(fields["first"]), int(fields["second"])))
         if month != day <= len(_MONTHS):

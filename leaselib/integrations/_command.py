@@ -5,9 +5,12 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Sequence
+from pathlib import Path
+from urllib.parse import quote
 
 from leaselib import Scheduler
 from leaselib.cli import main
+from leaselib.cli._output import ExitCode, print_error, print_text
 
 HELP = (
     "Run or manage scheduled jobs. Use `worker` to run jobs until SIGTERM or Ctrl-C. Any other `leaselib` subcommand, "
@@ -15,11 +18,22 @@ HELP = (
 )
 
 
-def run(scheduler: Scheduler, url: str, arguments: Sequence[str]) -> int:
-    """Run a subcommand and return its exit code."""
-    if list(arguments) == ["worker"]:
-        logging.basicConfig(level=logging.INFO)  # This has no effect if the application has configured logging.
-        scheduler.run_forever()
-        return 0
-    os.environ["LEASELIB_URL"] = url  # The CLI reads this variable when no URL is given.
-    return main(arguments)
+def run(scheduler: Scheduler, url: object, arguments: Sequence[str], *, log_level: int = logging.INFO) -> int:
+    """Run a subcommand and return its exit code. `url` is the application's store setting."""
+    match list(arguments):
+        case ["worker"]:
+            logging.basicConfig(level=log_level)  # This has no effect if the application has configured logging.
+            scheduler.run_forever()
+            return ExitCode.SUCCESS
+        case ["worker", "-h" | "--help"]:
+            print_text(HELP)
+            return ExitCode.SUCCESS
+        case ["worker", *_]:
+            print_error("worker takes no arguments. Set its options in the application's settings.")
+            return ExitCode.USAGE
+    if isinstance(url, os.PathLike):
+        url = f"sqlite:///{quote(str(Path(url).expanduser()))}"
+    try:
+        return main(arguments, default_url=url if isinstance(url, str) else None)
+    except SystemExit as exit_request:  # argparse exits after printing the help.
+        return int(exit_request.code or 0)

@@ -18,7 +18,7 @@ import sys
 import weakref
 from collections.abc import Callable, Iterator
 from datetime import timedelta
-from typing import Any, TypeVar
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
 import click
 from flask import Flask, current_app, request, request_started
@@ -26,11 +26,22 @@ from flask.cli import run_command
 from flask.helpers import get_debug_flag
 from werkzeug.serving import is_running_from_reloader
 
-from leaselib import ConfigurationError, MemoryStore, Scheduler
+from leaselib import ConfigurationError, MemoryStore, Schedule, Scheduler
 from leaselib._process import detection
+from leaselib.events import EventName, Listener
 from leaselib.integrations import _command, _hosting
 
 F = TypeVar("F", bound=Callable[..., Any])
+L = TypeVar("L", bound=Listener)
+P = ParamSpec("P")
+R = TypeVar("R")
+
+
+def _typed_like(
+    _method: Callable[Concatenate[Scheduler, P], R],
+) -> Callable[[Callable[..., Any]], Callable[Concatenate[Jobs, P], R]]:
+    """Give a method the signature of a scheduler's method, so that type checkers verify its options."""
+    return lambda method: method
 
 
 class _Validator(Scheduler):
@@ -54,6 +65,7 @@ class Jobs:
         if app is not None:
             self.init_app(app)
 
+    @_typed_like(Scheduler.every)
     def every(self, interval: Any = None, **options: Any) -> Callable[[F], F]:
         """Run the decorated function at a fixed interval.
 
@@ -69,6 +81,7 @@ class Jobs:
         """
         return self._decorator(lambda scheduler: scheduler.every(interval, **options))
 
+    @_typed_like(Scheduler.cron)
     def cron(self, expression: str | None = None, **options: Any) -> Callable[[F], F]:
         """Run the decorated function on a cron schedule.
 
@@ -84,6 +97,7 @@ class Jobs:
         """
         return self._decorator(lambda scheduler: scheduler.cron(expression, **options))
 
+    @_typed_like(Scheduler.at)
     def at(self, when: Any, **options: Any) -> Callable[[F], F]:
         """Run the decorated function once.
 
@@ -99,8 +113,25 @@ class Jobs:
         """
         return self._decorator(lambda scheduler: scheduler.at(when, **options))
 
-    def on(self, event: str) -> Callable[[F], F]:
-        """Register the decorated function as an event listener.
+    @_typed_like(Scheduler.add)
+    def add(self, func: F, schedule: Schedule, **options: Any) -> F:
+        """Register a job with any schedule.
+
+        Args:
+            func: The handler.
+            schedule: When the job runs.
+            **options: The keyword arguments of `Scheduler.add`.
+
+        Returns:
+            The function, unchanged.
+
+        Raises:
+            ConfigurationError: An argument is invalid, or the name is taken.
+        """
+        return self._decorator(lambda scheduler: lambda handler: scheduler.add(handler, schedule, **options))(func)
+
+    def on(self, event: EventName) -> Callable[[L], L]:
+        """Register the decorated function as an event listener. It runs in the application context.
 
         Args:
             event: An event name, such as `"failed"`. See `Scheduler.on`.
@@ -156,7 +187,7 @@ class Jobs:
             raise ConfigurationError(
                 f"Application {app.name!r} already has a scheduler. Call either Jobs(app) or init_app(app), once."
             )
-        options = app.config.get_namespace("LEASELIB_")
+        options = _hosting.read_settings(app.config.get_namespace("LEASELIB_"))
         url = options.pop("url", None)
         if not url:
             raise ConfigurationError(
@@ -164,9 +195,7 @@ class Jobs:
                 "Example: app.config['LEASELIB_URL'] = 'sqlite:///jobs.db'"
             )
         configured_start = options.pop("start", None)
-        if start is None:
-            start = configured_start
-        _hosting.validate_start_setting(start)
+        start = _hosting.parse_start(configured_start if start is None else start)
 
         is_server = _is_known_server()
         app_context = _app_context_after_loading(app) if is_server else app.app_context
@@ -195,7 +224,7 @@ def _is_known_server() -> bool:
 
 
 def _app_context_after_loading(app: Flask) -> Callable[[], contextlib.AbstractContextManager[None]]:
-    """Make handlers wait until the application is fully loaded. They may use names defined after `init_app`."""
+    """Make handlers and listeners wait until the application is loaded. They may use names defined later."""
     load = detection.ApplicationLoad()
 
     @contextlib.contextmanager
@@ -225,7 +254,7 @@ def _cli_command(scheduler: Scheduler, url: str) -> click.Command:
         "leaselib",
         params=[click.Argument(["arguments"], nargs=-1, type=click.UNPROCESSED)],
         callback=lambda arguments: sys.exit(_command.run(scheduler, url, arguments)),
-        context_settings={"ignore_unknown_options": True},
+        context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False},
         help=_command.HELP,
         short_help="Run or manage scheduled jobs.",
     )

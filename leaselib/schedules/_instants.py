@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
-from contextlib import suppress
 from datetime import date, datetime, time, tzinfo
 
 from leaselib._util.clock import from_ms, to_ms
-from leaselib._util.validation import clean_text
+from leaselib._util.parsing import ParseError
+from leaselib._util.timeparse import parse_datetime
+from leaselib._util.validation import explain
 from leaselib.errors import ConfigurationError
 from leaselib.schedules._base import END_MS, MIN_MS
 
@@ -23,7 +23,11 @@ def instant_ms(what: str, value: object, zone: tzinfo | None) -> int:
     A value without a UTC offset is local time in `zone`. Without a zone it is refused, because it would mean a
     different time on each machine.
     """
-    instant = _to_datetime(value)
+    cause = ""
+    try:
+        instant = _to_datetime(value)
+    except ParseError as error:
+        instant, cause = None, explain(error)
     if instant is not None and instant.utcoffset() is None:
         if zone is None:
             raise ConfigurationError(
@@ -34,7 +38,7 @@ def instant_ms(what: str, value: object, zone: tzinfo | None) -> int:
     if instant is None or not MIN_MS <= to_ms(instant) < END_MS:
         raise ConfigurationError(
             f"{what} must be a datetime or ISO 8601 text such as '2026-01-31T09:00:00Z', before the year 9999, "
-            f"got {value!r:.100}."
+            f"got {value!r:.100}.{cause}"
         )
     return to_ms(instant)
 
@@ -44,10 +48,8 @@ def _to_datetime(value: object) -> datetime | None:
         return value
     if isinstance(value, date):
         return datetime.combine(value, time())
-    # fromisoformat() takes any character as the separator, so it would read 2026-01-31+02:00 as two o'clock.
-    if isinstance(value, str) and re.fullmatch(r"\d{4}-\d\d-\d\d([Tt ].{1,40})?", text := clean_text(value)):
-        with suppress(ValueError):
-            return datetime.fromisoformat(re.sub(" ?(Z|UTC)$", "+00:00", text))  # Python 3.10 does not read Z.
+    if isinstance(value, str):
+        return parse_datetime(value)
     return None
 
 

@@ -163,7 +163,7 @@ class SimulatedCluster:
         while self._undelivered:
             instance, event = self._undelivered.popleft()
             for listener in self._application.listeners.for_event(event.name):
-                self.call(instance, partial(listener, event))
+                self.call(instance, partial(self._application.listeners.call, listener, event))
         return had_events
 
     def _raise_pending_error(self) -> None:

@@ -280,3 +280,37 @@ def test_disabled_scheduler_logs_the_reason_and_starts_nothing(tmp_path, monkeyp
     assert start_log == run_forever_log
     assert "LEASELIB_DISABLED is set" in start_log
     assert "LEASELIB_DISABLED is set" in run_now_error
+
+
+WINDOWS_SIGNALS = """
+import importlib
+from leaselib._process import signals
+
+signal.SIGBREAK = signal.SIGUSR1  # Like SIGBREAK, it ends the process by default.
+importlib.reload(signals)
+start_work()
+"""
+
+
+@pytest.mark.parametrize(
+    ("activity", "status"),
+    [
+        ("os.kill(os.getpid(), signal.SIGBREAK); time.sleep(60)", -signal.SIGUSR1),
+        (
+            """
+            def send_when_replaced(first=signal.getsignal(signal.SIGBREAK)):
+                while signal.getsignal(signal.SIGBREAK) is first:
+                    time.sleep(0.01)
+                os.kill(os.getpid(), signal.SIGBREAK)
+
+            threading.Thread(target=send_when_replaced).start()
+            scheduler.run_forever()
+            """,
+            0,
+        ),
+    ],
+    ids=["start", "run_forever"],
+)
+def test_sigbreak_hands_over(tmp_path, activity, status):
+    outcome = run_script(tmp_path, WINDOWS_SIGNALS, activity)
+    assert (outcome.status, outcome.runs) == (status, ["handed-over"])

@@ -7,15 +7,14 @@ import sys
 from typing import Any
 
 from django.apps import AppConfig
-from django.conf import settings
-from django.core import mail
+from django.core import checks
 from django.core.signals import request_started
 from django.utils.autoreload import DJANGO_AUTORELOAD_ENV
 from django.utils.module_loading import autodiscover_modules
 
 from leaselib._process import detection
-from leaselib.integrations._hosting import validate_start_setting
-from leaselib.integrations.django import scheduler
+from leaselib.integrations.django import _checks, scheduler
+from leaselib.integrations.django._scheduler import is_testing, project_scheduler
 
 
 class LeaselibConfig(AppConfig):
@@ -28,9 +27,8 @@ class LeaselibConfig(AppConfig):
     def ready(self) -> None:
         """Import every application's `jobs.py`. In a server, start the scheduler unless `START` is False."""
         autodiscover_modules("jobs")
-        start = settings.LEASELIB.get("START", True)
-        validate_start_setting(start)
-        if not start:
+        checks.register(_checks.check_time_zone, _checks.TAG)
+        if not project_scheduler.settings.start:
             return
         if _is_known_server():
             scheduler.start()
@@ -50,7 +48,6 @@ def _start_on_first_request(sender: type, **_extra: Any) -> None:
     from django.core.handlers.asgi import ASGIHandler
     from django.core.handlers.wsgi import WSGIHandler
 
-    running_tests = hasattr(mail, "outbox")  # Django's test runner creates this attribute.
-    if issubclass(sender, (ASGIHandler, WSGIHandler)) and not running_tests:
+    if issubclass(sender, (ASGIHandler, WSGIHandler)) and not is_testing():
         request_started.disconnect(_start_on_first_request)
         scheduler.start()

@@ -7,17 +7,20 @@ The view does not authenticate users, so protect it in `urls.py`:
 
 from __future__ import annotations
 
+import functools
 import io
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from django.conf import settings
+from django.db import transaction
 from django.http import HttpRequest, HttpResponse
 from django.views.decorators.csrf import csrf_exempt
 
 from leaselib import Store
 from leaselib.dashboard import Dashboard
 from leaselib.dashboard import dashboard as wsgi_dashboard
+from leaselib.integrations.django import scheduler
 
 __all__ = ["dashboard"]
 
@@ -33,7 +36,7 @@ def dashboard(
     """Create a view that serves all dashboard pages under one URL prefix.
 
     Args:
-        store: A store or its URL. Defaults to the URL in the `LEASELIB` setting.
+        store: A store or its URL. Defaults to the store of the project's scheduler.
         authorize: Called as `authorize(request, action, job)`. Return the user's name to allow the action, or None to
             deny it. Without this function the dashboard is read-only.
         **options: Other arguments of `leaselib.dashboard.dashboard`.
@@ -50,11 +53,19 @@ def dashboard(
             return authorize(environ[_REQUEST_KEY], action, job)
 
         options["authorize"] = authorize_environ
-    app = wsgi_dashboard(store or settings.LEASELIB["URL"], **options)
+
+    @functools.cache
+    def app_for(current_store: Store | str) -> Dashboard:
+        return wsgi_dashboard(current_store, **options)
+
+    app_for(store or scheduler.store)  # Report invalid options now. The scheduler's store changes when tests begin.
 
     def view(request: HttpRequest) -> HttpResponse:
-        return _call_wsgi_app(app, request)
+        return _call_wsgi_app(app_for(store or scheduler.store), request)
 
+    # Under ATOMIC_REQUESTS, the request's transaction could hold the SQLite lock that the dashboard waits for.
+    for alias in settings.DATABASES:
+        view = transaction.non_atomic_requests(using=alias)(view)
     # The dashboard's forms carry their own CSRF tokens.
     exempt_view: Callable[[HttpRequest], HttpResponse] = csrf_exempt(view)
     return exempt_view

@@ -71,7 +71,7 @@ def use_postgres(project, server, **options):
     }
     project.url = server.url()
     project.append(SETTINGS_FILE, f"DATABASES['default'] = {database!r}")
-    project.append(SETTINGS_FILE, f"LEASELIB['URL'] = {project.url!r}")
+    project.append(SETTINGS_FILE, "LEASELIB.update(URL=None, DATABASE='default')")
     project.run("manage.py", "migrate")
 
 
@@ -200,7 +200,6 @@ class DashboardTest(TestCase):
 
 
 def test_dashboard_authorizes_by_user_action_and_job(project):
-    project.append(SETTINGS_FILE, "LEASELIB['URL'] = f'sqlite:///{BASE_DIR}/jobs.sqlite3'")
     project.write("website/urls.py", DASHBOARD_URLS)
     project.write("shop/tests.py", DASHBOARD_TEST)
     assert "Ran 1 test" in project.run("manage.py", "test")
@@ -275,7 +274,7 @@ def test_plain_scheduler_starts_only_in_server_commands_or_on_demand(project, co
 @pytest.mark.parametrize("custom_around", [False, True])
 def test_lost_database_connection_fails_at_most_one_run(project, postgres, custom_around):
     use_postgres(project, postgres, CONN_MAX_AGE=None, OPTIONS={"application_name": "website"})
-    project.append(SETTINGS_FILE, "LEASELIB['MAX_WORKERS'] = 1")
+    project.append(SETTINGS_FILE, f"LEASELIB.update(MAX_WORKERS=1, DATABASE=None, URL={project.url!r})")
     if custom_around:
         project.append(SETTINGS_FILE, "import contextlib\nLEASELIB['AROUND'] = contextlib.nullcontext")
     terminate = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE application_name = 'website'"
@@ -345,3 +344,166 @@ def test_job_enqueues_a_django_task_exactly_once(project):
     with project.running(*WORKER):
         run = project.wait_for_success("report")
     assert project.run("manage.py", "db_worker", "--batch").count(f"report for {run.slot.date()}") == 1
+
+
+COMMAND_SCRIPT = """
+import io, json
+from django.core.management import CommandError, call_command
+
+output = io.StringIO()
+call_command("leaselib", "pause", "--json", "--verbosity", "0", "--", "count_sessions", stdout=output)
+assert json.loads(output.getvalue())["paused"] == ["count_sessions"]
+try:
+    call_command("leaselib", "pause", "missing", stderr=output)
+except CommandError as error:
+    print("raised", error.returncode, "missing" in output.getvalue())
+"""
+
+
+def test_command_follows_djangos_conventions(project):
+    project.write("website/other.py", "from website.settings import *\nLEASELIB = {'URL': 'sqlite:///other.db'}")
+    project.url = f"sqlite:///{project.folder}/other.db"
+    with project.running(*WORKER, "--settings=website.other", "-v", "2", "--skip-checks"):
+        project.wait_for_success("count_sessions")
+    options = ("--settings", "website.other", "--no-color", "--traceback")
+    assert '"success"' in project.run("manage.py", "leaselib", "runs", *options, "count_sessions", "--json")
+    assert "raised 1 True" in project.run("manage.py", "shell", *options, "-c", COMMAND_SCRIPT)
+
+
+PAUSING_TEST = """
+import io
+from django.core.management import call_command
+from django.test import TestCase
+from leaselib.integrations.django import scheduler
+
+class PauseTest(TestCase):
+    def test_pause(self):
+        scheduler.pause("count_sessions")
+        output = io.StringIO()
+        call_command("leaselib", "audit", stdout=output)
+        self.assertIn("count_sessions", output.getvalue())
+"""
+OTHER_TEST_RUNNER = """
+import os, unittest, django
+from django.test.utils import setup_databases, setup_test_environment
+
+os.environ["DJANGO_SETTINGS_MODULE"] = "website.settings"
+django.setup()
+setup_test_environment()
+setup_databases(verbosity=0, interactive=False)
+unittest.main("shop.tests")
+"""
+
+
+@pytest.mark.parametrize(
+    ("command", "settings"),
+    [
+        (("manage.py", "test"), "URL=None, DATABASE='default'"),
+        (("runner.py",), ""),
+        (("manage.py", "test"), "TEST_URL='sqlite:///test.db'"),
+    ],
+)
+def test_djangos_tests_do_not_write_to_the_real_store(project, command, settings):
+    project.append(SETTINGS_FILE, f"LEASELIB.update({settings})")
+    project.write("shop/tests.py", PAUSING_TEST)
+    project.write("runner.py", OTHER_TEST_RUNNER)
+    assert "Ran 1 test" in project.run(*command)
+    with contextlib.closing(open_store(project.url)) as store:
+        assert store.audit_log() == []
+    assert (project.folder / "test.db").exists() is ("TEST_URL" in settings)
+
+
+ATOMIC_DASHBOARD_SCRIPT = """
+import re
+from django.contrib.auth.models import User
+from django.test import Client
+from leaselib.integrations.django import scheduler
+
+scheduler.store.claim("sync", scheduler.store.now().replace(microsecond=0), "token", "api-1")
+client = Client(SERVER_NAME="localhost")
+client.force_login(User.objects.create_superuser("ann"))
+token = re.search('name="token" value="(.*?)"', client.get("/jobs/job?name=sync").content.decode())[1]
+client.post("/jobs/act", f"act=pause&job=sync&token={token}", content_type="application/x-www-form-urlencoded")
+"""
+
+
+def test_dashboard_works_with_atomic_requests_on_the_stores_own_file(project):
+    project.append(SETTINGS_FILE, "DATABASES['default']['ATOMIC_REQUESTS'] = True")
+    project.write("website/urls.py", DASHBOARD_URLS)
+    project.run("manage.py", "shell", "-c", ATOMIC_DASHBOARD_SCRIPT)
+    with contextlib.closing(open_store(project.url)) as store:
+        assert store.status(["sync"])[0].paused
+
+
+CRON_JOBS = """
+from leaselib.integrations.django import scheduler
+
+scheduler.cron("0 6 * * *", name="implicit")(print)
+scheduler.cron("0 6 * * *", name="explicit", tz="UTC")(print)
+print("zones:", *(job.schedule.tz for job in scheduler.jobs.values()))
+"""
+
+
+@pytest.mark.parametrize(
+    ("setting", "zones", "warns"),
+    [("None", "UTC UTC", True), ("TIME_ZONE", "America/New_York UTC", False), ("'UTC'", "UTC UTC", False)],
+)
+def test_cron_jobs_move_only_with_the_time_zone_setting(project, setting, zones, warns):
+    project.append(SETTINGS_FILE, f"TIME_ZONE = 'America/New_York'\nLEASELIB['TIME_ZONE'] = {setting}")
+    project.write("shop/jobs.py", CRON_JOBS)
+    output = project.run("manage.py", "check")
+    assert f"zones: {zones}" in output
+    assert ("(America/New_York): implicit." in output) is warns
+
+
+LISTENER = """
+from django.db import connection
+
+@scheduler.on("success")
+def record(event):
+    with connection.cursor() as cursor:
+        cursor.execute("SET application_name = 'listener'")
+"""
+
+
+@pytest.mark.long
+def test_listener_recovers_from_a_lost_database_connection(project, postgres):
+    use_postgres(project, postgres, CONN_MAX_AGE=None)
+    project.append("shop/jobs.py", LISTENER)
+    terminate = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE application_name = 'listener'"
+    with project.running(*WORKER):
+        until(lambda: postgres.sql(terminate)[0][0], "the listener has a connection", 40)
+        assert until(lambda: postgres.sql(terminate)[0][0], "the listener has a new connection") == 1
+        assert until(lambda: postgres.sql(terminate)[0][0], "the listener has a third connection") == 1
+
+
+SETTINGS_SCRIPT = """
+import pytest
+from django.core.exceptions import ImproperlyConfigured
+from leaselib.integrations.django._settings import database_url
+from leaselib.stores.postgres._config import parse_config
+
+password = "p@ss/w?rd &#%+"
+for host in ("db.example", "/run/postgresql", "::1"):
+    database = {
+        "ENGINE": "django.contrib.gis.db.backends.postgis", "NAME": "my shop", "USER": "a@b", "PASSWORD": password,
+        "HOST": host, "PORT": 6432, "OPTIONS": {"sslmode": "require", "pool": True, "assume_role": "owner"},
+    }
+    config = parse_config(database_url("main", {"main": database}, "shop"))
+    expected = {
+        "dbname": "my shop", "user": "a@b", "password": password, "host": host, "port": "6432", "sslmode": "require",
+        "options": "-c role=owner",
+    }
+    assert expected.items() <= config.parameters.items()
+    assert config.namespace == "shop" and "rd" not in config.display_url
+
+databases = {"default": {"ENGINE": "django.db.backends.mysql"}, "small": {"ENGINE": "sqlite3", "NAME": ":memory:"}}
+for alias, message in {"defualt": "Did you mean", "default": "SQLite or PostgreSQL", "small": "file path"}.items():
+    with pytest.raises(ImproperlyConfigured, match=message):
+        database_url(alias, databases)
+print("checked")
+"""
+
+
+def test_database_alias_is_converted_to_a_store_url(project):
+    assert "checked" in project.run("manage.py", "shell", "-c", SETTINGS_SCRIPT)

@@ -1,12 +1,14 @@
 """The Flask extension: registration, configuration, and the processes in which jobs run."""
 
 import contextlib
+import os
 
 import pytest
 from flask import Flask, current_app
 
 from leaselib import ConfigurationError, Every
 from leaselib.integrations.flask import Jobs
+from leaselib.testing import Simulation
 from tests.support.ports import free_port
 from tests.support.waiting import until
 from tests.support.web import Project, responds
@@ -199,8 +201,48 @@ def test_missing_url_is_rejected():
 
 
 def test_start_setting_must_be_a_boolean():
-    with pytest.raises(ConfigurationError, match="START must be True or False, got the str 'False'"):
-        Jobs(create_app(LEASELIB_START="False"))
+    with pytest.raises(ConfigurationError, match="START must be True or False, got 'maybe'"):
+        Jobs(create_app(LEASELIB_START="maybe"))
+
+
+@pytest.mark.parametrize(("start", "started"), [("False", False), ("0", False), ("", False), ("yes", True)])
+def test_settings_may_be_text_from_the_environment(start, started):
+    settings = {"START": start, "LEASE": "2min", "MAX_WORKERS": "4", "HANDLE_SIGTERM": "no", "MAX_RUNTIME": "None"}
+    app = create_app(LEASELIB_JITTER="", **{f"LEASELIB_{name}": value for name, value in settings.items()})
+    jobs = Jobs(app)
+    jobs.add(print, Every("1h"), name="sync", catch_up=0)
+    scheduler = app.extensions["leaselib"]
+    try:
+        assert scheduler.health().started is started
+        scheduler.start().run_now("sync")
+        assert scheduler.store.runs("sync")[0].lease == 120
+    finally:
+        scheduler.stop()
+
+
+@pytest.mark.parametrize("simulated", [False, True])
+def test_listener_runs_in_the_application_context(simulated):
+    names = []
+    app = create_app()
+    jobs = Jobs(app)
+    jobs.every(days=1, catch_up=0, name="sync")(lambda: None)
+    jobs.on("success")(lambda _: names.append(current_app.name))
+    scheduler = app.extensions["leaselib"]
+    scheduler.on("success", lambda _: names.append(current_app.name))
+    with Simulation(scheduler) if simulated else scheduler:
+        scheduler.run_now("sync")
+        until(lambda: len(names) == 2, "both listeners have run")
+    assert names == ["shop", "shop"]
+
+
+def test_command_passes_help_on_and_leaves_the_environment_alone(monkeypatch):
+    monkeypatch.delenv("LEASELIB_URL", raising=False)
+    app = create_app()
+    Jobs(app)
+    result = app.test_cli_runner().invoke(args=["leaselib", "pause", "--help"])
+    assert (result.exit_code, "--until" in result.output) == (0, True)
+    assert app.test_cli_runner().invoke(args=["leaselib", "worker", "--fast"]).exit_code == 2
+    assert "LEASELIB_URL" not in os.environ
 
 
 def test_init_app_must_be_called_exactly_once():

@@ -11,7 +11,8 @@ from leaselib import (
     ConfigurationError,
 )
 from leaselib._util.formatting import format_iso, format_time
-from leaselib._util.timeparse import parse_time, to_datetime
+from leaselib._util.parsing import ParseError
+from leaselib._util.timeparse import parse_datetime, parse_time, to_datetime
 from tests.support.cli import HOSTILE_TEXT
 
 NOW = datetime(2026, 12, 22, 12, tzinfo=timezone.utc)
@@ -134,3 +135,15 @@ def test_time_argument_may_be_text_a_timedelta_or_a_datetime(value):
 def test_other_time_argument_is_refused(value):
     with pytest.raises(ConfigurationError, match="until must be an aware datetime"):
         to_datetime("until", value, NOW)
+
+
+def test_fixed_datetime_is_naive_unless_it_names_a_zone():
+    assert parse_datetime("22 Dec 2026 12pm") == NOW.replace(tzinfo=None)
+    assert parse_datetime("2026-12-22 13:00 Europe/Paris") == NOW
+
+
+@pytest.mark.usefixtures("local_zone_is_paris")
+@pytest.mark.parametrize("text", ["18:00Z", "in 2h", "tomorrow 9am", "2026-12-22 13:00 CET", "9999-12-31T23:00-05:00"])
+def test_fixed_datetime_depends_on_neither_the_clock_nor_the_machine(text):
+    with pytest.raises(ParseError):
+        parse_datetime(text)

@@ -1,0 +1,85 @@
+"""The project's scheduler, which keeps Django's tests away from the real store."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import functools
+import os
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.parse import quote
+
+from django.apps import apps
+
+from leaselib import MemoryStore, Scheduler, Store, open_store
+from leaselib._process import detection
+from leaselib.integrations._hosting import HostedScheduler
+from leaselib.integrations.django._settings import ProjectSettings, read_project_settings
+
+
+def is_testing() -> bool:
+    """Return whether this is `manage.py test`, or a runner such as pytest-django has set up the test environment."""
+    # `mail.outbox` is no evidence, because the in-memory email backend also creates it outside tests.
+    test_state = getattr(detection.loaded_module("django.test.utils"), "_TestState", None)
+    return hasattr(test_state, "saved_data") or detection.is_django_test_command()
+
+
+class ProjectScheduler(HostedScheduler):
+    """A scheduler that switches to a test store once tests begin. Runners load the project before that."""
+
+    def __init__(self, settings: ProjectSettings) -> None:
+        self.settings = settings
+        self._url = settings.url
+        super().__init__(settings.url, _wait_for_apps, settings.options)
+
+    @property
+    def url(self) -> str:
+        """The URL of the store in use."""
+        self._use_test_store_in_tests()
+        return self._url
+
+    @property
+    def store(self) -> Store:
+        """The store that holds the leases."""
+        self._use_test_store_in_tests()
+        return super().store
+
+    def start(self) -> Scheduler:
+        """Start running jobs. See `Scheduler.start`."""
+        self._use_test_store_in_tests()
+        return super().start()
+
+    def _use_test_store_in_tests(self) -> None:
+        if not is_testing() or (self.settings.test_url is None and isinstance(self._process.store, MemoryStore)):
+            return
+        with self._process.lock:
+            url = self.settings.test_url or _temporary_url()
+            if url != self._url:
+                self._url = url
+                self._process.store = open_store(url)
+                self._process.store.jobs()  # Create the tables. Commands refuse a store that does not exist.
+
+
+@contextlib.contextmanager
+def _wait_for_apps() -> Iterator[None]:
+    """Delay a handler or listener until all applications are ready, including those listed after leaselib."""
+    apps.ready_event.wait()
+    yield
+
+
+def _temporary_url() -> str:
+    """Return a SQLite URL for this process alone, so that parallel tests do not share a store."""
+    path = Path(_temporary_directory().name, f"{os.getpid()}.sqlite3")
+    return f"sqlite:///{quote(str(path))}"
+
+
+@functools.cache
+def _temporary_directory() -> tempfile.TemporaryDirectory[str]:
+    directory = tempfile.TemporaryDirectory(prefix="leaselib-test-", ignore_cleanup_errors=True)
+    atexit.register(directory.cleanup)
+    return directory
+
+
+project_scheduler = ProjectScheduler(read_project_settings())

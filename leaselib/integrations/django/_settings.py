@@ -1,0 +1,115 @@
+"""Read the `LEASELIB` setting."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+
+from leaselib._util.validation import suggest_name
+from leaselib.integrations import _hosting
+
+_EXAMPLE = "Example: LEASELIB = {'DATABASE': 'default'} or LEASELIB = {'URL': 'sqlite:///jobs.db'}"
+# Django's PostgreSQL backend consumes these OPTIONS. It passes all others to libpq.
+_DJANGO_OPTIONS = (
+    "assume_role",
+    "context",
+    "cursor_factory",
+    "isolation_level",
+    "pool",
+    "prepare_threshold",
+    "server_side_binding",
+)
+
+
+@dataclass(frozen=True)
+class ProjectSettings:
+    """The validated `LEASELIB` setting. `options` holds the scheduler's keyword arguments."""
+
+    url: str = field(repr=False)
+    test_url: str | None = field(repr=False)
+    start: bool
+    options: dict[str, Any] = field(repr=False)
+
+
+def read_project_settings() -> ProjectSettings:
+    """Read the setting, or raise ImproperlyConfigured."""
+    config = getattr(settings, "LEASELIB", {})
+    if not isinstance(config, Mapping):
+        raise ImproperlyConfigured(f"The LEASELIB setting must be a dict, got a {type(config).__name__}. {_EXAMPLE}")
+    options = _hosting.read_settings(config)
+    url = _pop_url(options)
+    test_url = options.pop("test_url", None)
+    start = _hosting.parse_start(options.pop("start", "START" not in config))
+    if "time_zone" in options:
+        if "tz" in options:
+            raise ImproperlyConfigured("The LEASELIB setting has both TIME_ZONE and TZ. Remove one.")
+        options["tz"] = options.pop("time_zone")
+    return ProjectSettings(url=url, test_url=test_url, start=bool(start), options=options)
+
+
+def _pop_url(options: dict[str, Any]) -> str:
+    if "url" in options and "database" in options:
+        raise ImproperlyConfigured("The LEASELIB setting has both URL and DATABASE. Remove one.")
+    if "database" in options:
+        return database_url(options.pop("database"), settings.DATABASES, options.pop("namespace", None))
+    if "url" not in options:
+        raise ImproperlyConfigured(f"The LEASELIB setting has no store URL or database alias. {_EXAMPLE}")
+    if "namespace" in options:
+        raise ImproperlyConfigured("LEASELIB['NAMESPACE'] requires DATABASE. Add ?namespace=NAME to the URL instead.")
+    url: str = options.pop("url")
+    return url
+
+
+def database_url(alias: object, databases: Mapping[str, Mapping[str, Any]], namespace: str | None = None) -> str:
+    """Return the store URL for an entry of `DATABASES`, or raise ImproperlyConfigured."""
+    if not isinstance(alias, str) or alias not in databases:
+        # The value is not shown, because it may be a URL with a password.
+        raise ImproperlyConfigured(
+            f"LEASELIB['DATABASE'] must be an alias in DATABASES. {suggest_name(alias, databases)}"
+        )
+    database = databases[alias]
+    engine = str(database.get("ENGINE"))
+    query = {} if namespace is None else {"namespace": namespace}
+    if "sqlite" in engine or "spatialite" in engine:
+        return _with_query(f"sqlite:///{quote(_sqlite_path(alias, database))}", query)
+    if "postgres" in engine or "postgis" in engine:
+        return _postgres_url(database, query)
+    raise ImproperlyConfigured(
+        f"Database {alias!r} uses {engine}, but a store needs SQLite or PostgreSQL. Set LEASELIB['URL'] instead."
+    )
+
+
+def _sqlite_path(alias: str, database: Mapping[str, Any]) -> str:
+    name = str(database.get("NAME") or ":memory:")
+    if name.startswith((":memory:", "file:")):
+        raise ImproperlyConfigured(
+            f"Database {alias!r} is {name!r:.100}, but a store needs a plain file path. Set LEASELIB['URL'] instead, "
+            f"for example to 'memory://'."
+        )
+    return str(Path(name).absolute())
+
+
+def _postgres_url(database: Mapping[str, Any], query: Mapping[str, str]) -> str:
+    options = database.get("OPTIONS") or {}
+    parameters = {name: value for name, value in options.items() if name not in _DJANGO_OPTIONS and value is not None}
+    if role := options.get("assume_role"):
+        escaped_role = re.sub(r"([\\ ])", r"\\\1", role)
+        parameters["options"] = f"{parameters.get('options', '')} -c role={escaped_role}".lstrip()
+    # As in Django, the top-level settings take precedence over OPTIONS.
+    parameters |= {key.lower(): database[key] for key in ("USER", "PASSWORD", "HOST", "PORT") if database.get(key)}
+    host, port, name = (str(database.get(key) or "") for key in ("HOST", "PORT", "NAME"))
+    authority = ""
+    if re.fullmatch(r"[\w.-]+", host) and "," not in port:  # Messages show this part of the URL, but not the query.
+        authority = parameters.pop("host") + (f":{parameters.pop('port')}" if port else "")
+    return _with_query(f"postgresql://{authority}/{quote(name, safe='')}", {**parameters, **query})
+
+
+def _with_query(url: str, query: Mapping[str, object]) -> str:
+    return f"{url}?{urlencode(query, quote_via=quote)}" if query else url

@@ -1,0 +1,55 @@
+"""Type checkers catch misspelled event names and options, and accept correct code."""
+
+import re
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.programs import PROJECT_ROOT
+
+pytestmark = [pytest.mark.long, pytest.mark.system]
+
+PROGRAM = """
+from leaselib import Event, Every, RunContext, Scheduler
+from leaselib.integrations.django import scheduler as django_scheduler
+from leaselib.integrations.flask import Jobs
+
+scheduler = Scheduler("memory://")
+jobs = Jobs()
+
+@jobs.every(minutes=5, lease="1min", name="sync")
+def sync(ctx: RunContext) -> int:
+    return ctx.attempt
+
+@jobs.on("failed")
+@scheduler.on("lost")
+@django_scheduler.on("overdue")
+def alert(event: Event) -> bool:
+    return event.name == "faild"  # mistake
+
+jobs.cron("0 6 * * *", tz="Europe/Paris", max_attempts=2)(sync)
+jobs.add(sync, Every(60), overlap="allow")
+
+sync("not a context")  # mistake
+scheduler.on("faild")  # mistake
+scheduler.on("faild", alert)  # mistake
+django_scheduler.on("sucess")  # mistake
+django_scheduler.every(minutes=5, leese=60)  # mistake
+jobs.on("faild")  # mistake
+jobs.every(minuts=5)  # mistake
+jobs.every(minutes=5, overlap="alow")  # mistake
+jobs.cron("0 6 * * *", timezone="UTC")  # mistake
+jobs.add(sync, Every(60), max_atempts=2)  # mistake
+"""
+
+
+@pytest.mark.timeout(300)
+def test_mypy_reports_exactly_the_mistakes(tmp_path):
+    program = tmp_path / "program.py"
+    program.write_text(PROGRAM, "utf-8")
+    command = [sys.executable, "-m", "mypy", "--follow-imports=silent", f"--cache-dir={tmp_path}/cache", str(program)]
+    result = subprocess.run(command, cwd=PROJECT_ROOT, capture_output=True, text=True, check=False)
+    reported = {int(line) for line in re.findall(r"program\.py:(\d+): error", result.stdout)}
+    mistakes = {number for number, line in enumerate(PROGRAM.splitlines(), start=1) if line.endswith("# mistake")}
+    assert reported == mistakes, result.stdout + result.stderr

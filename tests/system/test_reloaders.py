@@ -1,0 +1,49 @@
+"""A debug reloader restarts promptly, even if a handler ignores its signal."""
+
+import pytest
+
+from leaselib import Scheduler
+from tests.support.ports import free_port
+from tests.support.waiting import until
+from tests.support.web import Project
+
+APPLICATION = """
+import pathlib
+from flask import Flask
+from leaselib import Scheduler
+
+app = Flask(__name__)
+scheduler = Scheduler("memory://")
+
+@scheduler.every(minutes=5, jitter=0)
+def job():
+    pathlib.Path("timeout.txt").write_text(str(scheduler._stop_timeout_ms))
+
+scheduler.start()
+"""
+
+
+@pytest.mark.parametrize("variable", ["WERKZEUG_RUN_MAIN", "RUN_MAIN"])
+def test_only_the_default_stop_timeout_is_shortened(monkeypatch, variable):
+    assert Scheduler("memory://")._stop_timeout_ms == 10_000
+    monkeypatch.setenv(variable, "true")
+    assert Scheduler("memory://")._stop_timeout_ms == 1_000
+    assert Scheduler("memory://", stop_timeout=10)._stop_timeout_ms == 10_000
+
+
+@pytest.mark.system
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("command", "timeout_ms"),
+    [
+        ("flask --app shop run --debug", "1000"),
+        ("uvicorn shop:app --interface wsgi --reload", "1000"),
+        ("uvicorn shop:app --interface wsgi --workers 2", "10000"),
+    ],
+)
+def test_reloader_is_detected_in_real_servers(tmp_path, command, timeout_ms):
+    project = Project(tmp_path)
+    project.write("shop.py", APPLICATION)
+    report = tmp_path / "timeout.txt"
+    with project.running(*command.split(), "--port", str(free_port())):
+        assert until(lambda: report.exists() and report.read_text(), "the job has run", 40) == timeout_ms
