@@ -14,6 +14,7 @@ from leaselib._model.enums import Overlap
 from leaselib._util.foreign_options import unknown_option
 from leaselib._util.validation import (
     Duration,
+    check_bool,
     check_choice,
     check_int,
     duration_ms,
@@ -48,6 +49,7 @@ class JobOptionsDict(TypedDict, total=False):
     max_late: Duration
     history_size: int
     max_runtime: Duration | None
+    run_on_start: bool
     on_store_loss: OnStoreLoss
     around: Around | Sequence[Around] | None
     ping: str | Mapping[str, str | None] | PingURLs | None
@@ -72,6 +74,7 @@ class JobOptions:
     on_store_loss: OnStoreLoss
     around: Around | None
     ping: PingURLs | None
+    run_on_start: bool = False
 
     def unusual(self) -> dict[str, Any]:
         """Return the options that differ from their defaults. The keys are stored, so they must never change."""
@@ -190,6 +193,7 @@ def job_options(given: Mapping[str, Any], caller: Callable[..., Any] | None = No
         on_store_loss=check_choice("on_store_loss", given.get("on_store_loss", "abort"), ("abort", "continue")),
         around=_combine_around(given.get("around")),
         ping=ping_urls(given.get("ping")),
+        run_on_start=check_bool("run_on_start", given.get("run_on_start", False)),
     )
 
 

@@ -28,6 +28,7 @@ Each module imports only from the modules listed above it:
 | `recovery` | loading a job's stored state |
 | `claim_outcomes` | responses to claims |
 | `claims` | which claims are sent, and when |
+| `startup` | runs for `run_on_start` |
 | `control` | operator actions, presence and the overdue scan election |
 | `coordinator` | building batches and routing responses |
 

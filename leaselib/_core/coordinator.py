@@ -16,6 +16,7 @@ from leaselib._core.ports import Effects
 from leaselib._core.recovery import Recovery
 from leaselib._core.recurring import RecurringRequest
 from leaselib._core.shard import InstanceState, Shard
+from leaselib._core.startup import StartupRuns
 from leaselib._core.state import ActiveAttempt, PendingClaim, ScheduledJob
 from leaselib._core.takeover import ExpiredLeaseScan, Takeovers
 from leaselib._core.timetable import Timetable
@@ -58,6 +59,7 @@ class Coordinator:
         self._recovery = Recovery(state, self._timetable, self._takeovers)
         outcomes = ClaimOutcomes(state, self._timetable, self._clock_sync, self._lifecycle, self._takeovers)
         self._claims = Claims(state, self._timetable, outcomes)
+        self._startup = StartupRuns(state)
         self._recurring: list[RecurringRequest[Any]] = [ExpiredLeaseScan(state, self._takeovers, self._clock_sync)]
         if not instance.shards:
             self._recurring += control_requests(state, self._clock_sync)
@@ -78,6 +80,7 @@ class Coordinator:
                 job.store_errors = attempt.job.store_errors
         self.instance.jobs_changed = True
         self._clock_sync.job_added(job)
+        self._startup.job_added(job)
         for request in self._recurring:
             request.job_added(job)
         self.refresh_job(job.name)
@@ -139,7 +142,7 @@ class Coordinator:
         elif not self.main.is_healthy:
             times_ms.append(self._recovery_end_ms(now_ms))
         elif self.jobs:
-            times_ms.append(self._clock_sync.due_ms(now_ms))
+            times_ms += [self._clock_sync.due_ms(now_ms), self._startup.due_ms(now_ms)]
             times_ms += [request.due_ms(now_ms) for request in self._recurring]
         poll_ms = now_ms + self._shard.timing.poll_interval_ms
         due_ms = earliest(*times_ms)
@@ -206,6 +209,7 @@ class Coordinator:
         self._claims.tick(now_ms)
         for request in self._recurring:
             request.tick(now_ms)
+        self._startup.tick(now_ms)
         self._recovery.tick(now_ms)
 
     def _add_queued(self, batch: Batch, channel: Channel) -> None:
@@ -280,6 +284,7 @@ class Coordinator:
         self._claims.fail_manual_claims(StoreError("The scheduler was stopped before the run was claimed."))
         self._shard.outbox.drain()
         self.main.skip_backoff(now_ms)
+        self._startup.stop(now_ms)
         for request in self._recurring:
             request.stop()
         for attempt in list(self.attempts.values()):
