@@ -11,6 +11,7 @@ from datetime import datetime
 from typing import Any
 
 from leaselib._model.enums import Reason, Status
+from leaselib._model.metadata import InstanceInfo
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,8 +203,10 @@ class Instance:
         since: When it started.
         seen: When it last reported. Instances report about every 30 seconds.
         alive: Whether it has reported within 90 seconds and has not stopped or restarted since.
-        jobs: The schedule and non-default options of each of its jobs. Durations are in milliseconds.
+        jobs: The schedule and non-default options of each of its jobs. Durations are in milliseconds. The mapping is
+            read from the store when it is first used, which can raise `StoreError`.
         stopped: Whether it shut down cleanly.
+        report: The stored form of this value, for internal use.
     """
 
     name: str
@@ -214,3 +217,16 @@ class Instance:
     alive: bool
     jobs: Mapping[str, Mapping[str, Any]] = field(repr=False)
     stopped: bool = False
+    report: InstanceInfo | None = field(default=None, repr=False, compare=False)
+
+    @property
+    def job_count(self) -> int:
+        """The number of its jobs that are defined in code. Unlike `len(jobs)`, this does not read the store."""
+        if self.report is None or self.report.job_count is None:
+            return len(self.jobs)
+        return self.report.job_count
+
+    @property
+    def handlers(self) -> tuple[str, ...]:
+        """The names of its handlers for stored jobs."""
+        return () if self.report is None else self.report.handlers

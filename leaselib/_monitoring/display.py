@@ -18,6 +18,7 @@ SKIP_REASONS = {
     "late": "the claim arrived too late",
     "superseded": "a newer run had already started",
     "paused": "the job was paused",
+    "missed": "no instance started it in time",
     "repeated": "an instance with different time zone data had already run it",
 }
 FINDING_LABELS = {ERROR: "error", WARNING: "warning", OK: "ok"}

@@ -1,46 +1,38 @@
-"""Scan a store for overdue slots. One elected instance does this once a minute.
+"""Find overdue and blocked jobs. One elected instance does this about once a minute.
 
-Each slot is reported once in the whole cluster, by the instance that first writes its marker to the store. A job that
-no running instance registers is reported for one slot only. It is not reported if a deploy removed it, that is, if its
-last instance shut down cleanly while instances that share other jobs with it keep running.
+A finding is noted in the job's record with a conditional update, so exactly one instance reports it.
 
-Each scan stores its time, so that the next one can skip the jobs that have not been due since.
+Reported jobs stay in the `overdue` index, and one scan reads a limited number of jobs. The scan therefore keeps two
+positions in the index. The *frontier* only moves forward, so a job that has just become overdue never waits behind
+reported ones. The *recheck* position cycles through the part behind the frontier, where recurring jobs miss further
+slots.
 """
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
-from dataclasses import replace
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime
-from functools import lru_cache
 from typing import Any, NamedTuple
 
-from leaselib._model.metadata import DECODE_ERRORS, EntryKind, InstanceInfo, RunKey, schedule_override_of, skip_invalid
-from leaselib._model.records import JobState
-from leaselib._model.requests import ListEntries, PutEntry
-from leaselib._model.rules import MIN_TIME_MS
-from leaselib._model.views import Instance
-from leaselib._monitoring.overview import (
-    DEFAULT_MAX_LATE_MS,
-    OVERDUE_GRACE_MS,
-    group_instances,
-    overview,
-    read_schedule,
-)
-from leaselib._monitoring.views import JobView
+from leaselib._model.fleet import holders_of
+from leaselib._model.metadata import ActionRecord, EntryKind, RunKey, skip_invalid
+from leaselib._model.requests import PutEntry
+from leaselib._monitoring import conditions
+from leaselib._monitoring.conditions import MissedSlots
+from leaselib._monitoring.definitions import DefinedJob
+from leaselib._monitoring.housekeeping import clean_up, corrections
+from leaselib._monitoring.scan import BATCH_SIZE, Position, Scan, Walk
 from leaselib._util.clock import from_ms, to_ms
-from leaselib.stores import DEFAULT_TIMEOUT_S, Store
+from leaselib.stores import Store
 
-BATCH_SIZE = 500
 GIVE_UP_MS = 60_000
 """The time after which the caller should abandon a scan."""
-RETENTION_MS = 600_000
-"""How long markers and orphaned progress reports are kept. The latest marker of each registered job always stays."""
-FULL_SCAN_INTERVAL_MS = 3_600_000
-_MARKER_TEXT = "-"
-_DELETE = ""  # Writing an empty text deletes an entry.
+CATCH_UP_ALLOWANCE_MS = 30_000
+"""How long an instance that has just started gets to catch up before the slots in question are reported."""
+DEFAULT_CATCH_UP_MS = 300_000
+
+_REPORTED_OVERDUE = "reported"  # The metadata key for the latest slot that was reported as overdue.
+_REPORTED_BLOCKED = "reported_blocked"  # The metadata key for the slot of the last run that was reported as blocking.
 
 
 class Overdue(NamedTuple):
@@ -51,199 +43,139 @@ class Overdue(NamedTuple):
     reason: str
 
 
-class InstanceGroup:
-    """The instances that register identical jobs, typically one release of one application."""
+class Blocked(NamedTuple):
+    """A run that keeps the later slots of its job from starting."""
 
-    def __init__(self, instances: list[Instance], added_by_start_ms: Mapping[int, int | None]) -> None:
-        starts_ms = [to_ms(instance.since) for instance in instances]
-        self.jobs = instances[0].jobs
-        self.running = [instance for instance in instances if instance.alive]
-        self.last_seen = max(instances, key=lambda instance: instance.seen)
-        self.first_start_ms = min(starts_ms)
-        self.last_start_ms = max(starts_ms)
-        # The earliest time at which an instance had registered all of these jobs.
-        self.registered_ms = min(added_by_start_ms.get(start_ms) or start_ms for start_ms in starts_ms)
-
-    def as_instance(self) -> Instance:
-        """Return one instance that stands for the whole group."""
-        return replace(self.last_seen, since=from_ms(self.first_start_ms), alive=bool(self.running))
+    job: str
+    slot_ms: int
+    reason: str
 
 
 def find_overdue(store: Store, should_continue: Callable[[], bool]) -> Iterator[Overdue]:
-    """Yield the overdue slots that no instance has reported yet, and mark them as reported.
+    """Yield the overdue slots that no instance has reported yet, mark them as reported, and do the housekeeping.
 
-    The scan ends early when `should_continue` returns False.
+    The scan ends early when `should_continue` returns False. The next one continues where it stopped.
     """
     with store.temporary_connections():
-        scan = _Scan(store)
-        names = scan.select_jobs()
-        for start in range(0, len(names), BATCH_SIZE):
-            if not should_continue():
-                return
-            overdue = scan.check_jobs(names[start : start + BATCH_SIZE])
-            if overdue and not should_continue():
-                return
-            yield from _mark_as_reported(store, overdue)
-        if should_continue():
-            scan.finish()
+        scan = Scan(store, should_continue)
+        try:
+            for names in _candidates(scan):
+                yield from _report_overdue(scan, names)
+            clean_up(scan)
+        finally:
+            scan.save()
 
 
-def _mark_as_reported(store: Store, slots: list[Overdue]) -> list[Overdue]:
-    """Write a marker for each slot, and return the slots that did not have one yet."""
-    if not slots:
-        return []
-    requests = [PutEntry(EntryKind.OVERDUE, RunKey(slot.job, slot.slot_ms).encode(), _MARKER_TEXT) for slot in slots]
-    responses = store.send_requests(requests, DEFAULT_TIMEOUT_S)
-    return [slot for slot, existed in zip(slots, responses, strict=True) if not existed]
+def find_blocked(store: Store, should_continue: Callable[[], bool]) -> Iterator[Blocked]:
+    """Yield the blocking runs that no instance has reported yet, and mark them as reported."""
+    with store.temporary_connections():
+        scan = Scan(store, should_continue)
+        walk = Walk(scan, "running", scan.progress.running)
+        for names in walk:
+            found = [(job, blocked) for job in scan.read(names) if (blocked := _unreported_blockage(job, scan.now_ms))]
+            updated = scan.update([(job, {_REPORTED_BLOCKED: blocked.slot_ms}) for job, blocked in found])
+            yield from (blocked for _, blocked in found if blocked.job in updated)
+        if walk.position_or_start() != scan.progress.running:
+            scan.progress.running = walk.position_or_start()
+            scan.save()
 
 
-class _Scan:
-    """The state of one scan."""
+def _candidates(scan: Scan) -> Iterator[list[str]]:
+    """Yield batches of jobs that may be overdue, and advance the scan's positions."""
+    progress = scan.progress
+    previous = min(progress.frontier, Position(scan.now_ms))  # The store's clock may have been set back.
+    frontier = Walk(scan, "overdue", previous, scan.now_ms)
+    yield from frontier
+    progress.frontier = Position(scan.now_ms) if frontier.finished else frontier.position
+    if progress.scanned_ms > frontier.position.time_ms and not frontier.finished:
+        yield from Walk(scan, "overdue", Position(progress.scanned_ms), scan.now_ms)  # Look past the backlog.
 
-    def __init__(self, store: Store) -> None:
-        kinds = (EntryKind.INSTANCES, EntryKind.OVERDUE, EntryKind.OVERDUE_SCAN, EntryKind.AUDIT)
-        responses = store.send_requests([ListEntries(kind) for kind in kinds], DEFAULT_TIMEOUT_S)
-        self._store = store
-        self._entries = dict(zip(kinds, responses, strict=True))
+    recheck = Walk(scan, "overdue", progress.recheck, previous.time_ms)
+    yield from recheck
+    progress.recheck = recheck.position_or_start()
 
-        reports = skip_invalid(InstanceInfo.decode, self._entries[EntryKind.INSTANCES])
-        added_by_start_ms = {report.since_ms: report.added_ms for report in reports}
-        self._groups = [InstanceGroup(group, added_by_start_ms) for group in group_instances(store.instances())]
-        self._all_jobs = {job for group in self._groups for job in group.jobs}
+    # The index misses the jobs of older releases, and can hold a time from before an operator's change.
+    actions = scan.store.list_entries(EntryKind.AUDIT, progress.scanned_ms - GIVE_UP_MS)
+    changed = {action.job for action in skip_invalid(ActionRecord.decode, [entry.text for entry in actions])}
+    names = sorted(changed | scan.fleet.listed_jobs())
+    for start in range(0, len(names), BATCH_SIZE):
+        if not scan.should_continue():
+            return
+        yield names[start : start + BATCH_SIZE]
+    progress.scanned_ms = scan.now_ms
 
-        markers = skip_invalid(RunKey.decode, [entry.name for entry in self._entries[EntryKind.OVERDUE]])
-        self._last_reported_ms = {marker.job: marker.slot_ms for marker in sorted(markers)}
-        self._now_ms = to_ms(store.now())
-        self._recheck: list[str] = []  # Unreadable and rescheduled jobs, which the next scan must not skip.
 
-    def select_jobs(self) -> list[str]:
-        """Return the jobs that may have become overdue since the last scan."""
-        with suppress(*DECODE_ERRORS):  # The last scan's entry is missing or malformed.
-            last_scan_ms, recheck = json.loads(self._entries[EntryKind.OVERDUE_SCAN][0].text)
-            if self._full_scan_due_ms() < last_scan_ms <= self._now_ms:
-                return sorted(self._jobs_due_since(last_scan_ms) | self._all_jobs.intersection(recheck))
-        return sorted(self._all_jobs)
+def _report_overdue(scan: Scan, names: list[str]) -> list[Overdue]:
+    found = []
+    updates = []
+    for job in scan.read(names):
+        changes = corrections(job, scan.now_ms)
+        missed = conditions.missed_slots(job, scan.now_ms)
+        if missed and _is_news(job, missed) and not _is_about_to_catch_up(job, missed, scan.now_ms):
+            found.append(Overdue(job=job.state.job, slot_ms=missed.latest_ms, reason=_explain(job, missed)))
+            changes[_REPORTED_OVERDUE] = missed.latest_ms
+        updates.append((job, changes))
+    updated = scan.update(updates)
+    return _not_reported_by_older_release(scan, (overdue for overdue in found if overdue.job in updated))
 
-    def _full_scan_due_ms(self) -> int:
-        """Return the time of the last event that requires checking all jobs."""
-        period_start_ms = self._now_ms - self._now_ms % FULL_SCAN_INTERVAL_MS
-        actions_ms = [entry.at_ms for entry in self._entries[EntryKind.AUDIT]]
-        instance_starts_ms = [group.last_start_ms for group in self._groups]
-        return max([period_start_ms, *actions_ms, *instance_starts_ms])
 
-    def _jobs_due_since(self, since_ms: int) -> set[str]:
-        return {
-            job
-            for group in self._groups
-            for job, definition in group.jobs.items()
-            if _last_expired_slot_ms(definition, self._now_ms) > _last_expired_slot_ms(definition, since_ms)
-        }
+def _is_news(job: DefinedJob, missed: MissedSlots) -> bool:
+    """Return whether to report the latest missed slot. A job without instances is reported once per outage."""
+    metadata: Mapping[str, Any] = job.state.metadata
+    reported_ms = metadata.get(_REPORTED_OVERDUE)
+    if not isinstance(reported_ms, int) or not missed.first_ms <= reported_ms <= missed.latest_ms:
+        return True
+    if reported_ms == missed.latest_ms:
+        return False
+    return any(instance.alive or to_ms(instance.seen) > reported_ms for instance in job.instances)
 
-    def check_jobs(self, names: list[str]) -> list[Overdue]:
-        """Return the unreported overdue slots of these jobs. A cheap test rules out most jobs first."""
-        candidates = []
-        for name, state in self._store.job_states(names, 1, DEFAULT_TIMEOUT_S).items():
-            if not isinstance(state, JobState):
-                self._recheck.append(name)
-            elif schedule_override_of(state.metadata) is not None:
-                self._recheck.append(name)
-                candidates.append(name)
-            elif not self._is_up_to_date(state):
-                candidates.append(name)
-        instances = [group.as_instance() for group in self._groups]
-        views = overview(self._store, candidates, instances, from_ms(self._now_ms))
-        return [overdue for view in views if (overdue := self._unreported_slot(view)) is not None]
 
-    def _groups_with(self, job: str) -> list[InstanceGroup]:
-        return [group for group in self._groups if job in group.jobs]
+def _is_about_to_catch_up(job: DefinedJob, missed: MissedSlots, now_ms: int) -> bool:
+    starts_ms = [to_ms(instance.since) for instance in job.running_instances]
+    if not starts_ms or now_ms - min(starts_ms) >= CATCH_UP_ALLOWANCE_MS:
+        return False
+    catch_up_ms: int = job.options.get("catch_up_ms", DEFAULT_CATCH_UP_MS)
+    return conditions.is_waiting_one_off(job) or min(starts_ms) - missed.latest_ms <= catch_up_ms
 
-    def _is_up_to_date(self, state: JobState) -> bool:
-        groups = self._groups_with(state.job)
-        slot_ms = max(_last_expired_slot_ms(group.jobs[state.job], self._now_ms) for group in groups)
-        has_run = state.newest is not None and state.newest.slot_ms >= slot_ms
-        return has_run or all(slot_ms < group.first_start_ms for group in groups)
 
-    def _unreported_slot(self, view: JobView) -> Overdue | None:
-        if view.overdue is None:
-            return None
-        slot_ms = to_ms(view.overdue)
-        if self._was_reported_since(view.name, slot_ms) or slot_ms < self._scheduled_since_ms(view):
-            return None
-        reason = self._explain(view.name, view.overdue)
-        return None if reason is None else Overdue(job=view.name, slot_ms=slot_ms, reason=reason)
+def _not_reported_by_older_release(scan: Scan, found: Iterable[Overdue]) -> list[Overdue]:
+    """Also write the markers that older releases use, if any of them takes part in the election."""
+    slots = list(found)
+    if all(holders_of(instance) for instance in scan.fleet.running):
+        return slots
+    markers = [PutEntry(EntryKind.OVERDUE, RunKey(slot.job, slot.slot_ms).encode(), "-") for slot in slots]
+    return [slot for slot, existed in zip(slots, scan.store.send_requests(markers), strict=True) if not existed]
 
-    def _was_reported_since(self, job: str, time_ms: int) -> bool:
-        return job in self._last_reported_ms and self._last_reported_ms[job] >= time_ms
 
-    def _scheduled_since_ms(self, view: JobView) -> int:
-        """Return when an instance first registered the job with its current schedule."""
-        groups = [group for group in self._groups_with(view.name) if group.jobs[view.name]["schedule"] == view.schedule]
-        if view.last is None:  # The job may have been added after its instances started.
-            return min((group.registered_ms for group in groups), default=MIN_TIME_MS)
-        return min((group.first_start_ms for group in groups), default=MIN_TIME_MS)
-
-    def _explain(self, job: str, slot: datetime) -> str | None:
-        """Return the likely cause of an overdue slot, or None if it should not be reported."""
-        groups = self._groups_with(job)
-        running = [instance for group in groups for instance in group.running]
-        last = max((group.last_seen for group in groups), key=lambda instance: instance.seen)
-        if running:
-            first_start = min(instance.since for instance in running)
-            if slot < first_start:
-                return f"No instance with this job was running at the time. One started at {_format_utc(first_start)}."
-            return (
-                f"No instance started this run. The instances with this job ({len(running)}) may be busy or unable to "
-                f"reach the store; {last.name} was last seen at {_format_utc(last.seen)}."
-            )
-        application_is_running = any(
-            group.running and not group.jobs.keys().isdisjoint(last.jobs) for group in self._groups
-        )
-        removed_by_deploy = last.stopped and application_is_running
-        if removed_by_deploy or self._was_reported_since(job, to_ms(last.seen)):
-            return None
+def _explain(job: DefinedJob, missed: MissedSlots) -> str:
+    """Return the likely cause of an overdue slot."""
+    subject = "this job" if job.stored is None else f"the handler {job.stored.handler!r}"
+    if not job.instances:
+        return f"No running instance has {subject}."
+    last = max(job.instances, key=lambda instance: instance.seen)
+    running = job.running_instances
+    if not running:
         ending = "shut down" if last.stopped else "was last seen"
-        return f"No running instance has this job; {last.name} {ending} at {_format_utc(last.seen)}."
-
-    def finish(self) -> None:
-        """Delete obsolete entries, and record this scan for the next one."""
-        cutoff_ms = self._now_ms - RETENTION_MS
-        requests = [
-            *(PutEntry(EntryKind.OVERDUE, name, _DELETE) for name in self._obsolete_markers(cutoff_ms)),
-            *(PutEntry(EntryKind.PROGRESS, name, _DELETE) for name in self._orphaned_progress(cutoff_ms)),
-            PutEntry(EntryKind.OVERDUE_SCAN, "last", json.dumps([self._now_ms, self._recheck])),
-        ]
-        for start in range(0, len(requests), BATCH_SIZE):
-            self._store.send_requests(requests[start : start + BATCH_SIZE], DEFAULT_TIMEOUT_S)
-
-    def _obsolete_markers(self, cutoff_ms: int) -> list[str]:
-        old = {entry.name for entry in self._entries[EntryKind.OVERDUE] if entry.at_ms < cutoff_ms}
-        latest = {
-            RunKey(job, slot_ms).encode() for job, slot_ms in self._last_reported_ms.items() if job in self._all_jobs
-        }
-        return sorted(old - latest)
-
-    def _orphaned_progress(self, cutoff_ms: int) -> list[str]:
-        """Return the names of old progress entries whose runs have ended without their runners deleting them."""
-        names = {entry.name for entry in self._store.list_entries(EntryKind.PROGRESS) if entry.at_ms < cutoff_ms}
-        jobs = {key.job for key in skip_invalid(RunKey.decode, names)}
-        for job, state in self._store.job_states(jobs, 0, DEFAULT_TIMEOUT_S).items():
-            if isinstance(state, JobState):
-                names -= {RunKey(job, run.slot_ms).encode() for run in state.unfinished}
-        return sorted(names)
+        return f"No running instance has {subject}; {last.name} {ending} at {_format_utc(last.seen)}."
+    first_start = min(instance.since for instance in running)
+    if missed.latest_ms < to_ms(first_start):
+        return f"No instance with {subject} was running at the time. One started at {_format_utc(first_start)}."
+    return (
+        f"No instance started this run. The instances with {subject} ({len(running)}) may be busy or unable to "
+        f"reach the store; {last.name} was last seen at {_format_utc(last.seen)}."
+    )
 
 
-def _last_expired_slot_ms(definition: Mapping[str, Any], now_ms: int) -> int:
-    """Return the job's latest slot that is too old to start."""
-    max_late_ms = definition.get("max_late_ms", DEFAULT_MAX_LATE_MS)
-    return _latest_slot_ms(definition["schedule"], now_ms - max_late_ms - OVERDUE_GRACE_MS)
+def _unreported_blockage(job: DefinedJob, now_ms: int) -> Blocked | None:
+    blockage = conditions.blockage(job, now_ms)
+    if blockage is None or job.state.metadata.get(_REPORTED_BLOCKED) == blockage.run.slot_ms:
+        return None
+    reason = (
+        f"This run on {blockage.run.runner} has kept every slot since {_format_utc(from_ms(blockage.since_ms))} from "
+        "starting. If it hangs, cancel it or restart that instance, and set max_runtime."
+    )
+    return Blocked(job=job.state.job, slot_ms=blockage.run.slot_ms, reason=reason)
 
 
-@lru_cache(maxsize=1_000)
-def _latest_slot_ms(schedule_text: str, at_ms: int) -> int:
-    schedule = read_schedule(schedule_text)
-    slot_ms = None if schedule is None else schedule.latest_ms(at_ms)
-    return MIN_TIME_MS if slot_ms is None else slot_ms
-
-
-def _format_utc(instant: datetime) -> str:
-    return f"{instant:%Y-%m-%d %H:%M:%S} UTC"
+def _format_utc(time: datetime) -> str:
+    return f"{time:%Y-%m-%d %H:%M:%S} UTC"

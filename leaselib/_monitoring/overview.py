@@ -2,32 +2,24 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable
 from datetime import datetime, timedelta
-from itertools import takewhile
-from typing import NamedTuple
 
-from leaselib._model.metadata import JobMetadata, Progress, RunKey, pause_of, schedule_override_of
+from leaselib._model.fleet import Fleet
+from leaselib._model.metadata import Progress, RunKey
+from leaselib._model.records import JobState, optional_time
 from leaselib._model.views import Instance, JobStatus, Run
-from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
+from leaselib._monitoring import conditions
+from leaselib._monitoring.definitions import DefinedJob, define, read_schedule
+from leaselib._monitoring.views import JobView, ProgressView
 from leaselib._util.clock import from_ms, to_ms
-from leaselib.errors import ConfigurationError, StoreError
-from leaselib.schedules import Schedule, parse_schedule
+from leaselib.errors import StoreError
 from leaselib.stores import Store
 from leaselib.stores._queries import COUNTED_RUNS
 
-DEFAULT_MAX_LATE_MS = 60_000
-OVERDUE_GRACE_MS = 15_000
-"""A slot becomes overdue this long after the job's `max_late` has passed."""
-REMOVED_AFTER = timedelta(days=1)
-"""A job counts as removed this long after all its instances have shut down cleanly."""
+__all__ = ["job_names", "overview", "read_schedule", "run_histories"]
+
 MAX_PROGRESS_TEXT_LENGTH = 200
-
-
-class _MissedSlots(NamedTuple):
-    first: datetime
-    latest: datetime
 
 
 def overview(
@@ -61,23 +53,24 @@ def overview(
         return []
     if now is None:
         now = store.now(timeout=timeout)
-    groups = group_instances(instances)
-    reports = store.progress_reports(timeout=timeout)
+    fleet = Fleet(instances)
     states = store.job_states(names, COUNTED_RUNS, timeout)
+    reports = _read_progress(store, states.values(), timeout)
     read_ms = to_ms(store.now(timeout=timeout))  # A job may have been resumed since `now`.
     views = []
     for name, state in states.items():
-        if isinstance(state, StoreError):
-            views.append(_build_view(JobStatus(name, error=str(state)), {}, groups, reports, now))
+        job = define(state, fleet)
+        if isinstance(job, StoreError):
+            unreadable = DefinedJob(state=JobState(name), versions=(), instances=[], since_ms=0)
+            views.append(_build_view(unreadable, JobStatus(name, error=str(job)), reports, now))
         else:
-            views.append(_build_view(state.to_status(read_ms), state.metadata, groups, reports, now))
+            views.append(_build_view(job, job.state.to_status(read_ms), reports, now))
     return views
 
 
 def job_names(store: Store, instances: Iterable[Instance], *, timeout: float = 10.0) -> list[str]:
-    """Return the sorted names of all jobs that have run or that one of the instances registers."""
-    registered = {job for instance in instances for job in instance.jobs}
-    return sorted(registered.union(store.jobs(timeout=timeout)))
+    """Return the sorted names of all jobs. For a store with many jobs, use `listing.job_page` instead."""
+    return sorted(Fleet(instances).listed_jobs().union(store.jobs(timeout=timeout)))
 
 
 def run_histories(store: Store, names: list[str], limit: int, *, timeout: float = 10.0) -> dict[str, tuple[Run, ...]]:
@@ -88,50 +81,27 @@ def run_histories(store: Store, names: list[str], limit: int, *, timeout: float 
     return histories
 
 
-def group_instances(instances: list[Instance]) -> list[list[Instance]]:
-    """Group the instances that register identical jobs. Running instances come first within a group."""
-    groups: dict[int, list[Instance]] = {}
-    for instance in sorted(instances, key=lambda instance: (not instance.alive, instance.name)):
-        # Store.instances() gives such instances the same mapping object, which saves comparing the contents.
-        groups.setdefault(id(instance.jobs), []).append(instance)
-    return list(groups.values())
+def _read_progress(store: Store, states: Iterable[JobState | StoreError], timeout: float) -> dict[RunKey, Progress]:
+    """Read the reports that can belong to the jobs' unfinished runs. Only runs in progress have one."""
+    runs = [run for state in states if isinstance(state, JobState) for run in state.unfinished]
+    if not runs:
+        return {}
+    since_ms = min(run.past[0].started_ms if run.past else run.started_ms for run in runs)
+    return store.progress_reports(since_ms, timeout=timeout)
 
 
-def read_schedule(text: str | None) -> Schedule | None:
-    """Parse an interval or cron schedule. Return None for a custom schedule, which only its application knows."""
-    try:
-        return None if text is None else parse_schedule(text)
-    except ConfigurationError:
-        return None
-
-
-def _build_view(
-    status: JobStatus,
-    metadata: JobMetadata,
-    groups: list[list[Instance]],
-    reports: dict[RunKey, Progress],
-    now: datetime,
-) -> JobView:
-    definitions = _definitions(status.job, groups)
-    override_changed_ms = _override_changed_ms(metadata)
-    schedule_text = definitions[0].schedule if definitions else None
-    if status.rescheduled:
-        schedule_text = status.rescheduled.schedule
-    schedule = read_schedule(schedule_text)
-
-    next_slot = None
-    missed = None
-    if schedule is not None and any(definition.alive for definition in definitions):
-        next_slot = _next_slot(status, schedule, now)
-    if schedule is not None and definitions and not status.paused:
-        missed = _missed_slots(status, override_changed_ms, schedule, definitions, now)
+def _build_view(job: DefinedJob, status: JobStatus, reports: dict[RunKey, Progress], now: datetime) -> JobView:
+    metadata = job.state.metadata
+    now_ms = to_ms(now)
+    missed = conditions.missed_slots(job, now_ms)
+    blockage = conditions.blockage(job, now_ms)
     return JobView(
         name=status.job,
-        schedule=schedule_text,
-        next=next_slot,
-        overdue=missed.latest if missed else None,
-        overdue_since=missed.first if missed else None,
-        versions=definitions,
+        schedule=job.schedule_text,
+        next=optional_time(_next_slot_ms(job, status, now_ms)),
+        overdue=from_ms(missed.latest_ms) if missed else None,
+        overdue_since=from_ms(missed.first_ms) if missed else None,
+        versions=job.versions,
         last=status.last,
         unfinished=status.unfinished,
         progress=_progress_by_slot(status.unfinished, reports, now),
@@ -140,86 +110,34 @@ def _build_view(
         paused=status.paused,
         rescheduled=status.rescheduled,
         error=status.error,
-        steered_ms=override_changed_ms,
+        steered_ms=conditions.override_changed_ms(metadata),
+        failed=conditions.has_failed(job),
+        failures=tuple(from_ms(slot_ms) for slot_ms in reversed(metadata.get("failures", []))),
+        blocked_since=from_ms(blockage.since_ms) if blockage else None,
+        removed=job.dropped or ("removed" in metadata and not job.versions),
+        handler=job.stored.handler if job.stored else None,
+        kwargs=job.stored.kwargs if job.stored else None,
+        finished=job.stored is not None and "due" not in metadata and not status.unfinished,
+        missed=conditions.was_missed(job),
+        expires=optional_time(metadata.get("expires")),
     )
 
 
-def _override_changed_ms(metadata: JobMetadata) -> int:
-    pause = pause_of(metadata)
-    override = schedule_override_of(metadata)
-    times_ms = []
-    if pause is not None and pause.until_ms is not None:
-        times_ms.append(pause.until_ms)
-    if override is not None:
-        times_ms.append(override.since_ms)
-    return max(times_ms, default=0)
-
-
-def _definitions(job: str, groups: list[list[Instance]]) -> tuple[JobDefinition, ...]:
-    """Return the distinct definitions of a job. Those of running instances come first, newest first."""
-    by_definition: dict[str, list[Instance]] = {}
-    for group in groups:
-        if job in group[0].jobs:
-            key = json.dumps(group[0].jobs[job], sort_keys=True)
-            by_definition.setdefault(key, []).extend(group)
-    definitions = [_build_definition(job, instances) for instances in by_definition.values()]
-    definitions.sort(key=lambda definition: (definition.alive > 0, definition.since), reverse=True)
-    return tuple(definitions)
-
-
-def _build_definition(job: str, instances: list[Instance]) -> JobDefinition:
-    options = dict(sorted(instances[0].jobs[job].items()))
-    schedule = options.pop("schedule")
-    running = [instance.name for instance in instances if instance.alive]
-    others = [instance.name for instance in instances if not instance.alive]
-    return JobDefinition(
-        schedule=schedule,
-        options=options,
-        instances=(*running, *others),
-        alive=len(running),
-        since=min(instance.since for instance in instances),
-        until=max(instance.seen for instance in instances),
-        stopped=all(instance.stopped for instance in instances),
-    )
-
-
-def _next_slot(status: JobStatus, schedule: Schedule, now: datetime) -> datetime | None:
+def _next_slot_ms(job: DefinedJob, status: JobStatus, now_ms: int) -> int | None:
+    if job.stored is None and not job.running_instances:
+        return None
     if status.paused is None:
-        after_ms = to_ms(now)
+        after_ms = now_ms
     elif status.paused.until is not None:
         after_ms = to_ms(status.paused.until) - 1  # A slot exactly at the end of the pause runs.
     else:
         return None
-    next_ms = schedule.next_ms(after_ms)
-    return None if next_ms is None else from_ms(next_ms)
-
-
-def _missed_slots(
-    status: JobStatus,
-    override_changed_ms: int,
-    schedule: Schedule,
-    definitions: tuple[JobDefinition, ...],
-    now: datetime,
-) -> _MissedSlots | None:
-    """Return the range of slots that should have run or been skipped by now, or None if the job is up to date."""
-    max_late_ms = max(definition.options.get("max_late_ms", DEFAULT_MAX_LATE_MS) for definition in definitions)
-    latest_ms = schedule.latest_ms(to_ms(now) - max_late_ms - OVERDUE_GRACE_MS)
-    newest = definitions[0]
-    was_removed = newest.stopped and now - newest.until > REMOVED_AFTER
-    if latest_ms is None or was_removed:
-        return None
-
-    # Slots from before this schedule was deployed, or before an operator's last change, were never due.
-    same_schedule = takewhile(lambda definition: definition.schedule == newest.schedule, definitions)
-    deployed_ms = min(to_ms(definition.since) for definition in same_schedule)
-    accounted_ms = [max(deployed_ms, override_changed_ms) - 1]
-    accounted_ms += [to_ms(run.slot) for run in (status.last, *status.unfinished) if run is not None]
-    if status.skipped and status.skipped.reason != "late":  # A late claim is a miss rather than an intended skip.
-        accounted_ms.append(to_ms(status.skipped.slot))
-    if latest_ms <= max(accounted_ms):
-        return None
-    first_ms = schedule.next_ms(max(accounted_ms))
-    return _MissedSlots(first=from_ms(latest_ms if first_ms is None else first_ms), latest=from_ms(latest_ms))
+    due_ms = job.state.metadata.get("due")
+    if conditions.is_waiting_one_off(job):
+        return due_ms
+    if job.schedule is None:
+        return due_ms if due_ms is not None and due_ms > after_ms else None
+    return job.schedule.next_ms(after_ms)
 
 
 def _progress_by_slot(

@@ -48,11 +48,12 @@ class JobDefinition:
     Attributes:
         schedule: The schedule, in the format of `Schedule.describe()`.
         options: The options that differ from their defaults. Durations are in milliseconds.
-        instances: The names of the instances, running ones first.
+        instances: The names of the instances, running ones first. Only the last few of the others are named.
         alive: The number of running instances.
         since: When the first of the instances started.
         until: When any of them was last seen.
         stopped: Whether all of them have shut down cleanly.
+        function: The qualified name of the handler, if the instances report it.
     """
 
     schedule: str
@@ -62,6 +63,7 @@ class JobDefinition:
     since: datetime
     until: datetime
     stopped: bool = False
+    function: str | None = None
 
     @property
     def running_instances(self) -> tuple[str, ...]:
@@ -76,7 +78,7 @@ class JobView:
     Attributes:
         name: The job name.
         schedule: The effective schedule: an operator's override, or else that of the newest definition.
-        next: The next slot. None if the job is paused indefinitely or no running instance registers it.
+        next: The next slot. None if the job is paused indefinitely, or is defined in code that is not running.
         overdue: The latest slot that neither ran nor was skipped in time, if the job is overdue.
         overdue_since: The first of the consecutive overdue slots.
         versions: The job's definitions. Those of running instances come first, newest first.
@@ -89,6 +91,15 @@ class JobView:
         rescheduled: The active schedule override.
         error: Why the job's records cannot be read, if so.
         steered_ms: `override_changed_at` in milliseconds since the Unix epoch, or 0.
+        failed: Whether the run that ended last did not succeed, or a one-off was missed.
+        failures: The slots of the most recent unsuccessful runs, newest first. Later successes do not evict them.
+        blocked_since: The first slot that a run has held up, if it has held up two slots and for ten minutes.
+        removed: Whether the job was removed, or dropped from the code by a deploy.
+        handler: For a stored job, the name of its handler.
+        kwargs: For a stored job, the arguments of its handler.
+        finished: Whether a stored job has no further slot and no unfinished run.
+        missed: Whether the last slot of a stored job was given up because it was too late.
+        expires: When a finished or removed job can be deleted with its runs.
     """
 
     name: str
@@ -106,6 +117,30 @@ class JobView:
     rescheduled: Override | None
     error: str | None
     steered_ms: int
+    failed: bool = False
+    failures: tuple[datetime, ...] = ()
+    blocked_since: datetime | None = None
+    removed: bool = False
+    handler: str | None = None
+    kwargs: dict[str, Any] | None = None
+    finished: bool = False
+    missed: bool = False
+    expires: datetime | None = None
+
+    @property
+    def definitions_differ(self) -> bool:
+        """Whether running instances disagree about the job's function, schedule or options."""
+        return sum(1 for version in self.versions if version.alive) > 1
+
+    @property
+    def has_instance(self) -> bool:
+        """Whether a running instance has the job or, for a stored job, its handler."""
+        return any(version.alive for version in self.versions)
+
+    @property
+    def handler_missing(self) -> bool:
+        """Whether this is an unfinished stored job whose handler no running instance has."""
+        return self.handler is not None and not self.finished and not self.has_instance
 
     @property
     def override_changed_at(self) -> datetime | None:

@@ -255,7 +255,7 @@ class HookConnection:
             case ListJobs():
                 return store.jobs(timeout=timeout)
             case FindJobs():
-                jobs = store.jobs(timeout=timeout) if request.index_name == "all" else []
+                jobs = store.jobs(timeout=timeout) if request.index_name in ("all", "code") else []
                 return select_range([IndexedJob(0, job) for job in jobs], request)
             case ListEntries():
                 return []

@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
-from typing import Any
 
-from leaselib._model.metadata import ActionRecord, Entry, EntryKind, InstanceInfo, Progress, RunKey, skip_invalid
-from leaselib._model.records import JobState, Pong, Record, optional_time
+from leaselib._model import rules
+from leaselib._model.fleet import Fleet
+from leaselib._model.metadata import (
+    ActionRecord,
+    Entry,
+    EntryKind,
+    JobMetadata,
+    Progress,
+    RunKey,
+    skip_invalid,
+)
+from leaselib._model.records import JobRecord, JobState, Pong, Record, optional_time
 from leaselib._model.requests import (
     MAX_AUDIT_ENTRIES,
+    FindJobs,
     GetJobStates,
     GetRun,
     ListEntries,
@@ -24,14 +32,15 @@ from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.validation import check_int
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores._client import DEFAULT_TIMEOUT_S, StoreClient
+from leaselib.stores._instances import Registry, build_instances, decode_reports
 from leaselib.stores._validation import MAX_SAFE_INTEGER, check_slot
 
 JOBS_PER_QUERY = 50
 """Queries for more jobs are split, because Redis serves no other client while it executes a batch."""
 COUNTED_RUNS = 100
 """How many recent runs `JobStatus.counts` covers."""
-
-JobDefinitions = Mapping[str, Mapping[str, Any]]
+MIN_NAMES_PER_QUERY = 250
+MAX_NAMES_PER_QUERY = 5_000
 
 
 class StoreQueries(StoreClient):
@@ -125,9 +134,9 @@ class StoreQueries(StoreClient):
         """Return the metadata table's entries of one kind that were written at or after `since_ms`, oldest first."""
         return self.send_request(ListEntries(kind, since_ms), timeout)
 
-    def progress_reports(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> dict[RunKey, Progress]:
-        """Return the latest progress report of each run, with `at_ms` set to when the store received it."""
-        entries = self.list_entries(EntryKind.PROGRESS, timeout=timeout)
+    def progress_reports(self, since_ms: int = 0, *, timeout: float = DEFAULT_TIMEOUT_S) -> dict[RunKey, Progress]:
+        """Return each run's latest progress report since a time, with `at_ms` set to when the store received it."""
+        entries = self.list_entries(EntryKind.PROGRESS, since_ms, timeout=timeout)
         return dict(skip_invalid(_decode_progress, entries))
 
     # The released signatures of the next two methods name their first parameter `store`.
@@ -139,12 +148,47 @@ class StoreQueries(StoreClient):
 
     def instances(store, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Instance]:  # noqa: N805
         """Return the running and recently stopped instances, most recently seen first."""
-        requests = [ListEntries(EntryKind.INSTANCES), ListEntries(EntryKind.JOB_DEFINITIONS)]
-        reports, definition_entries = store.send_requests(requests, timeout)
-        now_ms = to_ms(store.now(timeout=timeout))
-        definitions = dict(skip_invalid(_decode_definitions, definition_entries))
-        instances = skip_invalid(lambda entry: _decode_instance(entry, definitions, now_ms), reversed(reports))
-        return _mark_restarted(list(instances))
+        reports = decode_reports(store.list_entries(EntryKind.INSTANCES, timeout=timeout))
+        has_older_release = any(info.group is None for info, _ in reports)
+        job_lists = store.list_entries(EntryKind.JOB_DEFINITIONS, timeout=timeout) if has_older_release else []
+        registry = Registry(
+            list_names=lambda: store.indexed_jobs(FindJobs("code"), timeout=timeout),
+            read=lambda jobs: store._metadata(jobs, timeout),
+        )
+        return build_instances(reports, job_lists, registry, to_ms(store.now(timeout=timeout)))
+
+    def has_job(self, job: str, *, timeout: float = DEFAULT_TIMEOUT_S) -> bool:
+        """Return whether a job is defined, or has runs or other state and has not been removed."""
+        state = self.job_states([job], 1, timeout)[job]
+        if isinstance(state, StoreError):
+            return True
+        record = JobRecord(metadata=state.metadata)
+        if rules.is_listed(record, state.newest is not None, to_ms(self.now(timeout=timeout))):
+            return True
+        return bool(Fleet(self.instances(timeout=timeout)).with_job(job, state.metadata))
+
+    def instances_with_job(self, job: str, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Instance]:
+        """Return the running instances that have a job or, for a stored job, its handler."""
+        metadata = self._metadata([job], timeout).get(job, {})
+        instances = Fleet(self.instances(timeout=timeout)).with_job(job, metadata)
+        return [instance for instance in instances if instance.alive]
+
+    def indexed_jobs(
+        self, query: FindJobs, limit: int = MAX_SAFE_INTEGER, *, timeout: float = DEFAULT_TIMEOUT_S
+    ) -> Iterator[str]:
+        """Yield up to `limit` names from a job index, in pages. Concurrent changes can shift a name between pages."""
+        offset = 0
+        while offset < limit:
+            size = min(max(offset, MIN_NAMES_PER_QUERY), MAX_NAMES_PER_QUERY, limit - offset)
+            members = self.send_request(query._replace(offset=offset, limit=size), timeout).jobs
+            yield from (member.job for member in members)
+            if len(members) < size:
+                return
+            offset += size
+
+    def _metadata(self, jobs: Iterable[str], timeout: float) -> dict[str, JobMetadata]:
+        states = self.job_states(jobs, 0, timeout)
+        return {job: state.metadata for job, state in states.items() if isinstance(state, JobState)}
 
 
 def batched(names: Sequence[str], size: int) -> Iterator[tuple[str, ...]]:
@@ -176,33 +220,3 @@ def _decode_audit_entry(entry: Entry) -> AuditEntry:
         until=optional_time(record.until_ms),
         schedule=record.schedule,
     )
-
-
-def _decode_definitions(entry: Entry) -> tuple[str, JobDefinitions]:
-    jobs = json.loads(entry.text)
-    return entry.name, {job: definition for job, definition in jobs.items() if isinstance(definition, dict)}
-
-
-def _decode_instance(entry: Entry, definitions: Mapping[str, JobDefinitions], now_ms: int) -> Instance:
-    info = InstanceInfo.decode(entry)
-    return Instance(
-        name=info.name,
-        version=info.version,
-        workers=info.workers,
-        since=from_ms(info.since_ms),
-        seen=from_ms(entry.at_ms),
-        alive=info.is_alive(entry.at_ms, now_ms),
-        jobs=definitions.get(info.jobs_digest, {}),
-        stopped=info.stopped,
-    )
-
-
-def _mark_restarted(instances: list[Instance]) -> list[Instance]:
-    """Mark an instance as dead if another with the same name has started since its last report."""
-    by_start = sorted(instances, key=lambda instance: instance.since)
-    latest_start = {instance.name: instance.since for instance in by_start}
-    marked = []
-    for instance in instances:
-        restarted = latest_start[instance.name] > max(instance.since, instance.seen)
-        marked.append(replace(instance, alive=False) if restarted else instance)
-    return marked

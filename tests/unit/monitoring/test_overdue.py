@@ -1,4 +1,4 @@
-"""Which slots the overdue scan reports, and what the scan costs."""
+"""Which slots the overdue scan reports for instances of an older release, which publish job lists."""
 
 from contextlib import ExitStack
 from datetime import datetime, timedelta, timezone
@@ -12,6 +12,7 @@ from leaselib import (
     Scheduler,
 )
 from leaselib._model.metadata import EntryKind, RunKey
+from leaselib._model.requests import PutEntry
 from leaselib._monitoring.overdue import find_overdue
 from leaselib._util.clock import SystemClock, from_ms, to_ms
 from tests.support.fast_polling import override_timing
@@ -87,7 +88,7 @@ def test_slot_that_ran_was_skipped_or_can_still_start_is_not_reported(cluster):
     jobs["tolerant"] = {"schedule": HOURLY, "max_late_ms": 600_000}
     jobs["custom"] = "a custom schedule"
     cluster.report("a", jobs)
-    cluster.store.claim("unclaimed", START, "token", "a", lease=10_000)
+    cluster.store.claim("unclaimed", START, "token", "a", lease=10)
     cluster.store.claim("skipped", START, "token", "a", lease=10_000)
     cluster.store.pause("paused")
     cluster.set_time(1)
@@ -153,9 +154,6 @@ def test_slot_during_downtime_is_reported_by_next_instance(cluster, new_options)
     assert cluster.scan() == {"job 6:00:00": reason}
 
 
-# RESTART
-
-
 def test_job_of_crashed_instance_is_reported_once_per_outage(cluster):
     for first_hour in (0, 48):
         for minute in (0, 20):
@@ -191,17 +189,17 @@ def test_stopped_application_is_reported_once_by_another(cluster):
     assert scan_hourly(cluster, [1, 2, 3], healthy_job="unrelated") == [[reason], [], []]
 
 
-def test_old_markers_are_deleted_except_latest_per_job(cluster, monkeypatch):
-    monkeypatch.setattr("leaselib._monitoring.overdue.BATCH_SIZE", 1)
-    jobs = {"job": "every 1 min", "daily": DAILY_AT_6}
+def test_markers_are_shared_with_an_older_release_until_it_stops(cluster):
+    jobs = {"job": HOURLY, "taken": HOURLY}
     cluster.report("a", jobs)
-    cluster.set_time(6, 2)
-    for minutes in [1] * 30 + [60]:
-        cluster.now += timedelta(minutes=minutes)
-        cluster.report("a", jobs)
-        assert "job" in " ".join(cluster.scan())
-    # The marker that the last scan superseded remains until the next scan.
-    assert cluster.jobs_with_entries(EntryKind.OVERDUE) == ["daily", "job", "job"]
+    cluster.set_time(1, 5)
+    cluster.report("a", jobs)
+    cluster.store.send_request(PutEntry(EntryKind.OVERDUE, RunKey("taken", to_ms(START) + 3_600_000).encode(), "-"))
+    assert list(cluster.scan()) == ["job 1:00:00"]
+    assert cluster.jobs_with_entries(EntryKind.OVERDUE) == ["job", "taken"]
+    cluster.set_time(1, 30)
+    assert cluster.scan() == {}
+    assert cluster.jobs_with_entries(EntryKind.OVERDUE) == []
 
 
 def test_orphaned_progress_is_deleted_after_run_ends(cluster):
@@ -212,40 +210,6 @@ def test_orphaned_progress_is_deleted_after_run_ends(cluster):
     cluster.run("superseded")
     cluster.scan()
     assert cluster.jobs_with_entries(EntryKind.PROGRESS) == ["unfinished"]
-
-
-def test_healthy_jobs_need_few_round_trips(cluster):
-    jobs = {f"job{number}": HOURLY for number in range(200)}
-    for number in range(50):
-        cluster.report(f"a{number}", jobs)
-    cluster.set_time(1)
-    for job in jobs:
-        cluster.run(job)
-    cluster.set_time(1, 5)
-    cluster.report("a0", jobs)
-    with mock.patch.object(cluster.store, "execute", wraps=cluster.store.execute) as execute:
-        assert cluster.scan() == {}
-    assert 0 < execute.call_count <= 10
-
-
-def test_scan_reads_only_rescheduled_jobs_and_those_due_since_last_scan(cluster):
-    jobs = {"idle": DAILY_AT_6, "frequent": "every 10 min", "moved": DAILY_AT_6}
-
-    def scan_at(minute):
-        cluster.set_time(0, minute)
-        cluster.report("a", jobs)
-        with mock.patch.object(cluster.store, "job_states", wraps=cluster.store.job_states) as job_states:
-            overdue = list(cluster.scan())
-        jobs_read = {job for call in job_states.call_args_list for job in call.args[0]}
-        return jobs_read, overdue
-
-    cluster.report("a", jobs)
-    assert scan_at(2) == (set(jobs), [])
-    assert scan_at(3) == (set(), [])
-    assert scan_at(12) == ({"frequent"}, ["frequent 0:10:00"])
-    cluster.store.reschedule("moved", "every 15 min")
-    assert scan_at(13) == (set(jobs), [])
-    assert scan_at(17) == ({"moved"}, ["moved 0:15:00"])
 
 
 @pytest.mark.parametrize("should_continue", [[False], [True, False]])

@@ -1,0 +1,115 @@
+"""Build `Instance` values from presence reports."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
+from functools import cached_property
+from typing import Any
+
+from leaselib._model.metadata import Entry, InstanceInfo, JobMetadata, skip_invalid
+from leaselib._model.registry import Registration, registration_of, registrations_of
+from leaselib._model.views import Instance
+from leaselib._util.clock import from_ms
+
+JobDefinitions = Mapping[str, Mapping[str, Any]]
+
+
+class Registry:
+    """The registrations of the jobs that are defined in code. Each is read when it is first needed."""
+
+    def __init__(
+        self, list_names: Callable[[], Iterable[str]], read: Callable[[Iterable[str]], Mapping[str, JobMetadata]]
+    ) -> None:
+        self._list_names = list_names
+        self._read = read
+        self._loaded: dict[str, dict[str, Registration]] = {}
+
+    def of(self, job: str) -> dict[str, Registration]:
+        """Return one job's registrations."""
+        if job not in self._loaded:
+            self._load([job])
+        return self._loaded[job]
+
+    @cached_property
+    def names(self) -> list[str]:
+        """The names of all jobs. Reading this also loads their registrations."""
+        names = list(self._list_names())
+        self._load([name for name in names if name not in self._loaded])
+        return names
+
+    def _load(self, names: list[str]) -> None:
+        metadata = self._read(names)
+        self._loaded.update({name: registrations_of(metadata.get(name, {})) for name in names})
+
+
+class RegisteredJobs(Mapping[str, Mapping[str, Any]]):
+    """The jobs of one instance. A lookup reads one job from the store; iterating reads all of them."""
+
+    def __init__(self, instance: InstanceInfo, registry: Registry) -> None:
+        self._instance = instance
+        self._registry = registry
+
+    def __getitem__(self, job: str) -> Mapping[str, Any]:
+        registration = registration_of(self._instance, self._registry.of(job)) if isinstance(job, str) else None
+        if registration is None:
+            raise KeyError(job)
+        return {key: value for key, value in registration.fields().items() if key != "function"}
+
+    def __iter__(self) -> Iterator[str]:
+        return (job for job in self._registry.names if registration_of(self._instance, self._registry.of(job)))
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+    def __repr__(self) -> str:
+        return repr(dict(self))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Copy and pickle as a plain dictionary, without the store."""
+        return dict, (dict(self),)
+
+
+def decode_reports(entries: list[Entry]) -> list[tuple[InstanceInfo, int]]:
+    """Return each valid presence report with its time, most recent first."""
+    return list(skip_invalid(lambda entry: (InstanceInfo.decode(entry), entry.at_ms), reversed(entries)))
+
+
+def build_instances(
+    reports: list[tuple[InstanceInfo, int]], job_lists: list[Entry], registry: Registry, now_ms: int
+) -> list[Instance]:
+    """Combine presence reports with the registry or, for an older release, with its job list."""
+    lists = dict(skip_invalid(_decode_job_list, job_lists))
+
+    def build(report: tuple[InstanceInfo, int]) -> Instance:
+        info, seen_ms = report
+        return Instance(
+            name=info.name,
+            version=info.version,
+            workers=info.workers,
+            since=from_ms(info.since_ms),
+            seen=from_ms(seen_ms),
+            alive=info.is_alive(seen_ms, now_ms),
+            jobs=lists.get(info.jobs_digest, {}) if info.group is None else RegisteredJobs(info, registry),
+            stopped=info.stopped,
+            report=info,
+        )
+
+    return _mark_restarted(list(skip_invalid(build, reports)))
+
+
+def _decode_job_list(entry: Entry) -> tuple[str, JobDefinitions]:
+    jobs = json.loads(entry.text)
+    return entry.name, {job: definition for job, definition in jobs.items() if isinstance(definition, dict)}
+
+
+def _mark_restarted(instances: list[Instance]) -> list[Instance]:
+    """Mark an instance as dead if another with the same name has started since its last report."""
+    by_start = sorted(instances, key=lambda instance: instance.since)
+    latest_start = {instance.name: instance.since for instance in by_start}
+    marked = []
+    for instance in instances:
+        restarted = latest_start[instance.name] > max(instance.since, instance.seen)
+        marked.append(replace(instance, alive=False) if restarted else instance)
+    return marked
