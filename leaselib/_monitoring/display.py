@@ -9,7 +9,7 @@ from typing import Literal
 from leaselib._model.views import Attempt, Run, Skip
 from leaselib._monitoring.views import JobView
 from leaselib._util.formatting import format_duration, format_time
-from leaselib.stores._finding import ERROR, OK, WARNING, WORST_FIRST, Finding
+from leaselib.stores import ERROR, OK, WARNING, WORST_FIRST, Finding
 
 LeaseState = Literal["live", "expired", "released"]
 

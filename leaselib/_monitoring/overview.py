@@ -14,8 +14,7 @@ from leaselib._monitoring.definitions import DefinedJob, define, read_schedule
 from leaselib._monitoring.views import JobView, ProgressView
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.errors import StoreError
-from leaselib.stores import Store
-from leaselib.stores._queries import COUNTED_RUNS
+from leaselib.stores import COUNTED_RUNS, Store
 
 __all__ = ["job_names", "overview", "read_schedule", "run_histories"]
 
