@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Any, get_args
+from typing import Any, TypeVar, get_args
 
 from leaselib._model.checkpoints import check_checkpoint
 from leaselib._model.enums import FinishStatus, Overlap, Reason
 from leaselib._model.records import ClaimRequest, ClaimResponse
-from leaselib._model.requests import Finish, Heartbeat, Release
+from leaselib._model.requests import Finish, Heartbeat, Release, Request
 from leaselib._util.validation import check_choice, check_int, check_name, duration_ms
 from leaselib.errors import ConfigurationError
 from leaselib.stores._client import DEFAULT_TIMEOUT_S, StoreClient
 from leaselib.stores._validation import check_slot
+
+T = TypeVar("T")
 
 
 class LeaseOperations(StoreClient):
@@ -207,6 +209,17 @@ class LeaseOperations(StoreClient):
     def _finish_in_transaction(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:  # noqa: ARG002
         """Implement `finish_in_transaction` in a store that supports transactions."""
         raise self._transactions_unsupported()
+
+    def _send_in_transaction(self, connection: Any, request: Request[T]) -> T:  # noqa: ARG002
+        """Execute a request on the caller's connection, so that it commits or rolls back with their transaction.
+
+        The request is a `Ping`, `GetJobStates`, `UpdateJobMetadata` or `PutEntry`. In autocommit mode it commits at
+        once. Errors of the caller's database driver are raised unchanged.
+        """
+        raise ConfigurationError(
+            f"{type(self).__name__} cannot take part in a transaction. Omit connection=, or use PostgresStore or "
+            "SQLiteStore."
+        )
 
     def _transactions_unsupported(self) -> ConfigurationError:
         return ConfigurationError(

@@ -17,7 +17,7 @@ from leaselib.stores.postgres import VERSION, _codec, _schema, schema_sql
 MIGRATION_CHECKSUMS = {
     1: "20aba37714c9fc7f",
     7: "5788a86814df6232",
-    8: "a665ccc8ef6442ac",
+    8: "a5c2bfbc11991d57",
 }
 
 PACKAGE = Path(_schema.__file__).parent
@@ -36,9 +36,16 @@ CLAIM = ClaimRequest(
     takeover_of=7,
     local="local",
     schedule="schedule",
+    overridden=True,
+    sets_due=False,
+    next_slot_ms=8,
+    version="version",
+    request_id="request",
+    run_input="{}",
 )
+RELEASED_CLAIM = ["ClaimRequest", "job", 1, "token", "runner", 2, 3, "skip", 4, 5, 6, "manual", 7, "local", "schedule"]
 ENCODED_REQUESTS = [
-    (CLAIM, ["ClaimRequest", "job", 1, "token", "runner", 2, 3, "skip", 4, 5, 6, "manual", 7, "local", "schedule"]),
+    (CLAIM, [*RELEASED_CLAIM, True, False, 8, "version", "request", "{}"]),
     (requests.Heartbeat(**ATTEMPT, lease_ms=2, checkpoint="[]"), ["Heartbeat", "job", 1, "token", 2, "[]", True]),
     (
         requests.Finish(**ATTEMPT, status="failed", error="error", payload="{}"),
@@ -46,7 +53,12 @@ ENCODED_REQUESTS = [
     ),
     (requests.Release(**ATTEMPT, checkpoint="[]"), ["Release", "job", 1, "token", "[]"]),
     (requests.Cancel(**RUN, error="cancelled"), ["Cancel", "job", 1, "cancelled"]),
-    (requests.UpdateJobMetadata(job="job", changes="{}"), ["Steer", "job", "{}"]),
+    (requests.UpdateJobMetadata(job="job", changes="{}", expected='{"a": 1}'), ["Steer", "job", "{}", '{"a": 1}']),
+    (
+        requests.FindJobs("due", handler="handler", min_ms=1, max_ms=2, offset=3, limit=4, count_limit=5),
+        ["FindJobs", "due", "handler", 1, 2, 3, 4, 5],
+    ),
+    (requests.DeleteExpiredJob(job="job"), ["DeleteExpiredJob", "job"]),
     (requests.PutEntry(kind="kind", name="name", text="text", keep=2), ["Post", "kind", "name", "text", 2]),
     (requests.ListEntries(kind="kind", since_ms=2), ["Board", "kind", 2]),
     (requests.GetJobStates(jobs=("a", "b"), counted=2), ["Glances", ["a", "b"], 2]),
@@ -60,9 +72,11 @@ ENCODED_REQUESTS = [
 RULE_CONSTANTS = {
     "early_ms": rules.EARLY_MS,
     "late_tolerance_ms": rules.LATE_TOLERANCE_MS,
+    "max_kept_failures": rules.MAX_KEPT_FAILURES,
     "max_past_attempts": rules.MAX_PAST_ATTEMPTS,
     "max_running": rules.MAX_RUNNING,
     "max_safe_integer": 2**53,
+    "max_time_ms": rules.MAX_TIME_MS,
     "min_entry_age_ms": rules.MIN_ENTRY_AGE_MS,
     "min_gap_ms": rules.MIN_GAP_MS,
     "min_time_ms": rules.MIN_TIME_MS,
@@ -140,6 +154,7 @@ def test_run_decoding():
         checkpoint="{}",
         past=(PastAttempt(number=1, runner="first", started_ms=10, ended_ms=11, outcome="expired"),),
     )
+    assert _codec.decode_run([*encoded, '{"rerun_of":9}']).run_input == '{"rerun_of":9}'
 
 
 def test_crlf_checkout_produces_the_same_sql(tmp_path, monkeypatch):

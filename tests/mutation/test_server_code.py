@@ -66,6 +66,12 @@ MUTANTS = {
         replacement="run.attempt >=",
         test_file="test_attempts.py",
     ),
+    "sql ignores the version": Mutant(
+        store="postgres",
+        original="WHEN request.version IS DISTINCT FROM p_metadata ->> 'version' THEN 'rescheduled'",
+        replacement="",
+        test_file="test_job_record.py",
+    ),
     "sql accepts late claims": Mutant(
         store="postgres",
         original="c_late_tolerance_ms THEN 'late'",

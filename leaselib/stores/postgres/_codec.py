@@ -25,6 +25,7 @@ from leaselib.stores.postgres._errors import DATA_CORRUPTED, server_error, store
 _UNSTORABLE = re.compile("[\0\ud800-\udfff]")
 _REPLACEMENT = "\x7f"
 _ACCEPTS_CANCEL_REQUEST = True
+_RUN_LENGTH_WITHOUT_INPUT = 17
 
 
 def _encode_claim(claim: ClaimRequest) -> list[object]:
@@ -44,6 +45,12 @@ def _encode_claim(claim: ClaimRequest) -> list[object]:
         claim.takeover_of,
         claim.local,
         claim.schedule,
+        claim.overridden,
+        claim.sets_due,
+        claim.next_slot_ms,
+        claim.version,
+        claim.request_id,
+        claim.run_input,
     ]
 
 
@@ -56,19 +63,26 @@ def _encode_finish(finish: requests.Finish) -> list[object]:
     return ["Finish", finish.job, finish.slot_ms, finish.token, finish.status, error, finish.payload]
 
 
+def _encode_find_jobs(find: requests.FindJobs) -> list[object]:
+    page = [find.offset, find.limit]
+    return ["FindJobs", find.index_name, find.handler, find.min_ms, find.max_ms, *page, find.count_limit]
+
+
 _ENCODERS: dict[type, Callable[[Any], list[object]]] = {
     ClaimRequest: _encode_claim,
     requests.Heartbeat: _encode_heartbeat,
     requests.Finish: _encode_finish,
     requests.Release: lambda request: ["Release", request.job, request.slot_ms, request.token, request.checkpoint],
     requests.Cancel: lambda request: ["Cancel", request.job, request.slot_ms, truncate_error(request.error)],
-    requests.UpdateJobMetadata: lambda request: ["Steer", request.job, request.changes],
+    requests.UpdateJobMetadata: lambda request: ["Steer", request.job, request.changes, request.expected],
     requests.PutEntry: lambda request: ["Post", request.kind, request.name, request.text, request.keep],
     requests.ListEntries: lambda request: ["Board", request.kind, request.since_ms],
     requests.GetJobStates: lambda request: ["Glances", _sanitize(request.jobs), request.counted],
     requests.GetRun: lambda request: ["Get", request.job, request.slot_ms],
     requests.ListRuns: lambda request: ["Runs", request.job, request.limit],
     requests.ListJobs: lambda _: ["Jobs"],
+    requests.FindJobs: _encode_find_jobs,
+    requests.DeleteExpiredJob: lambda request: ["DeleteExpiredJob", request.job],
     requests.Purge: lambda request: ["Purge", request.job, request.force],
     requests.Ping: lambda request: ["Ping", request.write, request.job],
     # The scan covers the whole namespace, so the list of jobs is not sent.
@@ -78,7 +92,12 @@ _ENCODERS: dict[type, Callable[[Any], list[object]]] = {
 
 def encode_batch(batch: Iterable[AnyRequest]) -> str:
     """Encode requests as a JSON array of `[operation, arguments...]` arrays."""
-    return json.dumps([_sanitize(_ENCODERS[type(request)](request)) for request in batch])
+    return json.dumps([encode_request(request) for request in batch])
+
+
+def encode_request(request: AnyRequest) -> list[object]:
+    """Return a request as `[operation, arguments...]`."""
+    return _sanitize(_ENCODERS[type(request)](request))
 
 
 def _sanitize(values: Iterable[object]) -> list[object]:
@@ -116,6 +135,9 @@ def _decode_success(request: AnyRequest, value: Any, epoch: str, display_url: st
             return requests.ExpiredRuns(now_ms=now_ms, epoch=epoch, running=running, expired=expired)
         case requests.ListEntries():
             return [tuple(entry) for entry in value]
+        case requests.FindJobs():
+            jobs, total = value
+            return requests.FoundJobs(jobs=tuple(requests.IndexedJob(*job) for job in jobs), total=total)
         case requests.GetRun():
             return None if value is None else decode_run(value)
         case requests.GetJobStates():
@@ -149,6 +171,7 @@ def decode_run(values: list[Any]) -> Record:
         error=values[14],
         checkpoint=values[15],
         past=tuple(past),
+        run_input=values[17] if len(values) > _RUN_LENGTH_WITHOUT_INPUT else None,
     )
     return validate_record(record)
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
-from typing import Any
+from typing import Any, TypeVar, cast
 
+from leaselib._model.requests import AnyRequest, Request
 from leaselib.errors import ConfigurationError
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._connection import MAX_IDLE_CONNECTIONS, Connection, Deadline
@@ -26,6 +27,8 @@ try:
 except ImportError as error:
     # psycopg or libpq is missing. This is reported when a store is created.
     _driver_error = error
+
+T = TypeVar("T")
 
 CREATE_TIMEOUT_S = 60.0
 EPOCH_TIMEOUT_S = 1.0  # Short, because the caller's transaction stays open meanwhile.
@@ -76,6 +79,7 @@ class PostgresStore(Store):
         )
         self._config = config
         self._connector = Connector(config)
+        self._request_sender = _transactions.RequestSender(config)
         self.schema = config.schema
         self.display_url = config.display_url
         self.max_connections = config.max_connections
@@ -132,6 +136,10 @@ class PostgresStore(Store):
     def _finish_in_transaction(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:
         arguments = (job, slot_ms, token, "success")
         return _transactions.call(self._config, connection, _transactions.FINISH, arguments, self._fetch_epoch)
+
+    def _send_in_transaction(self, connection: Any, request: Request[T]) -> T:
+        raw = self._request_sender.send(connection, cast("AnyRequest", request), lambda: self.ping().epoch)
+        return request.parse_response(raw)
 
     def _fetch_epoch(self) -> str:
         return self.ping(timeout=EPOCH_TIMEOUT_S).epoch

@@ -1,7 +1,8 @@
-"""Confirm or finish a run on the caller's connection. This module never commits or rolls back."""
+"""Call leaselib's functions on the caller's connection. This module never commits or rolls back."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -9,12 +10,16 @@ import psycopg
 from psycopg import pq, sql
 from psycopg.rows import tuple_row
 
+from leaselib._model.requests import AnyRequest, RawResponse
 from leaselib.errors import ConfigurationError, StoreError
+from leaselib.stores import _app_connection
+from leaselib.stores.postgres import _codec
 from leaselib.stores.postgres._config import PostgresConfig
 from leaselib.stores.postgres._errors import INSUFFICIENT_PRIVILEGE, MISSING_OBJECT
 
 CONFIRM = "confirm_8"
 FINISH = "finish_in_transaction_8"
+_EXECUTE = "execute_in_transaction_8"
 
 _CALL = sql.SQL(
     "SELECT {schema}.{function}(%s, {values}), (SELECT epoch FROM {schema}.namespaces WHERE namespace = %s)"
@@ -43,12 +48,52 @@ def call(
     holds_run, epoch = _execute(config, driver_connection, function, arguments)
     # In the wrong database, every run would appear to be lost.
     if not holds_run and epoch != fetch_epoch():
-        info = driver_connection.info
-        raise ConfigurationError(
-            f"The connection uses database {info.dbname!r} at {info.host}:{info.port}, which belongs to another "
-            f"store. Use a connection to {config.display_url}."
-        )
+        raise _wrong_database_error(config, driver_connection)
     return bool(holds_run)
+
+
+class RequestSender:
+    """Executes requests in the caller's transaction.
+
+    The store's own connection creates the schema and the namespace first. In the caller's transaction, a missing schema
+    would abort it, and an uncommitted namespace would block all other jobs.
+    """
+
+    def __init__(self, config: PostgresConfig) -> None:
+        self._config = config
+        self._epoch: str | None = None
+
+    def send(self, connection: Any, request: AnyRequest, fetch_epoch: Callable[[], str]) -> RawResponse:
+        """Execute a request. The arguments and errors are those of `call`, but no transaction needs to be open."""
+        driver_connection = _unwrap(connection)
+        _app_connection.autobegin(connection)
+        encoded = json.dumps(_codec.encode_request(request))
+        epoch = self._epoch or fetch_epoch()
+        try:
+            output, _ = _execute(self._config, driver_connection, _EXECUTE, (epoch, encoded))
+        except StoreError:
+            self._epoch = None  # The schema may have been dropped. The next request creates it again.
+            raise
+        if output is None:  # The store may have been reset.
+            epoch = fetch_epoch()
+            output, _ = _execute(self._config, driver_connection, _EXECUTE, (epoch, encoded))
+        if output is None:
+            raise _wrong_database_error(self._config, driver_connection)
+        self._epoch = epoch
+
+        (value,) = json.loads(output)
+        response = _codec.decode_response(request, value, epoch, self._config.display_url)
+        if isinstance(response, StoreError):
+            raise response
+        return response
+
+
+def _wrong_database_error(config: PostgresConfig, connection: psycopg.Connection[Any]) -> ConfigurationError:
+    info = connection.info
+    return ConfigurationError(
+        f"The connection uses database {info.dbname!r} at {info.host}:{info.port}, which belongs to another "
+        f"store. Use a connection to {config.display_url}."
+    )
 
 
 def _execute(
@@ -74,9 +119,8 @@ def _execute(
 
 
 def _unwrap(connection: Any) -> psycopg.Connection[Any]:
-    """Return the psycopg connection, which Django wraps once and SQLAlchemy twice."""
-    inner = getattr(connection, "connection", connection)
-    inner = getattr(inner, "driver_connection", inner)
+    """Return the psycopg connection, or raise ConfigurationError."""
+    inner = _app_connection.unwrap(connection)
     if not isinstance(inner, psycopg.Connection):
         raise ConfigurationError(
             "Expected a psycopg.Connection, or a Django or SQLAlchemy connection that uses psycopg 3 "
@@ -87,8 +131,7 @@ def _unwrap(connection: Any) -> psycopg.Connection[Any]:
 
 
 def _require_transaction(connection: Any, driver_connection: psycopg.Connection[Any]) -> None:
-    # SQLAlchemy commits only the transactions that it began itself.
-    wrapper_is_idle = hasattr(connection, "in_transaction") and not connection.in_transaction()
+    wrapper_is_idle = _app_connection.is_idle_sqlalchemy_connection(connection)
     driver_is_idle = driver_connection.info.transaction_status == pq.TransactionStatus.IDLE
     if wrapper_is_idle or (driver_connection.autocommit and driver_is_idle):
         raise ConfigurationError(

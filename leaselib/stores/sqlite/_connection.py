@@ -37,7 +37,7 @@ class SQLiteConnection:
         deadline_s = now_s() + min(timeout, threading.TIMEOUT_MAX)
         responses: Responses = []
         try:
-            if all(_is_read(request) for request in requests):
+            if all(is_read(request) for request in requests):
                 return self._transact(requests, deadline_s, write=False)
             while remaining := requests[len(responses) :]:
                 write = partial(self._transact, remaining, deadline_s, write=True)
@@ -133,5 +133,6 @@ class SQLiteConnection:
             self._handle.close()
 
 
-def _is_read(request: AnyRequest) -> bool:
+def is_read(request: AnyRequest) -> bool:
+    """Return whether a request needs no write transaction."""
     return type(request) in READ_REQUESTS or (isinstance(request, Ping) and not request.write)

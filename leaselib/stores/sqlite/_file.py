@@ -14,7 +14,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from leaselib._util import randomness
 from leaselib.stores._connection import NotInitializedError
 from leaselib.stores.sqlite import _filesystem, _schema
 from leaselib.stores.sqlite._config import SQLiteConfig
@@ -141,7 +140,7 @@ def _prepare(db: sqlite3.Connection, config: SQLiteConfig) -> None:
     db.execute("PRAGMA journal_size_limit = 16777216")  # Shrink the -wal file after a long reader made it grow.
 
     if not _schema.is_current(db):
-        _schema.migrate(db, new_epoch=f"{config.clock.wall_ms()}-{randomness.SYSTEM.token()}")
+        _schema.migrate(db, config.clock)
     # Stop triggers and views in the file from calling unsafe functions. This must follow the migration: it would make
     # ALTER TABLE fail if an application's table has a json_valid() constraint.
     db.execute("PRAGMA trusted_schema = OFF")

@@ -9,18 +9,24 @@ from __future__ import annotations
 import sqlite3
 
 from leaselib._model.metadata import skip_invalid
+from leaselib._util import randomness
+from leaselib._util.clock import Clock
 from leaselib.stores._validation import decode_metadata
 from leaselib.stores.sqlite import _codec, _queries
 
 VERSION = 1
 
+_Executor = sqlite3.Connection | sqlite3.Cursor
+
+# The epoch identifies the data. A new epoch shows instances that the tables were recreated.
+CREATE_META_TABLE = """CREATE TABLE IF NOT EXISTS leaselib_meta (
+    only_row INTEGER PRIMARY KEY CHECK (only_row = 1),
+    schema_version INTEGER NOT NULL,
+    epoch TEXT NOT NULL
+)"""
+
 CORE_TABLES = (
-    # The epoch identifies the data. A new epoch shows instances that the tables were recreated.
-    """CREATE TABLE IF NOT EXISTS leaselib_meta (
-        only_row INTEGER PRIMARY KEY CHECK (only_row = 1),
-        schema_version INTEGER NOT NULL,
-        epoch TEXT NOT NULL
-    )""",
+    CREATE_META_TABLE,
     # `fence` covers the ended runs; an unfinished run may have a higher one. `floor_ms` is the trim watermark, the
     # highest slot ever trimmed or purged. `ended` is the number of ended runs that are stored.
     """CREATE TABLE IF NOT EXISTS leaselib_jobs (
@@ -81,29 +87,39 @@ _RUN_INPUT_OBJECTS = (
         DELETE FROM leaselib_run_inputs WHERE job_id = old.job_id AND slot_ms = old.slot_ms;
     END""",
 )
+# If the runs were dropped, their inputs would be attached to unrelated new runs.
+_DELETE_ORPHANED_INPUTS = """DELETE FROM leaselib_run_inputs AS i
+    WHERE NOT EXISTS (SELECT 1 FROM leaselib_runs WHERE job_id = i.job_id AND slot_ms = i.slot_ms)"""
 
+_ADDED_OBJECTS = ("leaselib_board", "leaselib_index_all", "leaselib_run_inputs", "leaselib_delete_run_input")
 _START_EPOCH = "INSERT OR REPLACE INTO leaselib_meta (only_row, schema_version, epoch) VALUES (1, ?, ?)"
 
 
-def is_initialized(db: sqlite3.Connection) -> bool:
+def is_initialized(db: _Executor) -> bool:
     """Return whether the core tables and the epoch exist."""
-    has_tables = all(_has_table(db, name) for name in ("leaselib_meta", "leaselib_jobs", "leaselib_runs"))
+    has_tables = all(_has_object(db, name) for name in ("leaselib_meta", "leaselib_jobs", "leaselib_runs"))
     return has_tables and _returns_rows(db, "SELECT 1 FROM leaselib_meta")
 
 
-def is_current(db: sqlite3.Connection) -> bool:
+def is_current(db: _Executor) -> bool:
     """Return whether the file has everything that this release needs."""
-    return is_initialized(db) and _has_table(db, "leaselib_board") and _has_table(db, "leaselib_run_inputs")
+    # After a reset, an older release may have recreated only the core tables.
+    return is_initialized(db) and all(_has_object(db, name) for name in _ADDED_OBJECTS)
 
 
-def migrate(db: sqlite3.Connection, new_epoch: str) -> None:
-    """Create whatever is missing, in one transaction. An initialized file keeps its epoch."""
+def migrate(db: sqlite3.Connection, clock: Clock) -> None:
+    """Create whatever is missing, in one transaction."""
     db.execute("BEGIN IMMEDIATE")
+    create_missing_objects(db, clock)
+    db.execute("COMMIT")
+
+
+def create_missing_objects(db: _Executor, clock: Clock) -> None:
+    """Create whatever is missing, in the open transaction. Start a new epoch if any core table was missing."""
     if not is_initialized(db):
         for statement in CORE_TABLES:
             db.execute(statement)
-        db.execute("DROP TABLE IF EXISTS leaselib_run_inputs")  # Its rows would be attached to unrelated new runs.
-        db.execute(_START_EPOCH, (VERSION, new_epoch))
+        db.execute(_START_EPOCH, (VERSION, f"{clock.wall_ms()}-{randomness.SYSTEM.token()}"))
     if not _has_job_column(db, "notes"):
         db.execute(_ADD_JOB_METADATA)
     db.execute(_CREATE_METADATA_TABLE)
@@ -111,10 +127,10 @@ def migrate(db: sqlite3.Connection, new_epoch: str) -> None:
         _add_job_indexes(db)
     for statement in _RUN_INPUT_OBJECTS:
         db.execute(statement)
-    db.execute("COMMIT")
+    db.execute(_DELETE_ORPHANED_INPUTS)
 
 
-def _add_job_indexes(db: sqlite3.Connection) -> None:
+def _add_job_indexes(db: _Executor) -> None:
     db.execute("ALTER TABLE leaselib_jobs ADD COLUMN handler TEXT")
     for index_name, column in _codec.INDEX_COLUMNS.items():
         default = "0" if index_name in _DEFAULT_INDEXES else "NULL"
@@ -128,13 +144,13 @@ def _add_job_indexes(db: sqlite3.Connection) -> None:
     db.executemany(_queries.UPDATE_JOB_INDEXES, updates)
 
 
-def _has_job_column(db: sqlite3.Connection, name: str) -> bool:
+def _has_job_column(db: _Executor, name: str) -> bool:
     return _returns_rows(db, "SELECT 1 FROM pragma_table_info('leaselib_jobs') WHERE name = ?", name)
 
 
-def _has_table(db: sqlite3.Connection, name: str) -> bool:
+def _has_object(db: _Executor, name: str) -> bool:
     return _returns_rows(db, "SELECT 1 FROM sqlite_master WHERE name = ?", name)
 
 
-def _returns_rows(db: sqlite3.Connection, query: str, *parameters: str) -> bool:
+def _returns_rows(db: _Executor, query: str, *parameters: str) -> bool:
     return bool(db.execute(query, parameters).fetchall())

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import os
-from typing import Any
+from typing import Any, TypeVar, cast
 
 from leaselib._model import rules
-from leaselib._model.requests import Finish, GetRun
+from leaselib._model.requests import AnyRequest, Finish, GetRun, Request
 from leaselib._util.clock import SYSTEM, Clock
 from leaselib._util.validation import check_bool, check_choice
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
@@ -16,7 +16,9 @@ from leaselib.stores.sqlite import _diagnostics
 from leaselib.stores.sqlite._config import SYNCHRONOUS_LEVELS, SQLiteConfig, parse_path
 from leaselib.stores.sqlite._connection import SQLiteConnection
 from leaselib.stores.sqlite._locking import WriteGate
-from leaselib.stores.sqlite._transactions import join_transaction
+from leaselib.stores.sqlite._transactions import join_transaction, send_in_transaction
+
+T = TypeVar("T")
 
 
 class SQLiteStore(Store):
@@ -99,3 +101,6 @@ class SQLiteStore(Store):
     def _finish_in_transaction(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:
         table = join_transaction(connection, self._config())
         return bool(table.execute(Finish(job=job, slot_ms=slot_ms, token=token, status="success")))
+
+    def _send_in_transaction(self, connection: Any, request: Request[T]) -> T:
+        return request.parse_response(send_in_transaction(connection, self._config(), cast("AnyRequest", request)))

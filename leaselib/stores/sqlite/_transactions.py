@@ -1,4 +1,4 @@
-"""Access the store's tables in the caller's own transaction. This module never commits or rolls back."""
+"""Access the store's tables on the caller's connection. This module never ends a transaction of the caller."""
 
 from __future__ import annotations
 
@@ -6,9 +6,12 @@ import os
 import sqlite3
 from typing import Any
 
+from leaselib._model.requests import AnyRequest, RawResponse
 from leaselib.errors import ConfigurationError
-from leaselib.stores.sqlite import _queries
+from leaselib.stores import _app_connection
+from leaselib.stores.sqlite import _queries, _schema
 from leaselib.stores.sqlite._config import SQLiteConfig
+from leaselib.stores.sqlite._connection import is_read
 from leaselib.stores.sqlite._table import SQLiteTable
 
 
@@ -19,25 +22,71 @@ def join_transaction(connection: Any, config: SQLiteConfig) -> SQLiteTable:
         ConfigurationError: The connection is unsupported, uses another file, or has no open transaction.
         sqlite3.OperationalError: The write lock is unavailable. The transaction must be rolled back.
     """
-    driver_connection = _unwrap(connection)
-    cursor = driver_connection.cursor()
-    cursor.row_factory = None  # Return tuples regardless of the caller's row factory.
-
-    paths = {name: path for _, name, path in cursor.execute("PRAGMA database_list")}
-    path = paths.get("main", "")
-    if os.path.realpath(path) != os.path.realpath(config.path):
-        raise ConfigurationError(f"The connection uses the file {path!r}. Use a connection to {config.path!r}.")
-    if not driver_connection.in_transaction:
+    cursor = _open_cursor(connection, config)
+    if not cursor.connection.in_transaction:
         raise ConfigurationError("The connection has no open transaction. Start one with BEGIN IMMEDIATE.")
-
     cursor.execute(_queries.TAKE_WRITE_LOCK)
     return SQLiteTable(cursor, config)
 
 
+def send_in_transaction(connection: Any, config: SQLiteConfig, request: AnyRequest) -> RawResponse:
+    """Execute a request like a statement of the caller's own.
+
+    If no transaction is open, a write opens one for the caller to end, unless the connection is in autocommit mode.
+
+    Raises:
+        ConfigurationError: The connection is unsupported or uses another file.
+        sqlite3.OperationalError: The write lock did not become available within the connection's timeout.
+    """
+    cursor = _open_cursor(connection, config)
+    _app_connection.autobegin(connection)
+    db = cursor.connection
+    if db.in_transaction:
+        return _execute(cursor, config, request)
+
+    cursor.execute("BEGIN IMMEDIATE")
+    try:
+        response = _execute(cursor, config, request)
+        if is_read(request) or _is_in_autocommit_mode(db):
+            cursor.execute("COMMIT")
+    except BaseException:
+        if db.in_transaction:
+            cursor.execute("ROLLBACK")
+        raise
+    return response
+
+
+def _execute(cursor: sqlite3.Cursor, config: SQLiteConfig, request: AnyRequest) -> RawResponse:
+    # Even a read takes the write lock first, because SQLite does not wait for it in a transaction that has read.
+    try:
+        cursor.execute(_queries.TAKE_WRITE_LOCK)
+    except sqlite3.OperationalError as error:
+        if not str(error).startswith("no such table"):
+            raise
+        cursor.execute(_schema.CREATE_META_TABLE)
+    # The store's own connection could not create the tables while this transaction holds the lock.
+    if not _schema.is_current(cursor):
+        _schema.create_missing_objects(cursor, config.clock)
+    return SQLiteTable(cursor, config).execute(request)
+
+
+def _is_in_autocommit_mode(db: sqlite3.Connection) -> bool:
+    return db.isolation_level is None or getattr(db, "autocommit", None) is True  # The attribute needs Python 3.12.
+
+
+def _open_cursor(connection: Any, config: SQLiteConfig) -> sqlite3.Cursor:
+    cursor = _unwrap(connection).cursor()
+    cursor.row_factory = None  # Return tuples regardless of the caller's row factory.
+    paths = {name: path for _, name, path in cursor.execute("PRAGMA database_list")}
+    path = paths.get("main", "")
+    if os.path.realpath(path) != os.path.realpath(config.path):
+        raise ConfigurationError(f"The connection uses the file {path!r}. Use a connection to {config.path!r}.")
+    return cursor
+
+
 def _unwrap(connection: Any) -> sqlite3.Connection:
-    """Return the sqlite3 connection, which Django wraps once and SQLAlchemy twice."""
-    inner = getattr(connection, "connection", connection)
-    inner = getattr(inner, "driver_connection", inner)
+    """Return the sqlite3 connection, or raise ConfigurationError."""
+    inner = _app_connection.unwrap(connection)
     if not isinstance(inner, sqlite3.Connection):
         raise ConfigurationError(
             "Expected a sqlite3.Connection, or a Django or SQLAlchemy connection that uses SQLite, "

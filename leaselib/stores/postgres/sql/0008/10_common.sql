@@ -18,7 +18,13 @@ CREATE TYPE {schema}.claim_request_8 AS (
     reason text,
     takeover_of bigint,  -- The attempt that a backup observed, or NULL to request a new run.
     local_time text,     -- For example '2026-01-31T06:00:00 Europe/Paris', or NULL.
-    schedule text
+    schedule text,
+    overridden boolean,  -- The slot comes from a schedule override.
+    sets_due boolean,    -- The job's due time moves to next_slot_ms when this slot is started or skipped.
+    next_slot_ms bigint,
+    version text,        -- The version of a stored job's definition.
+    request_id text,     -- The run request that a new run consumes.
+    run_input text
 );
 
 -- Everything that a claim needs to know about a job. Fields are NULL if the corresponding row does not exist.
@@ -32,6 +38,7 @@ CREATE TYPE {schema}.claim_snapshot_8 AS (
     run {schema}.runs,         -- The requested run.
     latest_run {schema}.runs,  -- The newest other unfinished run.
     live_run {schema}.runs,    -- The newest other unfinished run that is not known to be dead.
+    dead_run {schema}.runs,    -- The newest other unfinished run that is dead.
     running_count integer,     -- The number of other unfinished runs that were loaded.
     truncated boolean,         -- There were too many unfinished runs to load them all.
     dead_slots bigint[],       -- Unfinished runs whose lease has expired or was released.
@@ -44,11 +51,52 @@ CREATE OR REPLACE FUNCTION {schema}.now_ms_8() RETURNS bigint LANGUAGE sql AS $f
     SELECT pg_catalog.floor(extract(epoch FROM pg_catalog.clock_timestamp()) * 1000)::bigint
 $function$;
 
--- Encode a run for the client. The order of the elements is part of the wire format.
-CREATE OR REPLACE FUNCTION {schema}.encode_run_8(r {schema}.runs) RETURNS json LANGUAGE sql STABLE AS $function$
-    SELECT pg_catalog.json_build_array(
+-- Encode a run for the client. The order of the elements is part of the wire format. The input is omitted if the run
+-- has none.
+CREATE OR REPLACE FUNCTION {schema}.encode_run_8(r {schema}.runs) RETURNS json LANGUAGE plpgsql STABLE AS $function$
+DECLARE
+    v_run_input text;
+BEGIN
+    SELECT i.run_input INTO v_run_input FROM {schema}.run_inputs i
+    WHERE i.namespace = r.namespace AND i.job = r.job AND i.slot_ms = r.slot_ms;
+    IF NOT FOUND THEN
+        RETURN json_build_array(
+            r.job, r.slot_ms, r.status, r.attempt, r.handovers, r.token, r.runner, r.fence, r.lease_ms, r.lease_end_ms,
+            r.released, r.reason, r.started_ms, r.ended_ms, r.error, r.checkpoint, r.past);
+    END IF;
+    RETURN json_build_array(
         r.job, r.slot_ms, r.status, r.attempt, r.handovers, r.token, r.runner, r.fence, r.lease_ms, r.lease_end_ms,
-        r.released, r.reason, r.started_ms, r.ended_ms, r.error, r.checkpoint, r.past)
+        r.released, r.reason, r.started_ms, r.ended_ms, r.error, r.checkpoint, r.past, v_run_input);
+END
+$function$;
+
+-- Lock a job's row. A request that writes both a job and a run locks the job first, as every earlier version does.
+CREATE OR REPLACE FUNCTION {schema}.lock_job_8(p_namespace text, p_job text) RETURNS void LANGUAGE plpgsql AS $function$
+BEGIN
+    PERFORM FROM {schema}.jobs j WHERE j.namespace = p_namespace AND j.job = p_job FOR NO KEY UPDATE;
+END
+$function$;
+
+-- Record the outcome of a run that has just ended in its job's metadata.
+CREATE OR REPLACE FUNCTION {schema}.record_end_8(p_namespace text, p_job text, p_slot_ms bigint, p_status text)
+RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    c_max_kept_failures CONSTANT integer := 20;
+BEGIN
+    IF p_status = 'success' THEN
+        UPDATE {schema}.jobs j SET notes = j.notes - 'failed'
+        WHERE j.namespace = p_namespace AND j.job = p_job AND j.notes ? 'failed';
+        RETURN;
+    END IF;
+    UPDATE {schema}.jobs j
+    SET notes = j.notes || jsonb_build_object('failed', true, 'failures', (
+        SELECT jsonb_agg(newest.slot_ms ORDER BY newest.slot_ms) FROM (
+            SELECT slot_ms
+            FROM jsonb_array_elements(coalesce(j.notes -> 'failures', '[]') || to_jsonb(p_slot_ms)) AS slot_ms
+            ORDER BY slot_ms DESC LIMIT c_max_kept_failures
+        ) AS newest))
+    WHERE j.namespace = p_namespace AND j.job = p_job;
+END
 $function$;
 
 -- End a run that no longer has a runner, and return it. A cancelled run fails; any other run is interrupted.
@@ -65,6 +113,9 @@ BEGIN
         checkpoint = NULL
     WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms AND r.status = 'running'
     RETURNING r.* INTO v_run;
+    IF FOUND THEN
+        PERFORM {schema}.record_end_8(p_namespace, p_job, p_slot_ms, v_run.status);
+    END IF;
     RETURN v_run;
 END
 $function$;

@@ -50,6 +50,19 @@ BEGIN
 END
 $function$;
 
+-- Return the slots of the unsuccessful runs that are not trimmed, however many runs have followed them.
+CREATE OR REPLACE FUNCTION {schema}.kept_failures_8(request {schema}.claim_request_8, p_metadata jsonb)
+RETURNS bigint[] LANGUAGE plpgsql IMMUTABLE AS $function$
+BEGIN
+    IF NOT p_metadata ? 'failures' THEN
+        RETURN '{}';
+    END IF;
+    RETURN ARRAY(
+        SELECT slot_ms::bigint FROM jsonb_array_elements(p_metadata -> 'failures') AS slot_ms
+        ORDER BY 1 DESC LIMIT request.history_size);
+END
+$function$;
+
 -- Delete a few of the oldest ended runs beyond the history size, provided that no claim can still request them.
 CREATE OR REPLACE FUNCTION {schema}.trim_history_8(request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8)
 RETURNS void LANGUAGE plpgsql AS $function$
@@ -59,7 +72,9 @@ DECLARE
     c_trim_batch CONSTANT bigint := 16;
     c_min_gap_ms CONSTANT bigint := 60000;
     v_before_ms CONSTANT bigint := snapshot.now_ms - request.keep_ms - c_late_tolerance_ms - c_trim_margin_ms;
-    v_limit CONSTANT bigint := least(c_trim_batch, snapshot.kept - snapshot.running_count - request.history_size);
+    v_kept_failures CONSTANT bigint[] := {schema}.kept_failures_8(request, snapshot.metadata);
+    v_excess CONSTANT bigint := snapshot.kept - snapshot.running_count - request.history_size;
+    v_limit CONSTANT bigint := least(c_trim_batch + cardinality(v_kept_failures), v_excess);
     v_slots bigint[];
 BEGIN
     -- Match by ctid: matching by slot would make the planner read the job's whole history.
@@ -70,23 +85,30 @@ BEGIN
             WHERE oldest.namespace = request.namespace AND oldest.job = request.job
                 AND oldest.status <> 'running' AND oldest.slot_ms < v_before_ms
             ORDER BY oldest.slot_ms LIMIT v_limit))
+            AND r.slot_ms <> ALL (v_kept_failures)
         RETURNING r.slot_ms
     )
     SELECT array_agg(deleted.slot_ms ORDER BY deleted.slot_ms) INTO v_slots FROM deleted;
+    IF v_slots IS NULL THEN
+        RETURN;
+    END IF;
+    DELETE FROM {schema}.run_inputs i
+    WHERE i.namespace = request.namespace AND i.job = request.job
+        AND i.slot_ms BETWEEN v_slots[1] AND v_slots[cardinality(v_slots)] AND i.slot_ms = ANY (v_slots);
 
     IF v_slots[1] > snapshot.floor_ms AND v_slots[cardinality(v_slots)] <= snapshot.floor_ms + c_min_gap_ms THEN
         -- The slots continue the last range, so raising the watermark is enough.
         UPDATE {schema}.jobs j
         SET kept = j.kept - cardinality(v_slots), floor_ms = v_slots[cardinality(v_slots)]
         WHERE j.namespace = request.namespace AND j.job = request.job;
-    ELSIF v_slots IS NOT NULL THEN
+    ELSE
         PERFORM {schema}.record_trimmed_8(
             request.namespace, request.job, {schema}.trimmed_ranges_8(snapshot.metadata, snapshot.floor_ms), v_slots);
     END IF;
 END
 $function$;
 
--- Return whether a job without runs can be forgotten: it has no override in force, and no late claim can arrive.
+-- Return whether a job without runs can be forgotten: it has no definition or override, and no late claim can arrive.
 CREATE OR REPLACE FUNCTION {schema}.forgettable_8(p_job {schema}.jobs) RETURNS boolean LANGUAGE plpgsql AS $function$
 DECLARE
     c_late_tolerance_ms CONSTANT bigint := 10000;
@@ -98,11 +120,17 @@ DECLARE
     -- A fence is never less than the start time of its attempt.
     v_last_activity_ms CONSTANT bigint := greatest(p_job.fence, p_job.floor_ms, v_paused_until_ms, v_rescheduled_ms);
 BEGIN
-    IF (p_job.notes ? 'paused' AND v_paused_until_ms IS NULL) OR v_schedule_override IS NOT NULL THEN
+    IF p_job.notes ? 'since' OR (p_job.notes ? 'paused' AND v_paused_until_ms IS NULL)
+        OR v_schedule_override IS NOT NULL
+    THEN
         RETURN false;
     END IF;
     RETURN {schema}.now_ms_8() - v_last_activity_ms > v_keep_ms + c_late_tolerance_ms + c_trim_margin_ms;
 END
+$function$;
+
+CREATE OR REPLACE FUNCTION {schema}.is_listed_8(p_job {schema}.jobs) RETURNS boolean LANGUAGE sql AS $function$
+    SELECT NOT p_job.notes ? 'removed' AND (p_job.kept > 0 OR NOT {schema}.forgettable_8(p_job))
 $function$;
 
 -- Delete a job's ended runs, or all its runs if p_force is true. Return the number of deleted runs.
@@ -129,11 +157,58 @@ BEGIN
             v_ranges := ARRAY[c_min_time_ms, v_slots[1]];
         END IF;
         PERFORM {schema}.record_trimmed_8(p_namespace, p_job, v_ranges, v_slots);
+        UPDATE {schema}.jobs j SET notes = j.notes - 'failed' - 'failures'
+        WHERE j.namespace = p_namespace AND j.job = p_job AND j.notes ?| '{failed, failures}';
+        DELETE FROM {schema}.run_inputs i
+        WHERE i.namespace = p_namespace AND i.job = p_job AND i.slot_ms = ANY (v_slots);
     END IF;
 
     -- Without `keep` it is unknown how late a claim may arrive, so the job's row must stay.
     DELETE FROM {schema}.jobs j
     WHERE j.namespace = p_namespace AND j.job = p_job AND j.kept = 0 AND j.notes ? 'keep' AND {schema}.forgettable_8(j);
     RETURN coalesce(cardinality(v_slots), 0);
+END
+$function$;
+
+-- Return whether a job and all its runs can be deleted without letting a late claim repeat one of them.
+CREATE OR REPLACE FUNCTION {schema}.has_expired_8(p_job {schema}.jobs, p_unfinished {schema}.runs[], p_now_ms bigint)
+RETURNS boolean LANGUAGE plpgsql AS $function$
+BEGIN
+    IF ((p_job.notes -> 'expires')::bigint <= p_now_ms) IS NOT TRUE THEN
+        RETURN false;
+    ELSIF p_job.notes ? 'version' THEN
+        -- Late claims carry the version, which no longer matches after the deletion.
+        RETURN cardinality(p_unfinished) = 0;
+    END IF;
+    RETURN {schema}.forgettable_8(p_job)
+        AND NOT EXISTS (SELECT FROM unnest(p_unfinished) r WHERE NOT r.released AND r.lease_end_ms > p_now_ms);
+END
+$function$;
+
+-- Delete a job and its runs if it has expired. Return whether it was deleted.
+CREATE OR REPLACE FUNCTION {schema}.delete_expired_job_8(p_namespace text, p_job text) RETURNS boolean
+LANGUAGE plpgsql AS $function$
+DECLARE
+    v_job {schema}.jobs;
+    v_unfinished {schema}.runs[];
+BEGIN
+    SELECT j.* INTO v_job FROM {schema}.jobs j
+    WHERE j.namespace = p_namespace AND j.job = p_job AND j.notes ? 'expires'
+    FOR UPDATE;
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    -- The lock keeps a stalled runner from renewing its lease between the check and the deletion.
+    v_unfinished := ARRAY(
+        SELECT r FROM {schema}.runs r WHERE r.namespace = p_namespace AND r.job = p_job AND r.status = 'running'
+        FOR NO KEY UPDATE);
+    IF NOT {schema}.has_expired_8(v_job, v_unfinished, {schema}.now_ms_8()) THEN
+        RETURN false;
+    END IF;
+
+    DELETE FROM {schema}.runs r WHERE r.namespace = p_namespace AND r.job = p_job;
+    DELETE FROM {schema}.run_inputs i WHERE i.namespace = p_namespace AND i.job = p_job;
+    DELETE FROM {schema}.jobs j WHERE j.namespace = p_namespace AND j.job = p_job;
+    RETURN true;
 END
 $function$;

@@ -96,6 +96,8 @@ BEGIN
             snapshot.latest_run := v_run;
             IF v_run.slot_ms <> ALL (snapshot.dead_slots) THEN
                 snapshot.live_run := v_run;
+            ELSE
+                snapshot.dead_run := v_run;
             END IF;
         END IF;
     END LOOP;

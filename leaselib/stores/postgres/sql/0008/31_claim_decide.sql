@@ -1,5 +1,5 @@
--- Claim, step 2 of 3: decide. These functions access no tables. They mirror leaselib/_model/claim.py, which is the
--- specification. A predicate that returns NULL, because the job has no such metadata, counts as false.
+-- Claim, step 2 of 3: decide. These functions access no tables. They mirror leaselib/_model/rules/claims.py, which
+-- is the specification. A predicate that returns NULL, because the job has no such metadata, counts as false.
 --
 -- A decision is either an outcome that is returned to the client unchanged, or one of these actions:
 --   start_run           start the first attempt of a new run
@@ -9,26 +9,47 @@
 --   close_superseded    end a dead run because a newer run has started
 --   close_max_attempts  end a dead run that has no attempts left
 
+-- Return whether this is the last slot of a stored job.
+CREATE OR REPLACE FUNCTION {schema}.is_one_off_8(request {schema}.claim_request_8) RETURNS boolean
+LANGUAGE sql IMMUTABLE AS $function$
+    SELECT request.version IS NOT NULL AND request.sets_due AND request.next_slot_ms IS NULL
+$function$;
+
+-- Return the refusal for a claim whose definition or run request is no longer in the store, and NULL otherwise.
+-- A run request is stored as [deadline_ms, the slot of the run that consumed it, rerun_of_ms].
+CREATE OR REPLACE FUNCTION {schema}.find_outdated_8(request {schema}.claim_request_8, p_metadata jsonb, p_now_ms bigint)
+RETURNS text LANGUAGE sql IMMUTABLE AS $function$
+    SELECT CASE
+        WHEN request.version IS DISTINCT FROM p_metadata ->> 'version' THEN 'rescheduled'
+        WHEN request.request_id IS NULL THEN NULL
+        WHEN p_metadata -> ('request:' || request.request_id) -> 1 = 'null'
+            AND p_now_ms <= (p_metadata -> ('request:' || request.request_id) -> 0)::bigint THEN NULL
+        ELSE 'gone'
+    END
+$function$;
+
 -- Return 'paused' or 'rescheduled' if an operator's action prevents a new run, and NULL otherwise.
 --
--- A slot that was due before a resume or a schedule change does not start afterwards. That rule is ignored if the
--- action is dated in the future, which means that the clock was set back.
+-- A slot that was due before a resume or a schedule change does not start afterwards, unless it is a one-off. That
+-- rule is ignored if the action is dated in the future, which means that the clock was set back.
 CREATE OR REPLACE FUNCTION {schema}.blocked_by_operator_8(
-    request {schema}.claim_request_8, p_metadata jsonb, p_horizon_ms bigint
+    request {schema}.claim_request_8, p_metadata jsonb, p_now_ms bigint, p_horizon_ms bigint
 ) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $function$
 DECLARE
     v_paused_until_ms CONSTANT bigint := p_metadata -> 'paused' ->> 0;
     v_paused_since_ms CONSTANT bigint := p_metadata -> 'paused' ->> 1;
     v_schedule_override CONSTANT text := p_metadata -> 'schedule' ->> 0;
     v_rescheduled_ms CONSTANT bigint := p_metadata -> 'schedule' ->> 1;
+    v_start_ms CONSTANT bigint := CASE WHEN {schema}.is_one_off_8(request) THEN p_now_ms ELSE request.slot_ms END;
     -- A resume is stored as a pause that ends when it begins.
     v_resumed_in_future CONSTANT boolean := v_paused_until_ms = v_paused_since_ms AND v_paused_since_ms > p_horizon_ms;
 BEGIN
     RETURN CASE
         WHEN request.reason = 'manual' THEN NULL
         WHEN p_metadata ? 'paused' AND v_paused_until_ms IS NULL THEN 'paused'
-        WHEN request.slot_ms < v_paused_until_ms AND NOT v_resumed_in_future THEN 'paused'
+        WHEN v_start_ms < v_paused_until_ms AND NOT v_resumed_in_future THEN 'paused'
         WHEN request.slot_ms < v_rescheduled_ms AND v_rescheduled_ms <= p_horizon_ms THEN 'rescheduled'
+        WHEN v_schedule_override IS NULL AND request.overridden THEN 'rescheduled'
         WHEN v_schedule_override <> coalesce(request.schedule, '') THEN 'rescheduled'
     END;
 END
@@ -78,16 +99,27 @@ BEGIN
 END
 $function$;
 
+-- Return the unfinished run that keeps a new run from starting, or NULL.
+CREATE OR REPLACE FUNCTION {schema}.find_blocking_run_8(
+    request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8
+) RETURNS {schema}.runs LANGUAGE sql IMMUTABLE AS $function$
+    SELECT CASE
+        WHEN request.skip_overlap AND (snapshot.live_run).slot_ms IS NOT NULL THEN snapshot.live_run
+        -- The start of a manual run would supersede a run that is waiting for a takeover.
+        WHEN request.reason = 'manual' THEN snapshot.dead_run
+    END
+$function$;
+
 -- Decide a claim for a slot that has no stored run.
 CREATE OR REPLACE FUNCTION {schema}.decide_new_run_8(
     request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8
 ) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $function$
 DECLARE
     c_late_tolerance_ms CONSTANT bigint := 10000;
-    v_blocked text;
+    v_blocked text := {schema}.find_outdated_8(request, snapshot.metadata, snapshot.now_ms);
 BEGIN
-    IF snapshot.metadata ? 'paused' OR snapshot.metadata ? 'schedule' THEN
-        v_blocked := {schema}.blocked_by_operator_8(request, snapshot.metadata, snapshot.horizon_ms);
+    IF v_blocked IS NULL AND (request.overridden OR snapshot.metadata ? 'paused' OR snapshot.metadata ? 'schedule') THEN
+        v_blocked := {schema}.blocked_by_operator_8(request, snapshot.metadata, snapshot.now_ms, snapshot.horizon_ms);
     END IF;
     RETURN CASE
         WHEN request.takeover_of IS NOT NULL THEN 'gone'
@@ -97,7 +129,8 @@ BEGIN
         WHEN (request.slot_ms <= snapshot.floor_ms) IS TRUE AND {schema}.may_have_run_8(request.slot_ms, snapshot)
             THEN CASE WHEN request.skip_overlap THEN 'superseded' ELSE 'late' END
         WHEN snapshot.now_ms - request.slot_ms > request.max_late_ms + c_late_tolerance_ms THEN 'late'
-        WHEN request.skip_overlap AND (snapshot.live_run).slot_ms IS NOT NULL THEN 'overlap'
+        WHEN snapshot.running_count > 0 AND ({schema}.find_blocking_run_8(request, snapshot)).slot_ms IS NOT NULL
+            THEN 'overlap'
         WHEN request.reason = 'catch-up' AND {schema}.was_refused_as_overlap_8(request.slot_ms, snapshot) THEN 'overlap'
         WHEN request.local_time IS NOT NULL
             AND {schema}.repeats_local_time_8(request.slot_ms, request.local_time, snapshot.metadata) THEN 'repeated'
@@ -140,6 +173,23 @@ RETURNS text LANGUAGE sql IMMUTABLE AS $function$
         WHEN (snapshot.run).slot_ms IS NULL THEN {schema}.decide_new_run_8(request, snapshot)
         ELSE {schema}.decide_existing_run_8(request, snapshot, snapshot.run)
     END
+$function$;
+
+-- Return whether a refused slot stays due, so that it is claimed again later.
+CREATE OR REPLACE FUNCTION {schema}.must_wait_8(request {schema}.claim_request_8, p_decision text) RETURNS boolean
+LANGUAGE sql IMMUTABLE AS $function$
+    SELECT p_decision IN ('overlap', 'paused') AND {schema}.is_one_off_8(request)
+$function$;
+
+-- Return whether a claim that starts no new run moves the job's due time to the next slot. The first claim to find
+-- that the due slot was started or skipped does.
+CREATE OR REPLACE FUNCTION {schema}.moves_due_time_8(
+    request {schema}.claim_request_8, p_metadata jsonb, p_decision text
+) RETURNS boolean LANGUAGE sql IMMUTABLE AS $function$
+    SELECT request.sets_due AND request.version IS NOT DISTINCT FROM p_metadata ->> 'version'
+        AND (p_metadata -> 'due')::bigint <= request.slot_ms
+        AND p_decision NOT IN ('early', 'late', 'gone', 'rescheduled')
+        AND NOT {schema}.must_wait_8(request, p_decision)
 $function$;
 
 -- Return the slots of the other dead runs that this claim ends, oldest first.

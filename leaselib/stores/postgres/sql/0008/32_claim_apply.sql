@@ -1,43 +1,62 @@
 -- Claim, step 3 of 3: write the decision.
 
+-- Return the metadata with the due time moved past the claimed slot. A stored job expires after its last slot.
+CREATE OR REPLACE FUNCTION {schema}.record_due_8(request {schema}.claim_request_8, p_metadata jsonb, p_now_ms bigint)
+RETURNS jsonb LANGUAGE sql STABLE AS $function$
+    SELECT CASE
+        WHEN request.next_slot_ms IS NOT NULL THEN jsonb_set(p_metadata, '{due}', to_jsonb(request.next_slot_ms))
+        WHEN {schema}.is_one_off_8(request) AND p_metadata ? 'retention'
+            THEN jsonb_set(p_metadata - 'due', '{expires}', to_jsonb(p_now_ms + (p_metadata -> 'retention')::bigint))
+        ELSE p_metadata - 'due'
+    END
+$function$;
+
 -- Update the job's row for a new run and return the run's fence. Return NULL if the snapshot is out of date.
 --
--- Every start and every purge changes `fence` or `kept`, so comparing the two detects concurrent changes. A fence is
--- at least the current time, so that fences keep increasing after data loss.
+-- Every start and every purge changes `fence` or `kept`. Comparing the metadata as well ensures that the definition is
+-- still current, the run request still pending and the job not paused. A fence is at least the current time, so that
+-- fences keep increasing after data loss.
 CREATE OR REPLACE FUNCTION {schema}.record_start_8(request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8)
 RETURNS bigint LANGUAGE plpgsql AS $function$
 DECLARE
     v_fence CONSTANT bigint := greatest(snapshot.fence + 1, snapshot.now_ms);
-    v_changes jsonb := '{}';
-    v_removed_keys text[] := '{}';
+    v_metadata jsonb := coalesce(snapshot.metadata, '{}');
     v_stored_slot_ms bigint;
 BEGIN
-    IF request.keep_ms > coalesce((snapshot.metadata -> 'keep')::bigint, -1) THEN
-        v_changes := jsonb_build_object('keep', request.keep_ms);
+    IF v_metadata ? 'removed' THEN  -- Some instance still has the job.
+        v_metadata := v_metadata - 'removed' - 'expires';
+    END IF;
+    IF request.request_id IS NOT NULL THEN
+        v_metadata := jsonb_set(v_metadata, ARRAY['request:' || request.request_id, '1'], to_jsonb(request.slot_ms));
+    END IF;
+    IF request.keep_ms > coalesce((v_metadata -> 'keep')::bigint, -1) THEN
+        v_metadata := jsonb_set(v_metadata, '{keep}', to_jsonb(request.keep_ms));
     END IF;
     IF request.local_time IS NOT NULL THEN
-        v_stored_slot_ms := (snapshot.metadata -> 'local' -> 0)::bigint;
+        v_stored_slot_ms := (v_metadata -> 'local' -> 0)::bigint;
         IF v_stored_slot_ms IS NULL OR v_stored_slot_ms NOT BETWEEN request.slot_ms AND snapshot.horizon_ms THEN
-            v_changes := jsonb_set(v_changes, '{local}', jsonb_build_array(request.slot_ms, request.local_time));
+            v_metadata := jsonb_set(v_metadata, '{local}', jsonb_build_array(request.slot_ms, request.local_time));
         END IF;
     END IF;
-    IF snapshot.metadata ? 'skipped' THEN
+    IF v_metadata ? 'skipped' THEN
         -- Remove the skip if its slot runs after all, or if it is in the future.
-        v_stored_slot_ms := (snapshot.metadata -> 'skipped' -> 0)::bigint;
+        v_stored_slot_ms := (v_metadata -> 'skipped' -> 0)::bigint;
         IF v_stored_slot_ms = request.slot_ms OR v_stored_slot_ms > snapshot.horizon_ms THEN
-            v_removed_keys := '{skipped}';
+            v_metadata := v_metadata - 'skipped';
         END IF;
+    END IF;
+    IF request.sets_due THEN
+        v_metadata := {schema}.record_due_8(request, v_metadata, snapshot.now_ms);
     END IF;
 
     IF snapshot.fence IS NULL THEN
         INSERT INTO {schema}.jobs (namespace, job, fence, kept, notes)
-        VALUES (request.namespace, request.job, v_fence, 1, v_changes)
+        VALUES (request.namespace, request.job, v_fence, 1, v_metadata)
         ON CONFLICT (namespace, job) DO NOTHING;
     ELSE
-        UPDATE {schema}.jobs j
-        SET fence = v_fence, kept = j.kept + 1, notes = (j.notes || v_changes) - v_removed_keys
+        UPDATE {schema}.jobs j SET fence = v_fence, kept = j.kept + 1, notes = v_metadata
         WHERE j.namespace = request.namespace AND j.job = request.job
-            AND j.fence = snapshot.fence AND j.kept = snapshot.kept;
+            AND j.fence = snapshot.fence AND j.kept = snapshot.kept AND j.notes = snapshot.metadata;
     END IF;
     RETURN CASE WHEN FOUND THEN v_fence END;
 END
@@ -87,10 +106,10 @@ BEGIN
 END
 $function$;
 
--- Record that a new run was refused, and how many slots in a row have been skipped.
+-- Return the metadata with a refused slot recorded, and how many slots in a row have been skipped.
 CREATE OR REPLACE FUNCTION {schema}.record_skip_8(
     request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8, p_reason text
-) RETURNS void LANGUAGE plpgsql AS $function$
+) RETURNS jsonb LANGUAGE plpgsql STABLE AS $function$
 DECLARE
     v_previous CONSTANT jsonb := {schema}.current_skip_8(snapshot.metadata, snapshot.horizon_ms);
     v_previous_slot_ms CONSTANT bigint := (v_previous -> 0)::bigint;
@@ -98,15 +117,8 @@ DECLARE
     v_streak bigint := 1;
 BEGIN
     IF v_never_started OR request.reason = 'manual' OR request.slot_ms <= v_previous_slot_ms THEN
-        RETURN;
+        RETURN snapshot.metadata;
     END IF;
-    -- Do not wait for the lock: its holder is recording the same skip or starting a run.
-    PERFORM FROM {schema}.jobs j WHERE j.namespace = request.namespace AND j.job = request.job
-    FOR NO KEY UPDATE SKIP LOCKED;
-    IF NOT FOUND THEN
-        RETURN;
-    END IF;
-
     IF v_previous IS NOT NULL AND NOT EXISTS (
         SELECT FROM {schema}.runs r
         WHERE r.namespace = request.namespace AND r.job = request.job
@@ -114,9 +126,30 @@ BEGIN
     ) THEN
         v_streak := (v_previous -> 2)::bigint + 1;
     END IF;
-    UPDATE {schema}.jobs j
-    SET notes = jsonb_set(j.notes, '{skipped}', jsonb_build_array(request.slot_ms, p_reason, v_streak))
-    WHERE j.namespace = request.namespace AND j.job = request.job;
+    RETURN jsonb_set(snapshot.metadata, '{skipped}', jsonb_build_array(request.slot_ms, p_reason, v_streak));
+END
+$function$;
+
+-- Store the metadata of a claim that starts no new run. Write nothing and return false if the snapshot is out of date.
+--
+-- Do not wait for the job's lock. Its holder is usually recording the same skip or starting a run. Otherwise the slot
+-- stays due until the next claim.
+CREATE OR REPLACE FUNCTION {schema}.try_store_metadata_8(
+    request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8, p_metadata jsonb
+) RETURNS boolean LANGUAGE plpgsql AS $function$
+BEGIN
+    PERFORM FROM {schema}.jobs j
+    WHERE j.namespace = request.namespace AND j.job = request.job
+        AND j.fence = snapshot.fence AND j.notes = snapshot.metadata
+    FOR NO KEY UPDATE SKIP LOCKED;
+    IF FOUND THEN
+        UPDATE {schema}.jobs j SET notes = p_metadata WHERE j.namespace = request.namespace AND j.job = request.job;
+        RETURN true;
+    END IF;
+    RETURN EXISTS (
+        SELECT FROM {schema}.jobs j
+        WHERE j.namespace = request.namespace AND j.job = request.job
+            AND j.fence = snapshot.fence AND j.notes = snapshot.metadata);
 END
 $function$;
 
@@ -129,7 +162,24 @@ DECLARE
     v_run {schema}.runs;
     v_fence bigint;
     v_superseded bigint[] := '{}';
+    v_metadata jsonb := snapshot.metadata;
 BEGIN
+    IF p_decision <> 'start_run' THEN
+        IF p_decision IN ('overlap', 'repeated', 'superseded', 'late', 'paused') AND (snapshot.run).slot_ms IS NULL
+            AND NOT {schema}.must_wait_8(request, p_decision)
+        THEN
+            v_metadata := {schema}.record_skip_8(request, snapshot, p_decision);
+        END IF;
+        IF {schema}.moves_due_time_8(request, snapshot.metadata, p_decision) THEN
+            v_metadata := {schema}.record_due_8(request, v_metadata, snapshot.now_ms);
+        END IF;
+        IF v_metadata <> snapshot.metadata THEN
+            IF NOT {schema}.try_store_metadata_8(request, snapshot, v_metadata) THEN
+                RETURN NULL;
+            END IF;
+        END IF;
+    END IF;
+
     CASE p_decision
     WHEN 'start_run' THEN
         v_fence := {schema}.record_start_8(request, snapshot);
@@ -142,10 +192,15 @@ BEGIN
         VALUES (
             request.namespace, request.job, request.slot_ms, 'running', 1, 0, request.token, request.runner, v_fence,
             request.lease_ms, snapshot.now_ms + request.lease_ms, false, request.reason, snapshot.now_ms, '[]');
+        IF request.run_input IS NOT NULL THEN
+            INSERT INTO {schema}.run_inputs (namespace, job, slot_ms, run_input)
+            VALUES (request.namespace, request.job, request.slot_ms, request.run_input)
+            ON CONFLICT (namespace, job, slot_ms) DO UPDATE SET run_input = excluded.run_input;
+        END IF;
         IF snapshot.kept - snapshot.running_count > request.history_size THEN
             PERFORM {schema}.trim_history_8(request, snapshot);
         END IF;
-    WHEN 'running', 'finished', 'gone', 'early', 'rescheduled' THEN
+    WHEN 'running', 'finished', 'gone', 'early', 'rescheduled', 'superseded', 'late', 'paused' THEN
         v_run := snapshot.run;
     WHEN 'start_attempt' THEN
         v_outcome := 'won';
@@ -159,15 +214,10 @@ BEGIN
         v_run := {schema}.close_dead_run_8(
             request.namespace, request.job, request.slot_ms, snapshot.now_ms,
             p_cause => replace(p_decision, 'close_', ''));
-    WHEN 'overlap', 'repeated', 'superseded', 'late', 'paused' THEN
-        IF (snapshot.run).slot_ms IS NULL THEN
-            PERFORM {schema}.record_skip_8(request, snapshot, p_decision);
-        END IF;
-        IF p_decision = 'overlap' AND request.skip_overlap THEN
-            v_run := coalesce(snapshot.live_run, snapshot.latest_run);
-        ELSIF p_decision IN ('overlap', 'repeated') THEN
-            v_run := snapshot.latest_run;
-        END IF;
+    WHEN 'overlap' THEN
+        v_run := coalesce({schema}.find_blocking_run_8(request, snapshot), snapshot.latest_run);
+    WHEN 'repeated' THEN
+        v_run := snapshot.latest_run;
     END CASE;
 
     IF cardinality(snapshot.dead_slots) > 0 THEN

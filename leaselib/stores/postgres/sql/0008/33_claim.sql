@@ -13,8 +13,9 @@ $function$;
 -- For the outcome 'overlap', `run` is the blocking run. For a new run it is just the fence, because the client knows
 -- the other fields. It is null if there is no run.
 --
--- The first pass is optimistic and loads without locking, so a refused claim never waits. If that is not sufficient,
--- the claim locks the job's row and starts again. A third pass is needed only if that row was created concurrently.
+-- A claim first loads without locking, so a refused claim never waits. If its snapshot turns out to be out of date, it
+-- has usually lost to another claim, which a second pass without a lock finds. If that is not sufficient, it locks the
+-- job's row and starts again. A last pass is needed only if that row was created concurrently.
 CREATE OR REPLACE FUNCTION {schema}.claim_8(request {schema}.claim_request_8, p_has_waited boolean) RETURNS json
 LANGUAGE plpgsql AS $function$
 DECLARE
@@ -23,7 +24,7 @@ DECLARE
     v_decision text;
     v_response json;
 BEGIN
-    FOR v_pass IN 1..3 LOOP
+    FOR v_pass IN 1..4 LOOP
         snapshot := {schema}.load_claim_8(request, v_job_locked, p_has_waited);
         v_decision := {schema}.decide_claim_8(request, snapshot);
         IF v_job_locked OR NOT {schema}.needs_job_lock_8(snapshot, v_decision) THEN
@@ -31,8 +32,9 @@ BEGIN
             IF v_response IS NOT NULL THEN
                 RETURN v_response;
             END IF;
+            CONTINUE WHEN v_pass = 1;
         END IF;
-        PERFORM FROM {schema}.jobs j WHERE j.namespace = request.namespace AND j.job = request.job FOR NO KEY UPDATE;
+        PERFORM {schema}.lock_job_8(request.namespace, request.job);
         v_job_locked := true;
     END LOOP;
     RAISE lock_not_available USING MESSAGE = 'The job was modified repeatedly during the claim';

@@ -20,10 +20,22 @@ END
 $function$;
 
 -- End the run. Return whether the finish was accepted, now or when it was first sent.
+--
+-- A success that follows a success neither writes nor locks the job's row, and nor does a finish that is refused.
 CREATE OR REPLACE FUNCTION {schema}.finish_8(
     p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_status text, p_error text, p_payload text
 ) RETURNS boolean LANGUAGE plpgsql AS $function$
+DECLARE
+    v_changes_job boolean;
 BEGIN
+    SELECT p_status <> 'success' OR j.notes ? 'failed' INTO v_changes_job
+    FROM {schema}.jobs j WHERE j.namespace = p_namespace AND j.job = p_job;
+    IF v_changes_job THEN
+        PERFORM {schema}.lock_job_8(p_namespace, p_job) FROM {schema}.runs r
+        WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+            AND r.token = p_token AND r.status = 'running' AND NOT r.released;
+    END IF;
+
     UPDATE {schema}.runs r
     SET status = p_status, error = p_error, checkpoint = p_payload, ended_ms = {schema}.now_ms_8()
     WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
@@ -34,8 +46,12 @@ BEGIN
         WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
             AND r.token = p_token AND r.status = p_status
         FOR NO KEY UPDATE;
+        RETURN FOUND;
     END IF;
-    RETURN FOUND;
+    IF v_changes_job THEN
+        PERFORM {schema}.record_end_8(p_namespace, p_job, p_slot_ms, p_status);
+    END IF;
+    RETURN true;
 END
 $function$;
 
@@ -46,6 +62,11 @@ CREATE OR REPLACE FUNCTION {schema}.release_8(
 DECLARE
     v_run {schema}.runs;
 BEGIN
+    -- A cancelled run fails, which changes its job.
+    PERFORM {schema}.lock_job_8(p_namespace, p_job) FROM {schema}.runs r
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+        AND r.token = p_token AND r.status = 'running' AND r.error IS NOT NULL;
+
     -- FOR UPDATE conflicts with confirm_8, so a run is not handed over while its handler's transaction is open.
     SELECT r.* INTO v_run FROM {schema}.runs r
     WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
@@ -76,6 +97,10 @@ CREATE OR REPLACE FUNCTION {schema}.cancel_8(
     p_namespace text, p_job text, p_slot_ms bigint, p_cancel_request text, p_now_ms bigint
 ) RETURNS boolean LANGUAGE plpgsql AS $function$
 BEGIN
+    PERFORM {schema}.lock_job_8(p_namespace, p_job) FROM {schema}.runs r
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms AND r.status = 'running'
+        AND (r.released OR r.lease_end_ms <= p_now_ms);
+
     UPDATE {schema}.runs r SET error = p_cancel_request
     WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms AND r.status = 'running';
     IF NOT FOUND THEN

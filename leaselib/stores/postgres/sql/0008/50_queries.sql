@@ -24,7 +24,7 @@ CREATE OR REPLACE FUNCTION {schema}.list_jobs_8(p_namespace text) RETURNS json L
 BEGIN
     RETURN to_json(ARRAY(
         SELECT j.job FROM {schema}.jobs j
-        WHERE j.namespace = p_namespace AND (j.kept > 0 OR NOT {schema}.forgettable_8(j))
+        WHERE j.namespace = p_namespace AND {schema}.is_listed_8(j)
         ORDER BY j.job));
 END
 $function$;

@@ -22,7 +22,13 @@ BEGIN
             request ->> 11,          -- reason
             request ->> 12,          -- takeover_of
             request ->> 13,          -- local_time
-            request ->> 14           -- schedule
+            request ->> 14,          -- schedule
+            request ->> 15 IS NOT DISTINCT FROM 'true',  -- overridden
+            request ->> 16 IS NOT DISTINCT FROM 'true',  -- sets_due
+            request ->> 17,          -- next_slot_ms
+            request ->> 18,          -- version
+            request ->> 19,          -- request_id
+            request ->> 20           -- run_input
         )::{schema}.claim_request_8, p_has_waited);
     WHEN 'Finish' THEN
         RETURN {schema}.finish_8(
@@ -51,7 +57,16 @@ BEGIN
     WHEN 'Glances' THEN
         RETURN {schema}.job_states_8(p_namespace, p_jobs => request -> 1, p_counted => (request -> 2)::integer);
     WHEN 'Steer' THEN
-        RETURN {schema}.update_metadata_8(p_namespace, p_job => request ->> 1, p_changes => (request ->> 2)::jsonb);
+        RETURN {schema}.update_metadata_8(
+            p_namespace, p_job => request ->> 1, p_changes => (request ->> 2)::jsonb,
+            p_expected => (request ->> 3)::jsonb);
+    WHEN 'FindJobs' THEN
+        RETURN {schema}.find_jobs_8(
+            p_namespace, p_index_name => request ->> 1, p_handler => request ->> 2,
+            p_min_ms => (request -> 3)::bigint, p_max_ms => (request -> 4)::bigint, p_offset => (request -> 5)::bigint,
+            p_limit => (request -> 6)::bigint, p_count_limit => (request -> 7)::bigint, p_now_ms => p_now_ms);
+    WHEN 'DeleteExpiredJob' THEN
+        RETURN {schema}.delete_expired_job_8(p_namespace, p_job => request ->> 1);
     WHEN 'Post' THEN
         RETURN {schema}.put_entry_8(
             p_namespace, p_kind => request ->> 1, p_name => request ->> 2, p_text => request ->> 3,
@@ -91,7 +106,7 @@ CREATE OR REPLACE FUNCTION {schema}.wait_for_job_8(p_namespace text, p_job text,
 LANGUAGE plpgsql AS $function$
 BEGIN
     PERFORM set_config('lock_timeout', p_wait_ms::text, true);
-    PERFORM FROM {schema}.jobs j WHERE j.namespace = p_namespace AND j.job = p_job FOR NO KEY UPDATE;
+    PERFORM {schema}.lock_job_8(p_namespace, p_job);
     PERFORM FROM {schema}.runs r WHERE r.namespace = p_namespace AND r.job = p_job AND r.status = 'running'
     FOR NO KEY UPDATE;
 EXCEPTION WHEN lock_not_available THEN

@@ -4,10 +4,29 @@
 -- Current code must not call anything in this file: create_schema() in an old client overwrites these functions.
 -- The internal functions of older versions are not dropped, because a request may be using them during the upgrade.
 
+-- Remove the input from every run in a response. Older clients do not expect that element.
+CREATE OR REPLACE FUNCTION {schema}.without_run_inputs_8(p_response jsonb) RETURNS jsonb
+LANGUAGE plpgsql IMMUTABLE AS $function$
+BEGIN
+    IF jsonb_typeof(p_response) IS DISTINCT FROM 'array' THEN
+        RETURN p_response;
+    ELSIF jsonb_typeof(p_response -> 0) = 'string' AND jsonb_typeof(p_response -> 16) = 'array' THEN
+        RETURN p_response - 17;  -- Only a run has a name first and a list of attempts at this position.
+    END IF;
+    RETURN to_jsonb(ARRAY(SELECT {schema}.without_run_inputs_8(jsonb_array_elements(p_response))));
+END
+$function$;
+
 -- Version 7 uses the current request format.
 
 CREATE OR REPLACE FUNCTION {schema}.trip_7(p_namespace text, p_calls jsonb, p_looks boolean, p_wait_ms integer)
-RETURNS text LANGUAGE sql AS 'SELECT {schema}.execute_batch_8($1, $2, $3, $4)';
+RETURNS text LANGUAGE plpgsql AS $function$
+DECLARE
+    v_result CONSTANT jsonb := {schema}.execute_batch_8(p_namespace, p_calls, p_looks, p_wait_ms);
+BEGIN
+    RETURN to_jsonb(ARRAY(SELECT {schema}.without_run_inputs_8(jsonb_array_elements(v_result))));
+END
+$function$;
 
 -- Versions 3 to 6 send batches too, but some requests and responses need translation.
 
@@ -53,7 +72,8 @@ DECLARE
     v_output jsonb[] := ARRAY[v_result -> 0];
 BEGIN
     FOR n IN 1..cardinality(v_requests) LOOP
-        v_output := v_output || {schema}.to_legacy_response_8(p_namespace, p_calls -> (n - 1), v_result -> n);
+        v_output := v_output || {schema}.to_legacy_response_8(
+            p_namespace, p_calls -> (n - 1), {schema}.without_run_inputs_8(v_result -> n));
     END LOOP;
     RETURN to_jsonb(v_output);
 END
@@ -154,7 +174,7 @@ $function$;
 
 CREATE OR REPLACE FUNCTION {schema}.unfinished_1(p_namespace text, p_jobs jsonb) RETURNS SETOF json
 LANGUAGE sql STABLE AS $function$
-    SELECT {schema}.encode_run_8(r)
+    SELECT {schema}.without_run_inputs_8({schema}.encode_run_8(r)::jsonb)::json
     FROM jsonb_array_elements_text(p_jobs) AS requested_job
     JOIN {schema}.runs r ON r.namespace = p_namespace AND r.job = requested_job AND r.status = 'running'
     ORDER BY r.slot_ms, r.job
@@ -162,12 +182,14 @@ $function$;
 
 CREATE OR REPLACE FUNCTION {schema}.get_1(p_namespace text, p_job text, p_slot_ms bigint) RETURNS SETOF json
 LANGUAGE sql STABLE AS $function$
-    SELECT run FROM {schema}.get_run_8(p_namespace, p_job, p_slot_ms) AS run WHERE run IS NOT NULL
+    SELECT {schema}.without_run_inputs_8(run::jsonb)::json
+    FROM {schema}.get_run_8(p_namespace, p_job, p_slot_ms) AS run WHERE run IS NOT NULL
 $function$;
 
 CREATE OR REPLACE FUNCTION {schema}.runs_1(p_namespace text, p_job text, p_limit bigint) RETURNS SETOF json
 LANGUAGE sql STABLE AS $function$
-    SELECT json_array_elements({schema}.list_runs_8(p_namespace, p_job, p_limit))
+    SELECT json_array_elements(
+        {schema}.without_run_inputs_8({schema}.list_runs_8(p_namespace, p_job, p_limit)::jsonb)::json)
 $function$;
 
 CREATE OR REPLACE FUNCTION {schema}.jobs_1(p_namespace text) RETURNS SETOF text LANGUAGE sql AS $function$
