@@ -17,7 +17,7 @@ from leaselib.stores._validation import build_claim_response, validate_metadata,
 from leaselib.stores.redis._keys import EPOCH, JOB_SET, LEASE_INDEX, KeyPair, Keyspace
 
 # Lua writes large integers, such as a time in the year 9000, in exponent notation.
-_decode_metadata = json.JSONDecoder(parse_float=lambda text: int(float(text))).decode
+decode_json = json.JSONDecoder(parse_float=lambda text: int(float(text))).decode
 
 
 class Operation(NamedTuple):
@@ -28,7 +28,7 @@ class Operation(NamedTuple):
 
 
 def encode_request(request: requests.AnyRequest, keyspace: Keyspace) -> list[Operation]:
-    """Return the operations for a request: one per job for GetJobStates, and otherwise exactly one."""
+    """Return the operations for a request: one per job for GetJobStates, none for FindJobs, and otherwise one."""
     arguments: tuple[Any, ...]
     match request:
         case ClaimRequest():
@@ -43,18 +43,26 @@ def encode_request(request: requests.AnyRequest, keyspace: Keyspace) -> list[Ope
         case requests.Cancel():
             arguments = ("cancel", str(request.slot_ms), truncate_error(request.error))
         case requests.UpdateJobMetadata():
-            arguments = ("update_metadata", request.job, request.changes)
+            arguments = ("update_metadata", request.changes, request.expected)
         case requests.Purge():
-            arguments = ("purge", request.job, request.force)
+            arguments = ("purge", request.force)
+        case requests.DeleteExpiredJob():
+            arguments = ("delete_expired_job",)
         case requests.GetRun():
             arguments = ("get_run", str(request.slot_ms))
         case requests.ListRuns():
             arguments = ("list_runs", str(max(0, request.limit)))
-        case requests.GetJobStates():
-            return [Operation(keyspace.for_job(job), ("job_state", str(request.counted))) for job in request.jobs]
         case _:
-            return [_encode_namespace_request(request, keyspace)]
+            return _encode_multi_job_request(request, keyspace)
     return [Operation(keyspace.for_job(request.job), arguments)]
+
+
+def _encode_multi_job_request(request: requests.AnyRequest, keyspace: Keyspace) -> list[Operation]:
+    if isinstance(request, requests.GetJobStates):
+        return [Operation(keyspace.for_job(job), ("job_state", str(request.counted))) for job in request.jobs]
+    if isinstance(request, requests.FindJobs):
+        return []
+    return [_encode_namespace_request(request, keyspace)]
 
 
 def _encode_namespace_request(request: requests.AnyRequest, keyspace: Keyspace) -> Operation:
@@ -82,7 +90,6 @@ def _encode_namespace_request(request: requests.AnyRequest, keyspace: Keyspace) 
 def _claim_values(request: ClaimRequest) -> tuple[Any, ...]:
     """Return the values in the order that `parse_claim` in the script expects."""
     return (
-        request.job,
         str(request.slot_ms),
         request.token,
         request.runner,
@@ -96,6 +103,12 @@ def _claim_values(request: ClaimRequest) -> tuple[Any, ...]:
         request.takeover_of,
         request.local,
         request.schedule,
+        request.overridden,
+        request.sets_due,
+        request.next_slot_ms,
+        request.version,
+        request.request_id,
+        request.run_input,
     )
 
 
@@ -104,9 +117,9 @@ def encode_scan_job(keys: KeyPair, since_ms: int, slots: list[str]) -> Operation
     return Operation(keys.first_only(), ("scan_job", since_ms, slots))
 
 
-def encode_is_forgotten(keys: KeyPair) -> Operation:
-    """Return the operation that checks whether a job should be left out of listings."""
-    return Operation(keys, ("is_forgotten",))
+def encode_is_listed(keys: KeyPair) -> Operation:
+    """Return the operation that checks whether a job belongs in listings."""
+    return Operation(keys.first_only(), ("is_listed",))
 
 
 def decode_response(request: requests.AnyRequest, job: str, value: Any, now_ms: int, epoch: str) -> Any:
@@ -118,7 +131,7 @@ def decode_response(request: requests.AnyRequest, job: str, value: Any, now_ms: 
             return value == 1
         case requests.Heartbeat():
             return value if isinstance(value, str) else value == 1
-        case requests.UpdateJobMetadata() | requests.PutEntry():
+        case requests.UpdateJobMetadata() | requests.DeleteExpiredJob() | requests.PutEntry():
             return value == 1
         case requests.ListEntries():
             return sorted(map(tuple, value), key=lambda entry: entry[1:])  # By time, then by text.
@@ -130,7 +143,7 @@ def decode_response(request: requests.AnyRequest, job: str, value: Any, now_ms: 
             return _decode_rows(job, value)
         case requests.GetJobStates():
             return _decode_job_state(job, value)
-    return value  # The connection completes Purge, ListJobs and ScanExpired with further commands.
+    return value  # The connection completes ListJobs and ScanExpired with further commands.
 
 
 def _decode_claim(request: ClaimRequest, value: Any, now_ms: int, epoch: str) -> ClaimResponse:
@@ -146,14 +159,14 @@ def _decode_job_state(job: str, value: Any) -> JobState:
     return JobState(
         job=job,
         unfinished=tuple(sorted(_decode_rows(job, running_rows), key=lambda record: record.slot_ms)),
-        metadata=validate_metadata(_decode_metadata(metadata)),
+        metadata=validate_metadata(decode_json(metadata)),
         newest=_decode_optional_row(job, newest_rows),
         counts=dict(counts),
     )
 
 
 def _decode_rows(job: str, rows: Iterable[Any]) -> list[Record]:
-    return [decode_record(job, text, checkpoint, past) for text, checkpoint, past in rows if text]
+    return [decode_record(job, *row) for row in rows if row[0]]
 
 
 def _decode_optional_row(job: str, rows: Iterable[Any]) -> Record | None:
@@ -161,10 +174,10 @@ def _decode_optional_row(job: str, rows: Iterable[Any]) -> Record | None:
     return records[0] if records else None
 
 
-def decode_record(job: str, text: str, checkpoint: Any, past: Any) -> Record:
-    """Decode and validate a run from its three hash fields. A missing field is False or None."""
+def decode_record(job: str, text: str, checkpoint: Any, past: Any, run_input: Any) -> Record:
+    """Decode and validate a run from its four hash fields. A missing field is False or None."""
     # Invalid UTF-8 arrives as lone surrogates, for which encode() raises a ValueError.
-    f"{text}{checkpoint}{past}".encode()
+    f"{text}{checkpoint}{past}{run_input}".encode()
     stored = json.loads(text)
     record = Record(
         job=job,
@@ -184,6 +197,7 @@ def decode_record(job: str, text: str, checkpoint: Any, past: Any) -> Record:
         error=stored["error"],
         checkpoint=checkpoint or None,
         past=tuple(_decode_past_attempt(line) for line in past.split("\n") if line) if past else (),
+        run_input=run_input or None,
     )
     return validate_record(record)
 

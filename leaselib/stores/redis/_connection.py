@@ -12,6 +12,8 @@ from leaselib._model.records import ClaimResponse
 from leaselib._model.requests import (
     READ_REQUESTS,
     AnyRequest,
+    DeleteExpiredJob,
+    FindJobs,
     Finish,
     GetJobStates,
     ListJobs,
@@ -19,28 +21,24 @@ from leaselib._model.requests import (
     Purge,
     RawResponse,
     ScanExpired,
-    UpdateJobMetadata,
 )
-from leaselib._util import clock
-from leaselib._util.logs import get_logger
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis import _codec
 from leaselib.stores.redis._config import RedisConfig
 from leaselib.stores.redis._errors import DRIVER_ERRORS, malformed_data_error
 from leaselib.stores.redis._executor import Access, Result, ScriptExecutor
-from leaselib.stores.redis._keys import JOB_SET, KeyPair, Keyspace
-from leaselib.stores.redis._router import Command, Router
+from leaselib.stores.redis._index_client import IndexClient
+from leaselib.stores.redis._index_reader import IndexReader
+from leaselib.stores.redis._index_suspects import Cursors
+from leaselib.stores.redis._index_upkeep import ChangedJobs, IndexUpkeep, brief_deadline, has_lease_requests
+from leaselib.stores.redis._keys import KeyPair, Keyspace
+from leaselib.stores.redis._router import Router
 from leaselib.stores.redis._scan import ExpiredLeaseScanner
 from leaselib.stores.redis._topology import Node, create_topology
 
-REGISTER_INTERVAL_NS = 60_000_000_000
-"""How often an active job is added to a sharded store's job set again, in case the set's shard missed or lost it."""
 REPLICA_WAIT_SHARE = 0.6
 """The largest part of the remaining time that is spent waiting for replicas."""
-
-_MULTI_STEP_REQUESTS = (ScanExpired, ListJobs, Purge)
-_log = get_logger("leaselib.store")
 
 
 class SharedState:
@@ -48,14 +46,16 @@ class SharedState:
 
     Attributes:
         epoch: The namespace's epoch at the last ping. Only used when sharded, where other calls cannot read it.
-        register_after_ns: For each job, the boot time after which it is added to the job set again.
+        changed_jobs: The jobs of a sharded store whose changes the indexes have not been told of yet.
+        cursors: How far the checks of the indexes have advanced.
     """
 
     def __init__(self, config: RedisConfig) -> None:
         self.topology = create_topology(config)
         self.keyspace = Keyspace(config.namespace, sharded=config.sharded)
         self.epoch = ""
-        self.register_after_ns: dict[str, int] = {}
+        self.changed_jobs = ChangedJobs()
+        self.cursors = Cursors()
 
 
 @dataclass(slots=True)
@@ -79,6 +79,9 @@ class RedisConnection:
         self._router = Router(shared.topology)
         self._executor = ScriptExecutor(config, self._keyspace, self._router)
         self._scanner = ExpiredLeaseScanner(self._keyspace, self._router, self._executor)
+        indexes = IndexClient(self._keyspace, self._executor)
+        self._upkeep = IndexUpkeep(indexes, shared.changed_jobs)
+        self._reader = IndexReader(indexes, shared.cursors, read_only=read_only)
 
     def execute(self, requests: Sequence[AnyRequest], timeout: float, /) -> list[RawResponse | StoreError]:
         """Return a response or an error for each request."""
@@ -105,13 +108,26 @@ class RedisConnection:
         return ["" if node is None else str(node) for node in nodes]
 
     def _execute(self, requests: Sequence[AnyRequest], deadline: Deadline) -> list[Any]:
+        if self._config.sharded:
+            responses = self._upkeep.execute(requests, self._execute_on_jobs, deadline)
+        else:
+            responses = self._execute_on_jobs(requests, deadline)
+        searches = {position: request for position, request in enumerate(requests) if isinstance(request, FindJobs)}
+        if searches:
+            # The responses to claims and heartbeats must not wait long for the node that holds the indexes.
+            if self._config.sharded and has_lease_requests(requests):
+                deadline = brief_deadline(deadline)
+            for position, found in zip(searches, self._reader.find(list(searches.values()), deadline), strict=True):
+                responses[position] = found
+        return responses
+
+    def _execute_on_jobs(self, requests: Sequence[AnyRequest], deadline: Deadline) -> list[Any]:
+        """Execute every request except FindJobs, whose response is None."""
         responses, executed = self._run_operations(requests, deadline)
         if self._config.wait_replicas:
             self._confirm_replication(executed, responses, deadline)
-        if self._config.sharded:
-            self._register_jobs(executed, responses, deadline)
         for item in executed:
-            if isinstance(item.request, _MULTI_STEP_REQUESTS):
+            if isinstance(item.request, ScanExpired | ListJobs):
                 try:
                     responses[item.position] = self._complete(item.request, item.result, deadline)
                 except (*DRIVER_ERRORS, StoreError) as error:
@@ -130,6 +146,9 @@ class RedisConnection:
                 states = [self._decode(request, operation.keys, next(results)) for operation in operations]
                 responses.append(_find_store_failure(states) or states)
                 continue
+            if not operations:
+                responses.append(None)
+                continue
             keys = operations[0].keys
             result = next(results)
             responses.append(self._decode(request, keys, result))
@@ -140,8 +159,8 @@ class RedisConnection:
     def _required_access(self, requests: Sequence[AnyRequest]) -> Access:
         access = Access.READ
         for request in requests:
-            if type(request) in READ_REQUESTS or isinstance(request, Purge):  # Purge must work on a full server.
-                continue
+            if type(request) in READ_REQUESTS or isinstance(request, Purge | DeleteExpiredJob):
+                continue  # Deletions must work on a full server.
             if not isinstance(request, Ping) or request.write:
                 return Access.WRITE
             if not self._read_only:
@@ -162,28 +181,22 @@ class RedisConnection:
             self._shared.epoch = response.epoch
         return response
 
-    def _complete(self, request: ScanExpired | ListJobs | Purge, result: Result, deadline: Deadline) -> Any:
+    def _complete(self, request: ScanExpired | ListJobs, result: Result, deadline: Deadline) -> Any:
         """Finish a request that needs keys which its first operation could not declare."""
         if isinstance(request, ScanExpired):
             return self._scanner.complete(request, result, result.epoch or self._shared.epoch, deadline)
-        if isinstance(request, ListJobs):
-            return self._without_forgotten(sorted(result.value), deadline)
-        purged, unlisted = result.value
-        if unlisted and self._config.sharded:
-            self._shared.register_after_ns.pop(request.job, None)
-            self._update_job_set(b"SREM", [request.job], deadline)
-        return purged
+        jobs = sorted(set(result.value))
+        # A listing must not wait for every shard.
+        return jobs if self._config.sharded else self._only_listed(jobs, deadline)
 
-    def _without_forgotten(self, jobs: list[str], deadline: Deadline) -> list[str]:
+    def _only_listed(self, jobs: list[str], deadline: Deadline) -> list[str]:
         """Remove purged jobs from a listing. Malformed jobs stay listed."""
-        if self._config.sharded:  # A listing must not wait for every shard.
-            return jobs
-        operations = [_codec.encode_is_forgotten(self._keyspace.for_job(job)) for job in jobs]
+        operations = [_codec.encode_is_listed(self._keyspace.for_job(job)) for job in jobs]
         results = self._executor.run(operations, Access.READ, deadline)
         if failure := _find_store_failure(results):
             raise failure
         pairs = zip(jobs, results, strict=True)
-        return [job for job, forgotten in pairs if isinstance(forgotten, StoreError) or not forgotten.value]
+        return [job for job, listed in pairs if isinstance(listed, StoreError) or listed.value]
 
     def _confirm_replication(self, executed: list[_Executed], responses: list[Any], deadline: Deadline) -> None:
         """Replace a response with an error if it must survive a failover and too few replicas confirm it."""
@@ -211,32 +224,6 @@ class RedisConnection:
                 f"{wait_s:.3g} s. Check the replicas, or lower wait_replicas.",
                 transient=True,
             )
-
-    def _register_jobs(self, executed: list[_Executed], responses: list[Any], deadline: Deadline) -> None:
-        """Add jobs that started a run or were updated to the job set, which a sharded script cannot reach."""
-        now_ns = clock.SYSTEM.boot_ns()
-        register_after_ns = self._shared.register_after_ns
-        jobs = []
-        for item in executed:
-            is_active = _is_won_claim(responses[item.position]) or isinstance(item.request, UpdateJobMetadata)
-            if is_active and item.job and register_after_ns.get(item.job, now_ns) <= now_ns:
-                register_after_ns[item.job] = now_ns + REGISTER_INTERVAL_NS
-                jobs.append(item.job)
-        if jobs:
-            self._update_job_set(b"SADD", jobs, deadline)
-
-    def _update_job_set(self, command_name: bytes, jobs: list[str], deadline: Deadline) -> None:
-        """Change the job set. It only serves listings, so wait briefly and log a failure."""
-        keys = self._keyspace.for_namespace(JOB_SET)
-        members = [job.encode(errors="surrogatepass") for job in jobs]
-        command = Command(arguments=[command_name, keys.first, *members], hash_slot=keys.hash_slot)
-        try:
-            self._router.send([command], Deadline(min(1.0, deadline.left() / 4)))
-            if isinstance(command.reply, Exception):
-                raise command.reply
-        except DRIVER_ERRORS as error:
-            self._router.discard(command.node)
-            _log.warning("Could not update the job list, so `leaselib status` may be out of date: %s", error)
 
 
 def _find_store_failure(results: Sequence[object]) -> StoreError | None:

@@ -13,9 +13,13 @@ DRIVER_ERRORS = (redis.RedisError, OSError, ValueError)
 
 ACL_RULES = (
     "~leaselib:* +evalsha +eval +select +wait +role +asking +cluster|slots +time +get +set +hget +hmget +hset +hdel "
-    "+hkeys +zadd +zrem +zrangebyscore +zrevrangebyscore +sadd +srem +smembers +del"
+    "+hkeys +zadd +zrem +zrangebyscore +zrevrangebyscore +sadd +srem +smembers +del +zrangebylex +zlexcount +zcount "
+    "+scard"
 )
-"""All permissions that the store needs."""
+"""All permissions that the store uses.
+
+Older ACLs lack the last four. Only stored jobs need ZRANGEBYLEX, and the other three have slower fallbacks.
+"""
 
 PROVIDER_FAILURE = "credential_provider failed"
 

@@ -13,7 +13,7 @@ import redis
 from leaselib._util import randomness
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
-from leaselib.stores.redis._codec import Operation
+from leaselib.stores.redis._codec import Operation, decode_json
 from leaselib.stores.redis._config import RedisConfig
 from leaselib.stores.redis._errors import DRIVER_ERRORS, malformed_data_error, to_store_error
 from leaselib.stores.redis._keys import EPOCH, JOB_SET, LEASE_INDEX, KeyPair, Keyspace
@@ -49,8 +49,10 @@ class ScriptExecutor:
     def __init__(self, config: RedisConfig, keyspace: Keyspace, router: Router) -> None:
         self._config = config
         self._router = router
-        names = () if config.sharded else (EPOCH, JOB_SET, LEASE_INDEX)
+        names = () if config.sharded else (EPOCH, LEASE_INDEX)
         self._namespace_keys = [keyspace.for_namespace(name).first for name in names]
+        self._job_set = keyspace.for_namespace(JOB_SET)
+        self._index_keys = keyspace.index_keys()
 
     def run(self, operations: Sequence[Operation], access: Access, deadline: Deadline) -> list[Result | StoreError]:
         """Return a result or an error for each operation. Operations on the same job run in order."""
@@ -73,19 +75,20 @@ class ScriptExecutor:
         return translated
 
     def _build_command(self, operations: list[Operation], access: Access) -> Command:
-        keys = self._namespace_keys.copy()
+        has_indexes = not self._config.sharded or any(operation.keys == self._job_set for operation in operations)
+        keys = self._namespace_keys + (self._index_keys if has_indexes else [])
         for operation in operations:
             keys += (operation.keys.first, operation.keys.second)
         epoch_suffix = "" if access is Access.READ else randomness.SYSTEM.token()
         batch = [operation.arguments for operation in operations]
-        argument = _encode_json((self._config.sharded, epoch_suffix, access is Access.WRITE, batch))
+        argument = _encode_json((self._config.sharded, has_indexes, epoch_suffix, access is Access.WRITE, batch))
         return script_command(keys, argument.encode(errors="surrogatepass"), operations[0].keys.hash_slot)
 
     def _parse_reply(self, command: Command, key_pairs: list[KeyPair]) -> list[Result | StoreError]:
         try:
             if isinstance(command.reply, Exception):
                 raise command.reply
-            now_ms, epoch, *values = json.loads(str(command.reply, "utf-8", "surrogateescape"))
+            now_ms, epoch, *values = decode_json(str(command.reply, "utf-8", "surrogateescape"))
         except (*DRIVER_ERRORS, TypeError) as error:
             self._router.discard(command.node)
             return [self.store_error(error, keys.job) for keys in key_pairs]

@@ -11,6 +11,24 @@ from redis.crc import key_slot
 EPOCH = "epoch"
 JOB_SET = "jobs"
 LEASE_INDEX = "leases"
+INDEX_NAMES = (
+    "entries",
+    "all",
+    "code",
+    "failed",
+    "paused",
+    "overdue",
+    "due",
+    "requested",
+    "expires",
+    "running",
+    "abandoned",
+    "listed",
+    "legacy",
+    "watched",
+    "marks",
+)
+"""The keys of the job indexes, in the order that the script expects."""
 
 _CACHED_JOBS = 50_000
 
@@ -40,6 +58,12 @@ class Keyspace:
         """Return the key of the epoch, the job set, the lease index or a kind of entry."""
         key = f"leaselib:{self._namespace}:{name}".encode()
         return KeyPair(first=key, second=key, hash_slot=self._hash_slot(key), job=None)
+
+    def index_keys(self) -> list[bytes]:
+        """Return the job set and the keys of the job indexes. When sharded, a hash tag puts them in one hash slot."""
+        job_set = self.for_namespace(JOB_SET).first
+        hash_tag = b":{%b}" % job_set if self.sharded else b""
+        return [job_set, *(self.for_namespace(f"index:{name}").first + hash_tag for name in INDEX_NAMES)]
 
     def _build_job_keys(self, job: str) -> KeyPair:
         # The braces are a hash tag, which puts both keys in one hash slot.

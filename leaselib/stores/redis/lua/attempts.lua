@@ -1,19 +1,23 @@
 -- Operations on a running attempt. Each returns 1 if it was accepted and 0 if it was refused.
 
-local function save_running(runs_key, field, run, checkpoint)
+-- Save a run that continues. Its job's entries need an update only if the lease now ends earlier.
+local function save_running(runs_key, field, run, checkpoint, is_shortened)
+  local text = encode(run)
+  if is_shortened and not sharded then update_indexes(runs_key, load_job(runs_key), { [field] = text }) end
   index_run(runs_key, field, run)
-  call('HSET', runs_key, field, encode(run))
+  call('HSET', runs_key, field, text)
   if checkpoint ~= null then call('HSET', runs_key, field .. ':checkpoint', checkpoint) end
 end
 
 -- Save a run that has just ended. The result payload, if any, replaces the checkpoint.
-local function save_ended(runs_key, field, run, running, payload)
-  call('HSET', runs_key, field, encode(run), 'running', table.concat(split_running(running, field), ' '))
-  if payload == null then
-    call('HDEL', runs_key, field .. ':checkpoint')
-  else
-    call('HSET', runs_key, field .. ':checkpoint', payload)
-  end
+local function save_ended(runs_key, field, run, payload)
+  local job = load_job(runs_key)
+  job.running = table.concat(split_running(job.running, field), ' ')
+  local fields = { [field] = encode(run), running = job.running, [field .. ':checkpoint'] = optional(payload) }
+  if record_end(job.metadata, run) then fields.notes = encode(job.metadata) end
+  update_indexes(runs_key, job, fields)
+  write_hash(runs_key, fields)
+  if payload == null then call('HDEL', runs_key, field .. ':checkpoint') end
   unindex_run(runs_key, field)
 end
 
@@ -21,15 +25,16 @@ end
 function operations.heartbeat(runs_key, _, field, token, lease, checkpoint)
   local run = load_run(runs_key, field)
   if not run or run.token ~= token or not is_held(run) then return 0 end
+  local is_shortened = now + lease < run.lease_end
   run.lease = lease
   run.lease_end = now + lease
-  save_running(runs_key, field, run, checkpoint)
+  save_running(runs_key, field, run, checkpoint, is_shortened)
   if is_cancelled(run) then return encode(run.error) end
   return 1
 end
 
 function operations.finish(runs_key, _, field, token, status, message, payload)
-  local run, running = load_run(runs_key, field)
+  local run = load_run(runs_key, field)
   if not run or run.token ~= token then return 0 end
   if run.status == status then
     -- The request was resent. Write the run again so that WAIT on this connection covers it.
@@ -38,38 +43,38 @@ function operations.finish(runs_key, _, field, token, status, message, payload)
   end
   if not is_held(run) then return 0 end
   end_run(run, status, message)
-  save_ended(runs_key, field, run, running, payload)
+  save_ended(runs_key, field, run, payload)
   return 1
 end
 
 -- End the lease now so that a backup can continue. A cancelled run fails instead.
 function operations.release(runs_key, _, field, token, checkpoint)
-  local run, running = load_run(runs_key, field)
+  local run = load_run(runs_key, field)
   if not run or run.token ~= token then return 0 end
   if run.released then return 1 end -- The request was resent.
   if run.status ~= 'running' then return 0 end
   if is_cancelled(run) then
     close_dead_run(run)
-    save_ended(runs_key, field, run, running, null)
+    save_ended(runs_key, field, run, null)
   else
     run.released = true
     run.lease_end = now
     run.handovers = run.handovers + 1
-    save_running(runs_key, field, run, checkpoint)
+    save_running(runs_key, field, run, checkpoint, true)
   end
   return 1
 end
 
 -- Store a cancel request for the runner's next heartbeat. A run without a live runner fails at once.
 function operations.cancel(runs_key, _, field, message)
-  local run, running = load_run(runs_key, field)
+  local run = load_run(runs_key, field)
   if not run or run.status ~= 'running' then return 0 end
   run.error = message
   if is_live(run) then
     save_running(runs_key, field, run, null)
   else
     close_dead_run(run)
-    save_ended(runs_key, field, run, running, null)
+    save_ended(runs_key, field, run, null)
   end
   return 1
 end

@@ -12,35 +12,49 @@ local function join_running(snapshot, request, decision)
   return table.concat(fields, ' ')
 end
 
-local function write_hash(key, fields)
-  local arguments = {}
-  for name, value in pairs(fields) do
-    arguments[#arguments + 1] = name
-    arguments[#arguments + 1] = value
-  end
-  call('HSET', key, unpack(arguments))
+local function delete_run(runs_key, slots_key, field)
+  call('HDEL', runs_key, field, field .. ':checkpoint', field .. ':past', field .. ':input')
+  call('ZREM', slots_key, field)
 end
 
-local function delete_run(runs_key, slots_key, field)
-  call('HDEL', runs_key, field, field .. ':checkpoint', field .. ':past')
-  call('ZREM', slots_key, field)
+-- Delete the inputs that an older version left behind when it trimmed or purged their runs.
+local function delete_orphaned_inputs(runs_key)
+  local names = call('HKEYS', runs_key)
+  local exists = to_set(names)
+  for _, name in ipairs(names) do
+    local field = string.match(name, '^(.*):input$')
+    if field and not exists[field] then call('HDEL', runs_key, name) end
+  end
+end
+
+-- Before a new run is written, check whether anything else has moved the watermark since the last one.
+local function sweep_inputs(runs_key, job, request, fields)
+  local watermark = job.watermark or 0
+  if job.swept and job.swept ~= watermark then delete_orphaned_inputs(runs_key) end
+  if job.swept or request.run_input then
+    job.swept = fields.floor or watermark
+    fields.swept = job.swept
+  end
 end
 
 -- Additions precede deletions, because a full server only rejects a script that has not written yet.
 local function apply_claim(runs_key, slots_key, snapshot, request, decision)
-  local fields = decision.fields
+  local job, fields = snapshot.job, decision.fields
   if not next(decision.writes) and not next(fields) then return end
 
   for field, run in pairs(decision.writes) do
     fields[field] = encode(run)
     if run.status == 'running' then index_run(runs_key, field, run) end
   end
-  if snapshot.is_new_job then
-    fields.version = LAYOUT_VERSION
-    if job_set_key then call('SADD', job_set_key, request.job) end
-  end
-  if decision.is_new_run then call('ZADD', slots_key, request.field, request.field) end
+  if not job.has_layout then fields.version = LAYOUT_VERSION end
   fields.running = join_running(snapshot, request, decision)
+  if decision.is_new_run then sweep_inputs(runs_key, job, request, fields) end
+
+  job.exists = true
+  job.running = fields.running
+  if fields.fence then job.fence, job.indexed_fence = fields.fence, fields.fence end
+  update_indexes(runs_key, job, fields)
+  if decision.is_new_run then call('ZADD', slots_key, request.field, request.field) end
   write_hash(runs_key, fields)
 
   for field, run in pairs(decision.writes) do
@@ -67,9 +81,13 @@ function operations.claim(runs_key, slots_key, values)
   local row = null
   if run then
     local field = run == snapshot.run and request.field or tostring(run.slot)
-    if decision.outcome ~= 'won' and is_live(run) then repair_index(runs_key, field, run) end
+    if not sharded and run.fence ~= snapshot.job.indexed_fence and is_live(run) then
+      -- An older version may have started this attempt.
+      repair_index(runs_key, field, run)
+      try(reindex_job, runs_key)
+    end
     row = load_row(runs_key, field)
   end
-  local job_epoch = snapshot.epoch or decision.fields.epoch or ''
+  local job_epoch = snapshot.job.epoch or decision.fields.epoch or ''
   return encode({ decision.outcome, job_epoch, decision.interrupted, row })
 end

@@ -2,6 +2,7 @@
 
 local MAX_SAFE_INTEGER = 2 ^ 53
 local SKIP_OUTCOMES = { overlap = true, superseded = true, late = true, repeated = true, paused = true }
+local STILL_DUE_OUTCOMES = { early = true, late = true, gone = true, rescheduled = true }
 
 local function clamp_lease(run, field, writes)
   if is_held(run) and run.lease_end > now + run.lease then
@@ -30,6 +31,18 @@ local function find_live_run(running)
   return running[MAX_RUNNING + 1] or find_newest(running, is_live)
 end
 
+local function is_dead(run)
+  return not is_live(run)
+end
+
+-- Return the unfinished run that keeps a new run from starting, if any.
+local function find_blocking_run(running, request)
+  local live_run = request.overlap == 'skip' and find_live_run(running)
+  if live_run or request.reason ~= 'manual' then return live_run end
+  -- The start of a manual run would supersede a run that is waiting for a takeover.
+  return find_newest({ unpack(running, 1, math.min(#running, MAX_RUNNING)) }, is_dead)
+end
+
 -- Return whether a newer run has started, even one that has been trimmed since.
 local function newer_run_started(snapshot, slot)
   if snapshot.newest and snapshot.newest > slot then return true end
@@ -39,22 +52,32 @@ local function newer_run_started(snapshot, slot)
   return false
 end
 
+-- Return the refusal for a claim whose definition or run request is no longer in the store, if any.
+local function find_outdated(metadata, request)
+  if request.version ~= metadata.version then return 'rescheduled' end
+  if request.request_key then
+    local deadline, slot = unpack(metadata[request.request_key] or {})
+    if slot ~= null or now > deadline then return 'gone' end
+  end
+  return nil
+end
+
 -- Return 'paused' or 'rescheduled' if an operator's action blocks the new run.
 local function blocked_by_operator(metadata, request)
   if request.reason == 'manual' then return nil end
   if metadata.paused then
     local paused_until, since = unpack(metadata.paused)
     local resumed_in_future = paused_until == since and since > horizon
-    local covers_slot = paused_until == null or request.slot < paused_until
+    local covers_slot = paused_until == null or (request.is_one_off and now or request.slot) < paused_until
     if covers_slot and not resumed_in_future then return 'paused' end
   end
+  local override, since = null, nil
   if metadata.schedule then
-    local override, since = unpack(metadata.schedule)
-    local predates_change = request.slot < since and since <= horizon
-    local uses_other_schedule = override ~= null and override ~= request.schedule
-    if predates_change or uses_other_schedule then return 'rescheduled' end
+    override, since = unpack(metadata.schedule)
+    if request.slot < since and since <= horizon then return 'rescheduled' end
   end
-  return nil
+  if override == null then return request.overridden and 'rescheduled' end
+  return override ~= request.schedule and 'rescheduled'
 end
 
 -- Return whether a catch-up asks for a slot that was skipped as an overlap, and so was not missed.
@@ -80,12 +103,12 @@ local function decide_new_run(snapshot, request)
   local exclusive = request.overlap == 'skip'
   if request.takeover_of ~= null then return 'gone' end
   if request.slot > horizon then return 'early' end
-  local blocked = blocked_by_operator(metadata, request)
+  local blocked = find_outdated(metadata, request) or blocked_by_operator(metadata, request)
   if blocked then return blocked end
   if may_have_run(snapshot.ranges, request.slot) then return exclusive and 'superseded' or 'late' end
   if now - request.slot > request.max_late + LATE_TOLERANCE_MS then return 'late' end
-  local live_run = exclusive and find_live_run(snapshot.running)
-  if live_run then return 'overlap', live_run end
+  local blocking_run = find_blocking_run(snapshot.running, request)
+  if blocking_run then return 'overlap', blocking_run end
   if was_refused_as_overlap(metadata, request) then return 'overlap', find_newest(snapshot.running) end
   if repeats_local_time(metadata, request) then return 'repeated', find_newest(snapshot.running) end
   if exclusive and newer_run_started(snapshot, request.slot) then return 'superseded' end
@@ -132,7 +155,7 @@ local function start_attempt(snapshot, request)
     handovers = 0,
     token = request.token,
     runner = request.runner,
-    fence = math.max(snapshot.fence + 1, now), -- Increases even if the server lost the last fence.
+    fence = math.max(snapshot.job.fence + 1, now), -- Increases even if the server lost the last fence.
     lease = request.lease,
     lease_end = now + request.lease,
     released = false,
@@ -170,6 +193,11 @@ local function record_start(snapshot, request, fields)
     metadata.ran = snapshot.ranges
     fields.floor = snapshot.ranges[#snapshot.ranges]
   end
+  if metadata.removed then -- Some instance still has the job.
+    metadata.removed = nil
+    metadata.expires = nil
+  end
+  if request.request_key then metadata[request.request_key][2] = request.slot end
   local skip = current_skip(metadata)
   if not skip or skip.slot == request.slot then metadata.skipped = nil end
   if request.local_time ~= null then
@@ -177,19 +205,33 @@ local function record_start(snapshot, request, fields)
     if latest < request.slot or latest > horizon then metadata['local'] = { request.slot, request.local_time } end
   end
   metadata.keep = math.max(request.keep, metadata.keep or 0)
-  fields.count = snapshot.count + 1 - #snapshot.trimmable
-  fields.notes = encode(metadata)
+  fields.count = snapshot.job.count + 1 - #snapshot.trimmable
+  fields[request.field .. ':input'] = request.run_input
 end
 
--- Record a skipped slot, unless the job has never run or the skip is already recorded.
-local function record_skip(snapshot, request, outcome, fields)
-  if snapshot.fence == 0 or request.reason == 'manual' then return end
+-- Record a skipped slot, unless the job has never run or the skip is already recorded. Return true if it was.
+local function record_skip(snapshot, request, outcome)
+  if snapshot.job.fence == 0 or request.reason == 'manual' then return end
   local skip = current_skip(snapshot.metadata)
   if skip and request.slot <= skip.slot then return end
   local streak = 1
   if skip and (snapshot.newest or 0) < skip.slot then streak = skip.streak + 1 end
   snapshot.metadata.skipped = { request.slot, outcome, streak }
-  fields.notes = encode(snapshot.metadata)
+  return true
+end
+
+-- Return whether a refused slot stays due, so that it is claimed again later.
+local function must_wait(outcome, request)
+  return request.is_one_off and (outcome == 'overlap' or outcome == 'paused')
+end
+
+-- Return whether the claim moves the job's due time to the next slot.
+local function moves_due_time(snapshot, outcome, request)
+  local metadata = snapshot.metadata
+  if not request.sets_due or request.version ~= metadata.version then return false end
+  if outcome == 'won' and not snapshot.run then return true end
+  if STILL_DUE_OUTCOMES[outcome] or must_wait(outcome, request) then return false end
+  return metadata.due ~= nil and metadata.due <= request.slot
 end
 
 local function supersedes(started, dead_run, request)
@@ -219,18 +261,22 @@ local function decide_claim(snapshot, request)
 
   local decide = snapshot.run and decide_existing_run or decide_new_run
   local outcome, run = decide(snapshot, request)
-  local started
+  local started, metadata_changed
   if outcome == 'won' and not run then
     started = start_attempt(snapshot, request)
     run = started
     fields.fence = started.fence
+    fields.indexed = started.fence
     if snapshot.run then
       fields[request.field .. ':past'] = append_past_attempt(snapshot.past, snapshot.run)
     else
       record_start(snapshot, request, fields)
+      metadata_changed = true
     end
-  elseif not snapshot.run and SKIP_OUTCOMES[outcome] then
-    record_skip(snapshot, request, outcome, fields)
+  elseif outcome == 'interrupted' then
+    metadata_changed = record_end(snapshot.metadata, run)
+  elseif not snapshot.run and SKIP_OUTCOMES[outcome] and not must_wait(outcome, request) then
+    metadata_changed = record_skip(snapshot, request, outcome)
   end
   if outcome == 'won' or outcome == 'interrupted' then writes[request.field] = run end
 
@@ -239,10 +285,17 @@ local function decide_claim(snapshot, request)
     close_dead_run(dead_run, 'superseded')
     writes[tostring(dead_run.slot)] = dead_run
     interrupted[i] = dead_run.slot
+    metadata_changed = record_end(snapshot.metadata, dead_run)
   end
+  if moves_due_time(snapshot, outcome, request) then
+    record_due(snapshot.metadata, request)
+    metadata_changed = true
+  end
+  if metadata_changed then fields.notes = encode(snapshot.metadata) end
 
-  -- Shards lose data independently, so each job has its own epoch.
-  if sharded and not snapshot.epoch then fields.epoch = now .. '-' .. epoch_suffix end
+  -- Shards lose data independently, so each job has its own epoch. A deleted stored job must not leave one behind.
+  local is_deleted = request.version and not snapshot.job.exists
+  if sharded and not snapshot.job.epoch and not is_deleted then fields.epoch = now .. '-' .. epoch_suffix end
   return {
     outcome = outcome,
     run = run,

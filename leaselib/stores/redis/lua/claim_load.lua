@@ -3,21 +3,27 @@
 -- Name the values of a claim. They are sent as an array, which is faster to parse than an object.
 local function parse_claim(values)
   return {
-    job = values[1],
-    field = values[2],
-    slot = tonumber(values[2]),
-    token = values[3],
-    runner = values[4],
-    lease = values[5],
-    max_attempts = values[6],
-    overlap = values[7],
-    max_late = values[8],
-    keep = values[9],
-    history_size = values[10],
-    reason = values[11],
-    takeover_of = values[12],
-    local_time = values[13],
-    schedule = values[14],
+    field = values[1],
+    slot = tonumber(values[1]),
+    token = values[2],
+    runner = values[3],
+    lease = values[4],
+    max_attempts = values[5],
+    overlap = values[6],
+    max_late = values[7],
+    keep = values[8],
+    history_size = values[9],
+    reason = values[10],
+    takeover_of = values[11],
+    local_time = values[12],
+    schedule = values[13],
+    overridden = values[14],
+    sets_due = values[15],
+    next_slot = optional(values[16]),
+    version = optional(values[17]),
+    request_key = values[18] ~= null and REQUEST_KEY_PREFIX .. values[18],
+    run_input = optional(values[19]),
+    is_one_off = values[17] ~= null and values[15] and values[16] == null,
   }
 end
 
@@ -31,16 +37,25 @@ local function load_running(runs_key, fields)
   return runs
 end
 
--- Return the oldest ended slots beyond the history size that no late claim can ask for.
+-- Return how many of the oldest ended runs are candidates for trimming.
+local function trim_limit(request, job, running_count, kept)
+  return math.min(TRIM_BATCH + #kept, job.count - running_count - request.history_size)
+end
+
+-- Return the oldest ended slots beyond the history size that no late claim can ask for, except the kept failures.
 local function load_trimmable(slots_key, snapshot, request)
   local trimmable = {}
   local running_count = #snapshot.running_fields
-  local limit = math.min(TRIM_BATCH, snapshot.count - running_count - request.history_size)
+  local kept = kept_failures(request, snapshot.metadata)
+  local limit = trim_limit(request, snapshot.job, running_count, kept)
   if limit <= 0 then return trimmable end
   local cutoff = now - request.keep - LATE_TOLERANCE_MS - TRIM_MARGIN_MS
-  local is_running = to_set(snapshot.running_fields)
+  local is_running, is_kept = to_set(snapshot.running_fields), to_set(kept)
   for _, field in ipairs(call('ZRANGEBYSCORE', slots_key, '-inf', cutoff - 1, 'LIMIT', '0', limit + running_count)) do
-    if not is_running[field] and #trimmable < limit then trimmable[#trimmable + 1] = field end
+    if not is_running[field] and limit > 0 then
+      limit = limit - 1
+      if not is_kept[tonumber(field)] then trimmable[#trimmable + 1] = field end
+    end
   end
   return trimmable
 end
@@ -48,20 +63,13 @@ end
 local horizon_text = tostring(horizon)
 
 local function load_claim(runs_key, slots_key, request)
-  local version, fence, watermark, count, running, epoch, metadata_text, run_text = unpack(
-    call('HMGET', runs_key, 'version', 'fence', 'floor', 'count', 'running', 'epoch', 'notes', request.field)
-  )
-  check_layout(version)
-  local metadata = decode_metadata(metadata_text)
-  local running_fields = split_running(running, request.field)
+  local job, run_text = load_job(runs_key, request.field)
+  local running_fields = split_running(job.running, request.field)
   local run = run_text and decode_run(run_text, request.field)
   local snapshot = {
-    is_new_job = not version,
-    fence = tonumber(fence or 0),
-    count = tonumber(count or 0),
-    epoch = epoch,
-    metadata = metadata,
-    ranges = trimmed_ranges(metadata, tonumber(watermark)),
+    job = job,
+    metadata = job.metadata,
+    ranges = trimmed_ranges(job.metadata, job.watermark),
     run = run, -- The claimed run, if it exists.
     running_fields = running_fields, -- The job's other running runs.
     running = load_running(runs_key, running_fields),

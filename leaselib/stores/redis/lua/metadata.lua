@@ -1,4 +1,4 @@
--- A job's metadata, stored in its `notes` field. Unknown keys are preserved.
+-- A job's metadata, stored in its `notes` field. `JobMetadata` documents all keys. Unknown keys are preserved.
 --   ran       [first, last] or [first, last, first, last]: ranges that contain every trimmed or purged slot
 --   skipped   [slot, reason, streak]: the most recently skipped slot
 --   local     [slot, "<local time> <zone>"]: the most recent slot that stands for a local time
@@ -60,28 +60,12 @@ local function current_skip(metadata)
   return { slot = slot, reason = reason, streak = streak }
 end
 
--- Return whether a job without runs can be unlisted, because no late claim depends on its state.
+-- Return whether a job without runs can be unlisted, because it has no definition and no late claim depends on it.
 local function forgettable(fence, watermark, metadata)
+  if metadata.since then return false end
   local paused_until = unpack(metadata.paused or { 0 })
   local override, override_since = unpack(metadata.schedule or { null, 0 })
   if paused_until == null or override ~= null then return false end
   local last_activity = math.max(fence or 0, watermark or 0, paused_until, override_since)
   return now - last_activity > (metadata.keep or 0) + LATE_TOLERANCE_MS + TRIM_MARGIN_MS
-end
-
--- Merge a JSON object into the metadata. A null value deletes its key.
-function operations.update_metadata(runs_key, _, job, changes)
-  local version, text = unpack(call('HMGET', runs_key, 'version', 'notes'))
-  check_layout(version)
-  local metadata = decode_metadata(text)
-  for name, value in pairs(decode(changes)) do
-    if value == null then
-      metadata[name] = nil
-    else
-      metadata[name] = value
-    end
-  end
-  call('HSET', runs_key, 'version', LAYOUT_VERSION, 'notes', encode(metadata))
-  if job_set_key and not version then call('SADD', job_set_key, job) end
-  return 1
 end

@@ -2,28 +2,32 @@
 -- The script executes a batch of independent operations. It implements the rules of leaselib._model.rules.
 --
 -- Input
---   KEYS     Unless the store is sharded: the namespace's epoch, job set and lease index.
+--   KEYS     Unless the store is sharded: the namespace's epoch and lease index.
+--            If the call can reach them: the job set and the keys of INDEX_NAMES.
 --            Then two keys per operation, usually <job>:runs and <job>:slots.
---   ARGV[1]  JSON: [sharded, epoch suffix, require writable, [[operation name, argument, ...], ...]]
+--   ARGV[1]  JSON: [sharded, has indexes, epoch suffix, require writable, [[operation name, argument, ...], ...]]
 -- Output
 --   JSON: [now, epoch, result, ...]. The result of a failed operation is {"error": ..., "key": ...}.
 --
 -- Keys of a job, which share a hash slot
---   <job>:runs   Hash with up to three fields per run, and the job's own fields:
+--   <job>:runs   Hash with up to four fields per run, and the job's own fields:
 --                  <slot>             the run, as a JSON object
 --                  <slot>:checkpoint  the checkpoint, or the result payload once the run has ended
 --                  <slot>:past        earlier attempts, one JSON array per line
+--                  <slot>:input       the run's input, if it has one
 --                  version            the layout version
 --                  fence              the last fence issued
 --                  floor              the trim watermark: the highest slot ever trimmed or purged
 --                  count              the number of stored runs
 --                  running            the slots whose status is "running", separated by spaces
 --                  notes              the job's metadata, as a JSON object
+--                  indexed            the last fence that was not issued by an older version, which has no indexes
+--                  swept              the watermark up to which inputs were deleted; absent if no run has had one
 --                  epoch              the job's own epoch (sharded stores only)
 --   <job>:slots  Sorted set of all stored slots. It keeps the cost of a claim independent of the history size.
 --
 -- Constraints
---   * Use only the commands in ACL_RULES (_errors.py). Users do not change their ACLs when they upgrade.
+--   * Users do not change their ACLs when they upgrade, so a new command needs a fallback. See _errors.py.
 --   * Never build a key name. Some servers reject keys that are not declared in KEYS.
 --   * Redis does not roll back, so an operation must read and validate before its first write.
 --   * Times are whole milliseconds, which Lua formats exactly until the year 5138. Formatting is slow, so
@@ -33,27 +37,48 @@ local LATE_TOLERANCE_MS = 10000
 local EARLY_MS = 1000
 local TRIM_MARGIN_MS = 60000
 local TRIM_BATCH = 16
+local MAX_KEPT_FAILURES = 20
 local MAX_PAST_ATTEMPTS = 20
 local MAX_RUNNING = 1000
 local MIN_GAP_MS = 60000
 local MIN_TIME_MS = -62135596800000
+local MAX_TIME_MS = 253402300800000
 local MIN_ENTRY_AGE_MS = 120000
 local LAYOUT_VERSION = '1'
+local REQUEST_KEY_PREFIX = 'request:'
+local INDEX_NAMES = {
+  'entries', 'all', 'code', 'failed', 'paused', 'overdue', 'due', 'requested', 'expires', 'running', 'abandoned',
+  'listed', 'legacy', 'watched', 'marks',
+}
 
 local encode = cjson.encode
 local decode = cjson.decode
 local null = cjson.null
 local redis_call = redis.call
 
-local sharded, epoch_suffix, require_writable, batch = unpack(decode(ARGV[1]))
+local sharded, has_indexes, epoch_suffix, require_writable, batch = unpack(decode(ARGV[1]))
 
 local time = redis_call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local horizon = now + EARLY_MS -- Later slots are in the server's future.
 
-local epoch_key, job_set_key, lease_index_key
+local keys = KEYS
+if #ARGV > 1 then
+  -- Redis Cluster refused the declared keys during a slot migration. See Router._run_on_importing_node.
+  keys = { unpack(ARGV, 2) }
+end
+
+local next_key = 1
+local epoch_key, lease_index_key, job_set_key
+local index_keys = {}
 if not sharded then
-  epoch_key, job_set_key, lease_index_key = unpack(KEYS, 1, 3)
+  epoch_key, lease_index_key = keys[1], keys[2]
+  next_key = 3
+end
+if has_indexes then
+  job_set_key = keys[next_key]
+  for i, name in ipairs(INDEX_NAMES) do index_keys[name] = keys[next_key + i] end
+  next_key = next_key + #INDEX_NAMES + 1
 end
 
 -- Each operation takes its two keys and its arguments, and returns JSON text or a number.
@@ -68,6 +93,21 @@ local function call(command, key, ...)
   local reply = redis_call(command, key, ...)
   active_key = nil
   return reply
+end
+
+local function write_hash(key, fields)
+  local arguments = {}
+  for name, value in pairs(fields) do
+    arguments[#arguments + 1] = name
+    arguments[#arguments + 1] = value
+  end
+  call('HSET', key, unpack(arguments))
+end
+
+-- Convert a JSON null to nil.
+local function optional(value)
+  if value == null then return nil end
+  return value
 end
 
 -- Call a function and return its result, or nil if it raises an error.

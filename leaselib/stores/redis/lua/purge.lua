@@ -1,4 +1,4 @@
--- Deleting a job's runs.
+-- Deleting a job's runs, or the whole job.
 
 -- Delete every run except the kept ones, and return the deleted slots in ascending order.
 local function delete_runs_except(runs_key, slots_key, kept_fields)
@@ -11,18 +11,22 @@ local function delete_runs_except(runs_key, slots_key, kept_fields)
       slots[#slots + 1] = tonumber(field)
     end
   end
+  delete_orphaned_inputs(runs_key)
   table.sort(slots)
   return slots
 end
 
 local function is_readable_metadata(text)
-  return try(function() return trimmed_ranges(decode_metadata(text), now) end) ~= nil
+  return try(function()
+    local metadata = decode_metadata(text)
+    return trimmed_ranges(metadata, now) and job_entries(nil, { exists = true, count = 1, metadata = metadata })
+  end) ~= nil
 end
 
 -- Delete the ended runs. With `force`, also delete running runs, malformed data and keys of the wrong type.
 -- The slots join the trimmed ranges so that no late claim restarts them.
--- Return [number of deleted runs, whether the job is now unlisted].
-function operations.purge(runs_key, slots_key, job, force)
+-- Return the number of deleted runs.
+function operations.purge(runs_key, slots_key, force)
   if force and not try(call, 'HDEL', runs_key, '') then call('DEL', runs_key) end
   -- A full server allows a script to write if its first write is a deletion, even one without effect.
   call('HDEL', runs_key, '')
@@ -49,9 +53,9 @@ function operations.purge(runs_key, slots_key, job, force)
   -- Without `keep`, it is unknown how late a claim may arrive, so the watermark has to stay.
   if unlisted and metadata.keep then
     call('DEL', runs_key, slots_key)
-    if job_set_key then try(call, 'SREM', job_set_key, job) end -- Older ACLs do not grant SREM.
   elseif #purged > 0 or (force and version) then
-    metadata.ran = ranges
+    if #ranges > 0 then metadata.ran = ranges end
+    if #purged > 0 then metadata.failed, metadata.failures = nil, nil end
     write_hash(runs_key, {
       version = LAYOUT_VERSION,
       floor = ranges[#ranges] or 0,
@@ -61,5 +65,15 @@ function operations.purge(runs_key, slots_key, job, force)
       notes = encode(metadata),
     })
   end
-  return encode({ #purged, unlisted })
+  reindex_job(runs_key, true)
+  return #purged
+end
+
+-- Delete the job and all its runs if it has expired. Return 1 if it was deleted.
+function operations.delete_expired_job(runs_key, slots_key)
+  local job = load_job(runs_key)
+  if not has_expired(runs_key, job) then return 0 end
+  call('DEL', runs_key, slots_key)
+  for _, field in ipairs(split_running(job.running)) do unindex_run(runs_key, field) end
+  return reindex_job(runs_key)
 end

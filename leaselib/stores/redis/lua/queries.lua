@@ -44,13 +44,6 @@ function operations.job_state(runs_key, slots_key, counted)
   return encode({ running_rows, metadata_text or '{}', count_statuses(runs_key, recent), newest_rows })
 end
 
-function operations.list_jobs(set_key)
-  return encode(call('SMEMBERS', set_key))
-end
-
--- Return whether a member of the job set should be left out of listings.
-function operations.is_forgotten(runs_key)
-  local count, fence, watermark, metadata_text = unpack(call('HMGET', runs_key, 'count', 'fence', 'floor', 'notes'))
-  if count and count ~= '0' then return encode(false) end
-  return encode(forgettable(tonumber(fence), tonumber(watermark), decode_metadata(metadata_text)))
+function operations.is_listed(runs_key)
+  return encode(is_listed(load_job(runs_key)))
 end

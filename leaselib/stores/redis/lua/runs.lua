@@ -14,17 +14,16 @@ local function decode_run(text, field)
   return run
 end
 
--- Return the run (nil if there is none) and the job's `running` field.
+-- Return the run, or nil if there is none.
 local function load_run(runs_key, field)
-  local version, running, text = unpack(call('HMGET', runs_key, 'version', 'running', field))
+  local version, text = unpack(call('HMGET', runs_key, 'version', field))
   check_layout(version)
-  if not text then return nil, running end
-  return decode_run(text, field), running
+  return text and decode_run(text, field) or nil
 end
 
--- Return the three stored fields of a run, unparsed, for the client to decode.
+-- Return the four stored fields of a run, unparsed, for the client to decode.
 local function load_row(runs_key, field)
-  return call('HMGET', runs_key, field, field .. ':checkpoint', field .. ':past')
+  return call('HMGET', runs_key, field, field .. ':checkpoint', field .. ':past', field .. ':input')
 end
 
 -- Split a job's `running` field into a list, optionally leaving out one slot.

@@ -1,0 +1,213 @@
+"""Answer FindJobs from the indexes, after checking the entries that may be wrong.
+
+Wrong entries are repaired. If that is impossible, as for a read-only user, the response is corrected instead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from leaselib._model.requests import FindJobs, FoundJobs, IndexedJob
+from leaselib._model.rules import MAX_TIME_MS, MIN_TIME_MS
+from leaselib._util import randomness
+from leaselib.errors import StoreError
+from leaselib.stores._connection import Deadline
+from leaselib.stores._index import select_range
+from leaselib.stores.redis._codec import Operation
+from leaselib.stores.redis._executor import Result
+from leaselib.stores.redis._index_client import Entries, IndexClient, value_of
+from leaselib.stores.redis._index_suspects import Cursors, Suspects
+
+MAX_PAGE_READS = 8
+"""How often a page is read at most. After that, it may contain jobs that have not been checked."""
+
+_RUN_INDEXES = ("running", "abandoned")
+_MALFORMED_JOB: Entries = {"all": 0, "code": 0, "listed": 0}  # It stays listed, so that an operator can find it.
+
+
+class _Correction(NamedTuple):
+    """The entries that a job has, and those that it should have."""
+
+    indexed: Entries
+    actual: Entries
+
+
+class IndexReader:
+    """Executes FindJobs requests."""
+
+    def __init__(self, indexes: IndexClient, cursors: Cursors, *, read_only: bool) -> None:
+        self._indexes = indexes
+        self._cursors = cursors
+        self._read_only = read_only
+
+    def find(self, requests: Sequence[FindJobs], deadline: Deadline) -> list[FoundJobs | StoreError]:
+        """Return a response or an error for each request. Without suspects or candidates, this is one round trip."""
+        suspects = Suspects(self._indexes, self._cursors, {request.index_name for request in requests})
+        search = _Search(self._indexes, suspects, deadline, read_only=self._read_only)
+        pages = [search.encode_page(request) for request in requests]
+        results = self._indexes.run([*pages, *suspects.operations], deadline)
+        try:
+            suspects.collect(results[len(pages) :])
+            if search.check(suspects.jobs):
+                results = self._indexes.run([search.encode_page(request) for request in requests], deadline)
+            if search.is_repaired:
+                suspects.confirm_repaired()
+        except StoreError as error:
+            results = [error] * len(requests)
+        search.begin_pages()
+        return [search.answer(request, result) for request, result in zip(requests, results, strict=False)]
+
+
+class _Search:
+    """The state of one batch of requests."""
+
+    def __init__(self, indexes: IndexClient, suspects: Suspects, deadline: Deadline, *, read_only: bool) -> None:
+        self._indexes = indexes
+        self._suspects = suspects
+        self._deadline = deadline
+        self._read_only = read_only
+        self._sharded = indexes.keyspace.sharded
+        self._actual: dict[str, Entries] = {}
+        self._corrections: dict[str, _Correction] = {}
+        self._unavailable: set[str] = set()
+        self._are_pages_current = True
+
+    @property
+    def is_repaired(self) -> bool:
+        """Whether the indexes are correct for all jobs that were checked."""
+        return not self._corrections and not self._unavailable
+
+    def begin_pages(self) -> None:
+        """Note that the pages have been read after all checks so far."""
+        self._are_pages_current = True
+
+    def encode_page(self, request: FindJobs) -> Operation:
+        """Return the operation that reads enough of the index to answer the request."""
+        if request.index_name in _RUN_INDEXES:
+            return self._indexes.on_indexes("read_members", request.index_name, 0, -1)
+        min_ms, max_ms = _clamp(request.min_ms), _clamp(request.max_ms)
+        offset, limit, count_limit = request.offset, request.limit, request.count_limit
+        if margin := len(self._excluded(request)):
+            offset, limit, count_limit = 0, offset + limit + margin, count_limit and count_limit + margin
+        bounds = (min_ms, max_ms, str(offset), str(limit), str(count_limit))
+        return self._indexes.on_indexes("read_index", request.index_name, request.handler, *bounds)
+
+    def answer(self, request: FindJobs, page: Result | StoreError) -> FoundJobs | StoreError:
+        """Return the response, given the result of `encode_page`."""
+        try:
+            if not self._are_pages_current:
+                page = self._read_page(request)
+            if request.index_name in _RUN_INDEXES:
+                return self._answer_from_runs(request, page)
+            for _ in range(MAX_PAGE_READS):
+                found = self._correct_page(request, page)
+                if not self._sharded or not self.check(job for _, job in found.jobs):
+                    return found
+                page = self._read_page(request)
+            return self._correct_page(request, page)
+        except StoreError as error:
+            return self._answer_without_indexes(request, error)
+
+    def check(self, candidates: Iterable[str]) -> bool:
+        """Compare the jobs with their entries and repair these. Return whether pages must be read again."""
+        jobs = sorted({job for job in candidates if job not in self._actual and job not in self._unavailable})
+        if not jobs:
+            return False
+        # A stamp must be read before its job is inspected.
+        stored = self._indexes.run([self._indexes.on_indexes("read_entries", job) for job in jobs], self._deadline)
+        indexed = {job: dict(value_of(result)) for job, result in zip(jobs, stored, strict=True)}
+        stamps = {job: entries.pop("stamp", "") for job, entries in indexed.items()}
+        self._inspect(indexed)
+        inspected = [job for job in jobs if job in self._actual]
+        wrong = [job for job in inspected if self._actual[job] != indexed[job] or job in self._suspects.damaged]
+        repaired = self._repair({job: stamps[job] for job in wrong})
+        self._corrections |= {job: _Correction(indexed[job], self._actual[job]) for job in wrong if job not in repaired}
+        is_outdated = bool(wrong) or len(inspected) < len(jobs)
+        self._are_pages_current &= not is_outdated
+        return is_outdated
+
+    def _inspect(self, indexed: Mapping[str, Entries]) -> None:
+        deadline = Deadline(self._deadline.left() / 2) if self._sharded else self._deadline  # A node may be frozen.
+        for job, entries in zip(indexed, self._indexes.inspect(indexed, deadline), strict=True):
+            if not isinstance(entries, StoreError):
+                self._actual[job] = entries
+            elif entries.job is None:
+                raise entries
+            elif entries.transient:
+                self._unavailable.add(job)
+            else:
+                self._actual[job] = indexed[job] or _MALFORMED_JOB
+
+    def _repair(self, stamps: Mapping[str, str]) -> set[str]:
+        """Return the jobs whose entries were replaced."""
+        if self._read_only:
+            return set()
+        operations = [self._encode_repair(job, stamp) for job, stamp in stamps.items()]
+        results = self._indexes.run(operations, self._deadline)
+        return {job for job, result in zip(stamps, results, strict=True) if isinstance(result, Result) and result.value}
+
+    def _encode_repair(self, job: str, stamp: str) -> Operation:
+        if not self._sharded:
+            return self._indexes.on_job(job, "reindex_job")
+        tokens = self._suspects.expired_tokens.get(job, [])
+        new_stamp = randomness.SYSTEM.token()
+        return self._indexes.on_indexes("store_entries", job, stamp, new_stamp, self._actual[job], tokens, False)
+
+    def _read_page(self, request: FindJobs) -> Result | StoreError:
+        return self._indexes.run([self.encode_page(request)], self._deadline)[0]
+
+    def _excluded(self, request: FindJobs) -> set[str]:
+        """Return the jobs whose entries are ignored. Those of a failed node must not fill the head of `due`."""
+        return self._corrections.keys() | (self._unavailable if request.index_name == "due" else ())
+
+    def _correct_page(self, request: FindJobs, page: Result | StoreError) -> FoundJobs:
+        rows, total = value_of(page)
+        rows = list(rows)
+        members = [IndexedJob(int(float(time)), job) for job, time in zip(rows[::2], rows[1::2], strict=True)]
+        if excluded := self._excluded(request):
+            added = _matches(request, {job: correction.actual for job, correction in self._corrections.items()})
+            removed = _matches(request, {job: correction.indexed for job, correction in self._corrections.items()})
+            members = sorted([*(member for member in members if member.job not in excluded), *added])
+            members = members[request.offset : request.offset + request.limit]
+            total = max(0, total + len(added) - len(removed))
+        return FoundJobs(jobs=tuple(members), total=min(total, request.count_limit))
+
+    def _answer_from_runs(self, request: FindJobs, page: Result | StoreError) -> FoundJobs:
+        """Check every candidate, because runs end and leases are renewed without an index update."""
+        if isinstance(page, StoreError):
+            raise page
+        self.check(page.value)
+        jobs = self._unavailable.intersection(page.value)
+        for job, entries in self._actual.items():
+            if entries.get(request.index_name, MAX_TIME_MS) <= page.now_ms:
+                jobs.add(job)
+        return select_range([IndexedJob(0, job) for job in sorted(jobs)], request)
+
+    def _answer_without_indexes(self, request: FindJobs, error: StoreError) -> FoundJobs | StoreError:
+        """Inspect every job for a user who may list jobs but lacks ZRANGEBYSCORE. Otherwise, return the error."""
+        if "denied permission" not in str(error) or request.index_name in ("due", "abandoned"):
+            return error
+        (listing,) = self._indexes.run([self._indexes.on_indexes("list_jobs")], self._deadline)
+        try:
+            self._inspect({job: {} for job in value_of(listing) if job not in self._actual})
+        except StoreError:
+            return error
+        return select_range(sorted(_matches(request, self._actual)), request)
+
+
+def _matches(request: FindJobs, entries_by_job: Mapping[str, Entries]) -> list[IndexedJob]:
+    """Return the jobs whose entries are within the requested range."""
+    name = request.index_name
+    return [
+        IndexedJob(entries[name], job)
+        for job, entries in entries_by_job.items()
+        if name in entries
+        and request.min_ms <= entries[name] <= request.max_ms
+        and (name != "due" or entries["handler"] == request.handler)
+    ]
+
+
+def _clamp(time_ms: int) -> int:
+    """Limit a bound to the times that a member of `due` can represent."""
+    return max(MIN_TIME_MS, min(time_ms, 2 * MAX_TIME_MS))

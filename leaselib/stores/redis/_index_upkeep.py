@@ -1,0 +1,184 @@
+"""Keep the indexes of a sharded store complete, although a script cannot write them together with a job.
+
+Before a job changes, the indexes already contain something that makes readers inspect it. A client can therefore die
+at any point:
+
+- A metadata update first *announces* itself with a mark, which readers leave in place until it expires. It is refused
+  if that fails. Afterwards, the writer stores the job's new entries and removes its mark.
+- A claim or a finish announces nothing, because a job is `watched` while it is due, requested or running. The changed
+  jobs are marked later, in bulk, so that readers need not find them among all watched jobs.
+
+Writes to the indexes can arrive in any order. Each one replaces the job's random *stamp*, and entries are stored only
+if the stamp is still the one that was read before the job was inspected.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from leaselib._model import requests
+from leaselib._model.records import ClaimRequest, ClaimResponse
+from leaselib._model.requests import AnyRequest
+from leaselib._util import clock, randomness
+from leaselib._util.logs import get_logger
+from leaselib.errors import StoreError
+from leaselib.stores._connection import Deadline
+from leaselib.stores.redis._index_client import IndexClient
+
+ANNOUNCEMENT_MARGIN_MS = 120_000
+"""How long an announcement outlasts its request's deadline, in case the write is delayed in the network."""
+MARK_DELAY_NS = 1_000_000_000
+"""How long changed jobs are collected before a batch marks them."""
+RETRY_DELAY_NS = 5_000_000_000
+"""How long batches with claims or heartbeats avoid the index node after it has failed."""
+MAX_REMEMBERED_JOBS = 50_000
+
+_ANNOUNCED = (requests.UpdateJobMetadata, requests.Purge, requests.DeleteExpiredJob)
+_RUN_ENDINGS = (requests.Finish, requests.Release, requests.Cancel)
+_LEASE_REQUESTS = (ClaimRequest, requests.Heartbeat, requests.Finish, requests.Release)
+_log = get_logger("leaselib.store")
+
+
+def has_lease_requests(batch: Sequence[AnyRequest]) -> bool:
+    """Return whether a runner or a claimant is waiting for the batch."""
+    return any(isinstance(request, _LEASE_REQUESTS) for request in batch)
+
+
+def brief_deadline(deadline: Deadline) -> Deadline:
+    """Return the deadline for a step that must not delay the rest of its batch."""
+    return Deadline(min(1.0, deadline.left() / 4))
+
+
+class ChangedJobs:
+    """The jobs that this process has changed and not marked yet. Safe to use from several threads."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._jobs: dict[str, bool] = {}  # Whether the job must also be added to the job set.
+        self._started: set[str] = set()
+        self._mark_after_ns = 0
+        self.retry_after_ns = 0
+
+    def add(self, job: str, *, is_started: bool = False) -> None:
+        """Remember a job. The first start of a job that is defined in code is marked at once, so that it is listed."""
+        with self._lock:
+            if not self._jobs:
+                self._mark_after_ns = clock.SYSTEM.boot_ns() + MARK_DELAY_NS
+            if len(self._jobs) < MAX_REMEMBERED_JOBS:  # The others are still watched.
+                self._jobs[job] = is_started or self._jobs.get(job, False)
+            if is_started and job not in self._started and len(self._started) < MAX_REMEMBERED_JOBS:
+                self._started.add(job)
+                self._mark_after_ns = 0
+
+    def take(self, *, force: bool) -> dict[str, bool]:
+        """Remove and return the jobs if it is time to mark them."""
+        with self._lock:
+            if not force and clock.SYSTEM.boot_ns() < max(self._mark_after_ns, self.retry_after_ns):
+                return {}
+            jobs, self._jobs = self._jobs, {}
+            return jobs
+
+
+class IndexUpkeep:
+    """Surrounds each batch of a sharded store with the index writes that it needs."""
+
+    def __init__(self, indexes: IndexClient, changed: ChangedJobs) -> None:
+        self._indexes = indexes
+        self._changed = changed
+
+    def execute(
+        self,
+        batch: Sequence[AnyRequest],
+        execute_on_jobs: Callable[[Sequence[AnyRequest], Deadline], list[Any]],
+        deadline: Deadline,
+    ) -> list[Any]:
+        """Return the response to each request."""
+        is_urgent = has_lease_requests(batch)
+        if any(isinstance(request, requests.ListJobs) for request in batch):
+            self._mark_changed(deadline, force=not is_urgent)
+        token = randomness.SYSTEM.token()
+        jobs = list(dict.fromkeys(request.job for request in batch if isinstance(request, _ANNOUNCED)))
+        stamps = self._announce(jobs, token, deadline, is_urgent=is_urgent)
+
+        refusals = [_refusal(request, stamps) for request in batch]
+        accepted = [request for request, refusal in zip(batch, refusals, strict=True) if refusal is None]
+        accepted_responses = iter(execute_on_jobs(accepted, deadline))
+        responses = [refusal or next(accepted_responses) for refusal in refusals]
+
+        for request, response in zip(batch, responses, strict=True):
+            self._remember_change(request, response)
+            if isinstance(request, _ANNOUNCED) and isinstance(response, StoreError):
+                stamps.pop(request.job, None)  # The write may still arrive, so its announcement must stay.
+        self._store_entries(stamps, token, deadline)
+        is_search = any(isinstance(request, requests.FindJobs) for request in batch)
+        self._mark_changed(deadline, force=is_search and not is_urgent)
+        return responses
+
+    def _announce(
+        self, jobs: list[str], token: str, deadline: Deadline, *, is_urgent: bool
+    ) -> dict[str, str | StoreError]:
+        """Return each job's stamp, or the error that prevented its announcement."""
+        if not jobs:
+            return {}
+        if is_urgent and clock.SYSTEM.boot_ns() < self._changed.retry_after_ns:
+            return dict.fromkeys(jobs, StoreError("their node failed a moment ago", transient=True))
+        duration_ms = int(deadline.left() * 1000) + ANNOUNCEMENT_MARGIN_MS
+        operations = [self._indexes.on_indexes("announce_write", job, token, duration_ms) for job in jobs]
+        results = self._indexes.run(operations, brief_deadline(deadline) if is_urgent else _half(deadline))
+        if any(isinstance(result, StoreError) for result in results):
+            self._changed.retry_after_ns = clock.SYSTEM.boot_ns() + RETRY_DELAY_NS
+        return {
+            job: result if isinstance(result, StoreError) else result.value
+            for job, result in zip(jobs, results, strict=True)
+        }
+
+    def _remember_change(self, request: AnyRequest, response: object) -> None:
+        if isinstance(request, ClaimRequest) and isinstance(response, ClaimResponse):
+            if response.outcome not in ("running", "finished", "early"):
+                self._changed.add(request.job, is_started=response.outcome == "won" and request.version is None)
+        elif isinstance(request, _RUN_ENDINGS) and response is True:
+            self._changed.add(request.job)
+
+    def _store_entries(self, stamps: dict[str, str | StoreError], token: str, deadline: Deadline) -> None:
+        """Index the written jobs. A failure is harmless, because the announcements then stay."""
+        for job, stamp in stamps.items():
+            if isinstance(stamp, StoreError):  # A deletion went ahead without an announcement.
+                self._changed.add(job)
+        jobs = [job for job, stamp in stamps.items() if isinstance(stamp, str)]
+        if not jobs:
+            return
+        operations = [
+            self._indexes.on_indexes("store_entries", job, stamps[job], token, entries, [token], True)
+            for job, entries in zip(jobs, self._indexes.inspect(jobs, brief_deadline(deadline)), strict=True)
+            if not isinstance(entries, StoreError)
+        ]
+        self._indexes.run(operations, brief_deadline(deadline))
+
+    def _mark_changed(self, deadline: Deadline, *, force: bool) -> None:
+        jobs = self._changed.take(force=force)
+        if not jobs:
+            return
+        stamp = randomness.SYSTEM.token()
+        operations = [self._indexes.on_indexes("mark_changed", job, stamp, started) for job, started in jobs.items()]
+        results = self._indexes.run(operations, brief_deadline(deadline))
+        errors = {job: result for job, result in zip(jobs, results, strict=True) if isinstance(result, StoreError)}
+        for job in errors:
+            self._changed.add(job, is_started=jobs[job])
+        if errors:
+            self._changed.retry_after_ns = clock.SYSTEM.boot_ns() + RETRY_DELAY_NS
+            error = next(iter(errors.values()))
+            _log.warning("Could not update the job list, so `leaselib status` may be out of date: %s", error)
+
+
+def _half(deadline: Deadline) -> Deadline:
+    return Deadline(deadline.left() / 2)
+
+
+def _refusal(request: AnyRequest, stamps: dict[str, str | StoreError]) -> StoreError | None:
+    """Return the error for an update that could not be announced. Deletions cannot make an index lose a job."""
+    if isinstance(request, requests.UpdateJobMetadata) and isinstance(cause := stamps[request.job], StoreError):
+        message = f"Job {request.job!r} was not updated, because the job indexes cannot be written: {cause}"
+        return StoreError(message, transient=cause.transient, job=request.job)
+    return None

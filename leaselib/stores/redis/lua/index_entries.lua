@@ -1,0 +1,73 @@
+-- The entries that a job has in the indexes, as a table from index name to time.
+--
+-- Besides the indexes of leaselib._model.rules.indexes, these serve the store itself:
+--   abandoned  the earliest lease end of the unfinished runs with an input. Heartbeats may have extended it since.
+--   listed     a copy of the job set, which reveals the members that older versions add or remove
+--   legacy     the jobs that an older version wrote last, and may write again without updating any index
+--   watched    sharded stores only: the time from which a claim or a finish may change the job
+
+-- Return the due time, postponed to the end of the last pause, or nil if nothing is going to start.
+local function earliest_start(metadata)
+  local due, pause = metadata.due, metadata.paused
+  if not due or not pause then return due end
+  if pause[1] == null then return nil end
+  return math.max(due, pause[1])
+end
+
+local function listed_job_times(metadata)
+  local times = { all = 0 }
+  if not metadata.version then times.code = 0 end
+  if metadata.failed ~= nil then times.failed = 0 end
+  local pause = metadata.paused
+  if pause and pause[1] ~= pause[2] then times.paused = pause[1] == null and MAX_TIME_MS or pause[1] end
+  local start = earliest_start(metadata)
+  if start and metadata.handler then
+    times.due = tonumber(tostring(start)) -- Rounded as in JSON, so that the stored entries reproduce the member.
+    times.handler = metadata.handler
+  end
+  if start and metadata.overdue_after then times.overdue = start + metadata.overdue_after end
+  return times
+end
+
+local function index_times(metadata)
+  local times = metadata.removed and {} or listed_job_times(metadata)
+  for key in pairs(metadata) do
+    if string.sub(key, 1, #REQUEST_KEY_PREFIX) == REQUEST_KEY_PREFIX then times.requested = 0 end
+  end
+  times.expires = metadata.expires
+  return times
+end
+
+-- Add the times that follow from the unfinished runs. `unsaved` holds the hash fields that are about to be written.
+local function run_index_times(times, runs_key, job, unsaved)
+  if not job.running or job.running == '' then return end
+  times.running = 0
+  if not job.swept then return end -- No run has had an input.
+  for _, field in ipairs(split_running(job.running)) do
+    local text, input = unpack(call('HMGET', runs_key, field, field .. ':input'))
+    if input or unsaved[field .. ':input'] then
+      times.abandoned = math.min(times.abandoned or MAX_TIME_MS, decode(unsaved[field] or text).lease_end)
+    end
+  end
+end
+
+local function job_entries(runs_key, job, unsaved)
+  if not job.exists then return {} end
+  local entries = index_times(job.metadata)
+  run_index_times(entries, runs_key, job, unsaved)
+  if entries.code and job.indexed_fence ~= job.fence then entries.legacy = 0 end
+  -- A sharded listing cannot check its jobs, so the job set itself must omit the forgotten ones.
+  if entries.code and (not sharded or is_listed(job)) then entries.listed = 0 end
+  if sharded then
+    local start = earliest_start(job.metadata)
+    entries.watched = entries.running or entries.requested or (start and start - EARLY_MS)
+  end
+  for name, time in pairs(entries) do
+    if type(time) ~= (name == 'handler' and 'string' or 'number') then error('invalid value for ' .. name, 0) end
+  end
+  return entries
+end
+
+function operations.inspect_job(runs_key)
+  return encode(job_entries(runs_key, load_job(runs_key), {}))
+end
