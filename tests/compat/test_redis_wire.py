@@ -6,12 +6,13 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from redis.crc import key_slot
 
 from leaselib._model import requests, rules
 from leaselib._model.records import ClaimRequest
 from leaselib._util.clock import to_ms
 from leaselib.stores.redis import RedisStore, _codec, _script
-from leaselib.stores.redis._keys import Keyspace
+from leaselib.stores.redis._keys import INDEX_NAMES, Keyspace
 from tests.support.claims import due
 from tests.support.redis_servers import RedisServer
 
@@ -31,7 +32,15 @@ CLAIM = ClaimRequest(
     takeover_of=7,
     local="local",
     schedule="every",
+    overridden=False,
+    sets_due=True,
+    next_slot_ms=8,
+    version="v",
+    request_id="id",
+    run_input="{}",
 )
+CLAIM_VALUES = ("1", "t", "r", 2, 3, "skip", 4, 5, 6, "manual", 7, "local", "every", False, True, 8, "v", "id", "{}")
+INDEXES_OF_A_RUN = ("all", "code", "listed", "running")
 RULE_CONSTANTS = (
     "LATE_TOLERANCE_MS",
     "EARLY_MS",
@@ -41,6 +50,8 @@ RULE_CONSTANTS = (
     "MAX_RUNNING",
     "MIN_GAP_MS",
     "MIN_TIME_MS",
+    "MAX_TIME_MS",
+    "MAX_KEPT_FAILURES",
     "MIN_ENTRY_AGE_MS",
 )
 
@@ -53,13 +64,14 @@ def encode(store_request, *, sharded=False):
 @pytest.mark.parametrize(
     ("store_request", "arguments"),
     [
-        (CLAIM, ("claim", ("my job", "1", "t", "r", 2, 3, "skip", 4, 5, 6, "manual", 7, "local", "every"))),
+        (CLAIM, ("claim", CLAIM_VALUES)),
         (requests.Heartbeat("my job", 1, "t", 2, "[]"), ("heartbeat", "1", "t", 2, "[]")),
         (requests.Finish("my job", 1, "t", "failed", "error", "{}"), ("finish", "1", "t", "failed", "error", "{}")),
         (requests.Release("my job", 1, "t", "[]"), ("release", "1", "t", "[]")),
         (requests.Cancel("my job", 1, "reason"), ("cancel", "1", "reason")),
-        (requests.UpdateJobMetadata("my job", "{}"), ("update_metadata", "my job", "{}")),
-        (requests.Purge("my job", True), ("purge", "my job", True)),
+        (requests.UpdateJobMetadata("my job", "{}", '{"a":1}'), ("update_metadata", "{}", '{"a":1}')),
+        (requests.DeleteExpiredJob("my job"), ("delete_expired_job",)),
+        (requests.Purge("my job", True), ("purge", True)),
         (requests.GetRun("my job", 1), ("get_run", "1")),
         (requests.ListRuns("my job", 2), ("list_runs", "2")),
         (requests.GetJobStates(("my job",), 2), ("job_state", "2")),
@@ -113,7 +125,9 @@ def test_stored_layout():
         "ended": None,
         "error": None,
     }
+    assert json.loads(contents.pop("leaselib:default:index:entries")["job"]) == dict.fromkeys(INDEXES_OF_A_RUN, 0)
     assert contents == {
+        **{f"leaselib:default:index:{name}": [("job", 0)] for name in INDEXES_OF_A_RUN},
         "leaselib:default:epoch": response.epoch,
         "leaselib:default:jobs": {"job"},
         "leaselib:default:leases": [(f"{field} leaselib:{{default:job}}:runs", record.lease_end_ms)],
@@ -121,6 +135,7 @@ def test_stored_layout():
         "leaselib:{default:job}:runs": {
             "version": "1",
             "fence": str(record.fence),
+            "indexed": str(record.fence),
             "count": "1",
             "running": field,
             "notes": '{"keep":60000}',
@@ -128,6 +143,29 @@ def test_stored_layout():
             f"{field}:past": f'[1,"r1",{record.past[0].started_ms},{record.past[0].ended_ms},"handed-over"]',
         },
     }
+
+
+@pytest.mark.system
+def test_stored_layout_of_a_stored_job():
+    with RedisServer() as server, closing(RedisStore(server.url())) as store:
+        slot_ms = to_ms(due(store))
+        store.send_request(requests.UpdateJobMetadata.of("my job", {"version": "v", "handler": "send"}))
+        request = CLAIM._replace(slot_ms=slot_ms, takeover_of=None, request_id=None)
+        record = store.send_request(request).record
+        contents = server.contents()
+    assert "leaselib:default:jobs" not in contents, "older releases must not list stored jobs"
+    assert contents["leaselib:default:index:due"] == [('"send"062135596800008my job', 0)]
+    assert contents["leaselib:default:index:abandoned"] == [("my job", record.lease_end_ms)]
+    fields = contents["leaselib:{default:my%20job}:runs"]
+    assert (fields[f"{slot_ms}:input"], fields["swept"]) == ("{}", "0")
+
+
+def test_index_keys_match_the_script_and_share_the_hash_slot_of_the_job_set():
+    listed = re.search(r"INDEX_NAMES = \{(.*?)\}", _script.text_and_digest()[0].decode(), re.DOTALL)[1]
+    assert tuple(re.findall(r"\w+", listed)) == INDEX_NAMES
+    keys = Keyspace("{a}", sharded=True).index_keys()
+    assert keys[:2] == [b"leaselib:%7Ba%7D:jobs", b"leaselib:%7Ba%7D:index:entries:{leaselib:%7Ba%7D:jobs}"]
+    assert len(set(map(key_slot, keys))) == 1
 
 
 def test_script_constants_match_the_rules():

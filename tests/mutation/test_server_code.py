@@ -44,9 +44,15 @@ MUTANTS = {
     ),
     "lua ignores overlaps": Mutant(
         store="redis",
-        original="exclusive and find_live_run(snapshot.running)",
+        original="find_blocking_run(snapshot.running, request)",
         replacement="nil",
         test_file="test_overlap.py",
+    ),
+    "lua ignores the version of a stored job": Mutant(
+        store="redis",
+        original="if request.version ~= metadata.version then return 'rescheduled' end",
+        replacement="",
+        test_file="test_job_record.py",
     ),
     "sql renews and finishes a released run": Mutant(
         store="postgres",

@@ -9,7 +9,7 @@ import redis
 from leaselib import StoreError
 from leaselib._model.records import epoch_ms
 from leaselib._util.clock import to_ms
-from leaselib.stores.redis import _connection
+from leaselib.stores.redis import _index_upkeep
 from tests.support.claims import claim, due, win
 from tests.support.redis_data import (
     EPOCH_KEY,
@@ -86,7 +86,7 @@ def test_job_set_is_written_on_a_win_and_restored_after_loss(cluster, store, con
 
 
 def test_claim_wins_even_if_the_job_set_cannot_be_updated(cluster, store, caplog, monkeypatch):
-    monkeypatch.setattr(_connection, "REGISTER_INTERVAL_NS", 0)
+    monkeypatch.setattr(_index_upkeep, "RETRY_DELAY_NS", 0)
     set_node = cluster.owner(JOB_SET_KEY)
     job = job_on(cluster, cluster.other_node(set_node))
     set_node.client().set(JOB_SET_KEY, "not a set")

@@ -55,6 +55,7 @@ def test_every_way_of_ending_a_run_removes_its_entry(server, store):
 
 def test_unindexed_run_of_an_older_instance_is_indexed_when_seen(server, store):
     run = win(store, due(store))
+    server.client().hdel(runs_key("job"), "indexed")
     for observe in (
         lambda: claim(store, run.slot),
         lambda: claim(store, run.slot + MILLISECOND),

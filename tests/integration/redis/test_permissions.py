@@ -37,12 +37,12 @@ def test_published_acl_denies_other_keys_and_administration(server):
             client.execute_command(*command)
 
 
-def test_published_acl_grants_exactly_the_commands_in_use():
+def test_advised_acl_grants_exactly_the_commands_in_use():
     script = _script.text_and_digest()[0].decode()
     script_commands = {command.lower() for command in re.findall(r"call(?:\(|, )'(\w+)'", script)}
     client_commands = {"evalsha", "eval", "select", "wait", "role", "asking", "cluster|slots"}
-    assert set(re.findall(r"\+(\S+)", PUBLISHED_ACL)) == script_commands | client_commands
-    assert ACL_RULES == PUBLISHED_ACL
+    assert set(re.findall(r"\+(\S+)", ACL_RULES)) == script_commands | client_commands
+    assert ACL_RULES.split() == [*PUBLISHED_ACL.split(), "+zrangebylex", "+zlexcount", "+zcount", "+scard"]
 
 
 @pytest.mark.parametrize("rule", ["+hset", "+eval", "~leaselib:*", "+zrevrangebyscore", "+wait"])
