@@ -15,6 +15,7 @@ import tenacity
 from leaselib._model.checkpoints import encode_checkpoint
 from leaselib._model.enums import AbortReason
 from leaselib._model.records import Record
+from leaselib._model.run_input import RunInput
 from leaselib._util.clock import from_ms
 from leaselib._util.validation import to_float, to_timedelta
 from leaselib.errors import Aborted, ConfigurationError
@@ -106,7 +107,7 @@ class RunContext:
 
     Attributes:
         job: The job's name.
-        slot: The run's scheduled time in UTC. It is the same on every instance.
+        slot: The run's scheduled time in UTC. It is the same on every instance. In a rerun, it is the original's.
         attempt: The attempt number, starting at 1.
         token: The random token that identifies this attempt.
         runner: The name of this instance.
@@ -119,7 +120,8 @@ class RunContext:
         self._handle = execution
         record = execution.record
         self.job = record.job
-        self.slot: datetime = from_ms(record.slot_ms)
+        rerun_of_ms = RunInput.decode(record.run_input).rerun_of_ms
+        self.slot: datetime = from_ms(record.slot_ms if rerun_of_ms is None else rerun_of_ms)
         self.attempt = record.attempt
         self.token = record.token
         self.runner = record.runner

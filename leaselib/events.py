@@ -52,6 +52,7 @@ class Event:
         duration: The handler's running time in seconds.
         handed_over: For `interrupted`, whether the run was released so that a backup can start it immediately.
         count: For `skip`, the number of skipped slots, capped at 1000.
+        handler: For a stored job, the name of its handler.
     """
 
     name: EventName
@@ -66,6 +67,7 @@ class Event:
     duration: float | None = None
     handed_over: bool = False
     count: int | None = None
+    handler: str | None = None
 
 
 Listener = Callable[[Event], object]

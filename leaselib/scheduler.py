@@ -9,7 +9,7 @@ from datetime import datetime, timedelta, tzinfo
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from leaselib._config.handlers import is_defined_anew
+from leaselib._config.handlers import handler_of, is_defined_anew, qualified_name, unbound_handler
 from leaselib._config.jobs import Job as Job  # noqa: PLC0414  It is public here.
 from leaselib._config.jobs import Registration, validate_job
 from leaselib._config.options import (
@@ -19,6 +19,7 @@ from leaselib._config.options import (
     default_workers,
     job_options,
 )
+from leaselib._config.stored import DEFAULT_RETENTION_S, StoredHandler, StoredOptionsDict
 from leaselib._core import AttemptState, ScheduledJob
 from leaselib._model.views import Run
 from leaselib._process import detection, register_scheduler, registry, signals
@@ -64,6 +65,8 @@ class Scheduler:
         stop_timeout: How long `stop()` waits for handlers. Under a debug reloader, the default is 1 second.
         handle_sigterm: Whether to hand runs over on SIGTERM, if the application does not handle that signal.
         tz: The time zone of schedules that do not name one, such as `Europe/Paris`, or `local` for this machine's.
+        poll_interval: How often to check the store for run requests, operator actions and stored jobs. The default
+            is 3 seconds, and 1 second for stored jobs. A longer interval also slows all other periodic requests.
         **options: Defaults for the job options, such as `lease` and `max_attempts`.
 
     Raises:
@@ -79,6 +82,7 @@ class Scheduler:
         stop_timeout: Duration = DEFAULT_STOP_TIMEOUT_S,
         handle_sigterm: bool = True,
         tz: str | tzinfo = DEFAULT_ZONE,
+        poll_interval: Duration | None = None,
         **options: Unpack[JobOptionsDict],
     ) -> None:
         if max_workers is None:
@@ -94,6 +98,7 @@ class Scheduler:
             max_workers=check_int("max_workers", max_workers, minimum=1, maximum=4096),
             listeners=Listeners(),
             create_jobs=lambda: [_to_scheduled_job(registration) for registration in self._jobs.values()],
+            poll_interval_ms=None if poll_interval is None else duration_ms("poll_interval", poll_interval, min_ms=10),
         )
         self._process = ProcessLauncher(
             store,
@@ -267,7 +272,8 @@ class Scheduler:
         replace = check_bool("replace", replace)
         self._remove_from_other_schedulers(registration.job, replace=replace)
         with self._process.lock:
-            if name in self._jobs:
+            previous = self._jobs.get(name)
+            if previous is not None:
                 if not replace:
                     raise ConfigurationError(
                         f"Job {name!r} is already registered. Pass replace=True to replace it, call "
@@ -276,7 +282,7 @@ class Scheduler:
                 self.remove(name)
             self._jobs[name] = registration
             if runtime := self._launcher.runtime:
-                runtime.add_job(_to_scheduled_job(registration))
+                runtime.add_job(_to_scheduled_job(registration, previous))
         self._log_warnings(registration)
         return func
 
@@ -322,6 +328,9 @@ class Scheduler:
             if runtime := self._launcher.runtime:
                 runtime.remove_job(name)
 
+    def _has_job(self, name: str) -> bool:
+        return name in self._jobs
+
     def _check_job(self, name: str) -> None:
         with self._process.lock:
             if name not in self._jobs:
@@ -351,6 +360,90 @@ class Scheduler:
             return lambda listener: self.on(event, listener)
         self._application.listeners.add(event, func)
         return func
+
+    # Stored jobs
+
+    def handler(self, name: str, *, replace: bool = False, **options: Unpack[JobOptionsDict]) -> Callable[[F], F]:
+        """Let this instance run the stored jobs that name this handler. See `put_job`.
+
+        Args:
+            name: The name that stored jobs use for the decorated function.
+            replace: Replace an existing handler of that name.
+            **options: Job options that override the scheduler's defaults. Each stored job can override them in turn.
+
+        Returns:
+            A decorator that registers the function and returns it unchanged. The function receives a job's `kwargs`,
+            and the `RunContext` if it has a parameter named `ctx`.
+
+        Raises:
+            ConfigurationError: An argument is invalid, or the name is taken.
+        """
+        if callable(name):
+            raise ConfigurationError("handler needs a name. Write @scheduler.handler('name').")
+        name = check_name("handler name", name)
+        replace = check_bool("replace", replace)
+        if options.get("run_on_start"):
+            raise ConfigurationError("run_on_start does not apply to stored jobs. Call put_job at startup instead.")
+        combined = job_options({**self._defaults, **options}, Scheduler.handler)
+
+        def register(func: F) -> F:
+            handler = StoredHandler(name, unbound_handler(func), self._defaults, options, combined)
+            with self._process.lock:
+                if name in self._application.handlers and not replace:
+                    raise ConfigurationError(
+                        f"Handler {name!r} is already registered. Pass replace=True to replace it."
+                    )
+                self._application.handlers[name] = handler
+                if runtime := self._launcher.runtime:
+                    runtime.add_handler(handler)
+            return func
+
+        return register
+
+    def put_job(
+        self,
+        name: str,
+        handler: str,
+        schedule: Schedule,
+        *,
+        kwargs: Mapping[str, Any] | None = None,
+        retention: Duration = DEFAULT_RETENTION_S,
+        connection: Any = None,
+        **options: Unpack[StoredOptionsDict],
+    ) -> bool:
+        """Create or edit a stored job, as `Store.put_job` does. The scheduler need not be started.
+
+        A schedule that names no time zone gets the scheduler's. If this scheduler has the handler, `kwargs` are
+        checked against its parameters.
+
+        Returns:
+            False if the job already had this definition.
+
+        Raises:
+            ConfigurationError: An argument is invalid, or a job of that name is defined in code.
+            StoreError: The store request failed.
+        """
+        if isinstance(handler, str) and handler in self._application.handlers:
+            handler_of(self._application.handlers[handler].handler.func, kwargs=kwargs)
+        schedule = self._in_own_zone(schedule)
+        changed = self.store.put_job(
+            name, handler, schedule, kwargs=kwargs, retention=retention, connection=connection, **options
+        )
+        if runtime := self._launcher.runtime:
+            runtime.poll_stored_jobs()
+        return changed
+
+    def delete_job(self, name: str, *, connection: Any = None) -> bool:
+        """Delete a stored job, as `Store.delete_job` does.
+
+        Returns:
+            False if there was no such job.
+
+        Raises:
+            ConfigurationError: The job is defined in code.
+            StoreError: The store request failed.
+        """
+        return self.store.delete_job(name, connection=connection)
 
     # State
 
@@ -469,10 +562,7 @@ class Scheduler:
             cause = detection.disabled_reason() or "call start() first"
             raise ConfigurationError(f"run_now needs a started scheduler: {cause}.")
         self._check_job(name)
-        outcome = runtime.run_now(name)
-        if outcome == "busy" and not runtime.stopping and self._forward_run(name, runtime.runner):
-            return "won"
-        return outcome
+        return runtime.run_now(name, forward=lambda: self._forward_run(name, runtime.runner))
 
     def _forward_run(self, name: str, runner: str) -> bool:
         """Ask the other instances to run a job, and return whether one started it."""
@@ -568,6 +658,13 @@ class Scheduler:
         return self.store.cancel(name, slot, reason=reason or why, actor=actor or self.runner)
 
 
-def _to_scheduled_job(registration: Registration) -> ScheduledJob:
+def _to_scheduled_job(registration: Registration, replaced: Registration | None = None) -> ScheduledJob:
     job, options, handler = registration
-    return ScheduledJob(name=job.name, schedule=job.schedule, options=options, handler=handler)
+    return ScheduledJob(
+        name=job.name,
+        schedule=job.schedule,
+        options=options,
+        handler=handler,
+        function=qualified_name(job.func),
+        replaces_schedule=replaced is not None and replaced.job.schedule.describe() != job.schedule.describe(),
+    )

@@ -25,6 +25,12 @@ Each module imports only from the modules listed above it:
 | `leases` | lease renewal, deadlines and hung handlers |
 | `attempts` | start and completion of attempts |
 | `takeover` | the expired-lease scan |
+| `stored_jobs` | loading and unloading stored jobs |
+| `stored_poll` | finding the stored jobs to load |
+| `registration` | how a job's record must change to show this instance's definition |
+| `registrar` | reading and updating those records |
+| `run_requests` | claims for run requests |
+| `manual_runs` | the slot and precedence of a manual claim |
 | `recovery` | loading a job's stored state |
 | `claim_outcomes` | responses to claims |
 | `claims` | which claims are sent, and when |

@@ -6,14 +6,16 @@ from collections.abc import Callable
 from enum import Enum, auto
 from typing import Literal
 
+from leaselib._config.stored import bind_handler
 from leaselib._core.leases import LeaseKeeper, ProgressUpdate, heartbeat_request
-from leaselib._core.outbox import PendingRequest
+from leaselib._core.outbox import PendingRequest, Query
 from leaselib._core.shard import Shard
 from leaselib._core.state import ActiveAttempt, AttemptState, PendingClaim, TransactionState
 from leaselib._model.checkpoints import encode_payload
 from leaselib._model.enums import EventReason
 from leaselib._model.records import Record, truncate_error
-from leaselib._model.requests import AnyRequest, Finish, HeartbeatResponse, Release
+from leaselib._model.requests import AnyRequest, Finish, GetRun, HeartbeatResponse, Release
+from leaselib._model.run_input import RunInput
 from leaselib.errors import StoreError
 
 NOT_COMMITTED = (
@@ -67,6 +69,8 @@ class AttemptLifecycle:
             job=claim.job, record=record, shard=self._shard.name, won_ms=now_ms, reservation=claim.reservation
         )
         claim.reservation = None
+        if (definition := RunInput.decode(record.run_input).definition) is not None:
+            attempt.bound_handler = bind_handler(self._shard.instance.handlers, definition)
         attempt.renew(sent_ms)
         self._shard.attempts[record.token] = attempt
         return attempt
@@ -115,9 +119,9 @@ class AttemptLifecycle:
             attempt.reservation.release()
         if attempt.hung:
             hung_handlers = self._shard.instance.hung_handlers
-            hung_handlers[attempt.job.name] -= 1
-            if hung_handlers[attempt.job.name] == 0:
-                del hung_handlers[attempt.job.name]
+            hung_handlers[attempt.job.hang_key] -= 1
+            if hung_handlers[attempt.job.hang_key] == 0:
+                del hung_handlers[attempt.job.hang_key]
 
     def close(self, attempt: ActiveAttempt, now_ms: int, *, run_finished: bool) -> None:
         """Forget an attempt that has nothing left to send."""
@@ -127,11 +131,18 @@ class AttemptLifecycle:
         if not run_finished:
             self._on_unfinished(attempt, now_ms)
 
+    def report_hand_over(self, attempt: ActiveAttempt) -> None:
+        """Emit the event for an attempt whose lease was released."""
+        self._leases.emit("interrupted", attempt, reason=attempt.abort_reason, handed_over=True)
+
     def abandon_completions(self) -> None:
         """Report as lost, and forget, every attempt whose outcome the store has not acknowledged."""
         for token, attempt in list(self._shard.attempts.items()):
             if attempt.state is AttemptState.COMPLETING:
-                self._leases.report_lost(attempt, "unreachable", attempt.error)
+                if attempt.released:
+                    self.report_hand_over(attempt)
+                else:
+                    self._leases.report_lost(attempt, "unreachable", attempt.error)
                 attempt.state = AttemptState.CLOSED
                 del self._shard.attempts[token]
 
@@ -192,10 +203,27 @@ class CompletionRequest(PendingRequest[bool | HeartbeatResponse]):
             self._emit_result()
         elif self._completion is Completion.HAND_OVER and (accepted or self._resent):
             # A resend is refused if an earlier send was accepted and a backup has taken over since.
-            self._leases.emit("interrupted", attempt, reason=attempt.abort_reason, handed_over=True)
+            request = GetRun(attempt.record.job, attempt.record.slot_ms)
+            attempt.released = True
+            self._shard.outbox.send(
+                Query(request, self._on_released, lambda _, now_ms: self._on_released(None, now_ms))
+            )
+            return
         elif not accepted:
             self._leases.lose(attempt, "refused", now_ms)
         self._lifecycle.close(attempt, now_ms, run_finished=run_finished)
+
+    def _on_released(self, run: Record | None, now_ms: int) -> None:
+        """Report a release. If the run was cancelled since the last heartbeat, the store has failed it instead."""
+        attempt = self._attempt
+        if attempt.state is AttemptState.CLOSED:
+            return
+        if run is not None and run.token == attempt.record.token and run.status == "failed":
+            self._leases.emit("failed", attempt, reason="cancelled", error=run.error)
+            self._lifecycle.close(attempt, now_ms, run_finished=True)
+        else:
+            self._lifecycle.report_hand_over(attempt)
+            self._lifecycle.close(attempt, now_ms, run_finished=False)
 
     def _check_for_commit(self) -> None:
         """Send a success, which the store accepts as a duplicate if the handler's transaction committed."""

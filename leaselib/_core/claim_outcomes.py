@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from leaselib._core.attempts import AttemptLifecycle
 from leaselib._core.clock_sync import ClockSync
+from leaselib._core.run_requests import on_request_outcome
 from leaselib._core.shard import Shard
-from leaselib._core.state import ErrorScope, PendingClaim
+from leaselib._core.state import ErrorScope, PendingClaim, ScheduledJob
+from leaselib._core.stored_jobs import StoredJobs
 from leaselib._core.takeover import Takeovers
 from leaselib._core.timetable import Timetable
+from leaselib._model.enums import SkipReason
 from leaselib._model.records import ClaimResponse, Record
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
@@ -29,16 +32,21 @@ class ClaimOutcomes:
         clock_sync: ClockSync,
         attempts: AttemptLifecycle,
         takeovers: Takeovers,
+        stored_jobs: StoredJobs,
     ) -> None:
         self._shard = shard
         self._timetable = timetable
         self._clock_sync = clock_sync
         self._attempts = attempts
         self._takeovers = takeovers
+        self._stored_jobs = stored_jobs
 
-    def resolve_manual(self, claim: PendingClaim, outcome: str | StoreError) -> None:
+    def resolve_manual(self, claim: PendingClaim, outcome: str | StoreError, now_ms: int) -> None:
         """Pass the outcome of a manual claim to its caller, and free its worker unless an attempt has taken it."""
         claim.release_worker()
+        if claim.request_id is not None:
+            on_request_outcome(self._shard, claim, outcome, now_ms)
+            return
         claim.outcome = outcome
         self._shard.effects.manual_claim_resolved(claim)
 
@@ -47,14 +55,14 @@ class ClaimOutcomes:
         shard = self._shard
         job = claim.job
         claim.unconfirmed = False
-        if response.job_epoch:
+        if response.job_epoch and job.stored is None:  # A stored job's definition is lost along with its runs.
             self._clock_sync.observe(response.now_ms, response.job_epoch, sent_ms, now_ms, job.name)
         else:
             self._clock_sync.observe(response.now_ms, response.epoch, sent_ms, now_ms)
         shard.health.clear_job_error(job, claim.error_scope)
         for slot_ms in response.interrupted:
             self._takeovers.forget_run(job, slot_ms)
-            shard.effects.emit("interrupted", job=job.name, slot_ms=slot_ms, reason="superseded")
+            shard.effects.emit("interrupted", **job.event_fields(), slot_ms=slot_ms, reason="superseded")
 
         if response.outcome == "won" and response.record is not None:
             self._on_won(claim, response.record, sent_ms, now_ms)
@@ -64,18 +72,21 @@ class ClaimOutcomes:
                 self._on_refused(claim, response, now_ms)
 
         if claim.reason == "manual":
-            self.resolve_manual(claim, response.outcome)
+            self.resolve_manual(claim, response.outcome, now_ms)
         elif claim is job.next_claim:
             if claim.reason != "catch-up":
                 shard.instance.last_claim_late_s = (response.now_ms - claim.slot_ms) / 1000
             self._timetable.advance(claim, response.now_ms, now_ms)
+        if job.stored is not None:
+            shard.instance.stored_runs_settled |= response.outcome in ("won", "running", "finished")
+            self._stored_jobs.unload_if_idle(job, now_ms)
 
     def _on_won(self, claim: PendingClaim, record: Record, sent_ms: int, now_ms: int) -> None:
         shard = self._shard
-        unwanted = claim.withdrawn or shard.stopping
+        unwanted = claim.withdrawn or shard.stopping or not shard.instance.can_run(record)
         self._takeovers.forget_run(claim.job, claim.slot_ms)
         attempt = self._attempts.create(claim, record, sent_ms, now_ms)
-        is_new_slot = record.attempt == 1 and record.reason != "manual"
+        is_new_slot = record.attempt == 1 and record.reason != "manual" and claim.job.stored is None
         if is_new_slot and shard.health.predates_reset(record.job, record.slot_ms):
             # Record a failure. After a release, another instance would start the run.
             shard.emit_skip(claim, "missed", PREDATES_RESET)
@@ -109,7 +120,13 @@ class ClaimOutcomes:
             return
         slot = from_ms(live_run.slot_ms).isoformat()
         message = f"The run of {slot} is still running (attempt {live_run.attempt} on {live_run.runner})."
-        self._shard.emit_skip(claim, "overlap", message)
+        self._report_skip(claim, "overlap", message)
+
+    def _report_skip(self, claim: PendingClaim, reason: SkipReason, message: str | None = None) -> None:
+        """Emit a skip, unless the refused work stays in the store and is claimed again."""
+        waits = claim.request_id is not None or (claim.is_one_off and reason in ("overlap", "paused", "late"))
+        if not waits:
+            self._shard.emit_skip(claim, reason, message)
 
     def _on_final_refusal(self, claim: PendingClaim, response: ClaimResponse, now_ms: int) -> None:
         """Handle a run that has ended or will never start."""
@@ -125,23 +142,23 @@ class ClaimOutcomes:
         if outcome == "finished":
             self._takeovers.drop_superseded(job, claim.slot_ms)
         elif outcome == "interrupted" and record is not None:
-            self._report_closed_run(record)
+            self._report_closed_run(job, record)
         elif outcome == "repeated":
             shard.emit_skip(claim, outcome, None if shard.instance.zone_mismatch_reported else ZONE_MISMATCH)
             shard.instance.zone_mismatch_reported = True
         elif outcome in ("superseded", "late", "paused") and not claim.is_takeover:
-            shard.emit_skip(claim, outcome)
+            self._report_skip(claim, outcome)
         elif outcome == "rescheduled":
             shard.mark_stale([job.name])
 
-    def _report_closed_run(self, record: Record) -> None:
+    def _report_closed_run(self, job: ScheduledJob, record: Record) -> None:
         """Report a dead run that the claim closed instead of taking it over."""
         if record.status == "failed":
             self._shard.effects.emit("failed", record, reason="cancelled", error=record.error)
             return
         self._shard.effects.emit(
             "interrupted",
-            job=record.job,
+            **job.event_fields(),
             slot_ms=record.slot_ms,
             attempt=record.attempt,
             reason="max_attempts" if record.error == "max_attempts" else "superseded",
@@ -153,7 +170,7 @@ class ClaimOutcomes:
         claim.release_worker()
         claim.unconfirmed = True
         if claim.reason == "manual":
-            self.resolve_manual(claim, error)
+            self.resolve_manual(claim, error, now_ms)
             shard.outbox.withdraw(claim, now_ms)
         elif claim.withdrawn or shard.stopping:
             shard.outbox.withdraw(claim, now_ms)

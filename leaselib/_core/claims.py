@@ -6,6 +6,7 @@ from collections import deque
 
 from leaselib._core.claim_outcomes import PREDATES_RESET, ClaimOutcomes
 from leaselib._core.leases import BLOCKED
+from leaselib._core.manual_runs import find_displaced_slot, next_manual_slot_ms
 from leaselib._core.outbox import Batch, PendingRequest
 from leaselib._core.shard import Shard
 from leaselib._core.state import PendingClaim, ScheduledJob
@@ -14,11 +15,11 @@ from leaselib._model import rules
 from leaselib._model.enums import SkipReason
 from leaselib._model.records import ClaimRequest, ClaimResponse, JobState
 from leaselib._model.requests import GetJobStates
+from leaselib._model.run_input import RunInput
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 
-MAX_MANUAL_LEAD_MS = 500
-"""Manual slots stay unique by running ahead of the clock. A larger lead means that the clock was set back."""
+SLOT_IS_DUE = "A scheduled run is about to start."
 NEXT_SLOT_DUE = "Not caught up, because the next slot is due."
 
 
@@ -41,7 +42,14 @@ class Claims:
 
     def can_send(self) -> bool:
         """Return whether a claim is ready and has a worker available."""
-        return bool(self._reserved or (self._outbox.ready_claims and self._capacity.free))
+        return self._next_reserved() is not None or bool(self._outbox.ready_claims and self._capacity.free)
+
+    def _next_reserved(self) -> PendingClaim | None:
+        """Return the first claim from `run_now` whose job is loaded, so that its due slot is known."""
+        for claim in self._reserved:
+            if not claim.job.is_loading:
+                return claim
+        return None
 
     def tick(self, now_ms: int) -> None:
         """Process expired claim timers, and skip the slots that have waited too long for a worker."""
@@ -68,42 +76,47 @@ class Claims:
         late = []
         for claim in self._outbox.ready_claims:
             if claim is claim.job.next_claim and not claim.unconfirmed and self._timetable.is_late(claim, store_ms):
-                self._timetable.advance(claim, store_ms, now_ms)
-                late.append(claim)
+                if claim.job.stored is None:
+                    self._timetable.advance(claim, store_ms, now_ms)
+                    late.append(claim)
+                else:
+                    self._timetable.reload(claim.job, now_ms)
         self._outbox.ready_claims = deque(claim for claim in self._outbox.ready_claims if not claim.withdrawn)
         if late:
             self._outbox.send(BusySlotCheck(self._shard, late))
 
     def run_now(self, job: ScheduledJob, now_ms: int) -> PendingClaim:
-        """Queue a manual claim. Its worker is reserved here, so that the caller never waits for a handler."""
+        """Queue a manual claim. Its worker is reserved here, so that the caller never waits for a handler.
+
+        If no worker is free, the caller may ask another instance, and calls `report_busy` if that fails too.
+        """
         shard = self._shard
         claim = PendingClaim(job=job, slot_ms=shard.store_ms(now_ms), reason="manual")
         if shard.health.main.is_down:
-            self._outcomes.resolve_manual(claim, StoreError(str(shard.health.error), transient=True))
+            self._outcomes.resolve_manual(claim, StoreError(str(shard.health.error), transient=True), now_ms)
             return claim
         if not shard.stopping:
             claim.reservation = self._capacity.reserve()
         if claim.reservation is None:
-            shard.emit_skip(claim, "busy")
-            self._outcomes.resolve_manual(claim, "busy")
+            self._outcomes.resolve_manual(claim, "busy", now_ms)
         else:
             self._reserved.append(claim)
         return claim
 
-    def fail_manual_claims(self, error: StoreError) -> None:
+    def fail_manual_claims(self, error: StoreError, now_ms: int) -> None:
         """Resolve all unsent manual claims with an error."""
         queued = [*self._reserved, *self._outbox.ready_claims]
         self._reserved.clear()
         self._outbox.ready_claims.clear()
         for claim in queued:
             if claim.reason == "manual":
-                self._outcomes.resolve_manual(claim, error)
+                self._outcomes.resolve_manual(claim, error, now_ms)
             else:
                 self._outbox.ready_claims.append(claim)
 
-    def on_outage(self, error: StoreError) -> None:
+    def on_outage(self, error: StoreError, now_ms: int) -> None:
         """Fail the manual claims. If only this shard is down, report that for each job that is kept waiting."""
-        self.fail_manual_claims(error)
+        self.fail_manual_claims(error, now_ms)
         if error.job is None:
             return
         for claim in self._outbox.ready_claims:
@@ -133,15 +146,39 @@ class Claims:
 
     def _take_next(self, now_ms: int) -> PendingClaim | None:
         """Return the next ready claim, with a worker reserved for it."""
-        if self._reserved:
-            claim = self._reserved.popleft()
-            claim.slot_ms = _unique_manual_slot_ms(claim.job, self._shard.store_ms(now_ms))
-            return claim
-        if self._outbox.ready_claims and (reservation := self._capacity.reserve()) is not None:
+        claim = self._next_reserved()
+        if claim is not None:
+            self._reserved.remove(claim)
+        elif self._outbox.ready_claims and (reservation := self._capacity.reserve()) is not None:
             claim = self._outbox.ready_claims.popleft()
             claim.reservation = reservation
+        if claim is None or claim.reason != "manual":
             return claim
-        return None
+        if not claim.has_fixed_slot:
+            claim.slot_ms = next_manual_slot_ms(claim.job, self._shard.store_ms(now_ms))
+        return self._let_due_slot_go_first(claim, now_ms) or claim
+
+    def _let_due_slot_go_first(self, manual: PendingClaim, now_ms: int) -> PendingClaim | None:
+        """If a slot is waiting out its jitter, return its claim and put the manual claim back at the front."""
+        slot = None if manual.yielded or manual.withdrawn else find_displaced_slot(manual)
+        if slot is None or slot.unconfirmed or self._shard.instance.is_blocked(manual.job):
+            return None
+        slot = self._timetable.replace_claim(slot, now_ms)  # This cancels its timer.
+        slot.reservation = self._capacity.reserve()
+        manual.yielded = True
+        if slot.reservation is None:
+            slot.reservation = manual.reservation
+            manual.reservation = None
+            self._refuse_manual(manual, now_ms)
+        else:
+            self._reserved.appendleft(manual)
+        return slot
+
+    def _refuse_manual(self, claim: PendingClaim, now_ms: int) -> None:
+        """Refuse a manual claim in favor of a due slot."""
+        if claim.request_id is None:
+            self._shard.emit_skip(claim, "overlap", SLOT_IS_DUE)
+        self._outcomes.resolve_manual(claim, "overlap", now_ms)
 
     def _should_send(self, claim: PendingClaim, now_ms: int) -> bool:
         """Return whether to send a claim now. If not, the claim has been skipped, replaced or deferred."""
@@ -167,17 +204,20 @@ class Claims:
         skip = self._find_skip_reason(claim, store_ms)
         if skip is None:
             return True
+        if claim.is_one_off:
+            self._shard.claim_after_backup_delay(claim, now_ms)
+            return False
         self._shard.emit_skip(claim, *skip)
         self._timetable.advance(claim, store_ms, now_ms)
         return False
 
     def _find_skip_reason(self, claim: PendingClaim, store_ms: int) -> tuple[SkipReason, str] | None:
         job = claim.job
-        if self._shard.health.predates_reset(job.name, claim.slot_ms):
+        if job.stored is None and self._shard.health.predates_reset(job.name, claim.slot_ms):
             return "missed", PREDATES_RESET
         if self._timetable.would_block_next_slot(claim, store_ms):
             return "missed", NEXT_SLOT_DUE
-        if self._shard.instance.is_blocked(job.name):
+        if self._shard.instance.is_blocked(job):
             return "busy", BLOCKED
         for takeover in job.takeovers.values():
             if claim.slot_ms in takeover.overlapped_ms:
@@ -186,7 +226,7 @@ class Claims:
         return None
 
     def _admit_takeover(self, claim: PendingClaim, now_ms: int) -> bool:
-        if self._shard.instance.is_blocked(claim.job.name):
+        if self._shard.instance.is_blocked(claim.job):
             self._shard.claim_after_backup_delay(claim, now_ms)
             return False
         return True
@@ -195,11 +235,18 @@ class Claims:
         if claim.request_deadline_ms is not None:
             expired = self._shard.store_ms(now_ms) > claim.request_deadline_ms
             if expired or claim.job.removed:
+                claim.job.run_requests.pop(claim.request_id or "", None)
                 return False
-        if self._shard.instance.is_blocked(claim.job.name):
-            self._shard.emit_skip(claim, "busy", BLOCKED)
-            self._outcomes.resolve_manual(claim, "busy")
+        if self._shard.instance.is_blocked(claim.job):
+            if claim.has_fixed_slot:
+                self._shard.emit_skip(claim, "busy", BLOCKED)
+            self._outcomes.resolve_manual(claim, "busy", now_ms)
             return False
+        if find_displaced_slot(claim) is not None:
+            self._refuse_manual(claim, now_ms)
+            return False
+        if not claim.has_fixed_slot:
+            claim.job.last_manual_slot_ms = claim.slot_ms
         return True
 
     def _defer_after_outage(self, claim: PendingClaim, now_ms: int) -> bool:
@@ -217,7 +264,7 @@ class Claims:
             if job.seen_idle_ms is not None and job.seen_idle_ms >= recovered_ms:
                 return False
             if claim.reason == "manual":
-                self._outcomes.resolve_manual(claim, "busy")
+                self._outcomes.resolve_manual(claim, "busy", now_ms)
                 return True
             shard.mark_stale([job.name])
 
@@ -235,6 +282,9 @@ class Claims:
         options = job.options
         if claim.token is None:
             claim.token = self._shard.random.token()
+        is_next_slot = claim is job.next_claim
+        definition = None if job.stored is None else job.stored.definition
+        needs_input = not claim.is_takeover and (definition is not None or claim.rerun_of_ms is not None)
         return ClaimRequest(
             job=job.name,
             slot_ms=claim.slot_ms,
@@ -248,19 +298,15 @@ class Claims:
             history_size=options.history_size,
             reason=claim.reason,
             takeover_of=claim.takeover_of,
-            local=job.schedule.local(claim.slot_ms) if claim is job.next_claim else None,
+            local=job.schedule.local(claim.slot_ms) if is_next_slot else None,
             schedule=job.schedule_text,
+            overridden=job.schedule is not job.code_schedule,
+            sets_due=is_next_slot,
+            next_slot_ms=job.following_slot_ms if is_next_slot else None,
+            version=None if job.stored is None else job.stored.version,
+            request_id=claim.request_id,
+            run_input=RunInput(claim.rerun_of_ms, definition).encode() if needs_input else None,
         )
-
-
-def _unique_manual_slot_ms(job: ScheduledJob, store_ms: int) -> int:
-    """Allocate a manual slot: the current time, or the millisecond after the job's previous manual slot."""
-    previous_ms = job.last_manual_slot_ms
-    if previous_ms is not None and 0 <= previous_ms - store_ms < MAX_MANUAL_LEAD_MS:
-        job.last_manual_slot_ms = previous_ms + 1
-    else:
-        job.last_manual_slot_ms = store_ms
-    return job.last_manual_slot_ms
 
 
 class SentClaim(PendingRequest[ClaimResponse]):

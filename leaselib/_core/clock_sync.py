@@ -58,7 +58,10 @@ class ClockSync:
         shard = self._shard
         epoch_applies = job is not None or not shard.is_one_of_many
         if epoch_applies and shard.health.detect_reset(epoch, job, store_ms):
-            shard.mark_stale(shard.jobs if job is None else [job])  # Pauses and overrides were lost too.
+            lost_jobs = shard.jobs if job is None else [job]
+            shard.mark_stale(lost_jobs)  # Pauses and overrides were lost too.
+            shard.mark_unregistered(lost_jobs)
+            shard.instance.report_outdated = True
 
         batch_was_sampled = self._clock.last_sample_ms == now_ms
         if batch_was_sampled and abs(store_ms - shard.store_ms(now_ms)) <= CLOCK_STEP_MS:

@@ -6,23 +6,22 @@ them sooner, and delivers run requests. An instance sends these requests through
 
 from __future__ import annotations
 
-import hashlib
 import json
-from enum import Enum, auto
 from typing import Any, TypeVar
 
 from leaselib._core.clock_sync import ClockSync
 from leaselib._core.recurring import RecurringRequest
+from leaselib._core.run_requests import poll_run_requests
 from leaselib._core.shard import Shard
 from leaselib._core.state import PendingClaim, ScheduledJob
-from leaselib._model.metadata import DECODE_ERRORS, ActionRecord, Entry, EntryKind, InstanceInfo
+from leaselib._core.timing import is_due
+from leaselib._model.metadata import DECODE_ERRORS, ActionRecord, Entry, EntryKind, short_digest
 from leaselib._model.requests import RUN_REQUEST_TTL_MS, ListEntries, PutEntry
 from leaselib.errors import StoreError
 
 T = TypeVar("T")
 
 MAX_INSTANCE_ENTRIES = 1_000
-MAX_JOB_LIST_ENTRIES = 20
 
 
 class ControlRequest(RecurringRequest[T]):
@@ -42,7 +41,7 @@ class ControlRequest(RecurringRequest[T]):
 
 
 class ActionPoller(ControlRequest[list[Entry]]):
-    """Reads recent operator actions from the audit log, and applies each of them once."""
+    """Polls for run requests, and applies each recent action in the audit log once."""
 
     def __init__(self, shard: Shard, interval_ms: int, clock_sync: ClockSync) -> None:
         super().__init__(shard, interval_ms)
@@ -56,6 +55,7 @@ class ActionPoller(ControlRequest[list[Entry]]):
     def start_round(self, late_ms: int, now_ms: int) -> None:
         if self._shard.health.clock.is_older_than(self._interval_ms // 2, now_ms):
             self._clock_sync.send_probe()  # It shares the batch, and so costs no round trip.
+        poll_run_requests(self._shard)
         super().start_round(late_ms, now_ms)
 
     def build(self, now_ms: int) -> ListEntries | None:
@@ -83,17 +83,16 @@ class ActionPoller(ControlRequest[list[Entry]]):
             return  # Other programs and other versions can write to the table too.
         for shard in self._shard.instance.shards:
             job = shard.jobs.get(action.job)
-            if job is None or shard.stopping:
-                continue
-            if action.action == "run":
-                _queue_requested_run(shard, job, action, entry.at_ms, now_ms)
-            elif action.action == "cancel":
+            if action.action == "cancel":
                 _fetch_cancellation(shard, action, now_ms)
-            else:
+            elif job is not None and action.action == "run":
+                _queue_requested_run(shard, job, action, entry.at_ms, now_ms)
+            elif job is not None:
                 shard.mark_stale([job.name])
 
 
 def _queue_requested_run(shard: Shard, job: ScheduledJob, action: ActionRecord, requested_ms: int, now_ms: int) -> None:
+    """Queue the claim for a run that a client of an older release has requested through the audit log."""
     deadline_ms = requested_ms + RUN_REQUEST_TTL_MS if action.deadline_ms is None else action.deadline_ms
     store_ms = shard.health.clock.store_ms(now_ms)
     if action.slot_ms is not None and store_ms is not None and store_ms < deadline_ms:
@@ -108,81 +107,59 @@ def _fetch_cancellation(shard: Shard, action: ActionRecord, now_ms: int) -> None
             attempt.request_heartbeat(now_ms)
 
 
-class PresenceStep(Enum):
-    """The two entries that a round of `Presence` writes, in order."""
-
-    JOB_LIST = auto()
-    INSTANCE = auto()
-
-
 class Presence(ControlRequest[bool]):
-    """Publishes that this instance is alive, and which jobs it has.
-
-    The job list is stored under its digest, so instances with the same jobs share one entry.
-    """
+    """Publishes that this instance is alive, and has its jobs registered whenever their records may be incomplete."""
 
     def __init__(self, shard: Shard, interval_ms: int) -> None:
         super().__init__(shard, interval_ms)
         self._instance = shard.instance
-        self._step = PresenceStep.JOB_LIST
-        self._stored_digest: str | None = None
-        self._encode_job_list()
+        self._last_report_ms = 0
+        self._registration_due_ms: int | None = None
 
     def first_delay_ms(self) -> int:
         return self._shard.timing.presence_debounce_ms
 
+    def due_ms(self, now_ms: int) -> int | None:
+        self._bring_forward_if_outdated(now_ms)
+        return super().due_ms(now_ms)
+
     def tick(self, now_ms: int) -> None:
-        if self._instance.jobs_changed and self._due_ms is not None:
-            self._due_ms = min(self._due_ms, now_ms + self._shard.timing.presence_debounce_ms)
+        self._bring_forward_if_outdated(now_ms)
         super().tick(now_ms)
+
+    def _bring_forward_if_outdated(self, now_ms: int) -> None:
+        if self._instance.report_outdated and self._due_ms is not None:
+            self._due_ms = min(self._due_ms, now_ms + self._shard.timing.presence_debounce_ms)
 
     def stop(self) -> None:
         """Publish that the instance has shut down cleanly."""
         self._shard.outbox.send(self)
 
-    def _encode_job_list(self) -> None:
-        self._instance.jobs_changed = False
-        jobs = {job.name: job.definition for shard in self._instance.shards for job in shard.jobs.values()}
-        self._job_list = json.dumps(jobs, sort_keys=True)
-        self._digest = hashlib.sha256(self._job_list.encode()).hexdigest()[:16]
-
     def build(self, now_ms: int) -> PutEntry:
-        if self._shard.stopping:
-            self._step = PresenceStep.INSTANCE
-        if self._step is PresenceStep.INSTANCE:
-            return self._instance_entry()
-        if self._instance.jobs_changed:
-            self._encode_job_list()
-        text = None if self._stored_digest == self._digest else self._job_list  # None only renews the timestamp.
-        return PutEntry(kind=EntryKind.JOB_DEFINITIONS, name=self._digest, text=text, keep=MAX_JOB_LIST_ENTRIES)
-
-    def _instance_entry(self) -> PutEntry:
         instance = self._instance
-        if self._shard.stopping and instance.jobs_changed:
-            self._encode_job_list()  # No further round will follow.
-        info = InstanceInfo(
-            name=instance.runner,
-            version=instance.info.get("version", ""),
-            workers=instance.capacity.size,
-            since_ms=instance.info.get("since", 0),
-            jobs_digest=self._digest,
-            added_ms=instance.info.get("added"),
-            stopped=self._shard.stopping,
-        )
-        return PutEntry(kind=EntryKind.INSTANCES, name=info.entry_name, text=info.encode(), keep=MAX_INSTANCE_ENTRIES)
+        if instance.group is None:
+            instance.group = self._form_group()
+        instance.report_outdated = False
+        report = instance.report(stopped=self._shard.stopping)
+        return PutEntry(EntryKind.INSTANCES, report.entry_name, report.encode(), keep=MAX_INSTANCE_ENTRIES)
+
+    def _form_group(self) -> str:
+        jobs = [job for shard in self._instance.shards for job in shard.jobs.values() if job.stored is None]
+        for job in jobs:
+            job.in_group = True
+        return short_digest(json.dumps(sorted((job.name, job.definition_text) for job in jobs)))
 
     def on_response(self, response: bool, sent_ms: int, now_ms: int) -> None:
-        if self._step is PresenceStep.INSTANCE:
-            self._step = PresenceStep.JOB_LIST
-            self.schedule_next(now_ms)
-            return
-        entry_existed = response
-        if entry_existed or self._stored_digest != self._digest:
-            self._stored_digest = self._digest
-            self._step = PresenceStep.INSTANCE
-        else:
-            self._stored_digest = None  # The store has lost the list, so send it in full.
-        self._shard.outbox.send(self)
+        self.schedule_next(now_ms)
+        self._instance.announced = True
+        # Other instances drop the registrations of an instance that seems to be dead, or that they have not seen yet.
+        seemed_dead = not response or now_ms - self._last_report_ms > 2 * self._interval_ms
+        self._last_report_ms = sent_ms
+        if seemed_dead or is_due(self._registration_due_ms, now_ms):
+            delay_ms = self._interval_ms // 2 if seemed_dead else self._shard.timing.job_refresh_interval_ms
+            self._registration_due_ms = now_ms + delay_ms
+            for shard in self._instance.shards:
+                shard.mark_unregistered(shard.jobs)
 
 
 class OverdueScanElection(ControlRequest[bool]):
@@ -190,6 +167,9 @@ class OverdueScanElection(ControlRequest[bool]):
 
     An instance does not scan right after its start, a suspension or an outage, because its jobs catch up first.
     """
+
+    def first_delay_ms(self) -> int:
+        return self._shard.jittered_ms(min(self._interval_ms, self._shard.timing.first_overdue_scan_ms))
 
     def start_round(self, late_ms: int, now_ms: int) -> None:
         if late_ms > self._shard.timing.overdue_scan_max_delay_ms:

@@ -10,14 +10,17 @@ from leaselib._core.claim_outcomes import ClaimOutcomes
 from leaselib._core.claims import Claims, SentClaim
 from leaselib._core.clock_sync import ClockSync, Probe
 from leaselib._core.control import control_requests
-from leaselib._core.leases import LeaseKeeper
+from leaselib._core.leases import BLOCKED, LeaseKeeper
 from leaselib._core.outbox import Batch, Channel, PendingRequest
 from leaselib._core.ports import Effects
 from leaselib._core.recovery import Recovery
 from leaselib._core.recurring import RecurringRequest
-from leaselib._core.shard import InstanceState, Shard
+from leaselib._core.registrar import Registrar
+from leaselib._core.shard import MAX_HUNG_HANDLERS, InstanceState, Shard
 from leaselib._core.startup import StartupRuns
-from leaselib._core.state import ActiveAttempt, PendingClaim, ScheduledJob
+from leaselib._core.state import HANDLER_PREFIX, ActiveAttempt, PendingClaim, ScheduledJob
+from leaselib._core.stored_jobs import StoredJobs
+from leaselib._core.stored_poll import StoredJobPoll
 from leaselib._core.takeover import ExpiredLeaseScan, Takeovers
 from leaselib._core.timetable import Timetable
 from leaselib._core.timing import earliest
@@ -56,13 +59,16 @@ class Coordinator:
         self._takeovers = Takeovers(state)
         self._leases = LeaseKeeper(state)
         self._lifecycle = AttemptLifecycle(state, self._leases, on_unfinished=self._takeovers.watch_own_run)
-        self._recovery = Recovery(state, self._timetable, self._takeovers)
-        outcomes = ClaimOutcomes(state, self._timetable, self._clock_sync, self._lifecycle, self._takeovers)
+        stored = StoredJobs(state, self._timetable, attach=self._attach, detach=self._detach_job)
+        self._stored_jobs = stored
+        self._recovery = Recovery(state, self._timetable, self._takeovers, stored)
+        self._registrar = Registrar(state)
+        outcomes = ClaimOutcomes(state, self._timetable, self._clock_sync, self._lifecycle, self._takeovers, stored)
         self._claims = Claims(state, self._timetable, outcomes)
         self._startup = StartupRuns(state)
         self._recurring: list[RecurringRequest[Any]] = [ExpiredLeaseScan(state, self._takeovers, self._clock_sync)]
         if not instance.shards:
-            self._recurring += control_requests(state, self._clock_sync)
+            self._recurring += [*control_requests(state, self._clock_sync), StoredJobPoll(state)]
         instance.shards.append(state)
 
     def detach(self) -> None:
@@ -73,25 +79,40 @@ class Coordinator:
 
     def add_job(self, job: ScheduledJob) -> None:
         """Register a job. Its first slot is planned once its stored state has been loaded."""
-        self.jobs[job.name] = job
-        for attempt in self.attempts.values():
-            if attempt.job.name == job.name:
-                # A removed job of this name is still running. Report a store error once for both.
-                job.store_errors = attempt.job.store_errors
-        self.instance.jobs_changed = True
-        self._clock_sync.job_added(job)
+        if job.name in self._shard.stored_jobs:
+            self._detach_job(self.jobs[job.name], self.main.last_response_ms or 0)
+        self._attach(job)
         self._startup.job_added(job)
-        for request in self._recurring:
-            request.job_added(job)
+        self._definition_changed(job.name)
         self.refresh_job(job.name)
 
     def remove_job(self, name: str, now_ms: int) -> None:
         """Stop claiming a job. Its running attempts continue."""
-        job = self.jobs.pop(name)
+        self._detach_job(self.jobs[name], now_ms)
+        self._shard.stale_jobs.pop(name, None)
+        self._definition_changed(name)
+
+    def _definition_changed(self, name: str) -> None:
+        self.instance.report_outdated = True
+        self._shard.mark_unregistered([name])
+
+    def _attach(self, job: ScheduledJob) -> None:
+        self.jobs[job.name] = job
+        if job.stored is not None:
+            self._shard.stored_jobs[job.name] = job
+        for attempt in self.attempts.values():
+            if attempt.job.name == job.name:
+                # A removed job of this name is still running. Report a store error once for both.
+                job.store_errors = attempt.job.store_errors
+        self._clock_sync.job_added(job)
+        for request in self._recurring:
+            request.job_added(job)
+
+    def _detach_job(self, job: ScheduledJob, now_ms: int) -> None:
+        del self.jobs[job.name]
+        self._shard.stored_jobs.pop(job.name, None)
         job.removed = True
         job.store_errors.intersection_update(self.attempts)
-        self.instance.jobs_changed = True
-        self._shard.stale_jobs.pop(name, None)
         self._takeovers.forget_job(job, now_ms)
         self._timetable.remove(job, now_ms)
 
@@ -103,9 +124,15 @@ class Coordinator:
         """Claim a manual run. The result appears in the claim's `outcome`, and is `busy` if no worker is free."""
         return self._claims.run_now(self.jobs[name], now_ms)
 
+    def report_busy(self, claim: PendingClaim) -> None:
+        """Emit the skip for a manual run that neither this instance nor another could start."""
+        self._shard.emit_skip(claim, "busy", BLOCKED if self.instance.is_blocked(claim.job) else None)
+
     def blocked_jobs(self) -> list[str]:
-        """Return the jobs that are not being claimed because too many of their handlers are hung."""
-        return [name for name in self.instance.hung_handlers if name in self.jobs and self.instance.is_blocked(name)]
+        """Return the jobs, or `handler:<name>` for stored ones, that have too many hung handlers to be claimed."""
+        blocked = [key for key, count in self.instance.hung_handlers.items() if count >= MAX_HUNG_HANDLERS]
+        is_first_shard = self._shard is self.instance.shards[0]
+        return [key for key in blocked if key in self.jobs or (is_first_shard and key.startswith(HANDLER_PREFIX))]
 
     def backups_held(self) -> int:
         """Estimate how many runs of this instance's jobs are running elsewhere."""
@@ -141,7 +168,8 @@ class Coordinator:
             times_ms.append(self.main.retry_at_ms)
         elif not self.main.is_healthy:
             times_ms.append(self._recovery_end_ms(now_ms))
-        elif self.jobs:
+        elif self.jobs or self.instance.handlers or self._shard.unregistered_jobs:
+            times_ms.append(self._registrar.due_ms(now_ms))
             times_ms += [self._clock_sync.due_ms(now_ms), self._startup.due_ms(now_ms)]
             times_ms += [request.due_ms(now_ms) for request in self._recurring]
         poll_ms = now_ms + self._shard.timing.poll_interval_ms
@@ -211,6 +239,8 @@ class Coordinator:
             request.tick(now_ms)
         self._startup.tick(now_ms)
         self._recovery.tick(now_ms)
+        self._registrar.tick(now_ms)
+        self._stored_jobs.tick(now_ms)
 
     def _add_queued(self, batch: Batch, channel: Channel) -> None:
         for pending in channel.take_queue():
@@ -252,7 +282,7 @@ class Coordinator:
 
         if outage is not None:
             if channel is self.main:
-                self._claims.on_outage(outage)
+                self._claims.on_outage(outage, now_ms)
         elif not channel.is_healthy and (channel is self.heartbeat or _contains_claim(batch)):
             self.health.record_healthy(channel)
 
@@ -281,7 +311,7 @@ class Coordinator:
         self._timetable.stop(now_ms)
         for job in self.jobs.values():
             self._takeovers.forget_job(job, now_ms)
-        self._claims.fail_manual_claims(StoreError("The scheduler was stopped before the run was claimed."))
+        self._claims.fail_manual_claims(StoreError("The scheduler was stopped before the run was claimed."), now_ms)
         self._shard.outbox.drain()
         self.main.skip_backoff(now_ms)
         self._startup.stop(now_ms)

@@ -83,10 +83,10 @@ class LeaseKeeper:
         attempt.grace_end_ms = None
         attempt.timeout_ms = None
         attempt.deadline_check_ms = None
-        instance.hung_handlers[attempt.job.name] += 1
+        instance.hung_handlers[attempt.job.hang_key] += 1
         if attempt.reservation is not None:
             attempt.reservation.release()
-        message = f"{HUNG} {BLOCKED}" if instance.is_blocked(attempt.job.name) else HUNG
+        message = f"{HUNG} {BLOCKED}" if instance.is_blocked(attempt.job) else HUNG
         self.report_lost(attempt, "timeout" if attempt.cancel_message is None else "cancelled", message)
 
     def abort(self, attempt: ActiveAttempt, reason: AbortReason) -> None:

@@ -8,11 +8,11 @@ import itertools
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, cast
 
 from leaselib._core.state import PendingClaim
 from leaselib._core.timing import Timing
-from leaselib._model.requests import AnyRequest, Release
+from leaselib._model.requests import AnyRequest, Release, Request
 from leaselib.errors import StoreError
 
 T = TypeVar("T")
@@ -38,6 +38,33 @@ class PendingRequest(abc.ABC, Generic[T]):
     @abc.abstractmethod
     def on_error(self, error: StoreError, now_ms: int) -> None:
         """Handle a failure. The store may have executed the request nevertheless."""
+
+
+class Query(PendingRequest[T]):
+    """A request that is sent once. The callbacks receive the response or the error, and the current time."""
+
+    def __init__(
+        self,
+        request: Request[T],
+        on_response: Callable[[T, int], None],
+        on_error: Callable[[StoreError, int], None] | None = None,
+        *,
+        uses_metadata_table: bool = False,
+    ) -> None:
+        self.uses_metadata_table = uses_metadata_table
+        self._request = request
+        self._on_response = on_response
+        self._on_error = on_error
+
+    def build(self, now_ms: int) -> AnyRequest | None:
+        return cast("AnyRequest", self._request)
+
+    def on_response(self, response: T, sent_ms: int, now_ms: int) -> None:
+        self._on_response(response, now_ms)
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        if self._on_error is not None:
+            self._on_error(error, now_ms)
 
 
 @dataclass(slots=True, eq=False)

@@ -8,9 +8,12 @@ from __future__ import annotations
 import itertools
 
 from leaselib._core.outbox import PendingRequest
+from leaselib._core.registration import schedule_changed_ms
+from leaselib._core.run_requests import queue_run_requests
 from leaselib._core.shard import Shard
 from leaselib._core.state import ErrorScope, ScheduledJob
 from leaselib._core.store_health import CLOCK_STEP_MS
+from leaselib._core.stored_jobs import StoredJobs
 from leaselib._core.takeover import Takeovers, overlapped_times
 from leaselib._core.timetable import NOMINAL_GAP_MS, Timetable, latest_slot_ms
 from leaselib._model import rules
@@ -40,7 +43,8 @@ def settled_until_ms(metadata: JobMetadata, store_ms: int) -> int:
 class Recovery:
     """Queries the state of stale jobs and applies it."""
 
-    def __init__(self, shard: Shard, timetable: Timetable, takeovers: Takeovers) -> None:
+    def __init__(self, shard: Shard, timetable: Timetable, takeovers: Takeovers, stored_jobs: StoredJobs) -> None:
+        self._stored_jobs = stored_jobs
         self._shard = shard
         self._timetable = timetable
         self._takeovers = takeovers
@@ -65,21 +69,55 @@ class Recovery:
         # A job whose query failed already has a retry planned.
         shard.mark_stale(job.name for job in shard.jobs.values() if ErrorScope.RECOVERY not in job.store_errors)
 
-    def apply(self, job: ScheduledJob, state: JobState, now_ms: int) -> None:
+    def apply(self, state: JobState, now_ms: int) -> None:
         """Bring a job in line with its stored state, and plan its first slot if it has none yet."""
         shard = self._shard
+        job = shard.jobs.get(state.job)
+        if job is None or job.stored is not None:
+            job = self._stored_jobs.load(state, now_ms)
+        if job is None:
+            return
         shard.health.clear_job_error(job, ErrorScope.RECOVERY)
-        runs = [record for record in state.unfinished if not shard.is_runner_of(record)]
+        job.has_run = "keep" in state.metadata
+        if job.defined_ms is None:
+            job.defined_ms = shard.store_ms(now_ms)
         try:
-            settled_ms = settled_until_ms(state.metadata, shard.store_ms(now_ms))
-            self._timetable.apply_override(job, schedule_override_of(state.metadata), now_ms)
-            if runs:
-                self._watch_runs(job, runs, settled_ms, now_ms)
-            if not job.started:
-                self._timetable.start(job, [record.slot_ms for record in runs], settled_ms, now_ms)
+            self._plan_job(job, state, now_ms)
+            queue_run_requests(shard, job, state.metadata, now_ms)
         except Exception as error:
             self._timetable.suspend(job, error, now_ms)
         self._detect_idle(job, state, now_ms)
+        self._stored_jobs.unload_if_idle(job, now_ms)
+
+    def report_unloadable(self, name: str, error: StoreError) -> None:
+        """Handle a failed query for a stored job. The next poll requests it again."""
+        if not error.transient:
+            self._stored_jobs.report_unreadable(name, error)
+
+    def _plan_job(self, job: ScheduledJob, state: JobState, now_ms: int) -> None:
+        shard = self._shard
+        store_ms = shard.store_ms(now_ms)
+        runs = [record for record in state.unfinished if not shard.is_runner_of(record)]
+        settled_ms = settled_until_ms(state.metadata, store_ms)
+        if job.stored is not None:
+            self._stored_jobs.plan(job, state, now_ms)
+            self._watch_stored_runs(job, runs, now_ms)
+            return
+        if not job.started and (changed_ms := schedule_changed_ms(job, state, job.defined_ms or store_ms)):
+            settled_ms = max(settled_ms, changed_ms - 1)
+        self._timetable.apply_override(job, schedule_override_of(state.metadata), now_ms)
+        if runs:
+            self._watch_runs(job, runs, settled_ms, now_ms)
+        if not job.started:
+            self._timetable.start(job, [record.slot_ms for record in runs], settled_ms, now_ms)
+
+    def _watch_stored_runs(self, job: ScheduledJob, runs: list[Record], now_ms: int) -> None:
+        """Claim the dead runs that no due slot replaces. The poll finds a live run again if its runner dies."""
+        store_ms = self._shard.store_ms(now_ms)
+        settled_ms = store_ms if job.next_claim is None else job.next_claim.slot_ms - 1
+        for record in runs:
+            if not record.live(store_ms) and not _is_replaced(job, record, settled_ms, store_ms):
+                self._takeovers.watch_and_protect(job, record, now_ms, now_ms)
 
     def _watch_runs(self, job: ScheduledJob, runs: list[Record], settled_ms: int, now_ms: int) -> None:
         """Watch the live runs, and take over the newest run if it is dead and no newer slot replaces it."""
@@ -136,7 +174,8 @@ class RecoveryQuery(PendingRequest[list[JobState | StoreError]]):
         self._names = names
 
     def build(self, now_ms: int) -> GetJobStates | None:
-        self._names = [name for name in self._names if name in self._shard.jobs]
+        if not self._shard.instance.handlers:  # Otherwise any name may be that of a stored job.
+            self._names = [name for name in self._names if name in self._shard.jobs]
         if self._shard.stopping or not self._names:
             return None
         return GetJobStates(jobs=tuple(self._names))
@@ -148,10 +187,10 @@ class RecoveryQuery(PendingRequest[list[JobState | StoreError]]):
         hit_by_outage = []
         for name, state in zip(self._names, response, strict=True):
             job = shard.jobs.get(name)
-            if job is None:
-                continue
             if not isinstance(state, StoreError):
-                self._recovery.apply(job, state, now_ms)
+                self._recovery.apply(state, now_ms)
+            elif job is None:
+                self._recovery.report_unloadable(name, state)
             elif state.transient and shard.health.main.is_down:
                 hit_by_outage.append(name)
             else:

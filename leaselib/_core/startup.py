@@ -134,7 +134,7 @@ class StartupRuns:
 
     def _must_yield(self, job: ScheduledJob, state: JobState, store_ms: int) -> bool:
         """Return whether a run that started now could overlap or supersede another run or a slot."""
-        if not job.started or self._shard.instance.is_blocked(job.name):
+        if not job.started or self._shard.instance.is_blocked(job):
             return True
         if any(job.options.overlap == "skip" or not record.live(store_ms) for record in state.unfinished):
             return True

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Any
+from typing import Any, NamedTuple
 
 from leaselib._config.options import JobOptions
+from leaselib._config.stored import BoundHandler
 from leaselib._core.capacity import Reservation
 from leaselib._core.timing import earliest
 from leaselib._model.enums import AbortReason, Reason
@@ -14,6 +16,8 @@ from leaselib._model.metadata import Progress
 from leaselib._model.records import Record
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Schedule
+
+HANDLER_PREFIX = "handler:"
 
 
 class ErrorScope(Enum):
@@ -23,6 +27,22 @@ class ErrorScope(Enum):
     TAKEOVER = auto()
     RECOVERY = auto()
     SHARD = auto()  # The job reports the outage of its shard on behalf of all jobs there.
+
+
+class StoredJobInfo(NamedTuple):
+    """What distinguishes a loaded stored job from a job in code.
+
+    Attributes:
+        handler: The handler's name.
+        definition: The encoded `StoredDefinition`.
+        version: The definition's version, or None if the job is loaded only to take over an unfinished run.
+        runs_however_late: Whether it is a one-off without a limit on its lateness.
+    """
+
+    handler: str
+    definition: str
+    version: str | None
+    runs_however_late: bool
 
 
 @dataclass(slots=True, eq=False)
@@ -35,6 +55,11 @@ class ScheduledJob:
     options: JobOptions
     handler: Any = None
     """Opaque to the core."""
+    function: str | None = None
+    """The qualified name of the handler, by which instances recognize different jobs that share a name."""
+    replaces_schedule: bool = False
+    """Whether the job replaced one with a different schedule in this process."""
+    stored: StoredJobInfo | None = None
 
     code_schedule: Schedule = field(init=False)
     """The schedule that the program registered."""
@@ -42,6 +67,16 @@ class ScheduledJob:
     """The text by which the store identifies the schedule in force."""
     definition: dict[str, Any] = field(init=False)
     """The description that is published for monitoring."""
+    definition_text: str = field(init=False)
+
+    in_group: bool = False
+    """Whether the instance had the job when it first reported its presence."""
+    registered: bool = False
+    disagreement_reported: bool = False
+    defined_ms: int | None = None
+    """The store's time when the job was first loaded."""
+    has_run: bool = False
+    """Whether the job had ever started a run when it was last loaded."""
 
     started: bool = False
     """Whether the job's stored state has been loaded and its first slot chosen."""
@@ -52,6 +87,8 @@ class ScheduledJob:
     """The slot after that of `next_claim`."""
     takeovers: dict[int, PendingClaim] = field(default_factory=dict)
     """Planned takeover claims, by slot."""
+    run_requests: dict[str, PendingClaim] = field(default_factory=dict)
+    """The claims for pending run requests, by request ID."""
     seen_idle_ms: int | None = None
     """When the store last reported that no other runner holds a run of this job."""
     last_manual_slot_ms: int | None = None
@@ -66,6 +103,23 @@ class ScheduledJob:
         self.code_schedule = self.schedule
         self.schedule_text = self.schedule.describe()
         self.definition = {"schedule": self.schedule_text, **self.options.unusual()}
+        if self.function is not None:
+            self.definition["function"] = self.function
+        self.definition_text = json.dumps(self.definition, sort_keys=True, separators=(",", ":"))
+
+    @property
+    def is_loading(self) -> bool:
+        """Whether the first query for the job's stored state has neither succeeded nor failed yet."""
+        return self.defined_ms is None and not self.store_errors and not self.removed
+
+    @property
+    def hang_key(self) -> str:
+        """The name under which hung handlers are counted. Stored jobs share the count of their handler."""
+        return self.name if self.stored is None else HANDLER_PREFIX + self.stored.handler
+
+    def event_fields(self) -> dict[str, Any]:
+        """Return the fields that identify the job in an event."""
+        return {"job": self.name} if self.stored is None else {"job": self.name, "handler": self.stored.handler}
 
 
 @dataclass(slots=True, eq=False)
@@ -90,6 +144,11 @@ class PendingClaim:
     """Whether the claim is obsolete. Queues drop such claims when they reach them."""
     request_deadline_ms: int | None = None
     """For an operator's run request, the store time at which the operator stops waiting."""
+    request_id: str | None = None
+    """The `RunRequest` that the claim consumes. Such a claim gets a new slot for each try."""
+    rerun_of_ms: int | None = None
+    yielded: bool = False
+    """Whether this manual claim has already let a due slot go first."""
     overlapped_ms: range = range(0)
     """For a takeover, the store times at which the run is known to have been in the way of newer slots."""
     outcome: str | StoreError | None = None
@@ -99,6 +158,16 @@ class PendingClaim:
     def is_takeover(self) -> bool:
         """Whether the claim is for the next attempt of an existing run."""
         return self.takeover_of is not None
+
+    @property
+    def has_fixed_slot(self) -> bool:
+        """Whether all instances make this manual claim for the same slot, which then identifies the request."""
+        return self.request_deadline_ms is not None and self.request_id is None
+
+    @property
+    def is_one_off(self) -> bool:
+        """Whether the claim is for the last slot of a stored job, which waits rather than being skipped."""
+        return self.job.stored is not None and self is self.job.next_claim and self.job.following_slot_ms is None
 
     @property
     def error_scope(self) -> ErrorScope:
@@ -146,6 +215,8 @@ class ActiveAttempt:
     shard: str = ""
     won_ms: int = 0
     reservation: Reservation | None = None
+    bound_handler: BoundHandler | None = None
+    """For a run of a stored job, the handler and arguments with which the run was first started."""
     state: AttemptState = AttemptState.WON
     started_ms: int = 0
     duration_ms: int = 0
@@ -157,6 +228,8 @@ class ActiveAttempt:
     """Whether `lost` has been emitted."""
     hung: bool = False
     """Whether the handler ignored a timeout or cancellation for a whole lease."""
+    released: bool = False
+    """Whether the store has accepted a release."""
     silent: bool = False
     """Whether events are suppressed, because the slot was reported as skipped."""
 

@@ -148,7 +148,7 @@ class StoreHealth:
         """Record an error that affects one job. Only the job's first error is emitted."""
         if not job.store_errors:
             reason: StoreErrorReason = "unreachable" if error.transient else "malformed"
-            self._effects.emit("store_error", job=job.name, slot_ms=slot_ms, reason=reason, error=str(error))
+            self._effects.emit("store_error", **job.event_fields(), slot_ms=slot_ms, reason=reason, error=str(error))
         job.store_errors.add(scope)
 
     def clear_job_error(self, job: ScheduledJob, scope: ErrorScope | str) -> None:
@@ -156,7 +156,7 @@ class StoreHealth:
         if job.store_errors:
             job.store_errors.discard(scope)
             if not job.store_errors:
-                self._effects.emit("store_ok", job=job.name)
+                self._effects.emit("store_ok", **job.event_fields())
 
     def detect_reset(self, epoch: str, job: str | None, store_ms: int) -> bool:
         """Return whether the epoch of the store, or of one job, has changed. A change means that data was lost."""

@@ -83,7 +83,7 @@ class Takeovers:
             refused_claim: The claim whose response contained the record, if any.
         """
         shard = self._shard
-        if shard.is_runner_of(record) or job.removed or shard.stopping:
+        if shard.is_runner_of(record) or job.removed or shard.stopping or not shard.instance.can_run(record):
             return
         planned = job.takeovers.get(record.slot_ms)
         if record.live(shard.store_ms(now_ms)):

@@ -17,7 +17,7 @@ from leaselib._model import rules
 from leaselib._model.enums import Reason
 from leaselib._model.metadata import ScheduleOverride
 from leaselib.errors import ConfigurationError
-from leaselib.schedules import parse_schedule
+from leaselib.schedules import Schedule, parse_schedule
 
 MAX_MISSED_COUNT = 1_000
 """Missed slots are counted up to this limit, so that a clock step of years costs no more than one of minutes."""
@@ -39,6 +39,22 @@ def latest_slot_ms(job: ScheduledJob, at_ms: int) -> int | None:
     """Return the job's last slot at or before a time. Reject a result that is not an integer."""
     slot_ms = job.schedule.latest_ms(at_ms)
     return None if slot_ms is None else operator.index(slot_ms)
+
+
+class _UnreadableSchedule(Schedule):
+    """Stands in for an override that this instance cannot parse. It has no slots."""
+
+    def next_ms(self, after_ms: int) -> None:
+        return None
+
+    def latest_ms(self, at_ms: int) -> None:
+        return None
+
+    def count_ms(self, first_ms: int, last_ms: int, limit: int) -> int:
+        return 0
+
+    def describe(self) -> str:
+        return "unreadable"
 
 
 class Timetable:
@@ -89,6 +105,16 @@ class Timetable:
             self._plan(job, next_slot_ms(job, store_ms), now_ms)
         job.started = True
         job.resume_from_ms = None
+
+    def plan_stored(self, job: ScheduledJob, slot_ms: int | None, now_ms: int) -> None:
+        """Make a slot the next one of a stored job, unless it already is."""
+        store_ms = self._shard.store_ms(now_ms)
+        claim = job.next_claim
+        if claim is not None and claim.slot_ms == slot_ms and not self.is_late(claim, store_ms):
+            return
+        has_limit = job.stored is not None and not job.stored.runs_however_late
+        is_catch_up = has_limit and slot_ms is not None and store_ms - slot_ms > job.options.max_late_ms
+        self._plan(job, slot_ms, now_ms, reason="catch-up" if is_catch_up else "scheduled")
 
     def advance(self, claim: PendingClaim, store_ms: int, now_ms: int) -> None:
         """Move on from a slot that has been claimed or skipped."""
@@ -168,6 +194,8 @@ class Timetable:
     def max_late_ms(self, claim: PendingClaim) -> int:
         """Return how long after its slot a claim may be sent. Being deferred does not make a claim late."""
         options = claim.job.options
+        if claim.job.stored is not None and claim.job.stored.runs_however_late:
+            return rules.MAX_TIME_MS - rules.MIN_TIME_MS
         if claim.request_deadline_ms is not None:
             return max(options.max_late_ms, claim.request_deadline_ms - claim.slot_ms)
         allowed_ms = options.catch_up_ms if claim.reason == "catch-up" else options.max_late_ms
@@ -185,6 +213,9 @@ class Timetable:
         Only the latest missed slot runs, and only if it is recent enough. The others are reported in one `skip`.
         """
         job = claim.job
+        if job.stored is not None:
+            self.reload(job, now_ms)
+            return False
         store_ms = self._shard.store_ms(now_ms)
         latest_ms = latest_slot_ms(job, store_ms)
         if latest_ms is None or latest_ms < claim.slot_ms:
@@ -208,6 +239,11 @@ class Timetable:
         claim.reason = reason
         return True
 
+    def reload(self, job: ScheduledJob, now_ms: int) -> None:
+        """Drop a stored job's late slot, and plan again from its record, which shows whether the slot was missed."""
+        self._withdraw_next_claim(job, now_ms)
+        self._shard.mark_stale([job.name])
+
     def would_block_next_slot(self, claim: PendingClaim, store_ms: int) -> bool:
         """Return whether the claim is a catch-up and the job's next slot is due, or nearly due."""
         following_ms = claim.job.following_slot_ms
@@ -221,7 +257,7 @@ class Timetable:
         for job in self._shard.jobs.values():
             claim = job.next_claim
             already_sent = claim is not None and claim.token is not None
-            if already_sent or not job.started:
+            if already_sent or not job.started or job.stored is not None:
                 continue
             try:
                 slot_ms = next_slot_ms(job, self._shard.store_ms(now_ms))
@@ -249,7 +285,8 @@ class Timetable:
         try:
             job.schedule = job.code_schedule if text is None else parse_schedule(text)
         except ConfigurationError as error:
-            change = f"This version cannot read the schedule set by {actor} ({error})."
+            job.schedule = _UnreadableSchedule()
+            change = f"This instance cannot read the schedule set by {actor}, so it does not run the job. {error}"
         else:
             cause = f"changed by {actor}" if actor else "the override is no longer in the store"
             change = f"The schedule is now {job.schedule_text} ({cause})."

@@ -45,6 +45,10 @@ class Timing:
     """How often the instance registers itself in the store. None disables registration."""
     presence_debounce_ms: int = 500
     """Delay between a job change and its registration, so that jobs added together are published together."""
+    stored_poll_interval_ms: int = 1_000
+    """How often an instance with handlers looks for stored jobs that are due soon."""
+    first_overdue_scan_ms: int = 10_000
+    """How long after its start an instance first takes part in the election. Its jobs catch up before that."""
     overdue_scan_interval_ms: int | None = 60_000
     """How often one instance is elected to scan for overdue jobs. None keeps this instance out of the election."""
 
@@ -58,6 +62,28 @@ class Timing:
     """A missed slot is dropped if the next slot is due this soon, because its run would block that slot."""
     deferred_claim_slack_ms: int = 1_000
     """Extra lateness allowed for a claim that was deferred after an outage."""
+
+    @property
+    def stored_lookahead_ms(self) -> int:
+        """How long before its slot a stored job is loaded. This tolerates one failed poll."""
+        return 3 * self.stored_poll_interval_ms
+
+    def with_poll_interval(self, interval_ms: int) -> Timing:
+        """Return a copy that polls at this interval, and sends no other periodic request more often than that."""
+
+        def at_least(usual_ms: int | None) -> int | None:
+            return None if usual_ms is None else max(usual_ms, interval_ms)
+
+        return replace(
+            self,
+            action_poll_interval_ms=None if self.action_poll_interval_ms is None else interval_ms,
+            stored_poll_interval_ms=interval_ms,
+            presence_interval_ms=at_least(self.presence_interval_ms),
+            overdue_scan_interval_ms=at_least(self.overdue_scan_interval_ms),
+            max_clock_sync_interval_ms=max(self.max_clock_sync_interval_ms, interval_ms),
+            job_refresh_interval_ms=max(self.job_refresh_interval_ms, interval_ms),
+            shard_job_refresh_interval_ms=max(self.shard_job_refresh_interval_ms, interval_ms),
+        )
 
     def without_control(self) -> Timing:
         """Return a copy that disables action polling, presence and the overdue scan election."""

@@ -14,6 +14,8 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from leaselib._model.metadata import Entry, InstanceInfo, skip_invalid
+from leaselib._model.records import Record
+from leaselib._model.run_input import RunInput
 
 REGISTRATION_KEY_PREFIX = "registered:"
 STORED_DEFINITION_KEY = "stored"
@@ -114,6 +116,14 @@ def stored_definition_of(metadata: Mapping[str, Any]) -> StoredDefinition | None
     if "version" not in metadata:
         return None
     return StoredDefinition.decode(metadata[STORED_DEFINITION_KEY])
+
+
+def handler_name_of(record: Record) -> str | None:
+    """Return the handler with which a run of a stored job was started, or None for any other run."""
+    definition = RunInput.decode(record.run_input).definition
+    if definition is None:
+        return None
+    return next((decoded.handler for decoded in skip_invalid(StoredDefinition.decode, [definition])), None)
 
 
 def removal(metadata: Mapping[str, Any], now_ms: int, keep_for_ms: int = 0) -> dict[str, object]:

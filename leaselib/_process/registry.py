@@ -30,6 +30,9 @@ class ManagedScheduler(Protocol):
     def stop(self) -> bool:
         """Stop the scheduler and hand its runs over."""
 
+    def _has_job(self, name: str) -> bool:
+        """Return whether a job is registered, without the cost of a snapshot."""
+
     def _after_fork(self) -> None:
         """Restart as a new instance in a forked child."""
 

@@ -10,6 +10,7 @@ from typing import Any, cast
 
 from leaselib._config.handlers import refuse_method, takes
 from leaselib._model.records import Record
+from leaselib._model.registry import handler_name_of
 from leaselib._runtime.background_queue import BackgroundQueue
 from leaselib._runtime.django_connections import close_stale_django_connections
 from leaselib._runtime.event_log import is_logged, log_event
@@ -42,6 +43,7 @@ def build_event(
         slot_ms = record.slot_ms
         attempt = record.attempt
         token = record.token
+        fields["handler"] = handler_name_of(record)
     slot = None if slot_ms is None else from_ms(slot_ms)
     duration = None if duration_ms is None else duration_ms / 1000
     return Event(

@@ -17,10 +17,12 @@ the core wakes the threads that now have work sooner.
 from __future__ import annotations
 
 import threading
+from collections.abc import Callable
 from enum import Enum, auto
 from functools import partial
 from typing import Any
 
+from leaselib._config.stored import StoredHandler
 from leaselib._core import (
     ActiveAttempt,
     AttemptState,
@@ -29,6 +31,7 @@ from leaselib._core import (
     PendingClaim,
     ScheduledJob,
     StoreHealth,
+    Timing,
     WorkerCapacity,
 )
 from leaselib._model.enums import EventReason
@@ -51,6 +54,7 @@ from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import Store
 
 ONLY_SHARD = ""
+NO_RESPONSE = "The store did not respond in time. The run may still start."
 
 _log = get_logger("leaselib.engine")
 
@@ -91,8 +95,8 @@ class Engine:
         self._instance = InstanceState(
             runner=runner,
             capacity=WorkerCapacity(application.max_workers),
-            timing=settings.timing,
-            info={"version": __version__, "workers": application.max_workers, "since": clock.SYSTEM.wall_ms()},
+            timing=_choose_timing(settings.timing, store, application),
+            info={"version": __version__, "since": clock.SYSTEM.wall_ms()},
         )
         self._stop_deadline_ms: int | None = None
         with self.lock:
@@ -125,16 +129,31 @@ class Engine:
 
     def add_job(self, job: ScheduledJob) -> None:
         with self.lock:
-            self._instance.info["added"] = clock.SYSTEM.wall_ms()
             if self._store.sharded:
                 self._lookup.add(job)
             else:
-                self._assign(job, ONLY_SHARD)
+                self._assign(job.name, job, ONLY_SHARD)
 
-    def _assign(self, job: ScheduledJob, shard_name: str) -> None:
+    def add_handler(self, handler: StoredHandler) -> None:
+        with self.lock:
+            self._instance.add_handler(handler)
+            if not self.shards:
+                self._lookup.add_stored(handler.name)  # Any name will do. The first shard polls for stored jobs.
+            self._wake_threads()
+
+    def poll_stored_jobs(self) -> None:
+        with self.lock:
+            self._instance.stored_jobs_changed = True
+            self._wake_threads()
+
+    def _assign(self, name: str, job: ScheduledJob | None, shard_name: str) -> None:
         shard = self.shards.get(shard_name) or self._start_shard(shard_name)
-        shard.coordinator.add_job(job)
-        shard.reschedule(clock.SYSTEM.boot_ms())
+        now_ms = clock.SYSTEM.boot_ms()
+        if job is None:
+            shard.coordinator.refresh_job(name)
+        else:
+            shard.coordinator.add_job(job)
+        shard.reschedule(now_ms)
 
     def remove_job(self, name: str) -> None:
         with self.lock:
@@ -149,36 +168,40 @@ class Engine:
                 return shard.coordinator
         return None
 
-    def run_now(self, name: str) -> str:
+    def run_now(self, name: str, forward: Callable[[], bool]) -> str:
         deadline_ms = clock.SYSTEM.boot_ms() + self._settings.run_now_ms
         with self.lock:
-            outcome = self._claim_manual_run(name, deadline_ms)
-            if outcome in ("early", "late"):  # The store's clock has changed, and the response gave its new time.
-                outcome = self._claim_manual_run(name, deadline_ms)
+            coordinator = self._await_coordinator(name, deadline_ms)
+            claim = self._claim_manual_run(coordinator, name, deadline_ms)
+            if claim.outcome in ("early", "late"):  # The store's clock has changed, and the response gave its new time.
+                claim = self._claim_manual_run(self._await_coordinator(name, deadline_ms), name, deadline_ms)
             # Wait for the handler to begin, or a stop() right after this call would hand the run over.
             self._group.wait_for(lambda: not self._has_queued_manual_run(name), deadline_ms)
+            outcome = claim.outcome or StoreError(NO_RESPONSE, transient=True)
         if isinstance(outcome, StoreError):
-            raise StoreError(
-                f"Could not start job {name!r}: {outcome}",
-                transient=outcome.transient,
-                job=outcome.job,
-                unreplicated=outcome.unreplicated,
-            )
+            raise _cannot_start(name, outcome)
+        if outcome == "busy":
+            if not self.stopping and forward():
+                return "won"
+            with self.lock:
+                coordinator.report_busy(claim)
         return outcome
 
-    def _claim_manual_run(self, name: str, deadline_ms: int) -> str | StoreError:
+    def _await_coordinator(self, name: str, deadline_ms: int) -> Coordinator:
         self._group.wait_for(lambda: not self._lookup.is_awaited(name), deadline_ms)
         if name in self._lookup.unassigned:
-            return StoreError(self._lookup.health.error or "The store has not responded yet.", transient=True)
+            cause = self._lookup.health.error or "The store has not responded yet."
+            raise _cannot_start(name, StoreError(cause, transient=True))
         coordinator = self._coordinator_of(name)
         if coordinator is None:
             raise ConfigurationError(f"Job {name!r:.200} was removed before its run could be claimed.")
+        return coordinator
+
+    def _claim_manual_run(self, coordinator: Coordinator, name: str, deadline_ms: int) -> PendingClaim:
         claim = coordinator.run_now(name, clock.SYSTEM.boot_ms())
         self._wake_threads()
         self._group.wait_for(lambda: claim.outcome is not None, deadline_ms)
-        if claim.outcome is None:
-            return StoreError("The store did not respond in time. The run may still start.", transient=True)
-        return claim.outcome
+        return claim
 
     def _has_queued_manual_run(self, name: str) -> bool:
         queued = self._workers.pool.queued()
@@ -194,6 +217,12 @@ class Engine:
 
     def manual_claim_resolved(self, claim: PendingClaim) -> None:  # noqa: ARG002
         self._group.changed.notify_all()
+
+    def route_stored_job(self, name: str) -> None:
+        self._lookup.add_stored(name)
+
+    def warn(self, message: str) -> None:
+        self.dispatcher.call_soon(partial(_log.warning, "%s", message))
 
     def report_error(self, message: str, error: Exception) -> None:
         self._group.internal_errors += 1
@@ -366,6 +395,17 @@ class Engine:
         if not (self.dispatcher.in_listener() or threading.current_thread() in self._workers.busy_threads()):
             self._group.wait_for(lambda: self.phase is Phase.STOPPED, deadline_ms)
         return self.phase is Phase.STOPPED and self.handlers_ended
+
+
+def _choose_timing(timing: Timing, store: Store, application: Application) -> Timing:
+    if application.poll_interval_ms is not None:
+        timing = timing.with_poll_interval(application.poll_interval_ms)
+    return timing if store.keeps_metadata else timing.without_control()
+
+
+def _cannot_start(name: str, cause: StoreError) -> StoreError:
+    message = f"Could not start job {name!r}: {cause}"
+    return StoreError(message, transient=cause.transient, job=cause.job, unreplicated=cause.unreplicated)
 
 
 def _log_skipped_scan(error: Exception) -> None:

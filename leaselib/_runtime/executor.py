@@ -65,9 +65,10 @@ class Executor(ABC):
         """Call the handler inside its `around` context managers, and keep its result. Exceptions propagate."""
         job = self.attempt.job
         context = RunContext(self)
-        around = job.options.around
+        bound = self.attempt.bound_handler
+        call, around = (job.handler, job.options.around) if bound is None else (bound.call, bound.around)
         with nullcontext() if around is None else around(context):
-            result = job.handler(context)
+            result = call(context)
             if result is not None:
                 with suppress(BaseException):  # A result never changes the outcome.
                     self.attempt.result = encode_result(result)

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
+from leaselib._config.stored import StoredHandler
 from leaselib._core import ActiveAttempt, ScheduledJob
 from leaselib._runtime.dispatcher import Listeners
 from leaselib._runtime.health import Health
@@ -18,11 +19,15 @@ class Application:
 
     Attributes:
         create_jobs: Returns fresh core state for each registered job.
+        handlers: The handlers for stored jobs, by name. The scheduler adds to it while instances run.
+        poll_interval_ms: The scheduler's `poll_interval`, or None for the defaults.
     """
 
     max_workers: int
     listeners: Listeners
     create_jobs: Callable[[], list[ScheduledJob]]
+    handlers: dict[str, StoredHandler] = field(default_factory=dict)
+    poll_interval_ms: int | None = None
 
 
 class Runtime(Protocol):
@@ -40,8 +45,14 @@ class Runtime(Protocol):
     def remove_job(self, name: str) -> None:
         """Stop claiming a job's runs."""
 
-    def run_now(self, name: str) -> str:
-        """Claim a manual run and return the outcome."""
+    def add_handler(self, handler: StoredHandler) -> None:
+        """Start running the stored jobs of a handler."""
+
+    def poll_stored_jobs(self) -> None:
+        """Look for due stored jobs now, because this process has changed one."""
+
+    def run_now(self, name: str, forward: Callable[[], bool]) -> str:
+        """Claim a manual run and return the outcome. If busy, `forward` may get another instance to start it."""
 
     def attempts(self) -> list[ActiveAttempt]:
         """Return the attempts whose outcomes the store has not acknowledged yet."""

@@ -149,6 +149,8 @@ class ProcessLauncher:
         jobs = self._application.create_jobs()
         for job in jobs:
             engine.add_job(job)
+        for handler in self._application.handlers.values():
+            engine.add_handler(handler)
         if _log.isEnabledFor(logging.INFO):
             _log.info("Started %s on %r: %s", engine.runner, self.store, _summarize(jobs))
 

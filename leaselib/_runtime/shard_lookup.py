@@ -16,17 +16,21 @@ class ShardLookup:
 
     Args:
         health: Tracks failed lookups and their backoff.
-        assign: Adds a job to the named shard, or raises RuntimeError if that shard's thread cannot be started.
+        assign: Passes a job to the named shard, or raises RuntimeError if that shard's thread cannot be started.
 
     Attributes:
-        unassigned: The waiting jobs by name.
+        unassigned: The waiting jobs by name. A stored job has no definition until its shard loads it.
     """
 
     def __init__(
-        self, store: Store, group: ThreadGroup, health: StoreHealth, assign: Callable[[ScheduledJob, str], None]
+        self,
+        store: Store,
+        group: ThreadGroup,
+        health: StoreHealth,
+        assign: Callable[[str, ScheduledJob | None, str], None],
     ) -> None:
         self.health = health
-        self.unassigned: dict[str, ScheduledJob] = {}
+        self.unassigned: dict[str, ScheduledJob | None] = {}
         self._store = store
         self._group = group
         self._assign = assign
@@ -41,6 +45,12 @@ class ShardLookup:
         """Queue a job for lookup."""
         self.unassigned[job.name] = job
         self._alarm.wake()
+
+    def add_stored(self, name: str) -> None:
+        """Queue a stored job for lookup."""
+        if not self._closed:
+            self.unassigned.setdefault(name)
+            self._alarm.wake()
 
     def is_awaited(self, name: str) -> bool:
         """Return whether the job's shard is being looked up and no error has occurred."""
@@ -79,7 +89,7 @@ class ShardLookup:
             if name not in self.unassigned:  # It was removed during the lookup.
                 continue
             try:
-                self._assign(self.unassigned[name], shard_name)
+                self._assign(name, self.unassigned[name], shard_name)
             except RuntimeError as error:
                 raise StoreError(f"Cannot start a thread for shard {shard_name}: {error}", transient=True) from error
             del self.unassigned[name]

@@ -21,11 +21,12 @@ from leaselib.stores._finding import Finding
 from leaselib.stores._leases import LeaseOperations
 from leaselib.stores._legacy import Line, flag_alias, link_renamed_members, returning_line
 from leaselib.stores._queries import StoreQueries
+from leaselib.stores._stored_jobs import StoredJobs
 
 __all__ = ["DEFAULT_TIMEOUT_S", "Line", "Store"]
 
 
-class Store(LeaseOperations, StoreQueries):
+class Store(StoredJobs, StoreQueries):
     """The shared storage for runs and their leases.
 
     Each lease operation is atomic and uses the store's clock. All methods are thread-safe, and they keep working after

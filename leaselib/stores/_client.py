@@ -26,6 +26,11 @@ class StoreClient:
         """Return a new connection. Every store implements this, unless it uses the older per-operation hooks."""
         return HookConnection(self)
 
+    @property
+    def keeps_metadata(self) -> bool:
+        """Whether the store keeps job records and instance reports. One with the older per-operation hooks does not."""
+        return type(self)._open_connection is not StoreClient._open_connection
+
     def _init_process_state(self) -> None:
         """Create the locks and caches that must not be shared with a forked child or a read-only view."""
         self._request_pool = ConnectionPool(self.max_connections)

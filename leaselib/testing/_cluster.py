@@ -7,32 +7,41 @@ its stack frame and end before it continues.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
+from leaselib._model.requests import AnyRequest, RawResponse, Request, UpdateJobMetadata
 from leaselib._runtime.interface import Application
 from leaselib._util.clock import from_ms
-from leaselib.errors import Aborted
+from leaselib.errors import Aborted, StoreError
 from leaselib.events import Event
 from leaselib.stores import MemoryStore
 from leaselib.testing._clock import VirtualClock
 from leaselib.testing._instance import Killed, SimulatedInstance
 from leaselib.testing._triggers import Point
 
+T = TypeVar("T")
+
 
 class SimulatedStore(MemoryStore):
-    """A memory store that accepts any connection in `ctx.confirm()` and `ctx.finish()`."""
+    """A memory store that accepts any connection in `ctx.confirm()`, `ctx.finish()` and `put_job()`."""
 
-    def __init__(self, clock: VirtualClock, on_reschedule: Callable[[str], None]) -> None:
+    def __init__(self, clock: VirtualClock, on_job_change: Callable[[str], None]) -> None:
         super().__init__(clock=clock)
-        self._on_reschedule = on_reschedule
+        self._on_job_change = on_job_change
 
-    def reschedule(self, job: str, *args: Any, **kwargs: Any) -> None:
-        """Override a schedule and notify the instances, which do not poll for changes."""
-        super().reschedule(job, *args, **kwargs)
-        self._on_reschedule(job)
+    def execute(self, calls: Sequence[AnyRequest], timeout: float) -> list[RawResponse | StoreError]:
+        """Execute a batch, and notify the instances of changed jobs, because they do not poll for changes."""
+        responses = super().execute(calls, timeout)
+        for request in calls:
+            if isinstance(request, UpdateJobMetadata):
+                self._on_job_change(request.job)
+        return responses
+
+    def _send_in_transaction(self, connection: Any, request: Request[T]) -> T:  # noqa: ARG002
+        return self.send_request(request)
 
     def _confirm(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:  # noqa: ARG002
         run = self.get(job, from_ms(slot_ms))
@@ -84,6 +93,8 @@ class SimulatedCluster:
         jobs = [job for job in self._application.create_jobs() if not self._job_names or job.name in self._job_names]
         for job in jobs:
             instance.add_job(job)
+        for handler in self._application.handlers.values():
+            instance.add_handler(handler)
         if catch_up:
             return
         original_options = {job.name: job.options for job in jobs}
@@ -95,7 +106,8 @@ class SimulatedCluster:
 
     def _refresh_job(self, name: str) -> None:
         for instance in self.running_instances():
-            if name in instance.coordinator.jobs:
+            instance.poll_stored_jobs()
+            if name in instance.coordinator.jobs or instance.coordinator.instance.handlers:
                 instance.coordinator.refresh_job(name)
 
     # Launcher

@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Protocol
 
+from leaselib._config.stored import StoredHandler
 from leaselib._core import (
     ActiveAttempt,
     AttemptState,
@@ -34,7 +35,7 @@ from leaselib.testing._clock import VirtualClock
 from leaselib.testing._executor import VirtualExecutor
 from leaselib.testing._triggers import Point
 
-TIMING = Timing(poll_interval_ms=3_600_000).without_control()
+TIMING = Timing(poll_interval_ms=3_600_000, stored_poll_interval_ms=3_600_000).without_control()
 """Frequent polling would make long simulations slow."""
 
 _log = get_logger("leaselib.engine")
@@ -159,7 +160,13 @@ class SimulatedInstance:
         if name in self.coordinator.jobs:
             self.coordinator.remove_job(name, self._clock.now_ms)
 
-    def run_now(self, name: str) -> str:
+    def add_handler(self, handler: StoredHandler) -> None:
+        self.coordinator.instance.add_handler(handler)
+
+    def poll_stored_jobs(self) -> None:
+        self.coordinator.instance.stored_jobs_changed = True
+
+    def run_now(self, name: str, forward: Callable[[], bool]) -> str:  # noqa: ARG002
         """Claim a manual run, and return once its handler has ended."""
         job = self.coordinator.jobs.get(name)
         if job is None:
@@ -170,6 +177,8 @@ class SimulatedInstance:
             job.last_manual_slot_ms = max(job.last_manual_slot_ms or now_ms, now_ms)
         claim = self.coordinator.run_now(name, now_ms)
         self._flush_requests()
+        if claim.outcome == "busy":
+            self.coordinator.report_busy(claim)
         self._environment.advance(0)
         return str(claim.outcome)
 
@@ -193,6 +202,12 @@ class SimulatedInstance:
 
     def start_overdue_scan(self) -> None:
         """Do nothing: simulations do not scan for overdue jobs."""
+
+    def route_stored_job(self, name: str) -> None:
+        """Do nothing: the simulated store has a single shard."""
+
+    def warn(self, message: str) -> None:
+        _log.warning("%s", message)
 
     def report_error(self, message: str, error: Exception) -> None:
         _log.error("%s", message, exc_info=error)

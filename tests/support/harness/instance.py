@@ -2,6 +2,9 @@
 
 from dataclasses import dataclass
 
+from leaselib._config.handlers import Handler
+from leaselib._config.options import job_options
+from leaselib._config.stored import StoredHandler
 from leaselib._core import Coordinator, InstanceState, ScheduledJob, Timing, WorkerCapacity
 from tests.support.harness.inputs import START_MS
 from tests.support.harness.network import REQUEST_KINDS, SentBatch, SentRequest
@@ -22,6 +25,7 @@ class EmittedEvent:
     handed_over: bool = False
     count: int | None = None
     trace: str | None = None
+    handler: str | None = None
 
 
 class Instance:
@@ -52,6 +56,7 @@ class Instance:
         self.signals = {}
         self.errors = None
         self.overdue_scans = 0
+        self.warnings = []
         self._works = {}  # By token.
         self._ends = {}  # By token, the action that will end the handler.
         self._wakeups = {}  # By channel, the true time of its next turn.
@@ -79,6 +84,12 @@ class Instance:
 
     def add(self, job):
         self.decide(lambda _: self.coordinator.add_job(ScheduledJob(*job)))
+
+    def add_handler(self, name="send", **options):
+        """Register a handler for stored jobs."""
+        defaults = {"jitter": 0}
+        handler = StoredHandler(name, Handler(print), defaults, options, job_options({**defaults, **options}))
+        self.decide(lambda _: self.coordinator.instance.add_handler(handler))
 
     def remove(self, name="job"):
         self.decide(lambda now_ms: self.coordinator.remove_job(name, now_ms))
@@ -139,9 +150,17 @@ class Instance:
 
     def manual_claim_resolved(self, claim):
         self.manual_outcomes.append(claim.outcome)
+        if claim.outcome == "busy" and not claim.has_fixed_slot:
+            self.coordinator.report_busy(claim)  # The runtime does so if no other instance starts the run.
 
     def start_overdue_scan(self):
         self.overdue_scans += 1
+
+    def route_stored_job(self, name):
+        self._later(0, lambda: self.decide(lambda _: self.coordinator.refresh_job(name)))
+
+    def warn(self, message):
+        self.warnings.append(message)
 
     def report_error(self, message, error):
         if self.errors is None:

@@ -24,6 +24,8 @@ REQUEST_KINDS = {
     requests.PutEntry: "put_entry",
     requests.ListEntries: "list_entries",
     requests.GetJobStates: "states",
+    requests.FindJobs: "find_jobs",
+    requests.DeleteExpiredJob: "delete_expired",
 }
 
 

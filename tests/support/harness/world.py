@@ -4,6 +4,7 @@ import heapq
 import itertools
 import math
 
+from leaselib._core import InstanceState, WorkerCapacity
 from leaselib._util.clock import from_ms
 from leaselib.stores import MemoryStore
 from tests.support.harness.inputs import START_MS, SeededRandom, Work
@@ -64,6 +65,15 @@ class World:
         if start:
             instance.start()
         return instance
+
+    def polling_instance(self, *specs, name="a", workers=4, **options):
+        """Create an instance that also polls for actions, reports its presence and registers its jobs."""
+        state = InstanceState(name, WorkerCapacity(workers), info={"since": self.store_ms})
+        return self.instance(*specs, name=name, workers=state, **options)
+
+    def metadata(self, job="job"):
+        """Return a job's stored metadata."""
+        return self.store.job_states([job], 0)[job].metadata
 
     def at(self, at_ms, owner, action):
         """Schedule an action. If `owner` is an instance, the action waits while it is frozen and dies with it."""

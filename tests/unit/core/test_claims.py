@@ -78,13 +78,14 @@ def test_claim_refused_as_late_is_skipped():
     assert [(event.reason, event.slot_ms) for event in a.events("skip")] == [("late", START_MS + 600_000)]
 
 
-def test_slot_older_than_a_manual_run_is_skipped_as_superseded():
+def test_slot_older_than_a_run_started_elsewhere_is_skipped_as_superseded():
     world = World()
     a = world.instance(without_catch_up(jitter=2), share=1.0)
     world.advance(60_300)
-    a.run_now()
+    world.store.claim("job", from_ms(world.now_ms), "token", "other", reason="manual")
+    world.store.finish("job", from_ms(world.now_ms), "token", "success")
     world.advance(2_000)
-    assert a.summary("start", "skip") == [("start", "manual"), ("skip", "superseded")]
+    assert a.summary("start", "skip") == [("skip", "superseded")]
     world.advance(60_000)
     assert a.events("start")[-1].slot_ms == SLOT_MS + 60_000
 

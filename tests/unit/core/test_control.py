@@ -191,7 +191,16 @@ def test_one_instance_per_minute_scans_for_overdue_jobs():
     assert a.overdue_scans + b.overdue_scans == 3
 
 
-@pytest.mark.parametrize("event", ["startup", "suspension", "outage"])
+def test_short_lived_instance_scans_for_overdue_jobs():
+    world = World()
+    a = world.instance(spec(), workers=InstanceState("a", WorkerCapacity(4)))
+    world.advance(5_000)
+    assert a.overdue_scans == 0
+    world.advance(10_000)
+    assert a.overdue_scans == 1
+
+
+@pytest.mark.parametrize("event", ["suspension", "outage"])
 def test_overdue_scan_waits_until_jobs_have_caught_up(event):
     world = World()
     a = world.instance(spec(), workers=InstanceState("a", WorkerCapacity(4)))

@@ -93,7 +93,7 @@ def test_concurrent_removal_raises_configuration_error():
         app.run(lambda: None)
         app.scheduler.remove("job")
         with pytest.raises(ConfigurationError, match="'job' was removed"):
-            app.engine.run_now("job")
+            app.engine.run_now("job", forward=lambda: False)
 
 
 def test_ctrl_c_does_not_release_a_lock_held_by_another_thread():

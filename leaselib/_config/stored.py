@@ -1,0 +1,165 @@
+"""Stored jobs: the handlers that instances register for them, and the validation of their definitions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
+
+from leaselib._config.handlers import Handler
+from leaselib._config.options import Around, JobOptions, OnStoreLoss, job_options
+from leaselib._model.arguments import check_arguments
+from leaselib._model.enums import Overlap
+from leaselib._model.metadata import DECODE_ERRORS
+from leaselib._model.registry import StoredDefinition
+from leaselib._util.foreign_options import unknown_option
+from leaselib._util.validation import Duration, check_name
+from leaselib.errors import ConfigurationError
+from leaselib.schedules import At, Schedule, parse_schedule
+
+if TYPE_CHECKING:
+    from leaselib._config.handlers import JobContext
+
+
+DEFAULT_RETENTION_S = 7 * 86_400
+
+
+class StoredOptionsDict(TypedDict, total=False):
+    """The job options that can be stored. They override those of the handler. Durations are in seconds."""
+
+    lease: Duration
+    heartbeat: Duration
+    max_attempts: int
+    overlap: Overlap
+    jitter: Duration
+    catch_up: Duration
+    max_late: Duration
+    history_size: int
+    max_runtime: Duration | None
+    on_store_loss: OnStoreLoss
+
+
+_STORABLE_OPTIONS = tuple(StoredOptionsDict.__annotations__)
+_HANDLER_OPTIONS = ("around", "ping")
+
+
+class BoundHandler(NamedTuple):
+    """A handler with the arguments of one stored job."""
+
+    name: str
+    call: Callable[[JobContext], Any]
+    around: Around | None
+
+
+class RunnableDefinition(NamedTuple):
+    """A stored definition, combined with the handler that this instance has for it.
+
+    Attributes:
+        runs_however_late: Whether it is a one-off whose options set no limit on its lateness.
+    """
+
+    schedule: Schedule
+    options: JobOptions
+    runs_however_late: bool
+
+
+@dataclass(frozen=True, slots=True)
+class StoredHandler:
+    """A function that stored jobs refer to by name.
+
+    Attributes:
+        defaults: The scheduler's job options.
+        given: The job options that were registered with the handler.
+        options: The two combined.
+    """
+
+    name: str
+    handler: Handler
+    defaults: Mapping[str, Any]
+    given: Mapping[str, Any]
+    options: JobOptions
+
+    def bind(self, definition: StoredDefinition) -> BoundHandler:
+        """Return the call that runs a job."""
+        return BoundHandler(self.name, partial(self.handler, kwargs=definition.kwargs), self.options.around)
+
+    def prepare(self, definition: StoredDefinition) -> RunnableDefinition:
+        """Parse a definition and apply the handler's options, or raise ConfigurationError."""
+        schedule = parse_schedule(definition.schedule)
+        own = {name: value for name, value in definition.options.items() if name in _STORABLE_OPTIONS}
+        inherited = {**self.defaults, **self.given}
+        if "lease" in own:
+            inherited.pop("heartbeat", None)  # It was chosen for another lease.
+        elif "heartbeat" in own:
+            own["heartbeat"] = min(own["heartbeat"], (self.options.lease_ms // 2 - 1) / 1000)
+        limits = {"max_late", "catch_up"} & {*self.given, *own}
+        is_one_off = isinstance(schedule, At)
+        if is_one_off and limits == {"max_late"}:
+            inherited["catch_up"] = 0  # The default would extend the limit that was asked for.
+        return RunnableDefinition(schedule, job_options({**inherited, **own}), is_one_off and not limits)
+
+
+def bind_handler(handlers: Mapping[str, StoredHandler], definition_text: str) -> BoundHandler | None:
+    """Return the call for an encoded definition, or None if it is malformed or its handler is not registered."""
+    try:
+        definition = StoredDefinition.decode(definition_text)
+    except DECODE_ERRORS:
+        return None
+    handler = handlers.get(definition.handler)
+    return None if handler is None else handler.bind(definition)
+
+
+def validate_definition(
+    handler: str, schedule: Schedule, kwargs: Mapping[str, Any] | None, options: Mapping[str, Any]
+) -> StoredDefinition:
+    """Validate the arguments of `put_job`, or raise ConfigurationError."""
+    if callable(handler):
+        raise ConfigurationError(
+            f"handler must be a name, got the function {getattr(handler, '__name__', handler)!r:.100}. Register it "
+            "with @scheduler.handler('name') and pass that name."
+        )
+    return StoredDefinition(
+        handler=check_name("handler", handler),
+        schedule=_describe_schedule(schedule),
+        kwargs=check_arguments({} if kwargs is None else kwargs),
+        options=_storable_options(options),
+    )
+
+
+def _describe_schedule(schedule: Schedule) -> str:
+    if not isinstance(schedule, Schedule):
+        raise ConfigurationError(
+            f"schedule must be a leaselib.At, Every or Cron, such as At(when), got {schedule!r:.100}."
+        )
+    text = schedule.describe()
+    try:
+        is_built_in = type(parse_schedule(text)) is type(schedule)
+    except ConfigurationError:
+        is_built_in = False
+    if not is_built_in:
+        raise ConfigurationError(
+            f"The schedule {text!r:.100} cannot be stored, because other instances could not rebuild it. Use At, "
+            "Every or Cron with a named time zone."
+        )
+    return text
+
+
+def _storable_options(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Validate job options, and return them in a canonical JSON form."""
+    for name in given:
+        if name == "args":
+            raise ConfigurationError("A stored job takes only keyword arguments. Use kwargs={...} instead of args.")
+        if name in _HANDLER_OPTIONS:
+            raise ConfigurationError(f"{name} cannot be stored with a job. Pass it to @scheduler.handler instead.")
+        if name not in _STORABLE_OPTIONS:
+            raise unknown_option(name, ("kwargs", "retention", "connection", *_STORABLE_OPTIONS))
+    options = job_options(given)
+    stored = {}
+    for name in given:
+        if hasattr(options, name):
+            stored[name] = getattr(options, name)
+        else:
+            duration_ms = getattr(options, f"{name}_ms")
+            stored[name] = None if duration_ms is None else duration_ms / 1000
+    return stored

@@ -1,0 +1,69 @@
+"""Validation of a stored job's arguments."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Mapping
+from typing import Any
+
+from leaselib.errors import ConfigurationError
+
+MAX_ARGUMENT_BYTES = 16 * 1024
+MAX_ARGUMENT_DEPTH = 50
+_MAX_INTEGER_BITS = 4096
+
+
+def check_arguments(kwargs: object) -> dict[str, Any]:
+    """Return keyword arguments as the handler will receive them. Messages omit the values, which may be secret.
+
+    Raises:
+        ConfigurationError: They are not JSON values, or they exceed a limit.
+    """
+    if not isinstance(kwargs, Mapping):
+        raise ConfigurationError(f"kwargs must be a dict, got {type(kwargs).__name__}. Example: kwargs={{'user': 42}}")
+    _check_size(len(kwargs))
+    arguments = dict(kwargs)
+    _measure(arguments, "kwargs", depth=0, size=0)
+    text = json.dumps(arguments, separators=(",", ":"), ensure_ascii=False)
+    _check_size(len(text.encode(errors="surrogatepass")))
+    return dict(json.loads(text))
+
+
+def _measure(value: object, path: str, depth: int, size: int) -> int:
+    """Validate a value, and return `size` plus a lower bound for its bytes. Stop as soon as a limit is exceeded."""
+    size += 1 + (len(value) if isinstance(value, str) else 0)
+    _check_size(size)
+    if depth > MAX_ARGUMENT_DEPTH:
+        raise ConfigurationError(
+            f"kwargs must be nested at most {MAX_ARGUMENT_DEPTH} levels deep. Remove any circular references."
+        )
+    if isinstance(value, dict):
+        for key, item in value.items():
+            if not isinstance(key, str):
+                raise ConfigurationError(f"{path:.200} has a key of type {type(key).__name__}. JSON keys must be str.")
+            size = _measure(item, f"{path}[{key[:50]!r}]", depth + 1, size + len(key))
+    elif isinstance(value, list | tuple):
+        for index, item in enumerate(value):
+            size = _measure(item, f"{path}[{index}]", depth + 1, size)
+    else:
+        _check_scalar(value, path)
+    return size
+
+
+def _check_scalar(value: object, path: str) -> None:
+    if value is not None and not isinstance(value, str | int | float):
+        raise ConfigurationError(
+            f"{path:.200} must be a JSON value, got {type(value).__name__}. Pass a string or an ID instead."
+        )
+    is_too_large = isinstance(value, int) and value.bit_length() > _MAX_INTEGER_BITS
+    if is_too_large or (isinstance(value, float) and not math.isfinite(value)):
+        raise ConfigurationError(f"{path:.200} is a number that JSON cannot hold. Pass it as a string.")
+
+
+def _check_size(size: int) -> None:
+    if size > MAX_ARGUMENT_BYTES:
+        raise ConfigurationError(
+            f"kwargs are limited to {MAX_ARGUMENT_BYTES} bytes of JSON, got at least {size}. Store the data elsewhere "
+            "and pass a reference to it."
+        )

@@ -1,0 +1,147 @@
+"""Instances keep the records of their jobs up to date, at a cost that does not depend on the number of jobs."""
+
+import pytest
+
+from leaselib._model import registry
+from leaselib._model.metadata import ScheduleOverride
+from leaselib._model.requests import UpdateJobMetadata
+from tests.support.core_scenarios import MINUTE_MS
+from tests.support.harness import START_MS, World, lost_request, lost_response, spec
+
+HOUR_S = 3_600
+
+
+def schedules(world, job="job"):
+    """Return the registered schedules, oldest first."""
+    registrations = registry.registrations_of(world.metadata(job)).values()
+    return [registration.fields().get("schedule") for registration in registrations]
+
+
+def test_record_has_the_definition_and_the_next_due_time():
+    world = World()
+    world.polling_instance(spec(every=HOUR_S, max_late=5))
+    world.advance(1_000)
+    metadata = world.metadata()
+    assert schedules(world) == ["every 1 h"]
+    assert (metadata["due"], metadata["overdue_after"]) == (START_MS + 3_600_000, 20_000)
+    world.advance(3_600_000)
+    assert world.metadata()["due"] == START_MS + 7_200_000
+
+
+def test_restart_with_the_same_jobs_writes_nothing():
+    world = World()
+    a = world.polling_instance(spec("x"), spec("y"))
+    world.advance(1_000)
+    a.stop()
+    world.polling_instance(spec("y"), spec("x"), name="b")
+    world.advance(20 * MINUTE_MS)
+    assert world.sent("update_metadata", "b") == []
+
+
+def test_change_of_one_job_touches_only_that_job():
+    world = World()
+    a = world.polling_instance(*(spec(f"job-{number}", every=HOUR_S, catch_up=0) for number in range(300)))
+    world.advance(MINUTE_MS)
+    world.requests.clear()
+    a.add(spec("new", every=HOUR_S))
+    a.remove("job-7")
+    world.advance(1_000)
+    assert {name for request in world.sent("states") for name in request.body.jobs} == {"new", "job-7"}
+    assert sorted(request.job for request in world.sent("update_metadata")) == ["job-7", "new"]
+    assert max(len(request.body.text) for request in world.sent("put_entry")) < 300
+
+
+@pytest.mark.parametrize("delay_ms", [0, 5_000])
+def test_job_is_removed_with_its_last_holder(delay_ms):
+    world = World()
+    a, b = (world.polling_instance(spec(), name=name) for name in "ab")
+    world.advance(1_000)
+    a.remove()
+    world.advance(delay_ms)
+    assert world.store.jobs() == ["job"]
+    b.remove()
+    world.advance(1_000)
+    assert world.store.jobs() == []
+    a.add(spec())
+    world.advance(1_000)
+    assert (world.store.jobs(), schedules(world)) == (["job"], ["every 1 min"])
+
+
+def test_new_schedule_starts_no_past_slot():
+    world = World()
+    a = world.polling_instance(spec(every=HOUR_S, catch_up=86_400))
+    world.advance(45 * MINUTE_MS)
+    a.stop()
+    world.advance(1_000)
+    for name in "bc":
+        world.polling_instance(spec(every=1_800, catch_up=86_400), name=name)
+        world.advance(MINUTE_MS)
+    assert world.run(START_MS + 30 * MINUTE_MS) is None
+    assert schedules(world) == ["every 30 min"]
+    world.advance(15 * MINUTE_MS)
+    assert world.run(START_MS + 60 * MINUTE_MS).status == "success"
+
+
+def test_disagreement_is_reported_once_and_does_not_cause_repeated_writes():
+    world = World()
+    a = world.polling_instance(spec(every=60))
+    b = world.polling_instance(spec(every=120), name="b")
+    world.advance(2_000)
+    world.requests.clear()
+    world.advance(30 * MINUTE_MS)
+    assert world.sent("update_metadata") == []
+    assert sorted(schedules(world)) == ["every 1 min", "every 2 min"]
+    assert len(a.warnings) == len(b.warnings) == 1
+    assert "'every 2 min' here, but 'every 1 min' on instance 'a'" in b.warnings[0]
+
+
+def test_jobs_are_registered_again_soon_after_a_reset():
+    world = World()
+    world.polling_instance(spec(every=HOUR_S))
+    world.advance(MINUTE_MS)
+    world.reset_store()
+    world.advance(5_000)
+    assert schedules(world) == ["every 1 h"]
+    assert world.metadata()["due"] == START_MS + 3_600_000
+    assert [instance.alive for instance in world.store.instances()] == [True]
+
+
+def test_instance_that_seemed_dead_registers_again():
+    world = World()
+    a = world.polling_instance(spec(), spec("other"))
+    world.advance(MINUTE_MS)
+    a.freeze(5 * MINUTE_MS)
+    world.advance(3 * MINUTE_MS)
+    world.polling_instance(spec(), name="b")
+    world.advance(1_000)
+    assert len(schedules(world)) == 1
+    world.advance(2 * MINUTE_MS + 5_000)
+    assert len(schedules(world)) == 2
+
+
+@pytest.mark.parametrize("delivery", [lost_request(), lost_response()], ids=["request", "response"])
+@pytest.mark.parametrize("kind", ["states", "list_entries", "update_metadata"])
+def test_registration_is_retried(kind, delivery):
+    world = World()
+    world.polling_instance(spec())
+    world.advance(100)
+    world.inject(delivery, kind, times=2)
+    world.advance(20_000)
+    assert schedules(world) == ["every 1 min"]
+
+
+def test_unreadable_override_stops_the_old_schedule_until_it_is_reset():
+    def override(text):
+        change = ScheduleOverride(text, world.store_ms, "operator", "").encode_change()
+        world.store.send_request(UpdateJobMetadata("job", change))
+        a.decide(lambda _: a.coordinator.refresh_job("job"))
+        world.advance(5 * MINUTE_MS)
+
+    world = World()
+    a = world.instance(spec())
+    world.advance(1_000)
+    override("cron '0 6 * * *' Nowhere/Town")
+    assert len(a.events("start")) == 1
+    assert "does not run the job" in a.events("rescheduled")[0].error
+    override(None)
+    assert len(a.events("start")) == 6

@@ -1,0 +1,122 @@
+"""Each run request starts one run, and no manual run displaces scheduled work."""
+
+import pytest
+
+from leaselib._model.metadata import RunRequest, run_requests_of
+from leaselib._model.requests import UpdateJobMetadata
+from leaselib._util.clock import from_ms
+from tests.support.core_scenarios import MINUTE_MS, SLOT_MS, running_attempt, without_catch_up
+from tests.support.harness import START_MS, Work, World, lost_response, spec
+
+POLL_MS = 3_000
+
+
+def request_run(world, request_id="id", wait_ms=30_000, rerun_of_ms=None):
+    request = RunRequest(world.store_ms + wait_ms, rerun_of_ms=rerun_of_ms)
+    world.store.send_request(UpdateJobMetadata.of("job", {f"request:{request_id}": request.to_json()}))
+
+
+def requested_slots(world):
+    return [request.slot_ms for request in run_requests_of(world.metadata()).values()]
+
+
+@pytest.mark.parametrize("overlap", ["skip", "allow"])
+def test_simultaneous_requests_each_get_a_run_of_their_own(overlap):
+    world = World()
+    world.work = lambda instance, attempt: Work(200)
+    instances = [world.polling_instance(without_catch_up(every=3_600, overlap=overlap), name=name) for name in "abc"]
+    world.advance(1_000)
+    for number in range(40):
+        request_run(world, number)
+    world.advance(MINUTE_MS)
+    started = [event.slot_ms for instance in instances for event in instance.events("start")]
+    assert sorted(started) == sorted(requested_slots(world))
+    assert len(set(started)) == 40
+    assert not any(instance.events("skip") for instance in instances)
+
+
+def test_request_with_a_lost_claim_response_starts_one_run():
+    world = World()
+    a = world.polling_instance(without_catch_up(every=3_600))
+    world.inject(lost_response(), "claim", times=1)
+    request_run(world)
+    world.advance(MINUTE_MS)
+    assert [event.slot_ms for event in a.events("success")] == requested_slots(world)
+
+
+@pytest.mark.parametrize("cause", ["expired", "job removed"])
+def test_request_that_waits_for_a_worker_can_lapse(cause):
+    world = World()
+    world.work = lambda instance, attempt: Work(20_000)
+    a = world.polling_instance(without_catch_up(every=3_600), spec("long", every=3_600), workers=1)
+    world.advance(1_000)
+    request_run(world, wait_ms=10_000 if cause == "expired" else 30_000)
+    world.advance(2 * POLL_MS)
+    if cause == "job removed":
+        a.remove()
+    world.advance(MINUTE_MS)
+    assert [event.job for event in a.events("start")] == ["long"]
+
+
+def test_rerun_keeps_its_link_through_a_takeover():
+    world = World()
+    world.work = lambda instance, attempt: Work(10 * MINUTE_MS)
+    a = world.polling_instance(without_catch_up(every=3_600))
+    request_run(world, rerun_of_ms=START_MS - 3_600_000)
+    world.advance(POLL_MS)
+    a.kill()
+    world.polling_instance(without_catch_up(every=3_600), name="b")
+    world.advance(MINUTE_MS)
+    (run,) = world.store.runs("job")
+    assert (run.attempt, run.rerun_of) == (2, from_ms(START_MS - 3_600_000))
+
+
+@pytest.mark.parametrize("workers", [1, 4])
+@pytest.mark.parametrize("how", ["run_now", "request"])
+def test_slot_that_is_waiting_out_its_jitter_goes_first(how, workers):
+    world = World()
+    world.work = lambda instance, attempt: Work(1_000)
+    a = world.polling_instance(without_catch_up(jitter=20), share=1.0, workers=workers)
+    world.advance(MINUTE_MS + 1_000)
+    if how == "run_now":
+        a.run_now()
+    else:
+        request_run(world)
+    world.advance(30_000)
+    assert world.run(SLOT_MS).status == "success"
+    if how == "run_now":
+        assert (a.summary("start"), a.manual_outcomes) == ([("start", "scheduled")], ["overlap"])
+    else:
+        assert a.summary("start", "skip") == [("start", "scheduled"), ("start", "manual")]
+    assert a.free_workers == workers
+
+
+def test_run_now_right_after_a_restart_lets_the_missed_slot_go_first():
+    world = World()
+    a = world.instance(spec(every=3_600))
+    world.advance(1_000)
+    a.stop()
+    world.advance(3_700_000)
+    b = world.instance(spec(every=3_600, jitter=5), name="b")
+    b.run_now()
+    world.advance(10_000)
+    assert b.summary("start") == [("start", "catch-up")]
+
+
+def test_request_goes_after_a_handed_over_run():
+    world, a, _ = running_attempt(Work(5_000, abort_delay_ms=0))
+    a.stop()
+    world.advance(10)
+    request_run(world)
+    b = world.polling_instance(spec(every=3_600, jitter=5), name="b")
+    world.advance(20_000)
+    assert b.summary("start") == [("start", "hand-over"), ("start", "manual")]
+
+
+def test_cancel_just_before_a_stop_is_reported_as_a_failure():
+    world, a, _ = running_attempt(Work(600_000, abort_delay_ms=0))
+    world.store.cancel("job", actor="operator")
+    a.stop()
+    world.advance(10)
+    assert a.summary("failed", "interrupted", "lost") == [("failed", "cancelled")]
+    assert a.events("failed")[0].error == world.run(START_MS).error == "cancelled by operator"

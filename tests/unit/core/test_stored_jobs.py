@@ -1,0 +1,275 @@
+"""Instances load stored jobs when they are due, run them under the lease rules, and unload them."""
+
+import collections
+
+import pytest
+
+from leaselib import At, Every
+from leaselib._core import stored_poll
+from leaselib._core.leases import BLOCKED
+from leaselib._model.requests import UpdateJobMetadata
+from leaselib._util.clock import from_ms
+from tests.support.core_scenarios import HEARTBEAT_MS, MINUTE_MS, TAKEOVER_BOUND_MS
+from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
+
+DUE_MS = START_MS + MINUTE_MS
+HOUR_MS = 60 * MINUTE_MS
+ONE_OFF = At(from_ms(DUE_MS))
+
+
+class Cluster(World):
+    """A world that records the instance, job, slot, handler and arguments of every start."""
+
+    def __init__(self, work_ms=0):
+        super().__init__()
+        self.starts = []
+        self.work_ms = work_ms
+        self.work = self._record_start
+
+    def _record_start(self, instance, attempt):
+        bound = attempt.bound_handler
+        record = attempt.record
+        self.starts.append((instance.name, record.job, record.slot_ms, bound.name, bound.call.keywords["kwargs"]))
+        return Work(self.work_ms, abort_delay_ms=0)
+
+    def worker(self, name="a", handlers=("send",), workers=4, **options):
+        instance = self.polling_instance(name=name, workers=workers)
+        for handler in handlers:
+            instance.add_handler(handler, **options)
+        return instance
+
+    def put(self, schedule=ONE_OFF, name="job", handler="send", **options):
+        return self.store.put_job(name, handler, schedule, **options)
+
+    @property
+    def slots(self):
+        return [slot_ms for _, _, slot_ms, _, _ in self.starts]
+
+
+def test_one_off_runs_once_on_time_and_is_loaded_only_around_its_slot():
+    world = Cluster()
+    instances = [world.worker(name) for name in "abc"]
+    world.put(kwargs={"user": 42})
+    world.advance(50_000)
+    assert [instance.coordinator.jobs for instance in instances] == [{}] * 3
+    world.advance(10_000)
+    assert [start[1:] for start in world.starts] == [("job", DUE_MS, "send", {"user": 42})]
+    world.advance(10 * MINUTE_MS)
+    assert len(world.starts) == 1
+    assert [instance.coordinator.jobs for instance in instances] == [{}] * 3
+    assert not any(instance.events("skip", "store_error") for instance in instances)
+
+
+@pytest.mark.parametrize("seconds", [0.2, 2, 60])
+def test_recurring_job_runs_every_slot_once(seconds):
+    world = Cluster()
+    world.worker("a")
+    world.worker("b")
+    world.put(Every(seconds))
+    interval_ms = round(seconds * 1000)
+    world.advance(20 * interval_ms)
+    assert world.slots == [START_MS + number * interval_ms for number in range(1, 21)]
+
+
+def test_only_instances_with_the_handler_run_the_job():
+    world = Cluster()
+    world.worker("a", handlers=["other"])
+    world.put()
+    world.advance(HOUR_MS)
+    assert world.starts == []
+    world.worker("b")
+    world.advance(100)
+    assert [start[:3] for start in world.starts] == [("b", "job", DUE_MS)]
+
+
+@pytest.mark.parametrize("where", ["job", "handler"])
+@pytest.mark.parametrize("limit", [{"max_late": 10}, {"max_late": 1, "catch_up": 10}])
+def test_missed_one_off_is_reported_once(where, limit):
+    world = Cluster()
+    world.put(**limit if where == "job" else {})
+    world.advance(MINUTE_MS + 11_000)
+    instances = [world.worker(name, **limit if where == "handler" else {}) for name in "ab"]
+    world.advance(MINUTE_MS)
+    assert world.starts == []
+    (skip,) = [event for instance in instances for event in instance.events("skip")]
+    assert (skip.reason, skip.slot_ms, skip.handler) == ("missed", DUE_MS, "send")
+    assert world.metadata()["failed"]
+
+
+def test_recurring_job_catches_up_only_its_latest_slot():
+    world = Cluster()
+    world.put(Every(minutes=10))
+    world.advance(HOUR_MS + 2 * MINUTE_MS)
+    a = world.worker()
+    world.advance(1_000)
+    assert world.slots == [START_MS + HOUR_MS]
+    assert a.summary("start") == [("start", "catch-up")]
+    assert [(event.reason, event.count) for event in a.events("skip")] == [("missed", 5)]
+
+
+def test_one_off_waits_for_a_worker_however_long_that_takes():
+    world = Cluster(work_ms=HOUR_MS)
+    a = world.worker(workers=1)
+    world.put(name="first")
+    world.put(name="second")
+    world.advance(HOUR_MS + 2 * MINUTE_MS)
+    assert sorted(start[1] for start in world.starts) == ["first", "second"]
+    assert a.events("skip") == []
+
+
+@pytest.mark.parametrize("before_ms", [30_000, 2_000, 1])
+def test_nothing_starts_under_an_old_definition(before_ms):
+    world = Cluster()
+    world.worker()
+    for name in ("arguments", "later", "deleted"):
+        world.put(name=name, kwargs={"n": 1})
+    world.advance(MINUTE_MS - before_ms)
+    world.put(name="arguments", kwargs={"n": 2})
+    world.put(At(from_ms(DUE_MS + 5_000)), name="later", kwargs={"n": 2})
+    world.store.delete_job("deleted")
+    world.advance(2 * MINUTE_MS)
+    assert [(job, slot_ms, kwargs) for _, job, slot_ms, _, kwargs in world.starts] == [
+        ("arguments", DUE_MS, {"n": 2}),
+        ("later", DUE_MS + 5_000, {"n": 2}),
+    ]
+
+
+def test_loaded_job_can_be_moved_to_an_earlier_time():
+    world = Cluster()
+    a = world.worker()
+    world.put()
+    world.advance(MINUTE_MS - 1_900)
+    assert "job" in a.coordinator.jobs
+    world.put(At(from_ms(world.now_ms)))
+    world.advance(1_300)
+    assert world.slots == [DUE_MS - 1_900]
+
+
+@pytest.mark.parametrize("change", ["none", "arguments", "handler", "delete"])
+def test_takeover_uses_the_original_handler_and_arguments(change):
+    world = Cluster(work_ms=HOUR_MS)
+    a = world.worker("a")
+    world.put(kwargs={"n": 1})
+    world.advance(MINUTE_MS + 1)
+    if change == "delete":
+        world.store.delete_job("job")
+    elif change != "none":
+        world.put(handler="other" if change == "handler" else "send", kwargs={"n": 2})
+    world.worker("lacks the handler", handlers=["other"])
+    world.worker("b")
+    world.advance(MINUTE_MS)
+    assert a.summary("start", "lost") == [("start", "scheduled")]
+    a.kill()
+    world.advance(TAKEOVER_BOUND_MS)
+    assert world.starts[1:] == [("b", "job", DUE_MS, "send", {"n": 1})]
+
+
+def test_stop_hands_the_run_over():
+    world = Cluster(work_ms=HOUR_MS)
+    a = world.worker("a")
+    world.put()
+    world.advance(MINUTE_MS + 1)
+    b = world.worker("b")
+    a.stop()
+    world.advance(2 * HEARTBEAT_MS)
+    assert b.summary("start") == [("start", "hand-over")]
+
+
+def test_attempts_are_limited():
+    world = Cluster(work_ms=HOUR_MS)
+    world.put(max_attempts=2)
+    for name in "abcd":
+        instance = world.worker(name)
+        world.advance(2 * MINUTE_MS)
+        instance.kill()
+    assert len(world.starts) == 2
+    assert world.run(DUE_MS).error == "max_attempts"
+
+
+def test_claim_with_a_lost_response_starts_once():
+    world = Cluster()
+    world.worker()
+    world.put()
+    world.inject(lost_response(), "claim", times=3)
+    world.advance(5 * MINUTE_MS)
+    assert world.slots == [DUE_MS]
+
+
+def test_one_off_waits_for_the_previous_run_of_its_name():
+    world = Cluster(work_ms=10 * MINUTE_MS)
+    a = world.worker()
+    world.put()
+    world.advance(MINUTE_MS + 1)
+    world.put(At(from_ms(DUE_MS + 1_000)))
+    world.advance(9 * MINUTE_MS)
+    assert world.slots == [DUE_MS]
+    world.advance(MINUTE_MS + 2_000)
+    assert world.slots == [DUE_MS, DUE_MS + 1_000]
+    assert a.events("skip") == []
+
+
+def test_pause_delays_a_one_off_and_skips_recurring_slots():
+    world = Cluster()
+    a = world.worker()
+    world.put(name="once")
+    world.put(Every(minutes=1), name="recurring")
+    world.advance(MINUTE_MS - 1_000)
+    for name in ("once", "recurring"):
+        world.store.pause(name)
+    world.advance(10 * MINUTE_MS + 31_000)
+    assert world.starts == []
+    world.store.resume()
+    world.advance(30_000)
+    assert [start[1:3] for start in world.starts] == [("once", DUE_MS), ("recurring", START_MS + 12 * MINUTE_MS)]
+    assert "missed" not in {event.reason for event in a.events("skip")}
+
+
+def test_backlog_runs_once_each_with_bounded_memory():
+    world = Cluster(work_ms=10)
+    instances = [world.worker(name, workers=8) for name in "ab"]
+    world.inject(Delivery(out_ms=1, back_ms=1))
+    count = 3 * stored_poll.MAX_WAITING_JOBS
+    for number in range(count):
+        world.put(At(from_ms(START_MS)), name=f"job-{number}")
+    for _ in range(40):
+        world.advance(200)
+        assert len(instances[0].coordinator.jobs) <= stored_poll.MAX_WAITING_JOBS + stored_poll.PAGE_SIZE
+    assert collections.Counter(collections.Counter(start[1] for start in world.starts).values()) == {1: count}
+
+
+def test_unreadable_jobs_are_reported_and_hide_no_others():
+    world = Cluster()
+    a = world.worker()
+    for number in range(stored_poll.PAGE_SIZE + 1):
+        world.put(At(from_ms(START_MS)), name=f"broken-{number}")
+        world.store.send_request(UpdateJobMetadata.of(f"broken-{number}", {"stored": "[]"}))
+    world.put(At(from_ms(START_MS + 1)))
+    world.advance(1_000)
+    assert [start[1] for start in world.starts] == ["job"]
+    assert "'broken-0' cannot run on this instance" in a.warnings[0]
+    assert len(a.warnings) == len(set(a.warnings))
+
+
+def test_hung_runs_of_one_handler_share_a_limit():
+    world = World()
+    world.work = lambda instance, attempt: Work(HOUR_MS)
+    a = world.polling_instance(workers=1)
+    a.add_handler(max_runtime=1, lease=6)
+    for number in range(10):
+        world.store.put_job(f"job-{number}", "send", ONE_OFF)
+    world.advance(10 * MINUTE_MS)
+    assert len(a.events("start")) == 3
+    assert BLOCKED in a.events("lost")[-1].error
+    assert a.coordinator.blocked_jobs() == ["handler:send"]
+
+
+def test_job_in_code_with_the_name_of_a_stored_job_is_reported():
+    world = World()
+    world.store.put_job("job", "send", ONE_OFF)
+    a = world.polling_instance(spec())
+    world.advance(2_000)
+    assert a.events("start") == []
+    assert "a stored job has the same name" in a.warnings[0]
+    world.store.delete_job("job")
+    world.advance(MINUTE_MS)
+    assert a.summary("start") == [("start", "scheduled")]
