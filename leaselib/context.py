@@ -17,7 +17,7 @@ from leaselib._model.enums import AbortReason
 from leaselib._model.records import Record
 from leaselib._model.run_input import RunInput
 from leaselib._util.clock import from_ms
-from leaselib._util.validation import to_float, to_timedelta
+from leaselib._util.validation import check_bool, to_float, to_timedelta
 from leaselib.errors import Aborted, ConfigurationError
 
 MAX_PROGRESS_TEXT_LENGTH = 200
@@ -213,7 +213,7 @@ class RunContext:
             Aborted: With `flush`, the handler should stop.
             StoreError: With `flush`, the value was not stored in time. Later heartbeats still send it.
         """
-        self._handle.checkpoint(encode_checkpoint(value), flush=flush)
+        self._handle.checkpoint(encode_checkpoint(value), flush=check_bool("flush", flush))
 
     def progress(self, done: float, total: float | None = None, text: str = "") -> None:
         """Report progress, as in `ctx.progress(30, 100, "invoices")`. It is sent with the next heartbeat.

@@ -12,6 +12,7 @@ from prometheus_client.core import SummaryMetricFamily
 from prometheus_client.registry import Collector
 
 from leaselib import Event, Scheduler
+from leaselib._util.validation import check_bool
 from leaselib.integrations._store_collector import StoreCollector
 
 __all__ = ["StoreCollector", "observe"]
@@ -34,7 +35,7 @@ def observe(scheduler: Scheduler, registry: CollectorRegistry = REGISTRY, *, rea
     Raises:
         ValueError: The registry already contains leaselib's metrics.
     """
-    if read_store:
+    if check_bool("read_store", read_store):
         StoreCollector(scheduler.store, registry)
     registry.register(_StoreCallCollector(scheduler))
     metrics = _EventMetrics(registry)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 
 from leaselib._util.clock import from_ms
-from leaselib._util.validation import Duration, check_int, duration_ms
+from leaselib._util.validation import Duration, check_bool, check_int, duration_ms
 from leaselib.errors import ConfigurationError
 from leaselib.events import Event
 from leaselib.scheduler import Scheduler
@@ -62,7 +62,7 @@ class Simulation(Triggers):
             scheduler._application,
             self._clock,
             job_names=jobs,
-            raise_errors=raise_errors,
+            raise_errors=check_bool("raise_errors", raise_errors),
             fire_triggers=self._fire_triggers,
             record_event=self._record_event,
         )
