@@ -28,7 +28,17 @@ def install(requirement: str, prefix: Path) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description="Install Redis and PostgreSQL from conda-forge for the tests.")
     parser.add_argument("--all", action="store_true", help="also install the other servers that --long tests")
+    parser.add_argument(
+        "--into",
+        nargs=2,
+        metavar=("FOLDER", "REQUIREMENT"),
+        help="install one package instead, such as 'python 3.10.*'",
+    )
     arguments = parser.parse_args()
+    if arguments.into:
+        folder, requirement = arguments.into
+        install(requirement, Path(folder))
+        return
     servers = DEFAULT_SERVERS | OTHER_SERVERS if arguments.all else DEFAULT_SERVERS
     for name, requirement in servers.items():
         install(requirement, servers_folder() / name)
