@@ -66,7 +66,12 @@ def test_stored_rows(tmp_path):
         },
         "leaselib_board": {"namespace": "shop", "kind": "kind", "name": "name", "at_ms": NOW_MS + 3000, "text": "text"},
     }
-    other_objects = ["leaselib_runs_running", "leaselib_run_inputs", "leaselib_delete_run_input"]
+    other_objects = [
+        "leaselib_runs_running",
+        "leaselib_run_inputs",
+        "leaselib_delete_run_input",
+        "leaselib_reindex_pause",
+    ]
     other_objects += [f"leaselib_{index}" for index in INDEXES]
     with closing(sqlite3.connect(store.path)) as db:
         db.row_factory = sqlite3.Row

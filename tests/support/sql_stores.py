@@ -10,6 +10,7 @@ import pytest
 
 from leaselib import Every, Scheduler, StoreError
 from leaselib._model.records import ClaimRequest
+from leaselib._model.requests import FindJobs, GetJobStates
 from tests.support.waiting import until
 
 MS = timedelta(milliseconds=1)
@@ -44,6 +45,16 @@ def claim_request(job, slot_ms, token, **overrides):
         takeover_of=None,
     )
     return request._replace(**overrides)
+
+
+def find_jobs(store, index_name, **options):
+    """Return the time of each job in an index."""
+    return {job: time_ms for time_ms, job in store.send_request(FindJobs(index_name, **options)).jobs}
+
+
+def metadata_of(store, job="job"):
+    (state,) = store.send_request(GetJobStates((job,)))
+    return state.metadata
 
 
 @contextmanager

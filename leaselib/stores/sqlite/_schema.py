@@ -12,7 +12,7 @@ from leaselib._model.metadata import skip_invalid
 from leaselib._util import randomness
 from leaselib._util.clock import Clock
 from leaselib.stores._validation import decode_metadata
-from leaselib.stores.sqlite import _codec, _queries
+from leaselib.stores.sqlite import _codec, _pause_trigger, _queries
 
 VERSION = 1
 
@@ -91,7 +91,7 @@ _RUN_INPUT_OBJECTS = (
 _DELETE_ORPHANED_INPUTS = """DELETE FROM leaselib_run_inputs AS i
     WHERE NOT EXISTS (SELECT 1 FROM leaselib_runs WHERE job_id = i.job_id AND slot_ms = i.slot_ms)"""
 
-_ADDED_OBJECTS = ("leaselib_board", "leaselib_index_all", "leaselib_run_inputs", "leaselib_delete_run_input")
+_ADDED_OBJECTS = ("leaselib_board", _pause_trigger.NAME, "leaselib_run_inputs", "leaselib_delete_run_input")
 _START_EPOCH = "INSERT OR REPLACE INTO leaselib_meta (only_row, schema_version, epoch) VALUES (1, ?, ?)"
 
 
@@ -125,6 +125,7 @@ def create_missing_objects(db: _Executor, clock: Clock) -> None:
     db.execute(_CREATE_METADATA_TABLE)
     if not _has_job_column(db, "handler"):
         _add_job_indexes(db)
+    db.execute(_pause_trigger.CREATE)
     for statement in _RUN_INPUT_OBJECTS:
         db.execute(statement)
     db.execute(_DELETE_ORPHANED_INPUTS)

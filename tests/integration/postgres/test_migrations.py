@@ -12,7 +12,9 @@ from tests.support.postgres_schemas import RELEASED_SCRIPTS, describe_schema, ru
 from tests.support.sql_stores import (
     MS,
     background_load,
+    claim_request,
     current_slot,
+    find_jobs,
     raises_permanent,
     raises_transient,
     start_run,
@@ -117,6 +119,49 @@ def test_old_clients_receive_only_responses_that_they_know(store, admin):
     assert send_legacy(admin, 4, "States", ["job"], 1) == [[[run], [slot_ms + 1, "paused", 1], run, {"running": 1}]]
     assert call(admin, "confirm_2", "job", slot_ms, "t1")
     assert call(admin, "finish_in_2", "job", slot_ms, "t1", "success")
+
+
+def test_old_clients_receive_runs_without_their_input(server, store, admin):
+    slot_ms = to_ms(current_slot(store))
+    store.send_request(claim_request("job", slot_ms, "t1", run_input='{"rerun_of":1}'))
+    *run, run_input = call(admin, "get_run_8", "job", slot_ms)
+    assert run_input == '{"rerun_of":1}'
+    for version in (6, 7):
+        assert send_legacy(admin, version, "Get", "job", slot_ms) == run
+        assert send_legacy(admin, version, "Runs", "job", 1) == [run]
+        assert send_legacy(admin, version, "Glances", ["job"], 1)[0][::2] == [[run], run]
+        assert send_legacy(admin, version, "ClaimRequest", "job", slot_ms, "old", *LEGACY_CLAIM_OPTIONS)[3] == run
+    assert call(admin, "claim_1", "job", slot_ms, "old", *LEGACY_CLAIM_OPTIONS, 5000)[6] == run
+    assert call(admin, "get_1", "job", slot_ms) == run
+    assert call(admin, "runs_1", "job", 1) == run
+    assert call(admin, "unfinished_1", '["job"]') == run
+    server.sql("UPDATE leaselib.runs SET lease_end_ms = 1")
+    assert [len(expired) for expired in send_legacy(admin, 7, "Look", 0, [])[2]] == [len(run)]
+
+
+@pytest.mark.parametrize("version", RELEASED_SCRIPTS)
+def test_upgrade_indexes_existing_jobs(server, admin, make_store, version):
+    run_released_script(admin, version)
+    ((slot,),) = server.sql("SELECT date_trunc('second', now())")
+    assert complete_legacy_run(admin, version, to_ms(slot)) == "won"
+    assert find_jobs(make_store(server.url()), "all") == {"job": 0}
+
+
+def test_pauses_of_old_clients_are_indexed(server, admin, make_store):
+    def pause(job, value):
+        assert send_legacy(admin, 7, "Steer", job, json.dumps({"paused": value}))
+
+    run_released_script(admin, 7)
+    pause("before", [5, 1, "", ""])
+    pause("resumed", [1, 1, "", ""])
+    pause("malformed", "text")
+    store = make_store(server.url())
+    assert find_jobs(store, "paused") == {"before": 5}
+    assert list(find_jobs(store, "all")) == ["before", "malformed", "resumed"]
+    pause("after", [6, 1, "", ""])
+    run_released_script(admin, 7)  # This restores the old functions.
+    pause("before", None)
+    assert find_jobs(store, "paused") == {"after": 6}
 
 
 def test_upgrade_keeps_access_for_roles_without_default_privileges(server, admin, role, make_store):

@@ -81,6 +81,8 @@ def test_database_without_utf8_is_rejected(server, make_store, encoding):
     [
         ("jobs", "CREATE TABLE jobs (id int, title text); GRANT SELECT ON jobs TO PUBLIC"),
         ("namespaces", "CREATE TABLE namespaces (namespace text, epoch text)"),
+        ("job_indexes", "CREATE TABLE job_indexes (id int)"),
+        ("run_inputs", "CREATE TABLE run_inputs (id int)"),
         ("board", "CREATE TABLE board (id int)"),
         ("runs", "CREATE VIEW runs AS SELECT 1 AS one"),
         ("runs", "CREATE TYPE runs AS ENUM ('a')"),

@@ -1,0 +1,134 @@
+"""Requests that are executed on the application's own connection."""
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import psycopg
+import pytest
+import sqlalchemy
+
+from leaselib import ConfigurationError, MemoryStore
+from leaselib._model.requests import GetJobStates, ListEntries, Ping, PutEntry, UpdateJobMetadata
+from tests.support.orm import transaction, update_jobs_with_django
+from tests.support.sql_stores import find_jobs, metadata_of, start_run
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.system
+
+CREATE = UpdateJobMetadata.of("job", {"version": "v1"}, {"version": None})
+CREATED = {"version": "v1"}
+SNAPSHOT_LEVELS = [psycopg.IsolationLevel.REPEATABLE_READ, psycopg.IsolationLevel.SERIALIZABLE]
+
+
+@pytest.mark.parametrize("commit", [True, False])
+def test_requests_commit_or_roll_back_with_the_transaction(store, app_connection, commit):
+    assert store._send_in_transaction(app_connection, Ping()).epoch == store.ping().epoch
+    assert store._send_in_transaction(app_connection, CREATE)
+    store._send_in_transaction(app_connection, PutEntry("kind", "name", "text", keep=1))
+    assert store._send_in_transaction(app_connection, GetJobStates(("job",)))[0].metadata == CREATED
+    assert metadata_of(store) == {}
+    if commit:
+        app_connection.commit()
+    else:
+        app_connection.rollback()
+    assert len(find_jobs(store, "all")) == len(store.send_request(ListEntries("kind"))) == commit
+
+
+def test_write_commits_at_once_in_autocommit_mode(store, admin):
+    assert store._send_in_transaction(admin, CREATE)
+    assert metadata_of(store) == CREATED
+
+
+@pytest.mark.parametrize("style", ["engine.begin", "session", "connect"])
+def test_sqlalchemy_commits_a_transaction_without_other_statements(server, store, style):
+    engine = sqlalchemy.create_engine(server.url().replace("postgresql://", "postgresql+psycopg://"))
+    with transaction(engine, style) as connection:
+        assert store._send_in_transaction(connection, CREATE)
+        assert metadata_of(store) == {}
+    engine.dispose()
+    assert metadata_of(store) == CREATED
+
+
+def test_django_connection_is_opened_on_first_use(server, store):
+    database = {"HOST": "127.0.0.1", "PORT": server.port, "USER": "postgres", "NAME": "postgres"}
+    update_jobs_with_django(server.url(), {"ENGINE": "django.db.backends.postgresql", **database})
+    assert list(find_jobs(store, "all")) == ["autocommit", "committed"]
+
+
+@pytest.mark.parametrize("level", [psycopg.IsolationLevel.READ_COMMITTED, *SNAPSHOT_LEVELS])
+def test_missing_schema_is_created_outside_the_transaction(server, make_store, effects, app_connection, level):
+    store = make_store(server.url())
+    app_connection.isolation_level = level
+    app_connection.execute("INSERT INTO effects VALUES ('order')")
+    assert store._send_in_transaction(app_connection, CREATE)
+    start_run(store, "other")
+    app_connection.commit()
+    assert (metadata_of(store), effects()) == (CREATED, ["order"])
+
+
+def test_reset_store_is_not_mistaken_for_another_database(server, store, admin):
+    store._send_in_transaction(admin, Ping())
+    server.sql("TRUNCATE leaselib.namespaces")
+    assert store._send_in_transaction(admin, CREATE)
+
+
+@pytest.mark.parametrize("level", [psycopg.IsolationLevel.READ_COMMITTED, psycopg.IsolationLevel.REPEATABLE_READ])
+def test_connection_to_another_store_is_rejected(server, store, make_store, level):
+    database = level.name.lower()
+    server.sql(f"CREATE DATABASE {database}")
+    make_store(server.url(database=database)).create_schema()
+    with psycopg.connect(server.url(database=database)) as connection:
+        connection.isolation_level = level
+        with pytest.raises(ConfigurationError, match="belongs to another store"):
+            store._send_in_transaction(connection, CREATE)
+    assert server.sql("SELECT job FROM leaselib.jobs", database=database) == []
+
+
+def test_second_transaction_waits_for_the_first(server, store, admin, app_connection):
+    waited = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND now() - query_start > '200 ms'"
+    with ThreadPoolExecutor() as pool, app_connection.transaction():
+        assert store._send_in_transaction(app_connection, CREATE)
+        second = pool.submit(store._send_in_transaction, admin, CREATE)
+        until(lambda: server.sql(waited))
+    assert second.result() is False
+
+
+def test_callers_settings_are_used_and_kept(server, store, app_connection):
+    settings = "SELECT name, setting FROM pg_settings WHERE name !~ '^(tcp_keepalives|plpgsql)'"
+    app_connection.execute("SET search_path = nowhere; SET lock_timeout = '50ms'")
+    before = app_connection.execute(settings).fetchall()
+    assert store._send_in_transaction(app_connection, CREATE._replace(job="other"))
+    assert app_connection.execute(settings).fetchall() == before
+    with closing(psycopg.connect(server.url())) as holder:
+        assert store._send_in_transaction(holder, CREATE)
+        with pytest.raises(psycopg.errors.LockNotAvailable):
+            store._send_in_transaction(app_connection, CREATE)
+
+
+def test_open_transaction_does_not_block_other_jobs_or_entries(server, store, app_connection):
+    server.sql("INSERT INTO leaselib.board SELECT 'default', 'kind', n, n, 'old' FROM generate_series(1, 3) AS n")
+    assert store._send_in_transaction(app_connection, CREATE)
+    store._send_in_transaction(app_connection, PutEntry("kind", "first", "text", keep=1))
+    assert store.send_request(CREATE._replace(job="other"))
+    store.send_request(PutEntry("kind", "second", "text", keep=1))
+    assert store.finish("third", start_run(store, "third"), "t1", "failed")
+    app_connection.commit()
+    assert {entry.name for entry in store.send_request(ListEntries("kind"))} == {"first", "second"}
+
+
+@pytest.mark.parametrize("level", SNAPSHOT_LEVELS)
+def test_concurrent_trimming_does_not_fail_the_transaction(server, store, app_connection, level):
+    server.sql("INSERT INTO leaselib.board VALUES ('default', 'kind', 'old', 0, 'text')")
+    app_connection.isolation_level = level
+    app_connection.execute("SELECT 1")
+    store.send_request(PutEntry("kind", "first", "text", keep=1))
+    store._send_in_transaction(app_connection, PutEntry("kind", "second", "text", keep=1))
+    app_connection.commit()
+    assert {entry.name for entry in store.send_request(ListEntries("kind"))} == {"first", "second"}
+
+
+def test_unsuitable_connection_or_store_is_rejected(store, app_connection):
+    with pytest.raises(ConfigurationError, match="psycopg"):
+        store._send_in_transaction(object(), CREATE)
+    with pytest.raises(ConfigurationError, match="Omit connection="):
+        MemoryStore()._send_in_transaction(app_connection, CREATE)

@@ -1,0 +1,85 @@
+"""The cost of the job indexes, and their state after an upgrade and after writes by older releases."""
+
+import itertools
+import json
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from leaselib._model import rules
+from leaselib._model.requests import FindJobs, GetRun, UpdateJobMetadata
+from leaselib._util.clock import to_ms
+from leaselib.stores.sqlite import _codec, _queries, _schema
+from tests.support.sql_stores import claim_request, current_slot, find_jobs, start_run
+
+PAUSES = [None, [None, 5, "", ""], [5, 5, "", ""], [7, 5, "", '"paused": [null'], [1_800_000_000_000, 5, "", ""]]
+DEFINITIONS = [
+    {},
+    {"due": 6, "overdue_after": 10},
+    {"due": 9, "overdue_after": 10, "version": "v1", "handler": "due"},
+    {"due": 9, "removed": 1},
+]
+
+
+def create_released_tables(db, *, with_metadata):
+    for statement in _schema.CORE_TABLES:
+        db.execute(statement)
+    db.execute("INSERT OR REPLACE INTO leaselib_meta VALUES (1, 1, '1-a')")
+    if with_metadata:
+        db.execute("ALTER TABLE leaselib_jobs ADD COLUMN notes TEXT NOT NULL DEFAULT '{}'")
+
+
+@pytest.mark.parametrize("index_name", _codec.INDEX_COLUMNS)
+@pytest.mark.parametrize("queries", [_queries.FIND_JOBS, _queries.COUNT_JOBS], ids=["find", "count"])
+def test_query_reads_a_range_of_its_index_without_sorting(db, queries, index_name):
+    parameters = {**FindJobs(index_name)._asdict(), "namespace": "default"}
+    plan = " ".join(row[-1] for row in db.execute(f"EXPLAIN QUERY PLAN {queries[index_name]}", parameters))
+    assert f"COVERING INDEX leaselib_index_{index_name} " in plan
+    assert f"index_{index_name}>? AND index_{index_name}<?" in plan
+    assert "TEMP B-TREE" not in plan
+
+
+@pytest.mark.parametrize("with_metadata", [False, True])
+def test_upgrade_indexes_existing_jobs(path, store, with_metadata):
+    with closing(sqlite3.connect(path, isolation_level=None)) as db:
+        create_released_tables(db, with_metadata=with_metadata)
+        for job in ("malformed", "paused", "plain"):
+            db.execute(_queries.INSERT_JOB, ("default", job))
+        if with_metadata:
+            notes = [("{", "malformed"), ('{"paused": [7, 5, "", ""]}', "paused")]
+            db.executemany("UPDATE leaselib_jobs SET notes = ? WHERE name = ?", notes)
+    assert list(find_jobs(store, "all")) == list(find_jobs(store, "code")) == ["malformed", "paused", "plain"]
+    assert find_jobs(store, "paused") == ({"paused": 7} if with_metadata else {})
+    assert store.ping().epoch == "1-a"
+
+
+@pytest.mark.parametrize("definition", DEFINITIONS, ids=str)
+def test_indexes_follow_a_pause_that_an_older_release_writes(store, db, definition):
+    for before, after in itertools.permutations(PAUSES, 2):
+        store.send_request(UpdateJobMetadata.of("job", {**definition, "paused": before}))
+        metadata = definition if after is None else {**definition, "paused": after}
+        db.execute("UPDATE leaselib_jobs SET notes = ?", (json.dumps(metadata),))
+        found = {name: find_jobs(store, name, handler="due") for name in _codec.INDEX_COLUMNS}
+        assert {name: jobs["job"] for name, jobs in found.items() if jobs} == rules.index_times(metadata)
+
+
+def test_core_tables_that_an_older_release_recreated_are_upgraded(store, db):
+    slot_ms = to_ms(current_slot(store))
+    store.send_request(claim_request("job", slot_ms, "t1", run_input='{"rerun_of":1}'))
+    store.close()
+    for table in ("leaselib_runs", "leaselib_jobs"):
+        db.execute(f"DROP TABLE {table}")
+    create_released_tables(db, with_metadata=True)
+    assert store.send_request(claim_request("job", slot_ms, "t2")).outcome == "won"
+    assert store.send_request(GetRun("job", slot_ms)).run_input is None
+    start_run(store, "other")
+    assert list(find_jobs(store, "all")) == ["job", "other"]
+
+
+def test_run_inputs_survive_the_loss_of_the_epoch(store, db):
+    slot_ms = to_ms(current_slot(store))
+    store.send_request(claim_request("job", slot_ms, "t1", run_input='{"rerun_of":1}'))
+    store.close()
+    db.execute("DELETE FROM leaselib_meta")
+    assert store.send_request(GetRun("job", slot_ms)).run_input == '{"rerun_of":1}'
