@@ -171,7 +171,9 @@ def test_extreme_but_valid_values_are_accepted(sample):
 
 @pytest.mark.parametrize("name", ["x'ff'", "CAST(x'ff' AS TEXT)", "5", "x'00'"])
 def test_malformed_job_name_does_not_hide_other_jobs(sample, name):
-    sample.db.execute(f"INSERT INTO leaselib_jobs VALUES (99, 'default', {name}, 0, NULL, 0, '{{}}')")
+    sample.db.execute(
+        f"INSERT INTO leaselib_jobs (id, namespace, name, fence, ended) VALUES (99, 'default', {name}, 0, 0)"
+    )
     assert len(sample.store.jobs()) == 4
     sample.assert_other_jobs_work()
 

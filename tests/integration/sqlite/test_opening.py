@@ -166,7 +166,8 @@ def test_existing_application_database_keeps_its_tables_and_settings(path, store
     store.close()
     connection = sqlite3.connect(path)
     names = [name for (name,) in connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'")]
-    assert sorted(names) == ["jobs", "leaselib_board", "leaselib_jobs", "leaselib_meta", "leaselib_runs"]
+    own_tables = [f"leaselib_{name}" for name in ("board", "jobs", "meta", "run_inputs", "runs")]
+    assert sorted(names) == ["jobs", *own_tables]
     assert connection.execute("SELECT x FROM jobs").fetchall() == [(5,)]
     assert connection.execute("PRAGMA user_version").fetchone() == (7,)
     assert connection.execute("PRAGMA page_size").fetchone() == (8192,)
