@@ -130,6 +130,22 @@ class Jobs:
         """
         return self._decorator(lambda scheduler: lambda handler: scheduler.add(handler, schedule, **options))(func)
 
+    @_typed_like(Scheduler.handler)
+    def handler(self, name: str, **options: Any) -> Callable[[F], F]:
+        """Register the decorated function for stored jobs. Create those with `jobs.scheduler.put_job`.
+
+        Args:
+            name: The name that stored jobs use for the function.
+            **options: The keyword arguments of `Scheduler.handler`.
+
+        Returns:
+            A decorator that returns the function unchanged.
+
+        Raises:
+            ConfigurationError: An argument is invalid, or the name is taken.
+        """
+        return self._decorator(lambda scheduler: scheduler.handler(name, **options))
+
     def on(self, event: EventName) -> Callable[[L], L]:
         """Register the decorated function as an event listener. It runs in the application context.
 

@@ -10,7 +10,7 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib import Every, Scheduler, open_store
+from leaselib import At, Every, Scheduler, open_store
 from tests.support.claims import due, win
 from tests.support.waiting import until
 
@@ -103,3 +103,25 @@ def test_later_attempt_that_began_before_the_backup_had_the_job_is_taken_over(st
     second = win(store, first.slot, lease=LEASE_S, takeover_of=1)
     backup.register(NEVER)
     backup.assert_takes_over(second)
+
+
+def test_stored_job_runs_once_and_is_taken_over_with_its_original_arguments(store):
+    calls = queue.SimpleQueue()
+
+    def send(ctx, user):
+        calls.put((ctx.runner, ctx.attempt, user))
+        if ctx.attempt == 1:
+            ctx.sleep(60)
+
+    first, second = (Scheduler(store, runner=name, heartbeat=HEARTBEAT_S, jitter=0) for name in ("first", "second"))
+    for scheduler in (first, second):
+        scheduler.handler("send")(send)
+    schedule = At(store.now() - timedelta(days=1))
+    with first:
+        store.put_job(JOB, "send", schedule, kwargs={"user": 1})
+        assert calls.get(timeout=10) == ("first", 1, 1)
+        store.put_job(JOB, "send", schedule, kwargs={"user": 2})
+    with second:
+        assert calls.get(timeout=10) == ("second", 2, 1)
+        until(lambda: store.runs(JOB)[0].status == "success", "the run to succeed")
+    assert len(store.runs(JOB)) == 1

@@ -1,0 +1,141 @@
+"""The public interface of stored jobs."""
+
+import contextlib
+import random
+from datetime import datetime, timedelta, timezone
+
+import pytest
+
+from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Scheduler
+from leaselib._model.arguments import MAX_ARGUMENT_BYTES, check_arguments
+from leaselib.testing import Simulation
+
+START = datetime(2030, 1, 1, tzinfo=timezone.utc)
+SOON = At(START + timedelta(minutes=1))
+
+
+class Custom(Every):
+    pass
+
+
+def circular():
+    value = []
+    value.append(value)
+    return value
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ({"name": ""}, "job name"),
+        ({"handler": print}, "must be a name, got the function 'print'"),
+        ({"schedule": START}, r"such as At\(when\)"),
+        ({"schedule": Custom(60)}, "cannot be stored"),
+        ({"schedule": Every(60, end="2020-01-01T00:00Z")}, "no further slots"),
+        ({"kwargs": [1]}, "kwargs must be a dict, got list"),
+        ({"kwargs": {1: 2}}, "key of type int"),
+        ({"kwargs": {"a": [{"when": START}]}}, r"kwargs\['a'\]\[0\]\['when'\] must be a JSON value, got datetime"),
+        ({"kwargs": {"a": float("nan")}}, "number that JSON cannot hold"),
+        ({"kwargs": {"a": circular()}}, "circular"),
+        ({"kwargs": {"a": "é" * (MAX_ARGUMENT_BYTES // 2)}}, "limited to 16384 bytes"),
+        ({"kwargs": {"a": [[0] * 10_000] * 100_000}}, "limited to 16384 bytes"),
+        ({"args": [1]}, "only keyword arguments"),
+        ({"ping": "https://example.com"}, "Pass it to @scheduler.handler"),
+        ({"max_lat": 5}, "max_late"),
+        ({"lease": -1}, "lease"),
+        ({"retention": "soon"}, "retention"),
+        ({"connection": object()}, "MemoryStore"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_invalid_input_is_refused_and_changes_nothing(arguments, message):
+    store = MemoryStore()
+    with pytest.raises(ConfigurationError, match=message):
+        store.put_job(**{"name": "job", "handler": "send", "schedule": SOON, **arguments})
+    assert store.jobs() == []
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_json_arguments_arrive_unchanged(seed):
+    generator = random.Random(seed)
+
+    def value(depth):
+        scalars = [None, True, generator.getrandbits(80), generator.random(), chr(generator.randrange(0x2000))]
+        if depth == 0 or generator.random() < 0.3:
+            return generator.choice(scalars)
+        items = [value(depth - 1) for _ in range(generator.randrange(4))]
+        return items if generator.random() < 0.5 else {str(index): item for index, item in enumerate(items)}
+
+    kwargs = {"value": value(4)}
+    assert check_arguments(kwargs) == kwargs
+
+
+def test_handler_registration_is_validated():
+    scheduler = Scheduler("memory://")
+    scheduler.handler("send")(lambda: None)
+    with pytest.raises(ConfigurationError, match="already registered"):
+        scheduler.handler("send")(lambda: None)
+    with pytest.raises(ConfigurationError, match="needs a name"):
+        scheduler.handler(print)
+    with pytest.raises(ConfigurationError, match="run_on_start"):
+        scheduler.handler("other", run_on_start=True)
+
+
+def test_scheduler_checks_arguments_and_names_against_its_own_code():
+    scheduler = Scheduler("memory://")
+    scheduler.handler("send")(lambda ctx, user: None)
+    scheduler.every(60, name="report")(lambda: None)
+    with pytest.raises(ConfigurationError, match="user"):
+        scheduler.put_job("job", "send", SOON, kwargs={"usr": 1})
+    with pytest.raises(ConfigurationError, match="defined in code"):
+        scheduler.put_job("report", "send", SOON, kwargs={"user": 1})
+
+
+def test_handler_runs_with_its_arguments_wrapper_and_the_schedulers_zone():
+    scheduler = Scheduler("memory://", tz="Asia/Tokyo")
+    calls = []
+
+    @contextlib.contextmanager
+    def around():
+        calls.append("around")
+        yield
+
+    @scheduler.handler("send", around=around)
+    def send(ctx, user):
+        calls.append((ctx.job, user, ctx.local_slot.hour))
+
+    with Simulation(scheduler, at=START, instances=2) as simulation:
+        scheduler.put_job("daily", "send", Cron(hour=12), kwargs={"user": 1})
+        scheduler.put_job("now", "send", At(START), kwargs={"user": 2})
+        simulation.advance()
+        assert calls == ["around", ("now", 2, 0)]
+        simulation.advance(hours=4)
+    assert calls[2:] == ["around", ("daily", 1, 12)]
+    assert {event.handler for event in simulation.events} == {"send"}
+
+
+def test_handler_can_schedule_its_own_next_run():
+    scheduler = Scheduler("memory://")
+    counts = []
+
+    @scheduler.handler("count")
+    def count(ctx, left):
+        counts.append(left)
+        if left:
+            scheduler.put_job(ctx.job, "count", At(ctx.slot + timedelta(seconds=1)), kwargs={"left": left - 1})
+
+    with Simulation(scheduler, at=START) as simulation:
+        scheduler.put_job("job", "count", SOON, kwargs={"left": 2})
+        simulation.advance(minutes=2)
+    assert counts == [2, 1, 0]
+
+
+def test_arguments_that_do_not_fit_the_handler_fail_the_run():
+    scheduler = Scheduler("memory://")
+    scheduler.handler("send")(lambda user: None)
+    with Simulation(scheduler, at=START, raise_errors=False) as simulation:
+        simulation.store.put_job("job", "send", SOON, kwargs={"usr": 1})
+        simulation.advance(minutes=2)
+    (run,) = simulation.store.runs("job")
+    assert run.status == "failed"
+    assert "do not match the handler" in run.error
