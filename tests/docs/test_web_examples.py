@@ -65,12 +65,11 @@ def test_django_example_runs_its_job(django_project, position, job):
 
 
 DJANGO_DASHBOARD_CHECKS = """
-from django.conf import settings
 from django.contrib.auth.models import User
 from django.test import Client
-from leaselib import open_store
+from leaselib.integrations.django import scheduler
 
-open_store(settings.LEASELIB["URL"]).ping()
+scheduler.store.ping()
 client = Client(HTTP_HOST="localhost")
 assert client.get("/jobs/").status_code == 302
 client.force_login(User.objects.create_superuser("ann"))
