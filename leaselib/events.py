@@ -18,6 +18,7 @@ EventName = Literal[
     "skip",
     "rescheduled",
     "overdue",
+    "blocked",
     "store_error",
     "store_ok",
     "stopped",
@@ -31,8 +32,8 @@ class Event:
     """Something that happened to a run or an instance.
 
     Attributes:
-        name: `start`, `success`, `failed`, `lost`, `interrupted`, `skip`, `rescheduled`, `overdue`, `store_error`,
-            `store_ok` or `stopped`.
+        name: `start`, `success`, `failed`, `lost`, `interrupted`, `skip`, `rescheduled`, `overdue`, `blocked`,
+            `store_error`, `store_ok` or `stopped`.
         job: The job's name, or None if the event is not about a job.
         slot: The run's scheduled time, in UTC.
         attempt: The attempt number, starting at 1.
@@ -48,7 +49,7 @@ class Event:
             - `failed`: `cancelled` if the run was cancelled.
             - `store_error`: the kind of error.
         error: The handler's or the store's error message. For `success`, an exception raised after `ctx.finish()`
-            was committed. For `skip` and `overdue`, an explanation if one is known.
+            was committed. For `skip`, `overdue` and `blocked`, an explanation if one is known.
         duration: The handler's running time in seconds.
         handed_over: For `interrupted`, whether the run was released so that a backup can start it immediately.
         count: For `skip`, the number of skipped slots, capped at 1000.

@@ -49,6 +49,11 @@ class Fleet:
                 job_lists[id(instance.jobs)].append(instance)
         self.job_lists = list(job_lists.values())
 
+    @property
+    def runs_older_release(self) -> bool:
+        """Whether any running instance publishes a job list instead of registering its jobs."""
+        return not all(holders_of(instance) for instance in self.running)
+
     def listed_jobs(self) -> set[str]:
         """Return the names in the job lists of older releases."""
         return {job for group in self.job_lists for job in group[0].jobs}

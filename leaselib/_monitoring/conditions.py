@@ -15,9 +15,8 @@ from leaselib._model.rules import horizon_ms
 from leaselib._monitoring.definitions import DefinedJob
 from leaselib.schedules import Schedule
 
-BLOCKED_AFTER_MS = 600_000
-BLOCKED_AFTER_SLOTS = 2
-"""A job is blocked once a single run has held up this many slots, the first of them `BLOCKED_AFTER_MS` ago."""
+BLOCKED_THRESHOLDS = ((2, 600_000), (10, 60_000))
+"""A job is blocked once a single run has held up this many slots, the first of them this many milliseconds ago."""
 
 
 class MissedSlots(NamedTuple):
@@ -41,7 +40,8 @@ def missed_slots(job: DefinedJob, now_ms: int) -> MissedSlots | None:
         return None
     cutoff_ms = now_ms - job.overdue_after_ms
     # A slot that waits instead of being skipped gets its full allowance from the moment at which it could start.
-    if max(due_ms, applies_since_ms(job), _occupied_until_ms(job, now_ms)) > cutoff_ms:
+    could_start_ms = max(applies_since_ms(job), _occupied_until_ms(job, now_ms))
+    if due_ms > cutoff_ms or now_ms - could_start_ms < min(job.allowance_ms, job.overdue_after_ms):
         return None
     latest_ms = None if job.schedule is None else job.schedule.latest_ms(cutoff_ms)
     return MissedSlots(first_ms=due_ms, latest_ms=due_ms if latest_ms is None else max(due_ms, latest_ms))
@@ -62,13 +62,16 @@ def due_slot_ms(job: DefinedJob, now_ms: int) -> int | None:
     if recorded_ms is None and "since" in metadata and schedule_override_of(metadata) is None:
         return None
 
-    settled_ms = [applies_since_ms(job) - 1, _occupied_until_ms(job, now_ms)]
+    settled_ms = [override_changed_ms(metadata) - 1, _occupied_until_ms(job, now_ms)]
     settled_ms += [run.slot_ms for run in _runs(job, now_ms)]
     skip = last_skip_of(metadata)
     if skip is not None and skip.reason != "late" and skip.slot_ms <= horizon_ms(now_ms):  # A late claim is a miss.
         settled_ms.append(skip.slot_ms)
-    if recorded_ms is not None and _could_be_due(schedule, recorded_ms, now_ms):
-        settled_ms.append(recorded_ms - 1)
+    trusted_ms = recorded_ms if recorded_ms is not None and _could_be_due(schedule, recorded_ms, now_ms) else None
+    if trusted_ms is not None:
+        settled_ms.append(trusted_ms - 1)
+    if trusted_ms is None or job.stored is None:  # The first slot of a stored job can precede its definition.
+        settled_ms.append(job.since_ms - 1)
     return schedule.next_ms(max(settled_ms))
 
 
@@ -131,17 +134,21 @@ def blockage(job: DefinedJob, now_ms: int) -> Blockage | None:
     if run is None or job.allows_overlap or not job.versions or is_paused(job, now_ms):
         return None
     after_ms = max(run.slot_ms, run.started_ms, applies_since_ms(job) - 1)
-    if is_waiting_one_off(job):
-        first_ms: int | None = max(job.state.metadata["due"], after_ms)
-    elif job.schedule is None:
-        skip = last_skip_of(job.state.metadata)
-        is_repeated = skip is not None and skip.slot_ms > after_ms and skip.streak >= BLOCKED_AFTER_SLOTS
-        first_ms = after_ms if is_repeated else None
-    elif job.schedule.count_ms(after_ms + 1, now_ms, BLOCKED_AFTER_SLOTS) >= BLOCKED_AFTER_SLOTS:
-        first_ms = job.schedule.next_ms(after_ms)
-    else:
+    first_ms, count = _held_up_slots(job, after_ms, now_ms)
+    if first_ms is None:
         return None
-    return None if first_ms is None or now_ms - first_ms < BLOCKED_AFTER_MS else Blockage(run, first_ms)
+    is_blocked = any(count >= slots and now_ms - first_ms >= age_ms for slots, age_ms in BLOCKED_THRESHOLDS)
+    return Blockage(run, first_ms) if is_blocked else None
+
+
+def _held_up_slots(job: DefinedJob, after_ms: int, now_ms: int) -> tuple[int | None, int]:
+    """Return the first slot after a time, and how many have passed, up to the highest threshold."""
+    if is_waiting_one_off(job):  # No further slot will come, so only the time that it has waited counts.
+        return max(job.state.metadata["due"], after_ms), min(BLOCKED_THRESHOLDS)[0]
+    if job.schedule is None:
+        skip = last_skip_of(job.state.metadata)
+        return after_ms, skip.streak if skip is not None and skip.slot_ms > after_ms else 0
+    return job.schedule.next_ms(after_ms), job.schedule.count_ms(after_ms + 1, now_ms, max(BLOCKED_THRESHOLDS)[0])
 
 
 def has_failed(job: DefinedJob) -> bool:

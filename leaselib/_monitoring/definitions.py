@@ -43,6 +43,11 @@ class DefinedJob(NamedTuple):
     stored: StoredDefinition | None = None
 
     @property
+    def handler(self) -> str | None:
+        """The name of a stored job's handler."""
+        return None if self.stored is None else self.stored.handler
+
+    @property
     def running_instances(self) -> list[Instance]:
         """The instances that can run the job now."""
         return [instance for instance in self.instances if instance.alive]
@@ -72,9 +77,12 @@ class DefinedJob(NamedTuple):
 
     @property
     def overdue_after_ms(self) -> int:
-        """How long after a slot the job is overdue."""
-        if "overdue_after" in self.state.metadata:
-            return self.state.metadata["overdue_after"]
+        """How long after its due slot the job is overdue."""
+        return self.state.metadata.get("overdue_after", self.allowance_ms)
+
+    @property
+    def allowance_ms(self) -> int:
+        """How long instances may take to start a slot, according to the job's options."""
         limits_ms: list[int] = [version.options.get("max_late_ms", DEFAULT_MAX_LATE_MS) for version in self.versions]
         return max(limits_ms, default=DEFAULT_MAX_LATE_MS) + OVERDUE_GRACE_MS
 
@@ -130,7 +138,8 @@ def _merge_equal(holdings: list[Holding]) -> list[Holding]:
     for holding in holdings:
         settings = json.dumps({**holding.definition, "function": None}, sort_keys=True)
         by_function = by_settings.setdefault(settings, {})
-        function = holding.definition.get("function") or next(reversed(by_function), None)
+        current = max(by_function, key=lambda function: _precedence(by_function[function]), default=None)
+        function = holding.definition.get("function") or current
         known = by_function.get(function)
         if known is None:
             by_function[function] = holding

@@ -46,10 +46,12 @@ def corrections(job: DefinedJob, now_ms: int) -> dict[str, object]:
     """Return the metadata changes that make the `overdue` and `failed` indexes agree with `conditions`."""
     metadata = job.state.metadata
     changes: dict[str, object] = {}
+    if "since" not in metadata:
+        return changes
     if conditions.has_failed(job) != ("failed" in metadata):
         changes["failed"] = conditions.has_failed(job) or None
     # A pause can be ended early, so the slots that it covers are not settled yet.
-    if "since" in metadata and job.schedule is not None and not conditions.is_paused(job, now_ms):
+    if job.schedule is not None and not conditions.is_paused(job, now_ms):
         due_ms = conditions.due_slot_ms(job, now_ms)
         if due_ms != metadata.get("due"):
             changes["due"] = due_ms
@@ -81,19 +83,19 @@ def _tidy_code_jobs(scan: Scan) -> None:
 
 
 def _tidy(scan: Scan, names: list[str]) -> None:
-    scan.fleet = Fleet(scan.store.instances())  # An instance that has just started may rely on a registration.
     updates = []
-    for job in scan.read(names):
-        if job.dropped:
+    for job in scan.read(names, refresh_fleet=True):
+        if job.dropped or _is_left_behind(job, scan.fleet):
             updates.append((job, removal(job.state.metadata, scan.now_ms, DROPPED_JOB_RETENTION_MS)))
         else:
             obsolete = _obsolete_registrations(job, scan.fleet, scan.now_ms)
             updates.append((job, corrections(job, scan.now_ms) | dict.fromkeys(obsolete)))
-    scan.update(updates, _running_registration_keys(scan.fleet))
+    scan.update(updates)
 
 
-def _running_registration_keys(fleet: Fleet) -> set[str]:
-    return {REGISTRATION_KEY_PREFIX + holder for instance in fleet.running for holder in holders_of(instance)}
+def _is_left_behind(job: DefinedJob, fleet: Fleet) -> bool:
+    """Return whether a job lost its last holder, and was kept only because an older release might have had it."""
+    return "since" in job.state.metadata and not job.versions and not fleet.runs_older_release
 
 
 def _obsolete_registrations(job: DefinedJob, fleet: Fleet, now_ms: int) -> list[str]:
@@ -102,10 +104,9 @@ def _obsolete_registrations(job: DefinedJob, fleet: Fleet, now_ms: int) -> list[
         return []
     cutoff_ms = now_ms - SILENT_INSTANCE_RETENTION_MS
     keys = []
-    for holder, registration in registrations_of(job.state.metadata).items():
+    for holder in registrations_of(job.state.metadata):
         instances = fleet.with_holder(holder)
-        may_report_soon = not instances and registration.registered_ms > cutoff_ms
-        if not may_report_soon and all(_is_gone(instance, cutoff_ms) for instance in instances):
+        if all(_is_gone(instance, cutoff_ms) for instance in instances):
             keys.append(REGISTRATION_KEY_PREFIX + holder)
     return keys
 
@@ -116,7 +117,7 @@ def _is_gone(instance: Instance, cutoff_ms: int) -> bool:
 
 def _retire_job_lists(scan: Scan) -> None:
     """Delete the job lists of an older release once it has been replaced, and remove the jobs that were dropped."""
-    if not all(holders_of(instance) for instance in scan.fleet.running):
+    if scan.fleet.runs_older_release:
         return
     in_use: set[str] = set()
     for group in scan.fleet.job_lists:
@@ -173,7 +174,7 @@ def _delete_expired_jobs(scan: Scan) -> None:
 def _delete_old_entries(scan: Scan) -> None:
     _delete_entries(scan, EntryKind.PROGRESS, _orphaned_progress(scan))
     _delete_entries(scan, EntryKind.INSTANCES, _old_reports(scan))
-    if all(holders_of(instance) for instance in scan.fleet.running):  # Older releases delete their own markers.
+    if not scan.fleet.runs_older_release:  # Older releases delete their own markers.
         markers = scan.store.list_entries(EntryKind.OVERDUE)
         old = [entry.name for entry in markers if entry.at_ms < scan.now_ms - RETENTION_MS]
         _delete_entries(scan, EntryKind.OVERDUE, old)

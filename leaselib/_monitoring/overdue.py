@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from leaselib._model.fleet import holders_of
 from leaselib._model.metadata import ActionRecord, EntryKind, RunKey, skip_invalid
 from leaselib._model.requests import PutEntry
 from leaselib._monitoring import conditions
@@ -35,23 +34,16 @@ _REPORTED_OVERDUE = "reported"  # The metadata key for the latest slot that was 
 _REPORTED_BLOCKED = "reported_blocked"  # The metadata key for the slot of the last run that was reported as blocking.
 
 
-class Overdue(NamedTuple):
-    """A slot that neither ran nor was skipped, with the likely cause."""
+class Report(NamedTuple):
+    """An overdue slot or the slot of a blocking run, with an explanation and, for a stored job, its handler."""
 
     job: str
     slot_ms: int
     reason: str
+    handler: str | None
 
 
-class Blocked(NamedTuple):
-    """A run that keeps the later slots of its job from starting."""
-
-    job: str
-    slot_ms: int
-    reason: str
-
-
-def find_overdue(store: Store, should_continue: Callable[[], bool]) -> Iterator[Overdue]:
+def find_overdue(store: Store, should_continue: Callable[[], bool]) -> Iterator[Report]:
     """Yield the overdue slots that no instance has reported yet, mark them as reported, and do the housekeeping.
 
     The scan ends early when `should_continue` returns False. The next one continues where it stopped.
@@ -66,7 +58,7 @@ def find_overdue(store: Store, should_continue: Callable[[], bool]) -> Iterator[
             scan.save()
 
 
-def find_blocked(store: Store, should_continue: Callable[[], bool]) -> Iterator[Blocked]:
+def find_blocked(store: Store, should_continue: Callable[[], bool]) -> Iterator[Report]:
     """Yield the blocking runs that no instance has reported yet, and mark them as reported."""
     with store.temporary_connections():
         scan = Scan(store, should_continue)
@@ -105,14 +97,14 @@ def _candidates(scan: Scan) -> Iterator[list[str]]:
     progress.scanned_ms = scan.now_ms
 
 
-def _report_overdue(scan: Scan, names: list[str]) -> list[Overdue]:
+def _report_overdue(scan: Scan, names: list[str]) -> list[Report]:
     found = []
     updates = []
     for job in scan.read(names):
         changes = corrections(job, scan.now_ms)
         missed = conditions.missed_slots(job, scan.now_ms)
         if missed and _is_news(job, missed) and not _is_about_to_catch_up(job, missed, scan.now_ms):
-            found.append(Overdue(job=job.state.job, slot_ms=missed.latest_ms, reason=_explain(job, missed)))
+            found.append(Report(job.state.job, missed.latest_ms, _explain(job, missed), job.handler))
             changes[_REPORTED_OVERDUE] = missed.latest_ms
         updates.append((job, changes))
     updated = scan.update(updates)
@@ -138,10 +130,10 @@ def _is_about_to_catch_up(job: DefinedJob, missed: MissedSlots, now_ms: int) -> 
     return conditions.is_waiting_one_off(job) or min(starts_ms) - missed.latest_ms <= catch_up_ms
 
 
-def _not_reported_by_older_release(scan: Scan, found: Iterable[Overdue]) -> list[Overdue]:
+def _not_reported_by_older_release(scan: Scan, found: Iterable[Report]) -> list[Report]:
     """Also write the markers that older releases use, if any of them takes part in the election."""
     slots = list(found)
-    if all(holders_of(instance) for instance in scan.fleet.running):
+    if not scan.fleet.runs_older_release:
         return slots
     markers = [PutEntry(EntryKind.OVERDUE, RunKey(slot.job, slot.slot_ms).encode(), "-") for slot in slots]
     return [slot for slot, existed in zip(slots, scan.store.send_requests(markers), strict=True) if not existed]
@@ -166,7 +158,7 @@ def _explain(job: DefinedJob, missed: MissedSlots) -> str:
     )
 
 
-def _unreported_blockage(job: DefinedJob, now_ms: int) -> Blocked | None:
+def _unreported_blockage(job: DefinedJob, now_ms: int) -> Report | None:
     blockage = conditions.blockage(job, now_ms)
     if blockage is None or job.state.metadata.get(_REPORTED_BLOCKED) == blockage.run.slot_ms:
         return None
@@ -174,7 +166,7 @@ def _unreported_blockage(job: DefinedJob, now_ms: int) -> Blocked | None:
         f"This run on {blockage.run.runner} has kept every slot since {_format_utc(from_ms(blockage.since_ms))} from "
         "starting. If it hangs, cancel it or restart that instance, and set max_runtime."
     )
-    return Blocked(job=job.state.job, slot_ms=blockage.run.slot_ms, reason=reason)
+    return Report(job.state.job, blockage.run.slot_ms, reason, job.handler)
 
 
 def _format_utc(time: datetime) -> str:

@@ -22,7 +22,7 @@ MAX_JOBS_PER_WALK = 2_500
 """This limits the time of a scan, and the number of events that it emits."""
 
 _PROGRESS_ENTRY = "positions"
-_GUARDED_KEYS = ("version", "since", "due", "paused", "schedule", "removed")
+_GUARDED_KEYS = ("version", "since", "due", "paused", "schedule", "removed", "registrar")
 """An update is dropped if any of these has changed since the job was read."""
 
 
@@ -81,15 +81,21 @@ class Scan:
         self._abandoned = self._abandoned or not self._should_continue()
         return not self._abandoned
 
-    def read(self, names: Iterable[str]) -> list[DefinedJob]:
-        """Read jobs. Unreadable ones are left out; their own requests report them."""
-        jobs = [define(state, self.fleet) for state in self.store.job_states(names, 1).values()]
+    def read(self, names: Iterable[str], *, refresh_fleet: bool = False) -> list[DefinedJob]:
+        """Read jobs. Unreadable ones are left out; their own requests report them.
+
+        An instance reports its presence before it registers a job. With `refresh_fleet`, the instances are read again
+        after the jobs, so that every holder that is alive is seen to be alive.
+        """
+        states = self.store.job_states(names, 1)
+        if refresh_fleet:
+            self.fleet = Fleet(self.store.instances())
+        jobs = [define(state, self.fleet) for state in states.values()]
         return [job for job in jobs if isinstance(job, DefinedJob)]
 
-    def update(self, updates: list[tuple[DefinedJob, dict[str, object]]], guarded: Iterable[str] = ()) -> set[str]:
+    def update(self, updates: list[tuple[DefinedJob, dict[str, object]]]) -> set[str]:
         """Apply changes to the jobs that are as they were read, and return their names. Do nothing once abandoned."""
-        keys = [*_GUARDED_KEYS, *guarded]
-        requests = [_conditional_update(job, changes, keys) for job, changes in updates if changes]
+        requests = [_conditional_update(job, changes) for job, changes in updates if changes]
         if not requests or not self.should_continue():
             return set()
         responses = self.store.send_batch(requests)
@@ -102,9 +108,9 @@ class Scan:
         self.store.send_request(PutEntry(EntryKind.OVERDUE_SCAN, _PROGRESS_ENTRY, json.dumps(asdict(self.progress))))
 
 
-def _conditional_update(job: DefinedJob, changes: dict[str, object], keys: list[str]) -> UpdateJobMetadata:
+def _conditional_update(job: DefinedJob, changes: dict[str, object]) -> UpdateJobMetadata:
     metadata: Mapping[str, Any] = job.state.metadata
-    return UpdateJobMetadata.of(job.state.job, changes, {key: metadata.get(key) for key in (*keys, *changes)})
+    return UpdateJobMetadata.of(job.state.job, changes, {key: metadata.get(key) for key in (*_GUARDED_KEYS, *changes)})
 
 
 class Walk:

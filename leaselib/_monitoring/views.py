@@ -91,9 +91,10 @@ class JobView:
         rescheduled: The active schedule override.
         error: Why the job's records cannot be read, if so.
         steered_ms: `override_changed_at` in milliseconds since the Unix epoch, or 0.
+        defined_at: When the schedule of the newest definition began to apply.
         failed: Whether the run that ended last did not succeed, or a one-off was missed.
         failures: The slots of the most recent unsuccessful runs, newest first. Later successes do not evict them.
-        blocked_since: The first slot that a run has held up, if it has held up two slots and for ten minutes.
+        blocked_since: The first slot that an unfinished run has held up, if the job counts as blocked.
         removed: Whether the job was removed, or dropped from the code by a deploy.
         handler: For a stored job, the name of its handler.
         kwargs: For a stored job, the arguments of its handler.
@@ -117,6 +118,7 @@ class JobView:
     rescheduled: Override | None
     error: str | None
     steered_ms: int
+    defined_at: datetime | None = None
     failed: bool = False
     failures: tuple[datetime, ...] = ()
     blocked_since: datetime | None = None

@@ -36,12 +36,12 @@ from leaselib._core import (
 )
 from leaselib._model.enums import EventReason
 from leaselib._model.records import Record
-from leaselib._monitoring.overdue import GIVE_UP_MS, find_overdue
+from leaselib._monitoring.overdue import GIVE_UP_MS, find_blocked, find_overdue
 from leaselib._runtime.dispatcher import Dispatcher, build_event
 from leaselib._runtime.health import Health
 from leaselib._runtime.heartbeats import Heartbeats
 from leaselib._runtime.interface import Application
-from leaselib._runtime.pings import PING_EVENTS, Pings
+from leaselib._runtime.pings import PING_EVENTS, Pings, ends_without_runner
 from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
 from leaselib._runtime.shard import Shard
 from leaselib._runtime.shard_lookup import ShardLookup
@@ -233,17 +233,30 @@ class Engine:
     ) -> None:
         if record is not None and name in PING_EVENTS:
             self._ping(name, record)
+        elif ends_without_runner(name, reason, details.get("handler")):
+            self._ping_failure(details["job"], details["slot_ms"])
         if self.dispatcher.is_wanted(name, reason, details.get("error")):
             failure = details.pop("trace", None)
             at = clock.from_ms(self._store_time_ms() or clock.SYSTEM.wall_ms())
             self.dispatcher.put(build_event(name, record, runner=self.runner, at=at, reason=reason, **details), failure)
 
     def _ping(self, event: str, record: Record) -> None:
-        """Queue a ping if the attempt belongs to this instance."""
+        """Queue a ping for an attempt of this instance, or for a cancelled run that it closed."""
         for shard in self.shards.values():
             attempt = shard.coordinator.attempts.get(record.token)
-            if attempt is not None and attempt.job.options.ping is not None:
-                self._pings.put(event, record.job, attempt.job.options.ping, record.slot_ms)
+            if attempt is not None:
+                if attempt.job.options.ping is not None:
+                    self._pings.put(event, record.job, attempt.job.options.ping, record.slot_ms)
+                return
+        if event == "failed":
+            self._ping_failure(record.job, record.slot_ms)
+
+    def _ping_failure(self, job: str, slot_ms: int) -> None:
+        """Queue the failure ping for a slot that has no runner to send it."""
+        coordinator = self._coordinator_of(job)
+        urls = None if coordinator is None else coordinator.jobs[job].options.ping
+        if urls is not None:
+            self._pings.put("failed", job, urls, slot_ms)
 
     def start_overdue_scan(self) -> None:
         try:
@@ -258,9 +271,10 @@ class Engine:
             return not self.stopping and clock.SYSTEM.boot_ms() < deadline_ms
 
         try:
-            for job, slot_ms, explanation in find_overdue(self._store, should_continue):
-                with self.lock:
-                    self.emit("overdue", job=job, slot_ms=slot_ms, error=explanation)
+            for event, find in (("blocked", find_blocked), ("overdue", find_overdue)):
+                for job, slot_ms, explanation, handler in find(self._store, should_continue):
+                    with self.lock:
+                        self.emit(event, job=job, slot_ms=slot_ms, error=explanation, handler=handler)
         except StoreError as error:
             _log_skipped_scan(error)
         except Exception:  # noqa: BLE001

@@ -18,6 +18,7 @@ _LEVELS = {
     "lost": logging.WARNING,
     "interrupted": logging.WARNING,
     "overdue": logging.WARNING,
+    "blocked": logging.WARNING,
     "store_error": logging.WARNING,
 }
 _MESSAGE_FIELDS = ("job", "slot", "attempt", "reason", "error", "count")

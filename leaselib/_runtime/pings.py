@@ -28,6 +28,13 @@ RATE_LIMIT_BACKOFF = (2, 4, 4)
 _log = get_logger("leaselib.pings")
 
 
+def ends_without_runner(event: str, reason: str | None, handler: str | None) -> bool:
+    """Return whether an event reports that this instance closed a dead run or gave up a slot of a stored job."""
+    if event == "interrupted":
+        return reason in ("max_attempts", "superseded")
+    return event == "skip" and reason == "missed" and handler is not None
+
+
 class Pings:
     """The pings of one instance."""
 

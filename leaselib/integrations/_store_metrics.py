@@ -6,10 +6,14 @@ from collections.abc import Iterator
 from datetime import timedelta
 from typing import NamedTuple
 
-from leaselib import ConfigurationError, Instance, Run, Store
-from leaselib._monitoring.overview import job_names, overview, run_histories
+from leaselib import ConfigurationError, Run, Store
+from leaselib._model.fleet import Fleet, holders_of
+from leaselib._model.requests import FindJobs
+from leaselib._monitoring.listing import JobListing
+from leaselib._monitoring.overview import overview, run_histories
 from leaselib._monitoring.views import JobView
 from leaselib._util.clock import from_ms
+from leaselib.integrations._handler_metrics import HANDLER_GAUGES, handler_gauges
 from leaselib.schedules import parse_schedule
 
 STORE_GAUGES = {
@@ -21,8 +25,11 @@ JOB_GAUGES = {
     "leaselib_job_last_success_timestamp_seconds": "Time of the last successful run on any instance.",
     "leaselib_job_success_due_timestamp_seconds": "Time by which one of the next two scheduled runs should succeed.",
     "leaselib_job_overdue": "1 if the latest scheduled run is overdue, otherwise 0.",
+    "leaselib_job_failed": "1 if the run that ended last did not succeed, otherwise 0.",
+    "leaselib_job_blocked": "1 if a long run keeps the job's slots from starting, otherwise 0.",
     "leaselib_job_paused": "1 if the job is paused, otherwise 0.",
     "leaselib_job_unfinished_runs": "Runs that are running or waiting for a takeover.",
+    **HANDLER_GAUGES,
 }
 MAX_RUNS_PER_BATCH = 500
 """Larger reads could delay the heartbeats of running jobs."""
@@ -39,44 +46,49 @@ class Sample(NamedTuple):
 
 
 def read_samples(store: Store, timeout_s: float) -> Iterator[Sample]:
-    """Yield the instance count and the gauges of every job."""
-    now = store.now(timeout=timeout_s)
-    instances = store.instances(timeout=timeout_s)
-    live_instances = [instance for instance in instances if instance.alive]
-    yield Sample(name="leaselib_instances", value=len(live_instances))
+    """Yield the instance count, the gauges of every job that is defined in code, and those of every handler."""
+    listing = JobListing(store, None, timeout_s)
+    fleet = listing.fleet
+    yield Sample(name="leaselib_instances", value=len(fleet.running))
 
-    names = job_names(store, instances, timeout=timeout_s)
-    jobs = overview(store, names, instances, now, timeout=timeout_s)
+    names = fleet.listed_jobs().union(store.indexed_jobs(FindJobs("code"), timeout=timeout_s))
+    views = overview(store, sorted(names), fleet.instances, from_ms(listing.now_ms), timeout=timeout_s)
+    jobs = [job for job in views if _is_current(job, fleet)]
     successes = _last_successes(store, jobs, timeout_s)
     for job in jobs:
-        for name, value in _job_gauges(job, successes.get(job.name), instances):
+        for name, value in _job_gauges(job, successes.get(job.name)):
             yield Sample(name=name, value=value, job=job.name)
+    yield from map(Sample._make, handler_gauges(store, listing, timeout_s))
 
 
-def _job_gauges(job: JobView, last_success: Run | None, instances: list[Instance]) -> Iterator[tuple[str, float]]:
+def _is_current(job: JobView, fleet: Fleet) -> bool:
+    if job.removed or job.handler is not None or not (job.versions or job.last or job.paused):
+        return False
+    return job.has_instance or not _was_dropped_from_job_lists(job.name, fleet)
+
+
+def _was_dropped_from_job_lists(job: str, fleet: Fleet) -> bool:
+    """Return whether an older release has been redeployed without the job, even if it is down as well by now."""
+    if not any(job in group[0].jobs for group in fleet.job_lists):
+        return False
+    instances = [instance for instance in fleet.instances if not holders_of(instance)]  # Most recently seen first.
+    position, owner = next((index, one) for index, one in enumerate(instances) if job in one.jobs)
+    return any(not owner.jobs.keys().isdisjoint(newer.jobs) for newer in instances[:position])
+
+
+def _job_gauges(job: JobView, last_success: Run | None) -> Iterator[tuple[str, float]]:
     yield "leaselib_job_unfinished_runs", len(job.unfinished)
     yield "leaselib_job_paused", 0 if job.paused is None else 1
     if last_success is not None and last_success.ended_at is not None:
         yield "leaselib_job_last_success_timestamp_seconds", last_success.ended_at.timestamp()
-    if not job.versions or _was_removed_by_deploy(job.name, instances):
+    if not job.versions:
         return
     yield "leaselib_job_overdue", 0 if job.overdue is None else 1
+    yield "leaselib_job_failed", int(job.failed)
+    yield "leaselib_job_blocked", 0 if job.blocked_since is None else 1
     deadline = None if job.paused else _success_deadline(job, last_success)
     if deadline is not None:
         yield "leaselib_job_success_due_timestamp_seconds", deadline
-
-
-def _was_removed_by_deploy(job: str, instances: list[Instance]) -> bool:
-    """Return whether a newer instance of the same application lacks the job, as opposed to the application being down.
-
-    Instances that share a job belong to the same application. The list is ordered most recently seen first.
-    """
-    owners = [instance for instance in instances if job in instance.jobs]
-    if any(owner.alive for owner in owners):
-        return False
-    last_owner = owners[0]
-    newer_instances = instances[: instances.index(last_owner)]
-    return any(not last_owner.jobs.keys().isdisjoint(instance.jobs) for instance in newer_instances)
 
 
 def _last_successes(store: Store, jobs: list[JobView], timeout_s: float) -> dict[str, Run]:
@@ -104,7 +116,7 @@ def _success_deadline(job: JobView, last_success: Run | None) -> float | None:
 
     If the job was added, resumed or rescheduled since then, count the two slots from that change.
     """
-    baseline = max(job.versions[0].since, from_ms(job.steered_ms))
+    baseline = max(job.defined_at or job.versions[0].since, from_ms(job.steered_ms))
     duration = timedelta()
     if last_success is not None and last_success.ended_at is not None and last_success.slot > baseline:
         baseline = last_success.slot

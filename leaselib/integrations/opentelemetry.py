@@ -12,6 +12,8 @@ from opentelemetry import trace
 from opentelemetry.context import Context
 
 from leaselib import Aborted, RunContext, __version__
+from leaselib._model.registry import StoredDefinition
+from leaselib._model.run_input import RunInput
 
 # The outcome of an aborted attempt, by abort reason. Outcomes are named after the corresponding events.
 _OUTCOME_IF_RAISED: dict[str | None, str] = {"stopping": "interrupted", "refused": "lost", "unreachable": "lost"}
@@ -21,6 +23,8 @@ _OUTCOME_IF_RETURNED: dict[str | None, str] = {"refused": "lost", "cancelled": "
 @contextmanager
 def span(ctx: RunContext) -> Iterator[None]:
     """Trace an attempt in a root span named after its job, using the global tracer provider.
+
+    The span of a stored job is named after its handler, so that the number of span names stays bounded.
 
     Spans that the handler creates become children of this span. A hand-over or a lost lease is not marked as an error.
 
@@ -35,9 +39,13 @@ def span(ctx: RunContext) -> Iterator[None]:
         "leaselib.fence": ctx.fence,
         "leaselib.runner": ctx.runner,
     }
+    name = ctx.job
+    definition = RunInput.decode(ctx._handle.record.run_input).definition
+    if definition is not None:
+        name = attributes["leaselib.handler"] = StoredDefinition.decode(definition).handler
     tracer = trace.get_tracer("leaselib", __version__)
     with tracer.start_as_current_span(
-        ctx.job, context=Context(), attributes=attributes, record_exception=False, set_status_on_exception=False
+        name, context=Context(), attributes=attributes, record_exception=False, set_status_on_exception=False
     ) as attempt_span:
         try:
             yield

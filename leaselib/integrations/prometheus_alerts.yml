@@ -1,5 +1,5 @@
 # Prometheus alerting rules. Add this file to `rule_files`.
-# The `job` label is the scrape target. The `job_name` label is the leaselib job.
+# The `job` label is the scrape target. The `job_name` label is the leaselib job, or the handler of stored jobs.
 groups:
   - name: leaselib
     rules:
@@ -15,6 +15,91 @@ groups:
         annotations:
           summary: "{{ $labels.job_name }} has not succeeded for two scheduled runs"
           description: "A successful run was expected {{ $value | humanizeDuration }} ago. Check recent runs with `leaselib runs URL JOB`."
+
+      - alert: LeaselibRunFailed
+        # increase() misses a counter whose first value is 1, which the `unless` clause covers. The gauges cover
+        # a failure whose instance exited before the next scrape, and a stored job that was missed.
+        expr: |
+          group by (job, job_name) (
+            increase(leaselib_runs_total{status="failed"}[15m]) > 0
+            or (leaselib_runs_total{status="failed"} > 0 unless leaselib_runs_total{status="failed"} offset 15m)
+            or leaselib_job_failed == 1
+            or leaselib_handler_failed_jobs > min_over_time(leaselib_handler_failed_jobs[15m])
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: "A run of {{ $labels.job_name }} did not succeed"
+          description: "See the error with `leaselib runs URL JOB`."
+
+      - alert: LeaselibAttemptsExhausted
+        expr: |
+          group by (job, job_name) (
+            increase(leaselib_runs_exhausted_total[15m]) > 0
+            or (leaselib_runs_exhausted_total > 0 unless leaselib_runs_exhausted_total offset 15m)
+          )
+        labels:
+          severity: critical
+        annotations:
+          summary: "A run of {{ $labels.job_name }} used up its attempts"
+          description: "Every instance that started this run crashed, froze or lost the store. The run will not be tried again."
+
+      - alert: LeaselibJobOverdue
+        expr: group by (job, job_name) (leaselib_job_overdue == 1 or leaselib_handler_overdue_jobs > 0)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job_name }} is overdue"
+          description: "No instance started a run that was due. Check `leaselib status URL`."
+
+      - alert: LeaselibHandlerMissing
+        expr: group by (job, job_name) (leaselib_handler_overdue_jobs > 0 and leaselib_handler_instances == 0)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No running instance has the handler {{ $labels.job_name }}"
+          description: "Its stored jobs are waiting. Start an instance that registers the handler, or delete the jobs."
+
+      - alert: LeaselibJobBlocked
+        expr: group by (job, job_name) (leaselib_job_blocked == 1 or leaselib_handler_blocked_jobs > 0)
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A long run of {{ $labels.job_name }} keeps its slots from starting"
+          description: "If the run hangs, cancel it or restart its instance, and set max_runtime."
+
+      - alert: LeaselibSchedulerStalled
+        expr: group by (job, instance) (leaselib_scheduler_stalled == 1)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The scheduler of {{ $labels.instance }} is stalled"
+          description: "The process responds, but starts no runs. Check its log and restart it."
+
+      - alert: LeaselibAllInstancesDown
+        # The first clause needs an exporter that outlives the instances. The second notices that the series of
+        # one service have disappeared within the last day, and the third that there are none at all.
+        expr: |
+          (
+            max by (job) (leaselib_instances) == 0
+            or (
+              group by (job) (
+                last_over_time(leaselib_store_up[1d]) or last_over_time(leaselib_store_errors_total{reason="reset"}[1d])
+              )
+              unless group by (job) (leaselib_store_up or leaselib_store_errors_total{reason="reset"})
+            )
+          )
+          or on () absent(leaselib_store_up or leaselib_store_errors_total{reason="reset"})
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No leaselib instance is running"
+          description: "No jobs run until an instance starts. If instances are running, Prometheus cannot scrape them."
 
       - alert: LeaselibTakeovers
         # increase() misses a takeover before an instance's first scrape. The `or` clause covers that case.

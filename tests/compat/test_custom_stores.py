@@ -8,6 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from leaselib import Every, MemoryStore, Scheduler, SQLiteStore, Store, StoreError
+from leaselib._monitoring.listing import job_page
+from leaselib._monitoring.overdue import find_overdue
 from leaselib.stores import protocol
 from leaselib.stores._base import Line
 from leaselib.stores._memory import MemoryData, MemoryTable
@@ -164,6 +166,17 @@ def test_actions_accept_the_earlier_argument_names(store_class):
     store.reschedule("job", "every 1 h", why="deploy", by="ann")
     store.cancel("job", why="deploy", by="ann")
     assert [(entry.by, entry.why) for entry in store.acts()] == [("ann", "deploy")] * 4
+
+
+@pytest.mark.parametrize("store_class", [HookStore, LineStore, ConnectionStore])
+def test_filters_and_the_overdue_scan_work_on_a_custom_store(store_class):
+    store = store_class()
+    run = win(store, due(store))
+    assert job_page(store, "running").names == ["job"]
+    assert store.finish("job", run.slot, run.token, "failed")
+    assert [job_page(store, name).names for name in ("all", "failed", "running")] == [["job"], ["job"], []]
+    assert store.has_job("job")
+    assert list(find_overdue(store, lambda: True)) == []
 
 
 def test_hook_store_reports_that_it_cannot_pause():

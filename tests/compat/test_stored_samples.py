@@ -17,7 +17,8 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from leaselib import open_store
+from leaselib import open_store, overview
+from leaselib._monitoring.listing import job_page
 from leaselib.stores.postgres._schema import migration
 from tests.support.postgres_servers import postgres_server
 from tests.support.programs import PROJECT_ROOT
@@ -118,6 +119,19 @@ def assert_work_continues(store, sample):
     if sample.parent.name in ("1", "2"):  # These formats have no late-claim window, for which a job would be kept.
         assert "died" not in store.jobs()
         assert claim("died", interrupted.slot).outcome == "superseded"
+
+
+@pytest.mark.parametrize("sample", ["1", "2", "3"], indirect=True)
+def test_sample_without_job_records_is_listed_and_filtered(url):
+    with closing(open_store(url)) as store:
+        store.ping()
+        views = overview(store.read_only())
+        for name, expected in {
+            "all": [view.name for view in views],
+            "failed": [view.name for view in views if view.failed],
+            "running": [view.name for view in views if view.unfinished],
+        }.items():
+            assert job_page(store.read_only(), name).names == expected != []
 
 
 def test_sample_is_read_in_full_and_work_continues(url, sample):

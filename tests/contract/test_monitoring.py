@@ -3,12 +3,15 @@
 import json
 import re
 
+from leaselib import At
 from leaselib._model.metadata import EntryKind, InstanceInfo, Progress, RunKey
 from leaselib._model.requests import PutEntry
+from leaselib._monitoring.listing import job_page
 from leaselib._monitoring.overdue import find_overdue
 from leaselib.dashboard import dashboard
 from leaselib.stores import NotInitializedError
 from tests.support.dashboard import fetch
+from tests.support.job_records import HOUR, Records
 
 
 def test_overdue_slot_is_reported_by_only_one_of_two_concurrent_scans(driver):
@@ -70,3 +73,14 @@ def test_dashboard_shows_runs_and_performs_actions(driver):
     assert fetch(admin, "/act", fields).status == 303
     assert [(entry.action, entry.actor) for entry in store.audit_log()] == [("pause", "ann")]
     assert "paused" in fetch(viewer).text
+
+
+def test_scan_reports_a_stored_job_and_deletes_an_expired_one(driver):
+    store = driver.store
+    records = Records(store)
+    for job in ("waiting", "finished"):
+        records.put(job, At(records.now + HOUR))
+    records.update("finished", due=None, expires=records.wall_ms())
+    driver.clock.advance(7200)
+    assert [[report.job for report in find_overdue(store, lambda: True)] for _ in range(2)] == [["waiting"], []]
+    assert job_page(store).names == job_page(store, "overdue").names == ["waiting"]

@@ -245,7 +245,7 @@ def _check_overdue_reports(cluster):
         for entry in _claims(cluster.entries[cluster.settled_index :])
         if entry.response.outcome in ("won", "overlap", "paused", "rescheduled")
     }
-    for job, slot_ms, reason in find_overdue(cluster.store, lambda: True):
+    for job, slot_ms, reason, _ in find_overdue(cluster.store, lambda: True):
         if (job, slot_ms) in decided:
             yield Violation("L1", f"slot {slot_ms} of {job} was wrongly reported as overdue: {reason}")
 

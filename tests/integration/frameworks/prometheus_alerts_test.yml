@@ -55,3 +55,92 @@ tests:
       - expr: count(ALERTS{alertname=~"LeaselibStore(Unavailable|Away)", alertstate="firing"}) or vector(0)
         eval_time: 8m
         exp_samples: [{ labels: "{}", value: 2 }]
+
+  - name: a failed run alerts however it becomes visible, and successes and old failures do not
+    interval: 30s
+    input_series:
+      - series: leaselib_runs_total{job="shop", instance="a", job_name="counted", status="failed"}
+        values: "0x60 1x60"
+      - series: leaselib_runs_total{job="shop", instance="a", job_name="first", status="failed"}
+        values: "_x60 1x60"
+      - series: leaselib_job_failed{job="shop", instance="b", job_name="exited"}
+        values: "0x60 1x20 0x40"
+      - series: leaselib_handler_failed_jobs{job="shop", instance="a", job_name="missed"}
+        values: "3x60 4x60"
+      - series: leaselib_runs_total{job="shop", instance="a", job_name="healthy", status="success"}
+        values: "0+1x120"
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="LeaselibRunFailed"}', eval_time: 29m, exp_samples: [] }
+      - expr: count by (job_name) (ALERTS{alertname="LeaselibRunFailed", alertstate="firing"})
+        eval_time: 31m
+        exp_samples:
+          - { labels: '{job_name="counted"}', value: 1 }
+          - { labels: '{job_name="first"}', value: 1 }
+          - { labels: '{job_name="exited"}', value: 1 }
+          - { labels: '{job_name="missed"}', value: 1 }
+      - { expr: 'ALERTS{alertname="LeaselibRunFailed"}', eval_time: 50m, exp_samples: [] }
+
+  - name: exhausted attempts alert the first time and again later
+    interval: 30s
+    input_series:
+      - series: leaselib_runs_exhausted_total{job="shop", instance="a", job_name="sync"}
+        values: "_x20 1x60 2x20"
+    promql_expr_test:
+      - { expr: &exhausted 'count(ALERTS{alertname="LeaselibAttemptsExhausted", alertstate="firing"})', eval_time: 9m, exp_samples: [] }
+      - { expr: *exhausted, eval_time: 11m, exp_samples: [{ labels: "{}", value: 1 }] }
+      - { expr: *exhausted, eval_time: 35m, exp_samples: [] }
+      - { expr: *exhausted, eval_time: 42m, exp_samples: [{ labels: "{}", value: 1 }] }
+
+  - name: overdue, blocked and stalled alert when they last for a minute, and resolve
+    interval: 30s
+    input_series:
+      - { series: 'leaselib_job_overdue{job="shop", job_name="sync"}', values: &lasting "0 1 0x8 1x10 0x10" }
+      - { series: 'leaselib_handler_overdue_jobs{job="shop", job_name="busy"}', values: *lasting }
+      - { series: 'leaselib_handler_instances{job="shop", job_name="busy"}', values: "2x40" }
+      - { series: 'leaselib_handler_overdue_jobs{job="shop", job_name="gone"}', values: *lasting }
+      - { series: 'leaselib_handler_instances{job="shop", job_name="gone"}', values: "0x40" }
+      - { series: 'leaselib_job_blocked{job="shop", job_name="hung"}', values: *lasting }
+      - { series: 'leaselib_handler_blocked_jobs{job="shop", job_name="slow"}', values: *lasting }
+      - { series: 'leaselib_scheduler_stalled{job="shop", instance="a"}', values: *lasting }
+      - { series: 'leaselib_store_up{job="shop"}', values: "1x40" }
+    promql_expr_test:
+      - { expr: 'max_over_time(ALERTS{alertstate="firing"}[5m])', eval_time: 5m, exp_samples: [] }
+      - expr: count by (alertname, job_name, instance) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - { labels: '{alertname="LeaselibJobOverdue", job_name="sync"}', value: 1 }
+          - { labels: '{alertname="LeaselibJobOverdue", job_name="busy"}', value: 1 }
+          - { labels: '{alertname="LeaselibJobOverdue", job_name="gone"}', value: 1 }
+          - { labels: '{alertname="LeaselibHandlerMissing", job_name="gone"}', value: 1 }
+          - { labels: '{alertname="LeaselibJobBlocked", job_name="hung"}', value: 1 }
+          - { labels: '{alertname="LeaselibJobBlocked", job_name="slow"}', value: 1 }
+          - { labels: '{alertname="LeaselibSchedulerStalled", instance="a"}', value: 1 }
+      - { expr: ALERTS, eval_time: 13m, exp_samples: [] }
+
+  - name: a service whose instances are all down alerts, but a restart or one lost instance does not
+    interval: 30s
+    input_series:
+      - { series: 'leaselib_store_up{job="down", instance="a"}', values: "1x10 stale" }
+      - { series: 'leaselib_store_errors_total{job="without-store-metrics", reason="reset"}', values: "0x10 stale" }
+      - { series: 'leaselib_instances{job="exporter"}', values: "2x10 0x30" }
+      - { series: 'leaselib_store_up{job="degraded", instance="a"}', values: "1x10 stale" }
+      - { series: 'leaselib_store_up{job="degraded", instance="b"}', values: "1x40" }
+      - { series: 'leaselib_store_up{job="restarted", instance="a"}', values: "1x10 stale _ 1x30" }
+    promql_expr_test:
+      - { expr: 'max_over_time(ALERTS{alertstate="firing"}[7m])', eval_time: 7m, exp_samples: [] }
+      - expr: count by (job) (ALERTS{alertname="LeaselibAllInstancesDown", alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - { labels: '{job="down"}', value: 1 }
+          - { labels: '{job="without-store-metrics"}', value: 1 }
+          - { labels: '{job="exporter"}', value: 1 }
+
+  - name: the absence of all metrics alerts until the first instance appears
+    interval: 30s
+    input_series:
+      - { series: 'leaselib_store_up{job="shop", instance="a"}', values: "_x10 1x10" }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="LeaselibAllInstancesDown", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: "{}", value: 1 }]
+      - { expr: ALERTS, eval_time: 6m, exp_samples: [] }

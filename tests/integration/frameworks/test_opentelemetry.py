@@ -9,7 +9,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from leaselib import Scheduler
+from leaselib import At, Scheduler
 from leaselib.integrations.opentelemetry import span
 from tests.support.waiting import until
 
@@ -115,3 +115,11 @@ def test_span_is_current_inside_other_context_managers(scheduler, exporter):
     scheduler.run_now("report")
     (attempt,) = wait_for_spans(exporter, 1)
     assert [current.get_span_context() for current in current_spans] == [attempt.context] * 2
+
+
+def test_span_of_a_stored_job_is_named_after_its_handler(scheduler, exporter):
+    scheduler.handler("remind")(lambda: None)
+    scheduler.put_job("remind:42", "remind", At(scheduler.store.now()))
+    (attempt,) = wait_for_spans(exporter, 1)
+    assert attempt.name == attempt.attributes["leaselib.handler"] == "remind"
+    assert attempt.attributes["leaselib.job"] == "remind:42"

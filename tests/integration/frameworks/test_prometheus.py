@@ -1,6 +1,7 @@
 """Prometheus metrics, and the alerting rules and Grafana dashboard that use them."""
 
 import contextlib
+import itertools
 import json
 import re
 import subprocess
@@ -15,12 +16,13 @@ import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
-from leaselib import Every, MemoryStore, Scheduler, SQLiteStore, StoreError, integrations
+from leaselib import At, Every, Health, MemoryStore, Scheduler, SQLiteStore, StoreError, integrations
 from leaselib._model.requests import PutEntry
 from leaselib._util import clock
 from leaselib._util.clock import to_ms
 from leaselib.integrations.prometheus import StoreCollector, observe
 from leaselib.testing import Simulation
+from tests.support.job_records import START, Records
 from tests.support.ports import free_port
 from tests.support.programs import require_program
 from tests.support.waiting import until
@@ -214,6 +216,95 @@ def test_jobs_of_a_stopped_application_keep_their_deadline_but_removed_jobs_do_n
     assert {key for key in scrape_store(store) if key.startswith(DEADLINE)} == {f"{DEADLINE} kept", f"{DEADLINE} other"}
 
 
+def test_job_added_later_is_due_from_its_registration_and_a_dropped_job_has_no_series():
+    records = Records()
+    records.start("a")
+    records.register("dropped")
+    records.set_time(10, 30)
+    records.register("added")
+    assert scrape_store(records.store)[f"{DEADLINE} added"] == (START + 12 * HOUR).timestamp()
+    records.stop("a")
+    records.start("b", group="v2", related_groups=("v1",))
+    records.register("added", holder="v2")
+    assert {key.partition(" ")[2] for key in scrape_store(records.store)} == {"", "added"}
+
+
+def test_failed_overdue_and_blocked_jobs_set_their_gauges():
+    records = Records()
+    records.start("a")
+    for job in ("failed", "overdue", "blocked"):
+        records.register(job)
+    records.run("blocked", None, lease=10_000)
+    records.set_time(2, 5)
+    records.run("failed", "failed")
+    metrics = scrape_store(records.store)
+    for gauge, job in itertools.product(("failed", "overdue", "blocked"), repeat=2):
+        assert metrics[f"leaselib_job_{gauge} {job}"] == (gauge == job)
+
+
+def test_stored_jobs_are_counted_by_handler_from_a_bounded_sample(monkeypatch):
+    monkeypatch.setattr("leaselib.integrations._handler_metrics.SAMPLE_SIZE", 10)
+    records = Records()
+    records.start("a", handlers=("remind",))
+    records.put("orphan", At(START + HOUR / 2), handler="gone")
+    for number in range(30):
+        records.put(f"remind:{number}", At(START + HOUR))
+    records.set_time(2)
+    metrics = scrape_store(records.store)
+    assert {key.partition(" ")[2] for key in metrics} == {"", "remind", "gone"}
+    for handler, expected in {"remind": [1, 30, 9], "gone": [0, 1, 1]}.items():
+        gauges = ("instances", "due_jobs", "overdue_jobs")
+        assert [metrics[f"leaselib_handler_{gauge} {handler}"] for gauge in gauges] == expected
+
+
+def test_series_follow_added_and_removed_jobs_but_outlast_a_recent_failure(scheduler, registry, monkeypatch):
+    def jobs_with_series():
+        return {key.split()[1] for key in scrape(registry) if key.startswith("leaselib_run")}
+
+    observe(scheduler, registry, read_store=False)
+    scheduler.every(days=1, catch_up=0, name="fine")(lambda: None)
+    scheduler.every(days=1, catch_up=0, name="broken")(lambda: 1 / 0)
+    assert scrape(registry)["leaselib_runs_total broken failed"] == 0
+    scheduler.start()
+    for job, status in (("fine", "success"), ("broken", "failed")):
+        scheduler.run_now(job)
+        until(lambda key=f"leaselib_runs_total {job} {status}": scrape(registry)[key], "the run is counted")
+        scheduler.remove(job)
+    assert jobs_with_series() == {"broken"}
+    scheduler.stop()
+    later_ms = clock.SYSTEM.boot_ms() + 900_000
+    monkeypatch.setattr(type(clock.SYSTEM), "boot_ms", lambda self: later_ms)
+    assert jobs_with_series() == set()
+
+
+def test_runs_of_stored_jobs_are_counted_under_their_handler(scheduler, registry):
+    scheduler.handler("remind")(lambda user: 1 / user)
+    observe(scheduler, registry, read_store=False)
+    for user in range(5):
+        scheduler.put_job(f"remind:{user}", "remind", At(scheduler.store.now()), kwargs={"user": user})
+    scheduler.start()
+    until(lambda: total(scrape(registry), "leaselib_runs_total remind ") == 5, "all runs are counted")
+    metrics = scrape(registry) | scrape_store(scheduler.store)
+    assert metrics["leaselib_runs_total remind failed"] == metrics["leaselib_handler_failed_jobs remind"] == 1
+    assert not any("remind:" in key for key in metrics)
+
+
+def test_exhausted_attempts_are_counted(scheduler, registry):
+    scheduler.every(hours=1, name="sync", catch_up=0, max_attempts=1)(lambda ctx: ctx.check())
+    observe(scheduler, registry, read_store=False)
+    with Simulation(scheduler, instances=2) as simulation:
+        simulation.at_check(1, lambda: simulation.freeze(600))
+        simulation.advance(minutes=90)
+    assert scrape(registry)["leaselib_runs_exhausted_total sync"] == 1
+
+
+@pytest.mark.parametrize("stalled", [False, True])
+def test_stalled_gauge_follows_the_health_check(scheduler, registry, stalled):
+    observe(scheduler, registry, read_store=False)
+    with mock.patch.object(Scheduler, "health", return_value=Health(started=True, stalled=stalled)):
+        assert scrape(registry)["leaselib_scheduler_stalled"] == stalled
+
+
 def test_scrape_succeeds_when_the_store_fails(registry, caplog):
     store = MemoryStore()
     StoreCollector(store, registry, cache=0)
@@ -268,7 +359,7 @@ def test_slow_read_is_logged_once_with_advice(registry, monkeypatch, caplog):
     monkeypatch.setattr(type(clock.SYSTEM), "boot_ms", boot_ms)
 
     class SlowStore(MemoryStore):
-        def jobs(self, **options):
+        def instances(self, **options):
             boot_ms.return_value += 61_000
             return []
 

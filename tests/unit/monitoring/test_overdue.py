@@ -269,3 +269,17 @@ def test_failed_scan_is_reported_and_repeated(abandoned_store, monkeypatch, capl
         until(lambda: events, "an overdue event")
         assert scheduler.health().internal_errors == 1
     assert "injected scan failure" in caplog.text
+
+
+def test_scheduler_emits_blocked_for_a_hung_run_of_another_instance():
+    started_ms = SystemClock().wall_ms() - 3 * 3_600_000
+    with mock.patch.object(SystemClock, "wall_ms", return_value=started_ms):
+        store = MemoryStore()
+        register_instance(store, "stuck", {"hung": HOURLY}, started_ms)
+        store.claim("hung", from_ms(started_ms), "token", "stuck", lease=86_400)
+    events = []
+    scheduler = scanning_scheduler(store, "api-1", events)
+    scheduler.on("blocked", events.append)
+    with scheduler:
+        until(lambda: events, "a blocked event")
+    assert [(event.name, event.job, event.slot) for event in events] == [("blocked", "hung", from_ms(started_ms))]

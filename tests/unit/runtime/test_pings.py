@@ -8,17 +8,21 @@ import subprocess
 import sys
 import threading
 from collections import Counter
+from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from leaselib import Every, MemoryStore, Scheduler
+from leaselib import At, Every, MemoryStore, Scheduler
 from leaselib._config.options import job_options
 from leaselib._config.ping_urls import PingURLs, ping_urls
+from leaselib._model.records import ClaimRequest
 from leaselib._model.requests import ListEntries
+from leaselib._model.run_input import RunInput
 from leaselib._runtime.ping_request import TransientPingError, send_ping
 from leaselib._runtime.pings import Pings, _retry_delay_s
 from leaselib._runtime.settings import RuntimeSettings
+from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation
 from tests.support.programs import PROJECT_ROOT
 from tests.support.runtime import RARELY, started
@@ -435,3 +439,43 @@ def test_sending_imports_nothing_and_creates_no_ssl_context(monitor):
 def test_forked_child_sends_only_its_own_pings(monitor):
     run_program(FORKING_PROGRAM, monitor)
     assert Counter(monitor.received) == dict.fromkeys(("/parent/start", "/parent", "/child/start", "/child"), 1)
+
+
+@pytest.mark.parametrize("ending", ["max_attempts", "superseded", "cancelled"])
+def test_instance_that_closes_a_dead_run_sends_the_failure_ping(monitor, ending):
+    store = MemoryStore()
+    slot = store.now() - timedelta(seconds=5)
+    store.claim("job", slot, "token", "dead", lease=0.2)
+    if ending == "cancelled":
+        store.cancel("job")
+    if ending == "superseded":
+        store.claim("job", slot + timedelta(seconds=1), "newer", "other", overlap="allow")
+        store.finish("job", slot + timedelta(seconds=1), "newer", "success")
+    scheduler = Scheduler(store, catch_up=0, max_attempts=1, ping=f"{monitor.url}/check")
+    scheduler.add(lambda: None, RARELY, name="job")
+    with scheduler:
+        monitor.expect("/check/fail")
+    assert ending in store.get("job", slot).error
+
+
+def test_instance_that_gives_up_a_stored_job_sends_the_failure_ping(monitor):
+    scheduler = Scheduler(MemoryStore(), catch_up=0)
+    scheduler.handler("remind", ping=f"{monitor.url}/check")(lambda: None)
+    scheduler.put_job("remind:42", "remind", At(scheduler.store.now() - timedelta(hours=1)), max_late=1)
+    with scheduler:
+        monitor.expect("/check/fail")
+
+
+def test_instance_that_closes_a_dead_run_of_a_stored_job_sends_the_failure_ping(monitor):
+    scheduler = Scheduler(MemoryStore(), max_attempts=1)
+    scheduler.handler("remind", ping=f"{monitor.url}/check")(lambda: None)
+    store = scheduler.store
+    slot = store.now()
+    store.put_job("remind:42", "remind", At(slot))
+    metadata = store.job_states(["remind:42"], 0)["remind:42"].metadata
+    run_input = RunInput(definition=metadata["stored"]).encode()
+    claim = ClaimRequest("remind:42", to_ms(slot), "token", "dead", 50, 1, "skip", 60_000, 60_000, 9, "scheduled", None)
+    assert store.send_request(claim._replace(version=metadata["version"], sets_due=True, run_input=run_input)).run
+    with scheduler:
+        monitor.expect("/check/fail")
+    assert store.get("remind:42", slot).error == "max_attempts"

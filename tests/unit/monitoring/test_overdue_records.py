@@ -1,0 +1,226 @@
+"""Which jobs are overdue or blocked according to their records, and how the scan works through many of them."""
+
+from datetime import timedelta
+from unittest import mock
+
+import pytest
+
+from leaselib import At, Every, overview
+from leaselib._monitoring import scan
+from leaselib._monitoring.listing import job_page
+from leaselib._monitoring.overdue import find_blocked, find_overdue
+from leaselib._util.clock import to_ms
+from tests.support.job_records import HOUR, START
+
+
+def overdue_jobs(records):
+    """Return the overdue jobs, after checking that the scan, the views and the filter agree."""
+    shown = [view.name for view in overview(records.store) if view.overdue]
+    assert sorted(key.split()[0] for key in records.scan()) == shown
+    assert sorted(job_page(records.store, "overdue").names) == shown
+    return shown
+
+
+@pytest.fixture
+def small_scans(monkeypatch):
+    monkeypatch.setattr(scan, "BATCH_SIZE", 4)
+    monkeypatch.setattr(scan, "MAX_JOBS_PER_WALK", 8)
+
+
+def test_each_missed_slot_is_reported_once_after_its_allowance(records):
+    records.register("job")
+    records.set_time(1, 1, 14)
+    assert overdue_jobs(records) == []
+    records.set_time(1, 1, 15)
+    assert overdue_jobs(records) == ["job"]
+    assert records.scan() == {}
+    records.set_time(2, 5)
+    assert list(records.scan()) == ["job 2:00:00"]
+    (view,) = overview(records.store)
+    assert (view.overdue_since, view.overdue) == (START + HOUR, START + 2 * HOUR)
+
+
+def test_simultaneous_scans_report_a_slot_once(records):
+    records.register("job")
+    records.set_time(1, 5)
+    update = scan.Scan.update
+    rival = []
+
+    def update_after_rival(self, updates):
+        with mock.patch.object(scan.Scan, "update", update):
+            rival.extend(records.scan())
+        return update(self, updates)
+
+    with mock.patch.object(scan.Scan, "update", update_after_rival):
+        assert records.scan() == {}
+    assert rival == ["job 1:00:00"]
+
+
+def test_run_of_an_older_release_corrects_the_due_slot(records):
+    records.register("job")
+    records.set_time(1)
+    records.run("job")
+    records.set_time(1, 5)
+    assert overdue_jobs(records) == []
+    assert records.metadata("job")["due"] == to_ms(START + 2 * HOUR)
+
+
+@pytest.mark.parametrize("change", ["deploy", "override", "pause"])
+def test_slot_before_a_change_is_not_overdue_but_the_next_is(records, change):
+    records.register("job")
+    if change == "pause":
+        records.store.pause("job")
+    records.set_time(1, 30)
+    if change == "deploy":
+        records.update("job", since=records.wall_ms())
+    elif change == "override":
+        records.store.reschedule("job", "every 2 h")
+    else:
+        records.store.resume("job")
+    records.set_time(1, 40)
+    assert overdue_jobs(records) == []
+    records.set_time(2, 5)
+    assert overdue_jobs(records) == ["job"]
+
+
+def test_override_to_an_earlier_slot_is_checked(records):
+    records.register("job", "every 1 d")
+    records.store.reschedule("job", "every 15 min")
+    records.set_time(0, 17)
+    assert overdue_jobs(records) == ["job"]
+
+
+@pytest.mark.parametrize(("overlap", "expected"), [("skip", []), ("allow", ["job"])])
+def test_slots_within_a_long_run_are_due_only_if_runs_may_overlap(records, overlap, expected):
+    records.register("job", overlap=overlap)
+    records.set_time(1)
+    run = records.run("job", None, lease=10_000)
+    records.set_time(2, 5)
+    assert overdue_jobs(records) == expected
+    records.set_time(3, 10)
+    records.store.finish(*run, "success")
+    assert overdue_jobs(records) == expected
+    records.set_time(4, 5)
+    assert overdue_jobs(records) == ["job"]
+
+
+def test_purge_does_not_make_a_completed_slot_overdue(records):
+    records.register("job")
+    records.set_time(1)
+    records.run("job")
+    records.update("job", due=to_ms(START + 2 * HOUR))
+    records.store.purge("job")
+    records.set_time(1, 30)
+    assert overdue_jobs(records) == []
+
+
+def test_custom_schedule_is_judged_by_its_recorded_slot(records):
+    records.register("job", "lunar")
+    records.update("job", due=to_ms(START + HOUR))
+    assert overview(records.store)[0].next == START + HOUR
+    records.set_time(1, 5)
+    assert overdue_jobs(records) == ["job"]
+
+
+@pytest.mark.parametrize("ending", ["crash", "stop"])
+def test_job_without_instances_is_reported_once_and_stays_listed(records, ending):
+    records.register("job")
+    getattr(records, ending)("a")
+    records.set_time(0, 30)
+    records.start("unrelated", group="other")
+    records.set_time(1, 5)
+    (reason,) = records.scan().values()
+    assert reason.startswith("No running instance has this job; a ")
+    records.set_time(100)
+    assert records.scan() == {}
+    assert job_page(records.store, "overdue").names == ["job"]
+
+
+@pytest.mark.parametrize(("catch_up_ms", "at_first"), [(300_000, []), (0, ["job 1:00:00"])])
+def test_new_instance_gets_time_to_catch_up(records, catch_up_ms, at_first):
+    records.register("job", catch_up_ms=catch_up_ms)
+    records.stop("a")
+    records.set_time(1, 3)
+    records.start("b")
+    records.set_time(1, 3, 10)
+    assert list(records.scan()) == at_first
+    records.set_time(1, 4, 10)
+    assert at_first + list(records.scan()) == ["job 1:00:00"]
+
+
+def test_stored_job_without_its_handler_is_reported_with_the_cause_and_kept(records):
+    records.put("once", At(START + HOUR), user=42)
+    records.put("often", Every(HOUR))
+    records.set_time(1, 5)
+    found = list(find_overdue(records.store, lambda: True))
+    assert [(slot.job, slot.handler) for slot in found] == [("often", "remind"), ("once", "remind")]
+    assert {slot.reason for slot in found} == {"No running instance has the handler 'remind'."}
+    records.set_time(10_000)
+    assert records.scan() == {}
+    (view,) = overview(records.store, ["once"])
+    assert (view.handler, view.kwargs, view.handler_missing) == ("remind", {"user": 42}, True)
+    assert view.overdue == view.next == START + HOUR
+
+
+def test_one_off_in_the_past_is_overdue_only_after_it_could_have_started(records):
+    records.put("once", At(START - 24 * HOUR))
+    records.set_time(0, 1)
+    assert overdue_jobs(records) == []
+    records.set_time(0, 2)
+    assert overdue_jobs(records) == ["once"]
+
+
+def test_scan_keeps_a_stored_slot_from_just_before_the_job_was_put(records):
+    records.put("job", Every(HOUR))
+    records.update("job", due=to_ms(START))
+    records.set_time(0, 5)
+    assert list(records.scan()) == ["job 0:00:00"]
+    assert records.metadata("job")["due"] == to_ms(START)
+
+
+@pytest.mark.usefixtures("small_scans")
+@pytest.mark.parametrize("spacing_ms", [0, 1])
+def test_backlog_is_worked_off_without_delaying_later_jobs(records, spacing_ms):
+    for number in range(100):
+        records.put(f"old{number}", At(START + HOUR + timedelta(milliseconds=number * spacing_ms)))
+    records.put("later", At(START + HOUR + timedelta(minutes=5)))
+    reported = []
+    for minute in range(5, 20):
+        records.set_time(1, minute)
+        with mock.patch.object(records.store, "job_states", wraps=records.store.job_states) as job_states:
+            reported += records.scan()
+        assert sum(len(call.args[0]) for call in job_states.call_args_list) <= 3 * 8
+        assert ("later 1:05:00" in reported) == (minute >= 7)
+    assert len(reported) == len(set(reported)) == 101
+
+
+@pytest.mark.usefixtures("small_scans")
+def test_corrected_candidates_do_not_make_the_scan_pass_over_others(records):
+    names = [f"job{number}" for number in range(7)]
+    for name in names:
+        records.register(name)
+    records.set_time(1)
+    for name in names[:3]:
+        records.run(name)
+    records.set_time(1, 5)
+    assert overdue_jobs(records) == names[3:]
+
+
+@pytest.mark.parametrize(
+    ("schedule", "healthy_s", "blocked_s"),
+    [("every 1 h", 7199, 7200), ("every 1 min", 599, 600), ("every 5 min", 899, 900), ("every 1 s", 60, 61)],
+)
+def test_run_that_holds_up_slots_for_long_is_reported_once(records, schedule, healthy_s, blocked_s):
+    def blocked():
+        return [(found.job, found.slot_ms) for found in find_blocked(records.store, lambda: True)]
+
+    records.set_time(1)
+    for job, overlap in (("hung", "skip"), ("parallel", "allow")):
+        records.register(job, schedule, overlap=overlap)
+        records.run(job, None, lease=10_000)
+    records.set_time(1, 0, healthy_s)
+    assert blocked() == []
+    records.set_time(1, 0, blocked_s)
+    assert blocked() == [("hung", to_ms(START + HOUR))]
+    assert blocked() == []
+    assert [view.name for view in overview(records.store) if view.blocked_since] == ["hung"]
