@@ -133,6 +133,8 @@ def blockage(job: DefinedJob, now_ms: int) -> Blockage | None:
     run = next((run for run in job.state.unfinished if run.live(now_ms)), None)
     if run is None or job.allows_overlap or not job.versions or is_paused(job, now_ms):
         return None
+    if any(other.slot_ms > run.slot_ms for other in _runs(job, now_ms)):
+        return None  # The handler of a stored job can allow overlaps without the store knowing.
     after_ms = max(run.slot_ms, run.started_ms, applies_since_ms(job) - 1)
     first_ms, count = _held_up_slots(job, after_ms, now_ms)
     if first_ms is None:

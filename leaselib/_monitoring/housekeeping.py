@@ -50,13 +50,12 @@ def corrections(job: DefinedJob, now_ms: int) -> dict[str, object]:
         return changes
     if conditions.has_failed(job) != ("failed" in metadata):
         changes["failed"] = conditions.has_failed(job) or None
-    # A pause can be ended early, so the slots that it covers are not settled yet.
-    if job.schedule is not None and not conditions.is_paused(job, now_ms):
+    # The due slot of a stored job decides what runs, so only instances with its handler move it. A pause can be ended
+    # early, so the slots that it covers are not settled yet.
+    if job.stored is None and job.schedule is not None and not conditions.is_paused(job, now_ms):
         due_ms = conditions.due_slot_ms(job, now_ms)
         if due_ms != metadata.get("due"):
             changes["due"] = due_ms
-            if "retention" in metadata:
-                changes["expires"] = now_ms + metadata["retention"] if due_ms is None else None
     return changes
 
 

@@ -234,7 +234,7 @@ class Engine:
         if record is not None and name in PING_EVENTS:
             self._ping(name, record)
         elif ends_without_runner(name, reason, details.get("handler")):
-            self._ping_failure(details["job"], details["slot_ms"])
+            self._ping_failure(details["job"], details["slot_ms"], details.get("handler"))
         if self.dispatcher.is_wanted(name, reason, details.get("error")):
             failure = details.pop("trace", None)
             at = clock.from_ms(self._store_time_ms() or clock.SYSTEM.wall_ms())
@@ -251,12 +251,12 @@ class Engine:
         if event == "failed":
             self._ping_failure(record.job, record.slot_ms)
 
-    def _ping_failure(self, job: str, slot_ms: int) -> None:
+    def _ping_failure(self, job: str, slot_ms: int, handler: str | None = None) -> None:
         """Queue the failure ping for a slot that has no runner to send it."""
         coordinator = self._coordinator_of(job)
-        urls = None if coordinator is None else coordinator.jobs[job].options.ping
-        if urls is not None:
-            self._pings.put("failed", job, urls, slot_ms)
+        owner = self._instance.handlers.get(handler or "") if coordinator is None else coordinator.jobs[job]
+        if owner is not None and owner.options.ping is not None:
+            self._pings.put("failed", job, owner.options.ping, slot_ms)
 
     def start_overdue_scan(self) -> None:
         try:

@@ -224,3 +224,15 @@ def test_run_that_holds_up_slots_for_long_is_reported_once(records, schedule, he
     assert blocked() == [("hung", to_ms(START + HOUR))]
     assert blocked() == []
     assert [view.name for view in overview(records.store) if view.blocked_since] == ["hung"]
+
+
+def test_stored_job_whose_handler_allows_overlaps_is_not_blocked_and_keeps_its_due_slot(records):
+    records.run("job", None, lease=100_000)
+    records.set_time(3, 5)
+    records.store.claim("job", START + 3 * HOUR, "later", "a", overlap="allow", max_late=600)
+    records.put("job", Every(HOUR))
+    due_ms = to_ms(START + HOUR)
+    records.update("job", since=to_ms(START), due=due_ms)
+    records.scan()
+    assert records.metadata("job")["due"] == due_ms
+    assert list(find_blocked(records.store, lambda: True)) == []
