@@ -15,7 +15,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from leaselib._model.records import ClaimResponse, Pong
-from leaselib._model.views import Attempt, AuditEntry, Instance, JobStatus, Override, Run, Skip
+from leaselib._model.views import Attempt, AuditEntry, Instance, JobStatus, LogEntry, Override, Run, Skip
 from leaselib._monitoring.overview import overview
 from leaselib._monitoring.views import JobView
 from leaselib._runtime.health import Health
@@ -55,6 +55,7 @@ __all__ = [
     "JobStatus",
     "JobView",
     "LeaselibError",
+    "LogEntry",
     "MemoryStore",
     "Override",
     "Pong",

@@ -10,6 +10,7 @@ from typing import Any, Literal, TypedDict
 
 from leaselib._config.handlers import handler_of
 from leaselib._config.ping_urls import PingURLs, ping_urls
+from leaselib._model.diagnostics import MAX_LOG_TAIL
 from leaselib._model.enums import Overlap
 from leaselib._util.foreign_options import unknown_option
 from leaselib._util.validation import (
@@ -48,6 +49,7 @@ class JobOptionsDict(TypedDict, total=False):
     catch_up: Duration
     max_late: Duration
     history_size: int
+    log_tail: int
     max_runtime: Duration | None
     run_on_start: bool
     on_store_loss: OnStoreLoss
@@ -70,6 +72,7 @@ class JobOptions:
     catch_up_ms: int
     max_late_ms: int
     history_size: int
+    log_tail: int
     max_runtime_ms: int | None
     on_store_loss: OnStoreLoss
     around: Around | None
@@ -189,6 +192,7 @@ def job_options(given: Mapping[str, Any], caller: Callable[..., Any] | None = No
         catch_up_ms=duration_ms("catch_up", given.get("catch_up", 300), min_ms=0),
         max_late_ms=duration_ms("max_late", given.get("max_late", 60), min_ms=0),
         history_size=check_int("history_size", given.get("history_size", 100), minimum=0),
+        log_tail=check_int("log_tail", given.get("log_tail", 0), minimum=0, maximum=MAX_LOG_TAIL),
         max_runtime_ms=None if max_runtime is None else duration_ms("max_runtime", max_runtime, min_ms=1),
         on_store_loss=check_choice("on_store_loss", given.get("on_store_loss", "abort"), ("abort", "continue")),
         around=_combine_around(given.get("around")),

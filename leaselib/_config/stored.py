@@ -36,6 +36,7 @@ class StoredOptionsDict(TypedDict, total=False):
     catch_up: Duration
     max_late: Duration
     history_size: int
+    log_tail: int
     max_runtime: Duration | None
     on_store_loss: OnStoreLoss
 

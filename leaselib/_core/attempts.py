@@ -183,8 +183,12 @@ class CompletionRequest(PendingRequest[bool | HeartbeatResponse]):
         )
 
     def _finish_request(self, status: Literal["success", "failed"], error: str | None) -> Finish:
-        record = self._attempt.record
-        payload = encode_payload(progress=self._attempt.progress, result=self._attempt.result)
+        attempt = self._attempt
+        record = attempt.record
+        traceback = None if attempt.trace is None else str(attempt.trace)
+        payload = encode_payload(
+            progress=attempt.progress, result=attempt.result, traceback=traceback, logs=attempt.logs
+        )
         return Finish(
             job=record.job, slot_ms=record.slot_ms, token=record.token, status=status, error=error, payload=payload
         )

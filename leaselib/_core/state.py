@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any, NamedTuple
@@ -11,6 +12,7 @@ from leaselib._config.options import JobOptions
 from leaselib._config.stored import BoundHandler
 from leaselib._core.capacity import Reservation
 from leaselib._core.timing import earliest
+from leaselib._model.diagnostics import LogLine
 from leaselib._model.enums import AbortReason, Reason
 from leaselib._model.metadata import Progress
 from leaselib._model.records import Record
@@ -264,6 +266,8 @@ class ActiveAttempt:
     """The handler's return value as JSON."""
     error: str | None = None
     trace: object = None
+    """The runtime's description of the handler's exception. Its string form is the traceback."""
+    logs: Sequence[LogLine] = ()
 
     @property
     def in_transaction(self) -> bool:

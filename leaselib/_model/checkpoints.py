@@ -9,7 +9,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain
 from typing import Any, NamedTuple
 
+from leaselib._model.diagnostics import MAX_TRACEBACK_LENGTH, LogLine, decode_log, newest_lines, shorten
 from leaselib._model.metadata import DECODE_ERRORS, Progress
+from leaselib._model.views import LogEntry
 from leaselib.errors import ConfigurationError
 
 MAX_CHECKPOINT_BYTES = 64 * 1024
@@ -29,11 +31,13 @@ _DIGITS = re.compile(r"[0-9]+")
 
 
 class RunPayload(NamedTuple):
-    """The handler's data stored with a run, as JSON values."""
+    """The handler's data stored with a run. The first three fields are JSON values."""
 
     checkpoint: Any = None
     progress: Any = None
     result: Any = None
+    traceback: str | None = None
+    logs: tuple[LogEntry, ...] = ()
 
 
 def encode_checkpoint(value: Any) -> str:
@@ -78,20 +82,28 @@ def check_checkpoint(text: str | None) -> str | None:
     return text
 
 
-def encode_payload(*, progress: Sequence[object] | None, result: str | None) -> str | None:
+def encode_payload(
+    *, progress: Sequence[object] | None, result: str | None, traceback: str | None = None, logs: Sequence[LogLine] = ()
+) -> str | None:
     """Return the payload to store with a finished run, or None if there is nothing to store.
 
     Args:
         progress: The handler's last `Progress`.
         result: The output of `encode_result`.
+        traceback: The traceback of the handler's exception.
+        logs: The handler's last log records.
     """
-    if progress is None and result is None:
+    if progress is None and result is None and traceback is None and not logs:
         return None
     members = [f'"{_PAYLOAD_MARKER}":1']
     if progress is not None:
         members.append(f'"progress":{json.dumps(progress)}')
     if result is not None:
         members.append(f'"result":{result}')
+    if traceback is not None:
+        members.append(f'"traceback":{json.dumps(shorten(traceback, MAX_TRACEBACK_LENGTH))}')
+    if logs:
+        members.append(f'"logs":{json.dumps(newest_lines(logs))}')
     return "{" + ",".join(members) + "}"
 
 
@@ -102,7 +114,13 @@ def decode_payload(text: str) -> RunPayload:
     """
     value = json.loads(text)
     if isinstance(value, dict) and (_PAYLOAD_MARKER in value or _is_unmarked_payload(value)):
-        return RunPayload(progress=value.get("progress"), result=value.get("result"))
+        traceback = value.get("traceback")
+        return RunPayload(
+            progress=value.get("progress"),
+            result=value.get("result"),
+            traceback=traceback if isinstance(traceback, str) else None,
+            logs=decode_log(value.get("logs")),
+        )
     return RunPayload(checkpoint=value)
 
 

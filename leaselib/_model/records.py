@@ -126,6 +126,8 @@ class Record(NamedTuple):
             attempts=(*earlier, latest),
             progress=payload.progress,
             result=payload.result,
+            traceback=payload.traceback,
+            logs=payload.logs,
             rerun_of=optional_time(run_input.rerun_of_ms),
         )
 

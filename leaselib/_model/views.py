@@ -34,6 +34,23 @@ class Attempt:
 
 
 @dataclass(frozen=True, slots=True)
+class LogEntry:
+    """A log record that a handler emitted. See the `log_tail` option.
+
+    Attributes:
+        at: When it was emitted, on the runner's clock.
+        level: The level's name, such as `WARNING`.
+        logger: The logger's name.
+        message: The message, followed by the record's traceback if it has one.
+    """
+
+    at: datetime
+    level: str
+    logger: str
+    message: str
+
+
+@dataclass(frozen=True, slots=True)
 class Run:
     """The stored state of one run of a job. Times are on the store's clock.
 
@@ -59,6 +76,8 @@ class Run:
         progress: The last progress report of an ended run, as `[done, total, text, milliseconds since 1970]`.
         result: The handler's return value, if it was a JSON value of at most 16 KiB.
         rerun_of: For a rerun, the slot of the original run. The handler sees it as `ctx.slot`.
+        traceback: For a run whose handler raised, the traceback with its chained causes.
+        logs: With the `log_tail` option, the last log records of the attempt that ended the run, oldest first.
     """
 
     job: str
@@ -81,6 +100,8 @@ class Run:
     progress: Any = None
     result: Any = None
     rerun_of: datetime | None = None
+    traceback: str | None = field(default=None, repr=False)
+    logs: tuple[LogEntry, ...] = field(default=(), repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,8 +36,7 @@ def log_event(event: Event, failure: Failure | None) -> None:
     if not log.isEnabledFor(level):
         return
     record = _make_record(log.logger, level, event)
-    # If logging is not configured, standard error gets a single line without a traceback.
-    if failure is not None and log.hasHandlers():
+    if failure is not None:
         record.exc_text = failure.traceback
         record.exc_info = (type(failure.exception), failure.exception, failure.exception.__traceback__)
     try:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import sys
 import threading
 from abc import ABC, abstractmethod
+from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from datetime import datetime, tzinfo
@@ -16,9 +17,11 @@ from typing import Any, Protocol
 
 from leaselib._core import ActiveAttempt, AttemptState
 from leaselib._model.checkpoints import encode_result
+from leaselib._model.diagnostics import LogLine
 from leaselib._model.enums import AbortReason
 from leaselib._model.metadata import Progress
 from leaselib._model.records import Record
+from leaselib._runtime.log_capture import capture_logs
 from leaselib._util.clock import Clock, from_ms
 from leaselib._util.logs import get_logger
 from leaselib.context import RunContext
@@ -67,13 +70,21 @@ class Executor(ABC):
         context = RunContext(self)
         bound = self.attempt.bound_handler
         call, around = (job.handler, job.options.around) if bound is None else (bound.call, bound.around)
-        with nullcontext() if around is None else around(context):
+        with self._capturing_logs(), nullcontext() if around is None else around(context):
             result = call(context)
             if result is not None:
                 with suppress(BaseException):  # A result never changes the outcome.
                     self.attempt.result = encode_result(result)
         if self._abort_raised:
             self._report_swallowed_abort()
+
+    def _capturing_logs(self) -> AbstractContextManager[None]:
+        size = self.attempt.job.options.log_tail
+        if size == 0:
+            return nullcontext()
+        tail: deque[LogLine] = deque(maxlen=size)
+        self.attempt.logs = tail
+        return capture_logs(tail)
 
     # AttemptHandle
 

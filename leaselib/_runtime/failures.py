@@ -6,7 +6,11 @@ import traceback
 from contextlib import suppress
 from dataclasses import dataclass
 
-MAX_TRACEBACK_LENGTH = 64 * 1024
+from leaselib._model.diagnostics import shorten
+
+MAX_LOGGED_TRACEBACK_LENGTH = 64 * 1024
+MAX_PART_LENGTH = 4 * 1024
+"""The limit for one frame or message, so that a huge message does not displace the rest of the traceback."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,12 +20,15 @@ class Failure:
     Attributes:
         exception: The exception, for log handlers that format it themselves.
         summary: Its type and message.
-        traceback: The end of its formatted traceback.
+        traceback: Its formatted traceback with the chained causes, and without local variables.
     """
 
     exception: BaseException
     summary: str
     traceback: str
+
+    def __str__(self) -> str:
+        return self.traceback
 
 
 def capture_failure(error: BaseException) -> Failure:
@@ -31,7 +38,7 @@ def capture_failure(error: BaseException) -> Failure:
         lines = traceback.format_exception(error)
     except Exception:  # noqa: BLE001  The exception's __getattr__ may raise.
         lines = [*traceback.format_tb(error.__traceback__), summary]
-    text = "".join(lines)[-MAX_TRACEBACK_LENGTH:].rstrip()
+    text = shorten("".join(shorten(line, MAX_PART_LENGTH) for line in lines), MAX_LOGGED_TRACEBACK_LENGTH).rstrip()
     text = text.encode(errors="backslashreplace").decode()  # A log file would reject a lone surrogate.
     return Failure(exception=error, summary=summary, traceback=text)
 

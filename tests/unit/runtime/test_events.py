@@ -312,7 +312,7 @@ def test_failure_is_visible_with_any_logging_configuration(setup, when):
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=50, check=True)
     assert done.stderr.count("failed job=bill") == 1
     assert "ValueError: no such customer" in done.stderr
-    assert ("in bill" in done.stderr) == (setup in ("basicConfig", "dictConfig")) == ("Traceback" in done.stderr)
+    assert done.stderr.count("in bill") == done.stderr.count("Traceback") == 1
     assert done.stderr.count("job=") == 1
 
 

@@ -1,0 +1,57 @@
+"""The traceback and the log records that are stored with an ended run, and their size limits."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+from leaselib._model.metadata import skip_invalid
+from leaselib._model.views import LogEntry
+from leaselib._util.clock import from_ms
+
+MAX_TRACEBACK_LENGTH = 16 * 1024
+MAX_LOG_TAIL = 1_000
+"""The highest value of the `log_tail` option."""
+MAX_LOG_MESSAGE_LENGTH = 2_000
+MAX_LOG_TAIL_LENGTH = 32 * 1024
+"""The total number of characters in the stored log records. The oldest records are dropped first."""
+_OMISSION = "\n[... {} characters omitted ...]\n"
+
+
+class LogLine(NamedTuple):
+    """A log record, in its stored form."""
+
+    at_ms: int
+    level: str
+    logger: str
+    message: str
+
+
+def shorten(text: str, max_length: int) -> str:
+    """Limit a text's length by omitting its middle. In a traceback, the first cause and the last error remain."""
+    if len(text) <= max_length:
+        return text
+    kept = (max_length - len(_OMISSION.format(len(text)))) // 2
+    return text[:kept] + _OMISSION.format(len(text) - 2 * kept) + text[-kept:]
+
+
+def newest_lines(lines: Iterable[LogLine]) -> list[LogLine]:
+    """Return the most recent lines that fit into `MAX_LOG_TAIL_LENGTH`, oldest first."""
+    kept = []
+    length = 0
+    for line in reversed(list(lines)):
+        length += len(line.level) + len(line.logger) + len(line.message)
+        if length > MAX_LOG_TAIL_LENGTH:
+            break
+        kept.append(line)
+    return kept[::-1]
+
+
+def decode_log(stored: Any) -> tuple[LogEntry, ...]:
+    """Convert stored lines to their public form. Malformed ones are left out."""
+    return tuple(skip_invalid(_decode_line, stored)) if isinstance(stored, list) else ()
+
+
+def _decode_line(stored: Any) -> LogEntry:
+    at_ms, level, logger, message = stored
+    return LogEntry(at=from_ms(at_ms), level=str(level), logger=str(logger), message=str(message))

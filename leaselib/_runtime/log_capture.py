@@ -1,0 +1,74 @@
+"""Collects the last log records that a handler emits, for the `log_tail` option.
+
+A logging handler is attached to the root logger only while such a run is active. It sees what the application's own
+handlers see, after the loggers' levels and filters have been applied.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+
+from leaselib._model.diagnostics import MAX_LOG_MESSAGE_LENGTH, LogLine, shorten
+
+_current_tail: ContextVar[deque[LogLine] | None] = ContextVar("leaselib_log_tail", default=None)
+_formatter = logging.Formatter()
+
+
+class _TailHandler(logging.Handler):
+    """Appends each record to the tail of the run in whose context it is emitted."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._users = 0
+        self._users_lock = threading.Lock()
+
+    def attach(self) -> None:
+        with self._users_lock:
+            self._users += 1
+            logging.root.addHandler(self)
+
+    def detach(self) -> None:
+        with self._users_lock:
+            self._users -= 1
+            if self._users == 0:
+                # Another thread may be iterating over the list, so replace it instead of changing it.
+                logging.root.handlers = [handler for handler in logging.root.handlers if handler is not self]
+
+    def emit(self, record: logging.LogRecord) -> None:
+        tail = _current_tail.get()
+        if tail is not None:
+            with suppress(Exception):  # The application's own handlers report a malformed record.
+                message = shorten(_formatter.format(logging.makeLogRecord(vars(record))), MAX_LOG_MESSAGE_LENGTH)
+                tail.append(LogLine(int(record.created * 1000), record.levelname, record.name, message))
+        # Logging prints a record that finds no handler. This handler's presence must not suppress that.
+        fallback = logging.lastResort
+        if fallback is not None and record.levelno >= fallback.level and not self._has_other_handler(record.name):
+            fallback.handle(record)
+
+    def _has_other_handler(self, logger_name: str) -> bool:
+        logger: logging.Logger | None = logging.getLogger(logger_name)
+        while logger is not None:
+            if any(handler is not self for handler in logger.handlers):
+                return True
+            logger = logger.parent
+        return False
+
+
+_handler = _TailHandler()
+
+
+@contextmanager
+def capture_logs(tail: deque[LogLine]) -> Iterator[None]:
+    """Append the records that the current thread emits to `tail`."""
+    token = _current_tail.set(tail)
+    _handler.attach()
+    try:
+        yield
+    finally:
+        _handler.detach()
+        _current_tail.reset(token)
