@@ -136,10 +136,24 @@ def _check_catch_ups(cluster):
                 and cluster.stable_until(deadline_ms)
                 and not cluster.faults_between(member.started_ms, deadline_ms)
                 and member.monitor.could_claim(job.name, member.started_ms, deadline_ms + 1, allowed_ms)
+                and not _was_skipped_as_overlap(cluster, member, job.name, slot_ms)
             ):
                 subject = f"{member.name} started, and slot {slot_ms} of {job.name} was still unclaimed"
                 at_ms = claimed_ms.get((job.name, slot_ms), cluster.now_ms)
                 yield from liveness.soon("L8", subject, member.started_ms, at_ms, allowed_ms)
+
+
+def _was_skipped_as_overlap(cluster, member, job, slot_ms):
+    """Return whether the member reported an overlap, and an earlier run did hold its lease when the slot was due."""
+    reported = any(
+        source is member and (event.name, event.reason, event.job, event.slot_ms) == ("skip", "overlap", job, slot_ms)
+        for source, _, event in cluster.events()
+    )
+    if not reported:
+        return False
+    earlier_entries = (entry for entry in cluster.entries if entry.job == job and entry.now_ms <= slot_ms)
+    runs = {record.slot_ms: record for entry in earlier_entries for record in entry.puts}
+    return any(run.status == "running" and run.lease_end_ms >= slot_ms for run in runs.values())
 
 
 def _check_progress(cluster):

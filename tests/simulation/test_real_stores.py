@@ -13,8 +13,11 @@ from tests.support.store_registry import STORES
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
 BACKENDS = ["sqlite", "redis", "postgres", pytest.param("redis-cluster", marks=pytest.mark.long)]
-INDEX_EVERY_RUN = b"if run.status == 'running' then index_run("
-INDEX_MANUAL_RUNS = b"if run.status == 'running' and request.reason == 'manual' then index_run("
+INCOMPLETE_INDEX = {
+    b"if run.status == 'running' then index_run(runs_key, field, run) end": b"",
+    b"  index_run(runs_key, field, run)\n": b"  if run.released then index_run(runs_key, field, run) end\n",
+}
+"""Replacements in the Lua script that keep claims and heartbeats from indexing a run."""
 
 
 @pytest.fixture
@@ -44,10 +47,11 @@ def test_invariants_hold_under_random_faults(real_store, effort):
 @pytest.mark.long
 @pytest.mark.parametrize("backend", ["redis"])
 def test_incomplete_lease_index_is_detected(real_store, effort, monkeypatch):
-    """Make Redis index a scheduled run only when a second instance asks about it."""
+    """Make Redis index a run only when it is released or a second instance asks about it."""
     text, _ = _script.text_and_digest()
-    assert text.count(INDEX_EVERY_RUN) == 1, "the script has changed; update INDEX_EVERY_RUN"
-    text = text.replace(INDEX_EVERY_RUN, INDEX_MANUAL_RUNS)
+    for original, replacement in INCOMPLETE_INDEX.items():
+        assert text.count(original) == 1, "the script has changed; update INCOMPLETE_INDEX"
+        text = text.replace(original, replacement)
     monkeypatch.setattr(_script, "text_and_digest", lambda: (text, hashlib.sha1(text).hexdigest().encode()))
     seeds = LONG_RUN_SEEDS[: 3 * effort]
     detected = []

@@ -34,7 +34,7 @@ def new_store(backend, tmp_path):
     if backend == "memory":
         yield list
     elif backend == "sqlite":
-        yield lambda: [f"sqlite:///{tmp_path}/{next(numbers)}.db?synchronous=NORMAL"]
+        yield lambda: [f"sqlite:///{tmp_path}/{next(numbers)}.db"]
     else:
         with tempfile.TemporaryDirectory() as name:
             folder = Path(name)

@@ -26,6 +26,11 @@ LEASE_S = 3.0
 HEARTBEAT_S = 0.4
 
 
+def job_name(operation: str) -> str:
+    """Return a name that differs from the operation's, so that other requests do not contain its markers."""
+    return f"lost-{operation}"
+
+
 def request_markers(store: str, operation: str) -> tuple[bytes, ...]:
     """Return byte strings that occur only in requests of this operation."""
     if store == "postgres":
@@ -123,7 +128,7 @@ def lossy_store(
 def run_with_lost_response(store: str, url: str, port: int | None, operation: str) -> Outcome:
     """Execute one run while the first response to `operation` is lost. `port` is None for SQLite."""
     with contextlib.closing(leaselib.open_store(url)) as reader:
-        dropper = ResponseDropper(lambda: reader.runs(operation))
+        dropper = ResponseDropper(lambda: reader.runs(job_name(operation)))
         with lossy_store(store, url, port, operation, dropper) as faulty_store:
             return _one_run(url, faulty_store, operation, dropper)
 
@@ -142,7 +147,7 @@ def _one_run(direct_url: str, faulty_store: leaselib.Store, operation: str, drop
 
     def instance(url: str | leaselib.Store) -> tuple[leaselib.Scheduler, Recorder]:
         scheduler = leaselib.Scheduler(url, lease=LEASE_S, heartbeat=HEARTBEAT_S, jitter=0, catch_up=0)
-        scheduler.add(handler, leaselib.Every(every_ms / 1000), name=operation)
+        scheduler.add(handler, leaselib.Every(every_ms / 1000), name=job_name(operation))
         return scheduler, Recorder(scheduler)
 
     every_ms = due_in(0.8)

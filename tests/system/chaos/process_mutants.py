@@ -27,8 +27,8 @@ original_stop = Engine.stop
 Engine.stop = slow_stop
 """
 SHARED_NAME = """
-from leaselib._runtime.launcher import Launcher
-Launcher._runner_name = lambda launcher: "host"
+from leaselib._runtime.launcher import ProcessLauncher
+ProcessLauncher._runner_name = lambda launcher: "host"
 """
 RUN_INSTANCE = """
 from tests.support import instance_program
