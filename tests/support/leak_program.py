@@ -59,7 +59,7 @@ class Program:
         self.scheduler = Scheduler(url, max_workers=workers, **OPTIONS)
         for name in EVENT_NAMES:
             self.scheduler.on(name, lambda event: self._count(event.name))
-        self.scheduler.add(lambda: self._count("handler_calls"), Every(days=36_500), name="manual")
+        self.scheduler.add(self._open_all_connections, Every(days=36_500), name="manual")
         self._add_jobs()
 
     def counts(self):
@@ -104,6 +104,11 @@ class Program:
     def _add_jobs(self):
         for name in JOBS:
             self.scheduler.add(self._work, Every(INTERVAL_S), name=name)
+
+    def _open_all_connections(self, ctx):
+        """Force a heartbeat. Otherwise its connection would be open only if some run happened to be slow."""
+        self._count("handler_calls")
+        ctx.checkpoint(1, flush=True)
 
     def _work(self, ctx):
         self._count("handler_calls")
