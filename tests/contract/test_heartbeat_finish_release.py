@@ -10,6 +10,7 @@ import pytest
 
 from leaselib._model.records import ClaimResponse, truncate_error
 from leaselib.errors import ConfigurationError
+from tests.support.ids import text_id
 from tests.support.store_driver import JOB, StoreDriver, reported_run
 
 
@@ -258,7 +259,7 @@ def test_finish_with_another_token_is_refused_after_the_run_ended(driver: StoreD
         ("line 1\nline 2\r\n\ttab \x1b[2J", "line 1\nline 2\r\n\ttab \x1b[2J"),
         ("", ""),
     ],
-    ids=lambda text: f"{len(text)}-{text[:3]!a}",
+    ids=text_id,
 )
 def test_error_text_is_escaped_and_truncated(driver: StoreDriver, error: str, stored: str) -> None:
     response = driver.win()

@@ -10,6 +10,7 @@ import pytest
 
 from leaselib.errors import ConfigurationError
 from leaselib.stores._base import Store
+from tests.support.ids import text_id
 from tests.support.store_driver import JOB, StoreDriver
 
 UNUSUAL_NAMES = [
@@ -107,10 +108,6 @@ INVALID_NAMES = [
 ]
 
 
-def _id(name: str) -> str:
-    return f"{len(name)}-{name[:12]!a}"
-
-
 def _win(store: Store, driver: StoreDriver, job: str) -> None:
     assert store.claim(job, driver.base, driver.token(), "r").outcome == "won"
 
@@ -153,7 +150,7 @@ def test_names_with_the_same_crc32_are_separate_jobs(driver: StoreDriver) -> Non
     assert driver.claim(20, job="plumless").outcome == driver.claim(20, job="buckeroo").outcome == "overlap"
 
 
-@pytest.mark.parametrize("name", INVALID_NAMES, ids=_id)
+@pytest.mark.parametrize("name", INVALID_NAMES, ids=text_id)
 def test_invalid_job_name_is_rejected(driver: StoreDriver, name: str) -> None:
     with pytest.raises(ConfigurationError, match="job"):
         driver.claim(job=name)
@@ -162,14 +159,14 @@ def test_invalid_job_name_is_rejected(driver: StoreDriver, name: str) -> None:
     assert driver.store.jobs() == []
 
 
-@pytest.mark.parametrize("name", INVALID_NAMES, ids=_id)
+@pytest.mark.parametrize("name", INVALID_NAMES, ids=text_id)
 def test_invalid_runner_name_is_rejected(driver: StoreDriver, name: str) -> None:
     with pytest.raises(ConfigurationError, match="runner"):
         driver.claim(runner=name)
     assert driver.store.jobs() == []
 
 
-@pytest.mark.parametrize("name", INVALID_NAMES, ids=_id)
+@pytest.mark.parametrize("name", INVALID_NAMES, ids=text_id)
 def test_invalid_job_name_never_matches_a_stored_run(driver: StoreDriver, name: str) -> None:
     driver.win()
     store = driver.store
@@ -188,14 +185,14 @@ def test_invalid_job_name_never_matches_a_stored_run(driver: StoreDriver, name: 
                 assert not call()
 
 
-@pytest.mark.parametrize("name", INVALID_NAMES, ids=_id)
+@pytest.mark.parametrize("name", INVALID_NAMES, ids=text_id)
 def test_invalid_namespace_is_rejected(driver: StoreDriver, name: str) -> None:
     with pytest.raises(ConfigurationError, match="namespace"):
         driver.connect(name)
 
 
 @pytest.mark.parametrize(
-    "namespace", ["*", "default:", "{default}", "Default", "défaut", "%", "a'b", "x" * 200], ids=_id
+    "namespace", ["*", "default:", "{default}", "Default", "défaut", "%", "a'b", "x" * 200], ids=text_id
 )
 def test_namespaces_are_isolated(driver: StoreDriver, namespace: str) -> None:
     mine = driver.store

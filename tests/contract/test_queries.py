@@ -9,6 +9,7 @@ import pytest
 
 from leaselib._model.records import Pong, epoch_ms
 from leaselib.errors import ConfigurationError
+from tests.support.ids import text_id
 from tests.support.store_driver import JOB, StoreDriver, ms, reported_run
 
 PARIS = ZoneInfo("Europe/Paris")
@@ -259,7 +260,7 @@ def test_invalid_finish_status_is_rejected(driver: StoreDriver) -> None:
 @pytest.mark.parametrize(
     "text",
     ["", "nonsense", "{'a': 1}", '"' + "x" * 64 * 1024 + '"', "[" * 60_000, '"\ud800"'],
-    ids=lambda text: ascii(text[:10]),
+    ids=text_id,
 )
 def test_invalid_or_oversized_checkpoint_is_rejected(driver: StoreDriver, text: str) -> None:
     response = driver.win()
