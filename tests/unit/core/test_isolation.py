@@ -2,6 +2,7 @@
 
 import pytest
 
+from leaselib._model.records import ClaimRequest
 from leaselib._util.clock import from_ms
 from leaselib.schedules import Every, Schedule
 from tests.support.harness import START_MS, World, spec
@@ -106,3 +107,39 @@ def test_malformed_response_is_reported_and_its_request_retried(kind):
     assert len(a.events("success")) == 8
     assert len(world.sent("scan")) >= 3
     assert a.free_workers == 4
+
+
+def test_exception_after_a_won_claim_does_not_start_the_run_twice():
+    world, a = start_beside_another_job(Every(10))
+    start_attempt = a.start_attempt
+    failure = RuntimeError("after the start")
+
+    def start_then_fail_once(attempt):
+        start_attempt(attempt)
+        a.start_attempt = start_attempt
+        raise failure
+
+    a.start_attempt = start_then_fail_once
+    world.advance(25_000)
+    assert {error for _, error in a.errors} == {failure}
+    assert started_slots(a, "job") == [START_MS, START_MS + 10_000, START_MS + 20_000]
+    assert a.free_workers == 4
+
+
+def test_malformed_claim_response_is_retried_as_an_error_of_its_job():
+    world = World()
+    a = world.instance(spec())
+    a.errors = []
+    execute = world.store.execute
+
+    def corrupt_claims(requests, timeout):
+        return [None] if isinstance(requests[0], ClaimRequest) else execute(requests, timeout)
+
+    world.store.execute = corrupt_claims
+    world.advance(1_000)
+    (event,) = a.events("store_error")
+    assert (event.job, event.reason, len(world.sent("claim"))) == ("job", "unreachable", 1)
+    assert "AttributeError" in event.error
+    world.store.execute = execute
+    world.advance(5_000)
+    assert started_slots(a, "job") == [START_MS]

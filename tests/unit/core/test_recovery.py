@@ -2,6 +2,7 @@
 
 import pytest
 
+from leaselib._core.recovery import MAX_JOBS_PER_QUERY
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import LEASE_MS, create_dead_run
@@ -249,3 +250,10 @@ def test_jobs_are_refreshed_periodically_without_duplicating_retries(shard: str,
     )
     world.advance(600_000)
     assert sum("job7" in request.body.jobs for request in world.sent("states")) <= rounds + 1 + 2 + 600 // 30
+
+
+def test_many_jobs_are_loaded_in_queries_of_bounded_size():
+    world = World()
+    world.instance(*[spec(f"job-{n}", every=86_400, catch_up=0) for n in range(MAX_JOBS_PER_QUERY + 1)])
+    world.advance(10)
+    assert [len(query.body.jobs) for query in world.sent("states")] == [MAX_JOBS_PER_QUERY, 1]

@@ -1,0 +1,89 @@
+"""What an attempt reports to the store and in its events: progress, results, and the cause of each problem."""
+
+import pytest
+
+from leaselib._core import AttemptState
+from leaselib._core.leases import CONTINUING, HUNG
+from leaselib._model.metadata import EntryKind, Progress, RunKey
+from tests.support.core_scenarios import (
+    DEADLINE_MS,
+    HEARTBEAT_MS,
+    LEASE_MS,
+    MINUTE_MS,
+    fail_requests,
+    locked,
+    running_attempt,
+)
+from tests.support.harness import START_MS, Work, World, spec
+
+HALF_DONE = Progress(done=1, total=2, text="copying", at_ms=START_MS)
+
+
+def test_progress_is_published_once_and_deleted_when_the_handler_ends():
+    world, _, attempt = running_attempt(Work(4 * HEARTBEAT_MS))
+    attempt.progress = HALF_DONE
+    world.advance(5 * HEARTBEAT_MS)
+    key = RunKey(job="job", slot_ms=START_MS).encode()
+    assert [(sent.body.kind, sent.body.name, sent.body.text) for sent in world.sent("put_entry")] == [
+        (EntryKind.PROGRESS, key, HALF_DONE.encode()),
+        (EntryKind.PROGRESS, key, ""),
+    ]
+
+
+def test_final_progress_and_result_are_stored_with_the_outcome():
+    world, _, attempt = running_attempt(Work(1_000))
+    attempt.progress = HALF_DONE
+    attempt.result = '{"rows": 7}'
+    world.advance(1_000)
+    run = world.run(START_MS)
+    assert (Progress(*run.progress), run.result) == (HALF_DONE, {"rows": 7})
+    assert world.sent("put_entry") == []
+
+
+def test_failed_event_carries_the_traceback():
+    world, a, attempt = running_attempt()
+    a.decide(lambda now_ms: a.coordinator.end_attempt(attempt, now_ms, "boom", "the traceback"))
+    world.advance(0)
+    assert [(event.error, event.trace) for event in a.events("failed")] == [("boom", "the traceback")]
+    assert attempt.state is AttemptState.CLOSED
+
+
+def test_cancellation_signals_the_handler_with_the_next_heartbeat():
+    world, a, _ = running_attempt()
+    world.store.cancel("job")
+    world.advance(HEARTBEAT_MS)
+    assert list(a.signals.values()) == [(START_MS + HEARTBEAT_MS, "cancelled")]
+
+
+def test_continue_policy_blames_the_store_for_an_outage():
+    world, a, _ = running_attempt(on_store_loss="continue")
+    world.cut()
+    world.advance(DEADLINE_MS)
+    assert [event.error for event in a.events("store_error") if event.job == "job"] == [CONTINUING]
+
+
+@pytest.mark.parametrize("kind", ["heartbeat", "finish"])
+def test_store_error_of_one_run_names_its_slot(kind):
+    world, a, _ = running_attempt(Work(HEARTBEAT_MS + 1_000))
+    fail_requests(world, locked(), lambda request: request.kind == kind)
+    world.advance(HEARTBEAT_MS + 2_000)
+    assert [(event.job, event.slot_ms) for event in a.events("store_error")] == [("job", START_MS)]
+
+
+def test_each_hung_handler_is_counted_until_it_returns():
+    world = World()
+    world.work = lambda instance, attempt: Work(200_000 if attempt.record.slot_ms <= START_MS + MINUTE_MS else 0)
+    a = world.instance(spec(max_runtime=1, lease=6, max_attempts=1))
+    hung_handlers = a.coordinator.instance.hung_handlers
+    for elapsed_ms, expected in ((100_000, {"job": 2}), (210_000, {"job": 1}), (270_000, {})):
+        world.advance(START_MS + elapsed_ms - world.now_ms)
+        assert dict(hung_handlers) == expected
+    assert [event.error for event in a.events("lost")] == [HUNG, HUNG]
+
+
+def test_handler_that_hangs_during_a_stop_neither_fails_nor_hands_over_its_run():
+    world, a, _ = running_attempt(Work(LEASE_MS + 15_000, "boom"), max_runtime=10)
+    a.stop()
+    world.advance(LEASE_MS + 16_000)
+    run = world.run(START_MS)
+    assert (run.status, run.released) == ("running", False)

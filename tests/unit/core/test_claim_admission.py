@@ -1,0 +1,104 @@
+"""Due claims that are held back or dropped before they reach the store, and what a sent claim contains."""
+
+import pytest
+
+from leaselib._core import PendingClaim
+from leaselib._core.claims import NEXT_SLOT_DUE
+from leaselib._core.shard import MAX_HUNG_HANDLERS
+from tests.support.core_scenarios import (
+    HEARTBEAT_MS,
+    MINUTE_MS,
+    SLOT_MS,
+    TAKEOVER_BOUND_MS,
+    runner_and_backup,
+    takeover_times,
+    without_catch_up,
+)
+from tests.support.harness import START_MS, LocalTimes, Work, World, spec
+
+
+def test_instance_does_not_take_over_until_one_of_its_hung_handlers_returns():
+    world, a, b = runner_and_backup()
+    hung_handlers = b.coordinator.instance.hung_handlers
+    hung_handlers["job"] = MAX_HUNG_HANDLERS
+    a.kill()
+    world.advance(2 * TAKEOVER_BOUND_MS)
+    assert takeover_times(world) == []
+    hung_handlers["job"] -= 1
+    world.advance(2 * HEARTBEAT_MS)
+    assert b.summary("start") == [("start", "takeover")]
+
+
+def test_catch_up_is_skipped_if_the_next_slot_is_about_to_start():
+    world = World()
+    world.advance(MINUTE_MS - 500)
+    a = world.instance(spec())
+    world.advance(1_000)
+    assert [(event.slot_ms, event.reason, event.error) for event in a.events("skip")] == [
+        (START_MS, "missed", NEXT_SLOT_DUE)
+    ]
+    assert [event.slot_ms for event in a.events("start")] == [SLOT_MS]
+
+
+def test_slot_from_before_the_loss_of_one_jobs_data_is_not_claimed():
+    world = World()
+    a = world.instance(spec(), spec("other"), start=False)
+    for epoch in ("1-aa", f"{START_MS + 1}-bb"):
+        a.coordinator.health.detect_reset(epoch, "job", START_MS + 1)
+    a.start()
+    world.advance(10)
+    assert [request.job for request in world.sent("claim")] == ["other"]
+    assert [(event.job, event.reason) for event in a.events("skip")] == [("job", "missed")]
+
+
+def test_claim_names_its_schedule_and_only_a_scheduled_slot_has_a_local_time():
+    world = World()
+    schedule = LocalTimes(60, behind_ms=0)
+    a = world.instance(spec()._replace(schedule=schedule))
+    world.advance(1_000)
+    a.run_now()
+    world.advance(10)
+    assert [(claim.body.schedule, claim.body.local) for claim in world.sent("claim")] == [
+        (schedule.describe(), schedule.local(START_MS)),
+        (schedule.describe(), None),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("patience_ms", "is_removed", "runs"), [(5_000, False, True), (4_999, False, False), (5_000, True, False)]
+)
+def test_run_request_that_waited_for_a_worker_starts_only_if_it_is_still_wanted(patience_ms, is_removed, runs):
+    world = World()
+    world.work = lambda instance, attempt: Work(5_000)
+    a = world.instance(spec("other"), workers=1)
+    world.advance(0)
+    world.work = lambda instance, attempt: Work()
+    a.add(spec(every=86_400, catch_up=0))
+    request = PendingClaim(
+        job=a.coordinator.jobs["job"], slot_ms=START_MS, reason="manual", request_deadline_ms=START_MS + patience_ms
+    )
+    a.decide(lambda now_ms: a.coordinator._shard.outbox.ready_claims.append(request))
+    if is_removed:
+        a.remove()
+    world.advance(10_000)
+    assert ("job" in [claim.job for claim in world.sent("claim")]) is runs
+    assert a.free_workers == 1
+
+
+def test_manual_run_during_an_outage_fails_with_the_cause_and_can_be_retried():
+    world = World()
+    world.cut()
+    a = world.instance(without_catch_up())
+    world.advance(10)
+    a.run_now()
+    (error,) = a.manual_outcomes
+    assert (str(error), error.transient) == ("connection refused", True)
+
+
+def test_manual_run_without_a_worker_is_reported_at_the_current_time():
+    world = World()
+    world.work = lambda instance, attempt: Work(MINUTE_MS)
+    a = world.instance(spec(), workers=1)
+    world.advance(1_234)
+    a.run_now()
+    assert [(event.reason, event.slot_ms) for event in a.events("skip")] == [("busy", START_MS + 1_234)]

@@ -1,0 +1,93 @@
+"""What an instance reports and does when the store refuses its claim."""
+
+import dataclasses
+
+from leaselib._core.claim_outcomes import ZONE_MISMATCH
+from leaselib._model.records import ClaimResponse
+from leaselib._util.clock import from_ms
+from tests.support.core_scenarios import (
+    LEASE_MS,
+    MINUTE_MS,
+    SLOT_MS,
+    TAKEOVER_BOUND_MS,
+    create_dead_run,
+    runner_and_backup,
+    without_catch_up,
+)
+from tests.support.harness import START_MS, Delivery, LocalTimes, World, spec
+
+
+def test_new_run_reports_the_dead_run_that_it_supersedes():
+    world = World()
+    a = world.instance(without_catch_up())
+    world.advance(MINUTE_MS - LEASE_MS)
+    dead_slot_ms = world.now_ms
+    create_dead_run(world, dead_slot_ms)
+    world.advance(LEASE_MS)
+    assert [(event.slot_ms, event.reason) for event in a.events("interrupted")] == [(dead_slot_ms, "superseded")]
+
+
+def test_takeover_after_a_newer_run_reports_the_attempt_as_superseded():
+    world, a, b = runner_and_backup()
+    assert world.store.claim("job", from_ms(START_MS + 1), "newer", "c", lease=600, overlap="allow").outcome == "won"
+    assert world.store.finish("job", from_ms(START_MS + 1), "newer", "success")
+    a.kill()
+    world.advance(TAKEOVER_BOUND_MS)
+    assert [(event.name, event.slot_ms, event.attempt, event.reason) for event in b.events()] == [
+        ("interrupted", START_MS, 1, "superseded")
+    ]
+
+
+def test_takeover_of_a_cancelled_run_reports_its_failure():
+    world, a, b = runner_and_backup()
+    a.kill()
+    world.store.cancel("job", actor="ann", reason="already paid")
+    world.advance(TAKEOVER_BOUND_MS)
+    assert [(event.name, event.slot_ms, event.reason, event.error) for event in b.events()] == [
+        ("failed", START_MS, "cancelled", "cancelled by ann: already paid")
+    ]
+
+
+def test_repeated_local_time_is_skipped_and_explained_once():
+    world = World()
+    for name, behind_ms in (("a", 0), ("b", 10_000)):
+        world.instance(without_catch_up()._replace(schedule=LocalTimes(60, behind_ms)), name=name)
+    world.advance(2 * MINUTE_MS + 10_000)
+    skips = world.instances["b"].events("skip")
+    assert [(event.reason, event.error) for event in skips[-2:]] == [("repeated", ZONE_MISMATCH), ("repeated", None)]
+
+
+def test_claim_refused_as_rescheduled_makes_the_instance_load_the_new_schedule():
+    world = World()
+    a = world.instance(spec())
+    world.advance(1_000)
+    world.store.reschedule("job", "every 90 s")
+    world.advance(MINUTE_MS + 30_000)
+    assert [event.slot_ms for event in a.events("start")] == [START_MS, START_MS + 90_000]
+    assert a.summary("rescheduled", "skip") == [("rescheduled", None)]
+
+
+class WithJobEpochs(Delivery):
+    """Adds the epoch of the job's own data to claim responses, as a sharded store does."""
+
+    def __init__(self, epochs):
+        super().__init__()
+        object.__setattr__(self, "epochs", epochs)
+
+    def execute(self, store, request):
+        response = super().execute(store, request)
+        if isinstance(response, ClaimResponse):
+            return dataclasses.replace(response, job_epoch=self.epochs[request.job])
+        return response
+
+
+def test_new_job_epoch_in_a_claim_response_stops_only_that_jobs_slot():
+    world = World()
+    epochs = {"job": "1-aa", "other": "2-bb"}
+    world.inject(WithJobEpochs(epochs))
+    a = world.instance(spec(jitter=1), spec("other", jitter=1))
+    world.advance(MINUTE_MS)
+    epochs["job"] = f"{SLOT_MS + 1}-cc"
+    world.advance(1_000)
+    assert [(event.job, event.reason) for event in a.events("store_error")] == [("job", "reset")]
+    assert [event.job for event in a.events("start") if event.slot_ms == SLOT_MS] == ["other"]

@@ -1,0 +1,124 @@
+"""Claim decisions at exact boundaries and limits, which a server's running clock cannot reach."""
+
+import pytest
+
+from leaselib._model import rules
+from leaselib._model.records import ClaimRequest, JobRecord, first_attempt
+
+NOW_MS = 1_700_000_000_000
+HORIZON_MS = NOW_MS + rules.EARLY_MS
+LEASE_MS = 30_000
+NEW_JOB = JobRecord()
+
+
+def request(slot_ms=NOW_MS, **fields):
+    default = ClaimRequest(
+        job="job",
+        slot_ms=slot_ms,
+        token="new",
+        runner="runner",
+        lease_ms=LEASE_MS,
+        max_attempts=3,
+        overlap="skip",
+        max_late_ms=60_000,
+        keep_ms=60_000,
+        history_size=100,
+        reason="scheduled",
+        takeover_of=None,
+    )
+    return default._replace(**fields)
+
+
+def live_run(slot_ms=NOW_MS, **fields):
+    return first_attempt(request(slot_ms, token="old"), NOW_MS, fence=1)._replace(**fields)
+
+
+def dead_run(slot_ms=NOW_MS, **fields):
+    return live_run(slot_ms, lease_end_ms=NOW_MS, **fields)
+
+
+def decide(claim, *, job=NEW_JOB, run=None, running=(), newest_ms=None):
+    snapshot = rules.ClaimSnapshot(job=job, run=run, running=tuple(running), newest_ms=newest_ms)
+    return rules.decide_claim(snapshot, claim, NOW_MS, "1-abc")
+
+
+@pytest.mark.parametrize(
+    ("token", "run"),
+    [("new", live_run()), ("old", dead_run(released=True)), ("new", dead_run(attempt=2))],
+    ids=["live lease", "resend after a release", "claim for a new run after a takeover"],
+)
+def test_running_outcome_reports_the_run_and_writes_nothing(token, run):
+    decision = decide(request(token=token), run=run)
+    assert (decision.response.outcome, decision.response.record, decision.response.wait_ms) == ("running", run, 0)
+    assert (decision.writes, decision.job) == ((), None)
+
+
+def test_new_run_counts_the_runs_that_it_supersedes_as_ended():
+    decision = decide(request(), job=JobRecord(ended=5), running=[dead_run(NOW_MS - 2), dead_run(NOW_MS - 1)])
+    assert (decision.job.ended, decision.job.fence) == (7, decision.response.record.fence)
+
+
+def test_interrupted_run_counts_as_ended():
+    decision = decide(request(max_attempts=1), job=JobRecord(ended=5), run=dead_run())
+    assert (decision.response.outcome, decision.job.ended) == ("interrupted", 6)
+
+
+def test_clamping_one_lease_leaves_the_other_runs_unchanged():
+    run = live_run()
+    ordinary = live_run(NOW_MS - 2)
+    too_long = live_run(NOW_MS - 1, lease_end_ms=NOW_MS + 3_600_000)
+    decision = decide(request(), run=run, running=[ordinary, too_long])
+    assert decision.response.record == run
+    assert decision.writes == (live_run(NOW_MS - 1),)
+    assert decide(request(), running=[too_long, live_run(NOW_MS + 1)]).response.record == live_run(NOW_MS + 1)
+
+
+def test_dead_runs_up_to_the_inspection_limit_do_not_block_a_new_run():
+    backlog = [dead_run(slot_ms) for slot_ms in range(rules.MAX_RUNNING)]
+    assert decide(request(), running=backlog).response.outcome == "won"
+    assert decide(request(HORIZON_MS + 1), running=backlog).writes == ()
+
+
+def test_backlog_beyond_the_inspection_limit_blocks_a_new_run_and_shrinks():
+    backlog = [live_run(0), *(dead_run(slot_ms) for slot_ms in range(1, rules.MAX_RUNNING + 1))]
+    response = decide(request(), running=backlog).response
+    assert (response.outcome, response.record) == ("overlap", backlog[-1])
+    assert response.interrupted == tuple(range(1, rules.MAX_RUNNING))
+
+
+@pytest.mark.parametrize(
+    ("metadata_at", "refusal"),
+    [
+        (lambda time_ms: {"paused": [time_ms, time_ms, "ann", ""]}, "paused"),
+        (lambda time_ms: {"schedule": [None, time_ms, "ann", ""]}, "rescheduled"),
+        (lambda time_ms: {"skipped": [time_ms, "overlap", 1]}, "overlap"),
+        (lambda time_ms: {"ran": [time_ms, time_ms]}, "superseded"),
+    ],
+    ids=["resume", "schedule reset", "skipped slot", "deleted run"],
+)
+def test_stored_time_refuses_earlier_slots_only_up_to_the_horizon(metadata_at, refusal):
+    claim = request(reason="catch-up")
+    assert decide(claim, job=JobRecord(metadata=metadata_at(HORIZON_MS))).response.outcome == refusal
+    assert decide(claim, job=JobRecord(metadata=metadata_at(HORIZON_MS + 1))).response.outcome == "won"
+
+
+def test_slot_at_the_instant_of_a_schedule_change_starts():
+    job = JobRecord(metadata={"schedule": [None, NOW_MS, "ann", ""]})
+    assert decide(request(), job=job).response.outcome == "won"
+
+
+@pytest.mark.parametrize(
+    ("stored_ms", "is_replaced"),
+    [(NOW_MS - 1, True), (NOW_MS + 1, False), (HORIZON_MS, False), (HORIZON_MS + 1, True)],
+)
+def test_job_remembers_the_local_time_of_its_latest_slot_up_to_the_horizon(stored_ms, is_replaced):
+    stored = [stored_ms, "2023-11-14T23:13:20 Europe/Paris"]
+    claimed = [NOW_MS, "2023-11-14T22:13:20 UTC"]
+    decision = decide(request(local=claimed[1]), job=JobRecord(metadata={"local": stored}))
+    assert decision.job.metadata["local"] == (claimed if is_replaced else stored)
+
+
+@pytest.mark.parametrize(("stored_ms", "kept_ms"), [(1_000, 60_000), (300_000, 300_000)])
+def test_job_remembers_the_longest_late_claim_window(stored_ms, kept_ms):
+    decision = decide(request(keep_ms=60_000), job=JobRecord(metadata={"keep": stored_ms}))
+    assert decision.job.metadata["keep"] == kept_ms

@@ -1,0 +1,80 @@
+"""A job remembers its deleted slots for as long as a claim for them can arrive."""
+
+import itertools
+
+import pytest
+
+from leaselib._model import rules
+from leaselib._model.records import JobRecord
+from leaselib._model.rules.jobs import may_have_run, record_trimmed, trimmed_ranges
+
+HOUR_MS = 3_600_000
+GAP_MS = rules.MIN_GAP_MS
+TRIM_AGE_MS = 70_000
+
+
+def after_trimming(*batches):
+    job = JobRecord()
+    for slots in batches:
+        job = record_trimmed(job, tuple(slots))
+    return job
+
+
+def test_deleted_slots_never_start_again_after_the_clock_is_set_back():
+    candidates = [HOUR_MS, HOUR_MS + 1, 2 * HOUR_MS, 2 * HOUR_MS + GAP_MS, 9 * HOUR_MS, 10 * HOUR_MS]
+    for slots in itertools.permutations(candidates, 4):
+        for job in (after_trimming(slots), after_trimming(*([slot_ms] for slot_ms in slots))):
+            assert all(may_have_run(job, slot_ms, now_ms=0) for slot_ms in slots), slots
+            assert job.floor_ms == max(slots)
+
+
+@pytest.mark.parametrize("together", [True, False], ids=["one claim", "one claim each"])
+@pytest.mark.parametrize(
+    ("slots", "bounds"),
+    [
+        ([0, GAP_MS], [0, GAP_MS]),
+        ([0, GAP_MS + 1], [0, 0, GAP_MS + 1, GAP_MS + 1]),
+        ([0, HOUR_MS, HOUR_MS + GAP_MS, HOUR_MS + 2 * GAP_MS], [0, 0, HOUR_MS, HOUR_MS + 2 * GAP_MS]),
+    ],
+)
+def test_slots_close_together_share_a_range(slots, bounds, together):
+    batches = [slots] if together else [[slot_ms] for slot_ms in slots]
+    assert trimmed_ranges(after_trimming(*batches)) == bounds
+
+
+def test_trimming_a_frequent_job_does_not_rewrite_its_metadata():
+    job = after_trimming([0])
+    assert record_trimmed(job, (GAP_MS,)).metadata is job.metadata
+
+
+def test_slot_between_ranges_may_start_only_while_the_watermark_is_beyond_the_horizon():
+    job = after_trimming([0, HOUR_MS])
+    assert not may_have_run(job, 5, now_ms=HOUR_MS - rules.EARLY_MS - 1)
+    assert may_have_run(job, 5, now_ms=HOUR_MS - rules.EARLY_MS)
+
+
+@pytest.mark.parametrize(
+    ("job", "last_needed_ms"),
+    [
+        (JobRecord(fence=HOUR_MS, metadata={"keep": 500}), HOUR_MS + 500 + TRIM_AGE_MS),
+        (JobRecord(fence=1, floor_ms=HOUR_MS, metadata={"keep": 500}), HOUR_MS + 500 + TRIM_AGE_MS),
+        (JobRecord(metadata={"paused": [HOUR_MS, 0, "ann", ""]}), HOUR_MS + TRIM_AGE_MS),
+        (JobRecord(metadata={"schedule": [None, HOUR_MS, "ann", ""]}), HOUR_MS + TRIM_AGE_MS),
+    ],
+    ids=["last attempt", "last deleted slot", "end of a pause", "schedule reset"],
+)
+def test_job_is_needed_until_its_late_claim_window_has_passed(job, last_needed_ms):
+    assert not rules.forgettable(job, last_needed_ms)
+    assert rules.forgettable(job, last_needed_ms + 1)
+
+
+def test_purge_deletes_an_old_job_unless_it_has_other_runs():
+    job = JobRecord(fence=1, ended=1, metadata={"keep": 0})
+    assert rules.purge(job, (1,), has_other_runs=False, now_ms=HOUR_MS) is None
+    kept = rules.purge(job, (1,), has_other_runs=True, now_ms=HOUR_MS)
+    assert (kept.fence, kept.floor_ms, kept.ended) == (1, 1, 0)
+
+
+def test_purge_keeps_a_job_whose_late_claim_window_is_unknown():
+    kept = rules.purge(JobRecord(fence=1, ended=1), (1,), has_other_runs=False, now_ms=HOUR_MS)
+    assert kept.floor_ms == 1
