@@ -143,3 +143,22 @@ def test_malformed_claim_response_is_retried_as_an_error_of_its_job():
     world.store.execute = execute
     world.advance(5_000)
     assert started_slots(a, "job") == [START_MS]
+
+
+def test_exception_while_replanning_after_a_clock_step_suspends_only_that_job():
+    schedule = FaultySchedule(lambda method: None)
+    world, a = start_beside_another_job(schedule)
+    world.advance(1_000)
+    failure = OSError("calendar unavailable")
+
+    def fail(method):
+        raise failure
+
+    schedule.fault = fail
+    world.store_offset_ms = -3_600_000
+    a.wall_offset_ms = -3_600_000
+    world.advance(2_000)
+    assert {error for _, error in a.errors} == {failure}
+    schedule.fault = lambda method: None
+    world.advance(20_000)
+    assert started_slots(a, "job")[-1] == started_slots(a, "other")[-1] < START_MS

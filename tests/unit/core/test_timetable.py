@@ -186,3 +186,24 @@ def test_removed_jobs_do_not_accumulate_in_the_timetable():
     assert len(a.coordinator._timetable._slots) <= 2
     world.advance(60_000)
     assert [event.job for event in a.events("success")] == ["job"]
+
+
+def test_rescheduled_event_names_the_operator_and_both_schedules():
+    world = World()
+    a = world.instance(spec())
+    world.advance(1_000)
+    world.store.reschedule("job", "every 2 h", actor="ann")
+    a.decide(lambda now_ms: a.coordinator.refresh_job("job"))
+    world.advance(10)
+    (event,) = a.events("rescheduled")
+    for fact in ("ann", Every(hours=2).describe(), Every(60).describe()):
+        assert fact in event.error
+
+
+def test_catch_up_after_a_suspension_is_delayed_by_jitter():
+    world = World()
+    a = world.instance(spec(every=600, jitter=2))
+    world.advance(5_000)
+    a.freeze(1_300_000)
+    world.advance(1_305_000)
+    assert world.sent("claim")[-1].sent_ms == a.frozen_until_ms + 1_000
