@@ -1,5 +1,6 @@
 """How the test suite finds servers, and what it reports when one is missing."""
 
+import gc
 import os
 import subprocess
 import sys
@@ -9,7 +10,7 @@ import docker
 import pytest
 
 from tests.support import programs
-from tests.support.containers import container_port
+from tests.support.containers import container_port, docker_is_running
 from tests.support.skip_summary import NO_SKIPS_VARIABLE
 
 
@@ -35,7 +36,7 @@ def test_missing_program_skips_with_install_command(empty_machine):
 
 
 def test_container_listens_on_loopback_and_is_killed():
-    with mock.patch("docker.from_env") as from_env:
+    with mock.patch("tests.support.containers.docker_is_running"), mock.patch("docker.from_env") as from_env:
         run = from_env.return_value.containers.run
         with container_port("redis:8", 6379, program="redis-server") as port:
             assert run.call_args.kwargs["ports"] == {"6379/tcp": ("127.0.0.1", port)}
@@ -43,8 +44,15 @@ def test_container_listens_on_loopback_and_is_killed():
         run.return_value.kill.assert_called_once()
 
 
+def test_missing_docker_daemon_leaves_no_open_socket(monkeypatch, tmp_path):
+    monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/docker.sock")
+    assert not docker_is_running.__wrapped__()
+    gc.collect()  # An unclosed socket would warn now, and warnings are errors.
+
+
 def test_missing_docker_skips_with_install_command():
     with (
+        mock.patch("tests.support.containers.docker_is_running"),
         mock.patch("docker.from_env", side_effect=docker.errors.DockerException),
         pytest.raises(pytest.skip.Exception, match="conda_forge"),
     ):

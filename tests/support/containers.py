@@ -1,10 +1,28 @@
 """Run a server from an official Docker image, for machines that have no server installed."""
 
 import contextlib
+import functools
+import gc
+import warnings
 from collections.abc import Iterator
 
 from tests.support.ports import free_port
 from tests.support.programs import skip_missing
+
+
+@functools.cache
+def docker_is_running() -> bool:
+    """Return whether a Docker daemon answers."""
+    import docker
+
+    with warnings.catch_warnings():
+        # The client leaks its socket if it cannot connect. Collect it here, or the warning would fail a later test.
+        warnings.simplefilter("ignore", ResourceWarning)
+        with contextlib.suppress(docker.errors.DockerException, OSError):
+            docker.from_env().close()
+            return True
+        gc.collect()
+    return False
 
 
 @contextlib.contextmanager
@@ -15,6 +33,8 @@ def container_port(image: str, port: int, *, program: str, environment: dict[str
     """
     import docker
 
+    if not docker_is_running():
+        skip_missing(program)
     host_port = free_port()
     with contextlib.ExitStack() as cleanup:
         try:

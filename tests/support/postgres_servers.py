@@ -310,12 +310,15 @@ def _is_usable(folder: Path) -> bool:
 
 
 @functools.cache
-def majors() -> dict[str, Binaries]:
-    """Return one installation for each available major version."""
-    found: dict[str, Binaries] = {}
+def majors() -> dict[str, Binaries | None]:
+    """Return one installation for each available major version.
+
+    Without any, the only value is None, with which `postgres_server` skips the test and says how to install one.
+    """
+    found: dict[str, Binaries | None] = {}
     for binaries in all_binaries():
         found.setdefault(binaries.version().partition(".")[0], binaries)
-    return found
+    return found or {"missing": None}
 
 
 @contextlib.contextmanager

@@ -5,6 +5,7 @@ import threading
 import pytest
 
 from leaselib import StoreError
+from leaselib._model.records import ClaimRequest
 from leaselib._model.requests import Finish, Heartbeat, Release
 from leaselib._util.clock import from_ms
 from tests.support.cluster import LEASE_S, LONG_LEASE_S, SLACK_S, due_in, intercept_requests, once_in, wall_ms
@@ -164,7 +165,8 @@ def test_partitioned_runner_is_fenced_by_a_scheduler_in_the_same_process(make_sc
     abort_reasons = []
 
     def fail_during_partition(request, send):
-        if partitioned.is_set() and isinstance(request, (Heartbeat, Finish, Release)):
+        # Claims must fail too, or the runner could take over its own run before the backup does.
+        if partitioned.is_set() and isinstance(request, (ClaimRequest, Heartbeat, Finish, Release)):
             return StoreError("network partition", transient=True)
         return send()
 
