@@ -77,7 +77,7 @@ MUTANTS = {
 
 def copy_project_with(mutant, destination):
     for folder in ("leaselib", "tests"):
-        shutil.copytree(PROJECT_ROOT / folder, destination / folder)
+        shutil.copytree(PROJECT_ROOT / folder, destination / folder, ignore=shutil.ignore_patterns("__pycache__"))
     shutil.copy(PROJECT_ROOT / "pyproject.toml", destination)
     backend = destination / "leaselib" / "stores" / mutant.store
     sources = [*backend.rglob("*.lua"), *backend.rglob("*.sql")]

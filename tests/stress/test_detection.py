@@ -28,7 +28,9 @@ def test_defect_of_the_previous_release_is_detected(workload, invariant, new_sto
 @pytest.mark.parametrize("backend", ["memory"])
 def test_lost_wake_up_in_the_current_pool_is_detected(workload, new_store, effort, tmp_path):
     """Let a worker exit after its idle timeout without checking for a wake-up that arrived at the same moment."""
-    package = shutil.copytree(PROJECT_ROOT / "leaselib", tmp_path / "leaselib")
+    package = shutil.copytree(
+        PROJECT_ROOT / "leaselib", tmp_path / "leaselib", ignore=shutil.ignore_patterns("__pycache__")
+    )
     pool = package / "_runtime" / "worker_pool.py"
     statement = "self._idle_workers -= 1\n"
     source = pool.read_text()

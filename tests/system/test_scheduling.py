@@ -143,6 +143,7 @@ def peak_concurrency(facts):
 
 
 @pytest.mark.long
+@pytest.mark.timing
 def test_jobs_due_together_all_run_within_the_worker_limit(cluster):
     instances = cluster.boot(2, max_workers=4, lease=5)
     every_ms = due_in(0.8)
