@@ -122,3 +122,23 @@ def test_job_remembers_the_local_time_of_its_latest_slot_up_to_the_horizon(store
 def test_job_remembers_the_longest_late_claim_window(stored_ms, kept_ms):
     decision = decide(request(keep_ms=60_000), job=JobRecord(metadata={"keep": stored_ms}))
     assert decision.job.metadata["keep"] == kept_ms
+
+
+def test_only_an_early_claim_is_told_to_wait():
+    assert decide(request(HORIZON_MS + 1)).response.wait_ms == rules.EARLY_MS + 1
+    assert decide(request(HORIZON_MS)).response.wait_ms == 0
+
+
+def test_trimmed_runs_no_longer_count_as_ended():
+    snapshot = rules.ClaimSnapshot(job=JobRecord(ended=5), run=None, running=(), newest_ms=2, trimmable=(1, 2))
+    decision = rules.decide_claim(snapshot, request(), NOW_MS, "1-abc")
+    assert (decision.trimmed, decision.job.ended) == ((1, 2), 3)
+
+
+@pytest.mark.parametrize(("ended", "limit"), [(0, 0), (100, 0), (101, 1), (1_000, rules.TRIM_BATCH)])
+def test_claim_trims_only_the_runs_beyond_the_history_size(ended, limit):
+    assert rules.trim_limit(request(history_size=100), JobRecord(ended=ended)) == limit
+
+
+def test_runs_are_kept_for_seventy_seconds_beyond_the_late_claim_window():
+    assert rules.trim_before_ms(request(keep_ms=5_000), NOW_MS) == NOW_MS - 75_000
