@@ -62,7 +62,7 @@ def test_constructor_requires_a_plain_path(given, hint):
         SQLiteStore(given)
 
 
-@pytest.mark.parametrize("level", ["OFF", "full", "FULL; DROP TABLE x", ""])
+@pytest.mark.parametrize("level", ["OFF", "fully", "FULL; DROP TABLE x", ""])
 def test_unsafe_or_unknown_synchronous_level_is_rejected(path, level):
     with pytest.raises(ConfigurationError, match=r"NORMAL.*FULL.*EXTRA"):
         SQLiteStore(path, synchronous=level)
