@@ -8,6 +8,8 @@ import pytest
 
 from leaselib import StoreError
 from leaselib._model import requests
+from leaselib._model.records import ClaimRequest
+from leaselib._util.clock import to_ms
 from tests.support.claims import claim, due, win
 
 EPOCH_KEY = "leaselib:default:epoch"
@@ -89,3 +91,24 @@ def exercise_store(store, job="job"):
     assert job in store.jobs()
     assert store.purge(job) == 1
     assert claim(store, slot, job).outcome == "superseded"
+
+
+def update(store, job, **changes):
+    assert store.send_request(requests.UpdateJobMetadata.of(job, changes))
+
+
+def put_due_job(store, job):
+    """Store a one-off job that is due, and return the claim that starts it."""
+    slot_ms = to_ms(current_second()) - 1000
+    update(store, job, version="v1", handler="send", since=1, due=slot_ms, retention=1000)
+    request = ClaimRequest(job, slot_ms, "token", "runner", 30_000, 3, "skip", 60_000, 60_000, 100, "scheduled", None)
+    return request._replace(version="v1", sets_due=True, run_input="{}")
+
+
+def find(store, index_name, **options):
+    """Return the names on a page of an index."""
+    return [job for _, job in store.send_request(requests.FindJobs(index_name, "send", **options)).jobs]
+
+
+def count(store, index_name):
+    return store.send_request(requests.FindJobs(index_name, "send", limit=0, count_limit=1000)).total

@@ -151,6 +151,8 @@ def _decode_claim(request: ClaimRequest, value: Any, now_ms: int, epoch: str) ->
         return build_claim_response(request, "won", now_ms, epoch, (), value)
     outcome, job_epoch, interrupted, row = value
     record = decode_record(request.job, *row) if row else None
+    if record is None and request.version is not None and not job_epoch:
+        epoch = epoch or f"{now_ms}-0"  # A deleted stored job has no epoch, and a sharded store may not know its own.
     return build_claim_response(request, outcome, now_ms, epoch or job_epoch, interrupted, record, job_epoch or None)
 
 

@@ -21,6 +21,8 @@ from leaselib.stores.redis._index_suspects import Cursors, Suspects
 
 MAX_PAGE_READS = 8
 """How often a page is read at most. After that, it may contain jobs that have not been checked."""
+JOBS_PER_CHECK = 1000
+"""How many jobs are repaired at a time, so that a backfill makes progress even if its request times out."""
 
 _RUN_INDEXES = ("running", "abandoned")
 _MALFORMED_JOB: Entries = {"all": 0, "code": 0, "listed": 0}  # It stays listed, so that an operator can find it.
@@ -88,7 +90,7 @@ class _Search:
             return self._indexes.on_indexes("read_members", request.index_name, 0, -1)
         min_ms, max_ms = _clamp(request.min_ms), _clamp(request.max_ms)
         offset, limit, count_limit = request.offset, request.limit, request.count_limit
-        if margin := len(self._excluded(request)):
+        if margin := 2 * len(self._excluded(request)):  # Doubling skips a failed node's jobs in few reads.
             offset, limit, count_limit = 0, offset + limit + margin, count_limit and count_limit + margin
         bounds = (min_ms, max_ms, str(offset), str(limit), str(count_limit))
         return self._indexes.on_indexes("read_index", request.index_name, request.handler, *bounds)
@@ -102,7 +104,9 @@ class _Search:
                 return self._answer_from_runs(request, page)
             for _ in range(MAX_PAGE_READS):
                 found = self._correct_page(request, page)
-                if not self._sharded or not self.check(job for _, job in found.jobs):
+                is_skipping = request.index_name == "due" and self._unavailable
+                candidates = list(value_of(page)[0])[::2] if is_skipping else [job for _, job in found.jobs]
+                if not self._sharded or not self.check(candidates):
                     return found
                 page = self._read_page(request)
             return self._correct_page(request, page)
@@ -112,8 +116,11 @@ class _Search:
     def check(self, candidates: Iterable[str]) -> bool:
         """Compare the jobs with their entries and repair these. Return whether pages must be read again."""
         jobs = sorted({job for job in candidates if job not in self._actual and job not in self._unavailable})
-        if not jobs:
-            return False
+        starts = range(0, len(jobs), JOBS_PER_CHECK)
+        outdated = [self._check_jobs(jobs[start : start + JOBS_PER_CHECK]) for start in starts]
+        return any(outdated)
+
+    def _check_jobs(self, jobs: list[str]) -> bool:
         # A stamp must be read before its job is inspected.
         stored = self._indexes.run([self._indexes.on_indexes("read_entries", job) for job in jobs], self._deadline)
         indexed = {job: dict(value_of(result)) for job, result in zip(jobs, stored, strict=True)}

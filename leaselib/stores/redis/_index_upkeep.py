@@ -57,20 +57,30 @@ class ChangedJobs:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._jobs: dict[str, bool] = {}  # Whether the job must also be added to the job set.
-        self._started: set[str] = set()
+        self._listed: set[str] = set()
         self._mark_after_ns = 0
         self.retry_after_ns = 0
 
     def add(self, job: str, *, is_started: bool = False) -> None:
-        """Remember a job. The first start of a job that is defined in code is marked at once, so that it is listed."""
+        """Remember a job. The start of a job that may be missing from the job set is marked without delay."""
         with self._lock:
             if not self._jobs:
                 self._mark_after_ns = clock.SYSTEM.boot_ns() + MARK_DELAY_NS
             if len(self._jobs) < MAX_REMEMBERED_JOBS:  # The others are still watched.
                 self._jobs[job] = is_started or self._jobs.get(job, False)
-            if is_started and job not in self._started and len(self._started) < MAX_REMEMBERED_JOBS:
-                self._started.add(job)
+            if is_started and job not in self._listed and len(self._listed) < MAX_REMEMBERED_JOBS:
+                self._listed.add(job)
                 self._mark_after_ns = 0
+
+    def set_listed(self, job: str, *, is_listed: bool) -> None:
+        """Record whether a job is in the job set. This overrides an earlier start."""
+        with self._lock:
+            if job in self._jobs:
+                self._jobs[job] = False
+            if not is_listed:
+                self._listed.discard(job)
+            elif len(self._listed) < MAX_REMEMBERED_JOBS:
+                self._listed.add(job)
 
     def take(self, *, force: bool) -> dict[str, bool]:
         """Remove and return the jobs if it is time to mark them."""
@@ -149,11 +159,12 @@ class IndexUpkeep:
         jobs = [job for job, stamp in stamps.items() if isinstance(stamp, str)]
         if not jobs:
             return
-        operations = [
-            self._indexes.on_indexes("store_entries", job, stamps[job], token, entries, [token], True)
-            for job, entries in zip(jobs, self._indexes.inspect(jobs, brief_deadline(deadline)), strict=True)
-            if not isinstance(entries, StoreError)
-        ]
+        operations = []
+        for job, entries in zip(jobs, self._indexes.inspect(jobs, brief_deadline(deadline)), strict=True):
+            if not isinstance(entries, StoreError):
+                self._changed.set_listed(job, is_listed="listed" in entries)
+                arguments = (job, stamps[job], token, entries, [token], True)
+                operations.append(self._indexes.on_indexes("store_entries", *arguments))
         self._indexes.run(operations, brief_deadline(deadline))
 
     def _mark_changed(self, deadline: Deadline, *, force: bool) -> None:

@@ -1,0 +1,74 @@
+"""The permissions and commands that the job indexes need on an unsharded server."""
+
+import pytest
+
+from leaselib._model import requests
+from tests.support.redis_data import assert_permanent, count, create_user, find, put_due_job, runs_key, update
+from tests.support.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua
+
+pytestmark = pytest.mark.system
+
+
+def commands_of(server, action):
+    """Return how often the server executed each command during the action."""
+    admin = server.client()
+    admin.config_resetstat()
+    action()
+    return {name.removeprefix("cmdstat_"): stats["calls"] for name, stats in admin.info("commandstats").items()}
+
+
+def test_older_acl_lacks_only_the_command_for_due_jobs(server, connect):
+    store = connect(create_user(server))
+    put_due_job(store, "stored")
+    update(store, "code", since=1, failed=True)
+    assert find(store, "all") == store.jobs() == ["code", "stored"]
+    assert (count(store, "all"), count(store, "failed")) == (2, 1)
+    assert_permanent(lambda: find(store, "due"), r"\+zrangebylex")
+
+
+def test_user_without_range_commands_can_list_jobs(server, store, connect):
+    put_due_job(store, "stored")
+    update(store, "code", since=1, failed=True)
+    url = create_user(server, acl="~leaselib:* +eval +evalsha +time +get +hget +hmget +smembers +zrevrangebyscore")
+    reader = connect(url)
+    assert (find(reader, "all"), find(reader, "failed"), count(reader, "code")) == (["code", "stored"], ["code"], 1)
+
+
+def test_index_operations_declare_every_key(primary, connect):
+    with command_filter(primary, prepend_lua(REQUIRE_DECLARED_KEYS)) as address:
+        store = connect(f"redis://{address}")
+        request = put_due_job(store, "job")
+        update(store, "job", paused=[5, 1, "operator", ""])
+        assert find(store, "due") == find(store, "paused") == ["job"]
+        assert store.send_request(request).outcome == "won"
+        assert find(store, "running") == ["job"]
+    assert primary.client().smembers("undeclared") == set()
+
+
+def test_claims_write_only_what_changes(primary, connect):
+    store = connect(primary.url())
+    request = put_due_job(store, "job")._replace(run_input=None)
+    request = request._replace(next_slot_ms=request.slot_ms + 1)
+    winning = commands_of(primary, lambda: store.send_request(request))
+    assert (winning["zadd"], winning["zrem"]) == (4, 1), "the slot, the lease, `running` and the move in `due`"
+    losing = commands_of(primary, lambda: store.send_request(request._replace(token="other")))
+    assert losing.keys().isdisjoint({"hset", "hdel", "zadd", "zrem", "sadd", "srem"})
+
+
+def test_commands_of_a_query_do_not_grow_with_the_number_of_jobs(primary, connect):
+    def measure(job_count):
+        store = connect(primary.url(), namespace=str(job_count))
+        store.send_batch([requests.UpdateJobMetadata.of(f"job-{n}", {"since": 1}) for n in range(job_count)], 30)
+        queries = [requests.FindJobs(name, count_limit=1000) for name in ("all", "paused", "running", "failed")]
+        return commands_of(primary, lambda: store.send_batch(queries, 30))
+
+    few = measure(100)
+    assert measure(500) == few
+    assert "smembers" not in few
+
+
+def test_malformed_job_stays_listed(primary, connect):
+    store = connect(primary.url())
+    update(store, "job", since=1)
+    primary.client().hset(runs_key("job"), "notes", "x")
+    assert (find(store, "paused"), find(store, "all")) == ([], ["job"])
