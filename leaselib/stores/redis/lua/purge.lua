@@ -51,7 +51,8 @@ function operations.purge(runs_key, slots_key, force)
 
   local unlisted = #kept_fields == 0 and forgettable(fence, ranges[#ranges], metadata)
   -- Without `keep`, it is unknown how late a claim may arrive, so the watermark has to stay.
-  if unlisted and metadata.keep then
+  local is_deleted = unlisted and metadata.keep
+  if is_deleted then
     call('DEL', runs_key, slots_key)
   elseif #purged > 0 or (force and version) then
     if #ranges > 0 then metadata.ran = ranges end
@@ -65,7 +66,7 @@ function operations.purge(runs_key, slots_key, force)
       notes = encode(metadata),
     })
   end
-  reindex_job(runs_key, true)
+  reindex_job(runs_key, force or is_deleted)
   return #purged
 end
 
