@@ -18,7 +18,7 @@ ACL_RULES = (
 )
 """All permissions that the store uses.
 
-Older ACLs lack the last four. Only stored jobs need ZRANGEBYLEX, and the other three have slower fallbacks.
+Older ACLs lack the last four. Reading the due stored jobs needs ZRANGEBYLEX. Every other use has a slower fallback.
 """
 
 PROVIDER_FAILURE = "credential_provider failed"

@@ -46,7 +46,15 @@ class Cursors:
     """Where the next read of this process continues. Threads may race, which only repeats or postpones a check."""
 
     audited_ms: int = 0
+    last_code_job: str = ""
     offsets: dict[str, int] = field(default_factory=lambda: dict.fromkeys(WINDOW_SIZES, 0))
+
+    def advance(self, source: str, window: Sequence[str]) -> None:
+        """Move past a window, or return to the start if it was the last one."""
+        has_more = len(window) >= max(1, WINDOW_SIZES[source])
+        self.offsets[source] = self.offsets[source] + len(window) if has_more else 0
+        if source == "code":
+            self.last_code_job = window[-1] if has_more else ""
 
 
 class Suspects:
@@ -78,6 +86,9 @@ class Suspects:
                 return _codec.encode_request(ListEntries(EntryKind.AUDIT, self._audited_ms), indexes.keyspace)[0]
             case "job set":
                 return indexes.on_indexes("compare_job_set")
+            case "code":
+                position = (self._cursors.last_code_job, self._cursors.offsets[source])
+                return indexes.on_indexes("read_code_jobs", *position, WINDOW_SIZES[source])
             case "marks":
                 return indexes.on_indexes("read_marks", self._cursors.offsets[source], WINDOW_SIZES[source])
         offset = self._cursors.offsets.get(source, 0)
@@ -97,8 +108,7 @@ class Suspects:
                 self.damaged.update(members)
             self.jobs.update(members)
             if source in WINDOW_SIZES:
-                is_full = len(members) == WINDOW_SIZES[source]
-                self._cursors.offsets[source] = self._cursors.offsets[source] + len(members) if is_full else 0
+                self._cursors.advance(source, list(members))
 
     def confirm_repaired(self) -> None:
         """Record that the indexes now reflect the audit log."""

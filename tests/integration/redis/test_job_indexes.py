@@ -3,6 +3,7 @@
 import pytest
 
 from leaselib._model import requests
+from leaselib.stores.redis import _index_suspects
 from tests.support.redis_data import assert_permanent, count, create_user, find, put_due_job, runs_key, update
 from tests.support.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua
 
@@ -65,6 +66,19 @@ def test_commands_of_a_query_do_not_grow_with_the_number_of_jobs(primary, connec
     few = measure(100)
     assert measure(500) == few
     assert "smembers" not in few
+
+
+@pytest.mark.parametrize("has_older_acl", [False, True])
+def test_successive_reads_check_every_job_defined_in_code(primary, connect, monkeypatch, has_older_acl):
+    monkeypatch.setitem(_index_suspects.WINDOW_SIZES, "code", 2)
+    store = connect(create_user(primary) if has_older_acl else primary.url())
+    for job in "abcde":
+        update(store, job, since=1)
+    pause = '{"paused": [null, 1, "operator", ""]}'
+    primary.client().hset(runs_key("e"), "notes", pause)
+    assert [find(store, "paused") for _ in range(3)] == [[], [], ["e"]]
+    primary.client().hset(runs_key("a"), "notes", pause)
+    assert find(store, "paused") == ["a", "e"]
 
 
 def test_malformed_job_stays_listed(primary, connect):

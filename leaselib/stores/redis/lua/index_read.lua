@@ -36,6 +36,12 @@ function operations.read_members(_, _, index, offset, limit)
   return encode(members(index, now, offset, limit))
 end
 
+-- Return the members of `code` after a name. The fallback is slower, because servers skip an offset one by one.
+function operations.read_code_jobs(_, _, after, offset, limit)
+  local names = try(call, 'ZRANGEBYLEX', index_keys.code, '(' .. after, '+', 'LIMIT', 0, limit)
+  return encode(names or members('code', now, offset, limit))
+end
+
 -- Return [mark, the time after which it may be removed, ...].
 function operations.read_marks(_, _, offset, limit)
   return encode(call('ZRANGEBYSCORE', index_keys.marks, '-inf', '+inf', 'WITHSCORES', 'LIMIT', offset, limit))
