@@ -21,8 +21,8 @@ groups:
         # a failure whose instance exited before the next scrape, and a stored job that was missed.
         expr: |
           group by (job, job_name) (
-            increase(leaselib_runs_total{status="failed"}[15m]) > 0
-            or (leaselib_runs_total{status="failed"} > 0 unless leaselib_runs_total{status="failed"} offset 15m)
+            increase(leaselib_runs_total{status!="success"}[15m]) > 0
+            or (leaselib_runs_total{status!="success"} > 0 unless leaselib_runs_total{status!="success"} offset 15m)
             or leaselib_job_failed == 1
             or leaselib_handler_failed_jobs > min_over_time(leaselib_handler_failed_jobs[15m])
           )

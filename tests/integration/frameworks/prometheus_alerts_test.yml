@@ -63,6 +63,8 @@ tests:
         values: "0x60 1x60"
       - series: leaselib_runs_total{job="shop", instance="a", job_name="first", status="failed"}
         values: "_x60 1x60"
+      - series: leaselib_runs_total{job="shop", instance="a", job_name="superseded", status="interrupted"}
+        values: "_x60 1x60"
       - series: leaselib_job_failed{job="shop", instance="b", job_name="exited"}
         values: "0x60 1x20 0x40"
       - series: leaselib_handler_failed_jobs{job="shop", instance="a", job_name="missed"}
@@ -76,6 +78,7 @@ tests:
         exp_samples:
           - { labels: '{job_name="counted"}', value: 1 }
           - { labels: '{job_name="first"}', value: 1 }
+          - { labels: '{job_name="superseded"}', value: 1 }
           - { labels: '{job_name="exited"}', value: 1 }
           - { labels: '{job_name="missed"}', value: 1 }
       - { expr: 'ALERTS{alertname="LeaselibRunFailed"}', eval_time: 50m, exp_samples: [] }

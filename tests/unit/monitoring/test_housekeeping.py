@@ -2,13 +2,15 @@
 
 import pytest
 
-from leaselib import At, overview
+from leaselib import At, Every, MemoryStore, Scheduler, overview
 from leaselib._model.metadata import EntryKind
 from leaselib._model.registry import registrations_of
 from leaselib._monitoring import housekeeping, scan
 from leaselib._monitoring.listing import job_page
+from tests.support.fast_polling import override_timing
 from tests.support.instance_info import register_instance
 from tests.support.job_records import HOUR, HOURLY, START
+from tests.support.waiting import until
 
 
 def listed(records):
@@ -40,6 +42,23 @@ def test_dropped_job_is_unlisted_at_once_and_deleted_after_a_day(records):
     records.set_time(24, 16)
     records.scan()
     assert (records.store.runs("dropped"), records.metadata("dropped")) == ([], {})
+
+
+def test_schedulers_remove_the_job_that_a_deploy_dropped():
+    store = MemoryStore()
+
+    def release(runner, *jobs):
+        scheduler = Scheduler(store, runner=runner, catch_up=0)
+        override_timing(scheduler, overdue_scan_interval_ms=20)
+        for job in jobs:
+            scheduler.add(lambda: None, Every(days=36_500), name=job)
+        return scheduler
+
+    with release("old", "kept", "dropped"):
+        until(lambda: store.jobs() == ["dropped", "kept"], "the registration")
+    with release("new", "kept"):
+        until(lambda: store.jobs() == ["kept"], "the removal")
+        assert overview(store)[0].versions[0].running_instances == ("new",)
 
 
 def test_job_of_a_crashed_release_stays_and_its_registration_goes_after_an_hour(records):
