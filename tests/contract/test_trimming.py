@@ -8,6 +8,7 @@ from itertools import pairwise
 
 import pytest
 
+from leaselib._model.requests import UpdateJobMetadata
 from tests.support.store_driver import JOB, StoreDriver, ms
 
 TRIM_AGE_S = 70
@@ -144,3 +145,9 @@ def test_trimming_does_not_affect_other_jobs(driver: StoreDriver) -> None:
     driver.complete(1000, history_size=0, max_late=0)
     assert driver.slots("other") == [0]
     assert driver.slots(JOB) == [1000]
+
+
+def test_forced_purge_of_a_job_without_runs_leaves_it_readable(driver: StoreDriver) -> None:
+    assert driver.store.send_request(UpdateJobMetadata(JOB, '{"paused": [null, 1, "ann", ""]}'))
+    assert driver.store.purge(JOB, force=True) == 0
+    assert driver.store.unfinished([JOB]) == []

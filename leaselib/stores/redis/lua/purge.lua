@@ -51,7 +51,7 @@ function operations.purge(runs_key, slots_key, job, force)
     call('DEL', runs_key, slots_key)
     if job_set_key then try(call, 'SREM', job_set_key, job) end -- Older ACLs do not grant SREM.
   elseif #purged > 0 or (force and version) then
-    metadata.ran = ranges
+    metadata.ran = #ranges > 0 and ranges or nil -- cjson would encode an empty array as {}.
     write_hash(runs_key, {
       version = LAYOUT_VERSION,
       floor = ranges[#ranges] or 0,
