@@ -78,7 +78,9 @@ class Registrar:
                 update = self._plan_registration(job, state, cluster)
             if update is not None:
                 on_error = partial(self._on_update_error, state.job)
-                self._shard.outbox.send(Query(update, partial(self._on_updated, state.job, job), on_error))
+                on_updated = partial(self._on_updated, state.job, job)
+                # A sharded store also updates its indexes, which share a shard with the metadata table.
+                self._shard.outbox.send(Query(update, on_updated, on_error, uses_metadata_table=True))
 
     def _plan_registration(self, job: ScheduledJob, state: JobState, cluster: Cluster) -> UpdateJobMetadata | None:
         if "version" in state.metadata:

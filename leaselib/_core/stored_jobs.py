@@ -140,7 +140,8 @@ class StoredJobs:
     ) -> None:
         """Send a conditional update. If it fails, the job is still due and the next poll loads it again."""
         expected = {"version": state.metadata["version"], "due": state.metadata["due"]}
-        self._shard.outbox.send(Query(UpdateJobMetadata.of(job.name, changes, expected), on_response))
+        request = UpdateJobMetadata.of(job.name, changes, expected)
+        self._shard.outbox.send(Query(request, on_response, uses_metadata_table=True))
 
     def tick(self, now_ms: int) -> None:
         """From time to time, unload the jobs that have become idle without a response from the store."""

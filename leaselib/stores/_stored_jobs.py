@@ -41,6 +41,8 @@ class Change(NamedTuple):
 class StoredJobs(LeaseOperations):
     """Jobs that are defined in the store rather than in code. See `Store` for timeouts and errors."""
 
+    sharded: bool
+
     def put_job(
         self,
         name: str,
@@ -84,7 +86,11 @@ class StoredJobs(LeaseOperations):
             version = randomness.SYSTEM.token()[:_VERSION_LENGTH]
             return plan_put(state, definition, retention_ms, version, now_ms)
 
-        return self._change_job(name, plan, connection, timeout)
+        changed = self._change_job(name, plan, connection, timeout)
+        if self.sharded and not changed:
+            # The indexes are on another shard, which may have lost its data. Any update indexes the job again.
+            self.send_request(UpdateJobMetadata.of(name, {}), timeout)
+        return changed
 
     def delete_job(self, name: str, *, connection: Any = None, timeout: float = DEFAULT_TIMEOUT_S) -> bool:
         """Delete a stored job. No new run starts once this method returns. Use `cancel` to stop an unfinished one.

@@ -20,9 +20,9 @@ from leaselib.cli._parser import COMMANDS, parse_arguments
 from leaselib.events import EVENT_NAMES
 from leaselib.integrations.prometheus import observe
 from leaselib.stores.postgres import grants_sql
+from leaselib.stores.redis._errors import ACL_RULES
 from tests.docs import pages
 from tests.support.programs import PROJECT_ROOT
-from tests.support.redis_data import PUBLISHED_ACL
 
 HOUR_MS = 3_600_000
 
@@ -131,7 +131,7 @@ def test_postgresql_grants():
 
 def test_redis_acl_is_the_one_that_the_store_is_tested_with():
     rules = pages.example("redis.md", "ACL SETUSER", "text").split()
-    assert [rule for rule in rules if rule.startswith(("~", "+"))] == PUBLISHED_ACL.split()
+    assert [rule for rule in rules if rule.startswith(("~", "+"))] == ACL_RULES.split()
     assert "+info +config|get" in pages.read("redis.md")
 
 

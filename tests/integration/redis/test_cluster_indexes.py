@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from leaselib import StoreError
+from leaselib import At, StoreError
 from leaselib._model import requests
 from leaselib.stores.redis import _index_suspects, _index_upkeep
 from leaselib.stores.redis._executor import ScriptExecutor
@@ -199,3 +199,13 @@ def test_indexes_work_behind_one_endpoint(connect):
             assert find(store, "due") == store.jobs() == ["job"]
             assert store.send_request(request).outcome == "won"
             assert (find(store, "due"), find(store, "running")) == ([], ["job"])
+
+
+def test_identical_put_restores_a_job_after_the_loss_of_the_indexes(cluster, store, other):
+    index_node = cluster.owner(JOB_SET_KEY)
+    job = job_on(cluster, next(node for node in cluster.nodes if node is not index_node))
+    schedule = At(store.now())
+    store.put_job(job, "send", schedule)
+    index_node.client().flushall()
+    assert not store.put_job(job, "send", schedule)
+    assert [found.job for found in other.send_request(requests.FindJobs("due", "send")).jobs] == [job]
