@@ -1,15 +1,15 @@
-"""The public scheduler: job registration, start and stop, and job management."""
+"""The public scheduler: job registration, start and stop."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from datetime import datetime, timedelta, tzinfo
+from datetime import tzinfo
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from leaselib._config.handlers import handler_of, is_defined_anew, qualified_name, unbound_handler
+from leaselib._config.handlers import is_defined_anew, qualified_name, unbound_handler
 from leaselib._config.jobs import Job as Job  # noqa: PLC0414  It is public here.
 from leaselib._config.jobs import Registration, validate_job
 from leaselib._config.options import (
@@ -19,7 +19,7 @@ from leaselib._config.options import (
     default_workers,
     job_options,
 )
-from leaselib._config.stored import DEFAULT_RETENTION_S, StoredHandler, StoredOptionsDict
+from leaselib._config.stored import StoredHandler
 from leaselib._core import AttemptState, ScheduledJob
 from leaselib._model.views import Run
 from leaselib._process import detection, register_scheduler, registry, signals
@@ -27,10 +27,11 @@ from leaselib._runtime.dispatcher import Listeners, check_event_name
 from leaselib._runtime.health import Health
 from leaselib._runtime.interface import Application, Launcher
 from leaselib._runtime.launcher import ProcessLauncher
+from leaselib._runtime.management import JobManagement
 from leaselib._util import clock
 from leaselib._util.logs import get_logger
-from leaselib._util.validation import Duration, check_bool, check_int, check_name, duration_ms, suggest_name
-from leaselib.errors import ConfigurationError, StoreError
+from leaselib._util.validation import Duration, check_bool, check_int, check_name, duration_ms
+from leaselib.errors import ConfigurationError
 from leaselib.events import EventName, Listener
 from leaselib.schedules import At, Cron, Every, Schedule
 from leaselib.schedules._calendar import FieldValue
@@ -43,9 +44,7 @@ if TYPE_CHECKING:
 
 F = TypeVar("F", bound=Callable[..., Any])
 L = TypeVar("L", bound=Listener)
-S = TypeVar("S")
 
-FORWARDED_RUN_TIMEOUT_S = 5.0
 STOP_POLL_INTERVAL_S = 0.1
 
 _log = get_logger("leaselib.scheduler")
@@ -55,7 +54,7 @@ RunningAttempt = Run
 """The type of the items in `Scheduler.running`."""
 
 
-class Scheduler:
+class Scheduler(JobManagement):
     """Runs each scheduled run on one of the instances that share a store. All methods are thread-safe.
 
     Args:
@@ -94,6 +93,7 @@ class Scheduler:
         self._defaults: dict[str, Any] = dict(options)
         job_options(self._defaults, Scheduler.__init__)
         self._jobs: dict[str, Registration] = {}
+        self._snapshot: Mapping[str, Job] | None = None
         self._application = Application(
             max_workers=check_int("max_workers", max_workers, minimum=1, maximum=4096),
             listeners=Listeners(),
@@ -268,6 +268,7 @@ class Scheduler:
             given={**self._defaults, **options},
             caller=Scheduler.add,
         )
+        registration = registration.with_next_run(self._next_run_time)
         name = registration.job.name
         replace = check_bool("replace", replace)
         self._remove_from_other_schedulers(registration.job, replace=replace)
@@ -281,6 +282,7 @@ class Scheduler:
                     )
                 self.remove(name)
             self._jobs[name] = registration
+            self._snapshot = None
             if runtime := self._launcher.runtime:
                 runtime.add_job(_to_scheduled_job(registration, previous))
         self._log_warnings(registration)
@@ -289,10 +291,6 @@ class Scheduler:
     def _log_warnings(self, registration: Registration) -> None:
         for message in registration.warnings(clock.SYSTEM.wall_ms()):
             _log.warning("Job %r: %s", registration.job.name, message)
-
-    def _in_own_zone(self, schedule: S) -> S | Schedule:
-        """Give the scheduler's `tz` to a schedule that names no zone. Return any other value unchanged."""
-        return schedule._with_default_zone(self._tz) if isinstance(schedule, Schedule) else schedule
 
     def _remove_from_other_schedulers(self, job: Job, *, replace: bool) -> None:
         for other in registry.schedulers:
@@ -325,16 +323,9 @@ class Scheduler:
         with self._process.lock:
             self._check_job(name)
             del self._jobs[name]
+            self._snapshot = None
             if runtime := self._launcher.runtime:
                 runtime.remove_job(name)
-
-    def _has_job(self, name: str) -> bool:
-        return name in self._jobs
-
-    def _check_job(self, name: str) -> None:
-        with self._process.lock:
-            if name not in self._jobs:
-                raise ConfigurationError(f"There is no job {name!r:.200}. {suggest_name(name, self._jobs)}")
 
     @overload
     def on(self, event: EventName, func: L) -> L: ...
@@ -400,57 +391,16 @@ class Scheduler:
 
         return register
 
-    def put_job(
-        self,
-        name: str,
-        handler: str,
-        schedule: Schedule,
-        *,
-        kwargs: Mapping[str, Any] | None = None,
-        retention: Duration = DEFAULT_RETENTION_S,
-        connection: Any = None,
-        **options: Unpack[StoredOptionsDict],
-    ) -> bool:
-        """Create or edit a stored job, as `Store.put_job` does. The scheduler need not be started.
-
-        A schedule that names no time zone gets the scheduler's. If this scheduler has the handler, `kwargs` are
-        checked against its parameters.
-
-        Returns:
-            False if the job already had this definition.
-
-        Raises:
-            ConfigurationError: An argument is invalid, or a job of that name is defined in code.
-            StoreError: The store request failed.
-        """
-        if isinstance(handler, str) and handler in self._application.handlers:
-            handler_of(self._application.handlers[handler].handler.func, kwargs=kwargs)
-        schedule = self._in_own_zone(schedule)
-        changed = self.store.put_job(
-            name, handler, schedule, kwargs=kwargs, retention=retention, connection=connection, **options
-        )
-        if runtime := self._launcher.runtime:
-            runtime.poll_stored_jobs()
-        return changed
-
-    def delete_job(self, name: str, *, connection: Any = None) -> bool:
-        """Delete a stored job, as `Store.delete_job` does.
-
-        Returns:
-            False if there was no such job.
-
-        Raises:
-            ConfigurationError: The job is defined in code.
-            StoreError: The store request failed.
-        """
-        return self.store.delete_job(name, connection=connection)
-
     # State
 
     @property
     def jobs(self) -> Mapping[str, Job]:
         """A read-only snapshot of the registered jobs, by name."""
-        return MappingProxyType({name: registration.job for name, registration in self._jobs.copy().items()})
+        snapshot = self._snapshot
+        if snapshot is None:
+            with self._process.lock:
+                snapshot = self._snapshot = MappingProxyType({name: entry.job for name, entry in self._jobs.items()})
+        return snapshot
 
     @property
     def running(self) -> tuple[RunningAttempt, ...]:
@@ -458,17 +408,6 @@ class Scheduler:
         runtime = self._launcher.runtime
         attempts = [] if runtime is None else runtime.attempts()
         return tuple(attempt.record.to_run() for attempt in attempts if attempt.state is AttemptState.RUNNING)
-
-    @property
-    def runner(self) -> str | None:
-        """This instance's name, or None if it is not running."""
-        runtime = self._launcher.runtime
-        return None if runtime is None else runtime.runner
-
-    @property
-    def store(self) -> Store:
-        """The store that holds the leases."""
-        return self._launcher.store
 
     def health(self) -> Health:
         """Return this instance's state without contacting the store."""
@@ -539,123 +478,6 @@ class Scheduler:
     def _use_launcher(self, launcher: Launcher | None) -> None:
         """Run jobs through another launcher, such as a simulation's. None restores the default."""
         self._launcher = launcher or self._process
-
-    # Managing jobs
-
-    def run_now(self, name: str) -> str:
-        """Start a run now, under the usual lease rules. If all workers are busy, ask another instance to run it.
-
-        Args:
-            name: The job's name.
-
-        Returns:
-            The claim's outcome, such as `won` or `overlap`, or `busy` if no instance has a free worker. The method
-            does not wait for the run to end.
-
-        Raises:
-            ConfigurationError: The scheduler is not started, or the job is not registered.
-            StoreError: The claim failed or got no response. If it reached the store, the run may still execute.
-        """
-        self._launcher.start_if_pending()
-        runtime = self._launcher.runtime
-        if runtime is None:
-            cause = detection.disabled_reason() or "call start() first"
-            raise ConfigurationError(f"run_now needs a started scheduler: {cause}.")
-        self._check_job(name)
-        return runtime.run_now(name, forward=lambda: self._forward_run(name, runtime.runner))
-
-    def _forward_run(self, name: str, runner: str) -> bool:
-        """Ask the other instances to run a job, and return whether one started it."""
-        with suppress(StoreError):
-            others = [instance for instance in self.store.instances() if instance.alive and instance.name != runner]
-            if any(name in instance.jobs for instance in others):
-                self.store.run_now(name, wait=FORWARDED_RUN_TIMEOUT_S, actor=runner)
-                return True
-        return False
-
-    def pause(
-        self,
-        name: str | None = None,
-        *,
-        until: datetime | timedelta | str | None = None,
-        reason: str = "",
-        actor: str | None = None,
-        why: str = "",
-    ) -> None:
-        """Pause a job on all instances. Active runs continue.
-
-        Args:
-            name: The job's name, or None for all jobs.
-            until: When the pause ends, as in `Store.pause`. By default it lasts until `resume()`.
-            reason: An explanation for the audit log.
-            actor: The name in the audit log. The default is this instance's name.
-            why: An alias of `reason`.
-
-        Raises:
-            ConfigurationError: An argument is invalid.
-            StoreError: The store request failed.
-        """
-        self.store.pause(name, until=until, reason=reason or why, actor=actor or self.runner)
-
-    def resume(self, name: str | None = None, *, reason: str = "", actor: str | None = None, why: str = "") -> None:
-        """Resume a paused job. Slots that were due during the pause are not caught up.
-
-        Args:
-            name: The job's name, or None for all jobs.
-            reason: An explanation for the audit log.
-            actor: The name in the audit log. The default is this instance's name.
-            why: An alias of `reason`.
-
-        Raises:
-            ConfigurationError: An argument is invalid.
-            StoreError: The store request failed.
-        """
-        self.store.resume(name, reason=reason or why, actor=actor or self.runner)
-
-    def reschedule(
-        self, name: str, schedule: Schedule | None, *, reason: str = "", actor: str | None = None, why: str = ""
-    ) -> None:
-        """Override a job's schedule on all instances. The override survives restarts.
-
-        Args:
-            name: The job's name.
-            schedule: The new schedule, or None to restore the one defined in code.
-            reason: An explanation for the audit log.
-            actor: The name in the audit log. The default is this instance's name.
-            why: An alias of `reason`.
-
-        Raises:
-            ConfigurationError: An argument is invalid.
-            StoreError: The store request failed.
-        """
-        self.store.reschedule(name, self._in_own_zone(schedule), reason=reason or why, actor=actor or self.runner)
-
-    def cancel(
-        self,
-        name: str,
-        slot: datetime | str | None = None,
-        *,
-        reason: str = "",
-        actor: str | None = None,
-        why: str = "",
-    ) -> list[Run]:
-        """Cancel a job's active runs on any instance, by signalling their handlers to stop.
-
-        Args:
-            name: The job's name.
-            slot: Cancel only the run with this slot.
-            reason: An explanation for the audit log.
-            actor: The name in the audit log. The default is this instance's name.
-            why: An alias of `reason`.
-
-        Returns:
-            The cancelled runs.
-
-        Raises:
-            ConfigurationError: An argument is invalid.
-            StoreError: The store request failed.
-        """
-        return self.store.cancel(name, slot, reason=reason or why, actor=actor or self.runner)
 
 
 def _to_scheduled_job(registration: Registration, replaced: Registration | None = None) -> ScheduledJob:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from datetime import datetime
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
@@ -33,6 +34,15 @@ class Job:
     options: Mapping[str, Any]
     args: tuple[Any, ...] = field(default=(), repr=False)  # Arguments may be secret.
     kwargs: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    _read_next_run: Callable[[Job], datetime | None] | None = field(default=None, repr=False, compare=False)
+
+    @property
+    def next_run_time(self) -> datetime | None:
+        """The next slot in UTC, with any pause and schedule override applied, or None if there is none.
+
+        Each access reads the store, which can raise `StoreError`.
+        """
+        return None if self._read_next_run is None else self._read_next_run(self)
 
 
 class Registration(NamedTuple):
@@ -41,6 +51,10 @@ class Registration(NamedTuple):
     job: Job
     options: JobOptions
     handler: Handler
+
+    def with_next_run(self, read: Callable[[Job], datetime | None]) -> Registration:
+        """Return the registration with the function that computes `Job.next_run_time`."""
+        return self._replace(job=replace(self.job, _read_next_run=read))
 
     def warnings(self, now_ms: int) -> list[str]:
         """Return a message for each likely mistake in the job's schedule."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Iterator, Mapping
-from typing import Generic, Protocol, TypeVar
+from typing import Any, Generic, Protocol, TypeVar
 
 T = TypeVar("T")
 
@@ -24,7 +24,7 @@ class ManagedScheduler(Protocol):
         """The scheduler's store."""
 
     @property
-    def jobs(self) -> Mapping[str, object]:
+    def jobs(self) -> Mapping[str, Any]:
         """The registered jobs by name."""
 
     def stop(self) -> bool:
@@ -32,6 +32,9 @@ class ManagedScheduler(Protocol):
 
     def _has_job(self, name: str) -> bool:
         """Return whether a job is registered, without the cost of a snapshot."""
+
+    def _can_run(self, name: str, handler: str | None) -> bool:
+        """Return whether the scheduler is running and has a job or, for a stored job, its handler."""
 
     def _after_fork(self) -> None:
         """Restart as a new instance in a forked child."""

@@ -15,12 +15,15 @@ from leaselib._model.views import Run
 from leaselib._process import register_store
 from leaselib._util.validation import Duration, check_bool, check_name
 from leaselib.schedules import Schedule
-from leaselib.stores._admin import Admin
+from leaselib.stores._cleanup import Cleanup
 from leaselib.stores._client import DEFAULT_TIMEOUT_S, StoreClient
 from leaselib.stores._finding import Finding
 from leaselib.stores._leases import LeaseOperations
 from leaselib.stores._legacy import Line, flag_alias, link_renamed_members, returning_line
+from leaselib.stores._manual_runs import ManualRuns
+from leaselib.stores._pauses import Pauses
 from leaselib.stores._queries import StoreQueries
+from leaselib.stores._rescheduling import Rescheduling
 from leaselib.stores._stored_jobs import StoredJobs
 
 __all__ = ["DEFAULT_TIMEOUT_S", "Line", "Store"]
@@ -92,7 +95,7 @@ class Store(StoredJobs, StoreQueries):
         """Pause a job on all instances. Active runs continue, and manual runs can still start.
 
         Args:
-            job: The job's name, or None for all known jobs.
+            job: The job's name, or None for all known jobs. Such a bulk pause never shortens an existing pause.
             until: When the job resumes: an aware datetime, a timedelta, or text such as `"18:00"` or `"2h"`. By default
                 it stays paused until `resume` is called.
             reason: The reason to record in the audit log.
@@ -102,18 +105,19 @@ class Store(StoredJobs, StoreQueries):
             by: The earlier name of `actor`.
 
         Returns:
-            The names of the paused jobs.
+            The names of the jobs whose pause this call has set.
 
         Raises:
             ConfigurationError: The job is unknown, or `until` is not a time in the future.
         """
-        admin = Admin(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
+        admin = Pauses(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
         return admin.pause(job, until)
 
     def resume(
         store,
         job: str | None = None,
         *,
+        bulk_only: bool = False,
         reason: str = "",
         actor: str | None = None,
         timeout: float = DEFAULT_TIMEOUT_S,
@@ -124,6 +128,7 @@ class Store(StoredJobs, StoreQueries):
 
         Args:
             job: The job's name, or None for all paused jobs.
+            bulk_only: End only what a pause of all jobs has added. Jobs that were paused by name keep that pause.
             reason: The reason to record in the audit log.
             actor: Who performs the action. The default is `user@host`.
             timeout: The time limit per round trip, in seconds.
@@ -136,8 +141,8 @@ class Store(StoredJobs, StoreQueries):
         Raises:
             ConfigurationError: The job is unknown.
         """
-        admin = Admin(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
-        return admin.resume(job)
+        admin = Pauses(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
+        return admin.resume(job, bulk_only=check_bool("bulk_only", bulk_only))
 
     def reschedule(
         store,
@@ -152,9 +157,12 @@ class Store(StoredJobs, StoreQueries):
     ) -> None:
         """Override a job's schedule on all current and future instances, starting with the next slot.
 
+        For a stored job, this edits the schedule in its definition.
+
         Args:
             job: The job's name.
-            schedule: The new schedule, or None to restore the schedule defined in code.
+            schedule: The new schedule, or None to restore the schedule defined in code. A cron schedule that names no
+                time zone gets the job's.
             reason: The reason to record in the audit log.
             actor: Who performs the action. The default is `user@host`.
             timeout: The time limit per round trip, in seconds.
@@ -164,7 +172,7 @@ class Store(StoredJobs, StoreQueries):
         Raises:
             ConfigurationError: The job is unknown, or the schedule is invalid.
         """
-        admin = Admin(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
+        admin = Rescheduling(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
         admin.reschedule(job, schedule)
 
     def run_now(
@@ -190,15 +198,46 @@ class Store(StoredJobs, StoreQueries):
             by: The earlier name of `actor`.
 
         Returns:
-            The run, as soon as it has started. Use `get(run.job, run.slot)` to read its outcome later. If the job
-            does not allow overlaps, this may be a scheduled run that started first.
+            The run that this call requested, as soon as it has started. Use `get(run.job, run.slot)` to read its
+            outcome later.
 
         Raises:
             ConfigurationError: The job is unknown.
-            StoreError: The job is already running, no running instance has it, or it did not start in time.
+            StoreError: The job is already running, no running instance has it, or it did not start in time. No run
+                starts, unless the message says that the store failed before that was certain.
         """
-        admin = Admin(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
+        admin = ManualRuns(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
         return admin.run_now(job, wait)
+
+    def rerun(
+        self,
+        job: str,
+        slot: datetime | str | None = None,
+        *,
+        wait: Duration = RUN_REQUEST_TTL_MS / 1000,
+        reason: str = "",
+        actor: str | None = None,
+        timeout: float = DEFAULT_TIMEOUT_S,
+    ) -> Run:
+        """Start a new manual run whose `ctx.slot` is the scheduled time of an earlier run. That run stays unchanged.
+
+        Args:
+            job: The job's name.
+            slot: The slot of an ended run or of a missed one-off. The default is the most recent unsuccessful one. If
+                that run is itself a rerun, the new run refers to the same original.
+            wait: How long to wait for the run to start, in seconds or as a timedelta.
+            reason: The reason to record in the audit log.
+            actor: Who performs the action. The default is `user@host`.
+            timeout: The time limit per round trip, in seconds.
+
+        Returns:
+            The new run, as soon as it has started. Its `rerun_of` is the original slot.
+
+        Raises:
+            ConfigurationError: The job is unknown, or `slot` is not a time.
+            StoreError: There is no such ended run, or the new run cannot start, as for `run_now`.
+        """
+        return ManualRuns(self, actor=actor, reason=reason, timeout=timeout).rerun(job, slot, wait)
 
     def cancel(
         store,
@@ -230,11 +269,20 @@ class Store(StoredJobs, StoreQueries):
         Raises:
             ConfigurationError: The job is unknown, or `slot` is not a time.
         """
-        admin = Admin(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
+        admin = Cleanup(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
         return admin.cancel(job, slot)
+
+    def cancel_all(
+        self, *, reason: str = "", actor: str | None = None, timeout: float = DEFAULT_TIMEOUT_S
+    ) -> list[Run]:
+        """Cancel the unfinished runs of all jobs, and return them. The arguments are those of `cancel`."""
+        return Cleanup(self, actor=actor, reason=reason, timeout=timeout).cancel_all()
 
     def purge(self, job: str, *, force: bool = False, timeout: float = DEFAULT_TIMEOUT_S) -> int:
         """Delete a job's ended runs. Their slots never start again.
+
+        If no run remains and no running instance has the job, it is no longer listed. This does not delete a stored
+        job; use `delete_job` for that.
 
         Args:
             job: The job's name.
@@ -244,7 +292,9 @@ class Store(StoredJobs, StoreQueries):
         Returns:
             The number of deleted runs.
         """
-        return self.send_request(Purge(check_name("job", job), check_bool("force", force)), timeout)
+        deleted = self.send_request(Purge(check_name("job", job), check_bool("force", force)), timeout)
+        Cleanup(self, actor=None, reason="", timeout=timeout).unlist_if_unused(job)
+        return deleted
 
     def purge_and_log(
         self,
@@ -256,7 +306,7 @@ class Store(StoredJobs, StoreQueries):
         timeout: float = DEFAULT_TIMEOUT_S,
     ) -> int:
         """Call `purge`, record it in the audit log with `reason` and `actor`, and return the number of deleted runs."""
-        admin = Admin(self, actor=actor, reason=reason, timeout=timeout)
+        admin = Cleanup(self, actor=actor, reason=reason, timeout=timeout)
         deleted = self.purge(job, force=force, timeout=timeout)
         admin.log_purge(job)
         return deleted

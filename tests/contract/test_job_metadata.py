@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from leaselib import Store
+from leaselib._model.requests import Purge
 from leaselib._model.views import Skip
 from tests.support.store_driver import JOB, StoreDriver, reported_run
 
@@ -165,14 +166,14 @@ def test_checkpoint_is_deleted_when_the_run_ends(driver: StoreDriver) -> None:
 def test_purged_job_is_forgotten_after_the_late_claim_window(driver: StoreDriver) -> None:
     for job in ("before", "then"):
         driver.complete(job=job, max_late=0, keep=200)
-    assert driver.store.purge("before") == 1
+    assert driver.store.send_request(Purge("before", force=False)) == 1
     assert driver.store.jobs() == ["before", "then"]
     driver.clock.advance(200 + 70 + 1)
     # A sharded store keeps its job list on another shard, which only a purge updates.
     expected = ["before", "then"] if driver.store.sharded else ["then"]
     assert driver.store.jobs() == expected
-    assert driver.store.purge("then", force=True) == 1
-    assert driver.store.purge("before") == 0
+    assert driver.store.send_request(Purge("then", force=True)) == 1
+    assert driver.store.send_request(Purge("before", force=False)) == 0
     assert driver.store.jobs() == []
 
 
@@ -188,7 +189,7 @@ def test_purged_job_is_kept_while_a_pause_or_override_applies(driver: StoreDrive
     store.resume("resumed")
     driver.clock.advance(200 + 70 + 1)
     store.resume("just resumed")
-    assert [store.purge(job) for job in jobs] == [1] * 5
+    assert [store.send_request(Purge(job, force=False)) for job in jobs] == [1] * 5
     assert store.jobs() == jobs[:3]
     assert driver.claim(200, job="just resumed", max_late=200).outcome == "paused"
 

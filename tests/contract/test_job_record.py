@@ -4,7 +4,7 @@ import pytest
 
 from leaselib._model import rules
 from leaselib._model.metadata import RunRequest
-from leaselib._model.requests import Cancel, DeleteExpiredJob, UpdateJobMetadata
+from leaselib._model.requests import Cancel, DeleteExpiredJob, Purge, UpdateJobMetadata
 from leaselib._model.run_input import RunInput
 from tests.support.store_driver import JOB
 
@@ -227,7 +227,7 @@ def test_purge_forgets_failures_but_keeps_a_definition(driver):
     driver.update(since=1)
     driver.finish(driver.win(), "failed", "error")
     driver.set_now(driver.slot(1000))
-    assert driver.store.purge(JOB) == 1
+    assert driver.store.send_request(Purge(JOB, force=False)) == 1
     assert driver.metadata().keys() == {"since", "keep", "ran"}
     assert driver.index("failed") == {}
     assert driver.store.jobs() == [JOB]

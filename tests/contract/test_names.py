@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import pytest
 
+from leaselib._model.requests import Purge
 from leaselib.errors import ConfigurationError
 from leaselib.stores._base import Store
 from tests.support.ids import text_id
@@ -210,7 +211,7 @@ def test_namespaces_are_isolated(driver: StoreDriver, namespace: str) -> None:
         assert theirs.claim(JOB, driver.base, "their-token", "r").outcome == "won"
         assert theirs.claim(JOB, driver.slot(0.5), "their-next", "r").outcome == "overlap"
         assert theirs.finish(JOB, driver.base, "their-token", "failed", "theirs")
-        assert theirs.purge(JOB) == 1
+        assert theirs.send_request(Purge(JOB, force=False)) == 1
     assert mine.jobs() == theirs.jobs() == [JOB]
     assert mine.purge(JOB, force=True) == 1
     assert theirs.claim(JOB, driver.slot(0.5), "t", "r").outcome == "won"

@@ -8,6 +8,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from leaselib._model.records import Pong, epoch_ms
+from leaselib._model.requests import Purge
 from leaselib.errors import ConfigurationError
 from tests.support.ids import text_id
 from tests.support.store_driver import JOB, StoreDriver, ms, reported_run
@@ -114,7 +115,7 @@ def test_jobs_lists_started_jobs_in_code_point_order(driver: StoreDriver) -> Non
     driver.claim(0, job="gone", takeover_of=1)
     expected = ["B", "a", "b", "é", "\uffee", "😀"]
     assert driver.store.jobs() == expected == sorted(expected)
-    assert driver.store.purge("b") == 1
+    assert driver.store.send_request(Purge("b", force=False)) == 1
     assert driver.store.jobs() == expected
 
 

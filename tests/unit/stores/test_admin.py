@@ -61,9 +61,9 @@ def test_audit_log_records_actions_newest_first(store: MemoryStore) -> None:
     entries = store.audit_log()
     assert [(entry.action, entry.actor, entry.job) for entry in entries] == [
         ("reschedule", "ann", "sync"),
-        ("resume", "ann", "sync"),
+        ("resume", "ann", "*"),
         ("pause", "ben", "sync"),
-        ("pause", "ann", "sync"),
+        ("pause", "ann", "*"),
     ]
     assert (entries[0].schedule, entries[3].until, entries[3].reason) == ("every 5 min", later, "a long day")
 
@@ -89,18 +89,18 @@ def test_run_now_fails_immediately_without_an_instance(store: MemoryStore) -> No
         store.run_now("sync")
 
 
-def test_run_now_returns_a_scheduled_run_that_starts_first() -> None:
+def test_run_now_asks_an_older_release_through_the_audit_log() -> None:
     store = MemoryStore()
     register_instance(store, "api-1", {"work": {}}, to_ms(store.now()))
 
     def start_next() -> None:
         requested = until(store.audit_log, "the run request")[0].slot
         assert requested is not None
-        store.claim("work", requested + timedelta(milliseconds=2), "token", "api-1")
+        store.claim("work", requested, "token", "api-1", reason="manual")
 
     instance = threading.Thread(target=start_next)
     instance.start()
-    assert store.run_now("work").reason == "scheduled"
+    assert store.run_now("work").slot == store.audit_log()[0].slot
     instance.join()
 
 
@@ -155,12 +155,12 @@ def test_expired_run_request_never_starts() -> None:
         assert [run.slot for run in store.runs("invoice")] == [requested.slot]
 
 
-def test_bulk_pause_affects_all_jobs_and_logs_at_most_one_hundred() -> None:
+def test_bulk_pause_affects_all_jobs_and_logs_one_entry() -> None:
     store = MemoryStore()
     for number in range(250):
         store.claim(f"job {number:03}", store.now(), str(number), "api-1")
     assert len(store.pause(reason="caf\udce9\0 ")) == 250
-    assert [entry.job for entry in store.audit_log()] == [f"job {number:03}" for number in range(249, 149, -1)]
+    assert [entry.job for entry in store.audit_log()] == ["*"]
     assert store.audit_log(1)[0].reason == "caf?"
     assert all(status.paused for status in store.status())
 

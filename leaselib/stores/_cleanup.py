@@ -1,0 +1,79 @@
+"""Cancel runs and purge jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any
+
+from leaselib._model import registry
+from leaselib._model.records import JobState
+from leaselib._model.requests import Cancel, FindJobs, UpdateJobMetadata
+from leaselib._model.views import Run
+from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.logs import get_logger
+from leaselib._util.timeparse import to_datetime
+from leaselib._util.validation import check_name
+from leaselib.errors import StoreError
+from leaselib.stores._admin import ALL_JOBS, Admin
+from leaselib.stores._queries import JOBS_PER_QUERY, batched
+
+_log = get_logger("leaselib.store")
+
+
+class Cleanup(Admin):
+    """Cancels unfinished runs, and completes a purge."""
+
+    def cancel(self, job: str, slot: datetime | str | None) -> list[Run]:
+        unfinished = self._store.unfinished([check_name("job", job)], timeout=self._timeout)
+        if not unfinished:  # A removed job is unknown, but it can still have a run to cancel.
+            self._check_known(job)
+        if slot is not None:
+            slot = to_datetime("slot", slot, from_ms(self._now_ms()), upcoming=False)
+        cancelled = self._cancel([run for run in unfinished if slot in (None, run.slot)])
+        for run in cancelled:
+            self._audit(self._record(job, "cancel")._replace(slot_ms=to_ms(run.slot)))
+        return cancelled
+
+    def cancel_all(self) -> list[Run]:
+        cancelled: list[Run] = []
+        errors: list[StoreError] = []
+        for jobs in batched(self._bulk_candidates(FindJobs("running")), JOBS_PER_QUERY):
+            states = self._store.job_states(jobs, 0, self._timeout).values()
+            errors += [state for state in states if isinstance(state, StoreError)]
+            records = [run for state in states if isinstance(state, JobState) for run in state.unfinished]
+            cancelled += self._cancel([record.to_run() for record in records])
+        if cancelled:
+            self._audit(self._record(ALL_JOBS, "cancel"))
+        if errors:
+            raise StoreError(f"Cancelled all runs except those of unreadable jobs ({len(errors)}). {errors[0]}")
+        return cancelled
+
+    def _cancel(self, runs: list[Run]) -> list[Run]:
+        error = f"cancelled by {self._actor}: {self._reason}" if self._reason else f"cancelled by {self._actor}"
+        requests = [Cancel(job=run.job, slot_ms=to_ms(run.slot), error=error) for run in runs]
+        results = self._store.send_requests(requests, self._timeout)
+        return [run for run, was_unfinished in zip(runs, results, strict=True) if was_unfinished]
+
+    def unlist_if_unused(self, job: str) -> None:
+        """Remove a purged job that nothing defines any more. A full store rejects this, but the purge has succeeded."""
+        try:
+            state = self._read(job)
+            metadata: Mapping[str, Any] = state.metadata
+            if not metadata or state.newest is not None or "version" in metadata or "removed" in metadata:
+                return
+            if self._is_in_this_process(job) or self._store.instances_with_job(job, timeout=self._timeout):
+                return
+            # An instance that registers the job meanwhile changes one of these keys.
+            expected = {key: metadata.get(key) for key in ("version", "since", "registrar")}
+            update = UpdateJobMetadata.of(job, registry.removal(metadata, self._now_ms()), expected)
+            self._store.send_request(update, self._timeout)
+        except StoreError as error:
+            _log.warning("Job %r was purged, but it may still be listed: %s", job, error)
+
+    def log_purge(self, job: str) -> None:
+        """Record a purge if possible. A full store rejects the entry, but purging it must still succeed."""
+        try:
+            self._audit(self._record(job, "purge"))
+        except StoreError as error:
+            _log.warning("Job %r was purged, but the audit log entry could not be written: %s", job, error)

@@ -1,0 +1,273 @@
+"""Ask the running instances for a manual run or a rerun, and wait until it starts.
+
+The caller adds a `RunRequest` to the job's record. The claim that starts the run writes its slot into the request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import datetime
+from typing import Any, Literal
+
+from leaselib._model import registry
+from leaselib._model.fleet import Fleet, holders_of
+from leaselib._model.metadata import REQUEST_KEY_PREFIX, RunRequest, last_skip_of, run_requests_of
+from leaselib._model.records import JobState
+from leaselib._model.requests import UpdateJobMetadata
+from leaselib._model.views import Instance, Run
+from leaselib._process import registry as process_registry
+from leaselib._util import clock, randomness
+from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.formatting import format_iso
+from leaselib._util.timeparse import to_datetime
+from leaselib._util.validation import Duration, check_name, duration_ms
+from leaselib.errors import ConfigurationError, StoreError
+from leaselib.schedules import At, parse_schedule
+from leaselib.stores._admin import Admin
+from leaselib.stores._queries import COUNTED_RUNS
+
+MAX_PENDING_REQUESTS = 50
+"""Every claim of a job decodes its requests, so their number is limited."""
+LAST_REQUEST_KEY = "last_request"
+"""The ID of the newest request. Updating it conditionally makes the count of pending requests exact."""
+POLL_INTERVAL_S = 0.1
+REGISTRATION_DELAY_MS = 3_000
+"""How long after its start an instance may still be registering its jobs."""
+CLAIM_MARGIN_MS = 500
+"""A request to an older release cannot be withdrawn, so it expires this long before its caller stops waiting."""
+_ID_LENGTH = 16
+
+
+class RunRefusedError(StoreError):
+    """A requested run has not started and will not start. `outcome` gives the cause."""
+
+    outcome: Literal["overlap", "busy", "no-instance"] = "busy"
+
+
+class ManualRuns(Admin):
+    """Requests manual runs and reruns."""
+
+    def run_now(self, job: str, wait: Duration) -> Run:
+        wait_ms = duration_ms("wait", wait, min_ms=0)
+        state, takes_requests = self._check_can_start(check_name("job", job), wait_ms)
+        if not takes_requests:
+            return self._request_through_audit_log(job, wait_ms)
+        # Instances execute the "run" entries of older releases. The deadline keeps them from executing this one.
+        self._audit(self._record(job, "run")._replace(deadline_ms=0))
+        return self._request(state, None, wait_ms)
+
+    def rerun(self, job: str, slot: datetime | str | None, wait: Duration) -> Run:
+        wait_ms = duration_ms("wait", wait, min_ms=0)
+        self._check_known(job)
+        now_ms = self._now_ms()
+        slot_ms = None if slot is None else to_ms(to_datetime("slot", slot, from_ms(now_ms), upcoming=False))
+        original_ms = self._find_original_ms(self._read(job), slot_ms, now_ms)
+        state, takes_requests = self._check_can_start(job, wait_ms)
+        if not takes_requests:
+            raise _refusal("no-instance", f"The instances that have job {job!r} are too old to rerun it. Upgrade them.")
+        self._audit(self._record(job, "rerun")._replace(slot_ms=original_ms))
+        return self._request(state, original_ms, wait_ms)
+
+    def _find_original_ms(self, state: JobState, slot_ms: int | None, now_ms: int) -> int:
+        """Return the scheduled time to run again."""
+        job = state.job
+        missed_ms = _missed_slot_ms(state, now_ms)
+        if slot_ms is None:
+            # Older releases do not record their failures in the job's record.
+            recent = self._store.runs(job, COUNTED_RUNS, timeout=self._timeout)
+            slots_ms = [to_ms(run.slot) for run in recent if run.status in ("failed", "interrupted")]
+            slots_ms += state.metadata.get("failures", [])
+            if missed_ms is not None and self._store.get(job, from_ms(missed_ms), timeout=self._timeout) is None:
+                slots_ms.append(missed_ms)
+            if not slots_ms:
+                raise StoreError(f"Job {job!r} has no unsuccessful run. To repeat another run, give its slot.")
+            slot_ms = max(slots_ms)
+        run = self._store.get(job, from_ms(slot_ms), timeout=self._timeout)
+        if run is None and slot_ms == missed_ms:
+            return slot_ms
+        shown = format_iso(from_ms(slot_ms))
+        if run is None:
+            raise StoreError(f"Job {job!r} has no run for slot {shown}. `leaselib runs` lists the recorded slots.")
+        if run.status == "running":
+            raise _refusal("overlap", f"Slot {shown} of job {job!r} has not finished. Wait for that run or cancel it.")
+        return to_ms(run.rerun_of or run.slot)
+
+    def _check_can_start(self, job: str, wait_ms: int) -> tuple[JobState, bool]:
+        """Raise unless a run can start. Return the job, and whether any of its instances reads run requests."""
+        give_up_ms = clock.SYSTEM.boot_ms() + min(wait_ms, REGISTRATION_DELAY_MS)
+        while True:
+            fleet = Fleet(self._store.instances(timeout=self._timeout))
+            state = self._read(job)
+            now_ms = self._now_ms()
+            holders = [instance for instance in fleet.with_job(job, state.metadata) if instance.alive]
+            is_starting = self._runs_in_this_process(state) or any(_is_new(one, now_ms) for one in fleet.running)
+            if holders or not is_starting or clock.SYSTEM.boot_ms() >= give_up_ms:
+                break
+            clock.sleep(POLL_INTERVAL_S)
+        if not holders:
+            self._check_known(job)
+            handler = state.metadata.get("handler")
+            missing = f"job {job!r}" if handler is None else f"the handler {handler!r} of job {job!r}"
+            raise _refusal("no-instance", f"No running instance has {missing}. Start the application that defines it.")
+        _check_not_running(state, _allows_overlap(state, holders[0]), now_ms)
+        _check_request_count(state, now_ms)
+        return state, any(holders_of(instance) for instance in holders)
+
+    def _runs_in_this_process(self, state: JobState) -> bool:
+        return any(
+            scheduler.store is self._store and scheduler._can_run(state.job, state.metadata.get("handler"))
+            for scheduler in process_registry.schedulers
+        )
+
+    def _request(self, state: JobState, rerun_of_ms: int | None, wait_ms: int) -> Run:
+        job = state.job
+        request_id = randomness.SYSTEM.token()[:_ID_LENGTH]
+        request = RunRequest(deadline_ms=self._now_ms() + wait_ms, rerun_of_ms=rerun_of_ms)
+        give_up_ms = clock.SYSTEM.boot_ms() + wait_ms
+        failure: StoreError = _not_started(job, wait_ms)
+        slot_ms = None
+        is_submitted = False
+        try:
+            self._submit(state, request_id, request, give_up_ms)
+            is_submitted = True
+            slot_ms = self._await_slot_ms(job, request_id, give_up_ms)
+        except RunRefusedError:
+            raise
+        except StoreError as error:
+            failure = error
+        except KeyboardInterrupt:
+            with suppress(StoreError):
+                self._withdraw(job, request_id, request, in_flight=not is_submitted)
+            raise
+        if slot_ms is None:
+            slot_ms = self._withdraw(job, request_id, request, in_flight=not is_submitted)
+        if slot_ms is None:
+            raise failure
+        return self._collect(job, request_id, slot_ms)
+
+    def _submit(self, state: JobState, request_id: str, request: RunRequest, give_up_ms: int) -> None:
+        changes = {REQUEST_KEY_PREFIX + request_id: request.to_json(), LAST_REQUEST_KEY: request_id}
+        while request_id not in run_requests_of(state.metadata):  # A resent update fails, but the first has applied.
+            metadata: Mapping[str, Any] = state.metadata
+            update = UpdateJobMetadata.of(state.job, changes, {LAST_REQUEST_KEY: metadata.get(LAST_REQUEST_KEY)})
+            if self._store.send_request(update, self._timeout) or clock.SYSTEM.boot_ms() >= give_up_ms:
+                return
+            state = self._read(state.job)
+            if request_id not in run_requests_of(state.metadata):
+                _check_request_count(state, self._now_ms())
+
+    def _await_slot_ms(self, job: str, request_id: str, give_up_ms: int) -> int | None:
+        while clock.SYSTEM.boot_ms() < give_up_ms:
+            clock.sleep(POLL_INTERVAL_S)
+            try:
+                request = run_requests_of(self._read(job).metadata).get(request_id)
+            except StoreError as error:
+                if not error.transient:
+                    raise
+                continue
+            if request is None:
+                raise StoreError(f"The run request was lost, because job {job!r} was deleted or the store was reset.")
+            if request.slot_ms is not None:
+                return request.slot_ms
+        return None
+
+    def _withdraw(self, job: str, request_id: str, request: RunRequest, *, in_flight: bool) -> int | None:
+        """Delete a request unless it has started a run. Return the slot of that run."""
+        key = REQUEST_KEY_PREFIX + request_id
+        update = UpdateJobMetadata.of(job, {key: None}, {key: request.to_json()})
+        try:
+            if in_flight:  # Make the condition of the submission fail, in case it reaches the store later.
+                self._store.send_request(UpdateJobMetadata.of(job, {LAST_REQUEST_KEY: key}), self._timeout)
+            if self._store.send_request(update, self._timeout):
+                return None
+            return run_requests_of(self._read(job).metadata).get(request_id, request).slot_ms
+        except StoreError as error:
+            raise StoreError(
+                f"Cannot tell whether job {job!r} has started. Check `leaselib runs` before you try again. {error}",
+                transient=error.transient,
+            ) from error
+
+    def _collect(self, job: str, request_id: str, slot_ms: int) -> Run:
+        """Delete a consumed request and return its run."""
+        slot = from_ms(slot_ms)
+        started = f"Job {job!r} has started (slot {format_iso(slot)})"
+        with suppress(StoreError):  # The instances delete old requests.
+            self._store.send_request(UpdateJobMetadata.of(job, {REQUEST_KEY_PREFIX + request_id: None}), self._timeout)
+        try:
+            run = self._store.get(job, slot, timeout=self._timeout)
+        except StoreError as error:
+            raise StoreError(f"{started}, but the run cannot be read. {error}") from error
+        if run is None:
+            raise StoreError(f"{started}, but the run has been deleted since.")
+        return run
+
+    def _request_through_audit_log(self, job: str, wait_ms: int) -> Run:
+        """Request a run from instances of an older release, which start the slot that the audit entry names."""
+        slot_ms = self._now_ms()
+        give_up_ms = clock.SYSTEM.boot_ms() + wait_ms
+        self._audit(self._record(job, "run")._replace(slot_ms=slot_ms, deadline_ms=slot_ms + wait_ms - CLAIM_MARGIN_MS))
+        while clock.SYSTEM.boot_ms() < give_up_ms:
+            clock.sleep(POLL_INTERVAL_S)
+            if run := self._store.get(job, from_ms(slot_ms), timeout=self._timeout):
+                return run
+        raise _not_started(job, wait_ms)
+
+
+def _refusal(outcome: Literal["overlap", "busy", "no-instance"], message: str) -> RunRefusedError:
+    error = RunRefusedError(message, transient=outcome == "busy")
+    error.outcome = outcome
+    return error
+
+
+def _not_started(job: str, wait_ms: int) -> RunRefusedError:
+    return _refusal(
+        "busy",
+        f"Job {job!r} did not start within {wait_ms / 1000:g} s, and the request was withdrawn. Another run of it is "
+        "in the way, or all instances that have it are busy or have crashed. Check `leaselib status`.",
+    )
+
+
+def _is_new(instance: Instance, now_ms: int) -> bool:
+    return bool(holders_of(instance)) and now_ms - to_ms(instance.since) < REGISTRATION_DELAY_MS
+
+
+def _allows_overlap(state: JobState, holder: Instance) -> bool:
+    if "version" in state.metadata:
+        # The option may come from the handler, which only the instances know. Assume the default in that case.
+        stored = registry.stored_definition_of(state.metadata)
+        return stored is not None and stored.options.get("overlap") == "allow"
+    return holder.jobs.get(state.job, {}).get("overlap") == "allow"
+
+
+def _check_not_running(state: JobState, allows_overlap: bool, now_ms: int) -> None:
+    for run in state.unfinished:
+        slot = format_iso(from_ms(run.slot_ms))
+        if not run.live(now_ms):
+            found = f"is already running: slot {slot} is waiting for another instance to take it over"
+        elif not allows_overlap:
+            found = f"is already running on {run.runner} (slot {slot})"
+        else:
+            continue
+        raise _refusal("overlap", f"Job {state.job!r} {found}. Wait for that run or cancel it.")
+
+
+def _check_request_count(state: JobState, now_ms: int) -> None:
+    pending = sum(request.is_pending(now_ms) for request in run_requests_of(state.metadata).values())
+    if pending >= MAX_PENDING_REQUESTS:
+        raise _refusal("busy", f"Job {state.job!r} already has {pending} pending run requests. Try again later.")
+
+
+def _missed_slot_ms(state: JobState, now_ms: int) -> int | None:
+    """Return the slot of a one-off that can no longer start. It was missed unless it has a run."""
+    skip = last_skip_of(state.metadata)
+    if skip is not None and skip.reason == "missed":
+        return skip.slot_ms
+    registration = registry.newest_registration(registry.registrations_of(state.metadata).values())
+    if registration is None or "ran" in state.metadata:  # Its run may have been deleted.
+        return None
+    with suppress(ConfigurationError):  # A custom schedule.
+        schedule = parse_schedule(registration.fields()["schedule"])
+        if isinstance(schedule, At) and now_ms > schedule.slot_ms + state.metadata.get("overdue_after", 0):
+            return schedule.slot_ms
+    return None
