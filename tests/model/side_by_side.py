@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from typing import Any, Literal
 
 from leaselib._model.records import ClaimRequest, ClaimResponse
-from leaselib._model.requests import Cancel, Finish, Heartbeat, UpdateJobMetadata
+from leaselib._model.requests import Cancel, Finish, Heartbeat, Purge, UpdateJobMetadata
 from leaselib._model.views import Run
 from leaselib._util.clock import from_ms, to_ms
 from tests.model.reference import Reference
@@ -109,7 +109,7 @@ class SideBySide:
 
     def purge(self, job: str, force: bool) -> int:
         now_ms = to_ms(self.store.now())
-        removed = self.store.purge(job, force=force)
+        removed = self.store.send_request(Purge(job, force))
         assert removed == self.reference.purge(job, force, now_ms)
         return removed
 
