@@ -32,6 +32,7 @@ Each module imports only from the modules listed above it:
 | `run_requests` | claims for run requests |
 | `manual_runs` | the slot and precedence of a manual claim |
 | `recovery` | loading a job's stored state |
+| `contention` | avoiding claims that would lose to other instances |
 | `claim_outcomes` | responses to claims |
 | `claims` | which claims are sent, and when |
 | `startup` | runs for `run_on_start` |

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from leaselib._core.attempts import AttemptLifecycle
 from leaselib._core.clock_sync import ClockSync
+from leaselib._core.contention import Contention
 from leaselib._core.run_requests import on_request_outcome
 from leaselib._core.shard import Shard
 from leaselib._core.state import ErrorScope, PendingClaim, ScheduledJob
@@ -33,6 +34,7 @@ class ClaimOutcomes:
         attempts: AttemptLifecycle,
         takeovers: Takeovers,
         stored_jobs: StoredJobs,
+        contention: Contention,
     ) -> None:
         self._shard = shard
         self._timetable = timetable
@@ -40,6 +42,7 @@ class ClaimOutcomes:
         self._attempts = attempts
         self._takeovers = takeovers
         self._stored_jobs = stored_jobs
+        self._contention = contention
 
     def resolve_manual(self, claim: PendingClaim, outcome: str | StoreError, now_ms: int) -> None:
         """Pass the outcome of a manual claim to its caller, and free its worker unless an attempt has taken it."""
@@ -74,6 +77,7 @@ class ClaimOutcomes:
         if claim.reason == "manual":
             self.resolve_manual(claim, response.outcome, now_ms)
         elif claim is job.next_claim:
+            self._contention.observe(response.outcome)
             if claim.reason != "catch-up":
                 shard.instance.last_claim_late_s = (response.now_ms - claim.slot_ms) / 1000
             self._timetable.advance(claim, response.now_ms, now_ms)

@@ -9,6 +9,7 @@ from leaselib._core.attempts import AttemptLifecycle
 from leaselib._core.claim_outcomes import ClaimOutcomes
 from leaselib._core.claims import Claims, SentClaim
 from leaselib._core.clock_sync import ClockSync, Probe
+from leaselib._core.contention import Contention
 from leaselib._core.control import control_requests
 from leaselib._core.leases import BLOCKED, LeaseKeeper
 from leaselib._core.outbox import Batch, Channel, PendingRequest
@@ -63,7 +64,10 @@ class Coordinator:
         self._stored_jobs = stored
         self._recovery = Recovery(state, self._timetable, self._takeovers, stored)
         self._registrar = Registrar(state)
-        outcomes = ClaimOutcomes(state, self._timetable, self._clock_sync, self._lifecycle, self._takeovers, stored)
+        self._contention = Contention(state, self._timetable, self._takeovers, stored)
+        outcomes = ClaimOutcomes(
+            state, self._timetable, self._clock_sync, self._lifecycle, self._takeovers, stored, self._contention
+        )
         self._claims = Claims(state, self._timetable, outcomes)
         self._startup = StartupRuns(state)
         self._recurring: list[RecurringRequest[Any]] = [ExpiredLeaseScan(state, self._takeovers, self._clock_sync)]
@@ -251,8 +255,12 @@ class Coordinator:
 
     def _add_claims(self, batch: Batch, now_ms: int) -> None:
         if self.main.is_healthy:
+            self._contention.shuffle_if_losing()
+            claim_count = 0
             while self._claims.add_next(batch, now_ms):
-                pass
+                claim_count += 1
+            if claim_count:
+                self._contention.add_preview(batch, claim_count)
         elif not batch.requests:
             # After an outage the first claim is sent alone, because a full disk may accept everything but claims.
             added = self._claims.add_next(batch, now_ms)

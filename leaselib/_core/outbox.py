@@ -158,6 +158,17 @@ class TimerQueue(Generic[T]):
             return heapq.heappop(self._heap)[2]
         return None
 
+    def peek(self, limit: int, is_obsolete: Callable[[T], bool]) -> list[T]:
+        """Return the first items without removing them. Obsolete items among them are discarded."""
+        entries: list[tuple[int, int, T]] = []
+        while self._heap and len(entries) < limit:
+            entry = heapq.heappop(self._heap)
+            if not is_obsolete(entry[2]):
+                entries.append(entry)
+        for entry in entries:
+            heapq.heappush(self._heap, entry)
+        return [item for _, _, item in entries]
+
     def pop_all(self) -> list[T]:
         """Remove and return all items."""
         items = [item for _, _, item in sorted(self._heap)]

@@ -37,6 +37,8 @@ class InstanceState:
     timing: Timing = field(default_factory=Timing)
     info: dict[str, Any] = field(default_factory=dict)
     """What the instance publishes about itself: `version` and `since`."""
+    can_preview_claims: bool = True
+    """Whether the store executes `PreviewClaims`."""
     shards: list[Shard] = field(default_factory=list)
     handlers: dict[str, StoredHandler] = field(default_factory=dict)
     """The handlers for stored jobs, by name."""

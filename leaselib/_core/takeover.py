@@ -87,7 +87,7 @@ class Takeovers:
             return
         planned = job.takeovers.get(record.slot_ms)
         if record.live(shard.store_ms(now_ms)):
-            self._remember_live_run(job, record.slot_ms)
+            self.remember_live_run(job, record.slot_ms)
             if due_ms is None:
                 if planned is not None and not planned.unconfirmed:
                     self.drop(job, record.slot_ms)
@@ -119,7 +119,8 @@ class Takeovers:
         due_ms = now_ms + self._shard.backup_delay_ms(job.options.heartbeat_ms)
         self.watch(job, attempt.record, now_ms, due_ms=due_ms)
 
-    def _remember_live_run(self, job: ScheduledJob, slot_ms: int) -> None:
+    def remember_live_run(self, job: ScheduledJob, slot_ms: int) -> None:
+        """Record that another instance is running a slot."""
         slots = self.live_runs.setdefault(job.name, set())
         if job.options.overlap == "skip":
             slots.clear()

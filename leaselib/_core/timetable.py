@@ -86,6 +86,11 @@ class Timetable:
         while (name := self._suspended.pop_due(now_ms)) is not None:
             self._shard.mark_stale([name])
 
+    def waiting_for_jitter(self, limit: int, now_ms: int) -> list[PendingClaim]:
+        """Return those of the next `limit` claims to become ready whose slots are already due."""
+        store_ms = self._shard.store_ms(now_ms)
+        return [claim for claim in self._slots.peek(limit, lambda claim: claim.withdrawn) if claim.slot_ms <= store_ms]
+
     def start(self, job: ScheduledJob, unfinished_slots: Collection[int], settled_ms: int, now_ms: int) -> None:
         """Choose a job's first slot: the latest one if it was missed recently, otherwise the next one.
 

@@ -22,6 +22,7 @@ Outcome = Literal[
     "paused",
     "rescheduled",
 ]
+StartedOutcome = Literal["running", "finished"]
 IndexName = Literal["all", "code", "failed", "paused", "overdue", "due", "requested", "expires", "running", "abandoned"]
 AbortReason = Literal["stopping", "refused", "unreachable", "timeout", "cancelled"]
 SkipReason = Literal["overlap", "late", "missed", "busy", "superseded", "repeated", "paused"]

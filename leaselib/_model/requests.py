@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from leaselib._model.enums import FinishStatus, IndexName
+from leaselib._model.enums import FinishStatus, IndexName, StartedOutcome
 from leaselib._model.metadata import Entry
 from leaselib._model.records import ClaimRequest, JobState, Pong, Record
 from leaselib._model.rules.limits import MAX_TIME_MS, MIN_TIME_MS
@@ -183,6 +183,20 @@ class GetRun(NamedTuple):
         return raw
 
 
+class PreviewClaims(NamedTuple):
+    """Find out which claims for new runs would be refused because the run exists, without taking a lock.
+
+    `rules.preview_claim` defines the response for each slot. A store may return None in place of any outcome, and must
+    do so if the refused claim would have written anything.
+    """
+
+    slots: tuple[tuple[str, int], ...]  # Pairs of job and slot.
+
+    def parse_response(self, raw: Iterable[StartedOutcome | None]) -> list[StartedOutcome | None]:
+        """Return each claim's outcome, or None if the claim must be sent."""
+        return list(raw)
+
+
 class ListRuns(NamedTuple):
     """Read a job's most recent runs."""
 
@@ -313,6 +327,7 @@ AnyRequest = (
     | ListEntries
     | GetJobStates
     | GetRun
+    | PreviewClaims
     | ListRuns
     | ListJobs
     | FindJobs
@@ -322,5 +337,5 @@ AnyRequest = (
     | ScanExpired
 )
 
-READ_REQUESTS = frozenset((GetJobStates, GetRun, ListRuns, ListJobs, FindJobs, ScanExpired, ListEntries))
+READ_REQUESTS = frozenset((GetJobStates, GetRun, PreviewClaims, ListRuns, ListJobs, FindJobs, ScanExpired, ListEntries))
 """The request types that never write. `Ping` is not one of them, because the first ping initializes a namespace."""

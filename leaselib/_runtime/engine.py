@@ -97,6 +97,7 @@ class Engine:
             capacity=WorkerCapacity(application.max_workers),
             timing=_choose_timing(settings.timing, store, application),
             info={"version": __version__, "since": clock.SYSTEM.wall_ms()},
+            can_preview_claims=store.can_preview_claims,
         )
         self._stop_deadline_ms: int | None = None
         with self.lock:

@@ -46,11 +46,13 @@ class Store(StoredJobs, StoreQueries):
         max_connections: The maximum number of concurrent direct calls, or 0 for no limit.
         machine_clock: Whether the store's clock is this machine's wall clock.
         sharded: Whether jobs are spread over shards that can fail independently.
+        can_preview_claims: Whether the store executes `PreviewClaims`, with which instances avoid losing claims.
         is_read_only: Whether the store avoids creating its file, schema and namespace. See `read_only`.
     """
 
     machine_clock = False
     sharded = False
+    can_preview_claims = False
     is_read_only = False
 
     def __init__(self, namespace: str = "default") -> None:

@@ -53,6 +53,7 @@ class MemoryStore(Store):
     """
 
     machine_clock = True
+    can_preview_claims = True
 
     def __init__(self, namespace: str = "default", *, clock: Clock = SYSTEM) -> None:
         super().__init__(namespace)

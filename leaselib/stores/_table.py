@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 
 from leaselib._model import requests, rules
+from leaselib._model.enums import StartedOutcome
 from leaselib._model.records import ClaimRequest, JobRecord, JobState, Pong, Record
 from leaselib._model.requests import AnyRequest, RawResponse
 from leaselib._util.clock import from_ms
@@ -115,6 +116,8 @@ def execute_request(table: Table, request: AnyRequest) -> RawResponse:  # noqa: 
             return Pong(now=from_ms(table.now_ms), epoch=table.epoch)
         case requests.GetRun(job, slot_ms):
             return table.get_run(job, slot_ms)
+        case requests.PreviewClaims(slots):
+            return [_preview_claim(table, job, slot_ms) for job, slot_ms in slots]
         case requests.GetJobStates(jobs, counted):
             return [table.job_state(job, counted) for job in jobs]
         case requests.ScanExpired():
@@ -146,6 +149,11 @@ def apply_claim(table: Table, job: str, decision: rules.Decision) -> None:
         table.delete_runs(job, decision.trimmed)
     if decision.job is not None:
         table.put_job(job, decision.job)
+
+
+def _preview_claim(table: Table, job: str, slot_ms: int) -> StartedOutcome | None:
+    run = table.get_run(job, slot_ms)
+    return None if run is None else rules.preview_claim(table.loaded_job(job), run, table.now_ms)
 
 
 def _heartbeat(table: Table, request: requests.Heartbeat) -> bool | str:

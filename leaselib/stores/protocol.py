@@ -15,7 +15,7 @@ wraps it in a `Table`, and passes each request to `execute_request`, which appli
         def close(self): ...
 
 A connection can also execute the requests on its server. The `parse_response` method of each request declares the value
-that the connection must return for it.
+that the connection must return for it. A store receives `PreviewClaims` only if it sets `can_preview_claims`.
 """
 
 from leaselib._model import rules
@@ -37,6 +37,7 @@ from leaselib._model.requests import (
     ListJobs,
     ListRuns,
     Ping,
+    PreviewClaims,
     Purge,
     PutEntry,
     RawResponse,
@@ -81,6 +82,7 @@ __all__ = [
     "PastAttempt",
     "Ping",
     "Pong",
+    "PreviewClaims",
     "Purge",
     "PutEntry",
     "RawResponse",

@@ -17,7 +17,7 @@ from leaselib.stores.postgres import VERSION, _codec, _schema, schema_sql
 MIGRATION_CHECKSUMS = {
     1: "20aba37714c9fc7f",
     7: "5788a86814df6232",
-    8: "a5c2bfbc11991d57",
+    8: "1f651a7e1e9c2dbf",
 }
 
 PACKAGE = Path(_schema.__file__).parent
@@ -63,6 +63,7 @@ ENCODED_REQUESTS = [
     (requests.ListEntries(kind="kind", since_ms=2), ["Board", "kind", 2]),
     (requests.GetJobStates(jobs=("a", "b"), counted=2), ["Glances", ["a", "b"], 2]),
     (requests.GetRun(**RUN), ["Get", "job", 1]),
+    (requests.PreviewClaims(slots=(("a", 1), ("b", 2))), ["PreviewClaims", ["a", "b"], [1, 2]]),
     (requests.ListRuns(job="job", limit=2), ["Runs", "job", 2]),
     (requests.ListJobs(), ["Jobs"]),
     (requests.Purge(job="job", force=True), ["Purge", "job", True]),

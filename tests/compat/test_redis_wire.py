@@ -73,6 +73,7 @@ def encode(store_request, *, sharded=False):
         (requests.DeleteExpiredJob("my job"), ("delete_expired_job",)),
         (requests.Purge("my job", True), ("purge", True)),
         (requests.GetRun("my job", 1), ("get_run", "1")),
+        (requests.PreviewClaims((("my job", 1),)), ("preview_claim", "1")),
         (requests.ListRuns("my job", 2), ("list_runs", "2")),
         (requests.GetJobStates(("my job",), 2), ("job_state", "2")),
     ],

@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 
 from leaselib._model.records import ClaimResponse
-from leaselib._model.requests import Cancel, Finish, GetRun, Heartbeat, Purge, Release
+from leaselib._model.requests import Cancel, Finish, GetRun, Heartbeat, PreviewClaims, Purge, Release
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
 from tests.simulation import checks
@@ -73,6 +73,8 @@ def _agree(request, actual, expected):
         return False
     if isinstance(actual, ClaimResponse):
         return replace(actual, epoch=expected.epoch, interrupted=tuple(sorted(actual.interrupted))) == expected
+    if isinstance(request, PreviewClaims):
+        return all(outcome in (None, allowed) for outcome, allowed in zip(actual, expected, strict=True))
     if isinstance(request, Heartbeat | Finish | Release | Cancel | Purge | GetRun):
         return actual == expected
     return True

@@ -11,7 +11,7 @@ and SQL implementations with it, request by request. Comments refer to the rules
 6. A claim for a new run is refused if it arrives too late on the store's clock.
 """
 
-from leaselib._model.rules.claims import ClaimSnapshot, Decision, decide_claim
+from leaselib._model.rules.claims import ClaimSnapshot, Decision, decide_claim, preview_claim
 from leaselib._model.rules.indexes import index_times, run_index_times
 from leaselib._model.rules.jobs import (
     forgettable,
@@ -65,6 +65,7 @@ __all__ = [
     "horizon_ms",
     "index_times",
     "is_listed",
+    "preview_claim",
     "purge",
     "record_end",
     "release",

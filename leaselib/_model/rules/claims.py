@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, get_args
 
-from leaselib._model.enums import Outcome, SkipReason
+from leaselib._model.enums import Outcome, SkipReason, StartedOutcome
 from leaselib._model.metadata import last_local_time_of, pause_of, run_requests_of, schedule_override_of
 from leaselib._model.records import ClaimRequest, ClaimResponse, JobRecord, PastAttempt, Record, first_attempt
 from leaselib._model.rules.jobs import (
@@ -99,6 +99,16 @@ def decide_claim(snapshot: ClaimSnapshot, request: ClaimRequest, now_ms: int, ep
     )
     changed_job = None if job is snapshot.job else job
     return Decision(response=response, writes=tuple(writes.values()), job=changed_job, trimmed=trimmed)
+
+
+def preview_claim(job: JobRecord, run: Record, now_ms: int) -> StartedOutcome | None:
+    """Return the refusal that a first claim for an existing run would get, or None if it might change something."""
+    if "due" in job.metadata and job.metadata["due"] <= run.slot_ms:
+        return None  # See `moves_due_time`.
+    if run.status != "running":
+        return "finished"
+    needs_clamping = run.live(now_ms + run.lease_ms)
+    return "running" if run.live(now_ms) and not needs_clamping else None
 
 
 def _update_job(

@@ -63,6 +63,10 @@ def _encode_finish(finish: requests.Finish) -> list[object]:
     return ["Finish", finish.job, finish.slot_ms, finish.token, finish.status, error, finish.payload]
 
 
+def _encode_preview(preview: requests.PreviewClaims) -> list[object]:
+    return ["PreviewClaims", _sanitize(job for job, _ in preview.slots), [slot_ms for _, slot_ms in preview.slots]]
+
+
 def _encode_find_jobs(find: requests.FindJobs) -> list[object]:
     page = [find.offset, find.limit]
     return ["FindJobs", find.index_name, find.handler, find.min_ms, find.max_ms, *page, find.count_limit]
@@ -79,6 +83,7 @@ _ENCODERS: dict[type, Callable[[Any], list[object]]] = {
     requests.ListEntries: lambda request: ["Board", request.kind, request.since_ms],
     requests.GetJobStates: lambda request: ["Glances", _sanitize(request.jobs), request.counted],
     requests.GetRun: lambda request: ["Get", request.job, request.slot_ms],
+    requests.PreviewClaims: _encode_preview,
     requests.ListRuns: lambda request: ["Runs", request.job, request.limit],
     requests.ListJobs: lambda _: ["Jobs"],
     requests.FindJobs: _encode_find_jobs,

@@ -60,6 +60,8 @@ class PostgresStore(Store):
         ConfigurationError: The URL or an option is invalid, or psycopg is not installed.
     """
 
+    can_preview_claims = True
+
     def __init__(
         self,
         url: str,

@@ -28,7 +28,7 @@ class Operation(NamedTuple):
 
 
 def encode_request(request: requests.AnyRequest, keyspace: Keyspace) -> list[Operation]:
-    """Return the operations for a request: one per job for GetJobStates, none for FindJobs, and otherwise one."""
+    """Return the operations for a request: one per job if it reads several, none for FindJobs, otherwise one."""
     arguments: tuple[Any, ...]
     match request:
         case ClaimRequest():
@@ -60,6 +60,8 @@ def encode_request(request: requests.AnyRequest, keyspace: Keyspace) -> list[Ope
 def _encode_multi_job_request(request: requests.AnyRequest, keyspace: Keyspace) -> list[Operation]:
     if isinstance(request, requests.GetJobStates):
         return [Operation(keyspace.for_job(job), ("job_state", str(request.counted))) for job in request.jobs]
+    if isinstance(request, requests.PreviewClaims):
+        return [Operation(keyspace.for_job(job), ("preview_claim", str(slot_ms))) for job, slot_ms in request.slots]
     if isinstance(request, requests.FindJobs):
         return []
     return [_encode_namespace_request(request, keyspace)]

@@ -18,6 +18,7 @@ from leaselib._model.requests import (
     GetJobStates,
     ListJobs,
     Ping,
+    PreviewClaims,
     Purge,
     RawResponse,
     ScanExpired,
@@ -145,6 +146,11 @@ class RedisConnection:
             if isinstance(request, GetJobStates):
                 states = [self._decode(request, operation.keys, next(results)) for operation in operations]
                 responses.append(_find_store_failure(states) or states)
+                continue
+            if isinstance(request, PreviewClaims):
+                previews = [next(results) for _ in operations]
+                outcomes = [preview.value if isinstance(preview, Result) else None for preview in previews]
+                responses.append(_find_store_failure(previews) or outcomes)
                 continue
             if not operations:
                 responses.append(None)

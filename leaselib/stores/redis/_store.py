@@ -56,6 +56,8 @@ class RedisStore(Store):
             max_connections=max_connections,
         )
         self.sharded = self._config.sharded
+        # On a shard, a claim's response also reveals data loss, and a preview would need as many script calls.
+        self.can_preview_claims = not self.sharded
         self.max_connections = self._config.max_connections
         self.wait_replicas = self._config.wait_replicas
         self.wait_timeout = self._config.wait_timeout_s

@@ -43,6 +43,7 @@ class SQLiteStore(Store):
     """
 
     machine_clock = True
+    can_preview_claims = True
 
     def __init__(
         self,

@@ -66,6 +66,25 @@ def test_unindexed_run_of_an_older_instance_is_indexed_when_seen(server, store):
         assert index_of(server) == entry_for(run)
 
 
+@pytest.mark.parametrize("has_newer_run", [False, True])
+def test_preview_leaves_a_run_of_an_older_instance_to_the_claim_that_indexes_it(server, store, has_newer_run):
+    run = win(store, due(store), overlap="allow")
+    preview = requests.PreviewClaims((("job", to_ms(run.slot)),))
+    assert store.send_request(preview) == ["running"]
+    server.client().hdel(runs_key("job"), "indexed")
+    if has_newer_run:
+        win(store, run.slot + MILLISECOND, overlap="allow")
+    assert store.send_request(preview) == [None]
+
+
+def test_malformed_job_does_not_fail_the_preview_of_others(server, store):
+    slot = due(store)
+    win(store, slot)
+    server.client().hset(runs_key("malformed"), str(to_ms(slot)), "{")
+    preview = requests.PreviewClaims((("malformed", to_ms(slot)), ("job", to_ms(slot))))
+    assert store.send_request(preview) == [None, "running"]
+
+
 def test_scan_repairs_entries_that_an_older_instance_left_stale(server, store):
     renewed = win(store, due(store), "renewed")
     ended = win(store, due(store), "ended")

@@ -14,6 +14,7 @@ REQUEST_KINDS = {
     requests.Finish: "finish",
     requests.Release: "release",
     requests.GetRun: "get",
+    requests.PreviewClaims: "preview",
     requests.ListRuns: "runs",
     requests.ListJobs: "jobs",
     requests.Purge: "purge",

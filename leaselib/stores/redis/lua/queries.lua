@@ -47,3 +47,20 @@ end
 function operations.is_listed(runs_key)
   return encode(is_listed(load_job(runs_key)))
 end
+
+-- Return the refusal that a first claim for this slot would get, or null if the claim might change something.
+function operations.preview_claim(runs_key, _, field)
+  local text, version, metadata_text, indexed_fence = unpack(call(
+    'HMGET', runs_key, field, 'version', 'notes', 'indexed'
+  ))
+  if not text then return 'null' end
+  check_layout(version)
+  local run = decode_run(text, field)
+  local due = decode_metadata(metadata_text).due
+  if due and due <= run.slot then return 'null' end
+  if run.status ~= 'running' then return '"finished"' end
+  -- If an older version started the attempt, only a claim adds it to the lease index, which a takeover depends on.
+  if run.fence ~= tonumber(indexed_fence) then return 'null' end
+  local needs_clamping = run.lease_end > now + run.lease
+  return is_live(run) and not needs_clamping and '"running"' or 'null'
+end

@@ -9,6 +9,32 @@ BEGIN
 END
 $function$;
 
+-- For each job and slot, return the refusal that a first claim would get, or null if it might change something.
+--
+-- Subqueries, unlike joins, are always planned as index lookups.
+CREATE OR REPLACE FUNCTION {schema}.preview_claims_8(p_namespace text, p_jobs jsonb, p_slots_ms jsonb) RETURNS json
+LANGUAGE plpgsql STABLE AS $function$
+DECLARE
+    v_now_ms CONSTANT bigint := {schema}.now_ms_8();
+BEGIN
+    RETURN to_json(ARRAY(
+        SELECT (
+            SELECT CASE
+                WHEN (
+                    SELECT {schema}.integer_or_null_8(j.notes -> 'due') FROM {schema}.jobs j
+                    WHERE j.namespace = r.namespace AND j.job = r.job
+                ) <= r.slot_ms THEN NULL
+                WHEN r.status <> 'running' THEN 'finished'
+                WHEN NOT r.released AND r.lease_end_ms - v_now_ms BETWEEN 1 AND r.lease_ms THEN 'running'
+            END
+            FROM {schema}.runs r
+            WHERE r.namespace = p_namespace AND r.job = claim.job AND r.slot_ms = claim.slot_ms::bigint)
+        FROM ROWS FROM (jsonb_array_elements_text(p_jobs), jsonb_array_elements(p_slots_ms))
+            WITH ORDINALITY AS claim (job, slot_ms, position)
+        ORDER BY claim.position));
+END
+$function$;
+
 -- Return a job's runs, newest first.
 CREATE OR REPLACE FUNCTION {schema}.list_runs_8(p_namespace text, p_job text, p_limit bigint) RETURNS json
 LANGUAGE plpgsql STABLE AS $function$

@@ -50,6 +50,8 @@ BEGIN
         RETURN {schema}.scan_expired_8(p_namespace, p_since_ms => (request -> 1)::bigint, p_now_ms => p_now_ms);
     WHEN 'Get' THEN
         RETURN {schema}.get_run_8(p_namespace, p_job => request ->> 1, p_slot_ms => (request -> 2)::bigint);
+    WHEN 'PreviewClaims' THEN
+        RETURN {schema}.preview_claims_8(p_namespace, p_jobs => request -> 1, p_slots_ms => request -> 2);
     WHEN 'Runs' THEN
         RETURN {schema}.list_runs_8(p_namespace, p_job => request ->> 1, p_limit => (request -> 2)::bigint);
     WHEN 'Jobs' THEN
