@@ -2,16 +2,19 @@
 
 A few instances send claims, heartbeats, finishes and releases for one job, also with tokens that they have lost.
 Requests are delayed, reordered, duplicated and dropped, responses are lost, and in some walks the clock jumps.
+In every third walk the job is a stored one, which a client edits, pauses, deletes and requests runs of.
 """
 
 from __future__ import annotations
 
 import random
 from dataclasses import dataclass, field
-from typing import Literal, Protocol
+from typing import Any, Literal, Protocol
 
+from leaselib._model import registry
 from leaselib._model.enums import Overlap
 from leaselib._model.records import ClaimRequest, ClaimResponse
+from leaselib._model.run_input import RunInput
 from leaselib._util.clock import from_ms
 from tests.model.reference import Reference
 from tests.support.history.base import Entry
@@ -68,6 +71,10 @@ class WalkedStore(Protocol):
 
     def purge(self, job: str, force: bool, now_ms: int) -> int: ...
 
+    def update_metadata(self, job: str, changes: dict[str, Any], now_ms: int) -> object: ...
+
+    def delete_expired(self, job: str, now_ms: int) -> bool: ...
+
 
 @dataclass
 class Walk:
@@ -92,10 +99,17 @@ class Walk:
         self._held: list[tuple[int, str]] = []  # The slot and token of every claim that won.
         self._in_flight: list[Message] = []
         self._tokens = 0
+        self._is_stored = self.seed % 3 == 2
+        self._version: str | None = None
 
     def report(self) -> Report:
         """Run the walk and check all decisions against the invariants."""
+        if self._is_stored:
+            self._put_job()
+            self._request_run()
         for _ in range(self.steps):
+            if self._is_stored and self.rng.random() < 0.2:
+                self.rng.choice((self._put_job, self._request_run, self._request_run, self._pause, self._expire))()
             action = self.rng.choices(
                 (self._send_claim, self._send_update, self._deliver, self._tick, self._purge), (3, 3, 7, 2, 0.15)
             )[0]
@@ -129,7 +143,34 @@ class Walk:
             takeover_of=takeover_of,
             local=self._local(slot_ms),
         )
+        if self._is_stored:
+            request = self._for_stored_job(request)
         self._in_flight.append(Message("claim", slot_ms, request.token, request))
+
+    def _for_stored_job(self, request: ClaimRequest) -> ClaimRequest:
+        request = request._replace(version=self._version, run_input=RunInput(definition=self._version).encode())
+        if request.takeover_of is not None:
+            return request
+        if self.rng.random() < 0.4:
+            return request._replace(reason="manual", request_id="request", local=None)
+        return request._replace(sets_due=True, next_slot_ms=self.rng.choice((None, request.slot_ms + GAP_MS)))
+
+    def _put_job(self) -> None:
+        self._version = f"v{len(self.store.entries)}"
+        due_ms = self._now_ms // GAP_MS * GAP_MS
+        changes = {"version": self._version, "handler": "send", "retention": 5_000, "since": due_ms, "due": due_ms}
+        self.store.update_metadata(JOB, {**changes, "removed": None, "expires": None}, self._now_ms)
+
+    def _request_run(self) -> None:
+        self.store.update_metadata(JOB, {"request:request": [self._now_ms + 20_000, None, None]}, self._now_ms)
+
+    def _pause(self) -> None:
+        self.store.update_metadata(JOB, {"paused": [self._now_ms + 4_000, self._now_ms, "ann", ""]}, self._now_ms)
+
+    def _expire(self) -> None:
+        if self.rng.random() < 0.3:
+            self.store.update_metadata(JOB, registry.removal({}, self._now_ms), self._now_ms)
+        self.store.delete_expired(JOB, self._now_ms)
 
     def _local(self, slot_ms: int) -> str | None:
         """Return the slot's local time according to a random version of the time zone data."""

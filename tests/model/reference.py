@@ -11,6 +11,7 @@ from typing import Any, Literal
 
 from leaselib._model import rules
 from leaselib._model.records import ClaimRequest, ClaimResponse, JobRecord, JobState, Record
+from leaselib._model.requests import FindJobs, FoundJobs, IndexedJob
 from tests.support.history.base import Entry
 
 
@@ -45,6 +46,16 @@ class Reference:
         unfinished = tuple(self.unfinished([job]))
         metadata = self._job_record(job).metadata
         return JobState(job, unfinished, metadata, newest[0] if newest else None, counts)
+
+    def find(self, query: FindJobs, now_ms: int) -> FoundJobs:
+        matches = []
+        for job, job_record in self.job_records.items():
+            times = rules.index_times(job_record.metadata) | rules.run_index_times(self.unfinished([job]), now_ms)
+            has_handler = query.index_name != "due" or job_record.metadata.get("handler") == query.handler
+            if has_handler and query.index_name in times and query.min_ms <= times[query.index_name] <= query.max_ms:
+                matches.append(IndexedJob(times[query.index_name], job))
+        page = sorted(matches)[query.offset :][: query.limit]
+        return FoundJobs(tuple(page), total=min(len(matches), query.count_limit))
 
     def load_claim(self, request: ClaimRequest, now_ms: int) -> rules.ClaimSnapshot:
         records = self.runs_of(request.job)
@@ -123,9 +134,27 @@ class Reference:
         entry = Entry("cancel", job, now_ms, accepted, slot_ms=slot_ms)
         return self._write(replace(entry, error=error), written)
 
-    def update_metadata(self, job: str, changes: dict[str, Any], now_ms: int) -> None:
-        self.job_records[job] = rules.update_metadata(self._job_record(job), changes)
-        self._log(Entry("update_metadata", job, now_ms, True, metadata=changes))
+    def update_metadata(
+        self, job: str, changes: dict[str, Any], now_ms: int, expected: dict[str, Any] | None = None
+    ) -> bool:
+        updated = rules.has_expected_values(self._job_record(job), expected or {})
+        if updated:
+            self.job_records[job] = rules.update_metadata(self._job_record(job), changes)
+        self._log(Entry("update_metadata", job, now_ms, updated, metadata=changes))
+        return updated
+
+    def has_expired(self, job: str, now_ms: int) -> bool:
+        return rules.has_expired(self._job_record(job), self.unfinished([job]), now_ms)
+
+    def delete_expired(self, job: str, now_ms: int) -> bool:
+        expired = self.has_expired(job, now_ms)
+        drops = tuple((job, record.slot_ms) for record in self.runs_of(job) if expired)
+        for key in drops:
+            del self.records[key]
+        if expired:
+            del self.job_records[job]
+        self._log(Entry("expire", job, now_ms, expired, drops=drops))
+        return expired
 
     def purge(self, job: str, force: bool, now_ms: int) -> int:
         slots = tuple(record.slot_ms for record in self.runs_of(job) if force or record.status != "running")
@@ -156,4 +185,5 @@ class Reference:
         return bool(entry.response)
 
     def _log(self, entry: Entry) -> None:
-        self.entries.append(replace(entry, namespace=self.namespace))
+        metadata = self.job_records.get(entry.job, JobRecord()).metadata
+        self.entries.append(replace(entry, namespace=self.namespace, metadata_after=metadata))

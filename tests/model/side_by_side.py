@@ -5,13 +5,13 @@ A server's clock cannot be frozen. The reference therefore uses the time that th
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from datetime import datetime, timedelta
-from typing import Any, Literal
+from typing import Any, Literal, get_args
 
+from leaselib._model.enums import IndexName
 from leaselib._model.records import ClaimRequest, ClaimResponse
-from leaselib._model.requests import Cancel, Finish, Heartbeat, Purge, UpdateJobMetadata
+from leaselib._model.requests import Cancel, DeleteExpiredJob, FindJobs, Finish, Heartbeat, Purge, UpdateJobMetadata
 from leaselib._model.views import Run
 from leaselib._util.clock import from_ms, to_ms
 from tests.model.reference import Reference
@@ -19,6 +19,12 @@ from tests.support.store_registry import StoreUnderTest
 
 TOLERANCE = timedelta(milliseconds=1)
 """The rounding difference between two readings of a server's clock."""
+HANDLERS = ("send", "se*nd")
+WHOLE_INDEXES = [
+    FindJobs(name, handler, count_limit=100)
+    for name in get_args(IndexName)
+    for handler in (HANDLERS if name == "due" else [""])
+]
 
 
 def options_of(request: ClaimRequest) -> dict[str, Any]:
@@ -48,7 +54,10 @@ class SideBySide:
 
     def claim(self, request: ClaimRequest) -> ClaimResponse:
         before = self.store.now()
-        response = self.store.claim(request.job, from_ms(request.slot_ms), request.token, **options_of(request))
+        if request == ClaimRequest(*request[: ClaimRequest._fields.index("overridden")]):
+            response = self.store.claim(request.job, from_ms(request.slot_ms), request.token, **options_of(request))
+        else:  # Only the scheduler sends the remaining fields.
+            response = self.store.send_request(request)
         self._assert_during_call(before, response.now)
         expected = self.reference.claim(request, response.now_ms)
         assert response == expected
@@ -94,10 +103,25 @@ class SideBySide:
             self._assert_during_call(before, now)
         assert accepted == self.reference.cancel(job, slot_ms, error, to_ms(now))
 
-    def update_metadata(self, job: str, changes: dict[str, Any]) -> None:
+    def update_metadata(self, job: str, changes: dict[str, Any], expected: dict[str, Any] | None = None) -> None:
         now_ms = to_ms(self.store.now())
-        assert self.store.send_request(UpdateJobMetadata(job, json.dumps(changes))) is True
-        self.reference.update_metadata(job, changes, now_ms)
+        updated = self.store.send_request(UpdateJobMetadata.of(job, changes, expected))
+        assert updated == self.reference.update_metadata(job, changes, now_ms, expected)
+
+    def delete_expired(self, job: str) -> bool:
+        before_ms = to_ms(self.store.now())
+        deleted = self.store.send_request(DeleteExpiredJob(job))
+        now_ms = to_ms(self.store.now()) if deleted else before_ms  # The job may have expired during the call.
+        assert deleted == self.reference.delete_expired(job, now_ms)
+        return deleted
+
+    def find(self, queries: Sequence[FindJobs]) -> None:
+        """Assert that index queries agree. A lease may expire during the call."""
+        before_ms = to_ms(self.store.now())
+        responses = self.store.send_requests(queries)
+        times_ms = (before_ms, to_ms(self.store.now()))
+        for query, found in zip(queries, responses, strict=True):
+            assert found in [self.reference.find(query, now_ms) for now_ms in times_ms], query
 
     def release(self, job: str, slot_ms: int, token: str, checkpoint: str | None) -> bool:
         before = self.store.now()
@@ -130,6 +154,9 @@ class SideBySide:
         assert self.store.status(self.jobs) == [
             self.reference.state(job).to_status(to_ms(self.store.now())) for job in self.jobs
         ]
+        for job, state in self.store.job_states(self.jobs, 0).items():
+            assert state.metadata == self.reference.state(job).metadata
+        self.find(WHOLE_INDEXES)
 
     def _changed_at(self, before: datetime, previous: Run | None, run: Run | None) -> datetime:
         """Infer the time of a finish or release from the stored run. It is irrelevant if nothing changed."""

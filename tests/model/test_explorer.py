@@ -44,6 +44,7 @@ def test_walks_reach_every_outcome() -> None:
                     reached[f"{entry.op} repeated"] += 1
     expected = ["won", "running", "finished", "interrupted", "overlap", "superseded", "late", "early", "gone"]
     expected += ["repeated", "won again", "interrupts others", "trims", "finish repeated", "release repeated"]
+    expected += ["paused", "rescheduled", "expire True", "expire False"]
     expected += [f"{op} {response}" for op in ("heartbeat", "finish", "release", "purge") for response in (True, False)]
     assert [name for name in expected if reached[name] < 10] == []
 

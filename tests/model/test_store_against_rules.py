@@ -20,10 +20,12 @@ from hypothesis.stateful import (
 )
 
 from leaselib import MemoryStore
+from leaselib._model import registry
 from leaselib._model.records import ClaimRequest, ClaimResponse, Record
+from leaselib._model.run_input import RunInput
 from leaselib._util.clock import from_ms, to_ms
 from tests.model.explorer import GAP_MS, JOB, Walk
-from tests.model.side_by_side import SideBySide, options_of
+from tests.model.side_by_side import HANDLERS, WHOLE_INDEXES, SideBySide, options_of
 from tests.support.history.base import Entry
 from tests.support.history.decisions import check
 from tests.support.store_registry import StoreUnderTest
@@ -55,8 +57,17 @@ OPTIONS = st.fixed_dictionaries(
         "runner": st.sampled_from(["r1", "r2"]),
         "local": st.sampled_from([None, None, 0, GAP_MS]),
         "schedule": st.sampled_from([None, "every 10 s", "every 10 s", "cron '0 6 * * *' Europe/Paris"]),
+        "overridden": st.sampled_from([False] * 5 + [True]),
+        "sets_due": st.booleans(),
+        "next_slot_ms": st.sampled_from([GAP_MS, GAP_MS, None]),
+        "version": st.sampled_from(["current"] * 6 + ["v1", None]),
+        "request_id": st.sampled_from([None] * 5 + ["a", "b"]),
+        "run_input": st.sampled_from([None, RunInput(5).encode(), RunInput(None, '{"é":"/\\\\ \U0001f600"}').encode()]),
     }
 )
+SLOTS_AGO = st.sampled_from([0, 0, 1, -1, 7])
+STALE_VALUES = st.sampled_from([None, 0, "v1", "", True, [None, 0, "ann", ""]])
+GUARDED_KEYS = st.lists(st.sampled_from(["version", "due", "since", "paused", "failures", "request:a"]), max_size=3)
 
 
 class StoreAgainstRules(RuleBasedStateMachine):
@@ -137,6 +148,50 @@ class StoreAgainstRules(RuleBasedStateMachine):
     def reschedule(self, job: str, schedule: str | None, slots_ago: int) -> None:
         self.both.update_metadata(job, {"schedule": [schedule, self.slot_ms(slots_ago), "ann", REASON]})
 
+    @rule(job=JOB_NAMES, slots_ago=SLOTS_AGO)
+    def register(self, job: str, slots_ago: int) -> None:
+        changes = {"since": self.slot_ms(0), "due": self.slot_ms(slots_ago), "overdue_after": 75_000}
+        self.both.update_metadata(job, {**changes, "removed": None, "expires": None}, {"version": None})
+
+    @rule(
+        job=JOB_NAMES,
+        slots_ago=SLOTS_AGO,
+        version=st.sampled_from(["v1", "v2"]),
+        handler=st.sampled_from(HANDLERS),
+        retention_ms=st.sampled_from([0, 7 * 86_400_000]),
+    )
+    def put_job(self, job: str, slots_ago: int, version: str, handler: str, retention_ms: int) -> None:
+        changes = {"since": self.slot_ms(0), "due": self.slot_ms(slots_ago), "overdue_after": 75_000}
+        changes |= {"version": version, "handler": handler, "retention": retention_ms, "removed": None, "expires": None}
+        self.both.update_metadata(job, changes)
+
+    @rule(job=JOB_NAMES, keep_for_ms=st.sampled_from([0, 0, 60_000]))
+    def remove(self, job: str, keep_for_ms: int) -> None:
+        self.both.update_metadata(job, registry.removal({}, self.slot_ms(0), keep_for_ms))
+
+    @rule(job=JOB_NAMES, request_id=st.sampled_from("ab"), slots_ago=st.sampled_from([-3, -3, -1, 1, None]))
+    def request_run(self, job: str, request_id: str, slots_ago: int | None) -> None:
+        """Add a run request or, without a deadline, withdraw it."""
+        request = None if slots_ago is None else [self.slot_ms(slots_ago), None, 5 if request_id == "b" else None]
+        self.both.update_metadata(job, {f"request:{request_id}": request, "last_request": request_id})
+
+    @rule(job=JOB_NAMES, keys=GUARDED_KEYS, is_stale=st.booleans(), stale=STALE_VALUES, slots_ago=SLOTS_AGO)
+    def update_conditionally(self, job: str, keys: list[str], is_stale: bool, stale: object, slots_ago: int) -> None:
+        expected = {key: self.reference.state(job).metadata.get(key) for key in keys}
+        if keys and is_stale:
+            expected[keys[-1]] = stale
+        self.both.update_metadata(job, {"due": self.slot_ms(slots_ago), "reported": [REASON, None]}, expected)
+
+    @rule(job=JOB_NAMES)
+    def delete_expired(self, job: str) -> None:
+        self.both.delete_expired(job)
+
+    @rule(first=SLOTS_AGO, last=SLOTS_AGO, offset=st.integers(0, 2), limit=st.integers(0, 2), counted=st.integers(0, 2))
+    def find(self, first: int, last: int, offset: int, limit: int, counted: int) -> None:
+        pages = [query._replace(offset=offset, limit=limit, count_limit=counted) for query in WHOLE_INDEXES]
+        times = {"min_ms": self.slot_ms(first), "max_ms": self.slot_ms(last)}
+        self.both.find([*pages, *(query._replace(**times) for query in WHOLE_INDEXES)])
+
     @precondition(lambda self: len(self.reference.records) > 2)
     @rule(job=JOB_NAMES, force=st.sampled_from([False, False, True]))
     def purge(self, job: str, force: bool) -> None:
@@ -179,6 +234,10 @@ class StoreAgainstRules(RuleBasedStateMachine):
         if local is not None:
             local = f"{from_ms(slot_ms - local):%Y-%m-%dT%H:%M:%S} Europe/Paris"
         fields = {**options, "keep_ms": keep_ms, "takeover_of": takeover_of, "local": local}
+        if options["next_slot_ms"] is not None:
+            fields["next_slot_ms"] += slot_ms
+        if options["version"] == "current":
+            fields["version"] = self.reference.state(job).metadata.get("version")
         request = ClaimRequest(job=job, slot_ms=slot_ms, token=next(self.tokens), **fields)
         self.both.claim(request)
         return request
@@ -239,6 +298,12 @@ class Mirror:
 
     def purge(self, job: str, force: bool, now_ms: int) -> int:
         return self.at(now_ms).purge(job, force)
+
+    def update_metadata(self, job: str, changes: dict[str, Any], now_ms: int) -> None:
+        self.at(now_ms).update_metadata(job, changes)
+
+    def delete_expired(self, job: str, now_ms: int) -> bool:
+        return self.at(now_ms).delete_expired(job)
 
 
 @DEPTHS

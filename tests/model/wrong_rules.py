@@ -319,3 +319,56 @@ def a_heartbeat_is_written_to_another_job(patch: pytest.MonkeyPatch) -> None:
         return record and record._replace(job=record.job + "*")
 
     _wrap(patch, "heartbeat", heartbeat)
+
+
+@mutant("S36")
+def version_is_not_checked(patch: pytest.MonkeyPatch) -> None:
+    _wrap(
+        patch,
+        "find_outdated",
+        lambda original, job, request, now_ms: original(
+            job, request._replace(version=job.metadata.get("version")), now_ms
+        ),
+    )
+
+
+@mutant("S36")
+def takeover_replaces_the_input(patch: pytest.MonkeyPatch) -> None:
+
+    def start(original: Any, snapshot: Any, request: Any, now_ms: int) -> Any:
+        return original(snapshot, request, now_ms)._replace(run_input=request.run_input)
+
+    _wrap(patch, "start_attempt", start)
+
+
+@mutant("S35", walks=2_000)
+def run_request_is_not_consumed(patch: pytest.MonkeyPatch) -> None:
+    _wrap(
+        patch,
+        "record_start",
+        lambda original, job, request, now_ms: original(job, request._replace(request_id=None), now_ms),
+    )
+
+
+@mutant("S37", walks=2_000)
+def manual_run_supersedes_a_dead_run(patch: pytest.MonkeyPatch) -> None:
+    _wrap(
+        patch,
+        "find_blocking_run",
+        lambda original, running, request, now_ms: original(running, request._replace(reason="scheduled"), now_ms),
+    )
+
+
+@mutant("S38")
+def one_off_does_not_wait(patch: pytest.MonkeyPatch) -> None:
+    _replace(patch, "must_wait", lambda *_: False)
+
+
+@mutant("S22", walks=2_000)
+def successes_evict_failures(patch: pytest.MonkeyPatch) -> None:
+    _replace(patch, "kept_failures", lambda *_: [])
+
+
+@mutant("S22", walks=2_000)
+def job_expires_with_an_unfinished_run(patch: pytest.MonkeyPatch) -> None:
+    _wrap(patch, "has_expired", lambda original, job, unfinished, now_ms: original(job, (), now_ms))

@@ -1,7 +1,7 @@
 """Invariant checkers shared by the model tests, the simulation, the stress tests and tests with real processes.
 
 - `invariants` lists the invariants, and `base` defines a history.
-- `decisions` checks what a store decided. `audit` records the decisions of real stores.
+- `decisions` and `job_record` check what a store decided. `audit` records the decisions of real stores.
 - `processes` checks what processes logged, and `cross_checks` compares that with the decisions.
 - `guarantees` and `liveness` check progress and time bounds.
 """

@@ -2,8 +2,9 @@
 
 SQL stores are audited with triggers. For Redis, clients must prepend `RedisAudit.script` to the store's script.
 
-An audit sees only changes. Refusals leave no trace, a resent claim looks like a heartbeat, and every purge is assumed
-to be forced. Claim options come from the job's profile, and times come from the written records.
+An audit sees only changes to runs, without their input. Refusals leave no trace, a resent claim looks like a heartbeat,
+and every purge is assumed to be forced. Claim options come from the job's profile, and times come from the written
+records.
 """
 
 from __future__ import annotations
@@ -380,4 +381,4 @@ end
 def _record_from_hash(job: str, slot: str, stored: Mapping[str, Any]) -> Record | None:
     """Decode a run from its job's hash, or return None if it is absent."""
     raw, checkpoint, past = (stored.get(f"{slot}{part}") for part in ("", ":checkpoint", ":past"))
-    return None if raw is None else decode_record(job, raw, checkpoint, past)
+    return None if raw is None else decode_record(job, raw, checkpoint, past, run_input=None)

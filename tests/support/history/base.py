@@ -59,9 +59,10 @@ class Entry:
         elsewhere: Other namespaces that the decision changed.
         floor_ms: For a `loss`, the highest deleted slot that the store still remembers.
         metadata: The job metadata that was set. For a `loss`, the metadata that survived.
+        metadata_after: The job's metadata after the decision, or None if only changes to runs were observed.
     """
 
-    op: Literal["claim", "heartbeat", "finish", "release", "purge", "loss", "cancel", "update_metadata"]
+    op: Literal["claim", "heartbeat", "finish", "release", "purge", "loss", "cancel", "update_metadata", "expire"]
     job: str
     now_ms: int
     response: ClaimResponse | bool | int | None = 0
@@ -78,6 +79,7 @@ class Entry:
     elsewhere: tuple[str, ...] = ()
     floor_ms: int | None = None
     metadata: Mapping[str, Any] = field(default_factory=dict)
+    metadata_after: Mapping[str, Any] | None = None
 
 
 @dataclass(frozen=True)

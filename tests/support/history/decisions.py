@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from leaselib._model.records import ClaimRequest, ClaimResponse, Record, truncate_error
+from tests.support.history import job_record
 from tests.support.history.base import Entry, Violation
 from tests.support.history.job_model import EARLY_MS, LATE_TOLERANCE_MS, TRIM_MARGIN_MS, JobModel
 
@@ -74,9 +75,20 @@ def _check_entry(job: JobModel, entry: Entry) -> Problems:
         slot = job.slots[entry.slot_ms]
         slot.max_attempts = max(slot.max_attempts, entry.request.max_attempts)
     yield from _check_isolation(entry)
+    if entry.op == "expire":
+        if entry.response or entry.drops:
+            yield from job_record.check_expiry(job, entry.now_ms)
+            job.apply_loss(Entry("loss", job.name, entry.now_ms))
+        return
     yield from _check_response(job, entry)
+    if entry.request is not None:
+        yield from job_record.check_manual_claim(job, entry)
+    if entry.request is not None and entry.metadata_after is not None:
+        yield from job_record.check_due(job, entry)
     yield from _check_writes(job, entry)
     yield from _check_deletions(job, entry)
+    if entry.metadata_after is not None:
+        job.update_metadata({key: entry.metadata_after.get(key) for key in ("due", "expires")})
     live = job.live_slots(entry.now_ms)
     if job.never_overlaps and len(live) > 1:
         yield "S1", f"runs {sorted(live)} of {job.name!r} are live at the same time"
@@ -99,7 +111,8 @@ def _check_response(job: JobModel, entry: Entry) -> Problems:
         elif entry.request is not None:
             yield from _check_refusal(job, entry)
     elif entry.op == "update_metadata":
-        job.settings.update(entry.metadata)
+        if entry.response is not False:
+            job.update_metadata(entry.metadata)
         if entry.puts:
             yield "S32", f"a metadata update of {job.name!r} changed the runs {entry.puts}"
     elif entry.op == "cancel":
@@ -149,7 +162,9 @@ def _is_true_refusal(job: JobModel, request: ClaimRequest, outcome: str, now_ms:
             return run.live(now_ms) or run.token == request.token or may_be_late_duplicate
         case "overlap":
             refused_before = request.reason == "catch-up" and slot_ms <= job.last_overlap_ms
-            return refused_before or (skips and bool(job.live_slots(now_ms) - {slot_ms}))
+            live = job.live_slots(now_ms)
+            would_supersede = request.reason == "manual" and run is None and bool(job.running_slots - live)
+            return refused_before or would_supersede or (skips and bool(live - {slot_ms}))
         case "repeated":
             return _conflicts_with_local_times(job, slot_ms, request.local or "")
         case "superseded":
@@ -157,7 +172,10 @@ def _is_true_refusal(job: JobModel, request: ClaimRequest, outcome: str, now_ms:
         case "late":
             return now_ms - slot_ms > request.max_late_ms + LATE_TOLERANCE_MS or (deleted and not skips)
         case "paused" | "rescheduled":
-            return run is None and job.settings.refusal(request, now_ms) == outcome
+            expected = job.settings.refusal(request, now_ms) if job.is_current(request) else "rescheduled"
+            return run is None and expected == outcome
+        case "gone" if request.takeover_of is None and request.request_id is not None:
+            return run is None and not job.has_pending_request(request.request_id, now_ms)
         case "gone":
             return request.takeover_of is not None and (run is None or run.attempt != request.takeover_of)
         case "early":
@@ -217,6 +235,9 @@ def _check_start(job: JobModel, entry: Entry, record: Record) -> Problems:
         return
     if record.attempt == 1:
         yield from _check_new_run(job, entry.request, entry.now_ms)
+        yield from job_record.check_new_run(job, entry.request, record, entry.now_ms)
+        if entry.request.request_id is not None:
+            job.consume_request(entry.request.request_id)
     else:
         yield from _check_takeover(job, record.slot_ms, entry.now_ms)
     slot = job.slots[record.slot_ms]
@@ -295,6 +316,8 @@ def _check_fields(job: JobModel, entry: Entry, record: Record) -> Problems:
     running = record.status == "running"
     if not _is_consistent(record):
         yield "S27", f"a {entry.op} wrote the inconsistent record {record}"
+    if record.slot_ms in job.runs and record.run_input != job.runs[record.slot_ms].run_input:
+        yield "S36", f"a {entry.op} changed the input of run {record.slot_ms} to {record.run_input!r}"
     if not job.is_start(record):
         before = job.runs[record.slot_ms]
         if running and before.released and not record.released:
@@ -350,6 +373,10 @@ def _check_deletions(job: JobModel, entry: Entry) -> Problems:
             yield "S22", f"a {entry.op} deleted run {slot_ms}"
         else:
             yield from _check_trim(entry.request, entry.now_ms, run, ended_before)
+            if entry.metadata_after is not None:  # An audit may include claims of releases that keep no failures.
+                yield from job_record.check_trimmed_failure(job, entry.request, run)
+    if entry.op == "purge" and deleted:
+        job.failed_slots.clear()
 
 
 def _check_trim(request: ClaimRequest, now_ms: int, run: Record, ended_slots: list[int]) -> Problems:

@@ -37,7 +37,8 @@ INVARIANTS = {
     "handler receives it. After data loss combined with a backward clock step, only surviving fences count.",
     "S21": "A run holds its last accepted checkpoint until it ends, and the next attempt resumes from it.",
     "S22": "A claim deletes only ended runs beyond `history_size` that no late claim can still request. A purge "
-    "deletes running runs only with `force`. No other request deletes runs.",
+    "deletes running runs only with `force`. Successes do not evict recent failures. A whole job is deleted only "
+    "once it has expired and none of its runs can continue or be repeated.",
     "S23": "A handler starts within 100 ms after its claim is won or its process resumes. It never waits for a worker.",
     "S24": "A request for one job changes no other job or namespace.",
     "S25": "An instance sends no claim after `stop()` is called, and no check passes after it emits `stopped`.",
@@ -52,7 +53,12 @@ INVARIANTS = {
     "the one that a cancellation names.",
     "S33": "After a schedule change, only slots of the new schedule that are due after the change start new runs.",
     "S34": "No attempt or handler of a run starts after the store has accepted its cancellation.",
-    "S35": "A run request starts at most one run, however many instances see it.",
+    "S35": "A run request starts at most one run, however many instances see it, and none after its deadline or its "
+    "withdrawal. The run is the one that the request names, and has the request's original slot if it is a rerun.",
+    "S36": "A new run of a stored job starts only under the definition in force. All its attempts have that input.",
+    "S37": "A manual run displaces no scheduled work: it interrupts no run, and keeps no one-off from running.",
+    "S38": "A claim moves a job's due slot to the next one when it starts the slot, and otherwise only if the slot "
+    "will never start. A slot that is missed, and a one-off that waits for a pause or an overlap, stay due.",
     "L1": "Every due slot promptly gets a run or a reported reason, and that reason is true.",
     "L2": "A run is taken over or closed within two heartbeats, plus request time, after its lease ends.",
     "L6": "Without the store, a handler is aborted within 250 ms after its local deadline or its process resumes.",

@@ -6,7 +6,7 @@ import bisect
 import math
 from collections import defaultdict
 from dataclasses import dataclass, field
-from typing import get_args
+from typing import Any, get_args
 
 from leaselib._model.enums import SkipReason
 from leaselib._model.records import ClaimRequest, Record
@@ -87,8 +87,11 @@ class OperatorSettings:
             return None
         horizon_ms = now_ms + EARLY_MS
         resumed_in_future = self.resumed and self.paused_until_ms > horizon_ms
-        if request.slot_ms < self.paused_until_ms and not resumed_in_future:
+        waits_for_resume = request.version is not None and request.sets_due and request.next_slot_ms is None
+        if (now_ms if waits_for_resume else request.slot_ms) < self.paused_until_ms and not resumed_in_future:
             return "paused"
+        if request.overridden and self.schedule is None:
+            return "rescheduled"
         if request.slot_ms < self.rescheduled_ms <= horizon_ms or self.schedule not in (None, request.schedule):
             return "rescheduled"
         return None
@@ -103,6 +106,8 @@ class JobModel:
         tokens: The start of every token. All jobs share this dictionary.
         surviving_fence: The highest fence that survived a data loss, until the next start.
         floor_ms: The highest deleted slot.
+        metadata: The job's version, run requests, due slot and expiry, among other keys that nothing relies on.
+        failed_slots: The slots of the runs that ended without success since the last purge.
     """
 
     namespace: str
@@ -122,6 +127,25 @@ class JobModel:
     slot_by_local_time: dict[str, int] = field(default_factory=dict)
     slots: defaultdict[int, SlotHistory] = field(default_factory=lambda: defaultdict(SlotHistory))
     settings: OperatorSettings = field(default_factory=OperatorSettings)
+    metadata: dict[str, Any] = field(default_factory=dict)
+    failed_slots: set[int] = field(default_factory=set)
+
+    def update_metadata(self, changes) -> None:
+        self.settings.update(changes)
+        self.metadata = {key: value for key, value in {**self.metadata, **changes}.items() if value is not None}
+        if "failures" in changes:
+            self.failed_slots = set(changes["failures"] or ())
+
+    def is_current(self, request: ClaimRequest) -> bool:
+        """Return whether a claim carries the version that the job has. A job in code has none."""
+        return request.version == self.metadata.get("version")
+
+    def has_pending_request(self, request_id: str, now_ms: int) -> bool:
+        deadline_ms, slot_ms, _ = self.metadata.get(f"request:{request_id}", (-math.inf, None, None))
+        return slot_ms is None and now_ms <= deadline_ms
+
+    def consume_request(self, request_id: str) -> None:
+        self.metadata.pop(f"request:{request_id}", None)
 
     def start_of(self, record: Record) -> Start:
         return Start(
@@ -154,6 +178,8 @@ class JobModel:
             self.running_slots.add(record.slot_ms)
         else:
             bisect.insort(self.ended_slots, record.slot_ms)
+        if record.status in ("failed", "interrupted"):
+            self.failed_slots.add(record.slot_ms)
 
     def delete(self, slot_ms: int) -> Record | None:
         self.floor_ms = slot_ms if self.floor_ms is None else max(slot_ms, self.floor_ms)
@@ -202,7 +228,8 @@ class JobModel:
         self.last_skip_reason = None
         self.slot_by_local_time = {time: slot for time, slot in self.slot_by_local_time.items() if slot in known_slots}
         self.settings = OperatorSettings()
-        self.settings.update(entry.metadata)
+        self.metadata = {}
+        self.update_metadata({"failures": None, **entry.metadata})
         self.surviving_fence = max((record.fence for record in survivors), default=0)
         self.lower_fence_after_loss(entry.now_ms)
 

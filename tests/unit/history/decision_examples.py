@@ -659,7 +659,62 @@ def _repeated_at_the_next_local_time(history: Decisions) -> None:
     )
 
 
+def _set_metadata(history: Decisions, **changes: Any) -> None:
+    history.entries.append(Entry("update_metadata", JOB, T0, response=True, metadata=changes))
+
+
+@violates("S36")
+def run_starts_under_a_replaced_definition(history: Decisions) -> None:
+    _set_metadata(history, version="new")
+    history.claim(record(), version="old")
+
+
+@violates("S36")
+def takeover_changes_the_input(history: Decisions) -> None:
+    run = history.claim(record(run_input="old"), run_input="old")
+    history.claim(next_attempt(run, run_input="new"), T0 + 20_000, takeover_of=1)
+
+
+@violates("S35")
+def request_starts_a_second_run(history: Decisions) -> None:
+    _set_metadata(history, **{"request:1": [T0 + 30_000, None, None]})
+    for offset_ms, token in ((0, "a"), (1, "b")):
+        history.claim(record(T0 + offset_ms, token, T0 + offset_ms), T0 + offset_ms, request_id="1", overlap="allow")
+
+
+def _manual_run_interrupts(overlap: str) -> Build:
+    def build(history: Decisions) -> None:
+        now_ms = T0 + 20_000
+        closed = replace(history.won(), status="interrupted", ended_ms=now_ms, error="superseded")
+        history.claim(record(now_ms, "b", now_ms), now_ms, closed, reason="manual", overlap=overlap)
+
+    return build
+
+
+@violates("S38")
+def start_leaves_its_slot_due(history: Decisions) -> None:
+    _set_metadata(history, due=T0)
+    history.claim(record(), sets_due=True, next_slot_ms=T0 + 1)
+    history.entries[-1].metadata_after = {"due": T0}
+
+
+@violates("S38")
+def paused_one_off_is_no_longer_due(history: Decisions) -> None:
+    _set_metadata(history, version="1", due=T0, paused=[None, T0, "ann", ""])
+    history.claim(record(), outcome="paused", put=False, version="1", sets_due=True)
+    history.entries[-1].metadata_after = {}
+
+
+@violates("S22")
+def job_is_deleted_before_it_expires(history: Decisions) -> None:
+    _set_metadata(history, version="1", expires=T0 + 1)
+    history.entries.append(Entry("expire", JOB, T0, response=True))
+
+
 INVALID_DECISIONS |= {
+    "manual run interrupts a dead run": (frozenset({"S37"}), _manual_run_interrupts("skip")),
+    "manual run interrupts a dead run that it may overlap": (frozenset({"S37"}), _manual_run_interrupts("allow")),
+    "rescheduled although the version is current": (frozenset({"L1"}), _refused("rescheduled")),
     "late within max_late": (frozenset({"L1"}), _refused("late", late_ms=60_000)),
     "early although due": (frozenset({"L1"}), _refused("early")),
     "superseded by nothing": (frozenset({"L1"}), _refused("superseded")),

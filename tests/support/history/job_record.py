@@ -1,0 +1,79 @@
+"""Check decisions against a job's record: its definition, run requests, due slot, kept failures and expiry.
+
+Each function yields (invariant, message) pairs, and is called before the decision is applied to the model.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from leaselib._model.records import ClaimRequest, Record
+from tests.support.history.base import Entry
+from tests.support.history.job_model import LATE_TOLERANCE_MS, JobModel
+
+Problems = Iterator[tuple[str, str]]
+
+KEPT_FAILURES = 20
+
+
+def check_new_run(job: JobModel, request: ClaimRequest, record: Record, now_ms: int) -> Problems:
+    """Check what a first attempt was started under."""
+    if not job.is_current(request):
+        version = job.metadata.get("version")
+        yield "S36", f"slot {record.slot_ms} started under version {request.version}; the job has {version}"
+    if record.run_input != request.run_input:
+        yield "S36", f"slot {record.slot_ms} has input {record.run_input!r}; its claim had {request.run_input!r}"
+    if request.request_id is not None and not job.has_pending_request(request.request_id, now_ms):
+        yield "S35", f"slot {record.slot_ms} started for request {request.request_id}, which was not pending"
+
+
+def check_manual_claim(job: JobModel, entry: Entry) -> Problems:
+    """Check that the start of a manual run ends no other run."""
+    is_new = entry.slot_ms not in job.runs and any(record.slot_ms == entry.slot_ms for record in entry.puts)
+    closed = [record.slot_ms for record in entry.puts if record.status == "interrupted"]
+    if entry.request.reason == "manual" and is_new and closed:
+        yield "S37", f"the manual run {entry.slot_ms} interrupted the runs {closed}"
+
+
+def check_due(job: JobModel, entry: Entry) -> Problems:
+    """Check how a claim changed the job's due slot."""
+    request = entry.request
+    outcome = entry.response.outcome
+    before_ms = job.metadata.get("due")
+    after_ms = entry.metadata_after.get("due")
+    if outcome == "won" and entry.slot_ms not in job.runs and request.sets_due:
+        allowed = {request.next_slot_ms}
+    elif _settles_due_slot(job, request, outcome):
+        allowed = {before_ms, request.next_slot_ms}
+    else:
+        allowed = {before_ms}
+    if after_ms not in allowed:
+        yield "S38", f"the due slot was {before_ms}, and is {after_ms} after slot {entry.slot_ms} was {outcome!r}"
+
+
+def _settles_due_slot(job: JobModel, request: ClaimRequest, outcome: str) -> bool:
+    if not request.sets_due or not job.is_current(request) or job.metadata.get("due", float("inf")) > request.slot_ms:
+        return False
+    if outcome in ("overlap", "paused"):
+        return request.version is None or request.next_slot_ms is not None  # The last slot of a stored job waits.
+    return outcome in ("won", "running", "finished", "interrupted", "superseded", "repeated")
+
+
+def check_trimmed_failure(job: JobModel, request: ClaimRequest, run: Record) -> Problems:
+    """Check that only later failures evict a failure."""
+    later = [slot_ms for slot_ms in job.failed_slots if slot_ms > run.slot_ms]
+    if run.slot_ms in job.failed_slots and len(later) < min(request.history_size, KEPT_FAILURES):
+        yield "S22", f"the {run.status} run {run.slot_ms} was trimmed after only {len(later)} later failures"
+
+
+def check_expiry(job: JobModel, now_ms: int) -> Problems:
+    """Check the deletion of a whole job."""
+    expires_ms = job.metadata.get("expires")
+    is_stored = "version" in job.metadata
+    if expires_ms is None or now_ms < expires_ms:
+        yield "S22", f"{job.name!r} was deleted at {now_ms}, but expires at {expires_ms}"
+    if unfinished := job.running_slots if is_stored else job.live_slots(now_ms):
+        yield "S22", f"{job.name!r} was deleted with the unfinished runs {sorted(unfinished)}"
+    # Without a version, only its age keeps a late claim from repeating a deleted run.
+    if not is_stored and any(now_ms - run.started_ms <= LATE_TOLERANCE_MS for run in job.runs.values()):
+        yield "S22", f"{job.name!r} was deleted while a late claim could still repeat one of its runs"
