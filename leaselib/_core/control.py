@@ -181,7 +181,7 @@ class OverdueScanElection(ControlRequest[bool]):
         if self._shard.stopping:
             return None
         interval_number = self._shard.store_ms(now_ms) // self._interval_ms
-        return PutEntry(kind=EntryKind.OVERDUE_ELECTION, name=str(interval_number), text="-", keep=1)
+        return PutEntry(kind=EntryKind.SCAN_ELECTION, name=str(interval_number), text="-", keep=1)
 
     def on_response(self, response: bool, sent_ms: int, now_ms: int) -> None:
         self.schedule_next(now_ms)

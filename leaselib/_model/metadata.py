@@ -195,7 +195,8 @@ class EntryKind:
     JOB_DEFINITIONS: Final = "code"  # The jobs of an instance under their digest. Only older releases write these.
     PROGRESS: Final = "progress"  # A Progress under a RunKey.
     OVERDUE: Final = "overdue"  # A marker under the RunKey of a slot that was reported as overdue.
-    OVERDUE_ELECTION: Final = "scans"  # A marker per scan period. Its first writer performs the scan.
+    OVERDUE_ELECTION: Final = "watch"  # The SCAN_ELECTION of older releases, whose scan does not see job records.
+    SCAN_ELECTION: Final = "scans"  # A marker per scan period. Its first writer performs the overdue scan.
     OVERDUE_SCAN: Final = "searched"  # The state of the last overdue scan.
     DASHBOARD: Final = "dashboard"  # The secret that dashboard processes share.
 

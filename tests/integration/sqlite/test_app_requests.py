@@ -16,7 +16,11 @@ from tests.support.sql_stores import find_jobs, metadata_of
 
 CREATE = UpdateJobMetadata.of("job", {"version": "v1"}, {"version": None})
 CREATED = {"version": "v1"}
-NEEDS_AUTOCOMMIT = pytest.mark.skipif(sys.version_info < (3, 12), reason="The autocommit option needs Python 3.12.")
+TRANSACTIONAL_MODES = [{}]
+AUTOCOMMIT_MODES = [{"isolation_level": None}]
+if sys.version_info >= (3, 12):
+    TRANSACTIONAL_MODES.append({"autocommit": False})
+    AUTOCOMMIT_MODES.append({"autocommit": True})
 
 
 @pytest.fixture
@@ -34,7 +38,7 @@ def connect(path):
 
 @pytest.mark.parametrize("commit", [True, False])
 @pytest.mark.parametrize("initialized", [True, False])
-@pytest.mark.parametrize("options", [{}, pytest.param({"autocommit": False}, marks=NEEDS_AUTOCOMMIT)], ids=str)
+@pytest.mark.parametrize("options", TRANSACTIONAL_MODES, ids=str)
 def test_requests_commit_or_roll_back_with_the_transaction(store, connect, options, initialized, commit):
     if initialized:
         store.ping()
@@ -65,9 +69,7 @@ def test_read_does_not_leave_a_transaction_open(store, connect):
     assert store.ping().epoch == epoch
 
 
-@pytest.mark.parametrize(
-    "options", [{"isolation_level": None}, pytest.param({"autocommit": True}, marks=NEEDS_AUTOCOMMIT)], ids=str
-)
+@pytest.mark.parametrize("options", AUTOCOMMIT_MODES, ids=str)
 def test_write_commits_at_once_in_autocommit_mode(store, connect, options):
     assert store._send_in_transaction(connect(**options), CREATE)
     assert metadata_of(store) == CREATED
