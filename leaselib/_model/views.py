@@ -181,9 +181,9 @@ class AuditEntry:
         at: When it was recorded, on the store's clock.
         by: The same as `actor`.
         verb: The same as `action`.
-        job: The name of the affected job.
+        job: The name of the affected job, or `*` for an action on all jobs.
         why: The same as `reason`.
-        slot: The slot of the requested or cancelled run.
+        slot: The slot of the cancelled run, or the original slot of a rerun.
         until: The end of a timed pause.
         schedule: The new schedule override, or None for a reset.
     """
@@ -199,7 +199,7 @@ class AuditEntry:
 
     @property
     def action(self) -> str:
-        """One of `pause`, `resume`, `run`, `cancel`, `reschedule` and `purge`."""
+        """One of `pause`, `resume`, `run`, `rerun`, `cancel`, `reschedule`, `purge` and `delete`."""
         return self.verb
 
     @property

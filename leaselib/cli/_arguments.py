@@ -11,6 +11,14 @@ URL_VARIABLE = "LEASELIB_URL"
 MIN_SECONDS = 0.01
 MAX_SECONDS = 86_400
 MAX_INTEGER = 10**9
+DEFAULT_JOB_LIMIT = 100
+DEFAULT_JSON_JOB_LIMIT = 1_000
+STATE_FILTERS = {
+    "failed": "whose last run did not succeed",
+    "overdue": "that are overdue",
+    "running": "with an unfinished run",
+    "paused": "that are paused",
+}
 
 
 def seconds(text: str) -> float:
@@ -61,6 +69,24 @@ def add_job(parser: ArgumentParser) -> None:
 
 def add_job_or_all(parser: ArgumentParser) -> None:
     parser.add_argument("job", metavar="JOB", nargs="?", help="The job name (default: all jobs).")
+
+
+def add_slot(parser: ArgumentParser, default: str) -> None:
+    help_text = f"The run's scheduled time, as `leaselib runs` shows it (default: {default})."
+    parser.add_argument("slot", metavar="SLOT", nargs="?", help=help_text)
+
+
+def add_job_selection(parser: ArgumentParser) -> None:
+    """Add the arguments that `read_selection` evaluates."""
+    add_job_filter(parser)
+    states = parser.add_mutually_exclusive_group()
+    for state, description in STATE_FILTERS.items():
+        states.add_argument(
+            f"--{state}", dest="state", action="store_const", const=state, help=f"Show only jobs {description}."
+        )
+    parser.set_defaults(state="all")
+    limit_help = f"Show at most N jobs (default: {DEFAULT_JOB_LIMIT}, or {DEFAULT_JSON_JOB_LIMIT} with --json)."
+    parser.add_argument("--limit", type=integer, metavar="N", help=limit_help)
 
 
 def add_job_filter(parser: ArgumentParser) -> None:

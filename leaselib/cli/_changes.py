@@ -37,7 +37,9 @@ def snapshot_changes(store: Store, before: Snapshot, after: Snapshot, timeout: f
             yield f"{job.name}  unreadable: {job.error}"
             continue
         old_runs = current_runs(old) if old else {}
-        runs = _runs_between_polls(store, old_runs, job, timeout) | current_runs(job)
+        # A job that has only entered the selection may have a long history, which is not news.
+        was_hidden = old is None and (before.has_more or len(before.jobs) < before.counts["all"].value)
+        runs = ({} if was_hidden else _runs_between_polls(store, old_runs, job, timeout)) | current_runs(job)
         for slot in sorted(runs):
             for text in run_changes(old_runs.get(slot), runs[slot], before.clock.now, now):
                 yield f"{job.name}  slot {format_time(slot, now)}  {text}"
@@ -56,7 +58,7 @@ def _condition_changes(old: JobView | None, new: JobView, now: datetime) -> Iter
     before = describe_conditions(old, now) if old else {}
     after = describe_conditions(new, now)
     for condition, text in after.items():
-        if condition is Condition.NO_INSTANCE:
+        if condition is Condition.NO_INSTANCE and new.handler is None:
             continue  # Reported once for the instance instead of once per job.
         still_overdue = condition is Condition.OVERDUE and condition in before
         if text != before.get(condition) and not still_overdue:

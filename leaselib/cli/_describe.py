@@ -9,17 +9,21 @@ from datetime import datetime
 from enum import Enum, auto
 
 from leaselib._model.views import Override, Run
-from leaselib._monitoring.display import age_s, format_run_duration, format_skip, format_state
+from leaselib._monitoring.display import age_s, format_run_duration, format_skip, format_state, lease_state
 from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
 from leaselib._util.formatting import format_duration, format_time
 
 PROGRESS_BAR_WIDTH = 20
+MAX_ARGUMENTS_LENGTH = 200
+MAX_DEFINITIONS = 5
 
 
 class Condition(Enum):
     """A state of a job that gets a line of its own below the job's row."""
 
+    STORED = auto()
     OVERDUE = auto()
+    BLOCKED = auto()
     PAUSED = auto()
     RESCHEDULED = auto()
     DEFINITIONS_DIFFER = auto()
@@ -31,18 +35,27 @@ def describe_conditions(job: JobView, now: datetime) -> dict[Condition, str]:
     """Describe each condition that applies to the job."""
     lines = {}
     active = [definition for definition in job.versions if definition.alive]
+    if job.handler is not None:
+        lines[Condition.STORED] = _describe_stored(job)
     if job.overdue_since:
         last_run = f"last run: {format_time(job.last.slot, now)}" if job.last else "no runs recorded"
         lines[Condition.OVERDUE] = f"overdue since slot {format_time(job.overdue_since, now)}; {last_run}"
+    if job.blocked_since:
+        lines[Condition.BLOCKED] = f"blocked by an unfinished run since slot {format_time(job.blocked_since, now)}"
     if job.paused:
         until = f" until {format_time(job.paused.until, now)}" if job.paused.until else ""
         lines[Condition.PAUSED] = f"paused{until} {_attribution(job.paused, now)}"
     if job.rescheduled:
         lines[Condition.RESCHEDULED] = f"rescheduled to {job.rescheduled.schedule} {_attribution(job.rescheduled, now)}"
     if len(active) > 1:
-        definitions = "; ".join(_describe_definition(definition) for definition in active)
+        functions_differ = len({definition.function for definition in active} - {None}) > 1
+        definitions = "; ".join(
+            _describe_definition(definition, with_function=functions_differ) for definition in active[:MAX_DEFINITIONS]
+        )
         lines[Condition.DEFINITIONS_DIFFER] = f"job definitions differ: {definitions}"
-    if job.versions and not active:
+    if job.handler_missing:
+        lines[Condition.NO_INSTANCE] = f"no running instance has the handler {job.handler}"
+    elif job.handler is None and job.versions and not active:
         last_seen = max(definition.until for definition in job.versions)
         lines[Condition.NO_INSTANCE] = f"no running instance has this job; last seen {format_time(last_seen, now)}"
     if job.skipped:
@@ -55,9 +68,17 @@ def _attribution(override: Override, now: datetime) -> str:
     return f"by {override.actor} at {format_time(override.since, now)}{reason}"
 
 
-def _describe_definition(definition: JobDefinition) -> str:
+def _describe_stored(job: JobView) -> str:
+    arguments = json.dumps(job.kwargs, ensure_ascii=False)
+    if len(arguments) > MAX_ARGUMENTS_LENGTH:
+        arguments = f"{arguments[:MAX_ARGUMENTS_LENGTH]}… (see --json)"
+    return f"stored job{' (finished)' if job.finished else ''}: handler {job.handler}, arguments {arguments}"
+
+
+def _describe_definition(definition: JobDefinition, *, with_function: bool) -> str:
+    function = f"{definition.function}, " if with_function and definition.function else ""
     options = "".join(f", {name}={value}" for name, value in definition.options.items())
-    return f"{definition.schedule}{options} on {abbreviate_names(definition.running_instances)}"
+    return f"{function}{definition.schedule}{options} on {abbreviate_names(definition.running_instances)}"
 
 
 def abbreviate_names(names: Sequence[str]) -> str:
@@ -89,12 +110,19 @@ def describe_result(run: Run) -> Iterator[str]:
         yield f"result: {json.dumps(run.result, ensure_ascii=False)}"
 
 
+def describe_state(run: Run, now: datetime) -> str:
+    """Describe a run's state. The time left on a live lease is omitted, because it looks like the job's."""
+    if lease_state(run, now) == "live":
+        return f"running for {format_duration(age_s(run, now))}"
+    return format_state(run, now)
+
+
 def run_cells(run: Run, now: datetime) -> dict[str, str]:
     """Return every table cell that describes a run, by column title."""
     return {
         "JOB": run.job,
         "SLOT": format_time(run.slot, now),
-        "STATE": format_state(run, now),
+        "STATE": describe_state(run, now),
         "TOKEN": run.token,
         "ATTEMPT": str(run.attempt),
         "TRIGGER": run.reason,

@@ -14,6 +14,8 @@ from leaselib.stores import Store, mask_url
 
 JsonObject = dict[str, Any]
 
+DEFAULT_FORMER_INSTANCES = 20
+
 
 def encode_location(url: str, store: Store) -> JsonObject:
     return {"store": mask_url(url), "namespace": store.namespace}
@@ -23,8 +25,11 @@ def encode_unreachable(error: Exception) -> JsonObject:
     return {"reachable": False, "error": str(error)}
 
 
-def encode_snapshot(snapshot: Snapshot, *, tokens: bool = False) -> JsonObject:
+def encode_snapshot(snapshot: Snapshot, *, tokens: bool = False, limit: int | None = None) -> JsonObject:
+    """Encode a snapshot, with all running instances and up to `limit` others."""
     clock = snapshot.clock
+    former = [instance for instance in snapshot.instances if not instance.alive]
+    omitted = {id(instance) for instance in former[limit or DEFAULT_FORMER_INSTANCES :]}
     return {
         "reachable": True,
         "now": clock.now,
@@ -33,7 +38,11 @@ def encode_snapshot(snapshot: Snapshot, *, tokens: bool = False) -> JsonObject:
         "epoch": clock.epoch or None,
         "malformed": len(snapshot.errors),
         "jobs": [_encode_job(job, clock.now, tokens=tokens) for job in snapshot.jobs],
-        "instances": [encode_instance(instance) for instance in snapshot.instances],
+        "instances": [encode_instance(instance) for instance in snapshot.instances if id(instance) not in omitted],
+        "job_counts": {state: count.value for state, count in snapshot.counts.items()},
+        "job_counts_capped": [state for state, count in snapshot.counts.items() if count.capped],
+        "more_jobs": snapshot.has_more or snapshot.search_incomplete,
+        "more_instances": len(omitted),
     }
 
 
@@ -56,6 +65,13 @@ def _encode_job(job: JobView, now: datetime, *, tokens: bool) -> JsonObject:
         "rescheduled": _encode_override(job.rescheduled),
         "error": job.error,
         "counted": sum(job.counts.values()),
+        "failed": job.failed,
+        "blocked_since": job.blocked_since,
+        "definitions_differ": job.definitions_differ,
+        "handler": job.handler,
+        "kwargs": job.kwargs,
+        "handler_missing": job.handler_missing,
+        "finished": job.finished,
     }
 
 
@@ -81,6 +97,7 @@ def encode_run(run: Run, now: datetime, progress: ProgressView | None = None, *,
         "attempts": [_encode_attempt(attempt) for attempt in run.attempts],
         "progress": run.progress,
         "result": run.result,
+        "rerun_of": run.rerun_of,
         "lease_state": lease,
         "lease_left": round(lease_left_s(run, now), 3) if lease else None,
         "age": round(age_s(run, now), 3),
@@ -91,6 +108,15 @@ def encode_run(run: Run, now: datetime, progress: ProgressView | None = None, *,
         encoded["progress"] = [progress.done, progress.total, progress.text, to_ms(progress.at)]
         encoded["progress_left"] = None if progress.left is None else round(progress.left.total_seconds(), 3)
     return encoded
+
+
+def encode_run_detail(run: Run, reruns: list[Run], now: datetime, *, tokens: bool = False) -> JsonObject:
+    """Encode a run with its traceback, its logs and the runs that repeat it."""
+    return encode_run(run, now, tokens=tokens) | {
+        "traceback": run.traceback,
+        "logs": [{"at": log.at, "level": log.level, "logger": log.logger, "message": log.message} for log in run.logs],
+        "reruns": [{"slot": rerun.slot, "status": rerun.status} for rerun in reruns],
+    }
 
 
 def _encode_attempt(attempt: Attempt) -> JsonObject:
@@ -112,6 +138,7 @@ def _encode_definition(definition: JobDefinition) -> JsonObject:
         "since": definition.since,
         "until": definition.until,
         "stopped": definition.stopped,
+        "function": definition.function,
     }
 
 
@@ -141,7 +168,8 @@ def encode_instance(instance: Instance) -> JsonObject:
         "since": instance.since,
         "seen": instance.seen,
         "alive": instance.alive,
-        "jobs": len(instance.jobs),
+        "jobs": instance.job_count,
+        "handlers": instance.handlers,
         "stopped": instance.stopped,
     }
 

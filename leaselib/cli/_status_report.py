@@ -33,6 +33,9 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
         "clock": f"{clock.now:%Y-%m-%d %H:%M:%SZ}, {clock.describe_offset()}",
         "created": created,
         "online": pluralize(len(running), "instance"),
+        "jobs": ", ".join(
+            f"{count} {'total' if state == 'all' else state}" for state, count in snapshot.counts.items()
+        ),
     }
     lines = []
     for label, value in fields.items():
@@ -43,13 +46,21 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
 def format_jobs(snapshot: Snapshot, *, tokens: bool = False) -> list[str]:
     """Return the job table, followed by the errors of unreadable jobs."""
     if not snapshot.jobs:
-        return ["No jobs found."]
+        return ["No jobs found.", *_format_omissions(snapshot)]
     columns = [column for column in COLUMNS if tokens or column != "TOKEN"]
     rows = [row for job in snapshot.jobs for row in _job_rows(job, snapshot.clock.now)]
     lines = format_table(columns, rows, OPTIONAL_COLUMNS)
     for error in dict.fromkeys(snapshot.errors):
         lines.extend(colorize(line, Color.RED) for line in wrap(error, DETAIL_INDENT))
-    return lines
+    return lines + _format_omissions(snapshot)
+
+
+def _format_omissions(snapshot: Snapshot) -> list[str]:
+    if snapshot.has_more:
+        return wrap(f"Showing the first {pluralize(len(snapshot.jobs), 'job')}. Increase --limit to see more.", 0)
+    if snapshot.search_incomplete:
+        return wrap("There are too many jobs to search them all. Give the exact name, or increase --limit.", 0)
+    return []
 
 
 def _job_rows(job: JobView, now: datetime) -> list[Row]:

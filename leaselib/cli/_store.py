@@ -3,25 +3,37 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import NamedTuple
 
 from leaselib._model.views import Instance, JobStatus
-from leaselib._monitoring.overview import job_names, overview
+from leaselib._monitoring.listing import JOB_FILTERS, JobCount, JobFilter, JobListing, JobPage
+from leaselib._monitoring.overview import overview
 from leaselib._monitoring.store_clock import ClockReading, read_clock
 from leaselib._monitoring.views import JobView
-from leaselib._util.validation import suggest_name
+from leaselib._util.validation import check_name
+from leaselib.cli._arguments import DEFAULT_JOB_LIMIT, DEFAULT_JSON_JOB_LIMIT
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.stores import MemoryStore, NotInitializedError, SQLiteStore, Store, mask_url, open_store
+from leaselib.stores import MemoryStore, NotInitializedError, SQLiteStore, Store, mask_url, open_store, suggest_job
 
 
 class Snapshot(NamedTuple):
-    """The state of a store at one moment."""
+    """The state of a store at one moment.
+
+    Attributes:
+        jobs: The selected jobs.
+        counts: The number of jobs in each state, regardless of the selection.
+        has_more: Whether the limit has cut off the selection.
+        search_incomplete: Whether the search gave up before it had examined every job.
+    """
 
     clock: ClockReading
     jobs: list[JobView]
     instances: list[Instance]
+    counts: dict[JobFilter, JobCount]
+    has_more: bool = False
+    search_incomplete: bool = False
 
     @property
     def errors(self) -> list[str]:
@@ -50,37 +62,65 @@ def _reject_mistyped_path(store: Store, timeout: float) -> None:
         pass  # The command will get the same error and report it in its own format.
 
 
-def read_snapshot(store: Store, timeout: float, job_filter: str | None = None) -> Snapshot:
+def read_selection(store: Store, args: argparse.Namespace) -> Snapshot:
+    """Read the jobs that the arguments of `add_job_selection` ask for."""
+    limit = args.limit or (DEFAULT_JSON_JOB_LIMIT if args.json else DEFAULT_JOB_LIMIT)
+    return read_snapshot(store, args.timeout, args.job, state=args.state, limit=limit)
+
+
+def read_snapshot(
+    store: Store,
+    timeout: float,
+    job_filter: str | None = None,
+    *,
+    state: JobFilter = "all",
+    limit: int = DEFAULT_JOB_LIMIT,
+) -> Snapshot:
     instances = store.instances(timeout=timeout)  # Read these first, so that connecting does not skew the clock offset.
-    names = filter_jobs(job_names(store, instances, timeout=timeout), job_filter)
+    listing = JobListing(store, instances, timeout)
+    page = select_jobs(store, listing, job_filter, state, limit, timeout)
+    counts = {name: listing.count(name) for name in JOB_FILTERS}
     clock = read_clock(store, timeout)
-    jobs = overview(store, names, instances, clock.now, timeout=timeout)
-    return Snapshot(clock=clock, jobs=jobs, instances=instances)
+    jobs = overview(store, page.names, instances, clock.now, timeout=timeout)
+    return Snapshot(clock, jobs, instances, counts, has_more=page.has_more, search_incomplete=page.truncated)
 
 
 def require_job(store: Store, name: str, timeout: float) -> JobStatus:
-    """Return a job's status. Raise StoreError if the job has never run and no instance registers it."""
+    """Return a job's status. Raise StoreError if the job has no runs and nothing defines it."""
     (status,) = store.status([name], timeout=timeout)
-    if status.last is None and status.error is None:
-        names = job_names(store, store.instances(timeout=timeout), timeout=timeout)
-        if name not in names:
-            raise _unknown_job(name, names)
+    if status.last is None and status.error is None and not store.has_job(name, timeout=timeout):
+        raise _unknown_job(store, name, timeout)
     return status
 
 
-def filter_jobs(names: list[str], job_filter: str | None) -> list[str]:
-    """Return the exact match, or else the names that contain the filter. Raise StoreError if nothing matches."""
+def select_jobs(
+    store: Store, listing: JobListing, job_filter: str | None, state: JobFilter, limit: int, timeout: float
+) -> JobPage:
+    """Return the exact match, or else the jobs whose names contain the filter. Raise StoreError if no name matches."""
     if job_filter is None:
-        return names
-    if job_filter in names:
-        return [job_filter]
-    matches = [name for name in names if job_filter.casefold() in name.casefold()]
-    if not matches:
-        raise _unknown_job(job_filter, names)
-    return matches
+        return listing.page(state, "", 0, limit)
+    if _is_job(store, job_filter, timeout):
+        is_selected = state == "all" or _is_in_state(overview(store, [job_filter], timeout=timeout)[0], state)
+        return JobPage([job_filter] if is_selected else [], has_more=False)
+    page = listing.page(state, job_filter, 0, limit)
+    if not page.names and not page.truncated and state == "all":
+        raise _unknown_job(store, job_filter, timeout)
+    return page
 
 
-def _unknown_job(name: str, names: Collection[str]) -> StoreError:
+def _is_job(store: Store, name: str, timeout: float) -> bool:
+    try:
+        check_name("job", name)
+    except ConfigurationError:
+        return False
+    return store.has_job(name, timeout=timeout)
+
+
+def _is_in_state(job: JobView, state: JobFilter) -> bool:
+    return bool({"failed": job.failed, "overdue": job.overdue, "running": job.unfinished, "paused": job.paused}[state])
+
+
+def _unknown_job(store: Store, name: str, timeout: float) -> StoreError:
     if "://" in name:  # A misplaced URL may contain a password.
         name = mask_url(name)
-    return StoreError(f"Unknown job {name!r:.100}. {suggest_name(name, names)}")
+    return StoreError(f"Unknown job {name!r:.100}. {suggest_job(store, name, timeout)}")

@@ -107,7 +107,7 @@ class Store(StoredJobs, StoreQueries):
             by: The earlier name of `actor`.
 
         Returns:
-            The names of the jobs whose pause this call has set.
+            The names of the paused jobs, including those that have kept a longer pause.
 
         Raises:
             ConfigurationError: The job is unknown, or `until` is not a time in the future.
@@ -310,7 +310,17 @@ class Store(StoredJobs, StoreQueries):
         """Call `purge`, record it in the audit log with `reason` and `actor`, and return the number of deleted runs."""
         admin = Cleanup(self, actor=actor, reason=reason, timeout=timeout)
         deleted = self.purge(job, force=force, timeout=timeout)
-        admin.log_purge(job)
+        admin.log_deletion(job, "purge")
+        return deleted
+
+    def delete_job_and_log(
+        self, name: str, *, reason: str = "", actor: str | None = None, timeout: float = DEFAULT_TIMEOUT_S
+    ) -> bool:
+        """Call `delete_job`, record it in the audit log with `reason` and `actor`, and return whether it existed."""
+        admin = Cleanup(self, actor=actor, reason=reason, timeout=timeout)
+        deleted = self.delete_job(name, timeout=timeout)
+        if deleted:
+            admin.log_deletion(name, "delete")
         return deleted
 
     # Names from earlier releases. A subclass may override either name; see `_legacy.link_renamed_members`.

@@ -71,9 +71,9 @@ class Cleanup(Admin):
         except StoreError as error:
             _log.warning("Job %r was purged, but it may still be listed: %s", job, error)
 
-    def log_purge(self, job: str) -> None:
-        """Record a purge if possible. A full store rejects the entry, but purging it must still succeed."""
+    def log_deletion(self, job: str, action: str) -> None:
+        """Record a deletion if possible. A full store rejects the entry, but freeing space must still succeed."""
         try:
-            self._audit(self._record(job, "purge"))
+            self._audit(self._record(job, action))
         except StoreError as error:
-            _log.warning("Job %r was purged, but the audit log entry could not be written: %s", job, error)
+            _log.warning("The %s of job %r succeeded, but it could not be logged: %s", action, job, error)

@@ -35,7 +35,8 @@ class Pauses(Admin):
             jobs = self._bulk_candidates(FindJobs("all"))
             if jobs:  # The entry comes first, so that an interrupted bulk pause is in the log too.
                 self._audit(self._record(ALL_JOBS, "pause")._replace(until_ms=until_ms))
-            return self._update(jobs, lambda metadata: plan_bulk_pause(metadata, pause))
+            self._update(jobs, lambda metadata: plan_bulk_pause(metadata, pause))
+            return jobs
         self._check_known(job)
         self._store.send_request(UpdateJobMetadata.of(job, {"paused": list(pause), BULK_KEY: None}), self._timeout)
         self._audit(self._record(job, "pause")._replace(until_ms=until_ms))

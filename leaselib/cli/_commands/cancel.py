@@ -17,38 +17,45 @@ from leaselib._util.timeparse import parse_time
 from leaselib.cli import _arguments, _json
 from leaselib.cli._output import ExitCode, print_json, print_text
 from leaselib.cli._store import open_existing_store, require_job
-from leaselib.errors import StoreError
+from leaselib.errors import ConfigurationError, StoreError
+from leaselib.stores import Store
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     _arguments.add_store(parser)
-    _arguments.add_job(parser)
+    parser.add_argument("job", metavar="JOB", nargs="?", help="The job name. Required unless --all is given.")
+    _arguments.add_slot(parser, default="all unfinished runs")
     parser.add_argument(
-        "slot",
-        metavar="SLOT",
-        nargs="?",
-        help="The run's scheduled time, as `leaselib status` shows it (default: all unfinished runs).",
+        "--all", action="store_true", help="Cancel the unfinished runs of all jobs, as after a restore."
     )
     _arguments.add_audit_fields(parser)
     _arguments.add_json(parser)
 
 
 def run(args: argparse.Namespace) -> ExitCode:
+    if args.all == (args.job is not None):
+        raise ConfigurationError("Give either JOB or --all.")
     with open_existing_store(args) as store:
-        require_job(store, args.job, args.timeout)
         now = store.now(timeout=args.timeout)
-        slot = None
-        if args.slot is not None:
-            slot = _match_slot(args.slot, store.unfinished([args.job], timeout=args.timeout), now)
-        cancelled = store.cancel(args.job, slot, reason=args.reason, actor=args.actor, timeout=args.timeout)
+        cancelled = _cancel(store, args, now)
     if args.json:
         print_json({"cancelled": [_json.encode_run(run, now) for run in cancelled]})
     elif not cancelled:
-        print_text(f"Job {args.job} is not running.")
+        print_text("No jobs are running." if args.all else f"Job {args.job} is not running.")
     else:
         for run in cancelled:
             print_text(f"Cancelled {run.job} (slot {format_time(run.slot, now)}) on {run.runner}.")
     return ExitCode.SUCCESS
+
+
+def _cancel(store: Store, args: argparse.Namespace, now: datetime) -> list[Run]:
+    if args.all:
+        return store.cancel_all(reason=args.reason, actor=args.actor, timeout=args.timeout)
+    require_job(store, args.job, args.timeout)
+    slot = None
+    if args.slot is not None:
+        slot = _match_slot(args.slot, store.unfinished([args.job], timeout=args.timeout), now)
+    return store.cancel(args.job, slot, reason=args.reason, actor=args.actor, timeout=args.timeout)
 
 
 def _match_slot(text: str, unfinished: list[Run], now: datetime) -> datetime:

@@ -11,15 +11,18 @@ from __future__ import annotations
 import argparse
 from datetime import datetime
 
+from leaselib._model.records import JobState
 from leaselib._model.views import Instance
-from leaselib._monitoring.overview import job_names
+from leaselib._monitoring.listing import JobListing
 from leaselib._util.formatting import format_duration, format_time
 from leaselib.cli import _arguments, _json
-from leaselib.cli._output import ExitCode, print_json, print_lines, print_text
-from leaselib.cli._store import filter_jobs, open_existing_store
+from leaselib.cli._output import ExitCode, print_error, print_json, print_lines, print_text
+from leaselib.cli._store import open_existing_store, select_jobs
 from leaselib.cli._table import Row, format_table
+from leaselib.stores import Store
 
 COLUMNS = ("INSTANCE", "STATE", "VERSION", "WORKERS", "JOBS", "STARTED", "SEEN")
+MAX_MATCHED_JOBS = 1_000
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -34,12 +37,12 @@ def run(args: argparse.Namespace) -> ExitCode:
         instances = store.instances(timeout=args.timeout)
         now = store.now(timeout=args.timeout)
         if args.job is not None:
-            jobs = filter_jobs(job_names(store, instances, timeout=args.timeout), args.job)
-            instances = [instance for instance in instances if any(job in instance.jobs for job in jobs)]
+            instances = _with_matching_job(store, instances, args)
     instances.sort(key=lambda instance: not instance.alive)
     shown = instances[: args.limit]
     if args.json:
-        print_json({"now": now, "instances": [_json.encode_instance(instance) for instance in shown]})
+        encoded = [_json.encode_instance(instance) for instance in shown]
+        print_json({"now": now, "instances": encoded, "more_instances": len(instances) - len(shown)})
     elif not shown:
         print_text("No instances found.")
     else:
@@ -49,14 +52,26 @@ def run(args: argparse.Namespace) -> ExitCode:
     return ExitCode.SUCCESS
 
 
+def _with_matching_job(store: Store, instances: list[Instance], args: argparse.Namespace) -> list[Instance]:
+    listing = JobListing(store, instances, args.timeout)
+    page = select_jobs(store, listing, args.job, "all", MAX_MATCHED_JOBS, args.timeout)
+    if page.has_more or page.truncated:
+        print_error(f"Only the first {len(page.names)} matching jobs were considered. Give a more exact name.")
+    matches: set[int] = set()
+    for job, state in store.job_states(page.names, 0, args.timeout).items():
+        metadata = state.metadata if isinstance(state, JobState) else {}
+        matches.update(id(instance) for instance in listing.fleet.with_job(job, metadata))
+    return [instance for instance in instances if id(instance) in matches]
+
+
 def _row(instance: Instance, now: datetime) -> Row:
     cells = {
         "INSTANCE": instance.name,
         "STATE": "up" if instance.alive else "down",
         "VERSION": instance.version,
         "WORKERS": str(instance.workers),
-        "JOBS": str(len(instance.jobs)),
+        "JOBS": str(instance.job_count),
         "STARTED": format_time(instance.since, now),
         "SEEN": f"{format_duration((now - instance.seen).total_seconds())} ago",
     }
-    return Row(cells)
+    return Row(cells, [f"handlers: {', '.join(instance.handlers):.500}"] if instance.handlers else [])

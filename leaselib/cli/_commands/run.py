@@ -10,60 +10,20 @@ from __future__ import annotations
 
 import argparse
 
-from leaselib._model.views import Run
-from leaselib._util import clock
-from leaselib._util.formatting import format_iso, format_time
-from leaselib.cli import _arguments, _json
-from leaselib.cli._changes import run_changes
-from leaselib.cli._describe import describe_result
-from leaselib.cli._output import ExitCode, print_json, print_text
+from leaselib.cli import _arguments
+from leaselib.cli._follow import add_follow_arguments, follow_run
+from leaselib.cli._output import ExitCode
 from leaselib.cli._store import open_existing_store, require_job
-from leaselib.errors import StoreError
-from leaselib.stores import Store
-
-POLL_INTERVAL_S = 0.5
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     _arguments.add_store(parser)
     _arguments.add_job(parser)
-    parser.add_argument(
-        "--wait",
-        type=_arguments.seconds,
-        default=30,
-        metavar="SECONDS",
-        help="Wait this long for an instance to start the run (default: %(default)s).",
-    )
-    parser.add_argument("--detach", action="store_true", help="Exit as soon as the run has started.")
-    _arguments.add_audit_fields(parser)
-    _arguments.add_json(parser)
+    add_follow_arguments(parser)
 
 
 def run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store:
         require_job(store, args.job, args.timeout)
         started = store.run_now(args.job, wait=args.wait, reason=args.reason, actor=args.actor, timeout=args.timeout)
-        result = _follow(store, started, args)
-        if args.json:
-            print_json(_json.encode_run(result, store.now(timeout=args.timeout)))
-    return ExitCode.SUCCESS if result.status in ("running", "success") else ExitCode.FAILURE
-
-
-def _follow(store: Store, current: Run, args: argparse.Namespace) -> Run:
-    """Print the run's changes until it ends, or only once with --detach. Return its last state."""
-    previous = None
-    previous_time = current.started_at
-    while True:
-        now = store.now(timeout=args.timeout)
-        if not args.json:
-            for text in (*run_changes(previous, current, previous_time, now), *describe_result(current)):
-                print_text(f"{format_time(now, now)}  {text}")
-        if current.status != "running" or args.detach:
-            return current
-        clock.sleep(POLL_INTERVAL_S)
-        latest = store.get(current.job, current.slot, timeout=args.timeout)
-        if latest is None:
-            raise StoreError(f"The run for slot {format_iso(current.slot)} was deleted, so its outcome is unknown.")
-        previous = current
-        previous_time = now
-        current = latest
+        return follow_run(store, started, args)

@@ -1,82 +1,108 @@
-"""Show a job's run history, newest first.
+"""Show a job's run history, newest first, or one run in full.
 
 Each row describes a run's latest attempt. SLOT is the time at which the run was due, and DELAY is the time from the
 slot to the start of the attempt. The most recently skipped slot, if any, follows the table.
 
-With --attempts, `expired` marks an attempt whose instance crashed or froze, and `handed-over` marks one whose instance
-shut down and released the run.
+With SLOT or --attempts, the command also shows attempts, the traceback and logs. `expired` marks an attempt whose
+instance crashed or froze, and `handed-over` marks one whose instance shut down and released the run.
 
-Exit codes: 0 on success; 1 if the store is unavailable, the job is unknown or its records are malformed.
+Exit codes: 0 on success; 1 if the store is unavailable, the job or slot is unknown, or the records are malformed.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Mapping
 from datetime import datetime
 
+from leaselib._model.records import JobState
 from leaselib._model.views import Run
-from leaselib._monitoring.display import (
-    format_run_duration,
-    format_skip,
-    format_state,
-)
-from leaselib._util.formatting import format_time
+from leaselib._monitoring.display import format_skip
+from leaselib._util.clock import from_ms
+from leaselib._util.formatting import format_iso
+from leaselib._util.timeparse import parse_time
 from leaselib.cli import _arguments, _json
-from leaselib.cli._describe import describe_result, run_cells
+from leaselib.cli._describe import run_cells
 from leaselib.cli._output import ExitCode, print_json, print_lines, print_text
+from leaselib.cli._run_detail import describe_links, describe_run
 from leaselib.cli._store import open_existing_store, require_job
 from leaselib.cli._table import Row, format_table
+from leaselib.errors import ConfigurationError, StoreError
+from leaselib.stores import Store
+
+SEARCHED_RUNS = 1_000
+"""How many recent runs are searched for failures and reruns, unless --limit is higher."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     _arguments.add_store(parser)
     _arguments.add_job(parser)
+    _arguments.add_slot(parser, default="the latest runs")
     _arguments.add_limit(parser)
+    parser.add_argument("--failed", action="store_true", help="Show only failed and interrupted runs.")
     parser.add_argument(
-        "--attempts", action="store_true", help="Show each run's attempts, checkpoint, result and full error."
+        "--attempts", action="store_true", help="Show each run's attempts, checkpoint, result, traceback and logs."
     )
     _arguments.add_json(parser)
     _arguments.add_tokens(parser)
 
 
 def run(args: argparse.Namespace) -> ExitCode:
+    if args.failed and args.slot is not None:
+        raise ConfigurationError("Give either SLOT or --failed, not both.")
     with open_existing_store(args) as store:
         skipped = require_job(store, args.job, args.timeout).skipped
-        runs = store.runs(args.job, args.limit, timeout=args.timeout)
         now = store.now(timeout=args.timeout)
+        runs, reruns = _read_runs(store, args, now)
     if args.json:
-        encoded = [_json.encode_run(run, now, tokens=args.tokens) for run in runs]
+        encoded = [_json.encode_run_detail(run, reruns[run.slot], now, tokens=args.tokens) for run in runs]
         print_json({"job": args.job, "now": now, "skipped": _json.encode_skip(skipped), "runs": encoded})
         return ExitCode.SUCCESS
     if runs:
-        print_lines(_format_runs(runs, now, tokens=args.tokens, attempts=args.attempts))
+        print_lines(_format_runs(runs, reruns, now, tokens=args.tokens, full=args.attempts or args.slot is not None))
     else:
-        print_text("No runs recorded.")
-    if skipped is not None:
+        print_text("No failed runs recorded." if args.failed else "No runs recorded.")
+    if skipped is not None and args.slot is None:
         print_text(format_skip(skipped, now))
     return ExitCode.SUCCESS
 
 
-def _format_runs(runs: list[Run], now: datetime, *, tokens: bool, attempts: bool) -> list[str]:
+def _read_runs(
+    store: Store, args: argparse.Namespace, now: datetime
+) -> tuple[list[Run], defaultdict[datetime, list[Run]]]:
+    """Return the runs to show, and the reruns by original slot."""
+    is_search = args.failed or args.slot is not None
+    recent = store.runs(args.job, max(args.limit, SEARCHED_RUNS) if is_search else args.limit, timeout=args.timeout)
+    reruns: defaultdict[datetime, list[Run]] = defaultdict(list)
+    for run in reversed(recent):
+        if run.rerun_of is not None:
+            reruns[run.rerun_of].append(run)
+    if args.slot is not None:
+        slot = parse_time(args.slot, now, upcoming=False)
+        if (found := store.get(args.job, slot, timeout=args.timeout)) is None:
+            raise StoreError(f"Job {args.job!r} has no run for slot {format_iso(slot)}. Omit SLOT to list its runs.")
+        return [found], reruns
+    if args.failed:
+        candidates = [*recent, *_older_failures(store, args, recent)]
+        return [run for run in candidates if run.status in ("failed", "interrupted")][: args.limit], reruns
+    return recent, reruns
+
+
+def _older_failures(store: Store, args: argparse.Namespace, recent: list[Run]) -> list[Run]:
+    """Return the failures that precede the recent runs, newest first. The job's record lists their slots."""
+    state = store.job_states([args.job], 0, args.timeout)[args.job]
+    slots = map(from_ms, reversed(state.metadata.get("failures", []))) if isinstance(state, JobState) else []
+    older = (store.get(args.job, slot, timeout=args.timeout) for slot in slots if recent and slot < recent[-1].slot)
+    return [run for run in older if run is not None]
+
+
+def _format_runs(
+    runs: list[Run], reruns: Mapping[datetime, list[Run]], now: datetime, *, tokens: bool, full: bool
+) -> list[str]:
     columns = ["SLOT", "STATE", "TOKEN", "ATTEMPT", "TRIGGER", "RUNNER", "DELAY", "DURATION"]
     if not tokens:
         columns.remove("TOKEN")
-    if attempts:
-        return format_table(columns, [Row(run_cells(run, now), list(_details(run, now))) for run in runs])
-    return format_table([*columns, "ERROR"], [Row(run_cells(run, now)) for run in runs], optional=["DELAY"])
-
-
-def _details(run: Run, now: datetime) -> Iterator[str]:
-    for attempt in run.attempts:
-        if attempt.outcome is None:
-            state = format_state(run, now)
-        else:
-            state = f"{attempt.outcome} after {format_run_duration(attempt)}"
-        yield f"attempt {attempt.number}: {state}, started {format_time(attempt.started_at, now)} on {attempt.runner}"
-    if run.checkpoint is not None:
-        yield f"checkpoint: {json.dumps(run.checkpoint, ensure_ascii=False)}"
-    yield from describe_result(run)
-    if run.error is not None:
-        yield f"error: {run.error}"
+    describe = describe_run if full else describe_links
+    rows = [Row(run_cells(run, now), list(describe(run, reruns[run.slot], now))) for run in runs]
+    return format_table(columns, rows) if full else format_table([*columns, "ERROR"], rows, optional=["DELAY"])

@@ -2,8 +2,9 @@
 
 Each job is listed with its latest run and any older unfinished runs. SLOT is the time at which a run was due, and AGE
 is the time since it ended or started. NEXT is the next slot, if a running instance has the job. RUNS counts the
-outcomes of the last 100 runs. Indented lines show progress, pauses, schedule overrides, overdue and skipped slots, and
-job definitions that differ between instances. The command works even if no instance is running.
+outcomes of the last 100 runs. Indented lines show progress, pauses, schedule overrides, overdue and skipped slots,
+job definitions that differ between instances, and the handler and arguments of a stored job. The command works even if
+no instance is running. With --json, `more_jobs` and `more_instances` say whether --limit has cut off a list.
 
 An unfinished run is `running` while its lease is valid. It is `expired` if its instance crashed or froze, and
 `released` if its instance shut down. Another instance with the job then takes over within two heartbeats.
@@ -18,13 +19,13 @@ import argparse
 from leaselib.cli import _arguments, _json
 from leaselib.cli._output import ExitCode, print_json, print_lines
 from leaselib.cli._status_report import format_header, format_jobs
-from leaselib.cli._store import open_existing_store, read_snapshot
+from leaselib.cli._store import open_existing_store, read_selection
 from leaselib.errors import StoreError
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     _arguments.add_store(parser)
-    _arguments.add_job_filter(parser)
+    _arguments.add_job_selection(parser)
     _arguments.add_json(parser)
     _arguments.add_tokens(parser)
 
@@ -33,14 +34,14 @@ def run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store:
         location = _json.encode_location(args.url, store)
         try:
-            snapshot = read_snapshot(store, args.timeout, args.job)
+            snapshot = read_selection(store, args)
         except StoreError as error:
             if not args.json:
                 raise
             print_json(location | _json.encode_unreachable(error))
             return ExitCode.FAILURE
     if args.json:
-        print_json(location | _json.encode_snapshot(snapshot, tokens=args.tokens))
+        print_json(location | _json.encode_snapshot(snapshot, tokens=args.tokens, limit=args.limit))
     else:
         print_lines(format_header(args.url, store.namespace, snapshot) + format_jobs(snapshot, tokens=args.tokens))
     return ExitCode.FAILURE if snapshot.errors else ExitCode.SUCCESS

@@ -22,7 +22,7 @@ from leaselib.cli import _arguments, _json
 from leaselib.cli._changes import snapshot_changes
 from leaselib.cli._output import ExitCode, Redraw, live_display, print_error, print_json, print_lines, print_text
 from leaselib.cli._status_report import format_header, format_jobs
-from leaselib.cli._store import Snapshot, open_existing_store, read_snapshot
+from leaselib.cli._store import Snapshot, open_existing_store, read_selection
 from leaselib.cli._table import paginate
 from leaselib.errors import StoreError
 from leaselib.stores import Store
@@ -32,7 +32,7 @@ MIN_PAGE_DURATION_S = 3
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     _arguments.add_store(parser)
-    _arguments.add_job_filter(parser)
+    _arguments.add_job_selection(parser)
     parser.add_argument(
         "--interval",
         type=_arguments.seconds,
@@ -72,17 +72,17 @@ class _Watcher:
     def poll_as_json(self) -> bool:
         location = _json.encode_location(self._args.url, self._store)
         try:
-            snapshot = read_snapshot(self._store, self._args.timeout, self._args.job)
+            snapshot = read_selection(self._store, self._args)
         except StoreError as error:
             print_json(location | _json.encode_unreachable(error))
             return False
-        print_json(location | _json.encode_snapshot(snapshot))
+        print_json(location | _json.encode_snapshot(snapshot, limit=self._args.limit))
         return not snapshot.errors
 
     def poll_as_text(self, index: int) -> bool:
         changes = [] if self._last_error is None else ["the store is available again"]
         try:
-            snapshot = read_snapshot(self._store, self._args.timeout, self._args.job)
+            snapshot = read_selection(self._store, self._args)
             if self._previous is not None:
                 changes.extend(snapshot_changes(self._store, self._previous, snapshot, self._args.timeout))
         except StoreError as error:

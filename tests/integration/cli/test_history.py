@@ -76,14 +76,13 @@ def test_skipped_slot_remains_visible_after_newer_run(cli, db, count, suffix):
     assert cli("runs", db.url, "sync", "--json").json()["skipped"] == skipped
 
 
-def test_purged_job_is_listed_only_while_late_claims_are_possible(cli, db):
+def test_purged_job_is_unlisted_at_once(cli, db):
     db.add_run("new")
     db.add_run("old", ago=500, max_late=10)
     for name in ("new", "old"):
         assert cli("purge", db.url, name, "--json").json() == {"job": name, "removed": 1, "unfinished": 0}
-    assert "no runs" in cli("status", db.url).row("new")
-    assert [job["job"] for job in cli("status", db.url, "--json").json()["jobs"]] == ["new"]
-    assert cli("runs", db.url, "new") == (0, "No runs recorded.\n", "")
+    assert cli("status", db.url, "--json").json()["jobs"] == []
+    assert cli("runs", db.url, "new").code == 1
     assert cli("runs", db.url, "old").code == 1
 
 

@@ -13,11 +13,17 @@ from tests.support.instance_info import register_instance
 
 RUN = (
     "job slot status attempt handovers runner fence lease lease_end released reason started_at ended_at error "
-    "checkpoint attempts progress result lease_state lease_left age"
+    "checkpoint attempts progress result lease_state lease_left age rerun_of"
 )
-STATUS = "store namespace reachable now clock_offset clock_offset_error epoch malformed jobs instances"
-JOB = "job schedule next overdue overdue_since versions last unfinished counts skipped paused rescheduled error counted"
-INSTANCE = "name version workers since seen alive jobs stopped"
+STATUS = (
+    "store namespace reachable now clock_offset clock_offset_error epoch malformed jobs instances "
+    "job_counts job_counts_capped more_jobs more_instances"
+)
+JOB = (
+    "job schedule next overdue overdue_since versions last unfinished counts skipped paused rescheduled error counted "
+    "failed blocked_since definitions_differ handler kwargs handler_missing finished"
+)
+INSTANCE = "name version workers since seen alive jobs handlers stopped"
 OVERRIDE = "since by why until schedule"
 
 # For each command line: the keys of the object at each path. A path continues with the first item of a list.
@@ -33,11 +39,15 @@ SNAPSHOTS = {
         "jobs skipped": "slot reason count",
         "jobs paused": OVERRIDE,
         "jobs rescheduled": OVERRIDE,
-        "jobs versions": "schedule options instances alive since until stopped",
+        "jobs versions": "schedule options instances alive since until stopped function",
     },
     "watch --count 1": {"": STATUS, "jobs": JOB},
-    "instances": {"": "now instances", "instances": INSTANCE},
-    "runs sync --tokens": {"": "job now skipped runs", "runs": f"{RUN} token", "skipped": "slot reason count"},
+    "instances": {"": "now instances more_instances", "instances": INSTANCE},
+    "runs sync --tokens": {
+        "": "job now skipped runs",
+        "runs": f"{RUN} token traceback logs reruns",
+        "skipped": "slot reason count",
+    },
     "runs unknown": {"": "error"},
     "log": {"": "now acts", "acts": "at by verb job why slot until schedule"},
     "pause": {"": "paused until"},

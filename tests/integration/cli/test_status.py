@@ -35,7 +35,8 @@ def test_shows_latest_run_and_lease_state(cli, db, monkeypatch):
     assert result.code == 0
     assert re.search("success .* 99 s .* 1 ok", result.row("ended"))
     assert "failed" in result.row("broken")
-    assert "running (lease 16 min)" in result.row("live")
+    assert "running for" in result.row("live")
+    assert "16 min" not in result.row("live"), "the time left on the lease is not the job's"
     assert re.search("expired 90 s ago .* 1 unfinished", result.row("dead"))
     assert "released 99 s ago" in result.row("leaving")
 
