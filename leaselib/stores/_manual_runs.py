@@ -17,6 +17,7 @@ from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._model.views import Instance, Run
 from leaselib._process import registry as process_registry
+from leaselib._process.registry import ManagedScheduler
 from leaselib._util import clock, randomness
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.formatting import format_iso
@@ -101,24 +102,25 @@ class ManualRuns(Admin):
             state = self._read(job)
             now_ms = self._now_ms()
             holders = [instance for instance in fleet.with_job(job, state.metadata) if instance.alive]
-            is_starting = self._runs_in_this_process(state) or any(_is_new(one, now_ms) for one in fleet.running)
-            if holders or not is_starting or clock.SYSTEM.boot_ms() >= give_up_ms:
+            local = self._local_scheduler(state)  # It may not have registered its jobs yet.
+            is_starting = any(_is_new(instance, now_ms) for instance in fleet.running)
+            if holders or local or not is_starting or clock.SYSTEM.boot_ms() >= give_up_ms:
                 break
             clock.sleep(POLL_INTERVAL_S)
-        if not holders:
+        if not holders and local is None:
             self._check_known(job)
             handler = state.metadata.get("handler")
             missing = f"job {job!r}" if handler is None else f"the handler {handler!r} of job {job!r}"
             raise _refusal("no-instance", f"No running instance has {missing}. Start the application that defines it.")
-        _check_not_running(state, _allows_overlap(state, holders[0]), now_ms)
+        _check_not_running(state, _allows_overlap(state, holders, local), now_ms)
         _check_request_count(state, now_ms)
-        return state, any(holders_of(instance) for instance in holders)
+        return state, local is not None or any(holders_of(instance) for instance in holders)
 
-    def _runs_in_this_process(self, state: JobState) -> bool:
-        return any(
-            scheduler.store is self._store and scheduler._can_run(state.job, state.metadata.get("handler"))
-            for scheduler in process_registry.schedulers
-        )
+    def _local_scheduler(self, state: JobState) -> ManagedScheduler | None:
+        for scheduler in process_registry.schedulers:
+            if scheduler.store is self._store and scheduler._can_run(state.job, state.metadata.get("handler")):
+                return scheduler
+        return None
 
     def _request(self, state: JobState, rerun_of_ms: int | None, wait_ms: int) -> Run:
         job = state.job
@@ -159,7 +161,7 @@ class ManualRuns(Admin):
 
     def _await_slot_ms(self, job: str, request_id: str, give_up_ms: int) -> int | None:
         while clock.SYSTEM.boot_ms() < give_up_ms:
-            clock.sleep(POLL_INTERVAL_S)
+            self._store._wait_for_instances(POLL_INTERVAL_S)
             try:
                 request = run_requests_of(self._read(job).metadata).get(request_id)
             except StoreError as error:
@@ -232,12 +234,15 @@ def _is_new(instance: Instance, now_ms: int) -> bool:
     return bool(holders_of(instance)) and now_ms - to_ms(instance.since) < REGISTRATION_DELAY_MS
 
 
-def _allows_overlap(state: JobState, holder: Instance) -> bool:
+def _allows_overlap(state: JobState, holders: list[Instance], local: ManagedScheduler | None) -> bool:
     if "version" in state.metadata:
         # The option may come from the handler, which only the instances know. Assume the default in that case.
         stored = registry.stored_definition_of(state.metadata)
         return stored is not None and stored.options.get("overlap") == "allow"
-    return holder.jobs.get(state.job, {}).get("overlap") == "allow"
+    if holders:
+        return holders[0].jobs.get(state.job, {}).get("overlap") == "allow"
+    job = None if local is None else local.jobs.get(state.job)
+    return job is not None and job.options.get("overlap") == "allow"
 
 
 def _check_not_running(state: JobState, allows_overlap: bool, now_ms: int) -> None:

@@ -28,6 +28,7 @@ from leaselib._model.requests import (
     Ping,
 )
 from leaselib._model.views import AuditEntry, Instance, JobStatus, Run
+from leaselib._util import clock
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.validation import check_int
 from leaselib.errors import ConfigurationError, StoreError
@@ -185,6 +186,10 @@ class StoreQueries(StoreClient):
             if len(members) < size:
                 return
             offset += size
+
+    def _wait_for_instances(self, seconds: float) -> None:
+        """Give the instances time to act on a request. A simulated store runs them instead."""
+        clock.sleep(seconds)
 
     def _metadata(self, jobs: Iterable[str], timeout: float) -> dict[str, JobMetadata]:
         states = self.job_states(jobs, 0, timeout)

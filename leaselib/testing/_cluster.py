@@ -28,9 +28,13 @@ T = TypeVar("T")
 class SimulatedStore(MemoryStore):
     """A memory store that accepts any connection in `ctx.confirm()`, `ctx.finish()` and `put_job()`."""
 
-    def __init__(self, clock: VirtualClock, on_job_change: Callable[[str], None]) -> None:
+    def __init__(self, clock: VirtualClock, on_job_change: Callable[[str], None], run_due: Callable[[], None]) -> None:
         super().__init__(clock=clock)
         self._on_job_change = on_job_change
+        self._run_due = run_due
+
+    def _wait_for_instances(self, seconds: float) -> None:  # noqa: ARG002
+        self._run_due()
 
     def execute(self, calls: Sequence[AnyRequest], timeout: float) -> list[RawResponse | StoreError]:
         """Execute a batch, and notify the instances of changed jobs, because they do not poll for changes."""
@@ -66,7 +70,7 @@ class SimulatedCluster:
         record_event: Callable[[Event], None],
     ) -> None:
         self.clock = clock
-        self.store: MemoryStore = SimulatedStore(clock, self._refresh_job)
+        self.store: MemoryStore = SimulatedStore(clock, self._refresh_job, lambda: self.advance(0))
         self.fire_triggers = fire_triggers
         self._record_event = record_event
         self._application = application

@@ -1,0 +1,100 @@
+"""The manual's restore procedure, with a backup that was taken while a job was running."""
+
+import shlex
+import shutil
+import sqlite3
+import subprocess
+import threading
+from contextlib import closing, contextmanager
+
+import pytest
+
+from leaselib import At, Scheduler
+from leaselib.cli import main
+from tests.docs import pages
+from tests.support.postgres_servers import postgres_server
+from tests.support.redis_servers import RedisServer
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.system
+
+
+@contextmanager
+def sqlite_store(folder):
+    def copy(source, target):
+        """Use the backup API, as the sqlite3 shell's .backup and .restore do. The shell may not be installed."""
+        with closing(sqlite3.connect(folder / source)) as old, closing(sqlite3.connect(folder / target)) as new:
+            old.backup(new)
+
+    yield f"sqlite:///{folder}/jobs.db", lambda: copy("jobs.db", "backup.db"), lambda: copy("backup.db", "jobs.db")
+
+
+@contextmanager
+def postgres_store(folder):
+    with postgres_server() as server:
+        server.sql("CREATE DATABASE shop")
+
+        def run(tool):
+            (command,) = [span for span in pages.code_spans(pages.read("stores.md")) if span.startswith(tool)]
+            server.run(tool, "-h", "127.0.0.1", "-p", str(server.port), "-U", "postgres", *shlex.split(command)[1:])
+
+        yield server.url(database="shop"), lambda: run("pg_dump"), lambda: run("pg_restore")
+
+
+@contextmanager
+def redis_store(folder):
+    with RedisServer({"appendonly": "no", "repl-diskless-sync": "no"}) as server:
+
+        def back_up():
+            client = server.program.path.with_name(server.program.path.name.replace("server", "cli"))
+            subprocess.run([client, "-p", str(server.port), "--rdb", folder / "backup.rdb"], check=True)
+
+        def restore():
+            server.kill()
+            shutil.copy(folder / "backup.rdb", server.folder / "dump.rdb")
+            server.start()
+
+        yield server.url(), back_up, restore
+
+
+STORES = {"sqlite": sqlite_store, "postgres": postgres_store, "redis": redis_store}
+
+
+def follow_manual(containing, url):
+    for line in pages.example("stores.md", containing, "shell").splitlines():
+        assert main([url if word == "URL" else word for word in shlex.split(line)[1:]]) == 0
+
+
+def test_completed_runs_do_not_start_again_after_a_restore(cluster_store, tmp_path):
+    starts, release = [], threading.Event()
+
+    def work(ctx):
+        starts.append(ctx.job)
+        release.wait(60)
+
+    def make_scheduler():
+        scheduler = Scheduler(url, lease=2, heartbeat=0.4, jitter=0, catch_up=3600)
+        scheduler.add(work, At(slot), name="in code")
+        scheduler.handler("work")(work)
+        return scheduler
+
+    def statuses(store):
+        return [run.status for job in ("in code", "stored") for run in store.runs(job)]
+
+    with STORES[cluster_store](tmp_path) as (url, back_up, restore):
+        with closing(Scheduler(url).store) as store:
+            slot = store.now()
+            store.put_job("stored", "work", At(slot))
+        with make_scheduler() as scheduler:
+            until(lambda: len(starts) == 2, "both runs to start")
+            back_up()
+            release.set()
+            until(lambda: statuses(scheduler.store) == ["success"] * 2, "both runs to complete")
+
+        restore()
+        follow_manual("cancel URL", url)
+        with make_scheduler() as scheduler:
+            follow_manual("resume URL", url)
+            until(lambda: "running" not in statuses(scheduler.store), "the restored runs to end")
+            assert statuses(scheduler.store) == ["failed"] * 2
+    assert sorted(starts) == ["in code", "stored"]
