@@ -34,10 +34,12 @@ def dashboard(
 
     Args:
         store: A store or its URL.
-        authorize: A function `authorize(environ, action, job)` that returns the user's name for the audit log, or None
-            to deny the action. The actions are `run`, `pause`, `resume`, `reschedule`, `cancel` and `purge`. It is
-            called before each action and to decide which forms to show. Without it, the dashboard is read-only.
-        details: Whether to show errors, results, checkpoints and progress texts.
+        authorize: A function `authorize(environ, action, job)` that returns the user's name for the audit log, or a
+            false value to deny the action. The actions are `run`, `rerun`, `pause`, `resume`, `reschedule`, `cancel`,
+            `purge` and `delete`. It is called before each action and to decide which forms to show. Without it, the
+            dashboard is read-only.
+        details: Whether to show errors, tracebacks, logs, results, checkpoints, progress texts and the arguments of
+            stored jobs.
         secret: The key that signs CSRF tokens. All processes must use the same one. By default, a key is generated
             and saved in the store when the first form is shown.
         hosts: The allowed host names, without ports. Defaults to any. Set this to prevent DNS rebinding if no

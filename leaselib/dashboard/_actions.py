@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 
-from leaselib._monitoring.display import lease_state
+from leaselib._model.views import Run
 from leaselib._util.clock import from_ms
 from leaselib.dashboard._http import parse_int
 from leaselib.errors import StoreError
 from leaselib.schedules import Schedule
 from leaselib.schedules._typed import parse_typed_schedule
-from leaselib.stores import Store
+from leaselib.stores import RunRefusedError, Store
 
 PAUSE_HOURS = {"": "Until resumed", "1": "1 hour", "8": "8 hours", "24": "1 day", "168": "1 week"}
 """The values and labels of the pause form's duration field."""
@@ -36,9 +36,9 @@ class Submission:
 
 @dataclass(frozen=True)
 class Action:
-    """An action's implementation and its texts."""
+    """An action's implementation and its texts. If `perform` returns a run, the user is taken to its page."""
 
-    perform: Callable[[Store, Submission], None]
+    perform: Callable[[Store, Submission], Run | None]
     title: str
     button: str
     confirmation: str
@@ -46,14 +46,26 @@ class Action:
 
 
 def _run(store: Store, form: Submission) -> None:
+    store.run_now(form.job, wait=RUN_WAIT_S, reason=form.reason, actor=form.actor)
+
+
+def _rerun(store: Store, form: Submission) -> Run:
+    slot = _slot(form)
     try:
-        store.run_now(form.job, wait=RUN_WAIT_S, reason=form.reason, actor=form.actor)
+        return store.rerun(form.job, slot, wait=RUN_WAIT_S, reason=form.reason, actor=form.actor)
+    except RunRefusedError:
+        raise
     except StoreError as error:
-        (status,) = store.status([form.job])  # This raises too if the cause is an outage.
-        now = store.now()
-        if any(lease_state(run, now) == "live" for run in status.unfinished):
-            raise ActionRejectedError("A new run has not started, because the job is already running.") from error
-        raise ActionRejectedError("The run has not started. All instances with this job are busy or down.") from error
+        if not error.transient and store.get(form.job, slot) is None:
+            raise ActionRejectedError("The run has been deleted, so it cannot be rerun.") from error
+        raise
+
+
+def _slot(form: Submission) -> datetime:
+    slot_ms = parse_int(form.fields.get("slot", ""))
+    if slot_ms is None:
+        raise ActionRejectedError("The form does not identify a run. Reload the job page and try again.")
+    return from_ms(slot_ms)
 
 
 def _pause(store: Store, form: Submission) -> None:
@@ -74,15 +86,17 @@ def _reschedule(store: Store, form: Submission) -> None:
 
 
 def _cancel(store: Store, form: Submission) -> None:
-    slot_ms = parse_int(form.fields.get("slot", ""))
-    if slot_ms is None:
-        raise ActionRejectedError("The form does not identify a run. Reload the job page and try again.")
-    if not store.cancel(form.job, from_ms(slot_ms), reason=form.reason, actor=form.actor):
+    if not store.cancel(form.job, _slot(form), reason=form.reason, actor=form.actor):
         raise ActionRejectedError("The run has already finished.")
 
 
 def _purge(store: Store, form: Submission) -> None:
     store.purge_and_log(form.job, reason=form.reason, actor=form.actor)
+
+
+def _delete(store: Store, form: Submission) -> None:
+    if not store.delete_job_and_log(form.job, reason=form.reason, actor=form.actor):
+        raise ActionRejectedError("This job does not exist. It may have been deleted already.")
 
 
 ACTIONS = {
@@ -92,6 +106,13 @@ ACTIONS = {
         button="Start run",
         confirmation="Run started.",
         audit_phrase="ran",
+    ),
+    "rerun": Action(
+        perform=_rerun,
+        title="Rerun",
+        button="Run again for this scheduled time",
+        confirmation="Rerun started.",
+        audit_phrase="reran",
     ),
     "pause": Action(
         perform=_pause,
@@ -127,6 +148,13 @@ ACTIONS = {
         button="Delete all finished runs",
         confirmation="History deleted.",
         audit_phrase="deleted the history of",
+    ),
+    "delete": Action(
+        perform=_delete,
+        title="Delete job",
+        button="Delete the job and its runs",
+        confirmation="Job deleted.",
+        audit_phrase="deleted",
     ),
 }
 

@@ -6,31 +6,37 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from datetime import datetime
 from http import HTTPStatus
-from typing import Any
+from typing import Any, Literal
 
+from leaselib._model.views import Run
+from leaselib._monitoring.listing import JOB_FILTERS
+from leaselib._monitoring.views import JobView
 from leaselib._util import clock
+from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
-from leaselib._util.validation import suggest_name
 from leaselib.dashboard._actions import ACTIONS, ActionRejectedError, Submission
 from leaselib.dashboard._assets import CONTENT_TYPES, serve_asset
 from leaselib.dashboard._csrf import TokenSigner, is_same_origin
 from leaselib.dashboard._http import HttpError, Request, Response, parse_int
-from leaselib.dashboard._queries import Queries
+from leaselib.dashboard._queries import Queries, Selection
 from leaselib.dashboard._views.audit import audit_page
-from leaselib.dashboard._views.components import job_url
-from leaselib.dashboard._views.forms import JobForms
+from leaselib.dashboard._views.components import job_url, run_url
+from leaselib.dashboard._views.forms import JobForms, confirmation
 from leaselib.dashboard._views.instances import instances_page
-from leaselib.dashboard._views.job import job_page
+from leaselib.dashboard._views.job import History, job_page
 from leaselib.dashboard._views.jobs import jobs_page
 from leaselib.dashboard._views.layout import Page, message_page, render_document
+from leaselib.dashboard._views.run import run_page
 from leaselib.dashboard._views.store import store_page
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.stores import NotInitializedError, Store
+from leaselib.stores import NotInitializedError, RunRefusedError, Store
 
 _log = get_logger("leaselib.dashboard")
 
-Authorize = Callable[[dict[str, Any], str, str], str | None]
-"""A function of (environ, action, job) that returns the user's name, or None to deny the action."""
+Authorize = Callable[[dict[str, Any], str, str], str | Literal[False] | None]
+"""A function of (environ, action, job) that returns the user's name, or a false value to deny the action."""
+REMOVING_ACTIONS = ("delete", "purge")
+"""The actions after which a job may be gone. A purge removes a job that nothing defines any more."""
 OUTAGE_LOG_INTERVAL_MS = 60_000
 """Every open page polls once a second, so an outage is logged only this often."""
 
@@ -58,6 +64,7 @@ class Dashboard:
         self._routes: dict[tuple[str, str], Callable[[Request], Response]] = {
             ("GET", ""): self._show_jobs,
             ("GET", "job"): self._show_job,
+            ("GET", "run"): self._show_run,
             ("GET", "instances"): self._show_instances,
             ("GET", "store"): self._show_store,
             ("GET", "audit"): self._show_audit_log,
@@ -103,26 +110,49 @@ class Dashboard:
         return replace(response, headers={"Allow": "GET, HEAD"})
 
     def _show_jobs(self, request: Request) -> Response:
+        job_filter = request.query.get("filter") or "all"
+        if job_filter not in JOB_FILTERS:
+            message = f"Unknown filter {job_filter!r:.100}. Use one of {', '.join(JOB_FILTERS)}."
+            raise HttpError(HTTPStatus.BAD_REQUEST, message)
         now = self._queries.now()
-        search = request.query.get("q", "").strip()
-        page_number = parse_int(request.query.get("page", "")) or 1
-        return self._render(jobs_page(self._queries.job_list(search, page_number, now), now), now)
+        selection = Selection(job_filter, request.query.get("q", "").strip(), _page_number(request))
+        action = request.query.get("done", "")
+        banner = confirmation(action) if action in REMOVING_ACTIONS else None
+        return self._render(jobs_page(self._queries.job_list(selection, now), now, banner), now)
 
     def _show_job(self, request: Request) -> Response:
         now = self._queries.now()
-        name = request.query.get("name", "")
-        names = self._queries.job_names()
-        if name not in names:
-            raise HttpError(HTTPStatus.NOT_FOUND, f"Unknown job {name!r:.200}. {suggest_name(name, names)}")
-        (job,) = self._queries.job_views([name], now)
-        users = {action: self._authorized_user(request, action, name) for action in ACTIONS}
-        tokens = {action: self._signer.sign(user) for action, user in users.items() if user is not None}
-        forms = JobForms(job=job, tokens=tokens, completed_action=request.query.get("done"))
-        return self._render(job_page(job, self._queries.runs(name), now, forms, details=self._details), now)
+        job = self._find_job(request.query.get("name", ""), now)
+        runs = self._queries.runs(job.name)
+        history = History(runs, self._queries.failures(job, runs), request.query.get("filter") == "failed")
+        return self._render(job_page(job, history, now, self._forms(request, job), details=self._details), now)
 
-    def _show_instances(self, _request: Request) -> Response:
+    def _show_run(self, request: Request) -> Response:
         now = self._queries.now()
-        return self._render(instances_page(self._queries.instances(), now), now)
+        job = self._find_job(request.query.get("job", ""), now)
+        slot_ms = parse_int(request.query.get("slot", ""))
+        report = None if slot_ms is None else self._queries.run_report(job, from_ms(slot_ms))
+        if report is None:
+            message = "This run does not exist or cannot be read. Old runs are deleted as newer ones are added."
+            raise HttpError(HTTPStatus.NOT_FOUND, message, job.name)
+        return self._render(run_page(report, now, self._forms(request, job), details=self._details), now)
+
+    def _find_job(self, name: str, now: datetime) -> JobView:
+        job = self._queries.job(name, now)
+        if job is None:
+            similar = self._queries.similar_name(name)
+            hint = f"Did you mean {similar!r}?" if similar else "Search the job list for it."
+            raise HttpError(HTTPStatus.NOT_FOUND, f"Unknown job {name!r:.200}. {hint}")
+        return job
+
+    def _forms(self, request: Request, job: JobView) -> JobForms:
+        users = {action: self._authorized_user(request, action, job.name) for action in ACTIONS}
+        tokens = {action: self._signer.sign(user) for action, user in users.items() if user is not None}
+        return JobForms(job=job, tokens=tokens, completed_action=request.query.get("done", ""))
+
+    def _show_instances(self, request: Request) -> Response:
+        now = self._queries.now()
+        return self._render(instances_page(self._queries.instances(), _page_number(request), now), now)
 
     def _show_store(self, _request: Request) -> Response:
         report = self._queries.store_report()
@@ -146,10 +176,16 @@ class Dashboard:
             raise HttpError(HTTPStatus.FORBIDDEN, "The form has expired. Reload the job page and try again.", job)
         submission = Submission(job=job, actor=user, reason=fields.get("why", ""), fields=fields)
         try:
-            ACTIONS[action].perform(self._store, submission)
-        except (ActionRejectedError, ConfigurationError) as error:
+            rerun = ACTIONS[action].perform(self._store, submission)
+        except (ActionRejectedError, ConfigurationError, RunRefusedError) as error:
             raise HttpError(HTTPStatus.CONFLICT, str(error), job) from error
-        return Response(HTTPStatus.SEE_OTHER, headers={"Location": f"{job_url(job)}&done={action}"})
+        return Response(HTTPStatus.SEE_OTHER, headers={"Location": self._url_after(action, job, rerun)})
+
+    def _url_after(self, action: str, job: str, rerun: Run | None) -> str:
+        """Return the page that shows the result of an action."""
+        if action in REMOVING_ACTIONS and not self._store.has_job(job):
+            return f"./?done={action}"
+        return f"{job_url(job) if rerun is None else run_url(job, rerun.slot)}&done={action}"
 
     def _authorized_user(self, request: Request, action: str, job: str) -> str | None:
         """Return the user's name if they may perform the action. Any false value from `authorize` denies it."""
@@ -177,6 +213,10 @@ class Dashboard:
 
     def _render(self, page: Page, now: datetime | None = None, status: HTTPStatus = HTTPStatus.OK) -> Response:
         return Response(status, render_document(page, self._store_label, now).encode("utf-8", "replace"))
+
+
+def _page_number(request: Request) -> int:
+    return parse_int(request.query.get("page", "")) or 1
 
 
 def _require_same_origin(request: Request) -> None:

@@ -8,7 +8,12 @@ from importlib import resources
 
 from leaselib.dashboard._http import Request, Response
 
-CONTENT_TYPES = {"style.css": "text/css", "live.js": "text/javascript", "icon.svg": "image/svg+xml"}
+CONTENT_TYPES = {
+    "style.css": "text/css",
+    "live.js": "text/javascript",
+    "timezone.js": "text/javascript",
+    "icon.svg": "image/svg+xml",
+}
 _CONTENTS = {name: (resources.files("leaselib.dashboard") / "static" / name).read_bytes() for name in CONTENT_TYPES}
 _CONTENT_HASH = hashlib.sha256(b"".join(_CONTENTS.values())).hexdigest()[:12]
 

@@ -7,17 +7,22 @@ from __future__ import annotations
 
 import math
 import statistics
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Generic, NamedTuple, TypeVar
 
+from leaselib._model.requests import GetRun
 from leaselib._model.views import AuditEntry, Run
 from leaselib._monitoring.display import current_runs
-from leaselib._monitoring.overview import job_names, overview, run_histories
+from leaselib._monitoring.listing import COUNT_LIMIT, JOB_FILTERS, JobCount, JobFilter, JobListing
+from leaselib._monitoring.overview import overview, run_histories
 from leaselib._monitoring.store_clock import ClockReading, measure_s, read_clock
 from leaselib._monitoring.views import JobView
 from leaselib._util import clock
+from leaselib._util.clock import to_ms
+from leaselib._util.validation import check_name, closest_name
+from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import Finding, Store
 
 T = TypeVar("T")
@@ -28,21 +33,54 @@ SPARKLINE_RUNS = 24
 HISTORY_RUNS = 50
 MAX_CACHED_HISTORIES = 3000
 LATENCY_SAMPLES = 5
+MAX_PAGES = math.ceil(COUNT_LIMIT / JOBS_PER_PAGE)
+"""Reaching a page costs as much as listing the names before it, so later jobs must be searched for."""
+MAX_SUGGESTION_NAMES = 1000
+RERUN_SEARCH_RUNS = 200
+"""How many of a job's latest runs are searched for reruns."""
+SLOW_QUERY_MS = 250
 SLOW_QUERY_TTL_FACTOR = 20
 """A slow query's result is cached for this multiple of its duration, which limits the load on the store."""
 
 
+class Selection(NamedTuple):
+    """The part of the job list that a viewer has asked for."""
+
+    job_filter: JobFilter = "all"
+    search: str = ""
+    page_number: int = 1
+
+
 @dataclass(frozen=True)
 class JobList:
-    """One page of the jobs that match a search."""
+    """One page of the jobs that match a selection.
 
-    search: str
-    total_count: int
-    match_count: int
-    page_number: int
-    page_count: int
+    Attributes:
+        selection: The selection, with the number of the page that was actually read.
+        counts: The number of jobs that pass each filter, regardless of the search.
+        page_count: The number of pages, if it is known.
+        has_next: Whether another page can be requested.
+        incomplete: Whether more jobs may match than the pages show.
+        jobs: The jobs on this page.
+        histories: Their recent runs.
+    """
+
+    selection: Selection
+    counts: dict[JobFilter, JobCount]
+    page_count: int | None
+    has_next: bool
+    incomplete: bool
     jobs: list[JobView]
     histories: dict[str, tuple[Run, ...]]
+
+
+@dataclass(frozen=True)
+class RunReport:
+    """A run, the run that it repeats, and the runs that repeat it."""
+
+    run: Run
+    original: Run | None
+    reruns: list[Run]
 
 
 @dataclass(frozen=True)
@@ -82,8 +120,10 @@ class _CachedQuery(Generic[T]):
         value = self._query()
         duration_ms = clock.SYSTEM.boot_ms() - started_ms
         ttl_ms = self._ttl_ms
-        if previous is not None:  # Use the faster of two queries, so that one stall does not freeze the page.
-            ttl_ms = max(ttl_ms, SLOW_QUERY_TTL_FACTOR * min(duration_ms, previous.query_duration_ms))
+        # Use the faster of two queries, so that one stall does not freeze the page.
+        faster_ms = 0 if previous is None else min(duration_ms, previous.query_duration_ms)
+        if faster_ms >= SLOW_QUERY_MS:
+            ttl_ms = max(ttl_ms, SLOW_QUERY_TTL_FACTOR * faster_ms)
         self._result = _CachedResult(value=value, query_duration_ms=duration_ms, expires_ms=started_ms + ttl_ms)
         return value
 
@@ -94,7 +134,7 @@ class Queries:
     def __init__(self, store: Store) -> None:
         self._store = store.read_only()
         self.instances = _CachedQuery(lambda: self._store.instances(timeout=TIMEOUT_S), ttl_ms=1000)
-        self.job_names = _CachedQuery(lambda: job_names(self._store, self.instances(), timeout=TIMEOUT_S), ttl_ms=1000)
+        self._listing = _CachedQuery(self._count_jobs, ttl_ms=0)  # Cached only while it is slow.
         self._findings = _CachedQuery(lambda: self._store.diagnose(timeout=TIMEOUT_S), ttl_ms=30_000)
         self._histories: dict[str, _CachedHistory] = {}
 
@@ -104,27 +144,57 @@ class Queries:
     def audit_log(self) -> list[AuditEntry]:
         return self._store.audit_log(timeout=TIMEOUT_S)
 
-    def job_views(self, names: list[str], now: datetime) -> list[JobView]:
-        return overview(self._store, names, self.instances(), now, timeout=TIMEOUT_S)
+    def job(self, name: str, now: datetime) -> JobView | None:
+        """Return a job, or None if it does not exist. A removed job exists until its runs are deleted."""
+        try:
+            check_name("job", name)
+        except ConfigurationError:
+            return None
+        (job,) = overview(self._store, [name], self.instances(), now, timeout=TIMEOUT_S)
+        return job if job.versions or job.last or self._store.has_job(name, timeout=TIMEOUT_S) else None
 
-    def runs(self, job: str) -> tuple[Run, ...]:
-        return run_histories(self._store, [job], HISTORY_RUNS, timeout=TIMEOUT_S)[job]
+    def similar_name(self, name: str) -> str | None:
+        listing = JobListing(self._store, self.instances(), TIMEOUT_S)
+        return closest_name(name, listing.page("all", "", 0, MAX_SUGGESTION_NAMES).names)
 
-    def job_list(self, search: str, page_number: int, now: datetime) -> JobList:
-        """Return one page of the jobs whose names contain `search`, ignoring case."""
-        names = self.job_names()
-        term = search.casefold()
-        matches = [name for name in names if term in name.casefold()] if search else names
-        page_count = max(1, math.ceil(len(matches) / JOBS_PER_PAGE))
-        page_number = min(page_number, page_count)
-        start = (page_number - 1) * JOBS_PER_PAGE
-        jobs = self.job_views(matches[start : start + JOBS_PER_PAGE], now)
+    def runs(self, job: str, limit: int = HISTORY_RUNS) -> tuple[Run, ...]:
+        return run_histories(self._store, [job], limit, timeout=TIMEOUT_S)[job]
+
+    def failures(self, job: JobView, recent: Iterable[Run]) -> list[Run]:
+        """Return the unsuccessful runs among the recent ones and those that the store has retained, newest first."""
+        runs = {run.slot: run for run in recent if run.status in ("failed", "interrupted")}
+        older = self._runs_at(job.name, [slot for slot in job.failures if slot not in runs])
+        return sorted([*runs.values(), *older], key=lambda run: run.slot, reverse=True)
+
+    def run_report(self, job: JobView, slot: datetime) -> RunReport | None:
+        found = self._runs_at(job.name, [slot])
+        if not found:
+            return None
+        (run,) = found
+        originals = self._runs_at(job.name, [run.rerun_of] if run.rerun_of else [])
+        recent = self.runs(job.name, RERUN_SEARCH_RUNS)
+        candidates = {other.slot: other for other in (*recent, *self.failures(job, recent))}
+        reruns = [other for other in candidates.values() if other.rerun_of == slot]
+        return RunReport(run=run, original=next(iter(originals), None), reruns=reruns)
+
+    def job_list(self, selection: Selection, now: datetime) -> JobList:
+        """Return one page of the jobs that pass the filter and whose names contain the search text, ignoring case."""
+        listing, counts = self._listing()
+        job_filter, search, page_number = selection
+        count = counts[job_filter]
+        page_count = None if search or count.capped else max(1, math.ceil(count.value / JOBS_PER_PAGE))
+        page_number = min(page_number, page_count or MAX_PAGES)
+        page = listing.page(job_filter, search, (page_number - 1) * JOBS_PER_PAGE, JOBS_PER_PAGE)
+        jobs = overview(self._store, page.names, self.instances(), now, timeout=TIMEOUT_S)
+        if page.truncated and job_filter == "all" and search not in page.names:  # The search may have missed it.
+            exact_match = self.job(search, now)
+            jobs += [exact_match] if exact_match else []
         return JobList(
-            search=search,
-            total_count=len(names),
-            match_count=len(matches),
-            page_number=page_number,
+            selection=selection._replace(page_number=page_number),
+            counts=counts,
             page_count=page_count,
+            has_next=page.has_more and page_number < MAX_PAGES,
+            incomplete=page.truncated or (page.has_more and page_number == MAX_PAGES),
             jobs=jobs,
             histories=self._sparkline_histories(jobs),
         )
@@ -134,6 +204,22 @@ class Queries:
         return StoreReport(
             latency_ms=latency_s * 1000, clock=read_clock(self._store, TIMEOUT_S), findings=self._findings()
         )
+
+    def _count_jobs(self) -> tuple[JobListing, dict[JobFilter, JobCount]]:
+        listing = JobListing(self._store, self.instances(), TIMEOUT_S)
+        return listing, {job_filter: listing.count(job_filter) for job_filter in JOB_FILTERS}
+
+    def _runs_at(self, job: str, slots: Iterable[datetime]) -> list[Run]:
+        """Return the runs for those of the slots that have a readable one."""
+        requests = [GetRun(job, to_ms(slot)) for slot in slots]
+        runs = []
+        for response in self._store.send_batch(requests, TIMEOUT_S) if requests else []:
+            if isinstance(response, StoreError):
+                if response.job is None:
+                    raise response
+            elif response is not None:
+                runs.append(response.to_run())
+        return runs
 
     def _sparkline_histories(self, jobs: list[JobView]) -> dict[str, tuple[Run, ...]]:
         """Return each job's recent runs. Fetch them again only after a run has started or ended."""

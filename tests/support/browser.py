@@ -25,9 +25,9 @@ class _SilentHandler(WSGIRequestHandler):
 
 
 @contextmanager
-def serve_dashboard(store, authorize=None):
+def serve_dashboard(store, authorize=None, **options):
     """Serve a dashboard on a loopback port and yield its URL."""
-    app = dashboard(store, authorize=authorize)
+    app = dashboard(store, authorize=authorize, **options)
     with make_server("127.0.0.1", free_port(), app, _ThreadingServer, _SilentHandler) as server:
         thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.05})
         thread.start()
@@ -53,11 +53,11 @@ def launch_browser():
 
 
 @contextmanager
-def open_page(browser):
+def open_page(browser, **options):
     """Yield a new page. Fail on script errors, dialogs and violations of the content security policy."""
     problems = []
     console = []
-    with closing(browser.new_context(viewport=DESKTOP)) as context:
+    with closing(browser.new_context(viewport=DESKTOP, **options)) as context:
         page = context.new_page()
         page.on("pageerror", lambda error: problems.append(str(error)))
         page.on("dialog", lambda dialog: problems.append(dialog.message))

@@ -15,6 +15,8 @@ from leaselib import (
     MemoryStore,
     StoreError,
 )
+from leaselib._model.metadata import EntryKind, InstanceInfo
+from leaselib._model.requests import PutEntry
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.dashboard._html import VOID_ELEMENTS
 from tests.support.instance_info import register_instance
@@ -113,3 +115,8 @@ class SampleStore(MemoryStore):
 
     def add_instance(self, jobs, name="api-1", *, started_ago=3600):
         register_instance(self, name, jobs, to_ms(self.now()) - started_ago * 1000)
+
+    def add_current_instance(self, name="api-1", **fields):
+        """Store the report of an instance that, unlike those of `add_instance`, publishes no job list."""
+        info = InstanceInfo(name, "0.2.0", workers=4, since_ms=0, group="group", **fields)
+        self.send_request(PutEntry(EntryKind.INSTANCES, info.entry_name, info.encode()), 5)

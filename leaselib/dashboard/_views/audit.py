@@ -16,9 +16,11 @@ from leaselib.dashboard._views.components import (
     heading,
     job_link,
     relative_time,
+    run_url,
     table,
 )
 from leaselib.dashboard._views.layout import Page
+from leaselib.stores import ALL_JOBS
 
 COLUMNS = ("Time", "Actor", "Action", "Reason")
 
@@ -42,6 +44,8 @@ def _describe_action(entry: AuditEntry, now: datetime) -> Html:
     detail = None
     if entry.action == "reschedule":
         detail = f": {describe_schedule(entry.schedule)}" if entry.schedule else ": restored the schedule in code"
+    elif entry.action == "rerun" and entry.slot is not None:
+        detail = join(": ", element("a", "view the original run", href=run_url(entry.job, entry.slot)))
     elif entry.until is not None:
         detail = join(", ending ", relative_time(entry.until, now))
-    return join(phrase, " ", job_link(entry.job), detail)
+    return join(phrase, " ", "all jobs" if entry.job == ALL_JOBS else job_link(entry.job), detail)

@@ -15,10 +15,13 @@ from leaselib._monitoring.display import (
 )
 from leaselib._monitoring.overview import read_schedule
 from leaselib._monitoring.views import JobView
-from leaselib._util.formatting import format_duration, format_iso, format_time
+from leaselib._util.clock import to_ms
+from leaselib._util.formatting import format_duration, format_iso
 from leaselib.dashboard._html import Html, element
 from leaselib.dashboard._views.graphics import badge
 from leaselib.schedules import explain_schedule
+
+MAX_ERROR_SUMMARY_LENGTH = 120
 
 
 class Row(NamedTuple):
@@ -35,6 +38,38 @@ def heading(title: object, *extras: object, count: str | None = None) -> Html:
 
 def empty_state(message: str) -> Html:
     return element("p", message, class_="empty")
+
+
+def alert(key: str, *content: object) -> Html:
+    return element("p", *content, class_="alert", data_key=key)
+
+
+def text_block(text: str) -> Html:
+    return element("pre", text, tabindex="0")
+
+
+def filter_link(label: str, count: object, url: str, *, selected: bool, css_class: str | None = None) -> Html:
+    """Link to one selection of a list, and show how many items it has."""
+    counter = None if count is None else element("strong", count)
+    link = element("a", label, " ", counter, href=url, class_=css_class, aria_current="true" if selected else None)
+    return element("li", link)
+
+
+def filter_bar(label: str, links: Iterable[Html]) -> Html:
+    return element("nav", element("ul", *links), class_="filters", aria_label=label, data_key="filters")
+
+
+def pager(label: str, previous_url: str | None, next_url: str | None) -> Html | None:
+    if previous_url is None and next_url is None:
+        return None
+    return element(
+        "nav",
+        element("a", "Previous", href=previous_url, rel="prev"),
+        element("span", label),
+        element("a", "Next", href=next_url, rel="next"),
+        class_="pager",
+        aria_label="Pagination",
+    )
 
 
 def definition_list(items: Iterable[tuple[str, object]]) -> Html:
@@ -69,16 +104,33 @@ def job_link(name: str) -> Html:
     return element("a", element("bdi", name), href=job_url(name))
 
 
+def run_url(job: str, slot: datetime) -> str:
+    return f"run?{urlencode({'job': job, 'slot': to_ms(slot)}, errors='replace')}"
+
+
+def run_link(run: Run, now: datetime) -> Html:
+    return element("a", relative_time(run.slot, now), href=run_url(run.job, run.slot), class_="run-link")
+
+
+def error_summary(error: str) -> str:
+    return error.strip().partition("\n")[0][:MAX_ERROR_SUMMARY_LENGTH]
+
+
 def runner_name(name: str) -> Html:
     return element("span", name, class_="runner")
 
 
 def relative_time(instant: datetime, now: datetime) -> Html:
-    """Show a time as its distance from now, followed by the time in UTC."""
+    """Show a time as its distance from now, followed by the absolute time."""
     seconds = (instant - now).total_seconds()
     relative = f"in {format_duration(seconds)}" if seconds >= 0 else f"{format_duration(-seconds)} ago"
-    absolute = format_time(instant.replace(microsecond=0), now).replace("Z", " UTC")
-    return element("time", relative, " ", element("small", absolute), datetime=format_iso(instant))
+    return element("time", relative, " ", absolute_time("small", instant, now), datetime=format_iso(instant))
+
+
+def absolute_time(tag: str, instant: datetime, now: datetime | None = None) -> Html:
+    """Show a time in UTC, which a script can convert to the viewer's zone. The date is omitted if it is `now`'s."""
+    date = "" if now is not None and instant.date() == now.date() else f"{instant.date()} "
+    return element(tag, f"{date}{instant:%H:%M:%S} UTC", data_time=format_iso(instant), data_with_date=now is None)
 
 
 def describe_schedule(text: str | None) -> str:
@@ -95,12 +147,22 @@ def live_run(job: JobView, now: datetime) -> Run | None:
 
 def job_badges(job: JobView, now: datetime) -> list[Html]:
     badges = [_main_badge(job, now)]
+    if job.failed and job.unfinished:
+        badges.append(badge("failed", "last run failed"))
     if job.overdue_since:
         badges.append(badge("overdue", f"overdue {format_duration((now - job.overdue_since).total_seconds())}"))
     if job.paused:
         badges.append(badge("paused"))
     if job.rescheduled:
         badges.append(badge("rescheduled"))
+    if job.definitions_differ:
+        badges.append(badge("warning", "instances disagree"))
+    if job.handler_missing:
+        badges.append(badge("warning", "no instance has this handler"))
+    if job.finished and not job.missed:
+        badges.append(badge("finished"))
+    if job.removed:
+        badges.append(badge("stopped", "removed"))
     return badges
 
 
@@ -109,6 +171,10 @@ def _main_badge(job: JobView, now: datetime) -> Html:
         return badge("error", "unreadable")
     if job.unfinished:
         return run_badge(live_run(job, now) or job.unfinished[-1], now)
+    if job.missed:
+        return badge("failed", "missed")
+    if job.failed and (job.last is None or job.last.status == "success"):  # An older, overlapping run ended last.
+        return badge("failed")
     if job.last:
         return run_badge(job.last, now)
     return badge("waiting", "no runs yet")

@@ -1,4 +1,4 @@
-"""The action forms on a job's page.
+"""The action forms on the pages of a job and its runs.
 
 During a deploy, a form may be submitted to a process of another release, so field names must not change.
 """
@@ -13,13 +13,12 @@ from leaselib._monitoring.overview import read_schedule
 from leaselib._monitoring.views import JobView
 from leaselib._util.clock import to_ms
 from leaselib.dashboard._actions import ACTIONS, PAUSE_HOURS
-from leaselib.dashboard._html import Html, element, join
+from leaselib.dashboard._html import Html, element
 from leaselib.schedules import Cron
 from leaselib.stores import MAX_REASON_LENGTH
 
-SCHEDULE_LABEL = (
-    "Schedule, such as “every 5 min” or “0 6 * * 1-5 Europe/Paris”. Leave empty to use the schedule in code."
-)
+SCHEDULE_LABEL = "Schedule, such as “every 5 min” or “0 6 * * 1-5 Europe/Paris”."
+RESET_HINT = "Leave empty to use the schedule in code."
 
 
 @dataclass(frozen=True)
@@ -28,25 +27,28 @@ class JobForms:
 
     job: JobView
     tokens: Mapping[str, str]  # A CSRF token for each permitted action.
-    completed_action: str | None  # The action that redirected to this page.
+    completed_action: str  # The action that redirected to this page, if any.
 
     def confirmation(self) -> Html | None:
-        if self.completed_action is None or self.completed_action not in self.tokens:
-            return None
-        message = ACTIONS[self.completed_action].confirmation
-        return element("p", message, class_="confirmation", role="status", data_key="confirmation")
+        return confirmation(self.completed_action) if self.completed_action in self.tokens else None
 
     def toolbar(self) -> Html | None:
         """Return the forms that apply to the whole job."""
-        forms = join(
+        if self.job.removed:
+            return _toolbar(self._form("purge"))
+        missed = self.job.skipped if self.job.missed else None
+        return _toolbar(
             self._form("run"),
+            None if missed is None else self._form("rerun", _hidden("slot", to_ms(missed.slot))),
             self._form("resume") if self.job.paused else self._form("pause", _duration_field()),
-            self._form("reschedule", _schedule_field(self.job.schedule)),
+            self._form("reschedule", _schedule_field(self.job)),
             self._form("purge"),
+            None if self.job.handler is None else self._form("delete"),
         )
-        if not forms:
-            return None
-        return element("section", forms, class_="actions", aria_label="Actions", data_key="actions")
+
+    def run_toolbar(self, run: Run) -> Html | None:
+        """Return the forms that apply to a finished run."""
+        return None if self.job.removed else _toolbar(self._form("rerun", _hidden("slot", to_ms(run.slot))))
 
     def cancel_form(self, run: Run) -> Html | None:
         return self._form("cancel", _hidden("slot", to_ms(run.slot)))
@@ -72,12 +74,23 @@ class JobForms:
         return element("details", summary, form, class_=f"act {name}", name="action", data_key=name)
 
 
+def confirmation(action: str) -> Html:
+    return element("p", ACTIONS[action].confirmation, class_="confirmation", role="status", data_key="confirmation")
+
+
+def _toolbar(*forms: Html | None) -> Html | None:
+    if not any(forms):
+        return None
+    return element("section", *forms, class_="actions", aria_label="Actions", data_key="actions")
+
+
 def _duration_field() -> Html:
     options = [element("option", label, value=hours) for hours, label in PAUSE_HOURS.items()]
     return _labelled("Duration", element("select", *options, name="hours"))
 
 
-def _schedule_field(current: str | None) -> Html:
+def _schedule_field(job: JobView) -> Html:
+    current = job.schedule
     schedule = read_schedule(current)
     value = ""
     if isinstance(schedule, Cron) and current == f"cron {schedule.expression!r} {schedule.tz}":
@@ -85,7 +98,7 @@ def _schedule_field(current: str | None) -> Html:
     elif schedule is not None:
         value = schedule.describe()
     control = element("input", name="schedule", value=value, autocomplete="off", spellcheck="false")
-    return _labelled(SCHEDULE_LABEL, control)
+    return _labelled(SCHEDULE_LABEL if job.handler else f"{SCHEDULE_LABEL} {RESET_HINT}", control)
 
 
 def _hidden(name: str, value: object) -> Html:

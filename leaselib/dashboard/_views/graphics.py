@@ -36,6 +36,7 @@ ICON_PATHS = {
     "waiting": "M6 1a5 5 0 1 0 .01 0",
     "rescheduled": "M1.5 9.5 2 7.5 8.5 1 11 3.5 4.5 10z",
     "stopped": "M2.5 2.5h7v7h-7z",
+    "finished": _CHECK_MARK,
     "ok": _CHECK_MARK,
     "warning": _TRIANGLE,
     "error": _CROSS,

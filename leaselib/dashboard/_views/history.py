@@ -16,15 +16,19 @@ from leaselib.dashboard._queries import HISTORY_RUNS
 from leaselib.dashboard._views import graphics
 from leaselib.dashboard._views.components import (
     Row,
+    absolute_time,
     empty_state,
+    error_summary,
     relative_time,
     run_badge,
+    run_link,
+    run_url,
     runner_name,
     table,
+    text_block,
 )
 
 COLUMNS = ("Scheduled for", "State", "Timeline", "Duration", "Runner")
-MAX_ERROR_SUMMARY_LENGTH = 120
 
 
 def run_history(runs: Sequence[Run], skipped: Skip | None, now: datetime, *, details: bool) -> Html:
@@ -55,15 +59,20 @@ def _skip_row(skip: Skip, now: datetime) -> Row:
 
 
 def _run_row(run: Run, now: datetime, scale_s: float, *, details: bool) -> Row:
-    trigger = None if run.reason == "scheduled" else element("span", run.reason, class_="muted")
     cells = [
-        relative_time(run.slot, now),
-        join(run_badge(run, now), trigger, _expandable_details(run, now, details=details)),
+        run_link(run, now),
+        join(run_badge(run, now), _trigger(run, now), _expandable_details(run, now, details=details)),
         graphics.timeline(run, now, scale_s),
         format_duration(graphics.duration_s(run, now)),
         runner_name(run.runner),
     ]
     return Row(key=f"run {format_iso(run.slot)}", cells=cells)
+
+
+def _trigger(run: Run, now: datetime) -> Html | None:
+    if run.rerun_of is not None:
+        return element("span", "rerun of ", absolute_time("span", run.rerun_of, now), class_="muted")
+    return None if run.reason == "scheduled" else element("span", run.reason, class_="muted")
 
 
 def _expandable_details(run: Run, now: datetime, *, details: bool) -> Html | None:
@@ -77,11 +86,12 @@ def _expandable_details(run: Run, now: datetime, *, details: bool) -> Html | Non
         values = {"result": run.result, "progress": run.progress, "checkpoint": run.checkpoint}
         for name, value in values.items():
             if value is not None:
-                blocks.append(element("pre", f"{name}: {json.dumps(value, ensure_ascii=False)}", tabindex="0"))
+                blocks.append(text_block(f"{name}: {json.dumps(value, ensure_ascii=False)}"))
         if run.error:
-            first_line = run.error.strip().partition("\n")[0]
-            summary = first_line[:MAX_ERROR_SUMMARY_LENGTH]
-            blocks.append(element("pre", run.error, tabindex="0"))
+            summary = error_summary(run.error)
+            blocks.append(text_block(run.error))
+        if run.traceback:
+            blocks.append(element("a", "View the traceback", href=run_url(run.job, run.slot)))
     if not blocks:
         return None
     return element("details", element("summary", summary), *blocks, data_key="details")

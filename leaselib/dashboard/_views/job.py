@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
+from typing import NamedTuple
 
 from leaselib._model.views import Override, Run
 from leaselib._monitoring.display import (
@@ -19,45 +21,84 @@ from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._queries import SPARKLINE_RUNS
 from leaselib.dashboard._views import graphics
 from leaselib.dashboard._views.components import (
+    alert,
     definition_list,
     describe_schedule,
+    empty_state,
+    error_summary,
+    filter_bar,
+    filter_link,
     heading,
     job_badges,
+    job_url,
     relative_time,
     run_badge,
+    run_link,
     runner_name,
     success_rate,
+    text_block,
 )
 from leaselib.dashboard._views.forms import JobForms
 from leaselib.dashboard._views.history import run_history
 from leaselib.dashboard._views.layout import Page
 
 UPCOMING_SLOTS = 3
+MAX_NAMED_INSTANCES = 5
 
 
-def job_page(job: JobView, runs: Sequence[Run], now: datetime, forms: JobForms, *, details: bool) -> Page:
-    """Render a job. Without `details`, omit errors, results, checkpoints and progress texts."""
-    active = [_active_run(run, job.progress.get(run.slot), now, forms, details=details) for run in job.unfinished]
+class History(NamedTuple):
+    """A job's latest runs, its unsuccessful runs, and whether to list only the latter."""
+
+    runs: Sequence[Run]
+    failures: Sequence[Run]
+    failures_only: bool
+
+
+def job_page(job: JobView, history: History, now: datetime, forms: JobForms, *, details: bool) -> Page:
+    """Render a job. Without `details`, omit errors, results, checkpoints, progress texts and arguments."""
+    active = [active_run(run, job.progress.get(run.slot), now, forms, details=details) for run in job.unfinished]
     content = join(
         forms.confirmation(),
         heading(element("bdi", job.name), *job_badges(job, now)),
-        _read_error(job.error, details=details) if job.error else None,
+        *_alerts(job, details=details),
         element("section", *active, aria_label="Active runs", data_key="active") if active else None,
-        definition_list(_summary(job, runs, now)),
+        definition_list(_summary(job, history, now, details=details)),
         forms.toolbar(),
         element("h2", "Run history"),
-        run_history(runs, job.skipped, now, details=details),
+        _history(job, history, now, details=details),
     )
     return Page(title=job.name, tab="./", content=content)
 
 
-def _read_error(error: str, *, details: bool) -> Html:
-    return element(
-        "p", "Cannot read this job's records. ", error if details else None, class_="alert", data_key="alert"
-    )
+def _alerts(job: JobView, *, details: bool) -> Iterator[Html]:
+    if job.error:
+        yield alert("unreadable", "Cannot read this job's records. ", job.error if details else None)
+    if job.definitions_differ:
+        yield alert(
+            "disagreement",
+            "Running instances define this job differently; see the definitions below. Unless a deploy is in "
+            "progress, make them match, or give unrelated jobs their own names or namespaces.",
+        )
+    if job.handler_missing:
+        handler = element("bdi", job.handler)
+        yield alert("handler", "This job cannot run until an instance registers the handler “", handler, "”.")
 
 
-def _active_run(run: Run, progress: ProgressView | None, now: datetime, forms: JobForms, *, details: bool) -> Html:
+def _history(job: JobView, history: History, now: datetime, *, details: bool) -> Html:
+    runs, failures, failures_only = history
+    url = job_url(job.name)
+    links = [
+        filter_link("Latest", None, url, selected=not failures_only),
+        filter_link("Failed", len(failures), f"{url}&filter=failed", selected=failures_only),
+    ]
+    if not failures_only:
+        rows = run_history(runs, job.skipped, now, details=details)
+    else:
+        rows = run_history(failures, None, now, details=details) if failures else empty_state("No failures recorded.")
+    return join(filter_bar("Run filters", links) if failures or failures_only else None, rows)
+
+
+def active_run(run: Run, progress: ProgressView | None, now: datetime, forms: JobForms, *, details: bool) -> Html:
     elapsed = format_duration(graphics.duration_s(run, now))
     if lease_state(run, now) == "live":
         lease = f"Its lease expires in {format_duration(lease_left_s(run, now))} unless renewed."
@@ -90,9 +131,13 @@ def _format_amount(amount: float) -> str:
     return f"{round(amount, 3):,.15g}"
 
 
-def _summary(job: JobView, runs: Sequence[Run], now: datetime) -> Iterator[tuple[str, object]]:
+def _summary(job: JobView, history: History, now: datetime, *, details: bool) -> Iterator[tuple[str, object]]:
     override = join("; set ", _attribution(job.rescheduled, now)) if job.rescheduled else None
     yield "Schedule", join(element("strong", describe_schedule(job.schedule)), override)
+    if job.handler is not None:
+        yield "Handler", element("bdi", job.handler)
+    if details and job.kwargs:
+        yield "Arguments", text_block(json.dumps(job.kwargs, ensure_ascii=False))
     if job.paused:
         end = join("; resumes ", relative_time(job.paused.until, now)) if job.paused.until else None
         yield "Paused", join(_attribution(job.paused, now), end)
@@ -100,11 +145,19 @@ def _summary(job: JobView, runs: Sequence[Run], now: datetime) -> Iterator[tuple
         yield "Next runs", element("ul", *(element("li", relative_time(slot, now)) for slot in slots), class_="slots")
     if job.overdue:
         yield "Overdue", join("The run due ", relative_time(job.overdue, now), " did not start.")
-    if runs:
-        yield "Recent runs", graphics.sparkline(runs[:SPARKLINE_RUNS], now)
+    if job.missed and job.skipped:
+        yield "Missed", join("The run due ", relative_time(job.skipped.slot, now), " did not start within its limit.")
+    if job.expires:
+        yield "Kept until", relative_time(job.expires, now)
+    if history.failures:
+        failure = history.failures[0]
+        error = element("bdi", error_summary(failure.error)) if details and failure.error else None
+        yield "Last failure", join(run_link(failure, now), " ", error)
+    if history.runs:
+        yield "Recent runs", graphics.sparkline(history.runs[:SPARKLINE_RUNS], now)
         yield "Success rate", success_rate(job)
     for definition in job.versions:
-        yield "Defined as", _definition(definition)
+        yield "Defined as", _definition(definition, name_instances=job.definitions_differ)
 
 
 def _attribution(override: Override, now: datetime) -> Html:
@@ -123,10 +176,16 @@ def _upcoming_slots(job: JobView) -> list[datetime]:
     return slots
 
 
-def _definition(definition: JobDefinition) -> Html:
+def _definition(definition: JobDefinition, *, name_instances: bool) -> Html:
     options = [_format_option(name, value) for name, value in definition.options.items()]
     running = f"{definition.alive} of {pluralize(len(definition.instances), 'instance')} running"
-    return join(", ".join([definition.schedule, *options]), element("small", running))
+    if not definition.instances:
+        running = "no known instance"
+    elif name_instances and definition.alive:
+        running += f": {', '.join(definition.running_instances[:MAX_NAMED_INSTANCES])}"
+        running += ", …" if definition.alive > MAX_NAMED_INSTANCES else ""
+    function = [] if definition.function is None else [definition.function]
+    return join(element("bdi", ", ".join([*function, definition.schedule, *options])), element("small", running))
 
 
 def _format_option(name: str, value: object) -> str:

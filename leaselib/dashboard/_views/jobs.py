@@ -1,4 +1,4 @@
-"""The searchable list of all jobs."""
+"""The list of jobs, with its counts, filters and search."""
 
 from __future__ import annotations
 
@@ -7,19 +7,24 @@ from datetime import datetime
 from urllib.parse import urlencode
 
 from leaselib._model.views import Run
+from leaselib._monitoring.listing import JobFilter
 from leaselib._monitoring.views import JobView
 from leaselib.dashboard._html import Html, element, join
-from leaselib.dashboard._queries import JobList
+from leaselib.dashboard._queries import JobList, Selection
 from leaselib.dashboard._views import graphics
 from leaselib.dashboard._views.components import (
     Row,
     describe_schedule,
     empty_state,
+    filter_bar,
+    filter_link,
     heading,
     job_badges,
     job_link,
     live_run,
+    pager,
     relative_time,
+    run_url,
     runner_name,
     success_rate,
     table,
@@ -28,27 +33,52 @@ from leaselib.dashboard._views.layout import Page
 
 COLUMNS = ("Job", "State", "Next run", "Recent runs", "Success rate", "Runner")
 
-
-def jobs_page(listing: JobList, now: datetime) -> Page:
-    count = f"{listing.total_count:,}"
-    if listing.search:
-        count = f"{listing.match_count:,} of {count}"
-    if listing.jobs:
-        rows = [_row(job, listing.histories.get(job.name, ()), now) for job in listing.jobs]
-        body = join(table("Jobs", COLUMNS, rows, "jobs"), _pagination(listing))
-    elif listing.search:
-        body = empty_state("No jobs match your search.")
-    else:
-        body = empty_state("No jobs yet. Jobs appear here when a scheduler starts.")
-    return Page(title="Jobs", tab="./", content=join(heading("Jobs", _search_form(listing.search), count=count), body))
+TROUBLE_FILTERS = ("failed", "overdue")
 
 
-def _search_form(search: str) -> Html:
+def jobs_page(listing: JobList, now: datetime, confirmation: Html | None) -> Page:
+    selection = listing.selection
+    rows = [_row(job, listing.histories.get(job.name, ()), now) for job in listing.jobs]
+    notice = "Only some of the jobs were examined. Search for a job's full name under All to find it."
+    content = join(
+        confirmation,
+        heading("Jobs", _search_form(selection)),
+        filter_bar("Job filters", [_filter_link(listing, job_filter) for job_filter in listing.counts]),
+        table("Jobs", COLUMNS, rows, "jobs") if rows else empty_state(_empty_message(selection)),
+        element("p", notice, class_="muted") if listing.incomplete else None,
+        _pagination(listing),
+    )
+    return Page(title="Jobs", tab="./", content=content)
+
+
+def _empty_message(selection: Selection) -> str:
+    kind = "" if selection.job_filter == "all" else f"{selection.job_filter} "
+    if selection.page_number > 1:
+        return f"There are no more {kind}jobs."
+    if selection.search:
+        return f"No {kind}jobs match your search."
+    return f"No {kind}jobs." if kind else "No jobs yet. Jobs appear here when a scheduler starts."
+
+
+def _filter_link(listing: JobList, job_filter: JobFilter) -> Html:
+    count = listing.counts[job_filter]
+    return filter_link(
+        job_filter.capitalize(),
+        count,
+        _list_url(Selection(job_filter, listing.selection.search)),
+        selected=job_filter == listing.selection.job_filter,
+        css_class=job_filter if job_filter in TROUBLE_FILTERS and count.value else None,
+    )
+
+
+def _search_form(selection: Selection) -> Html:
+    job_filter, search, _ = selection
     return element(
         "form",
         element("label", "Search", for_="q"),
         element("input", type="search", id="q", name="q", value=search, autocomplete="off", spellcheck="false"),
         element("button", "Search"),
+        None if job_filter == "all" else element("input", type="hidden", name="filter", value=job_filter),
         role="search",
         method="get",
         action="./",
@@ -58,9 +88,10 @@ def _search_form(search: str) -> Html:
 def _row(job: JobView, history: Sequence[Run], now: datetime) -> Row:
     running = live_run(job, now)
     latest = running or job.last
+    handler = None if job.handler is None else join("; handler ", element("bdi", job.handler))
     cells = [
-        join(job_link(job.name), element("small", describe_schedule(job.schedule))),
-        join(*job_badges(job, now), graphics.lease_bar(running, now) if running else None),
+        join(job_link(job.name), element("small", describe_schedule(job.schedule), handler)),
+        join(*job_badges(job, now), _failure_link(job), graphics.lease_bar(running, now) if running else None),
         _next_run(job, now),
         graphics.sparkline(history, now),
         success_rate(job),
@@ -69,31 +100,34 @@ def _row(job: JobView, history: Sequence[Run], now: datetime) -> Row:
     return Row(key=job.name, cells=cells)
 
 
+def _failure_link(job: JobView) -> Html | None:
+    if not job.failed or job.missed or not job.failures:
+        return None
+    return element("small", element("a", "View the failure", href=run_url(job.name, job.failures[0])))
+
+
 def _next_run(job: JobView, now: datetime) -> str | None:
     if job.next is not None:
         return relative_time(job.next, now)
+    if job.finished:
+        return None
     if job.paused:
         return "when resumed"
-    if not any(definition.alive for definition in job.versions):
+    if not job.has_instance:
         return "no running instance"
     return None
 
 
 def _pagination(listing: JobList) -> Html | None:
-    if listing.page_count == 1:
-        return None
-    return element(
-        "nav",
-        element("a", "Previous", href=_page_url(listing, listing.page_number - 1), rel="prev"),
-        element("span", f"Page {listing.page_number:,} of {listing.page_count:,}"),
-        element("a", "Next", href=_page_url(listing, listing.page_number + 1), rel="next"),
-        class_="pager",
-        aria_label="Pagination",
+    number = listing.selection.page_number
+    return pager(
+        f"Page {number:,} of {listing.page_count:,}" if listing.page_count else f"Page {number:,}",
+        _list_url(listing.selection._replace(page_number=number - 1)) if number > 1 else None,
+        _list_url(listing.selection._replace(page_number=number + 1)) if listing.has_next else None,
     )
 
 
-def _page_url(listing: JobList, page_number: int) -> str | None:
-    if not 1 <= page_number <= listing.page_count:
-        return None
-    query = {"q": listing.search} if listing.search else {}
-    return f"./?{urlencode({**query, 'page': page_number})}"
+def _list_url(selection: Selection) -> str:
+    fields = zip(("filter", "q", "page"), selection, Selection(), strict=True)
+    query = urlencode({name: value for name, value, default in fields if value != default})
+    return f"./?{query}" if query else "./"

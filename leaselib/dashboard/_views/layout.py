@@ -8,7 +8,7 @@ from datetime import datetime
 from leaselib._util.formatting import format_iso
 from leaselib.dashboard._assets import asset_url
 from leaselib.dashboard._html import Html, element, join
-from leaselib.dashboard._views.components import empty_state, heading, job_url
+from leaselib.dashboard._views.components import absolute_time, empty_state, heading, job_url
 from leaselib.dashboard._views.graphics import logo
 
 TABS = {"./": "Jobs", "instances": "Instances", "store": "Store", "audit": "Audit log"}
@@ -49,6 +49,7 @@ def _head(title: str) -> Html:
         element("title", f"{title} · leaselib"),
         element("link", rel="icon", href=asset_url("icon.svg"), type="image/svg+xml"),
         element("link", rel="stylesheet", href=asset_url("style.css")),
+        element("script", src=asset_url("timezone.js"), defer=True),
         element("script", src=asset_url("live.js"), defer=True),
     )
 
@@ -63,12 +64,13 @@ def _header(current_tab: str | None, store_label: str) -> Html:
         element("a", logo(), "leaselib", class_="brand", href="./"),
         element("nav", element("ul", *tabs), aria_label="Main"),
         element("p", store_label, class_="store-label"),
+        element("select", element("option", "UTC", value="utc"), id="time-zone", aria_label="Time zone", hidden=True),
     )
 
 
 def _footer(now: datetime | None) -> Html:
     store_time = None
     if now is not None:
-        store_time = join("Store time: ", element("time", f"{now:%H:%M:%S}", datetime=format_iso(now)), " UTC")
+        store_time = join("Store time: ", element("time", absolute_time("span", now, now), datetime=format_iso(now)))
     toggle = element("button", "Pause updates", type="button", id="toggle-updates", hidden=True)
     return element("footer", element("p", store_time, id="clock"), toggle)

@@ -11,6 +11,7 @@ from leaselib.dashboard._queries import StoreReport
 from leaselib.dashboard._views import graphics
 from leaselib.dashboard._views.components import (
     Row,
+    absolute_time,
     definition_list,
     empty_state,
     heading,
@@ -26,7 +27,7 @@ def store_page(store_label: str, report: StoreReport) -> Page:
     summary = [
         ("Backend", store_label),
         ("Latency", f"{report.latency_ms:.2f} ms"),
-        ("Clock", f"{report.clock.now:%Y-%m-%d %H:%M:%S} UTC, {report.clock.describe_offset()}"),
+        ("Clock", join(absolute_time("span", report.clock.now), f", {report.clock.describe_offset()}")),
     ]
     if report.findings:
         settings = table("Settings", COLUMNS, [_row(finding) for finding in worst_first(report.findings)], "findings")

@@ -1,16 +1,18 @@
 // Refreshes the page once a second. The DOM is patched in place, which preserves focus, scroll position, open
-// <details> elements and form input. All pages also work without this script.
+// <details> elements and form input. All pages also work without this script. It uses timezone.js.
 "use strict";
 
 const REFRESH_INTERVAL_MS = 1000;
 const REQUEST_TIMEOUT_MS = 15000;
 const BACKOFF_FACTOR = 3;
 const MAX_BACKOFF_MS = 15000;
+const SEARCH_DELAY_MS = 150;
 const CONFIRMATION_DURATION_MS = 6000;
 
 const toggleButton = document.getElementById("toggle-updates");
 const errorBanner = document.getElementById("refresh-error");
 let refreshTimer = null;
+let searchTimer = null;
 let paused = false;
 
 // Elements with a data-key attribute keep their identity when their position changes.
@@ -84,8 +86,8 @@ function patchChildren(current, fresh) {
 }
 
 function showError(message) {
-  const updatedAt = document.querySelector("#clock time")?.dateTime.slice(0, 19).replace("T", " ");
-  const text = updatedAt ? `${message} Last updated ${updatedAt} UTC.` : message;
+  const updatedAt = document.querySelector("#clock time")?.dateTime;
+  const text = updatedAt ? `${message} Last updated ${formatInstant(updatedAt)}.` : message;
   if (errorBanner.textContent !== text) errorBanner.textContent = text; // Screen readers announce every assignment.
   document.documentElement.classList.add("stale");
 }
@@ -94,6 +96,7 @@ function showPage(fresh) {
   errorBanner.textContent = "";
   document.documentElement.classList.remove("stale");
   document.title = fresh.title;
+  showTimesInChosenZone(fresh);
   for (const id of ["page", "clock"]) patchNode(document.getElementById(id), fresh.getElementById(id));
 }
 
@@ -117,9 +120,9 @@ async function poll({ force = false } = {}) {
   clearTimeout(refreshTimer);
   const startedAt = performance.now();
   if (force || !(paused || document.hidden)) await refresh();
-  // Back off after a slow failure: while the store hangs, each request blocks one of the application's workers.
+  // Back off after a slow response: a hanging store or a long search blocks one of the application's workers.
   const elapsedMs = performance.now() - startedAt;
-  const backoffMs = errorBanner.textContent ? Math.min(BACKOFF_FACTOR * elapsedMs, MAX_BACKOFF_MS) : 0;
+  const backoffMs = Math.min(BACKOFF_FACTOR * elapsedMs, MAX_BACKOFF_MS);
   schedulePoll(REFRESH_INTERVAL_MS + backoffMs);
 }
 
@@ -137,9 +140,12 @@ function toggleUpdates() {
 function searchAsYouType({ target }) {
   if (target.id !== "q") return;
   const url = new URL("./", location.href);
-  if (target.value) url.searchParams.set("q", target.value);
+  for (const [name, value] of new FormData(target.form)) {
+    if (value) url.searchParams.set(name, value);
+  }
   history.replaceState(null, "", url);
-  poll({ force: true });
+  clearTimeout(searchTimer);
+  searchTimer = setTimeout(() => poll({ force: true }), SEARCH_DELAY_MS);
 }
 
 function dismissConfirmation() {

@@ -10,7 +10,7 @@ from __future__ import annotations
 import functools
 import io
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, Literal
 
 from django.conf import settings
 from django.db import transaction
@@ -30,15 +30,15 @@ _REQUEST_KEY = "leaselib.request"
 def dashboard(
     store: Store | str | None = None,
     *,
-    authorize: Callable[[HttpRequest, str, str], str | None] | None = None,
+    authorize: Callable[[HttpRequest, str, str], str | Literal[False] | None] | None = None,
     **options: Any,
 ) -> Callable[[HttpRequest], HttpResponse]:
     """Create a view that serves all dashboard pages under one URL prefix.
 
     Args:
         store: A store or its URL. Defaults to the store of the project's scheduler.
-        authorize: Called as `authorize(request, action, job)`. Return the user's name to allow the action, or None to
-            deny it. Without this function the dashboard is read-only.
+        authorize: Called as `authorize(request, action, job)`. Return the user's name to allow the action, or a false
+            value to deny it. Without this function the dashboard is read-only.
         **options: Other arguments of `leaselib.dashboard.dashboard`.
 
     Returns:
@@ -49,7 +49,7 @@ def dashboard(
     """
     if authorize is not None:
 
-        def authorize_environ(environ: Mapping[str, Any], action: str, job: str) -> str | None:
+        def authorize_environ(environ: Mapping[str, Any], action: str, job: str) -> str | Literal[False] | None:
             return authorize(environ[_REQUEST_KEY], action, job)
 
         options["authorize"] = authorize_environ

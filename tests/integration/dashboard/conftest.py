@@ -1,5 +1,6 @@
 """Fixtures for dashboard tests."""
 
+import logging
 from contextlib import closing
 
 import pytest
@@ -27,4 +28,31 @@ def live_store(tmp_path):
         scheduler.every(days=9000, name="import")(lambda ctx: ctx.sleep(60))
         with scheduler:
             until(lambda: any(instance.jobs for instance in store.instances()), "the instance to register")
+            yield store
+
+
+def price_of(row):
+    return row["amount"]
+
+
+@pytest.fixture
+def failed_store(tmp_path):
+    """Return a store with a running instance. Its job "invoices" has failed once, and succeeds from now on."""
+    rows = [{}]
+
+    def invoices():
+        logging.getLogger("shop.billing").warning("Charging Ann")
+        try:
+            return price_of(rows.pop() if rows else {"amount": 5})
+        except KeyError as error:
+            raise RuntimeError("billing failed") from error
+
+    with closing(SQLiteStore(tmp_path / "failed.db")) as store:
+        scheduler = Scheduler(store, runner="api-1", log_tail=10)
+        override_timing(scheduler, action_poll_interval_ms=50)
+        scheduler.every(days=9000, name="invoices")(invoices)
+        with scheduler:
+            until(lambda: store.instances_with_job("invoices"), "the instance to register")
+            scheduler.run_now("invoices")
+            until(lambda: [run for run in store.runs("invoices") if run.status == "failed"], "the failure")
             yield store

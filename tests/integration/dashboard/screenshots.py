@@ -44,7 +44,12 @@ def import_catalog(ctx):
     return {"rows": 48_211}
 
 
+def send_invoices():
+    raise KeyError("amount")
+
+
 def run_instance(url, runner):
+    import_catalog.__module__ = "shop.jobs"  # The job's page shows the function's name.
     scheduler = Scheduler(url, runner=runner, lease=8, heartbeat=1)
     scheduler.add(send_mail, Every(seconds=3), name="send mail")
     scheduler.add(simulated_work(0.3, 1.2), Every(seconds=4), name="refresh prices")
@@ -52,6 +57,7 @@ def run_instance(url, runner):
     scheduler.add(import_catalog, Every(minutes=1), name="import catalog")
     scheduler.add(simulated_work(1, 2), Cron("0 6 * * mon-fri", "Europe/Paris"), name="daily report")
     scheduler.add(simulated_work(0.1, 0.2), Cron("*/15 * * * *"), name="expire sessions")
+    scheduler.add(send_invoices, Cron("0 2 * * *"), name="send invoices", run_on_start=True)
     scheduler.run_forever()
 
 

@@ -52,8 +52,19 @@ def test_pause_resume_and_reschedule_are_applied_and_audited(app, store):
     assert "ann paused sync" in fetch(app, "/audit").text
 
 
-def test_purge_is_applied_and_audited(app, store):
-    assert submit(app, load_form(app, "purge")).status == 303
+def test_schedule_without_a_zone_keeps_the_jobs_zone(app, store):
+    store.add_instance({"sync": "cron '0 6 * * *' Asia/Tokyo"})
+    assert submit(app, load_form(app, "reschedule", schedule="0 7 * * *")).status == 303
+    assert store.status(["sync"])[0].rescheduled.schedule == "cron '0 7 * * *' Asia/Tokyo"
+
+
+@pytest.mark.parametrize("is_defined", [True, False])
+def test_purge_is_applied_and_audited(app, store, is_defined):
+    if is_defined:
+        store.add_instance({"sync": "every 1 h"})
+    location = submit(app, load_form(app, "purge")).headers["Location"]
+    assert location == ("job?name=sync&done=purge" if is_defined else "./?done=purge")
+    assert "History deleted." in fetch(app, "/" + location.removeprefix("./")).text
     assert store.runs("sync") == []
     assert "deleted the history of sync" in fetch(app, "/audit").text
 
@@ -79,8 +90,10 @@ def test_run_request_outlasts_a_missed_poll():
     ("fields", "message"),
     [
         ({"act": "reschedule", "schedule": "<b>often</b>"}, "<b>often"),
-        ({"act": "run"}, "The run has not started"),
+        ({"act": "run"}, "No running instance has job"),
         ({"act": "pause", "hours": "2"}, "Unknown pause duration"),
+        ({"act": "rerun", "slot": "1000"}, "has been deleted"),
+        ({"act": "rerun"}, "does not identify a run"),
         ({"act": "cancel", "slot": "x"}, "does not identify a run"),
     ],
 )
@@ -99,12 +112,15 @@ def test_action_during_outage_promises_no_retry(app, store):
     assert "will not be retried" in response.text
 
 
-@pytest.mark.parametrize("authorize", [None, lambda *_: None, lambda *_: False, lambda *_: ""])
+@pytest.mark.parametrize(
+    "authorize", [None, lambda *_: None, lambda *_: False, lambda *_: "", lambda *_: 0, lambda *_: []]
+)
 def test_unauthorized_user_gets_read_only_page(app, store, authorize):
     read_only = dashboard(store, authorize=authorize)
-    page = fetch(read_only, "/job?name=sync")
-    assert page.status == 200
-    assert "<form" not in page.body
+    for url in ("/job?name=sync", f"/run?job=sync&slot={to_ms(store.runs('sync')[0].slot)}"):
+        page = fetch(read_only, url)
+        assert page.status == 200
+        assert "<form" not in page.body
     for action in ACTIONS:
         assert submit(read_only, load_form(app, "pause", act=action)).status == 403
     assert store.audit_log() == []
@@ -143,7 +159,8 @@ def test_authorize_returning_true_is_an_error(app, store):
     ],
 )
 def test_cross_origin_request_is_rejected(app, store, headers):
-    assert fetch(app, "/act", load_form(app, "pause"), **headers).status == 403
+    for action in ACTIONS:
+        assert fetch(app, "/act", load_form(app, "pause", act=action), **headers).status == 403
     assert store.audit_log() == []
 
 

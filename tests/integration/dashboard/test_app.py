@@ -71,13 +71,16 @@ def test_one_slow_query_does_not_extend_cache_lifetime(store, monkeypatch):
     monkeypatch.setattr(SystemClock, "boot_ms", boot_ms)
     app = dashboard(store)
 
-    def slow_job_list(timeout):
-        boot_ms.return_value += 4000
+    delays_ms = iter([4000])
+
+    def slow_instances(timeout):
+        boot_ms.return_value += next(delays_ms, 0)
         return []
 
-    with mock.patch.object(store, "jobs", slow_job_list):
+    with mock.patch.object(store, "instances", slow_instances):
         assert fetch(app).status == 200
-    store.add_run("report")
+    store.add_instance({"report": "every 1 h"})
+    boot_ms.return_value += 1000
     assert "report" in fetch(app).text
 
 

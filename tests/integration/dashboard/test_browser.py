@@ -1,9 +1,13 @@
 """The dashboard in Chromium: automatic refresh, forms and accessibility."""
 
+from datetime import datetime, timezone
 from importlib import resources
 
 import pytest
 
+from leaselib import At, Every
+from leaselib._util.clock import to_ms
+from leaselib.dashboard._actions import ACTIONS
 from tests.support.browser import DESKTOP, PHONE, expect, launch_browser, open_page, serve_dashboard
 from tests.support.dashboard import allow_all
 from tests.support.instance_info import report_progress
@@ -44,7 +48,7 @@ def submit(page, action, *, hours=None, **fields):
 def test_refresh_preserves_input_and_expanded_details(page, store, url):
     store.add_run("sync", "failed", "no route to host\nsecond line")
     page.goto(f"{url}job?name=sync")
-    page.get_by_text("no route to host").first.click()
+    page.locator("td summary").click()
     page.get_by_text("Pause", exact=True).click()
     reason = page.locator("details.pause input[name=why]")
     reason.fill("the supplier")
@@ -94,7 +98,7 @@ def test_slow_failure_backs_off_and_shows_last_update(page, store, url, status, 
     page.evaluate("status => pending[0](new Response('', {status}))", status)
     banner = page.get_by_role("status")
     expect(banner).to_contain_text(message)
-    expect(banner).to_contain_text(f"{page.inner_text('#clock time')} UTC")
+    expect(banner).to_contain_text(page.inner_text("#clock time"))
     page.evaluate("scrollTo(0, 9999)")
     expect(banner).to_be_in_viewport()
     for request_count in (1, 2):
@@ -124,6 +128,9 @@ def test_stored_markup_is_not_executed(page, store):
         page.goto(url)
         page.get_by_role("link", name="<img").click()
         expect(page.get_by_role("heading", level=1)).to_have_text(text)
+        page.locator("dd a.run-link").click()
+        expect(page.locator("pre")).to_have_text(text * 40)
+        assert page.locator("main img, main script").count() == 0
         for route in ("audit", "instances"):
             page.goto(url + route)
             expect(page.get_by_role("heading", level=1)).to_be_visible()
@@ -192,7 +199,6 @@ def test_action_error_page_does_not_refresh(page, store, url):
 
 @pytest.mark.parametrize(("color_scheme", "viewport"), [("light", DESKTOP), ("dark", PHONE)])
 def test_pages_pass_accessibility_audit_and_fit_viewport(page, store, url, color_scheme, viewport):
-    axe = (resources.files("axe_playwright_python") / "axe.min.js").read_text("utf-8")
     for status, error in (("success", None), ("failed", "no route to host"), ("running", None)):
         store.add_run("sync", status, error, checkpoint="[1, 2]")
     report_progress(store, "sync", store.add_run("sync", "running").slot, 1, 2, "W" * 200)
@@ -200,13 +206,110 @@ def test_pages_pass_accessibility_audit_and_fit_viewport(page, store, url, color
     store.pause("sync", reason="the supplier is down")
     page.emulate_media(color_scheme=color_scheme)
     page.set_viewport_size(viewport)
-    for route in ("", "job?name=sync", "instances", "store", "audit", "nothing"):
+    store.put_job("digest", "remind", Every(days=1), kwargs={"user": "W" * 200})
+    for route in ("", "job?name=sync", "job?name=digest", "instances", "store", "audit", "nothing"):
         page.goto(url + route)
-        page.evaluate("for (const details of document.querySelectorAll('details')) details.open = true")
-        page.evaluate(axe)
-        violations = page.evaluate("axe.run()")["violations"]
-        assert [violation for violation in violations if violation["impact"] != "minor"] == [], route
-        assert page.evaluate("document.documentElement.scrollWidth") <= viewport["width"], route
+        assert_accessible(page)
+
+
+@pytest.mark.parametrize(("color_scheme", "viewport"), [("light", DESKTOP), ("dark", PHONE)])
+def test_failure_can_be_found_understood_and_rerun(page, failed_store, color_scheme, viewport):
+    page.emulate_media(color_scheme=color_scheme)
+    page.set_viewport_size(viewport)
+    with serve_dashboard(failed_store, allow_all) as url:
+        page.goto(url)
+        page.get_by_role("link", name="Failed 1").click()
+        page.get_by_role("link", name="View the failure").click()
+        expect(page.locator("[data-key=Traceback]")).to_contain_text("in price_of")
+        expect(page.get_by_role("table", name="Logs")).to_contain_text("Charging Ann")
+        original_url = page.url
+        submit(page, "rerun", why="fixed the price")
+        expect(page.get_by_text("Rerun started.")).to_be_visible()
+        expect(page.locator(".heading")).to_contain_text("success")
+        page.locator("dd a").click()
+        expect(page).to_have_url(original_url)
+        expect(page.locator("dl")).to_contain_text("Reruns")
+        assert_accessible(page)
+        page.goto(url)
+        expect(page.get_by_role("link", name="Failed 0")).to_be_visible()
+
+
+def assert_accessible(page):
+    page.evaluate("for (const details of document.querySelectorAll('details')) details.open = true")
+    page.evaluate((resources.files("axe_playwright_python") / "axe.min.js").read_text("utf-8"))
+    violations = page.evaluate("axe.run()")["violations"]
+    assert [violation for violation in violations if violation["impact"] != "minor"] == [], page.url
+    assert page.evaluate("document.documentElement.scrollWidth") <= page.viewport_size["width"], page.url
+
+
+def test_filters_update_live_and_survive_a_search(page, store, url):
+    store.add_run("sync orders", "failed", "no route to host")
+    store.add_run("sync stock")
+    page.goto(url)
+    page.get_by_role("link", name="Failed 1").click()
+    store.add_run("report", "failed", "no route to host")
+    expect(page.get_by_role("link", name="Failed 2")).to_be_visible()
+    page.get_by_role("searchbox").fill("sync")
+    expect(page.locator("tbody th a")).to_have_text(["sync orders"])
+
+
+def test_time_zone_choice_survives_refresh_and_navigation(browser, store, url):
+    store.put_job("remind", "remind", At(datetime(2090, 1, 31, 20, 0, tzinfo=timezone.utc)))
+    with open_page(browser, timezone_id="Asia/Tokyo") as page:
+        page.goto(url)
+        next_run = page.locator("main time small").first
+        expect(next_run).to_have_text("2090-01-31 20:00:00 UTC")
+        page.get_by_label("Time zone").select_option(label="Local (Asia/Tokyo)")
+        expect(next_run).to_have_text("2090-02-01 05:00:00 GMT+9")
+        store.add_run()
+        expect(page.locator("tbody tr")).to_have_count(2)
+        expect(next_run).to_have_text("2090-02-01 05:00:00 GMT+9")
+        page.get_by_role("link", name="sync").click()
+        expect(page.locator("tbody time")).to_contain_text("GMT+9")
+        page.get_by_label("Time zone").select_option("utc")
+        expect(page.locator("body")).not_to_contain_text("GMT+9")
+    with open_page(browser, timezone_id="Asia/Tokyo", java_script_enabled=False) as page:
+        page.goto(url)
+        expect(page.locator("main time small").first).to_have_text("2090-01-31 20:00:00 UTC")
+        expect(page.get_by_label("Time zone")).to_be_hidden()
+
+
+@pytest.mark.parametrize("action", ACTIONS)
+def test_action_is_refused_once_permission_is_withdrawn(page, store, action):
+    if action == "delete":
+        store.put_job("sync", "remind", Every(days=1))
+    else:
+        finished = store.add_run("sync", "failed")
+        store.add_run("sync", "running")
+    if action == "resume":
+        store.pause("sync")
+    route = f"run?job=sync&slot={to_ms(finished.slot)}" if action == "rerun" else "job?name=sync"
+    allowed = True
+
+    def snapshot():
+        return store.job_states(["sync"], 10), store.audit_log()
+
+    with serve_dashboard(store, lambda *_: allowed and "ann") as url:
+        page.add_init_script(HOLD_REQUESTS)  # A refresh would remove the form.
+        page.goto(url + route)
+        before = snapshot()
+        allowed = False
+        with page.expect_response("**/act") as response:
+            submit(page, action)
+        assert response.value.status == 403
+        expect(page.get_by_text("You do not have permission")).to_be_visible()
+        assert snapshot() == before
+        assert page.goto(url + route).status == 200
+        expect(page.locator("form")).to_have_count(0)
+
+
+def test_stored_job_can_be_deleted(page, store, url):
+    store.put_job("digest", "remind", Every(days=1), kwargs={"user": HOSTILE_MARKUP})
+    page.goto(f"{url}job?name=digest")
+    expect(page.locator("dd pre")).to_contain_text("<img src=x")
+    submit(page, "delete")
+    expect(page.get_by_text("Job deleted.")).to_be_visible()
+    expect(page.get_by_role("link", name="All 0")).to_be_visible()
 
 
 def test_job_can_be_paused_by_keyboard(page, store, url):
@@ -215,7 +318,7 @@ def test_job_can_be_paused_by_keyboard(page, store, url):
     page.keyboard.press("Tab")
     expect(page.get_by_role("link", name="Skip to content")).to_be_focused()
     page.keyboard.press("Enter")
-    for _ in range(3):  # The search field and its button come before the first job.
+    for _ in range(8):  # The search field, its button and five filters come before the first job.
         page.keyboard.press("Tab")
     expect(page.get_by_role("link", name="sync")).to_be_focused()
     page.keyboard.press("Enter")

@@ -1,14 +1,11 @@
 """The content of the dashboard's pages."""
 
 import re
-from unittest import mock
 from urllib.parse import quote
 
 import pytest
 
-from leaselib._model.requests import GetJobStates
 from leaselib.dashboard import dashboard
-from leaselib.dashboard._queries import JOBS_PER_PAGE
 from tests.support.dashboard import PageParser, fetch
 from tests.support.instance_info import report_progress
 from tests.support.waiting import until
@@ -18,7 +15,7 @@ CONTROL_CHARACTERS = "\x1b[2J\u202e\x00\x9b31m"
 EXPECTED_TAGS = (
     "html head meta title link script body a header nav ul li p main footer button time small div h1 h2 span form "
     "label input table caption thead tbody tr th td bdi svg path rect dl dt dd strong section details summary pre ol "
-    "select option"
+    "select option samp"
 )
 TABLE_ROW = r'<tr role="row" data-key.*?</tr>'
 
@@ -107,7 +104,7 @@ def assert_no_injected_markup(body):
     for tag, attributes in PageParser(body).elements:
         assert tag in EXPECTED_TAGS.split()
         assert not [name for name in attributes if name.startswith("on") or name == "style"]
-        assert tag != "script" or attributes["src"].startswith("live.js?")
+        assert tag != "script" or attributes["src"].startswith(("live.js?", "timezone.js?"))
         assert not attributes.get("href", "").lower().startswith(("javascript", "//", "http"))
     assert not re.search("[\x00-\x09\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]", body)
 
@@ -133,31 +130,13 @@ def test_stored_and_requested_text_is_escaped(store, text):
     assert_no_injected_markup(fetch(app, f"/job?name={quote(text)}").body)
 
 
-def test_only_visible_jobs_are_read(store):
-    for number in range(3 * JOBS_PER_PAGE + 1):
-        store.add_run(f"job {number:04}")
-    app = dashboard(store)
-
-    def jobs_read_for(url):
-        with mock.patch.object(store, "execute", wraps=store.execute) as execute:
-            fetch(app, url)
-        requests = [request for call in execute.call_args_list for request in call.args[0]]
-        return [job for request in requests if isinstance(request, GetJobStates) for job in request.jobs]
-
-    assert len(jobs_read_for("/")) == JOBS_PER_PAGE
-    assert jobs_read_for("/?q=JOB+0042") == ["job 0042"]
-    assert "1 of 91" in fetch(app, "/?q=JOB+0042").text
-    assert "job 0090" in fetch(app, "/?page=4").text
-    for url, page_number in (("/", 1), ("/?page=-7", 1), ("/?page=99999", 4)):
-        assert f"Page {page_number} of 4" in fetch(app, url).text
-
-
 def test_job_is_overdue_from_first_missed_slot_until_it_runs(store):
     store.add_instance({"sync": "every 2 min"}, started_ago=3600)
     app = dashboard(store)
     assert re.search(r"overdue (5[7-9]|60) min", fetch(app).text)
     assert "did not start" in job_page(store).text
     store.add_run()
+    assert "Overdue 0" in fetch(app).text
     assert "overdue" not in fetch(app).text
 
 

@@ -8,6 +8,7 @@ import pytest
 
 from leaselib import open_store
 from tests.support import postgres_servers
+from tests.support.browser import expect, launch_browser, open_page
 from tests.support.ports import free_port
 from tests.support.waiting import until
 from tests.support.web import Project, responds
@@ -168,6 +169,7 @@ import re
 from urllib.parse import urlencode
 from django.contrib.auth.models import User
 from django.test import Client, TestCase
+from leaselib.dashboard._actions import ACTIONS
 from leaselib.integrations.django import scheduler
 
 PAUSE_FORM = 'class="act pause"'
@@ -193,10 +195,58 @@ class DashboardTest(TestCase):
             return client.post("/jobs/act", body, content_type="application/x-www-form-urlencoded")
 
         self.assertEqual(post(body.replace("=sync", "=billing")).status_code, 403)
-        self.assertEqual(post(body.replace("=pause", "=resume")).status_code, 403)
+        for action in ACTIONS.keys() - {"pause"}:
+            self.assertEqual(post(body.replace("=pause", f"={action}")).status_code, 403)
         self.assertEqual(post(body)["Location"], "job?name=sync&done=pause")
         self.assertEqual([(entry.action, entry.actor) for entry in store.audit_log()], [("pause", "ann")])
 """
+
+
+BROWSER_JOBS = """
+from leaselib.integrations.django import scheduler
+
+errors = [KeyError("amount")]
+
+@scheduler.every(days=9000, run_on_start=True)
+def sync():
+    if errors:
+        raise errors.pop()
+"""
+CREATE_USERS = """
+from django.contrib.auth.models import User
+User.objects.create_superuser("ann", password="ann")
+User.objects.create_user("bob", password="bob", is_staff=True)
+"""
+
+
+@pytest.mark.long
+def test_only_an_authorized_user_can_rerun_a_failure_in_a_browser(project):
+    project.write(
+        "website/urls.py", DASHBOARD_URLS.replace('"pause"', '"rerun"').replace("return None", "return False")
+    )
+    project.write("shop/jobs.py", BROWSER_JOBS)
+    project.run("manage.py", "shell", "-c", CREATE_USERS)
+    port = free_port()
+    server = project.running("manage.py", "runserver", "--noreload", f"127.0.0.1:{port}")
+    with project.running(*WORKER), server, launch_browser() as browser:
+        until(lambda: responds(port), "the web server", 60)
+        for user in ("bob", "ann"):
+            with open_page(browser, timezone_id="Asia/Tokyo") as page:
+                page.goto(f"http://127.0.0.1:{port}/jobs/")
+                page.get_by_label("Username").fill(user)
+                page.get_by_label("Password:").fill(user)
+                page.get_by_role("button", name="Log in").click()
+                page.get_by_role("link", name="View the failure").click()
+                expect(page.locator("[data-key=Traceback]")).to_contain_text("raise errors.pop()")
+                page.get_by_label("Time zone").select_option("local")
+                expect(page.locator("#clock")).to_contain_text("GMT+9")
+                expect(page.locator("form")).to_have_count(int(user == "ann"))
+                if user == "ann":
+                    page.get_by_text("Rerun", exact=True).click()
+                    page.get_by_role("button", name="Run again").click()
+                    expect(page.locator("dl")).to_contain_text("Rerun of")
+    with contextlib.closing(open_store(project.url)) as store:
+        assert [(entry.action, entry.actor) for entry in store.audit_log()] == [("rerun", "ann")]
 
 
 def test_dashboard_authorizes_by_user_action_and_job(project):

@@ -1,0 +1,119 @@
+"""The page of one run: its attempts, traceback and logs."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+
+from leaselib._model.views import Attempt, LogEntry, Run
+from leaselib._monitoring.display import format_run_duration
+from leaselib.dashboard._html import Html, element, join
+from leaselib.dashboard._queries import RunReport
+from leaselib.dashboard._views import graphics
+from leaselib.dashboard._views.components import (
+    Row,
+    absolute_time,
+    definition_list,
+    heading,
+    job_link,
+    relative_time,
+    run_badge,
+    run_link,
+    runner_name,
+    table,
+    text_block,
+)
+from leaselib.dashboard._views.forms import JobForms
+from leaselib.dashboard._views.job import active_run
+from leaselib.dashboard._views.layout import Page
+
+ATTEMPT_COLUMNS = ("Attempt", "Outcome", "Started", "Duration", "Runner")
+LOG_COLUMNS = ("Time", "Level", "Logger", "Message")
+OUTCOME_BADGES = {"handed-over": "released"}
+LEVEL_BADGES = {"WARNING": "warning", "ERROR": "error", "CRITICAL": "error"}
+
+
+def run_page(report: RunReport, now: datetime, forms: JobForms, *, details: bool) -> Page:
+    """Render a run. Without `details`, omit everything that the handler produced."""
+    run = report.run
+    is_active = run.status == "running"
+    content = join(
+        forms.confirmation(),
+        heading(join("Run of ", job_link(run.job)), run_badge(run, now)),
+        active_run(run, forms.job.progress.get(run.slot), now, forms, details=details) if is_active else None,
+        definition_list(_summary(report, now)),
+        None if is_active else forms.run_toolbar(run),
+        _section(
+            "Attempts",
+            table("Attempts", ATTEMPT_COLUMNS, [_attempt_row(attempt, now) for attempt in run.attempts], "attempts"),
+        ),
+        *(_output(run, now) if details else [_note("This dashboard hides errors, tracebacks, logs and results.")]),
+    )
+    return Page(title=f"Run of {run.job}", tab="./", content=content)
+
+
+def _summary(report: RunReport, now: datetime) -> Iterator[tuple[str, object]]:
+    run = report.run
+    yield "Scheduled for", relative_time(run.slot, now)
+    if run.rerun_of is not None:
+        if report.original is None:
+            yield (
+                "Rerun of",
+                join(relative_time(run.rerun_of, now), element("small", "It was missed, or has been deleted.")),
+            )
+        else:
+            yield "Rerun of", _related_runs([report.original], now)
+    if report.reruns:
+        yield "Reruns", _related_runs(report.reruns, now)
+    yield "Trigger", run.reason
+    if run.ended_at is not None:
+        yield "Ended", relative_time(run.ended_at, now)
+    if len(run.attempts) > 1:
+        yield "Timeline", graphics.timeline(run, now, graphics.timeline_scale_s([run], now))
+
+
+def _related_runs(runs: Sequence[Run], now: datetime) -> Html:
+    items = [element("li", run_link(run, now), " ", run_badge(run, now)) for run in runs]
+    return element("ul", *items, class_="slots")
+
+
+def _attempt_row(attempt: Attempt, now: datetime) -> Row:
+    outcome = attempt.outcome or "running"
+    cells = [
+        attempt.number,
+        graphics.badge(OUTCOME_BADGES.get(outcome, outcome), outcome),
+        relative_time(attempt.started_at, now),
+        format_run_duration(attempt),
+        runner_name(attempt.runner),
+    ]
+    return Row(key=str(attempt.number), cells=cells)
+
+
+def _output(run: Run, now: datetime) -> Iterator[Html]:
+    if run.error:
+        yield _section("Error", text_block(run.error))
+    if run.traceback:
+        yield _section("Traceback", text_block(run.traceback))
+    for title, value in {"Result": run.result, "Last progress": run.progress, "Checkpoint": run.checkpoint}.items():
+        if value is not None:
+            yield _section(title, text_block(json.dumps(value, ensure_ascii=False)))
+    if run.logs:
+        rows = [_log_row(index, entry, now) for index, entry in enumerate(run.logs)]
+        yield _section("Logs", table("Logs", LOG_COLUMNS, rows, "logs"))
+    elif run.status != "running":
+        yield _section("Logs", _note("No logs were stored. The log_tail option keeps a handler's last log records."))
+
+
+def _log_row(index: int, entry: LogEntry, now: datetime) -> Row:
+    level = graphics.badge(LEVEL_BADGES[entry.level], entry.level) if entry.level in LEVEL_BADGES else entry.level
+    cells = [absolute_time("span", entry.at, now), level, element("bdi", entry.logger), element("samp", entry.message)]
+    return Row(key=str(index), cells=cells)
+
+
+def _section(title: str, content: Html) -> Html:
+    return element("section", element("h2", title), content, class_="run-section", data_key=title)
+
+
+def _note(text: str) -> Html:
+    return element("p", text, class_="muted")

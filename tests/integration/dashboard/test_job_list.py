@@ -1,0 +1,107 @@
+"""The job list's counts, filters and search, and the limits on what pages read."""
+
+from datetime import timedelta
+from unittest import mock
+
+import pytest
+
+from leaselib import At
+from leaselib._model.requests import FindJobs, GetJobStates, ListJobs
+from leaselib._monitoring import listing
+from leaselib.dashboard import _queries, dashboard
+from leaselib.dashboard._queries import JOBS_PER_PAGE
+from leaselib.dashboard._views.instances import INSTANCES_PER_PAGE
+from tests.support.dashboard import fetch
+
+
+def listed(response):
+    return response.findall(r'<tr role="row" data-key="(.*?)"')
+
+
+def add_jobs(store, count):
+    store.add_current_instance(job_count=count)
+    for number in range(count):
+        store.put_job(f"job {number:04}", "remind", At(store.now() + timedelta(days=1)))
+
+
+@pytest.fixture
+def troubled(store):
+    store.add_instance({"late": "every 2 min"})
+    store.add_run("broken", "failed", "no route to host")
+    store.add_run("recovered", "failed", "no route to host")
+    store.add_run("recovered")
+    store.add_run("busy", "running")
+    store.add_run("resting")
+    store.pause("resting")
+    return dashboard(store)
+
+
+@pytest.mark.parametrize(
+    ("job_filter", "job"), [("failed", "broken"), ("overdue", "late"), ("running", "busy"), ("paused", "resting")]
+)
+def test_filter_lists_the_jobs_that_it_counts(troubled, job_filter, job):
+    assert f'href="./?filter={job_filter}"' in fetch(troubled).body
+    page = fetch(troubled, f"/?filter={job_filter}")
+    assert "All 5 Failed 1 Overdue 1 Running 1 Paused 1" in page.text
+    assert listed(page) == [job]
+    assert page.findall(r'aria-current="true">(\w+)') == [job_filter.capitalize()]
+
+
+def test_search_applies_within_the_filter(troubled):
+    assert listed(fetch(troubled, "/?q=B")) == ["broken", "busy"]
+    assert listed(fetch(troubled, "/?q=B&filter=failed")) == ["broken"]
+    assert "No paused jobs match" in fetch(troubled, "/?q=B&filter=paused").text
+
+
+def test_unknown_filter_is_explained(troubled):
+    response = fetch(troubled, "/?filter=broken")
+    assert response.status == 400
+    assert "Use one of all, failed, overdue, running, paused" in response.text
+
+
+@pytest.mark.parametrize("url", ["/", "/?filter=overdue", "/instances", "/job?name=job+0001"])
+def test_requests_do_not_depend_on_the_number_of_jobs(store, url):
+    def requests_with(count):
+        add_jobs(store, count)
+        with mock.patch.object(store, "execute", wraps=store.execute) as execute:
+            assert fetch(dashboard(store), url).status == 200
+        requests = [request for call in execute.call_args_list for request in call.args[0]]
+        assert not [request for request in requests if isinstance(request, ListJobs)]
+        names = sum(request.limit for request in requests if isinstance(request, FindJobs))
+        jobs = sum(len(request.jobs) for request in requests if isinstance(request, GetJobStates))
+        assert jobs <= JOBS_PER_PAGE
+        return len(requests), names, jobs
+
+    assert requests_with(40) == requests_with(400)
+
+
+def test_page_number_is_clamped(store):
+    add_jobs(store, 3 * JOBS_PER_PAGE + 1)
+    app = dashboard(store)
+    assert listed(fetch(app, "/?page=4")) == ["job 0090"]
+    for url, page_number in (("/", 1), ("/?page=-7", 1), ("/?page=99999", 4)):
+        assert f"Page {page_number} of 4" in fetch(app, url).text
+    assert fetch(app, "/?q=job&page=2").findall('href="([^"]*)" rel="(?:prev|next)') == [
+        "./?q=job",
+        "./?q=job&amp;page=3",
+    ]
+
+
+def test_search_gives_up_visibly_but_finds_a_full_name(store, monkeypatch):
+    monkeypatch.setattr(listing, "MAX_SEARCHED_NAMES", 10)
+    monkeypatch.setattr(_queries, "MAX_PAGES", 2)
+    add_jobs(store, 100)
+    app = dashboard(store)
+    for url in ("/?q=0099", "/?q=0099&page=99999999"):
+        page = fetch(app, url)
+        assert listed(page) == []
+        assert "Only some of the jobs were examined" in page.text
+    assert listed(fetch(app, "/?q=job+0099")) == ["job 0099"]
+
+
+def test_instances_are_paged(store):
+    for number in range(INSTANCES_PER_PAGE + 1):
+        store.add_current_instance(f"api-{number}", job_count=12_345, handlers=tuple("abcdefg"))
+    first, second = (fetch(dashboard(store), f"/instances?page={number}") for number in (1, 99))
+    assert (len(listed(first)), len(listed(second))) == (INSTANCES_PER_PAGE, 1)
+    assert "12,345 Handlers: a, b, c, d, e and 2 more" in second.text
