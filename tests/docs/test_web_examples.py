@@ -132,6 +132,59 @@ def test_health_routes_succeed_only_while_the_scheduler_runs(project):
     run_checks(project, HEALTH_CHECKS)
 
 
+STALL_CHECKS = """
+import threading
+from leaselib import Every
+from tests.support.waiting import until
+from web import app, scheduler
+
+release = threading.Event()
+
+class Stuck(Every):
+    def next_ms(self, after_ms):
+        if threading.current_thread().name.startswith("leaselib"):
+            release.wait()
+        return super().next_ms(after_ms)
+
+client = app.test_client()
+scheduler.add(lambda: None, Stuck(0.2), name="stuck")
+try:
+    until(lambda: client.get("/healthz").status_code == 503, "liveness to fail", 30)
+    assert scheduler.health().stalled
+finally:
+    release.set()
+until(lambda: client.get("/healthz").status_code == 200, "liveness to recover", 30)
+"""
+
+
+def test_stalled_scheduler_fails_liveness(project):
+    add_example(project, "deployment.md", "/healthz")
+    run_checks(project, STALL_CHECKS)
+
+
+OUTAGE_CHECKS = """
+import sqlite3
+from tests.support.waiting import until
+from web import app, scheduler
+
+client = app.test_client()
+until(lambda: client.get("/readyz").status_code == 200, "readiness", 30)
+blocker = sqlite3.connect("jobs.db")
+blocker.execute("BEGIN EXCLUSIVE")
+scheduler.every(seconds=0.2, name="tick", jitter=0)(lambda: None)
+until(lambda: client.get("/readyz").status_code == 503, "readiness to fail", 30)
+assert client.get("/healthz").status_code == 200
+blocker.close()
+until(lambda: client.get("/readyz").status_code == 200, "readiness to recover", 30)
+"""
+
+
+@pytest.mark.long
+def test_store_outage_fails_only_readiness(project):
+    add_example(project, "deployment.md", "/healthz")
+    run_checks(project, OUTAGE_CHECKS)
+
+
 def wait_for_success_metric(port):
     def scrape():
         with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=30) as response:
