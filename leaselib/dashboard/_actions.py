@@ -18,6 +18,8 @@ PAUSE_HOURS = {"": "Until resumed", "1": "1 hour", "8": "8 hours", "24": "1 day"
 """The values and labels of the pause form's duration field."""
 RUN_WAIT_S = 10.0
 """How long "Run now" waits for an instance to start the run. Instances poll for requests several times meanwhile."""
+IMPLIED_ACTIONS = {"rerun": "run", "delete": "purge"}
+"""These actions also need the other one's permission, so that a policy which denies only that one covers them."""
 
 
 class ActionRejectedError(Exception):

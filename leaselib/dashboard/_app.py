@@ -14,7 +14,7 @@ from leaselib._monitoring.views import JobView
 from leaselib._util import clock
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
-from leaselib.dashboard._actions import ACTIONS, ActionRejectedError, Submission
+from leaselib.dashboard._actions import ACTIONS, IMPLIED_ACTIONS, ActionRejectedError, Submission
 from leaselib.dashboard._assets import CONTENT_TYPES, serve_asset
 from leaselib.dashboard._csrf import TokenSigner, is_same_origin
 from leaselib.dashboard._http import HttpError, Request, Response, parse_int
@@ -189,6 +189,8 @@ class Dashboard:
 
     def _authorized_user(self, request: Request, action: str, job: str) -> str | None:
         """Return the user's name if they may perform the action. Any false value from `authorize` denies it."""
+        if action in IMPLIED_ACTIONS and self._authorized_user(request, IMPLIED_ACTIONS[action], job) is None:
+            return None
         user = self._authorize(request.environ, action, job) if self._authorize else None
         if not user:
             return None

@@ -143,6 +143,12 @@ def test_each_action_is_authorized_separately(store):
     assert len(store.runs("sync")) == 1
 
 
+@pytest.mark.parametrize(("denied", "action"), [("run", "rerun"), ("purge", "delete")])
+def test_policy_that_denies_an_action_also_denies_the_one_that_implies_it(app, store, denied, action):
+    restricted = dashboard(store, authorize=lambda environ, asked, job: asked != denied and "bob")
+    assert submit(restricted, load_form(app, "pause", act=action)).status == 403
+
+
 def test_authorize_returning_true_is_an_error(app, store):
     misconfigured = dashboard(store, authorize=lambda *_: True)
     assert submit(misconfigured, load_form(app, "pause")).status == 500

@@ -222,7 +222,8 @@ User.objects.create_user("bob", password="bob", is_staff=True)
 @pytest.mark.long
 def test_only_an_authorized_user_can_rerun_a_failure_in_a_browser(project):
     project.write(
-        "website/urls.py", DASHBOARD_URLS.replace('"pause"', '"rerun"').replace("return None", "return False")
+        "website/urls.py",
+        DASHBOARD_URLS.replace('== "pause"', 'in ("run", "rerun")').replace("return None", "return False"),
     )
     project.write("shop/jobs.py", BROWSER_JOBS)
     project.run("manage.py", "shell", "-c", CREATE_USERS)

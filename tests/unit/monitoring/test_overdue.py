@@ -240,7 +240,7 @@ def scanning_scheduler(store, runner, events):
 
 def test_many_schedulers_emit_each_slot_once(abandoned_store, caplog):
     def election_count():
-        return len(abandoned_store.list_entries(EntryKind.OVERDUE_ELECTION))
+        return len(abandoned_store.list_entries(EntryKind.SCAN_ELECTION))
 
     events = []
     with ExitStack() as schedulers:
