@@ -8,6 +8,7 @@ import pytest
 from leaselib import MemoryStore
 from leaselib._model.checkpoints import encode_payload
 from leaselib._model.metadata import ActionRecord, Entry, EntryKind, InstanceInfo, Progress, RunKey
+from leaselib._model.requests import Purge
 from tests.support.store_registry import ManualClock
 
 
@@ -66,7 +67,7 @@ def test_job_metadata():
     store.claim("sync", now + timedelta(seconds=1), "second", "api")
     store.pause("sync", until=now + timedelta(seconds=8), actor="ann", reason="deploy")
     store.reschedule("sync", "every 1 h", actor="ben", reason="quota")
-    store.purge("sync", force=True)
+    store.send_request(Purge("sync", force=True))
     assert store.job_states(["sync"], counted=0)["sync"].metadata == {
         "keep": 60_000,
         "local": [1_000, "1970-01-01T00:00:01 UTC"],

@@ -27,6 +27,7 @@ from leaselib._monitoring.display import (
 from leaselib.cli import _arguments
 from leaselib.cli._output import ExitCode, print_error, print_json, print_text
 from leaselib.cli._store import open_existing_store, require_job
+from leaselib.errors import StoreError
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -40,7 +41,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store:
-        unfinished = require_job(store, args.job, args.timeout).unfinished
+        state = store.job_states([args.job], 0, args.timeout)[args.job]
+        unfinished = [] if isinstance(state, StoreError) else [record.to_run() for record in state.unfinished]
+        if not isinstance(state, StoreError) and not state.metadata:  # An unlisted job can be purged again.
+            require_job(store, args.job, args.timeout)
         must_confirm = args.force and unfinished and not args.yes and sys.stdin.isatty()
         if must_confirm and not _confirm(unfinished, store.now(timeout=args.timeout)):
             print_error("Nothing was deleted.")

@@ -83,6 +83,7 @@ def test_purged_job_is_unlisted_at_once(cli, db):
         assert cli("purge", db.url, name, "--json").json() == {"job": name, "removed": 1, "unfinished": 0}
     assert cli("status", db.url, "--json").json()["jobs"] == []
     assert cli("runs", db.url, "new").code == 1
+    assert cli("purge", db.url, "new").code == 0
     assert cli("runs", db.url, "old").code == 1
 
 

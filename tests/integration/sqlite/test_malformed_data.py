@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib import SQLiteStore, StoreError
-from leaselib._model.requests import GetJobStates, Heartbeat
+from leaselib._model.requests import GetJobStates, Heartbeat, Purge
 from leaselib._util.clock import from_ms
 from tests.support.store_registry import ManualClock
 
@@ -81,7 +81,7 @@ class SampleDatabase:
             lambda: store.heartbeat(job, SLOT, "token", 30),
             lambda: store.release(job, SLOT, "token"),
             lambda: store.finish(job, SLOT, "token", "success"),
-            lambda: store.purge(job, force=True),
+            lambda: store.send_request(Purge(job, force=True)),
         ]
         errors = []
         for call in calls:
