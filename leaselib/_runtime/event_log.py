@@ -37,7 +37,7 @@ def log_event(event: Event, failure: Failure | None) -> None:
         return
     record = _make_record(log.logger, level, event)
     if failure is not None:
-        record.exc_text = failure.traceback
+        record.exc_text = "\n".join(escape(line) for line in failure.traceback.split("\n"))
         record.exc_info = (type(failure.exception), failure.exception, failure.exception.__traceback__)
     try:
         log.logger.handle(record)

@@ -15,7 +15,7 @@ from leaselib._model.metadata import EntryKind
 from leaselib._model.requests import PutEntry
 from leaselib._util.clock import SystemClock, to_ms
 from leaselib.dashboard import dashboard
-from leaselib.dashboard._actions import ACTIONS, RUN_WAIT_S, parse_schedule_input
+from leaselib.dashboard._actions import ACTIONS, IMPLIED_ACTIONS, RUN_WAIT_S, parse_schedule_input
 from tests.support.dashboard import allow_all, fetch, hidden_fields
 from tests.support.waiting import until
 
@@ -136,7 +136,7 @@ def test_each_action_is_authorized_separately(store):
 
     app = dashboard(store, authorize=allow_pause)
     assert fetch(app, "/job?name=sync").findall(r'name="act" value="(\w+)"') == ["pause"]
-    assert checked == {(action, "sync") for action in ACTIONS}
+    assert checked == {(action, "sync") for action in ACTIONS.keys() - IMPLIED_ACTIONS.keys()}
     for action in ACTIONS.keys() - {"pause"}:
         assert submit(app, load_form(app, "pause", act=action)).status == 403
     assert store.audit_log() == []

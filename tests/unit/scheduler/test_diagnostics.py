@@ -125,3 +125,9 @@ def test_without_logging_configuration_warnings_and_the_traceback_go_to_standard
     stderr = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=True).stderr
     assert stderr.count("about to fail") == 1
     assert stderr.count("in invoices") == 1
+
+
+def test_logged_traceback_has_no_terminal_escapes(caplog):
+    run_once(lambda: fail_with_cause("\x1b[2J"))
+    assert "in read_price" in caplog.text
+    assert "\x1b" not in caplog.records[-1].exc_text
