@@ -7,6 +7,7 @@ import pytest
 from leaselib import Every, MemoryStore, StoreError
 from leaselib._core import Timing
 from leaselib._model.requests import GetJobStates, Ping
+from leaselib._util.clock import SYSTEM
 from tests.support.runtime import RARELY, WAIT_S, BlockingStore, refuse_threads, started
 from tests.support.waiting import until
 
@@ -102,4 +103,30 @@ def test_request_that_ignores_its_timeout_is_a_stall():
 
 def test_health_reports_a_stall_if_the_engine_lock_is_stuck():
     with started(settings={"health_lock_s": 0.01}) as app, ThreadPoolExecutor() as pool, app.engine.lock:
-        assert pool.submit(app.scheduler.health).result(WAIT_S).stalled
+        health = pool.submit(app.scheduler.health).result(WAIT_S)
+    assert (health.started, health.stalled) == (True, True)
+
+
+def test_outage_duration_is_reported_in_seconds(skip_time):
+    class UnreachableStore(MemoryStore):
+        def execute(self, requests, timeout):
+            return [StoreError("no route", transient=True)] * len(requests)
+
+    start_ms = SYSTEM.boot_ms()
+    with started(UnreachableStore()) as app:
+        until(lambda: app.scheduler.health().store_error)
+        skip_time(100_000)
+        health = app.scheduler.health()
+    assert 100 <= health.store_unreachable_for <= (SYSTEM.boot_ms() - start_ms) / 1000
+
+
+def test_waiting_time_of_an_attempt_without_a_thread_is_reported_in_seconds(skip_time, monkeypatch):
+    start_ms = SYSTEM.boot_ms()
+    with started(lease=3_000, heartbeat=600, jitter=0) as app, monkeypatch.context() as patch:
+        refuse_threads(patch, "worker")
+        app.scheduler.add(lambda: None, Every(0.05), name="job")
+        until(app.engine.attempts)
+        skip_time(100_000)
+        health = app.scheduler.health()
+        assert 100 <= health.oldest_unstarted_age <= (SYSTEM.boot_ms() - start_ms) / 1000
+        assert health.attempts_running == 0

@@ -8,7 +8,7 @@ import pytest
 
 from leaselib import MemoryStore, Scheduler, StoreError
 from leaselib._model.records import ClaimRequest
-from leaselib._model.requests import Heartbeat
+from leaselib._model.requests import GetJobStates, Heartbeat
 from leaselib._util.clock import SYSTEM, SystemClock
 from tests.support.runtime import RARELY, WAIT_S, BlockingStore, EventRecorder, run_once, started, thread_names
 from tests.support.waiting import until
@@ -149,3 +149,16 @@ def test_checkpoint_flush_times_out_while_the_store_hangs():
         settings={"checkpoint_grace_ms": 0},
     )
     assert event.error.startswith("StoreError: The checkpoint of job 'job' is not stored yet")
+
+
+def test_heartbeats_continue_while_the_scheduler_thread_hangs():
+    store = BlockingStore()
+    with started(store, lease=600, heartbeat=0.02) as app:
+        app.run(lambda ctx: ctx.signal.wait())
+        store.blocked_types = (GetJobStates,)
+        app.scheduler.add(print, RARELY, name="other")
+        assert store.is_blocking.wait(WAIT_S)
+        store.blocked_types = ()
+        for _ in range(3):
+            (run,) = store.runs("job")
+            until(lambda run=run: store.get("job", run.slot).lease_end > run.lease_end, "a renewal")

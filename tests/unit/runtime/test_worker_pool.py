@@ -84,3 +84,42 @@ def test_tasks_run_concurrently_under_random_delays(idle_timeout_s, effort):
                 submit(*[all_running.wait] * size)
                 delay()
             all_running.wait()
+
+
+def test_burst_starts_one_worker_which_starts_the_next():
+    started_workers = []
+    ran = []
+    pool = WorkerPool(threading.Condition(), run=ran.append, spawn=started_workers.append, idle_timeout_s=0)
+    for task in "abc":
+        pool.submit(task)
+    assert (len(started_workers), pool.queued(), pool.spawn_error) == (1, ["a", "b", "c"], None)
+    started_workers[0]()
+    assert (len(started_workers), ran) == (2, ["a", "b", "c"])
+
+
+def test_tasks_stay_queued_until_a_thread_can_be_started():
+    started_workers = []
+    errors = [RuntimeError("can't start new thread")]
+
+    def spawn(work):
+        if errors:
+            raise errors.pop()
+        started_workers.append(work)
+
+    pool = WorkerPool(threading.Condition(), run=print, spawn=spawn, idle_timeout_s=0)
+    assert pool.spawn_error is None
+    pool.submit("task")
+    assert (pool.spawn_error, pool.queued()) == ("can't start new thread", ["task"])
+    pool.wake_one()
+    assert (pool.spawn_error, len(started_workers)) == (None, 1)
+
+
+def test_every_idle_worker_is_reused_before_another_starts():
+    condition = threading.Condition()
+    with running_pool(condition, idle_timeout_s=600) as submit:
+        for _ in range(3):
+            all_running = threading.Barrier(4, timeout=WAIT_S)
+            submit(*[all_running.wait] * 3)
+            all_running.wait()
+            until(lambda: len(condition._waiters) >= 3, "the workers to go idle")
+            assert len(thread_names("pool")) == 3
