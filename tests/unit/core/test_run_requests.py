@@ -2,6 +2,7 @@
 
 import pytest
 
+from leaselib._core.run_requests import RETRY_MS
 from leaselib._model.metadata import RunRequest, run_requests_of
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
@@ -120,3 +121,16 @@ def test_cancel_just_before_a_stop_is_reported_as_a_failure():
     world.advance(10)
     assert a.summary("failed", "interrupted", "lost") == [("failed", "cancelled")]
     assert a.events("failed")[0].error == world.run(START_MS).error == "cancelled by operator"
+
+
+def test_refused_request_starts_soon_after_the_run_in_its_way_ends():
+    world = World()
+    world.work = lambda instance, attempt: Work(100)
+    a = world.polling_instance(without_catch_up(every=3_600))
+    world.advance(1_000)
+    for request_id in "xyz":
+        request_run(world, request_id)
+    world.advance(3 * POLL_MS)
+    first_ms, _, last_ms = (at_ms for at_ms, event in a.emitted if event.name == "start")
+    assert last_ms - first_ms <= 2 * RETRY_MS
+    assert a.coordinator.jobs["job"].run_requests == {}

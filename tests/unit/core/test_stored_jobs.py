@@ -273,3 +273,52 @@ def test_job_in_code_with_the_name_of_a_stored_job_is_reported():
     world.store.delete_job("job")
     world.advance(MINUTE_MS)
     assert a.summary("start") == [("start", "scheduled")]
+
+
+def test_missed_one_off_is_recorded_and_kept_for_its_retention():
+    world = Cluster()
+    world.put(max_late=10, retention=3_600)
+    world.advance(2 * MINUTE_MS)
+    world.worker()
+    world.advance(1_000)
+    metadata = world.metadata()
+    assert metadata["skipped"] == [DUE_MS, "missed", 1]
+    assert world.now_ms - 1_000 <= metadata["expires"] - HOUR_MS <= world.now_ms
+
+
+@pytest.mark.parametrize(
+    ("late_ms", "slots", "missed"),
+    [(10_000, [DUE_MS], []), (10_001, [], [1]), (MINUTE_MS + 10_000, [DUE_MS + MINUTE_MS], [1])],
+    ids=["just in time", "too late", "just in time for the next slot"],
+)
+def test_without_catch_up_a_slot_runs_until_max_late(late_ms, slots, missed):
+    world = Cluster()
+    world.put(Every(minutes=1), max_late=10, catch_up=0)
+    world.advance(MINUTE_MS + late_ms)
+    a = world.worker()
+    world.advance(5_000)
+    assert world.slots == slots
+    assert [event.count for event in a.events("skip")] == missed
+
+
+def test_every_slot_within_max_late_runs():
+    world = Cluster()
+    world.put(Every(minutes=1), max_late=600, overlap="allow")
+    world.advance(3 * MINUTE_MS + 1_000)
+    a = world.worker()
+    world.advance(5_000)
+    assert world.slots == [DUE_MS, DUE_MS + MINUTE_MS, DUE_MS + 2 * MINUTE_MS]
+    assert "missed" not in {event.reason for event in a.events("skip")}
+
+
+def test_timed_pause_that_ended_without_instances_misses_no_slot():
+    world = Cluster()
+    world.put(At(from_ms(DUE_MS)), name="once")
+    world.put(Every(minutes=1), name="recurring")
+    for name in ("once", "recurring"):
+        world.store.pause(name, until=from_ms(DUE_MS + 5 * MINUTE_MS + 10_000))
+    world.advance(6 * MINUTE_MS + 20_000)
+    a = world.worker()
+    world.advance(45_000)
+    assert [start[1:3] for start in world.starts] == [("once", DUE_MS), ("recurring", DUE_MS + 6 * MINUTE_MS)]
+    assert a.events("skip") == []

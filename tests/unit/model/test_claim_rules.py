@@ -4,6 +4,8 @@ import pytest
 
 from leaselib._model import rules
 from leaselib._model.records import ClaimRequest, JobRecord, first_attempt
+from leaselib._model.rules.indexes import index_times, run_index_times
+from leaselib._model.rules.jobs import kept_failures
 
 NOW_MS = 1_700_000_000_000
 HORIZON_MS = NOW_MS + rules.EARLY_MS
@@ -142,3 +144,33 @@ def test_claim_trims_only_the_runs_beyond_the_history_size(ended, limit):
 
 def test_runs_are_kept_for_seventy_seconds_beyond_the_late_claim_window():
     assert rules.trim_before_ms(request(keep_ms=5_000), NOW_MS) == NOW_MS - 75_000
+
+
+@pytest.mark.parametrize(("history_size", "kept"), [(0, []), (1, [3]), (2, [2, 3]), (5, [1, 2, 3])])
+def test_newest_failures_are_kept_and_do_not_shrink_the_trim_batch(history_size, kept):
+    job = JobRecord(ended=1_000, metadata={"failures": [1, 2, 3]})
+    claim = request(history_size=history_size)
+    assert kept_failures(claim, job) == kept
+    assert rules.trim_limit(claim, job) == rules.TRIM_BATCH + len(kept)
+
+
+@pytest.mark.parametrize(
+    ("fields", "outcome"),
+    [({"takeover_of": 1}, "gone"), ({"overridden": True}, "rescheduled")],
+    ids=["takeover of a deleted run", "override that was reset"],
+)
+def test_outdated_claim_leaves_the_slot_due(fields, outcome):
+    claim = request(sets_due=True, next_slot_ms=NOW_MS + 60_000, **fields)
+    decision = decide(claim, job=JobRecord(metadata={"due": NOW_MS}))
+    assert (decision.response.outcome, decision.job) == (outcome, None)
+
+
+def test_superseded_run_marks_the_job_as_failed():
+    metadata = decide(request(), running=[dead_run(NOW_MS - 1)]).job.metadata
+    assert (metadata["failed"], metadata["failures"]) == (True, [NOW_MS - 1])
+
+
+def test_indexes_without_a_time_hold_zero():
+    abandoned = dead_run(run_input="{}")
+    assert run_index_times([abandoned], NOW_MS) == {"running": 0, "abandoned": 0}
+    assert index_times({}) == {"all": 0, "code": 0}

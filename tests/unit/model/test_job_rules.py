@@ -78,3 +78,11 @@ def test_purge_deletes_an_old_job_unless_it_has_other_runs():
 def test_purge_keeps_a_job_whose_late_claim_window_is_unknown():
     kept = rules.purge(JobRecord(fence=1, ended=1), (1,), has_other_runs=False, now_ms=HOUR_MS)
     assert kept.floor_ms == 1
+
+
+@pytest.mark.parametrize("metadata", [{"version": "1"}, {}], ids=["stored job", "job in code"])
+def test_job_expires_at_its_expiry_time_and_never_without_one(metadata):
+    job = JobRecord(metadata={**metadata, "expires": HOUR_MS})
+    assert not rules.has_expired(job, [], HOUR_MS - 1)
+    assert rules.has_expired(job, [], HOUR_MS)
+    assert not rules.has_expired(JobRecord(metadata=metadata), [], HOUR_MS)
