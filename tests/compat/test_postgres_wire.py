@@ -17,7 +17,7 @@ from leaselib.stores.postgres import VERSION, _codec, _schema, schema_sql
 MIGRATION_CHECKSUMS = {
     1: "20aba37714c9fc7f",
     7: "5788a86814df6232",
-    8: "1f651a7e1e9c2dbf",
+    8: "b27ee17b5a088ee3",
 }
 
 PACKAGE = Path(_schema.__file__).parent

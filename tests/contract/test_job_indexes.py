@@ -1,5 +1,7 @@
 """`FindJobs` reads indexes that follow every change of a job."""
 
+import pytest
+
 from leaselib._model import rules
 from leaselib._model.metadata import RunRequest
 from leaselib._model.requests import FindJobs
@@ -95,3 +97,12 @@ def test_namespaces_have_separate_indexes(driver):
     other = driver.connect("other")
     for index_name in ("all", "due", "failed", "running"):
         assert other.send_request(FindJobs(index_name, handler="send", count_limit=10)) == ((), 0)
+
+
+@pytest.mark.parametrize("other", [{}, {"failed": True}, {"removed": 1}, {"paused": [5_000, 1, "operator", ""]}])
+def test_overdue_entry_follows_every_change_of_the_due_time(driver, other):
+    driver.update(overdue_after=100, **other)
+    for due_ms in (1_000, 2_000, 2_000, 9_000, None, None, 3_000):
+        driver.update(due=due_ms)
+        expected = rules.index_times(driver.metadata()).get("overdue")
+        assert driver.index("overdue") == ({} if expected is None else {JOB: expected})

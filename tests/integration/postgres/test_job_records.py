@@ -117,6 +117,14 @@ def test_winning_claim_writes_only_the_index_entries_that_move(store, app_connec
     assert writes.fetchall() == [("job_indexes", 2, 0, 0), ("jobs", 0, 1, 1)]
 
 
+def test_start_of_a_job_in_code_updates_its_overdue_entry_in_place(store, app_connection, slot_ms):
+    update(store, due=slot_ms, overdue_after=75_000, keep=10**9)
+    claim = claim_request("job", slot_ms, "t1", sets_due=True, next_slot_ms=slot_ms + 1000)
+    assert execute(app_connection, claim)[0] == "won"
+    writes = "SELECT n_tup_ins, n_tup_upd, n_tup_del FROM pg_stat_xact_user_tables WHERE relname = 'job_indexes'"
+    assert app_connection.execute(writes).fetchall() == [(0, 1, 0)]
+
+
 @pytest.mark.parametrize(("previous", "token"), [("success", "t2"), ("failed", "lost"), ("failed", "t2")])
 def test_handlers_finish_locks_the_job_only_to_clear_a_failure(server, store, app_connection, previous, token):
     slot = start_run(store)

@@ -46,16 +46,45 @@ BEGIN
 END
 $function$;
 
+-- Return the time of a job's `overdue` entry, if the job has no pause.
+CREATE OR REPLACE FUNCTION {schema}.overdue_ms_8(p_metadata jsonb) RETURNS bigint LANGUAGE sql IMMUTABLE AS $function$
+    SELECT {schema}.integer_or_null_8(p_metadata -> 'due') + {schema}.integer_or_null_8(p_metadata -> 'overdue_after')
+$function$;
+
+-- Return whether an update is the usual start of a job that is defined in code.
+CREATE OR REPLACE FUNCTION {schema}.moves_only_overdue_entry_8(p_old {schema}.jobs, p_new {schema}.jobs)
+RETURNS boolean LANGUAGE sql IMMUTABLE AS $function$
+    SELECT (p_old.namespace, p_old.job) = (p_new.namespace, p_new.job)
+        AND jsonb_typeof(p_old.notes) = 'object' AND jsonb_typeof(p_new.notes) = 'object'
+        AND NOT p_new.notes ?| '{paused,handler}'
+        AND p_old.notes - '{due,local,ran}'::text[] = p_new.notes - '{due,local,ran}'::text[]
+$function$;
+
 -- Write only the entries that a change of `jobs` affects. The lock on the job's row also protects its entries.
 CREATE OR REPLACE FUNCTION {schema}.update_indexes_8() RETURNS trigger LANGUAGE plpgsql AS $function$
 DECLARE
     v_old {schema}.job_indexes[] := '{}';
     v_new {schema}.job_indexes[] := '{}';
     v_entry {schema}.job_indexes;
+    v_old_ms bigint;
+    v_new_ms bigint;
 BEGIN
     IF TG_OP = 'TRUNCATE' THEN
         DELETE FROM {schema}.job_indexes;
         RETURN NULL;
+    END IF;
+    IF TG_OP = 'UPDATE' AND {schema}.moves_only_overdue_entry_8(OLD, NEW) THEN
+        v_old_ms := {schema}.overdue_ms_8(OLD.notes);
+        v_new_ms := {schema}.overdue_ms_8(NEW.notes);
+        IF v_old_ms IS NOT DISTINCT FROM v_new_ms THEN
+            RETURN NULL;
+        END IF;
+        UPDATE {schema}.job_indexes i SET time_ms = v_new_ms
+        WHERE i.namespace = OLD.namespace AND i.index_key = 'overdue' AND i.time_ms = v_old_ms AND i.job = OLD.job
+            AND v_new_ms IS NOT NULL;
+        IF FOUND THEN
+            RETURN NULL;
+        END IF;
     END IF;
     IF TG_OP <> 'INSERT' THEN
         v_old := {schema}.index_times_8(OLD.namespace, OLD.job, OLD.notes);
@@ -83,8 +112,8 @@ $function$;
 IF NOT EXISTS (
     SELECT FROM pg_trigger WHERE tgrelid = to_regclass('{schema}.jobs') AND tgname = 'index_changed_job'
 ) THEN
-    CREATE TRIGGER index_changed_job AFTER UPDATE ON {schema}.jobs FOR EACH ROW
-    WHEN ((OLD.notes, OLD.namespace, OLD.job) <> (NEW.notes, NEW.namespace, NEW.job))
+    -- A WHEN clause would be parsed again for each statement, which costs more than it saves.
+    CREATE TRIGGER index_changed_job AFTER UPDATE OF notes, namespace, job ON {schema}.jobs FOR EACH ROW
     EXECUTE FUNCTION {schema}.update_indexes_8();
     CREATE TRIGGER index_added_or_deleted_job AFTER INSERT OR DELETE ON {schema}.jobs FOR EACH ROW
     EXECUTE FUNCTION {schema}.update_indexes_8();
