@@ -39,6 +39,14 @@ def test_run_that_can_be_taken_over_is_not_reported(driver, ending):
     assert preview(driver) == "running"
 
 
+def test_text_in_a_runner_name_or_a_definition_is_not_taken_for_a_field(driver):
+    driver.update(**{"registered:a": ['{"due":1}', 1, 1]})
+    won = driver.win(runner='"status":"success"')
+    assert preview(driver) == "running"
+    driver.expire(won)
+    assert preview(driver) is None
+
+
 def test_lease_that_a_claim_would_shorten_is_not_reported(driver):
     driver.win()
     driver.clock.step(-3600)

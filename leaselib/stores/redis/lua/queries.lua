@@ -48,6 +48,12 @@ function operations.is_listed(runs_key)
   return encode(is_listed(load_job(runs_key)))
 end
 
+-- Return the number under a key of a flat JSON object, or nil. This takes a fraction of the time of decoding it.
+local function find_number(text, quoted_key)
+  local _, position = string.find(text, quoted_key, 1, true)
+  return position and tonumber(string.match(text, '^[^,}]*', position + 1))
+end
+
 -- Return the refusal that a first claim for this slot would get, or null if the claim might change something.
 function operations.preview_claim(runs_key, _, field)
   local text, version, metadata_text, indexed_fence = unpack(call(
@@ -55,9 +61,11 @@ function operations.preview_claim(runs_key, _, field)
   ))
   if not text then return 'null' end
   check_layout(version)
+  local due = metadata_text and find_number(metadata_text, '"due":')
+  if due and due <= tonumber(field) then return 'null' end
+  if string.find(text, '"status":"success"', 1, true) then return '"finished"' end -- The usual case.
+
   local run = decode_run(text, field)
-  local due = decode_metadata(metadata_text).due
-  if due and due <= run.slot then return 'null' end
   if run.status ~= 'running' then return '"finished"' end
   -- If an older version started the attempt, only a claim adds it to the lease index, which a takeover depends on.
   if run.fence ~= tonumber(indexed_fence) then return 'null' end
