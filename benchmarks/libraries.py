@@ -37,14 +37,30 @@ def record_run(job: int, slot: float | None = None) -> None:
     os.write(_runs_file(), b"%d %.6f %.6f\n" % (job, int(now) if slot is None else slot, now))
 
 
-def leaselib(kind: str, url: str, due: int) -> None:
-    """Run leaselib without jitter."""
-    from leaselib import Scheduler
+def leaselib(kind: str, url: str, due: int, *, cron: bool = False, jitter: float | None = 0) -> None:
+    """Run leaselib with jobs that are defined in code."""
+    from leaselib import Cron, Every, Scheduler
+
+    scheduler = Scheduler(url, max_workers=WORKERS, jitter=jitter, catch_up=0)
+    for number in range(due):
+        schedule = Cron("* * * * * *", tz="Europe/Paris") if cron else Every(1)
+        scheduler.add(functools.partial(_leaselib_run, number=number), schedule, name=f"job{number}")
+    scheduler.start()
+
+
+def leaselib_stored(kind: str, url: str, due: int) -> None:
+    """Run leaselib with recurring stored jobs."""
+    from leaselib import Every, Scheduler
 
     scheduler = Scheduler(url, max_workers=WORKERS, jitter=0, catch_up=0)
+    scheduler.handler("run")(_leaselib_run)
     for number in range(due):
-        scheduler.every(1, name=f"job{number}")(lambda ctx, number=number: record_run(number, ctx.slot.timestamp()))
+        scheduler.put_job(f"job{number}", "run", Every(1), kwargs={"number": number})
     scheduler.start()
+
+
+def _leaselib_run(ctx: Any, number: int) -> None:
+    record_run(number, ctx.slot.timestamp())
 
 
 def slots(due: int) -> Iterator[Run]:
@@ -224,11 +240,21 @@ class Library(NamedTuple):
     saturating_jobs: dict[str, int]
     """For each supported store, a number of jobs per second that exceeds its capacity."""
     packages: tuple[str, ...] = ()
+    warm_up_s: int = 1
+    """How long it takes to reach its throughput with that many jobs."""
+
+
+def _leaselib(title: str, process: Callable[[str, str, int], None]) -> Library:
+    # An instance first registers its jobs, and examines all of them again after ten seconds. Measure in between.
+    return Library(title, (process,), {"memory": 12_000, "sqlite": 7000, "redis": 7000, "postgres": 5000}, warm_up_s=4)
 
 
 BASELINE_LOAD = {"memory": 50_000, "sqlite": 20_000, "redis": 20_000, "postgres": 20_000}
 LIBRARIES = {
-    "leaselib": Library("leaselib", (leaselib,), dict.fromkeys(BASELINE_LOAD, 20_000)),
+    "leaselib": _leaselib("leaselib", leaselib),
+    "leaselib-cron": _leaselib("leaselib, cron jobs", functools.partial(leaselib, cron=True)),
+    "leaselib-stored": _leaselib("leaselib, stored jobs", leaselib_stored),
+    "leaselib-jitter": _leaselib("leaselib, default jitter", functools.partial(leaselib, jitter=None)),
     "pool": Library("baseline pool", (pool,), BASELINE_LOAD),
     "batches": Library("baseline pool, batches", (batches,), BASELINE_LOAD),
     "apscheduler": Library(

@@ -33,7 +33,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
@@ -42,7 +42,7 @@ from common import store_url, versions
 from libraries import LIBRARIES, RUNS_FILE, Library
 
 HERE = Path(__file__).parent
-START_S = 30
+START_S = 60
 Figures = dict[str, float]
 Results = dict[str, dict[str, list[Figures]]]
 """By store and library, one for each round."""
@@ -70,12 +70,17 @@ def _session_processes(leader: int) -> Iterator[tuple[int, float]]:
                 yield int(stat.parent.name), (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
 
 
+def process_cpu_s(pid: int) -> float:
+    """CPU seconds of one process."""
+    return time.clock_gettime(~pid << 3 | 2)  # Linux's number for the clock of a process
+
+
 def cpu_s(leaders: list[int]) -> float:
     """CPU seconds of all processes of these sessions."""
     total = 0.0
     for pid, of_children in itertools.chain.from_iterable(map(_session_processes, leaders)):
         with contextlib.suppress(OSError):
-            total += of_children + time.clock_gettime(~pid << 3 | 2)  # Linux's number for the clock of a process
+            total += of_children + process_cpu_s(pid)
     return total
 
 
@@ -83,7 +88,7 @@ def cpu_s(leaders: list[int]) -> float:
 def running(name: str, kind: str, url: str, due: int, runs: Path) -> Iterator[list[int]]:
     """Run one instance of a library, and yield the ids of its processes. Each is a session leader."""
     code = "import libraries; libraries.main()"
-    environment = {**os.environ, "PYTHONPATH": str(HERE), RUNS_FILE: str(runs)}
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(HERE), str(HERE.parent)]), RUNS_FILE: str(runs)}
     processes = []
     try:
         for number in range(len(LIBRARIES[name].processes)):
@@ -137,7 +142,15 @@ def _wait_for_a_run(runs: Path) -> None:
 
 
 def measure(
-    name: str, kind: str, server: str, due: int, seconds: float, *, warm_up: int = 0, instances: int = 1
+    name: str,
+    kind: str,
+    server: str,
+    due: int,
+    seconds: float,
+    *,
+    warm_up: int = 0,
+    instances: int = 1,
+    server_cpu_s: Callable[[], float] = lambda: 0.0,
 ) -> Figures:
     """Run a library under one load and return its figures.
 
@@ -150,10 +163,10 @@ def measure(
             leaders += stack.enter_context(running(name, kind, url, due, runs))
             _wait_for_a_run(runs)
         time.sleep((0.6 - time.time()) % 1 + warm_up)  # Start between two slots.
-        before = cpu_s(leaders)
+        before, server_before = cpu_s(leaders), server_cpu_s()
         began = time.time()
         time.sleep(seconds)
-        cpu = cpu_s(leaders) - before
+        cpu, server_cpu = cpu_s(leaders) - before, server_cpu_s() - server_before
         ended = time.time()
         lines = [line.split() for runs in files for line in runs.read_text().splitlines()]
     starts = [(job, float(slot), float(at)) for job, slot, at in lines]
@@ -163,6 +176,7 @@ def measure(
         "runs": len(late) / (ended - began),
         "late": statistics.median(late or [0]) * 1000,
         "cpu": cpu / max(1, len(late)) * 1000,
+        "server_cpu": server_cpu / max(1, len(late)) * 1000,
         "slots": len(counted),
         "twice": sum(count > 1 for count in counted.values()),
     }
@@ -170,9 +184,10 @@ def measure(
 
 def compare(name: str, kind: str, server: str, seconds: float) -> Figures:
     """Measure one round of a library on a store."""
-    saturated = measure(name, kind, server, LIBRARIES[name].saturating_jobs[kind], seconds, warm_up=1)
+    library = LIBRARIES[name]
+    saturated = measure(name, kind, server, library.saturating_jobs[kind], seconds, warm_up=library.warm_up_s)
     one = measure(name, kind, server, 1, seconds)
-    hundred = measure(name, kind, server, 100, seconds)
+    hundred = measure(name, kind, server, 100, seconds, warm_up=1)
     late = hundred["late"] if hundred["runs"] > 90 else math.inf
     return {"runs": saturated["runs"], "late1": one["late"], "late100": late, "cpu": hundred["cpu"]}
 
@@ -273,9 +288,8 @@ def table(shown: dict[str, list[Row]]) -> Iterator[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--stores", default=",".join(STORES))
-    parser.add_argument(
-        "--libraries", default=",".join(name for name in LIBRARIES if name != "batches"), help=", ".join(LIBRARIES)
-    )
+    defaults = [name for name in LIBRARIES if name != "batches" and not name.startswith("leaselib-")]
+    parser.add_argument("--libraries", default=",".join(defaults), help=", ".join(LIBRARIES))
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--minutes", type=float, default=10, help="time limit")
     parser.add_argument("--seconds", type=int, default=2, help="how long each figure is measured")
