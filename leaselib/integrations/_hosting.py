@@ -46,6 +46,12 @@ class HostedScheduler(Scheduler):
 
     def add(self, func: F, schedule: Schedule, **options: Any) -> F:
         """Register a job. See `Scheduler.add`."""
+        return super().add(func, schedule, **self._with_framework_context(options))
+
+    def handler(self, name: str, **options: Any) -> Callable[[F], F]:
+        """Register a handler for stored jobs. See `Scheduler.handler`."""
+        return super().handler(name, **self._with_framework_context(options))
+
+    def _with_framework_context(self, options: dict[str, Any]) -> dict[str, Any]:
         user_around = options.get("around", self._default_around)
-        options["around"] = [self._framework_context, user_around]
-        return super().add(func, schedule, **options)
+        return {**options, "around": [self._framework_context, user_around]}

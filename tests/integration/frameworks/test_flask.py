@@ -6,7 +6,7 @@ import os
 import pytest
 from flask import Flask, current_app
 
-from leaselib import ConfigurationError, Every
+from leaselib import At, ConfigurationError, Every
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
 from tests.support.ports import free_port
@@ -150,8 +150,9 @@ def test_start_argument_overrides_the_setting(setting, argument, started):
         scheduler.stop()
 
 
+@pytest.mark.parametrize("stored", [False, True])
 @pytest.mark.parametrize("set_on_job", [False, True])
-def test_around_is_entered_inside_the_application_context(set_on_job):
+def test_around_is_entered_inside_the_application_context(set_on_job, stored):
     calls = []
 
     @contextlib.contextmanager
@@ -161,15 +162,19 @@ def test_around_is_entered_inside_the_application_context(set_on_job):
 
     jobs = Jobs()
     options = {"around": around} if set_on_job else {}
+    register = jobs.handler("sync", **options) if stored else jobs.every(days=1, catch_up=0, **options)
 
-    @jobs.every(days=1, catch_up=0, **options)
+    @register
     def sync():
         calls.append(f"handler in {current_app.name}")
 
     app = create_app(LEASELIB_AROUND=around)
     jobs.init_app(app)
     with app.extensions["leaselib"] as scheduler:
-        scheduler.run_now("sync")
+        if stored:
+            scheduler.put_job("sync", "sync", At("2020-01-01T00:00Z"))
+        else:
+            scheduler.run_now("sync")
         until(lambda: len(calls) == 2, "the handler has run")
     assert calls == ["around sync in shop", "handler in shop"]
 
