@@ -26,6 +26,7 @@ Each module imports only from the modules listed above it:
 | `attempts` | start and completion of attempts |
 | `takeover` | the expired-lease scan |
 | `stored_jobs` | loading and unloading stored jobs |
+| `stored_rewind` | finding stored jobs again after the store's clock was set back |
 | `stored_poll` | finding the stored jobs to load |
 | `registration` | how a job's record must change to show this instance's definition |
 | `registrar` | reading and updating those records |

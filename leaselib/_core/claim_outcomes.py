@@ -5,7 +5,7 @@ from __future__ import annotations
 from leaselib._core.attempts import AttemptLifecycle
 from leaselib._core.clock_sync import ClockSync
 from leaselib._core.contention import Contention
-from leaselib._core.run_requests import on_request_outcome
+from leaselib._core.run_requests import RETRY_MS, on_request_outcome
 from leaselib._core.shard import Shard
 from leaselib._core.state import ErrorScope, PendingClaim, ScheduledJob
 from leaselib._core.stored_jobs import StoredJobs
@@ -76,6 +76,10 @@ class ClaimOutcomes:
 
         if claim.reason == "manual":
             self.resolve_manual(claim, response.outcome, now_ms)
+        elif claim.is_one_off and response.outcome == "overlap" and job.run_requests:
+            # Stay ahead of the requested runs. Their slots are later, so they would supersede this one.
+            claim.token = None
+            shard.outbox.claim_at(claim, now_ms + RETRY_MS)
         elif claim is job.next_claim:
             self._contention.observe(response.outcome)
             if claim.reason != "catch-up":

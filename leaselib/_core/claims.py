@@ -161,7 +161,7 @@ class Claims:
     def _let_due_slot_go_first(self, manual: PendingClaim, now_ms: int) -> PendingClaim | None:
         """If a slot is waiting out its jitter, return its claim and put the manual claim back at the front."""
         slot = None if manual.yielded or manual.withdrawn else find_displaced_slot(manual)
-        if slot is None or slot.unconfirmed or self._shard.instance.is_blocked(manual.job):
+        if slot is None or slot.token is not None or self._shard.instance.is_blocked(manual.job):
             return None
         slot = self._timetable.replace_claim(slot, now_ms)  # This cancels its timer.
         slot.reservation = self._capacity.reserve()

@@ -14,6 +14,8 @@ from leaselib.errors import StoreError
 
 WALL_CLOCK_STEP_MS = 200
 """If the wall clock moves this far against the boot clock, the store's clock may have been set as well."""
+MIN_REWIND_MS = 10_000
+"""After a smaller step back, stored jobs simply wait until the clock has reached their due slots again."""
 
 
 class ClockSync:
@@ -66,7 +68,9 @@ class ClockSync:
         batch_was_sampled = self._clock.last_sample_ms == now_ms
         if batch_was_sampled and abs(store_ms - shard.store_ms(now_ms)) <= CLOCK_STEP_MS:
             return
-        if self._clock.add_sample(sent_ms, now_ms, store_ms) < 0:
+        step_ms = self._clock.add_sample(sent_ms, now_ms, store_ms)
+        if step_ms < 0:
+            shard.instance.clock_was_set_back |= step_ms < -MIN_REWIND_MS
             shard.mark_stale(shard.jobs)  # Existing leases now end too late; recovery has them shortened.
             self._timetable.rewind(now_ms)
 

@@ -28,4 +28,5 @@ def find_displaced_slot(manual: PendingClaim) -> PendingClaim | None:
     if slot.reason == "catch-up" and not job.has_run and job.stored is None:
         return None
     is_in_this_batch = slot.token is not None and not slot.unconfirmed
-    return None if is_in_this_batch else slot
+    # A one-off that is refused stays due, so it is safe only once it has started.
+    return None if is_in_this_batch and not slot.is_one_off else slot

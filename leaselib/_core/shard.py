@@ -50,6 +50,8 @@ class InstanceState:
     report_outdated: bool = False
     stored_jobs_changed: bool = False
     """Whether this process has changed a stored job since the last poll."""
+    clock_was_set_back: bool = False
+    """Whether the store's clock was set back by so much since the last poll that stored jobs must be revisited."""
     stored_runs_settled: bool = False
     """Whether a claim for a stored job has succeeded on any instance since the last pass over the due jobs."""
     hung_handlers: Counter[str] = field(default_factory=Counter)

@@ -14,6 +14,7 @@ from leaselib._core.outbox import Query
 from leaselib._core.shard import Shard
 from leaselib._core.state import ScheduledJob, StoredJobInfo
 from leaselib._core.timetable import MAX_MISSED_COUNT, Timetable, latest_slot_ms, next_slot_ms
+from leaselib._model import rules
 from leaselib._model.metadata import DECODE_ERRORS, pause_of
 from leaselib._model.records import JobState
 from leaselib._model.registry import STORED_DEFINITION_KEY, StoredDefinition
@@ -114,7 +115,9 @@ class StoredJobs:
             return
 
         first_ms = due_ms
-        if pause is not None and pause.until_ms is not None and pause.covers(due_ms) and not _is_last(job, due_ms):
+        if _skips_future_slots(job, due_ms, store_ms):
+            first_ms = next_slot_ms(job, store_ms) or due_ms
+        elif pause is not None and pause.until_ms is not None and pause.covers(due_ms) and not _is_last(job, due_ms):
             first_ms = next_slot_ms(job, pause.until_ms - 1) or due_ms
         slot_ms, missed = _first_runnable_slot(job, first_ms, store_ms)
         if missed:
@@ -158,6 +161,12 @@ class StoredJobs:
         claim = job.next_claim
         if claim is None or claim.slot_ms > shard.store_ms(now_ms) + shard.timing.stored_lookahead_ms:
             self._detach(job, now_ms)
+
+
+def _skips_future_slots(job: ScheduledJob, due_ms: int, store_ms: int) -> bool:
+    """Return whether the due slot was set while the store's clock was ahead."""
+    horizon_ms = rules.horizon_ms(store_ms)
+    return due_ms > horizon_ms and (latest_slot_ms(job, due_ms - 1) or horizon_ms) > horizon_ms
 
 
 def _is_last(job: ScheduledJob, slot_ms: int) -> bool:

@@ -8,6 +8,7 @@ from leaselib._core.outbox import Query
 from leaselib._core.recurring import RecurringRequest
 from leaselib._core.shard import Shard
 from leaselib._core.state import ScheduledJob
+from leaselib._core.stored_rewind import StoredJobRewind
 from leaselib._model.requests import FindJobs, FoundJobs
 from leaselib.errors import StoreError
 
@@ -37,6 +38,7 @@ class StoredJobPoll(RecurringRequest[FoundJobs]):
         self._offsets: dict[str, int] = {}  # By handler, where to continue in a backlog.
         self._abandoned_offset = 0
         self._was_suspended = False
+        self._rewind = StoredJobRewind(shard)
 
     def job_added(self, job: ScheduledJob) -> None:
         super().job_added(job)
@@ -74,6 +76,7 @@ class StoredJobPoll(RecurringRequest[FoundJobs]):
                 offset = self._offsets.get(handler, 0)
                 request = FindJobs("due", handler, max_ms=until_ms, offset=offset, limit=PAGE_SIZE)
                 self._shard.outbox.send(Query(request, partial(self._on_due, request), uses_metadata_table=True))
+        self._rewind.step(now_ms)
         super().start_round(late_ms, now_ms)
 
     def _load_until_ms(self, now_ms: int) -> int | None:

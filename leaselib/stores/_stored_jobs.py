@@ -179,7 +179,8 @@ def plan_put(
         due_ms = _first_slot_ms(parse_schedule(definition.schedule), now_ms)
         changes.update(since=now_ms, due=due_ms, expires=None, schedule=None)
         changes["overdue_after"] = overdue_after_ms + max(0, now_ms - due_ms)  # Do not count the time before now.
-    return Change(changes, expected={"version": metadata.get("version"), "since": metadata.get("since")})
+    # Without "removed", a delayed copy of the update that created a job would create it again after its deletion.
+    return Change(changes, expected={key: metadata.get(key) for key in ("version", "since", "removed")})
 
 
 def plan_delete(state: JobState, now_ms: int) -> Change | None:

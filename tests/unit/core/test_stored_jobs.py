@@ -5,8 +5,9 @@ import collections
 import pytest
 
 from leaselib import At, Every
-from leaselib._core import stored_poll
+from leaselib._core import stored_poll, stored_rewind
 from leaselib._core.leases import BLOCKED
+from leaselib._model.metadata import RunRequest
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import HEARTBEAT_MS, MINUTE_MS, TAKEOVER_BOUND_MS
@@ -322,3 +323,48 @@ def test_timed_pause_that_ended_without_instances_misses_no_slot():
     world.advance(45_000)
     assert [start[1:3] for start in world.starts] == [("once", DUE_MS), ("recurring", DUE_MS + 6 * MINUTE_MS)]
     assert a.events("skip") == []
+
+
+@pytest.mark.parametrize("work_ms", range(3_000, 4_000, 130))
+def test_waiting_one_off_is_not_superseded_by_run_requests(work_ms):
+    world = Cluster(work_ms)
+    world.worker("a")
+    world.worker("b")
+    world.put()
+    world.advance(MINUTE_MS - 5_000)
+    for number in range(4):
+        request = RunRequest(world.store_ms + MINUTE_MS)
+        world.store.send_request(UpdateJobMetadata.of("job", {f"request:{number}": request.to_json()}))
+    world.advance(MINUTE_MS)
+    assert world.slots.count(DUE_MS) == 1
+    assert len(world.slots) == 5
+    assert world.slots == sorted(world.slots)
+
+
+@pytest.mark.parametrize("interval_s", [10, 60])
+def test_recurring_jobs_continue_after_a_clock_that_was_ahead_is_corrected(interval_s, monkeypatch):
+    monkeypatch.setattr(stored_rewind, "PAGE_SIZE", 3)
+    world = Cluster()
+    world.worker()
+    names = {f"job-{number}" for number in range(8)}
+    for name in names:
+        world.put(Every(interval_s), name)
+    world.store_offset_ms = 6 * HOUR_MS
+    world.advance(2 * MINUTE_MS)
+    for number in range(7):  # These precede the recurring jobs in the index, and stay there.
+        world.put(At(from_ms(START_MS + HOUR_MS)), f"waiting-{number}")
+    world.store_offset_ms = 0
+    world.starts.clear()
+    world.advance(2 * MINUTE_MS)
+    assert {job for _, job, _, _, _ in world.starts} == names
+
+
+def test_delayed_copy_of_a_put_does_not_revive_a_deleted_job(monkeypatch):
+    world = Cluster()
+    sent = []
+    execute = world.store.execute
+    monkeypatch.setattr(world.store, "execute", lambda batch, timeout: sent.extend(batch) or execute(batch, timeout))
+    world.put()
+    (update,) = [request for request in sent if isinstance(request, UpdateJobMetadata)]
+    world.store.delete_job("job")
+    assert world.store.send_request(update) is False
