@@ -2,6 +2,7 @@
 
 from collections import Counter
 
+from tests.simulation.managed.generator import ACTIONS, DEFINITIONS
 from tests.simulation.plan import OPERATOR_ACTIONS
 
 BRANCHES = (
@@ -22,6 +23,9 @@ BRANCHES = (
     "abandoned", "removed", "unconfirmed claim", "unconfirmed finish", "stale claim", "stale heartbeat", "stale scan",
     "refused by the old primary",
     *(f"operator {action}" for action in OPERATOR_ACTIONS),
+    # Plans with clients
+    "one-off", "missed one-off", "stored takeover", "accepted expire", "overdue alert", "required alert",
+    *(f"client {kind}" for kind in dict.fromkeys((*DEFINITIONS, *ACTIONS))),
 )  # fmt: skip
 
 
@@ -48,7 +52,7 @@ def _decision_branches(entries):
         elif not entry.response:
             yield f"refused {entry.op}"
         else:
-            yield f"accepted {entry.op}" if entry.puts else f"repeated {entry.op}"
+            yield f"accepted {entry.op}" if entry.puts or entry.drops else f"repeated {entry.op}"
 
 
 def _claim_branches(entry):

@@ -31,7 +31,7 @@ def simulate(plan, store_factory=SimulatedStore):
         *_check_skip_reasons(cluster),
         *_check_catch_ups(cluster),
         *_check_progress(cluster),
-        *_check_takeovers(cluster),
+        *check_takeovers(cluster),
         *_check_stale_takeovers(cluster),
         *_check_overdue_reports(cluster),
     ]
@@ -42,7 +42,7 @@ def simulate(plan, store_factory=SimulatedStore):
     violations += history.check(cluster.history())
     violations += cluster.violations
     violations += _check_refused_handlers(cluster)
-    violations += _check_leaks(cluster)
+    violations += check_leaks(cluster)
     return cluster, violations
 
 
@@ -191,17 +191,18 @@ def _dead_runs(cluster):
         yield dead_run(key, cluster.now_ms, cluster.store_ms)
 
 
-def _check_takeovers(cluster):
+def check_takeovers(cluster):
     """Check every dead run for which some instance had a free worker and the store, whether or not it saw the run."""
     for run in _dead_runs(cluster):
-        allowed_ms = 2 * cluster.plan.job(run.job).option_ms("heartbeat") + REQUEST_ALLOWANCE_MS
+        job = cluster.plan.job(run.job)
+        allowed_ms = 2 * job.option_ms("heartbeat") + REQUEST_ALLOWANCE_MS
         if run.resolved_ms - run.expired_ms <= allowed_ms:
             continue
         if any(run.expired_ms <= at_ms <= run.resolved_ms for at_ms, _ in cluster.unstable_periods):
             continue  # A clock step or a data loss makes the time of the expiry unknown.
         backups = [member for member in cluster.members if not _hung_on(member, run)]
-        for since_ms, until_ms in _undisturbed_parts(cluster, run.expired_ms, run.resolved_ms):
-            if any(member.monitor.could_claim(run.job, since_ms, until_ms, allowed_ms) for member in backups):
+        for since_ms, until_ms in undisturbed_parts(cluster, run.expired_ms, run.resolved_ms):
+            if any(member.monitor.could_claim(job.name, since_ms, until_ms, allowed_ms) for member in backups):
                 yield from guarantees.check_takeover(run, allowed_ms)
                 break
 
@@ -212,7 +213,7 @@ def _hung_on(member, run):
     return (run.job, run.slot_ms) in hung
 
 
-def _undisturbed_parts(cluster, since_ms, until_ms):
+def undisturbed_parts(cluster, since_ms, until_ms):
     """Yield the parts of a period in which no fault was active or could still have an effect."""
     for fault in cluster.faults_between(since_ms - AFTERMATH_MS, until_ms):
         yield since_ms, START_MS + fault.at_ms
@@ -275,7 +276,7 @@ def _check_refused_handlers(cluster):
                 yield Violation("S18", f"{event.token} was refused, but its handler was not aborted")
 
 
-def _check_leaks(cluster):
+def check_leaks(cluster):
     idle = {"attempts": 0, "batches": 0, "queued requests": 0, "free workers": cluster.plan.workers}
     for member in cluster.live_members():
         main = member.coordinator.main

@@ -23,14 +23,16 @@ class Member(Instance):
             starts. Random freezes rarely hit that moment.
     """
 
-    def __init__(self, cluster, host, generation, *, upgraded):
+    def __init__(self, cluster, host, generation, *, upgraded, timing=None):
         plan = cluster.plan
         name = f"{host.name}.{generation}" if generation else host.name
+        if timing is None:
+            timing = Timing(overdue_scan_interval_ms=None) if plan.has_operator else Timing().without_control()
         state = InstanceState(
             runner=name,
             capacity=WorkerCapacity(plan.workers),
-            timing=Timing(overdue_scan_interval_ms=None) if plan.has_operator else Timing().without_control(),
-            info={"version": "1", "workers": plan.workers, "since": 0},
+            timing=timing,
+            info={"version": "1", "workers": plan.workers, "since": cluster.store_ms},
         )
         self.host = host
         super().__init__(cluster, name, state, None, plan.shard)

@@ -33,7 +33,7 @@ class Monitor:
         self._renewal_received_ms = {}
         self._catch_up_tokens = set()
         self._requests = []
-        # Each change in the set of jobs that the member could claim, as (time, jobs).
+        # Each change in the set of jobs and handlers that the member could claim, as (time, jobs).
         self._claimable = [(self._cluster.now_ms, frozenset())]
 
     def could_claim(self, job, since_ms, until_ms, min_duration_ms):
@@ -62,7 +62,8 @@ class Monitor:
             self._report("S23", "more claims and handlers than workers")
         jobs = frozenset()
         if self._member.capacity.free > 0 and self._coordinator.main.backoff_ms is None:
-            jobs = self._coordinator.jobs.keys() - self._coordinator.blocked_jobs()
+            in_code = {name for name, job in self._coordinator.jobs.items() if job.stored is None}
+            jobs = in_code.union(self._coordinator.instance.handlers).difference(self._coordinator.blocked_jobs())
         if jobs != self._claimable[-1][1]:
             self._claimable.append((self._cluster.now_ms, jobs))
         for attempt in attempts:

@@ -6,16 +6,22 @@ A mutant replaces one function. It receives the original function, followed by t
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from leaselib._core import ActiveAttempt, Coordinator, StoreHealth, WorkerCapacity, attempts
+from leaselib._core import ActiveAttempt, Coordinator, StoreHealth, WorkerCapacity, attempts, control, stored_jobs
+from leaselib._core import claims as core_claims
 from leaselib._core.attempts import AttemptLifecycle, Completion
 from leaselib._core.claim_outcomes import ClaimOutcomes
 from leaselib._core.claims import Claims
 from leaselib._core.clock_sync import ClockSync, Probe
 from leaselib._core.leases import LeaseKeeper, PendingHeartbeat
+from leaselib._core.stored_poll import StoredJobPoll
 from leaselib._core.takeover import ExpiredLeaseScan, Takeovers
 from leaselib._core.timetable import Timetable
 from leaselib._model import rules
 from leaselib._model.rules import claims, runs
+from leaselib._model.run_input import RunInput
+from leaselib._monitoring import conditions, overdue
+from leaselib._util.clock import to_ms
+from leaselib.stores import _manual_runs, _stored_jobs
 from tests.simulation.generator import LONG_RUN_SEEDS
 
 
@@ -59,6 +65,10 @@ def has_restarts(plan):
 
 def has_local_times(plan):
     return len({host.outdated_zones for host in plan.hosts}) > 1
+
+
+def has_clients(plan):
+    return bool(plan.handlers)
 
 
 def has_hung_handlers(plan):
@@ -262,3 +272,70 @@ def every_failure_is_reported(original, health, *args, **kwargs):
 @mutant("S29", Probe, "build", requires=has_fault("refuse-writes"))
 def successful_read_ends_a_write_outage(original, probe, now_ms):
     return original(probe, now_ms)._replace(write=False)
+
+
+@mutant("S36", _stored_jobs, "plan_put", requires=has_clients)
+def edit_of_the_arguments_is_dropped(original, state, definition, *args):
+    is_edit = _stored_jobs._stored_schedule(state.metadata) == definition.schedule
+    return None if is_edit else original(state, definition, *args)
+
+
+@mutant("S36", AttemptLifecycle, "create", requires=has_clients)
+def takeover_gets_the_current_arguments(original, lifecycle, claim, record, *args):
+    if claim.job.stored is not None:
+        record = record._replace(run_input=RunInput(definition=claim.job.stored.definition).encode())
+    return original(lifecycle, claim, record, *args)
+
+
+@mutant("L2", StoredJobPoll, "on_response", requires=has_clients)
+def abandoned_stored_runs_are_ignored(original, poll, response, *args):
+    original(poll, response._replace(jobs=()), *args)
+
+
+@mutant("L18", stored_jobs, "_first_runnable_slot", requires=has_clients)
+def late_one_off_is_given_up(original, job, due_ms, store_ms):
+    return (None, 1) if job.stored.runs_however_late and store_ms - due_ms > 5_000 else original(job, due_ms, store_ms)
+
+
+@mutant("L18", StoredJobPoll, "_on_due", requires=has_clients)
+def jobs_that_are_past_due_are_not_loaded(original, poll, request, found, now_ms):
+    upcoming = tuple(job for job in found.jobs if job.time_ms > poll._shard.store_ms(now_ms))
+    original(poll, request, found._replace(jobs=upcoming), now_ms)
+
+
+@mutant("S37", core_claims, "find_displaced_slot", requires=has_clients)
+def manual_run_goes_before_a_due_slot(original, manual):
+    return None
+
+
+@mutant("S35", _manual_runs.ManualRuns, "_await_slot_ms", requires=has_clients)
+def caller_is_given_another_run(original, admin, job, *args):
+    slot_ms = original(admin, job, *args)
+    return slot_ms and min(to_ms(run.slot) for run in admin._store.runs(job, 2))
+
+
+@mutant("S35", Claims, "_build_request", requires=has_clients)
+def rerun_forgets_its_original_slot(original, sender, claim):
+    claim.rerun_of_ms = None
+    return original(sender, claim)
+
+
+@mutant("L1", control, "poll_run_requests", requires=has_clients)
+def run_requests_are_not_polled(original, shard):
+    pass
+
+
+@mutant("L19", overdue, "_is_about_to_catch_up", requires=has_clients)
+def alerts_wait_for_a_catch_up_forever(original, *args):
+    return True
+
+
+@mutant("L19", overdue, "_is_news", requires=has_clients)
+def every_scan_repeats_its_alerts(original, *args):
+    return True
+
+
+@mutant("L19", conditions, "missed_slots", requires=has_clients)
+def pauses_do_not_suppress_alerts(original, job, now_ms):
+    metadata = {key: value for key, value in job.state.metadata.items() if key != "paused"}
+    return original(job._replace(state=job.state._replace(metadata=metadata)), now_ms)

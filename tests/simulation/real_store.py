@@ -10,10 +10,21 @@ from dataclasses import replace
 from functools import partial
 
 from leaselib._model.records import ClaimResponse
-from leaselib._model.requests import Cancel, Finish, GetRun, Heartbeat, PreviewClaims, Purge, Release
+from leaselib._model.requests import (
+    Cancel,
+    DeleteExpiredJob,
+    FindJobs,
+    Finish,
+    GetRun,
+    Heartbeat,
+    PreviewClaims,
+    Purge,
+    Release,
+    UpdateJobMetadata,
+)
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
-from tests.simulation import checks
+from tests.simulation import runner
 from tests.simulation.plan import SPLIT
 from tests.simulation.store import SimulatedStore
 from tests.support.clock_shim import SteppedClock
@@ -30,7 +41,7 @@ def simulate_on(sut, plan):
     with contextlib.ExitStack() as cleanup:
         if isinstance(sut.clock, SteppedClock):
             cleanup.callback(freeze_clock, sut.clock.path, 0)
-        return checks.simulate(plan, partial(MirroredStore, sut, cleanup))
+        return runner.simulate(plan, partial(MirroredStore, sut, cleanup))
 
 
 class MirroredStore(SimulatedStore):
@@ -55,7 +66,8 @@ class MirroredStore(SimulatedStore):
 
     def all_records(self):
         records = super().all_records()
-        actual = [run for job in self._real.jobs() for run in reversed(self._real.runs(job, limit=100_000))]
+        jobs = sorted({*self._real.jobs(), *(record.job for record in records)})  # A removed job is not listed.
+        actual = [run for job in jobs for run in reversed(self._real.runs(job, limit=100_000))]
         assert actual == [record.to_run() for record in records], "the stored runs differ from the rules"
         return records
 
@@ -75,6 +87,9 @@ def _agree(request, actual, expected):
         return replace(actual, epoch=expected.epoch, interrupted=tuple(sorted(actual.interrupted))) == expected
     if isinstance(request, PreviewClaims):
         return all(outcome in (None, allowed) for outcome, allowed in zip(actual, expected, strict=True))
-    if isinstance(request, Heartbeat | Finish | Release | Cancel | Purge | GetRun):
+    if isinstance(
+        request,
+        Heartbeat | Finish | Release | Cancel | Purge | GetRun | UpdateJobMetadata | FindJobs | DeleteExpiredJob,
+    ):
         return actual == expected
     return True

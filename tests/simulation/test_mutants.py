@@ -7,7 +7,8 @@ import pytest
 from tests.model import wrong_rules
 from tests.simulation import runner
 from tests.simulation.generator import LONG_RUN_SEEDS, make_plan
-from tests.simulation.mutants import MUTANTS
+from tests.simulation.managed.generator import MANAGED_SEEDS
+from tests.simulation.mutants import MUTANTS, has_clients
 from tests.support.history import INVARIANTS
 from tests.system.chaos.process_mutants import PROCESS_MUTANTS
 
@@ -19,7 +20,8 @@ def exposes(mutant, plan):
 
 
 def find_exposing_plan(mutant):
-    plans = map(make_plan, range(MAX_SEEDS))
+    seeds = MANAGED_SEEDS[:MAX_SEEDS] if mutant.requires is has_clients else range(MAX_SEEDS)
+    plans = map(make_plan, seeds)
     return next((plan for plan in plans if mutant.requires(plan) and exposes(mutant, plan)), None)
 
 

@@ -1,4 +1,4 @@
-"""Check the three guarantees that users rely on, using only what can be observed from outside a scheduler.
+"""Check the guarantees that users rely on, using only what can be observed from outside a scheduler.
 
 The cluster simulation and the stress tests share these checks. Callers decide when the cluster was healthy enough for a
 time bound to apply.
@@ -57,3 +57,27 @@ def check_starts(
         allowed = max_attempts[job] + releases[job, slot_ms]
         if count > allowed:
             yield Violation("S10", f"run {slot_ms} of {job} started {count} times; the limit is {allowed}")
+
+
+def check_one_off(job: str, runs: int, *, missed: bool, may_be_missed: bool) -> Iterator[Violation]:
+    """Check that a stored one-off ran exactly once or, if its options limit its lateness, was reported as missed."""
+    if missed and not may_be_missed:
+        yield Violation("L18", f"{job} was reported as missed, although it runs however late it is")
+    elif runs + missed != 1:
+        yield Violation("L18", f"{job} had {runs} runs, and was {'also' if missed else 'not'} reported as missed")
+
+
+def check_alerts(
+    job: str, outages: Iterable[range], alerted: list[int], lost: Iterable[int] = ()
+) -> Iterator[Violation]:
+    """Check that no slot is reported as overdue twice, and that a slot within each outage of the job is.
+
+    `lost` are the slots whose alerts failed after the store had recorded them.
+    """
+    for slot_ms, count in Counter(alerted).items():
+        if count > 1:
+            yield Violation("L19", f"slot {slot_ms} of {job} was reported as overdue {count} times")
+    reported = [*alerted, *lost]
+    for outage in outages:
+        if not any(slot_ms in outage for slot_ms in reported):
+            yield Violation("L19", f"{job} missed its slots from {outage.start} to {outage.stop} without an alert")

@@ -74,4 +74,6 @@ INVARIANTS = {
     "L15": "A missed slot is not caught up within one second, or half an interval if shorter, of the next slot.",
     "L16": "A job keeps running after a store clock that was far ahead is corrected.",
     "L17": "The handler of a cancelled run is aborted within two heartbeats.",
+    "L18": "A stored one-off runs exactly once. If its options limit its lateness, it may instead be reported missed.",
+    "L19": "A job that stays overdue is reported. No slot is reported twice, or if it ran or was skipped on purpose.",
 }

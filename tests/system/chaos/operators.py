@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Mapping
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
-from leaselib import Every, Run, SQLiteStore, StoreError, open_store
+from leaselib import Every, Run, SQLiteStore, Store, StoreError, open_store
 from leaselib._util import clock as system_clock
 from leaselib._util.clock import to_ms
 from tests.support import history
@@ -30,16 +30,14 @@ T = TypeVar("T")
 
 
 class Operator:
-    """Perform actions in a thread, retrying on store errors. `clock` is the shared clock of a SQLite store."""
+    """Perform actions in a thread, retrying on store errors."""
 
-    def __init__(self, cluster: Cluster, clock: SteppedClock | None) -> None:
+    def __init__(self, store: Store) -> None:
         self.counts: Counter[str] = Counter()
         self._problems: list[history.Violation] = []
         self._cancelled: list[Run] = []
-        self._store = open_store(cluster.url)
-        if clock is not None:
-            stepped = SimpleNamespace(wall_ms=lambda: wall_ms() + clock.step_ms, boot_ms=system_clock.SYSTEM.boot_ms)
-            self._store = SQLiteStore(cluster.file, clock=stepped)
+        self._requested: list[Run] = []
+        self._store = store
         self._end = threading.Event()
         self._thread = threading.Thread(target=self._operate, name="operator", daemon=True)
         self._thread.start()
@@ -48,7 +46,6 @@ class Operator:
         """Undo the operator's settings and wait until the job runs normally."""
         self._end.set()
         self._thread.join()
-        self._store.close()
 
     def check(self, whole: history.History) -> list[history.Violation]:
         """Check the whole history. Skip the managed job after a data loss, which can also lose actions."""
@@ -76,6 +73,8 @@ class Operator:
         for run in managed.records:
             if run.status == "success" and run.token not in (run.progress or ()):
                 yield history.Violation("run", f"{run} lacks the progress of its last attempt")
+        if len({run.slot for run in self._requested if run.reason != "scheduled"}) < len(self._requested):
+            yield history.Violation("S35", f"the requests did not each get a run of their own: {self._requested}")
         starts = [fact for fact in managed.facts if fact["fact"] == "start"]
         for run in self._cancelled:
             if any(start["slot"] == to_ms(run.slot) and start["attempt"] > run.attempt for start in starts):
@@ -83,47 +82,47 @@ class Operator:
 
     def _operate(self) -> None:
         try:
-            self._until(lambda: self._store.runs(NAME, 1), "the job has run")
+            _until(lambda: self._store.runs(NAME, 1), "the job has run")
             while not self._end.is_set():
                 self._pause()
                 self._cancel(1.5)
                 self._reschedule()
                 self._cancel(1.5)
             before = self._slots()
-            self._until(lambda: any(ms % INTERVAL_MS == 0 for ms in self._started(before)), "the job runs as before")
+            _until(lambda: any(ms % INTERVAL_MS == 0 for ms in self._started(before)), "the job runs as before")
         except Exception as error:
             self._problems.append(history.Violation("run", f"operator: {type(error).__name__}: {error}"))
 
     def _pause(self) -> None:
-        self._retry(lambda: self._store.pause(NAME))
+        retry(lambda: self._store.pause(NAME))
         before = self._slots()
         self._end.wait(1)
         with contextlib.suppress(StoreError):  # All instances may be down.
-            self._store.run_now(NAME, wait=3)
+            self._requested.append(self._store.run_now(NAME, wait=3))
             self.counts["operator runs"] += 1
         if started := self._started(before):
             self._problems.append(history.Violation("S32", f"slots {started} started in a pause"))
-        self._retry(lambda: self._store.resume(NAME))
+        retry(lambda: self._store.resume(NAME))
         self.counts["operator pauses"] += 1
 
     def _reschedule(self) -> None:
-        self._retry(lambda: self._store.reschedule(NAME, Every(OVERRIDE_INTERVAL_MS / 1000)))
+        retry(lambda: self._store.reschedule(NAME, Every(OVERRIDE_INTERVAL_MS / 1000)))
         before = self._slots()
         self._end.wait(2.5)
         if wrong := [ms for ms in self._started(before) if ms % OVERRIDE_INTERVAL_MS]:
             self._problems.append(history.Violation("S33", f"slots {wrong} started by the old schedule"))
-        self._retry(lambda: self._store.reschedule(NAME, None))
+        retry(lambda: self._store.reschedule(NAME, None))
         self.counts["operator schedules"] += 1
 
     def _cancel(self, after_s: float) -> None:
         self._end.wait(after_s)
-        slots = [run.slot for run in self._retry(lambda: self._store.cancel(NAME))]
+        slots = [run.slot for run in retry(lambda: self._store.cancel(NAME))]
         # Read again: another attempt may have begun right before.
         self._cancelled += [run for run in self._runs() if run.slot in slots]
         self.counts["operator cancellations"] += len(slots)
 
     def _runs(self) -> list[Run]:
-        return self._retry(lambda: self._store.runs(NAME, 10_000))
+        return retry(lambda: self._store.runs(NAME, 10_000))
 
     def _slots(self) -> set[int]:
         return {to_ms(run.slot) for run in self._runs()}
@@ -132,12 +131,23 @@ class Operator:
         """Return the slots that the schedule has started and that are not in `before`."""
         return {to_ms(run.slot) for run in self._runs() if run.reason in ("scheduled", "catch-up")} - before
 
-    def _retry(self, action: Callable[[], T]) -> T:
-        return self._until(lambda: [action()], "the store responds")[0]
 
-    def _until(self, condition: Callable[[], Any], what: str) -> Any:
-        def poll() -> Any:
-            with contextlib.suppress(StoreError):
-                return condition()
+def open_client(cluster: Cluster, clock: SteppedClock | None) -> Store:
+    """Open the cluster's store. `clock` is the shared clock of a SQLite store."""
+    if clock is None:
+        return open_store(cluster.url)
+    stepped = SimpleNamespace(wall_ms=lambda: wall_ms() + clock.step_ms, boot_ms=system_clock.SYSTEM.boot_ms)
+    return SQLiteStore(cluster.file, clock=stepped)
 
-        return until(poll, what, TIMEOUT_S)
+
+def retry(action: Callable[[], T]) -> T:
+    """Call `action` until it raises no store error."""
+    return _until(lambda: [action()], "the store responds")[0]
+
+
+def _until(condition: Callable[[], Any], what: str) -> Any:
+    def poll() -> Any:
+        with contextlib.suppress(StoreError):
+            return condition()
+
+    return until(poll, what, TIMEOUT_S)

@@ -1,4 +1,4 @@
-"""Extend `instance_program` with manual runs and a cron job."""
+"""Extend `instance_program` with manual runs, a cron job and a handler for stored jobs."""
 
 from __future__ import annotations
 
@@ -23,8 +23,16 @@ def record_local_time(ctx: leaselib.RunContext, job: dict[str, Any]) -> None:
 
 
 def add(scheduler: leaselib.Scheduler, job: dict[str, Any]) -> None:
-    """Register a job that has either a `cron` expression or an interval."""
-    if "cron" in job:
+    """Register a job that has either a `cron` expression or an interval, or a `handler` for stored jobs."""
+    if "handler" in job:
+        work = instance_program.make_handler(job)
+
+        @scheduler.handler(job["name"])
+        def stored(ctx: leaselib.RunContext, edition: int) -> None:
+            instance_program.record("arguments", **instance_program.attempt_fields(ctx), edition=edition)
+            work(ctx)
+
+    elif "cron" in job:
         scheduler.add(instance_program.make_handler(job), leaselib.Cron(job["cron"], ZONE), name=job["name"])
     else:
         add_interval(scheduler, job)

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from leaselib import Store
 from leaselib._util.clock import to_ms
 from tests.support import history
 from tests.support.clock_shim import SteppedClock
@@ -29,7 +30,7 @@ from tests.support.cluster import (
 from tests.support.history import liveness
 from tests.support.proxy import Proxy
 from tests.support.values import replace
-from tests.system.chaos import operators, plan
+from tests.system.chaos import operators, plan, stored_jobs
 from tests.system.chaos.injector import FaultInjector, Member
 
 STORES = ("sqlite", "redis", "postgres")
@@ -56,6 +57,7 @@ HANGING_JOB: Mapping[str, Any] = {
     "max_runtime": 0.2,
 }
 """A job whose handler ignores its abort signal."""
+STORED_HANDLER: Mapping[str, Any] = {"name": stored_jobs.HANDLER, "handler": True, "do": "work", "seconds": 0.5}
 TIMEOUT_S = 30.0
 """How long to keep waiting for a job, so that the report can distinguish late from never."""
 
@@ -183,20 +185,29 @@ def run(store: str, seed: int, seconds: float, folder: Path) -> Result:
             stack.callback(stalls.close)
             instances = stack.enter_context(members(url, server, folder))
             injector = FaultInjector(
-                cluster, instances, [*JOBS, LOCAL_TIME_JOB, HANGING_JOB, operators.JOB, MANUAL_JOB], server
+                cluster,
+                instances,
+                [*JOBS, LOCAL_TIME_JOB, HANGING_JOB, STORED_HANDLER, operators.JOB, MANUAL_JOB],
+                server,
             )
             stack.callback(injector.close)
-            _inject_and_check(result, cluster, injector, stalls)
+            client = stack.enter_context(contextlib.closing(operators.open_client(cluster, injector.clock)))
+            _inject_and_check(result, cluster, injector, stalls, client)
     except Exception as error:
         result.problems.append(history.Violation("run", f"{type(error).__name__}: {error}"))
         raise ChaosError(result.report()) from error
     return result
 
 
-def _inject_and_check(result: Result, cluster: Cluster, injector: FaultInjector, stalls: StallMonitor) -> None:
+def _inject_and_check(
+    result: Result, cluster: Cluster, injector: FaultInjector, stalls: StallMonitor, client: Store
+) -> None:
     began = time.monotonic()
     injector.boot()
-    with contextlib.closing(operators.Operator(cluster, injector.clock)) as operator:
+    with (
+        contextlib.closing(operators.Operator(client)) as operator,
+        contextlib.closing(stored_jobs.StoredJobClient(cluster, client)) as stored,
+    ):
         healed = injector.inject_all(result.faults)
         result.problems += _check_recovery(result, cluster, healed, stalls)
     ahead_ms = 0 if injector.clock is None else injector.clock.step_ms
@@ -204,6 +215,8 @@ def _inject_and_check(result: Result, cluster: Cluster, injector: FaultInjector,
     result.problems += _check_dead_runs(cluster, ahead_ms)
     cluster.wait_until(max(began + result.seconds, time.monotonic() + 4))
     result.problems += _check_dead_runs(cluster, ahead_ms)
+    if result.store != SENTINEL:
+        stored.wait_for_outcomes()
     healthy_until_ms = wall_ms() + ahead_ms - 1000
     for member in injector.members:
         injector.release_hung_handlers(member)
@@ -221,9 +234,10 @@ def _inject_and_check(result: Result, cluster: Cluster, injector: FaultInjector,
         assert injector.server is not None
         found = replace(found, unstable_periods=injector.server.unstable_periods, data_intact=False)
         result.counts["failovers"] = len(found.unstable_periods)
-    result.problems += operator.check(found)
+    result.problems += operator.check(stored.without_deleted_jobs(found))
+    result.problems += stored.check(found)
     result.problems += _check_hung_runs(found, healthy_from_ms, stalls)
-    result.counts += _counts(found) + operator.counts
+    result.counts += _counts(found) + operator.counts + stored.counts
 
 
 def _check_recovery(result: Result, cluster: Cluster, healed: float, stalls: StallMonitor) -> list[history.Violation]:

@@ -33,6 +33,7 @@ def test_invariants_hold_under_faults_and_all_jobs_recover(store: str, effort: i
     assert len(result.faults) >= 15 * effort, result.summary
     recoveries = ("starts by takeover", "starts by hand-over", "events interrupted")
     assert sum(result.counts[what] for what in recoveries) >= 1, result.summary
+    assert result.counts["stored one-offs"] >= 3, result.summary
     assert result.counts["events lost"] >= 1, result.summary
     assert result.counts["passed checks"] >= 500 * effort, result.summary
     assert result.counts["decisions"] >= 2 * result.counts["handler starts"] > 0, result.summary
