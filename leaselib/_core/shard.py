@@ -15,7 +15,7 @@ from leaselib._config.stored import StoredHandler, bind_handler
 from leaselib._core.capacity import WorkerCapacity
 from leaselib._core.outbox import Outbox
 from leaselib._core.ports import Effects
-from leaselib._core.state import ActiveAttempt, PendingClaim, ScheduledJob
+from leaselib._core.state import HANDLER_PREFIX, ActiveAttempt, PendingClaim, ScheduledJob
 from leaselib._core.store_health import StoreHealth
 from leaselib._core.timing import Timing
 from leaselib._model.enums import SkipReason
@@ -63,6 +63,10 @@ class InstanceState:
     def is_blocked(self, job: ScheduledJob) -> bool:
         """Return whether a job has too many hung handlers to be claimed."""
         return self.hung_handlers.get(job.hang_key, 0) >= MAX_HUNG_HANDLERS
+
+    def is_handler_blocked(self, handler: str) -> bool:
+        """Return whether `is_blocked` applies to all stored jobs of a handler."""
+        return self.hung_handlers.get(HANDLER_PREFIX + handler, 0) >= MAX_HUNG_HANDLERS
 
     def find_job(self, name: str) -> ScheduledJob | None:
         """Return a job of any shard."""

@@ -20,7 +20,7 @@ MAX_WAITING_JOBS = 1_000
 MAX_EARLY_JOBS = 5_000
 """Jobs are not loaded ahead of their time while this many are loaded."""
 BACKLOG_DELAY_MS = 50
-"""The delay between polls while there are more due jobs than one page holds."""
+"""The delay between polls while there are more due jobs than one page holds. It grows while none can be loaded."""
 
 
 class StoredJobPoll(RecurringRequest[FoundJobs]):
@@ -36,6 +36,7 @@ class StoredJobPoll(RecurringRequest[FoundJobs]):
         self._instance = shard.instance
         self._interval_ms = shard.timing.stored_poll_interval_ms
         self._offsets: dict[str, int] = {}  # By handler, where to continue in a backlog.
+        self._backlog_delay_ms = BACKLOG_DELAY_MS
         self._abandoned_offset = 0
         self._was_suspended = False
         self._rewind = StoredJobRewind(shard)
@@ -51,7 +52,7 @@ class StoredJobPoll(RecurringRequest[FoundJobs]):
     def next_delay_ms(self) -> int:
         heartbeats_ms = [handler.options.heartbeat_ms for handler in self._instance.handlers.values()]
         interval_ms = min([self._interval_ms, *heartbeats_ms])
-        return min(BACKLOG_DELAY_MS, interval_ms) if self._offsets else self._shard.jittered_ms(interval_ms)
+        return min(self._backlog_delay_ms, interval_ms) if self._offsets else self._shard.jittered_ms(interval_ms)
 
     def due_ms(self, now_ms: int) -> int | None:
         if not self._instance.handlers:
@@ -71,19 +72,28 @@ class StoredJobPoll(RecurringRequest[FoundJobs]):
         # If this process was suspended, runners on the same machine were too. Let them renew first.
         self._was_suspended = late_ms > self._interval_ms
         until_ms = self._load_until_ms(now_ms)
-        if until_ms is not None:
-            for handler in list(self._instance.handlers):
-                offset = self._offsets.get(handler, 0)
-                request = FindJobs("due", handler, max_ms=until_ms, offset=offset, limit=PAGE_SIZE)
-                self._shard.outbox.send(Query(request, partial(self._on_due, request), uses_metadata_table=True))
+        if until_ms is None:
+            self._backlog_delay_ms = min(2 * self._backlog_delay_ms, self._interval_ms)
+        else:
+            self._backlog_delay_ms = BACKLOG_DELAY_MS
+            self._find_due_jobs(until_ms)
         self._rewind.step(now_ms)
         super().start_round(late_ms, now_ms)
+
+    def _find_due_jobs(self, until_ms: int) -> None:
+        for handler in list(self._instance.handlers):
+            if self._instance.is_handler_blocked(handler):
+                self._offsets.pop(handler, None)  # Its jobs stay due, for other instances or for later.
+                continue
+            request = FindJobs("due", handler, max_ms=until_ms, offset=self._offsets.get(handler, 0), limit=PAGE_SIZE)
+            self._shard.outbox.send(Query(request, partial(self._on_due, request), uses_metadata_table=True))
 
     def _load_until_ms(self, now_ms: int) -> int | None:
         """Return the latest due time of the jobs to load, or None if this instance has enough to do."""
         store_ms = self._shard.store_ms(now_ms)
         shards = self._instance.shards
-        loaded = [job for shard in shards for job in shard.stored_jobs.values()]
+        # The jobs of a blocked handler can wait forever, so they must not use up the limits of the others.
+        loaded = [job for shard in shards for job in shard.stored_jobs.values() if not self._instance.is_blocked(job)]
         waiting = [job for job in loaded if job.next_claim is not None and job.next_claim.slot_ms <= store_ms]
         if len(waiting) + sum(len(shard.stale_jobs) for shard in shards) >= MAX_WAITING_JOBS:
             return None

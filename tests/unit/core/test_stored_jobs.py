@@ -368,3 +368,59 @@ def test_delayed_copy_of_a_put_does_not_revive_a_deleted_job(monkeypatch):
     (update,) = [request for request in sent if isinstance(request, UpdateJobMetadata)]
     world.store.delete_job("job")
     assert world.store.send_request(update) is False
+
+
+def block_handler(world, instance):
+    """Give the instance a handler `send` that has too many hung runs."""
+    world.work = lambda instance, attempt: Work(5 * MINUTE_MS if attempt.bound_handler.name == "send" else 0)
+    instance.add_handler(max_runtime=1, lease=6)
+    for number in range(3):
+        world.store.put_job(f"hung-{number}", "send", At(from_ms(START_MS)))
+    world.advance(50_000)
+    assert instance.coordinator.blocked_jobs() == ["handler:send"]
+
+
+@pytest.mark.parametrize("loaded_before", [False, True])
+def test_backlog_of_a_blocked_handler_does_not_keep_other_handlers_from_running(monkeypatch, loaded_before):
+    monkeypatch.setattr(stored_poll, "MAX_WAITING_JOBS", 5)
+    world = World()
+    a = world.polling_instance(workers=1)
+    a.add_handler("other")
+    for number in range(10):
+        world.store.put_job(f"waiting-{number}", "send", At(from_ms(START_MS)) if loaded_before else ONE_OFF)
+    block_handler(world, a)
+    world.advance(MINUTE_MS)
+    world.store.put_job("unrelated", "other", ONE_OFF)
+    world.advance(3_000)
+    assert [event.job for event in a.events("success")] == ["unrelated"]
+    world.work = lambda instance, attempt: Work(0)
+    world.advance(4 * MINUTE_MS)
+    started = {event.job for event in a.events("start")}
+    assert started >= {f"waiting-{number}" for number in range(10)}
+
+
+def test_slots_missed_by_a_blocked_handler_are_reported_once_it_recovers():
+    world = World()
+    a = world.polling_instance(workers=1)
+    block_handler(world, a)
+    world.store.put_job("job", "send", Every(minutes=1))
+    world.advance(3 * MINUTE_MS)
+    assert a.events("skip") == []
+    world.work = lambda instance, attempt: Work(0)
+    world.advance(2 * MINUTE_MS)
+    assert [(event.reason, event.slot_ms) for event in a.events("skip")] == [("missed", DUE_MS)]
+
+
+def test_polling_slows_down_while_a_backlog_waits_for_workers(monkeypatch):
+    monkeypatch.setattr(stored_poll, "PAGE_SIZE", 5)
+    monkeypatch.setattr(stored_poll, "MAX_WAITING_JOBS", 10)
+    world = Cluster(work_ms=HOUR_MS)
+    world.worker(workers=1)
+    for number in range(50):
+        world.put(At(from_ms(START_MS)), name=f"job-{number}")
+    world.advance(10_000)
+    polls = []
+    build = stored_poll.StoredJobPoll.build
+    monkeypatch.setattr(stored_poll.StoredJobPoll, "build", lambda *args: polls.append(1) or build(*args))
+    world.advance(MINUTE_MS)
+    assert 40 <= len(polls) <= 80
