@@ -19,8 +19,11 @@ _current_tail: ContextVar[deque[LogLine] | None] = ContextVar("leaselib_log_tail
 _formatter = logging.Formatter()
 
 
-class _TailHandler(logging.Handler):
-    """Appends each record to the tail of the run in whose context it is emitted."""
+class _TailHandler(logging.NullHandler):
+    """Appends each record to the tail of the run in whose context it is emitted.
+
+    Like its base class, it has no I/O lock. Holding one while looking up a logger could deadlock with `dictConfig`.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -39,7 +42,7 @@ class _TailHandler(logging.Handler):
                 # Another thread may be iterating over the list, so replace it instead of changing it.
                 logging.root.handlers = [handler for handler in logging.root.handlers if handler is not self]
 
-    def emit(self, record: logging.LogRecord) -> None:
+    def handle(self, record: logging.LogRecord) -> bool:
         tail = _current_tail.get()
         if tail is not None:
             with suppress(Exception):  # The application's own handlers report a malformed record.
@@ -49,6 +52,7 @@ class _TailHandler(logging.Handler):
         fallback = logging.lastResort
         if fallback is not None and record.levelno >= fallback.level and not self._has_other_handler(record.name):
             fallback.handle(record)
+        return True
 
     def _has_other_handler(self, logger_name: str) -> bool:
         logger: logging.Logger | None = logging.getLogger(logger_name)

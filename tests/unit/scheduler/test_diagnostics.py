@@ -4,12 +4,14 @@ import logging
 import subprocess
 import sys
 import threading
+import weakref
 
 import pytest
 
 from leaselib import Scheduler
 from leaselib._model import diagnostics
 from leaselib._model.checkpoints import decode_payload
+from leaselib._runtime import log_capture
 from leaselib.testing import Simulation
 
 log = logging.getLogger("shop.billing")
@@ -131,3 +133,21 @@ def test_logged_traceback_has_no_terminal_escapes(caplog):
     run_once(lambda: fail_with_cause("\x1b[2J"))
     assert "in read_price" in caplog.text
     assert "\x1b" not in caplog.records[-1].exc_text
+
+
+def test_capturing_a_record_does_not_block_reconfiguring_the_logging():
+    """`dictConfig` takes each handler's lock while it holds the module's lock, which `getLogger` needs."""
+    flushed = threading.Event()
+
+    def flush_handlers():
+        logging.shutdown([weakref.ref(log_capture._handler)])
+        flushed.set()
+
+    class Message:
+        def __str__(self):
+            threading.Thread(target=flush_handlers).start()
+            return f"flushed: {flushed.wait(5)}"
+
+    record = log.makeRecord(log.name, logging.INFO, __file__, 0, Message(), (), None)
+    run = run_once(lambda: log_capture._handler.handle(record), log_tail=1)
+    assert [entry.message for entry in run.logs] == ["flushed: True"]
