@@ -11,11 +11,14 @@ from leaselib._core.timetable import next_slot_ms
 from leaselib._model import registry
 from leaselib._model.metadata import InstanceInfo, schedule_override_of
 from leaselib._model.records import JobState
-from leaselib._model.registry import REGISTRATION_KEY_PREFIX, Registration, newest_registration, registration_of
+from leaselib._model.registry import (
+    LAST_WRITER_KEY,
+    REGISTRATION_KEY_PREFIX,
+    Registration,
+    newest_registration,
+    registration_of,
+)
 from leaselib._model.requests import UpdateJobMetadata
-
-LAST_WRITER_KEY = "registrar"
-"""The key of the instance that last changed the registrations. A removal applies only if no other has done so since."""
 
 
 class Cluster(NamedTuple):

@@ -19,6 +19,8 @@ from leaselib._model.run_input import RunInput
 
 REGISTRATION_KEY_PREFIX = "registered:"
 STORED_DEFINITION_KEY = "stored"
+LAST_WRITER_KEY = "registrar"
+"""Names the instance that last changed the registrations. A removal applies only if no other has done so since."""
 
 DEFAULT_MAX_LATE_MS = 60_000
 OVERDUE_GRACE_MS = 15_000

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from leaselib._model.enums import IndexName
 from leaselib._model.fleet import Fleet
 from leaselib._model.metadata import Entry, EntryKind, skip_invalid
+from leaselib._model.registry import LAST_WRITER_KEY
 from leaselib._model.requests import FindJobs, PutEntry, UpdateJobMetadata
 from leaselib._model.rules import MAX_TIME_MS, MIN_TIME_MS
 from leaselib._monitoring.definitions import DefinedJob, define
@@ -22,7 +23,7 @@ MAX_JOBS_PER_WALK = 2_500
 """This limits the time of a scan, and the number of events that it emits."""
 
 _PROGRESS_ENTRY = "positions"
-_GUARDED_KEYS = ("version", "since", "due", "paused", "schedule", "removed", "registrar")
+_GUARDED_KEYS = ("version", "since", "due", "paused", "schedule", "removed", LAST_WRITER_KEY)
 """An update is dropped if any of these has changed since the job was read."""
 
 

@@ -65,7 +65,7 @@ class Cleanup(Admin):
             if self._is_in_this_process(job) or self._store.instances_with_job(job, timeout=self._timeout):
                 return
             # An instance that registers the job meanwhile changes one of these keys.
-            expected = {key: metadata.get(key) for key in ("version", "since", "registrar")}
+            expected = {key: metadata.get(key) for key in ("version", "since", registry.LAST_WRITER_KEY)}
             update = UpdateJobMetadata.of(job, registry.removal(metadata, self._now_ms()), expected)
             self._store.send_request(update, self._timeout)
         except StoreError as error:

@@ -13,17 +13,14 @@ from leaselib._model.metadata import DECODE_ERRORS, ScheduleOverride, schedule_o
 from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._process import registry as process_registry
-from leaselib._util import randomness
 from leaselib._util.logs import get_logger
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Cron, Schedule, parse_schedule, schedule_warnings
 from leaselib.schedules._typed import parse_typed_schedule
 from leaselib.stores._admin import Admin
-from leaselib.stores._stored_jobs import MAX_UPDATE_TRIES, plan_put
+from leaselib.stores._stored_jobs import MAX_UPDATE_TRIES, new_version, plan_put
 
 _log = get_logger("leaselib.store")
-
-_VERSION_LENGTH = 16
 
 
 class Rescheduling(Admin):
@@ -76,7 +73,7 @@ class Rescheduling(Admin):
         except DECODE_ERRORS:
             raise StoreError(f"The definition of job {state.job!r} is malformed. Replace it with put_job.") from None
         new = validate_definition(old.handler, _in_zone_of(requested, old.schedule), old.kwargs, old.options)
-        change = plan_put(state, new, retention_ms, randomness.SYSTEM.token()[:_VERSION_LENGTH], self._now_ms())
+        change = plan_put(state, new, retention_ms, new_version(), self._now_ms())
         return new.schedule, None if change is None else UpdateJobMetadata.of(state.job, *change)
 
     def _schedule_in_code(self, state: JobState) -> str | None:

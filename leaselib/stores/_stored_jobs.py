@@ -28,6 +28,7 @@ T = TypeVar("T")
 MAX_UPDATE_TRIES = 20
 """Each failed try means that another change of the same job has succeeded."""
 JUST_BEGUN_MS = 10_000
+"""A new recurring job still runs its very first slot if that is at most this old."""
 _VERSION_LENGTH = 16
 
 
@@ -83,8 +84,7 @@ class StoredJobs(LeaseOperations):
 
         def plan(state: JobState, now_ms: int) -> Change | None:
             self._check_not_in_code(state, now_ms, connection, timeout)
-            version = randomness.SYSTEM.token()[:_VERSION_LENGTH]
-            return plan_put(state, definition, retention_ms, version, now_ms)
+            return plan_put(state, definition, retention_ms, new_version(), now_ms)
 
         changed = self._change_job(name, plan, connection, timeout)
         if self.sharded and not changed:
@@ -150,6 +150,11 @@ class StoredJobs(LeaseOperations):
                 f"Job {state.job!r} is defined in code, so it cannot be a stored job. Choose another name. If no "
                 "program defines it any more, remove it with `leaselib purge`."
             )
+
+
+def new_version() -> str:
+    """Return a random version for a definition. The store refuses claims that carry any other."""
+    return randomness.SYSTEM.token()[:_VERSION_LENGTH]
 
 
 def plan_put(
