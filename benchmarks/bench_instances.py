@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from leaselib._config.options import job_options
 from leaselib._core import ActiveAttempt, Batch, Coordinator, InstanceState, ScheduledJob, WorkerCapacity
 from leaselib._model.records import Record
-from leaselib._model.requests import ClaimRequest, Request
+from leaselib._model.requests import ClaimRequest, PreviewClaims, Request
 from leaselib._util.randomness import RandomSource
 from leaselib.schedules import Every
 from leaselib.stores import MemoryStore
@@ -70,7 +70,7 @@ class World:
     def __init__(self) -> None:
         self.clock = Clock(DUE_MS - EARLY_MS)
         self.store = MemoryStore(clock=self.clock)
-        self.counts: Counter[str] = Counter()  # Requests by type, plus `batches` and `won` claims.
+        self.counts: Counter[str] = Counter()  # Requests by type, plus `batches`, `won` and `previewed`.
         self._events: list[tuple[int, int, Callable[[], None]]] = []
         self._tie = itertools.count()
 
@@ -89,6 +89,7 @@ class World:
         responses = self.store.execute(requests, 1)
         self.counts["batches"] += 1
         self.counts.update(type(request).__name__ for request in requests)
+        self.counts["previewed"] += sum(len(each.slots) for each in requests if isinstance(each, PreviewClaims))
         self.counts["won"] += sum(
             isinstance(request, ClaimRequest) and response.outcome == "won"
             for request, response in zip(requests, responses, strict=True)
@@ -176,9 +177,11 @@ def main() -> None:
 
     due = Scenario(instances=20, jobs=1_000 * times, workers=10, run_s=0.01, from_s=-1, until_s=60)
     counts = count(due)
-    claims, finishes, batches = (counts[kind] / counts["won"] for kind in ("ClaimRequest", "Finish", "batches"))
+    claims, previews, finishes, batches = (
+        counts[kind] / counts["won"] for kind in ("ClaimRequest", "previewed", "Finish", "batches")
+    )
     print(f"{due.jobs:,} jobs due at once, {due.instances} instances: {counts['won']:,} runs")
-    print(f"  for each run {claims:.1f} claims and {finishes:.1f} finishes, in {batches:.1f} batches", flush=True)
+    print(f"  per run: {claims:.1f} claims, {previews:.1f} previews, {finishes:.1f} finishes, {batches:.1f} batches")
 
     long = Scenario(instances=20, jobs=600 * times, workers=36 * times, run_s=600, from_s=60, until_s=120)
     counts = count(long)

@@ -14,8 +14,7 @@ from collections.abc import Iterator
 from urllib.parse import urlsplit
 
 from common import store_url, versions
-from libraries import LIBRARIES
-from peers import Figures, measure, number
+from peers import Figures, measure, number, throughput
 
 ONE_WAY_DELAY_S = 0.001
 
@@ -33,9 +32,7 @@ def distant(url: str) -> Iterator[str]:
 
 def measure_round(name: str, kind: str, url: str, seconds: int) -> Figures:
     """Measure the throughput, and the delay and CPU time with 100 jobs due each second."""
-    library = LIBRARIES[name]
-    saturated = measure(name, kind, url, library.saturating_jobs[kind], seconds, warm_up=library.warm_up_s)
-    return {**measure(name, kind, url, 100, seconds, warm_up=1), "runs": saturated["runs"]}
+    return {**measure(name, kind, url, 100, seconds, warm_up=1), "runs": throughput(name, kind, url, seconds)}
 
 
 def main() -> None:

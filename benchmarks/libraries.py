@@ -246,14 +246,19 @@ class Library(NamedTuple):
 
 def _leaselib(title: str, process: Callable[[str, str, int], None]) -> Library:
     # An instance first registers its jobs, and examines all of them again after ten seconds. Measure in between.
-    return Library(title, (process,), {"memory": 12_000, "sqlite": 7000, "redis": 7000, "postgres": 5000}, warm_up_s=4)
+    return Library(title, (process,), {"memory": 12_000, "sqlite": 7000, "redis": 7000, "postgres": 5000}, warm_up_s=5)
 
 
 BASELINE_LOAD = {"memory": 50_000, "sqlite": 20_000, "redis": 20_000, "postgres": 20_000}
 LIBRARIES = {
     "leaselib": _leaselib("leaselib", leaselib),
     "leaselib-cron": _leaselib("leaselib, cron jobs", functools.partial(leaselib, cron=True)),
-    "leaselib-stored": _leaselib("leaselib, stored jobs", leaselib_stored),
+    "leaselib-stored": Library(
+        "leaselib, stored jobs",
+        (leaselib_stored,),
+        {"memory": 8000, "sqlite": 4000, "redis": 4000, "postgres": 3000},
+        warm_up_s=2,
+    ),
     "leaselib-jitter": _leaselib("leaselib, default jitter", functools.partial(leaselib, jitter=None)),
     "pool": Library("baseline pool", (pool,), BASELINE_LOAD),
     "batches": Library("baseline pool, batches", (batches,), BASELINE_LOAD),

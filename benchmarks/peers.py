@@ -182,14 +182,23 @@ def measure(
     }
 
 
+def throughput(name: str, kind: str, server: str, seconds: float) -> float:
+    """Measure the runs per second when more jobs are due than can run."""
+    library = LIBRARIES[name]
+    jobs = library.saturating_jobs[kind]
+    runs = measure(name, kind, server, jobs, seconds, warm_up=library.warm_up_s)["runs"]
+    if runs > 0.95 * jobs:
+        print(f"{kind}, {name}: {jobs:,} jobs are too few. Raise saturating_jobs in libraries.py.", file=sys.stderr)
+    return runs
+
+
 def compare(name: str, kind: str, server: str, seconds: float) -> Figures:
     """Measure one round of a library on a store."""
-    library = LIBRARIES[name]
-    saturated = measure(name, kind, server, library.saturating_jobs[kind], seconds, warm_up=library.warm_up_s)
+    runs = throughput(name, kind, server, seconds)
     one = measure(name, kind, server, 1, seconds)
     hundred = measure(name, kind, server, 100, seconds, warm_up=1)
     late = hundred["late"] if hundred["runs"] > 90 else math.inf
-    return {"runs": saturated["runs"], "late1": one["late"], "late100": late, "cpu": hundred["cpu"]}
+    return {"runs": runs, "late1": one["late"], "late100": late, "cpu": hundred["cpu"]}
 
 
 def count_duplicates(name: str, kind: str, server: str) -> Figures:
