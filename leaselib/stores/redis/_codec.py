@@ -28,7 +28,7 @@ class Operation(NamedTuple):
 
 
 def encode_request(request: requests.AnyRequest, keyspace: Keyspace) -> list[Operation]:
-    """Return the operations for a request: one per job if it reads several, none for FindJobs, otherwise one."""
+    """Return the operations for a request: one per job if it reads several, none for most FindJobs, otherwise one."""
     arguments: tuple[Any, ...]
     match request:
         case ClaimRequest():
@@ -62,13 +62,25 @@ def _encode_multi_job_request(request: requests.AnyRequest, keyspace: Keyspace) 
         return [Operation(keyspace.for_job(job), ("job_state", str(request.counted))) for job in request.jobs]
     if isinstance(request, requests.PreviewClaims):
         return [Operation(keyspace.for_job(job), ("preview_claim", str(slot_ms))) for job, slot_ms in request.slots]
-    if isinstance(request, requests.FindJobs):
+    if needs_index_reader(request, keyspace):
         return []
     return [_encode_namespace_request(request, keyspace)]
 
 
+def needs_index_reader(request: requests.AnyRequest, keyspace: Keyspace) -> bool:
+    """Return whether a request reads an index whose entries may be wrong.
+
+    On an unsharded server, `requested` is always right, because older releases have no run requests. Every instance
+    polls it, so it is read in the same script call as the rest of the batch.
+    """
+    return isinstance(request, requests.FindJobs) and (keyspace.sharded or request.index_name != "requested")
+
+
 def _encode_namespace_request(request: requests.AnyRequest, keyspace: Keyspace) -> Operation:
     match request:
+        case requests.FindJobs():
+            bounds = (request.min_ms, request.max_ms, str(request.offset), str(request.limit), str(request.count_limit))
+            return Operation(keyspace.for_namespace(JOB_SET), ("read_index", request.index_name, "", *bounds))
         case requests.PutEntry():
             arguments = ("put_entry", request.name, request.text, request.keep)
             return Operation(keyspace.for_namespace(request.kind), arguments)
@@ -145,7 +157,16 @@ def decode_response(request: requests.AnyRequest, job: str, value: Any, now_ms: 
             return _decode_rows(job, value)
         case requests.GetJobStates():
             return _decode_job_state(job, value)
+        case requests.FindJobs():
+            rows, total = value
+            return requests.FoundJobs(jobs=tuple(decode_index_rows(rows)), total=min(total, request.count_limit))
     return value  # The connection completes ListJobs and ScanExpired with further commands.
+
+
+def decode_index_rows(rows: Iterable[Any]) -> list[requests.IndexedJob]:
+    """Decode `[job, time, job, time, ...]`."""
+    values = list(rows)
+    return [requests.IndexedJob(int(float(time)), job) for job, time in zip(values[::2], values[1::2], strict=True)]
 
 
 def _decode_claim(request: ClaimRequest, value: Any, now_ms: int, epoch: str) -> ClaimResponse:

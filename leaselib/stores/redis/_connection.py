@@ -113,7 +113,11 @@ class RedisConnection:
             responses = self._upkeep.execute(requests, self._execute_on_jobs, deadline)
         else:
             responses = self._execute_on_jobs(requests, deadline)
-        searches = {position: request for position, request in enumerate(requests) if isinstance(request, FindJobs)}
+        searches = {
+            position: request
+            for position, request in enumerate(requests)
+            if isinstance(request, FindJobs) and responses[position] is None
+        }
         if searches:
             # The responses to claims and heartbeats must not wait long for the node that holds the indexes.
             if self._config.sharded and has_lease_requests(requests):
@@ -123,7 +127,7 @@ class RedisConnection:
         return responses
 
     def _execute_on_jobs(self, requests: Sequence[AnyRequest], deadline: Deadline) -> list[Any]:
-        """Execute every request except FindJobs, whose response is None."""
+        """Execute every request except those that need the index reader, whose response is None."""
         responses, executed = self._run_operations(requests, deadline)
         if self._config.wait_replicas:
             self._confirm_replication(executed, responses, deadline)

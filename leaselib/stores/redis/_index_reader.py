@@ -14,7 +14,7 @@ from leaselib._util import randomness
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores._index import select_range
-from leaselib.stores.redis._codec import Operation
+from leaselib.stores.redis._codec import Operation, decode_index_rows
 from leaselib.stores.redis._executor import Result
 from leaselib.stores.redis._index_client import Entries, IndexClient, value_of
 from leaselib.stores.redis._index_suspects import Cursors, Suspects
@@ -170,8 +170,7 @@ class _Search:
 
     def _correct_page(self, request: FindJobs, page: Result | StoreError) -> FoundJobs:
         rows, total = value_of(page)
-        rows = list(rows)
-        members = [IndexedJob(int(float(time)), job) for job, time in zip(rows[::2], rows[1::2], strict=True)]
+        members = decode_index_rows(rows)
         if excluded := self._excluded(request):
             added = _matches(request, {job: correction.actual for job, correction in self._corrections.items()})
             removed = _matches(request, {job: correction.indexed for job, correction in self._corrections.items()})

@@ -18,6 +18,12 @@ def commands_of(server, action):
     return {name.removeprefix("cmdstat_"): stats["calls"] for name, stats in admin.info("commandstats").items()}
 
 
+def test_idle_poll_is_one_script_call(server, store):
+    poll = [requests.Ping(), requests.FindJobs("requested"), requests.ListEntries("acts")]
+    store.send_requests(poll)
+    assert commands_of(server, lambda: store.send_requests(poll))["evalsha"] == 1
+
+
 def test_older_acl_lacks_only_the_command_for_due_jobs(server, connect):
     store = connect(create_user(server))
     put_due_job(store, "stored")

@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 
 from leaselib import StoreError
+from leaselib._model.requests import Purge
 from tests.support.claims import assert_transient, claim, due, win
 from tests.support.redis_data import MILLISECOND, current_second, succeeds
 from tests.support.redis_servers import replica_of, wait_for_sync
@@ -140,7 +141,7 @@ def test_refusals_are_not_replicated(primary, store, replica):
         assert not store.heartbeat("job", slot, "wrong token", 30)
         assert not store.finish("job", slot, "wrong token", "success")
         assert not store.release("job", slot, "wrong token")
-        assert store.purge("job") == 0
+        assert store.send_request(Purge("job", force=False)) == 0
     # Redis 6.2 replicates an empty transaction of 29 bytes for each call.
     allowed_bytes = 29 * 100 if primary.program.version.startswith("6.") else 0
     assert admin.info("replication")["master_repl_offset"] - before <= allowed_bytes
