@@ -86,7 +86,14 @@ def read_snapshot(
 
 
 def require_job(store: Store, name: str, timeout: float) -> JobStatus:
-    """Return a job's status. Raise StoreError if the job has no runs and nothing defines it."""
+    """Return a job's status. Raise StoreError if the job is unknown or has been removed."""
+    if not store.has_job(name, timeout=timeout):
+        raise _unknown_job(store, name, timeout)
+    return store.status([name], timeout=timeout)[0]
+
+
+def require_job_or_runs(store: Store, name: str, timeout: float) -> JobStatus:
+    """Return a job's status as `require_job` does, but accept a removed job while it still has runs."""
     (status,) = store.status([name], timeout=timeout)
     if status.last is None and status.error is None and not store.has_job(name, timeout=timeout):
         raise _unknown_job(store, name, timeout)

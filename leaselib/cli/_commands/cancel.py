@@ -51,10 +51,10 @@ def run(args: argparse.Namespace) -> ExitCode:
 def _cancel(store: Store, args: argparse.Namespace, now: datetime) -> list[Run]:
     if args.all:
         return store.cancel_all(reason=args.reason, actor=args.actor, timeout=args.timeout)
-    require_job(store, args.job, args.timeout)
-    slot = None
-    if args.slot is not None:
-        slot = _match_slot(args.slot, store.unfinished([args.job], timeout=args.timeout), now)
+    unfinished = store.unfinished([args.job], timeout=args.timeout)
+    if not unfinished:  # A removed job can still have a run to cancel.
+        require_job(store, args.job, args.timeout)
+    slot = None if args.slot is None else _match_slot(args.slot, unfinished, now)
     return store.cancel(args.job, slot, reason=args.reason, actor=args.actor, timeout=args.timeout)
 
 

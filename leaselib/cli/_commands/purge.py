@@ -26,7 +26,7 @@ from leaselib._monitoring.display import (
 )
 from leaselib.cli import _arguments
 from leaselib.cli._output import ExitCode, print_error, print_json, print_text
-from leaselib.cli._store import open_existing_store, require_job
+from leaselib.cli._store import open_existing_store, require_job_or_runs
 from leaselib.errors import StoreError
 
 
@@ -44,7 +44,7 @@ def run(args: argparse.Namespace) -> ExitCode:
         state = store.job_states([args.job], 0, args.timeout)[args.job]
         unfinished = [] if isinstance(state, StoreError) else [record.to_run() for record in state.unfinished]
         if not isinstance(state, StoreError) and not state.metadata:  # An unlisted job can be purged again.
-            require_job(store, args.job, args.timeout)
+            require_job_or_runs(store, args.job, args.timeout)
         must_confirm = args.force and unfinished and not args.yes and sys.stdin.isatty()
         if must_confirm and not _confirm(unfinished, store.now(timeout=args.timeout)):
             print_error("Nothing was deleted.")

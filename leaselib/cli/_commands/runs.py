@@ -26,7 +26,7 @@ from leaselib.cli import _arguments, _json
 from leaselib.cli._describe import run_cells
 from leaselib.cli._output import ExitCode, print_json, print_lines, print_text
 from leaselib.cli._run_detail import describe_links, describe_run
-from leaselib.cli._store import open_existing_store, require_job
+from leaselib.cli._store import open_existing_store, require_job_or_runs
 from leaselib.cli._table import Row, format_table
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import Store
@@ -52,7 +52,7 @@ def run(args: argparse.Namespace) -> ExitCode:
     if args.failed and args.slot is not None:
         raise ConfigurationError("Give either SLOT or --failed, not both.")
     with open_existing_store(args) as store:
-        skipped = require_job(store, args.job, args.timeout).skipped
+        skipped = require_job_or_runs(store, args.job, args.timeout).skipped
         now = store.now(timeout=args.timeout)
         runs, reruns = _read_runs(store, args, now)
     if args.json:

@@ -205,6 +205,18 @@ def test_misspelled_job_gets_suggestion_and_changes_nothing(cli, db, command_lin
     assert db.store.audit_log() == []
 
 
+@pytest.mark.parametrize("command_line", ["pause", "resume", "run", "rerun", "cancel", "delete", "reschedule --reset"])
+def test_removed_job_is_unknown_although_its_runs_can_still_be_shown(cli, db, command_line):
+    db.add_run("remind")
+    db.store.put_job("remind", "send", leaselib.Every(days=1))
+    db.store.delete_job("remind")
+    command, *options = command_line.split()
+    result = cli(command, db.url, "remind", *options)
+    assert result.code == 1
+    assert "Unknown job 'remind'" in result.err
+    assert "success" in cli("runs", db.url, "remind").out
+
+
 @pytest.mark.parametrize("command", ["runs", "purge"])
 def test_unknown_job_error_stays_short_with_many_jobs(cli, db, command):
     for number in range(50):
