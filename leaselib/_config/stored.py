@@ -151,6 +151,10 @@ def _storable_options(given: Mapping[str, Any]) -> dict[str, Any]:
     for name in given:
         if name == "args":
             raise ConfigurationError("A stored job takes only keyword arguments. Use kwargs={...} instead of args.")
+        if name in ("replace", "replace_existing"):
+            raise ConfigurationError(f"Remove {name}: put_job always replaces a stored job of the same name.")
+        if name == "run_on_start":
+            raise ConfigurationError("run_on_start does not apply to stored jobs. To run one now, call run_now.")
         if name in _HANDLER_OPTIONS:
             raise ConfigurationError(f"{name} cannot be stored with a job. Pass it to @scheduler.handler instead.")
         if name not in _STORABLE_OPTIONS:

@@ -83,7 +83,11 @@ class StoredJobs(LeaseOperations):
         retention_ms = duration_ms("retention", retention, min_ms=0)
 
         def plan(state: JobState, now_ms: int) -> Change | None:
-            self._check_not_in_code(state, now_ms, connection, timeout)
+            if self._is_in_code(state, now_ms, connection, timeout):
+                raise ConfigurationError(
+                    f"Job {name!r} is defined in code, so it cannot be a stored job. Choose another name. If no "
+                    "program defines it any more, remove it with `leaselib purge`."
+                )
             return plan_put(state, definition, retention_ms, new_version(), now_ms)
 
         changed = self._change_job(name, plan, connection, timeout)
@@ -108,7 +112,11 @@ class StoredJobs(LeaseOperations):
         """
 
         def plan(state: JobState, now_ms: int) -> Change | None:
-            self._check_not_in_code(state, now_ms, connection, timeout)
+            if self._is_in_code(state, now_ms, connection, timeout):
+                raise ConfigurationError(
+                    f"Job {name!r} is defined in code, and delete_job deletes only stored jobs. Pause the job, or "
+                    "deploy the application without it."
+                )
             return plan_delete(state, now_ms)
 
         return self._change_job(check_name("job name", name), plan, connection, timeout)
@@ -135,9 +143,9 @@ class StoredJobs(LeaseOperations):
             return self.send_requests(requests, timeout)
         return [self._send_in_transaction(connection, request) for request in requests]
 
-    def _check_not_in_code(self, state: JobState, now_ms: int, connection: Any, timeout: float) -> None:
+    def _is_in_code(self, state: JobState, now_ms: int, connection: Any, timeout: float) -> bool:
         if "version" in state.metadata:
-            return
+            return False
         in_code = "since" in state.metadata or any(
             scheduler.store is self and scheduler._has_job(state.job) for scheduler in process_registry.schedulers
         )
@@ -145,11 +153,7 @@ class StoredJobs(LeaseOperations):
             # Instances of older releases run jobs without registering them.
             (entries,) = self._send_on(connection, [ListEntries(EntryKind.INSTANCES)], timeout)
             in_code = any(instance.group is None for instance in registry.running_instances(entries, now_ms))
-        if in_code:
-            raise ConfigurationError(
-                f"Job {state.job!r} is defined in code, so it cannot be a stored job. Choose another name. If no "
-                "program defines it any more, remove it with `leaselib purge`."
-            )
+        return in_code
 
 
 def new_version() -> str:

@@ -41,6 +41,9 @@ def circular():
         ({"kwargs": {"a": [[0] * 10_000] * 100_000}}, "limited to 16384 bytes"),
         ({"args": [1]}, "only keyword arguments"),
         ({"ping": "https://example.com"}, "Pass it to @scheduler.handler"),
+        ({"replace": True}, "always replaces"),
+        ({"replace_existing": True}, "always replaces"),
+        ({"run_on_start": True}, "does not apply to stored jobs"),
         ({"max_lat": 5}, "max_late"),
         ({"lease": -1}, "lease"),
         ({"retention": "soon"}, "retention"),
@@ -89,6 +92,8 @@ def test_scheduler_checks_arguments_and_names_against_its_own_code():
         scheduler.put_job("job", "send", SOON, kwargs={"usr": 1})
     with pytest.raises(ConfigurationError, match="defined in code"):
         scheduler.put_job("report", "send", SOON, kwargs={"user": 1})
+    with pytest.raises(ConfigurationError, match="deletes only stored jobs"):
+        scheduler.delete_job("report")
 
 
 def test_handler_runs_with_its_arguments_wrapper_and_the_schedulers_zone():
