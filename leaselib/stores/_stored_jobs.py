@@ -14,9 +14,10 @@ from leaselib._model.requests import GetJobStates, ListEntries, Ping, Request, U
 from leaselib._process import registry as process_registry
 from leaselib._util import randomness
 from leaselib._util.clock import to_ms
+from leaselib._util.logs import get_logger
 from leaselib._util.validation import Duration, check_name, duration_ms
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.schedules import At, Schedule, parse_schedule
+from leaselib.schedules import At, Schedule, parse_schedule, schedule_warnings
 from leaselib.stores._client import DEFAULT_TIMEOUT_S
 from leaselib.stores._leases import LeaseOperations
 
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 T = TypeVar("T")
+
+_log = get_logger("leaselib.store")
 
 MAX_UPDATE_TRIES = 20
 """Each failed try means that another change of the same job has succeeded."""
@@ -81,6 +84,7 @@ class StoredJobs(LeaseOperations):
         name = check_name("job name", name)
         definition = validate_definition(handler, schedule, kwargs, options)
         retention_ms = duration_ms("retention", retention, min_ms=0)
+        warnings: list[str] = []
 
         def plan(state: JobState, now_ms: int) -> Change | None:
             if self._is_in_code(state, now_ms, connection, timeout):
@@ -88,9 +92,13 @@ class StoredJobs(LeaseOperations):
                     f"Job {name!r} is defined in code, so it cannot be a stored job. Choose another name. If no "
                     "program defines it any more, remove it with `leaselib purge`."
                 )
+            warnings[:] = _put_warnings(state, schedule)
             return plan_put(state, definition, retention_ms, new_version(), now_ms)
 
         changed = self._change_job(name, plan, connection, timeout)
+        if changed:
+            for message in warnings:
+                _log.warning("Job %r: %s", name, message)
         if self.sharded and not changed:
             # The indexes are on another shard, which may have lost its data. Any update indexes the job again.
             self.send_request(UpdateJobMetadata.of(name, {}), timeout)
@@ -198,6 +206,19 @@ def plan_delete(state: JobState, now_ms: int) -> Change | None:
         return None
     changes = {**registry.removal(state.metadata, now_ms), "paused": None, "schedule": None}
     return Change(changes, expected={"version": state.metadata["version"]})
+
+
+def _put_warnings(state: JobState, schedule: Schedule) -> list[str]:
+    """Return a message for each likely mistake in a job's new schedule."""
+    if _stored_schedule(state.metadata) == schedule.describe():
+        return []
+    messages = schedule_warnings(schedule)
+    if isinstance(schedule, At) and state.newest is not None and schedule.slot_ms <= state.newest.slot_ms:
+        messages.append(
+            f"The schedule ({schedule.describe()}) may never run, because the job has already run for that time or a "
+            "later one. Give it the current time, or use another name."
+        )
+    return messages
 
 
 def _stored_schedule(metadata: Mapping[str, Any]) -> str | None:

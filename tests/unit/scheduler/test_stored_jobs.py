@@ -144,3 +144,30 @@ def test_arguments_that_do_not_fit_the_handler_fail_the_run():
     (run,) = simulation.store.runs("job")
     assert run.status == "failed"
     assert "do not match the handler" in run.error
+
+
+def test_doubtful_cron_text_gets_one_warning(caplog):
+    store = MemoryStore()
+    for user in (1, 1, 2):
+        store.put_job("job", "send", Cron("0 9 1-7 * tue"), kwargs={"user": user})
+    (message,) = caplog.messages
+    assert message.startswith("Job 'job': ")
+    assert "0 9 1-7 * tue" in message
+
+
+@pytest.mark.parametrize("deleted", [False, True])
+@pytest.mark.parametrize(("offset_s", "runs"), [(-30, False), (30, True)])
+def test_one_off_that_is_moved_into_the_past_runs_or_gets_a_warning(caplog, deleted, offset_s, runs):
+    scheduler = Scheduler("memory://")
+    slots = []
+    scheduler.handler("send")(lambda ctx: slots.append(ctx.slot))
+    moved = START + timedelta(seconds=offset_s)
+    with Simulation(scheduler, at=START) as simulation:
+        scheduler.put_job("job", "send", At(START))
+        simulation.advance(minutes=1)
+        if deleted:
+            scheduler.delete_job("job")
+        scheduler.put_job("job", "send", At(moved))
+        simulation.advance(minutes=1)
+    assert slots == ([START, moved] if runs else [START])
+    assert ("may never run" in caplog.text) is not runs
