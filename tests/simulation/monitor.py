@@ -179,6 +179,8 @@ class Monitor:
         for request in requests:
             if request.kind == "claim":
                 counts[request.job, request.body.slot_ms] += 1
+            elif request.kind == "find_jobs":  # Each poll reads several indexes.
+                counts[request.body.index_name, request.body.handler] += 1
             else:
                 counts[request.token or request.kind] += 1
             if request.kind == "heartbeat":
