@@ -119,7 +119,7 @@ class StoredJobs:
             first_ms = next_slot_ms(job, store_ms) or due_ms
         elif pause is not None and pause.until_ms is not None and pause.covers(due_ms) and not _is_last(job, due_ms):
             first_ms = next_slot_ms(job, pause.until_ms - 1) or due_ms
-        slot_ms, missed = _first_runnable_slot(job, first_ms, store_ms)
+        slot_ms, missed = _first_runnable_slot(job, first_ms, store_ms, self._shard.timing.stored_lookahead_ms)
         if missed:
             self._record_miss(job, state, first_ms, slot_ms, missed, store_ms)
         elif slot_ms != due_ms:
@@ -173,16 +173,18 @@ def _is_last(job: ScheduledJob, slot_ms: int) -> bool:
     return next_slot_ms(job, slot_ms) is None
 
 
-def _first_runnable_slot(job: ScheduledJob, due_ms: int, store_ms: int) -> tuple[int | None, int]:
+def _first_runnable_slot(job: ScheduledJob, due_ms: int, store_ms: int, loading_ms: int) -> tuple[int | None, int]:
     """Return the slot to run next, and the number of slots from `due_ms` on that were missed.
 
-    As for a job in code, only the latest missed slot is caught up.
+    As for a job in code, only the latest missed slot is caught up. A slot does not count as missed during
+    `loading_ms`, the time that instances may need to find it.
     """
     options = job.options
-    if store_ms - due_ms <= options.max_late_ms or (job.stored is not None and job.stored.runs_however_late):
+    is_recent = store_ms - due_ms <= min(options.max_late_ms, loading_ms)
+    if is_recent or (job.stored is not None and job.stored.runs_however_late):
         return due_ms, 0
     latest_ms = max(due_ms, latest_slot_ms(job, store_ms) or due_ms)
     count = job.schedule.count_ms(due_ms, latest_ms, MAX_MISSED_COUNT)
     if store_ms - latest_ms <= options.max_late_ms or store_ms - latest_ms < options.catch_up_ms:
-        return latest_ms, count - 1
+        return latest_ms, max(0, count - 1)
     return next_slot_ms(job, store_ms), max(1, count)

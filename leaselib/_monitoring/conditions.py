@@ -86,7 +86,7 @@ def is_waiting_one_off(job: DefinedJob) -> bool:
     due_ms = job.state.metadata.get("due")
     if job.stored is None or due_ms is None or job.schedule is None:
         return False
-    return job.schedule.latest_ms(due_ms) == due_ms and job.schedule.next_ms(due_ms) is None
+    return job.schedule.next_ms(due_ms) is None
 
 
 def _runs(job: DefinedJob, now_ms: int) -> list[Record]:

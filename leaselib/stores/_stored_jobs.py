@@ -193,7 +193,7 @@ def plan_put(
         if "expires" in metadata:
             changes["expires"] = now_ms + retention_ms
     else:
-        due_ms = _first_slot_ms(parse_schedule(definition.schedule), now_ms)
+        due_ms = _first_slot_ms(parse_schedule(definition.schedule), state, now_ms)
         changes.update(since=now_ms, due=due_ms, expires=None, schedule=None)
         changes["overdue_after"] = overdue_after_ms + max(0, now_ms - due_ms)  # Do not count the time before now.
     # Without "removed", a delayed copy of the update that created a job would create it again after its deletion.
@@ -213,10 +213,10 @@ def _put_warnings(state: JobState, schedule: Schedule) -> list[str]:
     if _stored_schedule(state.metadata) == schedule.describe():
         return []
     messages = schedule_warnings(schedule)
-    if isinstance(schedule, At) and state.newest is not None and schedule.slot_ms <= state.newest.slot_ms:
+    if isinstance(schedule, At) and state.newest is not None and schedule.slot_ms == state.newest.slot_ms:
         messages.append(
-            f"The schedule ({schedule.describe()}) may never run, because the job has already run for that time or a "
-            "later one. Give it the current time, or use another name."
+            f"The schedule ({schedule.describe()}) will not run, because the job has already run for that time. Give "
+            "it the current time, or use another name."
         )
     return messages
 
@@ -229,12 +229,14 @@ def _stored_schedule(metadata: Mapping[str, Any]) -> str | None:
     return None if definition is None else definition.schedule
 
 
-def _first_slot_ms(schedule: Schedule, now_ms: int) -> int:
+def _first_slot_ms(schedule: Schedule, state: JobState, now_ms: int) -> int:
     """Return the first slot of a new schedule.
 
     It is in the past only for a one-off, and for a schedule that has just begun, as with `Every(start=now)`.
     """
     if isinstance(schedule, At):
+        if state.newest is not None and schedule.slot_ms < state.newest.slot_ms:
+            return state.newest.slot_ms + 1  # The lease rules refuse a slot that a newer run has overtaken.
         return schedule.slot_ms
     recent_ms = now_ms - JUST_BEGUN_MS
     has_just_begun = schedule.latest_ms(recent_ms) is None

@@ -108,6 +108,26 @@ def test_recurring_job_catches_up_only_its_latest_slot():
     assert [(event.reason, event.count) for event in a.events("skip")] == [("missed", 5)]
 
 
+def test_instance_that_starts_at_a_slot_runs_that_slot_rather_than_the_one_before():
+    world = Cluster(work_ms=1_000)
+    world.put(Every(seconds=30))
+    world.advance(MINUTE_MS)
+    world.worker()
+    world.advance(10_000)
+    assert world.slots == [DUE_MS]
+
+
+def test_one_off_that_is_moved_before_the_latest_run_still_runs():
+    world = Cluster()
+    a = world.worker()
+    world.put()
+    world.advance(2 * MINUTE_MS)
+    world.put(At(from_ms(START_MS)), kwargs={"n": 2})
+    world.advance(MINUTE_MS)
+    assert [(slot_ms, kwargs) for _, _, slot_ms, _, kwargs in world.starts] == [(DUE_MS, {}), (DUE_MS + 1, {"n": 2})]
+    assert a.events("skip") == []
+
+
 def test_one_off_waits_for_a_worker_however_long_that_takes():
     world = Cluster(work_ms=HOUR_MS)
     a = world.worker(workers=1)
