@@ -8,7 +8,7 @@ from leaselib._core.contention import Contention
 from leaselib._core.run_requests import RETRY_MS, on_request_outcome
 from leaselib._core.shard import Shard
 from leaselib._core.state import ErrorScope, PendingClaim, ScheduledJob
-from leaselib._core.stored_jobs import StoredJobs
+from leaselib._core.stored_jobs import StoredJobLoader
 from leaselib._core.takeover import Takeovers
 from leaselib._core.timetable import Timetable
 from leaselib._model.enums import SkipReason
@@ -33,7 +33,7 @@ class ClaimOutcomes:
         clock_sync: ClockSync,
         attempts: AttemptLifecycle,
         takeovers: Takeovers,
-        stored_jobs: StoredJobs,
+        stored_jobs: StoredJobLoader,
         contention: Contention,
     ) -> None:
         self._shard = shard

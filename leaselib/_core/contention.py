@@ -17,7 +17,7 @@ from functools import partial
 from leaselib._core.outbox import Batch, Query
 from leaselib._core.shard import Shard
 from leaselib._core.state import PendingClaim
-from leaselib._core.stored_jobs import StoredJobs
+from leaselib._core.stored_jobs import StoredJobLoader
 from leaselib._core.takeover import Takeovers
 from leaselib._core.timetable import Timetable
 from leaselib._model.enums import StartedOutcome
@@ -31,7 +31,7 @@ BATCHES_AHEAD = 2
 class Contention:
     """Tracks how many slots other instances have started, and previews claims accordingly."""
 
-    def __init__(self, shard: Shard, timetable: Timetable, takeovers: Takeovers, stored_jobs: StoredJobs) -> None:
+    def __init__(self, shard: Shard, timetable: Timetable, takeovers: Takeovers, stored_jobs: StoredJobLoader) -> None:
         self._shard = shard
         self._timetable = timetable
         self._takeovers = takeovers

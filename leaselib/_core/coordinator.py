@@ -20,7 +20,7 @@ from leaselib._core.registrar import Registrar
 from leaselib._core.shard import MAX_HUNG_HANDLERS, InstanceState, Shard
 from leaselib._core.startup import StartupRuns
 from leaselib._core.state import HANDLER_PREFIX, ActiveAttempt, PendingClaim, ScheduledJob
-from leaselib._core.stored_jobs import StoredJobs
+from leaselib._core.stored_jobs import StoredJobLoader
 from leaselib._core.stored_poll import StoredJobPoll
 from leaselib._core.takeover import ExpiredLeaseScan, Takeovers
 from leaselib._core.timetable import Timetable
@@ -60,7 +60,7 @@ class Coordinator:
         self._takeovers = Takeovers(state)
         self._leases = LeaseKeeper(state)
         self._lifecycle = AttemptLifecycle(state, self._leases, on_unfinished=self._takeovers.watch_own_run)
-        stored = StoredJobs(state, self._timetable, attach=self._attach, detach=self._detach_job)
+        stored = StoredJobLoader(state, self._timetable, attach=self._attach, detach=self._detach_job)
         self._stored_jobs = stored
         self._recovery = Recovery(state, self._timetable, self._takeovers, stored)
         self._registrar = Registrar(state)

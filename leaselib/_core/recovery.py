@@ -13,7 +13,7 @@ from leaselib._core.run_requests import queue_run_requests
 from leaselib._core.shard import Shard
 from leaselib._core.state import ErrorScope, ScheduledJob
 from leaselib._core.store_health import CLOCK_STEP_MS
-from leaselib._core.stored_jobs import StoredJobs
+from leaselib._core.stored_jobs import StoredJobLoader
 from leaselib._core.takeover import Takeovers, overlapped_times
 from leaselib._core.timetable import NOMINAL_GAP_MS, Timetable, latest_slot_ms
 from leaselib._model import rules
@@ -43,7 +43,7 @@ def settled_until_ms(metadata: JobMetadata, store_ms: int) -> int:
 class Recovery:
     """Queries the state of stale jobs and applies it."""
 
-    def __init__(self, shard: Shard, timetable: Timetable, takeovers: Takeovers, stored_jobs: StoredJobs) -> None:
+    def __init__(self, shard: Shard, timetable: Timetable, takeovers: Takeovers, stored_jobs: StoredJobLoader) -> None:
         self._stored_jobs = stored_jobs
         self._shard = shard
         self._timetable = timetable

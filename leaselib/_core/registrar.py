@@ -11,7 +11,7 @@ import itertools
 from functools import partial
 
 from leaselib._core.outbox import Query
-from leaselib._core.registration import Cluster, find_disagreement, plan_registration, plan_removal
+from leaselib._core.registration import Membership, find_disagreement, plan_registration, plan_removal
 from leaselib._core.shard import Shard
 from leaselib._core.state import ScheduledJob
 from leaselib._model import registry
@@ -69,38 +69,38 @@ class Registrar:
         own = self._instance.report()
         store_ms = self._shard.store_ms(now_ms)
         others = [other for other in registry.running_instances(entries, store_ms) if other.key != own.key]
-        cluster = Cluster(own, others, store_ms)
+        members = Membership(own, others, store_ms)
         for state in states:
             job = self._shard.jobs.get(state.job)
             if job is None or job.stored is not None:
-                update = plan_removal(state, cluster)
+                update = plan_removal(state, members)
             else:
-                update = self._plan_registration(job, state, cluster)
+                update = self._plan_registration(job, state, members)
             if update is not None:
                 on_error = partial(self._on_update_error, state.job)
                 on_updated = partial(self._on_updated, state.job, job)
                 # A sharded store also updates its indexes, which share a shard with the metadata table.
                 self._shard.outbox.send(Query(update, on_updated, on_error, uses_metadata_table=True))
 
-    def _plan_registration(self, job: ScheduledJob, state: JobState, cluster: Cluster) -> UpdateJobMetadata | None:
+    def _plan_registration(self, job: ScheduledJob, state: JobState, members: Membership) -> UpdateJobMetadata | None:
         if "version" in state.metadata:
             self._warn(
                 f"Job {job.name!r} does not run, because a stored job has the same name. Rename the job, or call "
                 f"store.delete_job({job.name!r})."
             )
             return None
-        if not job.disagreement_reported and (warning := find_disagreement(job, state, cluster)):
+        if not job.disagreement_reported and (warning := find_disagreement(job, state, members)):
             job.disagreement_reported = True
             self._warn(warning)
-        self._remember_related_groups(state, cluster)
-        update = plan_registration(job, state, cluster)
+        self._remember_related_groups(state, members)
+        update = plan_registration(job, state, members)
         if update is None:
             job.registered = True
         return update
 
-    def _remember_related_groups(self, state: JobState, cluster: Cluster) -> None:
+    def _remember_related_groups(self, state: JobState, members: Membership) -> None:
         related = self._instance.related_groups
-        own_holders = {cluster.own.group, cluster.own.key}
+        own_holders = {members.own.group, members.own.key}
         for holder in registry.registrations_of(state.metadata).keys() - own_holders - related:
             if len(related) < MAX_RELATED_GROUPS:
                 related.add(holder)

@@ -21,7 +21,7 @@ from leaselib._model.registry import (
 from leaselib._model.requests import UpdateJobMetadata
 
 
-class Cluster(NamedTuple):
+class Membership(NamedTuple):
     """This instance, the other running ones, and the store's time."""
 
     own: InstanceInfo
@@ -33,15 +33,15 @@ class Cluster(NamedTuple):
         return {holder for instance in (self.own, *self.others) for holder in (instance.key, instance.group)}
 
 
-def plan_registration(job: ScheduledJob, state: JobState, cluster: Cluster) -> UpdateJobMetadata | None:
+def plan_registration(job: ScheduledJob, state: JobState, members: Membership) -> UpdateJobMetadata | None:
     """Return the update that registers a job for this instance, or None if its record is up to date.
 
     The definition of an instance that has just registered takes precedence, because it usually is the newer release.
     """
     metadata = state.metadata
     registrations = registry.registrations_of(metadata)
-    holders = cluster.holders()
-    own = registration_of(cluster.own, registrations)
+    holders = members.holders()
+    own = registration_of(members.own, registrations)
     newest = newest_registration(registrations.values())
     if own is not None and newest is not None and own.definition == job.definition_text and "removed" not in metadata:
         newest_is_in_use = any(registrations.get(holder or "") == newest for holder in holders)
@@ -49,15 +49,15 @@ def plan_registration(job: ScheduledJob, state: JobState, cluster: Cluster) -> U
             return None
 
     identical = [other.since_ms for other in registrations.values() if other.definition == job.definition_text]
-    registered_ms = cluster.now_ms if newest is None else max(cluster.now_ms, newest.registered_ms + 1)
-    registration = Registration(job.definition_text, min(identical, default=cluster.now_ms), registered_ms)
-    holder = cluster.own.group if job.in_group and cluster.own.group else cluster.own.key
+    registered_ms = members.now_ms if newest is None else max(members.now_ms, newest.registered_ms + 1)
+    registration = Registration(job.definition_text, min(identical, default=members.now_ms), registered_ms)
+    holder = members.own.group if job.in_group and members.own.group else members.own.key
     changes: dict[str, object] = {REGISTRATION_KEY_PREFIX + other: None for other in registrations.keys() - holders}
     changes[REGISTRATION_KEY_PREFIX + holder] = registration.to_json()
-    changes[LAST_WRITER_KEY] = cluster.own.key
+    changes[LAST_WRITER_KEY] = members.own.key
     changes.update(overdue_after=job.options.max_late_ms + registry.OVERDUE_GRACE_MS, removed=None, expires=None)
     if newest is None or newest.fields()["schedule"] != job.definition["schedule"]:
-        changes.update(_new_schedule(job, state, cluster.now_ms, replaces_another=newest is not None))
+        changes.update(_new_schedule(job, state, members.now_ms, replaces_another=newest is not None))
     return UpdateJobMetadata.of(job.name, changes, expected={"version": None, "since": metadata.get("since")})
 
 
@@ -73,27 +73,27 @@ def _new_schedule(job: ScheduledJob, state: JobState, now_ms: int, *, replaces_a
     return changes
 
 
-def plan_removal(state: JobState, cluster: Cluster) -> UpdateJobMetadata | None:
+def plan_removal(state: JobState, members: Membership) -> UpdateJobMetadata | None:
     """Return the update for a job that this instance no longer has. Without another holder, it removes the job."""
     metadata: Mapping[str, Any] = state.metadata
     if not metadata or "version" in metadata or "removed" in metadata:
         return None
     registrations = registry.registrations_of(metadata)
     # An instance of an older release has no group and does not register its jobs, so it may have this one.
-    if any(other.group is None or registration_of(other, registrations) for other in cluster.others):
-        hides_group = Registration(None, cluster.now_ms, cluster.now_ms).to_json()
-        own_key = REGISTRATION_KEY_PREFIX + cluster.own.key
-        changes: dict[str, object] = {own_key: hides_group if cluster.own.group in registrations else None}
+    if any(other.group is None or registration_of(other, registrations) for other in members.others):
+        hides_group = Registration(None, members.now_ms, members.now_ms).to_json()
+        own_key = REGISTRATION_KEY_PREFIX + members.own.key
+        changes: dict[str, object] = {own_key: hides_group if members.own.group in registrations else None}
     else:
-        changes = registry.removal(metadata, cluster.now_ms)
-    changes[LAST_WRITER_KEY] = cluster.own.key
+        changes = registry.removal(metadata, members.now_ms)
+    changes[LAST_WRITER_KEY] = members.own.key
     return UpdateJobMetadata.of(state.job, changes, {"version": None, LAST_WRITER_KEY: metadata.get(LAST_WRITER_KEY)})
 
 
-def find_disagreement(job: ScheduledJob, state: JobState, cluster: Cluster) -> str | None:
+def find_disagreement(job: ScheduledJob, state: JobState, members: Membership) -> str | None:
     """Return a warning if another running instance has a different function or schedule under the job's name."""
     registrations = registry.registrations_of(state.metadata)
-    for other in cluster.others:
+    for other in members.others:
         registration = registration_of(other, registrations)
         if registration is None or registration.definition == job.definition_text:
             continue

@@ -25,7 +25,7 @@ from leaselib.errors import ConfigurationError
 MAX_REPORTED_JOBS = 100
 
 
-class StoredJobs:
+class StoredJobLoader:
     """The stored jobs that one shard has loaded.
 
     Args:

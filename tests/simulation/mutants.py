@@ -293,8 +293,9 @@ def abandoned_stored_runs_are_ignored(original, poll, response, *args):
 
 
 @mutant("L18", stored_jobs, "_first_runnable_slot", requires=has_clients)
-def late_one_off_is_given_up(original, job, due_ms, store_ms):
-    return (None, 1) if job.stored.runs_however_late and store_ms - due_ms > 5_000 else original(job, due_ms, store_ms)
+def late_one_off_is_given_up(original, job, due_ms, store_ms, *args):
+    is_late = job.stored.runs_however_late and store_ms - due_ms > 5_000
+    return (None, 1) if is_late else original(job, due_ms, store_ms, *args)
 
 
 @mutant("L18", StoredJobPoll, "_on_due", requires=has_clients)

@@ -4,7 +4,7 @@ import pytest
 
 from leaselib._core import ScheduledJob
 from leaselib._core.registration import (
-    Cluster,
+    Membership,
     find_disagreement,
     plan_registration,
     plan_removal,
@@ -45,10 +45,10 @@ class JobRecordInStore:
 
     def register(self, job, own=A, others=(), now_ms=START_MS, newest=None):
         state = self.state._replace(newest=newest)
-        assert self.store.send_request(plan_registration(job, state, Cluster(own, others, now_ms)))
+        assert self.store.send_request(plan_registration(job, state, Membership(own, others, now_ms)))
 
     def plan_removal(self, own=A, now_ms=START_MS):
-        return plan_removal(self.state, Cluster(own, (), now_ms))
+        return plan_removal(self.state, Membership(own, (), now_ms))
 
 
 @pytest.fixture
@@ -68,8 +68,8 @@ def test_registered_job_yields_to_a_newer_definition_only_while_that_is_in_use(r
     record.register(older)
     older.registered = True
     record.register(job(120), B, [A])
-    assert plan_registration(older, record.state, Cluster(A, [B], START_MS)) is None
-    assert plan_registration(older, record.state, Cluster(A, [], START_MS)) is not None
+    assert plan_registration(older, record.state, Membership(A, [B], START_MS)) is None
+    assert plan_registration(older, record.state, Membership(A, [], START_MS)) is not None
 
 
 def test_new_options_keep_the_due_time(record):
@@ -135,5 +135,5 @@ def test_first_registration_records_the_outcome_of_a_run_of_an_older_release(rec
 
 def test_different_function_under_the_same_name_is_a_disagreement(record):
     record.register(job(function="billing.report"), B)
-    warning = find_disagreement(job(function="shop.report"), record.state, Cluster(A, [B], START_MS))
+    warning = find_disagreement(job(function="shop.report"), record.state, Membership(A, [B], START_MS))
     assert "the function 'shop.report' here, but 'billing.report' on instance 'b'" in warning

@@ -322,14 +322,14 @@ def test_without_catch_up_a_slot_runs_until_max_late(late_ms, slots, missed):
     assert [event.count for event in a.events("skip")] == missed
 
 
-def test_every_slot_within_max_late_runs():
+def test_only_the_latest_slot_runs_even_within_max_late():
     world = Cluster()
     world.put(Every(minutes=1), max_late=600, overlap="allow")
     world.advance(3 * MINUTE_MS + 1_000)
     a = world.worker()
     world.advance(5_000)
-    assert world.slots == [DUE_MS, DUE_MS + MINUTE_MS, DUE_MS + 2 * MINUTE_MS]
-    assert "missed" not in {event.reason for event in a.events("skip")}
+    assert world.slots == [DUE_MS + 2 * MINUTE_MS]
+    assert [(event.reason, event.count) for event in a.events("skip")] == [("missed", 2)]
 
 
 def test_timed_pause_that_ended_without_instances_misses_no_slot():

@@ -156,8 +156,8 @@ def test_doubtful_cron_text_gets_one_warning(caplog):
 
 
 @pytest.mark.parametrize("deleted", [False, True])
-@pytest.mark.parametrize(("offset_s", "runs"), [(-30, False), (30, True)])
-def test_one_off_that_is_moved_into_the_past_runs_or_gets_a_warning(caplog, deleted, offset_s, runs):
+@pytest.mark.parametrize(("offset_s", "slot_s"), [(-30, 0.001), (30, 30)])
+def test_one_off_that_is_moved_into_the_past_runs(deleted, offset_s, slot_s):
     scheduler = Scheduler("memory://")
     slots = []
     scheduler.handler("send")(lambda ctx: slots.append(ctx.slot))
@@ -169,5 +169,17 @@ def test_one_off_that_is_moved_into_the_past_runs_or_gets_a_warning(caplog, dele
             scheduler.delete_job("job")
         scheduler.put_job("job", "send", At(moved))
         simulation.advance(minutes=1)
-    assert slots == ([START, moved] if runs else [START])
-    assert ("may never run" in caplog.text) is not runs
+    assert slots == [START, START + timedelta(seconds=slot_s)]
+
+
+def test_one_off_for_a_time_that_has_already_run_gets_a_warning(caplog):
+    scheduler = Scheduler("memory://")
+    scheduler.handler("send")(lambda: None)
+    with Simulation(scheduler, at=START) as simulation:
+        scheduler.put_job("job", "send", At(START))
+        simulation.advance(minutes=1)
+        scheduler.delete_job("job")
+        scheduler.put_job("job", "send", At(START))
+        simulation.advance(minutes=1)
+    assert len(simulation.store.runs("job")) == 1
+    assert "will not run" in caplog.text
