@@ -24,7 +24,13 @@ CREATE TYPE leaselib.claim_request_8 AS (
 	reason text,
 	takeover_of bigint,
 	local_time text,
-	schedule text
+	schedule text,
+	overridden boolean,
+	sets_due boolean,
+	next_slot_ms bigint,
+	version text,
+	request_id text,
+	run_input text
 );
 SET default_tablespace = '';
 SET default_table_access_method = heap;
@@ -59,6 +65,7 @@ CREATE TYPE leaselib.claim_snapshot_8 AS (
 	run leaselib.runs,
 	latest_run leaselib.runs,
 	live_run leaselib.runs,
+	dead_run leaselib.runs,
 	running_count integer,
 	truncated boolean,
 	dead_slots bigint[],
@@ -73,7 +80,23 @@ DECLARE
     v_run "leaselib".runs;
     v_fence bigint;
     v_superseded bigint[] := '{}';
+    v_metadata jsonb := snapshot.metadata;
 BEGIN
+    IF p_decision <> 'start_run' THEN
+        IF p_decision IN ('overlap', 'repeated', 'superseded', 'late', 'paused') AND (snapshot.run).slot_ms IS NULL
+            AND NOT "leaselib".must_wait_8(request, p_decision)
+        THEN
+            v_metadata := "leaselib".record_skip_8(request, snapshot, p_decision);
+        END IF;
+        IF "leaselib".moves_due_time_8(request, snapshot.metadata, p_decision) THEN
+            v_metadata := "leaselib".record_due_8(request, v_metadata, snapshot.now_ms);
+        END IF;
+        IF v_metadata <> snapshot.metadata THEN
+            IF NOT "leaselib".try_store_metadata_8(request, snapshot, v_metadata) THEN
+                RETURN NULL;
+            END IF;
+        END IF;
+    END IF;
     CASE p_decision
     WHEN 'start_run' THEN
         v_fence := "leaselib".record_start_8(request, snapshot);
@@ -86,10 +109,15 @@ BEGIN
         VALUES (
             request.namespace, request.job, request.slot_ms, 'running', 1, 0, request.token, request.runner, v_fence,
             request.lease_ms, snapshot.now_ms + request.lease_ms, false, request.reason, snapshot.now_ms, '[]');
+        IF request.run_input IS NOT NULL THEN
+            INSERT INTO "leaselib".run_inputs (namespace, job, slot_ms, run_input)
+            VALUES (request.namespace, request.job, request.slot_ms, request.run_input)
+            ON CONFLICT (namespace, job, slot_ms) DO UPDATE SET run_input = excluded.run_input;
+        END IF;
         IF snapshot.kept - snapshot.running_count > request.history_size THEN
             PERFORM "leaselib".trim_history_8(request, snapshot);
         END IF;
-    WHEN 'running', 'finished', 'gone', 'early', 'rescheduled' THEN
+    WHEN 'running', 'finished', 'gone', 'early', 'rescheduled', 'superseded', 'late', 'paused' THEN
         v_run := snapshot.run;
     WHEN 'start_attempt' THEN
         v_outcome := 'won';
@@ -103,15 +131,10 @@ BEGIN
         v_run := "leaselib".close_dead_run_8(
             request.namespace, request.job, request.slot_ms, snapshot.now_ms,
             p_cause => replace(p_decision, 'close_', ''));
-    WHEN 'overlap', 'repeated', 'superseded', 'late', 'paused' THEN
-        IF (snapshot.run).slot_ms IS NULL THEN
-            PERFORM "leaselib".record_skip_8(request, snapshot, p_decision);
-        END IF;
-        IF p_decision = 'overlap' AND request.skip_overlap THEN
-            v_run := coalesce(snapshot.live_run, snapshot.latest_run);
-        ELSIF p_decision IN ('overlap', 'repeated') THEN
-            v_run := snapshot.latest_run;
-        END IF;
+    WHEN 'overlap' THEN
+        v_run := coalesce("leaselib".find_blocking_run_8(request, snapshot), snapshot.latest_run);
+    WHEN 'repeated' THEN
+        v_run := snapshot.latest_run;
     END CASE;
     IF cardinality(snapshot.dead_slots) > 0 THEN
         v_superseded := "leaselib".find_superseded_8(request, snapshot, p_decision);
@@ -126,7 +149,7 @@ BEGIN
     RETURN json_build_array(v_outcome, snapshot.now_ms, v_superseded, "leaselib".encode_run_8(v_run));
 END
 $$;
-CREATE FUNCTION leaselib.blocked_by_operator_8(request leaselib.claim_request_8, p_metadata jsonb, p_horizon_ms bigint) RETURNS text
+CREATE FUNCTION leaselib.blocked_by_operator_8(request leaselib.claim_request_8, p_metadata jsonb, p_now_ms bigint, p_horizon_ms bigint) RETURNS text
     LANGUAGE plpgsql IMMUTABLE
     AS $$
 DECLARE
@@ -134,14 +157,16 @@ DECLARE
     v_paused_since_ms CONSTANT bigint := p_metadata -> 'paused' ->> 1;
     v_schedule_override CONSTANT text := p_metadata -> 'schedule' ->> 0;
     v_rescheduled_ms CONSTANT bigint := p_metadata -> 'schedule' ->> 1;
+    v_start_ms CONSTANT bigint := CASE WHEN "leaselib".is_one_off_8(request) THEN p_now_ms ELSE request.slot_ms END;
     -- A resume is stored as a pause that ends when it begins.
     v_resumed_in_future CONSTANT boolean := v_paused_until_ms = v_paused_since_ms AND v_paused_since_ms > p_horizon_ms;
 BEGIN
     RETURN CASE
         WHEN request.reason = 'manual' THEN NULL
         WHEN p_metadata ? 'paused' AND v_paused_until_ms IS NULL THEN 'paused'
-        WHEN request.slot_ms < v_paused_until_ms AND NOT v_resumed_in_future THEN 'paused'
+        WHEN v_start_ms < v_paused_until_ms AND NOT v_resumed_in_future THEN 'paused'
         WHEN request.slot_ms < v_rescheduled_ms AND v_rescheduled_ms <= p_horizon_ms THEN 'rescheduled'
+        WHEN v_schedule_override IS NULL AND request.overridden THEN 'rescheduled'
         WHEN v_schedule_override <> coalesce(request.schedule, '') THEN 'rescheduled'
     END;
 END
@@ -150,6 +175,9 @@ CREATE FUNCTION leaselib.cancel_8(p_namespace text, p_job text, p_slot_ms bigint
     LANGUAGE plpgsql
     AS $$
 BEGIN
+    PERFORM "leaselib".lock_job_8(p_namespace, p_job) FROM "leaselib".runs r
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms AND r.status = 'running'
+        AND (r.released OR r.lease_end_ms <= p_now_ms);
     UPDATE "leaselib".runs r SET error = p_cancel_request
     WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms AND r.status = 'running';
     IF NOT FOUND THEN
@@ -193,7 +221,7 @@ DECLARE
     v_decision text;
     v_response json;
 BEGIN
-    FOR v_pass IN 1..3 LOOP
+    FOR v_pass IN 1..4 LOOP
         snapshot := "leaselib".load_claim_8(request, v_job_locked, p_has_waited);
         v_decision := "leaselib".decide_claim_8(request, snapshot);
         IF v_job_locked OR NOT "leaselib".needs_job_lock_8(snapshot, v_decision) THEN
@@ -201,8 +229,9 @@ BEGIN
             IF v_response IS NOT NULL THEN
                 RETURN v_response;
             END IF;
+            CONTINUE WHEN v_pass = 1;
         END IF;
-        PERFORM FROM "leaselib".jobs j WHERE j.namespace = request.namespace AND j.job = request.job FOR NO KEY UPDATE;
+        PERFORM "leaselib".lock_job_8(request.namespace, request.job);
         v_job_locked := true;
     END LOOP;
     RAISE lock_not_available USING MESSAGE = 'The job was modified repeatedly during the claim';
@@ -221,6 +250,9 @@ BEGIN
         checkpoint = NULL
     WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms AND r.status = 'running'
     RETURNING r.* INTO v_run;
+    IF FOUND THEN
+        PERFORM "leaselib".record_end_8(p_namespace, p_job, p_slot_ms, v_run.status);
+    END IF;
     RETURN v_run;
 END
 $$;
@@ -307,10 +339,10 @@ CREATE FUNCTION leaselib.decide_new_run_8(request leaselib.claim_request_8, snap
     AS $$
 DECLARE
     c_late_tolerance_ms CONSTANT bigint := 10000;
-    v_blocked text;
+    v_blocked text := "leaselib".find_outdated_8(request, snapshot.metadata, snapshot.now_ms);
 BEGIN
-    IF snapshot.metadata ? 'paused' OR snapshot.metadata ? 'schedule' THEN
-        v_blocked := "leaselib".blocked_by_operator_8(request, snapshot.metadata, snapshot.horizon_ms);
+    IF v_blocked IS NULL AND (request.overridden OR snapshot.metadata ? 'paused' OR snapshot.metadata ? 'schedule') THEN
+        v_blocked := "leaselib".blocked_by_operator_8(request, snapshot.metadata, snapshot.now_ms, snapshot.horizon_ms);
     END IF;
     RETURN CASE
         WHEN request.takeover_of IS NOT NULL THEN 'gone'
@@ -320,7 +352,8 @@ BEGIN
         WHEN (request.slot_ms <= snapshot.floor_ms) IS TRUE AND "leaselib".may_have_run_8(request.slot_ms, snapshot)
             THEN CASE WHEN request.skip_overlap THEN 'superseded' ELSE 'late' END
         WHEN snapshot.now_ms - request.slot_ms > request.max_late_ms + c_late_tolerance_ms THEN 'late'
-        WHEN request.skip_overlap AND (snapshot.live_run).slot_ms IS NOT NULL THEN 'overlap'
+        WHEN snapshot.running_count > 0 AND ("leaselib".find_blocking_run_8(request, snapshot)).slot_ms IS NOT NULL
+            THEN 'overlap'
         WHEN request.reason = 'catch-up' AND "leaselib".was_refused_as_overlap_8(request.slot_ms, snapshot) THEN 'overlap'
         WHEN request.local_time IS NOT NULL
             AND "leaselib".repeats_local_time_8(request.slot_ms, request.local_time, snapshot.metadata) THEN 'repeated'
@@ -329,12 +362,49 @@ BEGIN
     END;
 END
 $$;
-CREATE FUNCTION leaselib.encode_run_8(r leaselib.runs) RETURNS json
-    LANGUAGE sql STABLE
+CREATE FUNCTION leaselib.delete_expired_job_8(p_namespace text, p_job text) RETURNS boolean
+    LANGUAGE plpgsql
     AS $$
-    SELECT pg_catalog.json_build_array(
+DECLARE
+    v_job "leaselib".jobs;
+    v_unfinished "leaselib".runs[];
+BEGIN
+    SELECT j.* INTO v_job FROM "leaselib".jobs j
+    WHERE j.namespace = p_namespace AND j.job = p_job AND j.notes ? 'expires'
+    FOR UPDATE;
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    -- The lock keeps a stalled runner from renewing its lease between the check and the deletion.
+    v_unfinished := ARRAY(
+        SELECT r FROM "leaselib".runs r WHERE r.namespace = p_namespace AND r.job = p_job AND r.status = 'running'
+        FOR NO KEY UPDATE);
+    IF NOT "leaselib".has_expired_8(v_job, v_unfinished, "leaselib".now_ms_8()) THEN
+        RETURN false;
+    END IF;
+    DELETE FROM "leaselib".runs r WHERE r.namespace = p_namespace AND r.job = p_job;
+    DELETE FROM "leaselib".run_inputs i WHERE i.namespace = p_namespace AND i.job = p_job;
+    DELETE FROM "leaselib".jobs j WHERE j.namespace = p_namespace AND j.job = p_job;
+    RETURN true;
+END
+$$;
+CREATE FUNCTION leaselib.encode_run_8(r leaselib.runs) RETURNS json
+    LANGUAGE plpgsql STABLE
+    AS $$
+DECLARE
+    v_run_input text;
+BEGIN
+    SELECT i.run_input INTO v_run_input FROM "leaselib".run_inputs i
+    WHERE i.namespace = r.namespace AND i.job = r.job AND i.slot_ms = r.slot_ms;
+    IF NOT FOUND THEN
+        RETURN json_build_array(
+            r.job, r.slot_ms, r.status, r.attempt, r.handovers, r.token, r.runner, r.fence, r.lease_ms, r.lease_end_ms,
+            r.released, r.reason, r.started_ms, r.ended_ms, r.error, r.checkpoint, r.past);
+    END IF;
+    RETURN json_build_array(
         r.job, r.slot_ms, r.status, r.attempt, r.handovers, r.token, r.runner, r.fence, r.lease_ms, r.lease_end_ms,
-        r.released, r.reason, r.started_ms, r.ended_ms, r.error, r.checkpoint, r.past)
+        r.released, r.reason, r.started_ms, r.ended_ms, r.error, r.checkpoint, r.past, v_run_input);
+END
 $$;
 CREATE FUNCTION leaselib.execute_batch_8(p_namespace text, p_requests jsonb, p_read_only boolean, p_wait_ms integer) RETURNS text
     LANGUAGE plpgsql
@@ -390,6 +460,26 @@ BEGIN
     RETURN '[' || array_to_string(v_output, ',', 'null') || ']';
 END
 $$;
+CREATE FUNCTION leaselib.execute_in_transaction_8(p_namespace text, p_epoch text, p_request jsonb) RETURNS text
+    LANGUAGE plpgsql
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    SET plan_cache_mode TO 'force_generic_plan'
+    SET enable_seqscan TO 'off'
+    AS $$
+DECLARE
+    v_epoch CONSTANT text := (SELECT n.epoch FROM "leaselib".namespaces n WHERE n.namespace = p_namespace);
+    -- An epoch starts with its creation time. A transaction with a single snapshot cannot see a newer namespace.
+    v_is_invisible CONSTANT boolean := v_epoch IS NULL
+        AND current_setting('transaction_isolation') IN ('repeatable read', 'serializable')
+        AND split_part(p_epoch, '-', 1)::bigint >= floor(extract(epoch FROM transaction_timestamp()) * 1000);
+BEGIN
+    IF v_epoch IS DISTINCT FROM p_epoch AND NOT v_is_invisible THEN
+        RETURN NULL;
+    END IF;
+    PERFORM "leaselib".shorten_keepalive_8();
+    RETURN '[' || "leaselib".execute_request_8(p_namespace, p_request, "leaselib".now_ms_8(), p_has_waited => true) || ']';
+END
+$$;
 CREATE FUNCTION leaselib.execute_legacy_8(p_namespace text, p_request jsonb, p_wait_ms bigint, OUT epoch text, OUT response json) RETURNS record
     LANGUAGE plpgsql
     AS $$
@@ -425,7 +515,13 @@ BEGIN
             request ->> 11,          -- reason
             request ->> 12,          -- takeover_of
             request ->> 13,          -- local_time
-            request ->> 14           -- schedule
+            request ->> 14,          -- schedule
+            request ->> 15 IS NOT DISTINCT FROM 'true',  -- overridden
+            request ->> 16 IS NOT DISTINCT FROM 'true',  -- sets_due
+            request ->> 17,          -- next_slot_ms
+            request ->> 18,          -- version
+            request ->> 19,          -- request_id
+            request ->> 20           -- run_input
         )::"leaselib".claim_request_8, p_has_waited);
     WHEN 'Finish' THEN
         RETURN "leaselib".finish_8(
@@ -447,6 +543,8 @@ BEGIN
         RETURN "leaselib".scan_expired_8(p_namespace, p_since_ms => (request -> 1)::bigint, p_now_ms => p_now_ms);
     WHEN 'Get' THEN
         RETURN "leaselib".get_run_8(p_namespace, p_job => request ->> 1, p_slot_ms => (request -> 2)::bigint);
+    WHEN 'PreviewClaims' THEN
+        RETURN "leaselib".preview_claims_8(p_namespace, p_jobs => request -> 1, p_slots_ms => request -> 2);
     WHEN 'Runs' THEN
         RETURN "leaselib".list_runs_8(p_namespace, p_job => request ->> 1, p_limit => (request -> 2)::bigint);
     WHEN 'Jobs' THEN
@@ -454,7 +552,16 @@ BEGIN
     WHEN 'Glances' THEN
         RETURN "leaselib".job_states_8(p_namespace, p_jobs => request -> 1, p_counted => (request -> 2)::integer);
     WHEN 'Steer' THEN
-        RETURN "leaselib".update_metadata_8(p_namespace, p_job => request ->> 1, p_changes => (request ->> 2)::jsonb);
+        RETURN "leaselib".update_metadata_8(
+            p_namespace, p_job => request ->> 1, p_changes => (request ->> 2)::jsonb,
+            p_expected => (request ->> 3)::jsonb);
+    WHEN 'FindJobs' THEN
+        RETURN "leaselib".find_jobs_8(
+            p_namespace, p_index_name => request ->> 1, p_handler => request ->> 2,
+            p_min_ms => (request -> 3)::bigint, p_max_ms => (request -> 4)::bigint, p_offset => (request -> 5)::bigint,
+            p_limit => (request -> 6)::bigint, p_count_limit => (request -> 7)::bigint, p_now_ms => p_now_ms);
+    WHEN 'DeleteExpiredJob' THEN
+        RETURN "leaselib".delete_expired_job_8(p_namespace, p_job => request ->> 1);
     WHEN 'Post' THEN
         RETURN "leaselib".put_entry_8(
             p_namespace, p_kind => request ->> 1, p_name => request ->> 2, p_text => request ->> 3,
@@ -467,6 +574,61 @@ BEGIN
         RETURN "leaselib".ping_8(p_namespace, p_write => (request -> 1)::boolean);
     END CASE;
 END
+$$;
+CREATE FUNCTION leaselib.find_blocking_run_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8) RETURNS leaselib.runs
+    LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT CASE
+        WHEN request.skip_overlap AND (snapshot.live_run).slot_ms IS NOT NULL THEN snapshot.live_run
+        -- The start of a manual run would supersede a run that is waiting for a takeover.
+        WHEN request.reason = 'manual' THEN snapshot.dead_run
+    END
+$$;
+CREATE FUNCTION leaselib.find_jobs_8(p_namespace text, p_index_name text, p_handler text, p_min_ms bigint, p_max_ms bigint, p_offset bigint, p_limit bigint, p_count_limit bigint, p_now_ms bigint) RETURNS json
+    LANGUAGE plpgsql STABLE
+    SET enable_bitmapscan TO 'off'
+    SET enable_sort TO 'off'
+    AS $$
+DECLARE
+    v_index_key CONSTANT text := CASE p_index_name WHEN 'due' THEN 'due:' || p_handler ELSE p_index_name END;
+    v_jobs text[] := '{}';
+BEGIN
+    IF p_index_name IN ('running', 'abandoned') THEN
+        IF 0 BETWEEN p_min_ms AND p_max_ms THEN
+            v_jobs := "leaselib".jobs_with_unfinished_runs_8(
+                p_namespace, p_index_name = 'abandoned', p_now_ms, greatest(p_offset + p_limit, p_count_limit));
+        END IF;
+        RETURN json_build_array(
+            ARRAY(SELECT json_build_array(0, job) FROM unnest(v_jobs) AS job OFFSET p_offset LIMIT p_limit),
+            least(cardinality(v_jobs), p_count_limit));
+    END IF;
+    RETURN json_build_array(
+        ARRAY(
+            SELECT json_build_array(page.time_ms, page.job) FROM (
+                SELECT i.time_ms, i.job FROM "leaselib".job_indexes i
+                WHERE i.namespace = p_namespace AND i.index_key = v_index_key
+                    AND i.time_ms BETWEEN p_min_ms AND p_max_ms
+                ORDER BY i.time_ms, i.job OFFSET p_offset LIMIT p_limit
+            ) AS page),
+        (
+            SELECT count(*) FROM (
+                SELECT FROM "leaselib".job_indexes i
+                WHERE i.namespace = p_namespace AND i.index_key = v_index_key
+                    AND i.time_ms BETWEEN p_min_ms AND p_max_ms
+                LIMIT p_count_limit
+            ) AS counted));
+END
+$$;
+CREATE FUNCTION leaselib.find_outdated_8(request leaselib.claim_request_8, p_metadata jsonb, p_now_ms bigint) RETURNS text
+    LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT CASE
+        WHEN request.version IS DISTINCT FROM p_metadata ->> 'version' THEN 'rescheduled'
+        WHEN request.request_id IS NULL THEN NULL
+        WHEN p_metadata -> ('request:' || request.request_id) -> 1 = 'null'
+            AND p_now_ms <= (p_metadata -> ('request:' || request.request_id) -> 0)::bigint THEN NULL
+        ELSE 'gone'
+    END
 $$;
 CREATE FUNCTION leaselib.find_superseded_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8, p_decision text) RETURNS bigint[]
     LANGUAGE plpgsql IMMUTABLE
@@ -492,7 +654,16 @@ $$;
 CREATE FUNCTION leaselib.finish_8(p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_status text, p_error text, p_payload text) RETURNS boolean
     LANGUAGE plpgsql
     AS $$
+DECLARE
+    v_changes_job boolean;
 BEGIN
+    SELECT p_status <> 'success' OR j.notes ? 'failed' INTO v_changes_job
+    FROM "leaselib".jobs j WHERE j.namespace = p_namespace AND j.job = p_job;
+    IF v_changes_job THEN
+        PERFORM "leaselib".lock_job_8(p_namespace, p_job) FROM "leaselib".runs r
+        WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+            AND r.token = p_token AND r.status = 'running' AND NOT r.released;
+    END IF;
     UPDATE "leaselib".runs r
     SET status = p_status, error = p_error, checkpoint = p_payload, ended_ms = "leaselib".now_ms_8()
     WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
@@ -503,8 +674,12 @@ BEGIN
         WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
             AND r.token = p_token AND r.status = p_status
         FOR NO KEY UPDATE;
+        RETURN FOUND;
     END IF;
-    RETURN FOUND;
+    IF v_changes_job THEN
+        PERFORM "leaselib".record_end_8(p_namespace, p_job, p_slot_ms, p_status);
+    END IF;
+    RETURN true;
 END
 $$;
 CREATE FUNCTION leaselib.finish_in_2(p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_status text) RETURNS boolean
@@ -539,7 +714,9 @@ DECLARE
     -- A fence is never less than the start time of its attempt.
     v_last_activity_ms CONSTANT bigint := greatest(p_job.fence, p_job.floor_ms, v_paused_until_ms, v_rescheduled_ms);
 BEGIN
-    IF (p_job.notes ? 'paused' AND v_paused_until_ms IS NULL) OR v_schedule_override IS NOT NULL THEN
+    IF p_job.notes ? 'since' OR (p_job.notes ? 'paused' AND v_paused_until_ms IS NULL)
+        OR v_schedule_override IS NOT NULL
+    THEN
         RETURN false;
     END IF;
     RETURN "leaselib".now_ms_8() - v_last_activity_ms > v_keep_ms + c_late_tolerance_ms + c_trim_margin_ms;
@@ -557,7 +734,8 @@ $$;
 CREATE FUNCTION leaselib.get_1(p_namespace text, p_job text, p_slot_ms bigint) RETURNS SETOF json
     LANGUAGE sql STABLE
     AS $$
-    SELECT run FROM "leaselib".get_run_8(p_namespace, p_job, p_slot_ms) AS run WHERE run IS NOT NULL
+    SELECT "leaselib".without_run_inputs_8(run::jsonb)::json
+    FROM "leaselib".get_run_8(p_namespace, p_job, p_slot_ms) AS run WHERE run IS NOT NULL
 $$;
 CREATE FUNCTION leaselib.get_run_8(p_namespace text, p_job text, p_slot_ms bigint) RETURNS json
     LANGUAGE plpgsql STABLE
@@ -566,6 +744,27 @@ BEGIN
     RETURN (
         SELECT "leaselib".encode_run_8(r) FROM "leaselib".runs r
         WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms);
+END
+$$;
+CREATE FUNCTION leaselib.has_expected_values_8(p_metadata jsonb, p_expected jsonb) RETURNS boolean
+    LANGUAGE plpgsql IMMUTABLE
+    AS $$
+BEGIN
+    RETURN NOT EXISTS (SELECT FROM jsonb_each(p_expected) WHERE value <> coalesce(p_metadata -> key, 'null'));
+END
+$$;
+CREATE FUNCTION leaselib.has_expired_8(p_job leaselib.jobs, p_unfinished leaselib.runs[], p_now_ms bigint) RETURNS boolean
+    LANGUAGE plpgsql
+    AS $$
+BEGIN
+    IF ((p_job.notes -> 'expires')::bigint <= p_now_ms) IS NOT TRUE THEN
+        RETURN false;
+    ELSIF p_job.notes ? 'version' THEN
+        -- Late claims carry the version, which no longer matches after the deletion.
+        RETURN cardinality(p_unfinished) = 0;
+    END IF;
+    RETURN "leaselib".forgettable_8(p_job)
+        AND NOT EXISTS (SELECT FROM unnest(p_unfinished) r WHERE NOT r.released AND r.lease_end_ms > p_now_ms);
 END
 $$;
 CREATE FUNCTION leaselib.heartbeat_1(p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_lease_ms bigint, p_checkpoint text, p_wait_ms bigint) RETURNS json
@@ -589,6 +788,65 @@ BEGIN
     RETURNING r.error INTO v_cancel_request;
     RETURN coalesce(to_json(v_cancel_request), to_json(FOUND));
 END
+$$;
+CREATE TABLE leaselib.job_indexes (
+    namespace text NOT NULL COLLATE pg_catalog."C",
+    index_key text NOT NULL COLLATE pg_catalog."C",
+    time_ms bigint NOT NULL,
+    job text NOT NULL COLLATE pg_catalog."C"
+)
+WITH (autovacuum_vacuum_scale_factor='0.01', autovacuum_vacuum_threshold='1000', vacuum_index_cleanup='true');
+CREATE FUNCTION leaselib.index_times_8(p_namespace text, p_job text, p_metadata jsonb) RETURNS leaselib.job_indexes[]
+    LANGUAGE plpgsql IMMUTABLE
+    AS $_$
+DECLARE
+    c_max_time_ms CONSTANT bigint := 253402300800000;
+    v_start_ms bigint := "leaselib".integer_or_null_8(p_metadata -> 'due');
+    v_paused_until_ms bigint;
+    v_entries "leaselib".job_indexes[] := ARRAY[
+        ROW(p_namespace, 'expires', "leaselib".integer_or_null_8(p_metadata -> 'expires'), p_job),
+        ROW(p_namespace, 'requested',
+            CASE WHEN p_metadata @? '$.keyvalue() ? (@.key starts with "request:")' THEN 0 END, p_job)
+    ]::"leaselib".job_indexes[];
+BEGIN
+    IF p_metadata ? 'removed' THEN
+        RETURN v_entries;
+    END IF;
+    IF p_metadata ? 'paused' THEN
+        v_paused_until_ms := "leaselib".integer_or_null_8(p_metadata -> 'paused' -> 0);
+        IF v_paused_until_ms IS NULL OR v_paused_until_ms > v_start_ms THEN
+            v_start_ms := v_paused_until_ms;
+        END IF;
+        -- A resume is stored as a pause that ends when it begins.
+        IF p_metadata -> 'paused' -> 0 <> p_metadata -> 'paused' -> 1 THEN
+            v_entries := v_entries
+                || ROW(p_namespace, 'paused', coalesce(v_paused_until_ms, c_max_time_ms), p_job)::"leaselib".job_indexes;
+        END IF;
+    END IF;
+    RETURN v_entries || ARRAY[
+        ROW(p_namespace, 'all', 0, p_job),
+        ROW(p_namespace, 'code', CASE WHEN NOT p_metadata ? 'version' THEN 0 END, p_job),
+        ROW(p_namespace, 'failed', CASE WHEN p_metadata ? 'failed' THEN 0 END, p_job),
+        ROW(p_namespace, 'due:' || (p_metadata ->> 'handler'),
+            CASE WHEN p_metadata ->> 'handler' IS NOT NULL THEN v_start_ms END, p_job),
+        ROW(p_namespace, 'overdue', v_start_ms + "leaselib".integer_or_null_8(p_metadata -> 'overdue_after'), p_job)
+    ]::"leaselib".job_indexes[];
+END
+$_$;
+CREATE FUNCTION leaselib.integer_or_null_8(p_value jsonb) RETURNS bigint
+    LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT CASE WHEN jsonb_typeof(p_value) = 'number' AND p_value BETWEEN '-1e16' AND '1e16' THEN p_value::bigint END
+$$;
+CREATE FUNCTION leaselib.is_listed_8(p_job leaselib.jobs) RETURNS boolean
+    LANGUAGE sql
+    AS $$
+    SELECT NOT p_job.notes ? 'removed' AND (p_job.kept > 0 OR NOT "leaselib".forgettable_8(p_job))
+$$;
+CREATE FUNCTION leaselib.is_one_off_8(request leaselib.claim_request_8) RETURNS boolean
+    LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT request.version IS NOT NULL AND request.sets_due AND request.next_slot_ms IS NULL
 $$;
 CREATE FUNCTION leaselib.job_states_8(p_namespace text, p_jobs jsonb, p_counted integer) RETURNS json
     LANGUAGE plpgsql STABLE
@@ -628,6 +886,32 @@ CREATE FUNCTION leaselib.jobs_1(p_namespace text) RETURNS SETOF text
     AS $$
     SELECT json_array_elements_text("leaselib".list_jobs_8(p_namespace))
 $$;
+CREATE FUNCTION leaselib.jobs_with_unfinished_runs_8(p_namespace text, p_abandoned boolean, p_now_ms bigint, p_limit bigint) RETURNS text[]
+    LANGUAGE plpgsql STABLE
+    AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT DISTINCT r.job FROM "leaselib".runs r
+        WHERE r.namespace = p_namespace AND r.status = 'running' AND (
+            NOT p_abandoned
+            OR (r.released OR r.lease_end_ms <= p_now_ms) AND (
+                SELECT true FROM "leaselib".run_inputs i
+                WHERE i.namespace = r.namespace AND i.job = r.job AND i.slot_ms = r.slot_ms))
+        ORDER BY r.job LIMIT p_limit);
+END
+$$;
+CREATE FUNCTION leaselib.kept_failures_8(request leaselib.claim_request_8, p_metadata jsonb) RETURNS bigint[]
+    LANGUAGE plpgsql IMMUTABLE
+    AS $$
+BEGIN
+    IF NOT p_metadata ? 'failures' THEN
+        RETURN '{}';
+    END IF;
+    RETURN ARRAY(
+        SELECT slot_ms::bigint FROM jsonb_array_elements(p_metadata -> 'failures') AS slot_ms
+        ORDER BY 1 DESC LIMIT request.history_size);
+END
+$$;
 CREATE FUNCTION leaselib.list_entries_8(p_namespace text, p_kind text, p_since_ms bigint) RETURNS json
     LANGUAGE plpgsql STABLE
     AS $$
@@ -644,7 +928,7 @@ CREATE FUNCTION leaselib.list_jobs_8(p_namespace text) RETURNS json
 BEGIN
     RETURN to_json(ARRAY(
         SELECT j.job FROM "leaselib".jobs j
-        WHERE j.namespace = p_namespace AND (j.kept > 0 OR NOT "leaselib".forgettable_8(j))
+        WHERE j.namespace = p_namespace AND "leaselib".is_listed_8(j)
         ORDER BY j.job));
 END
 $$;
@@ -720,6 +1004,8 @@ BEGIN
             snapshot.latest_run := v_run;
             IF v_run.slot_ms <> ALL (snapshot.dead_slots) THEN
                 snapshot.live_run := v_run;
+            ELSE
+                snapshot.dead_run := v_run;
             END IF;
         END IF;
     END LOOP;
@@ -741,6 +1027,13 @@ BEGIN
     RETURN FOUND;
 END
 $$;
+CREATE FUNCTION leaselib.lock_job_8(p_namespace text, p_job text) RETURNS void
+    LANGUAGE plpgsql
+    AS $$
+BEGIN
+    PERFORM FROM "leaselib".jobs j WHERE j.namespace = p_namespace AND j.job = p_job FOR NO KEY UPDATE;
+END
+$$;
 CREATE FUNCTION leaselib.may_have_run_8(p_slot_ms bigint, snapshot leaselib.claim_snapshot_8) RETURNS boolean
     LANGUAGE plpgsql IMMUTABLE
     AS $$
@@ -751,6 +1044,27 @@ BEGIN
         OR p_slot_ms BETWEEN v_ranges[1] AND v_ranges[2]
         OR p_slot_ms BETWEEN v_ranges[3] AND v_ranges[4];
 END
+$$;
+CREATE FUNCTION leaselib.moves_due_time_8(request leaselib.claim_request_8, p_metadata jsonb, p_decision text) RETURNS boolean
+    LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT request.sets_due AND request.version IS NOT DISTINCT FROM p_metadata ->> 'version'
+        AND (p_metadata -> 'due')::bigint <= request.slot_ms
+        AND p_decision NOT IN ('early', 'late', 'gone', 'rescheduled')
+        AND NOT "leaselib".must_wait_8(request, p_decision)
+$$;
+CREATE FUNCTION leaselib.moves_only_overdue_entry_8(p_old leaselib.jobs, p_new leaselib.jobs) RETURNS boolean
+    LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT (p_old.namespace, p_old.job) = (p_new.namespace, p_new.job)
+        AND jsonb_typeof(p_old.notes) = 'object' AND jsonb_typeof(p_new.notes) = 'object'
+        AND NOT p_new.notes ?| '{paused,handler}'
+        AND p_old.notes - '{due,local,ran}'::text[] = p_new.notes - '{due,local,ran}'::text[]
+$$;
+CREATE FUNCTION leaselib.must_wait_8(request leaselib.claim_request_8, p_decision text) RETURNS boolean
+    LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT p_decision IN ('overlap', 'paused') AND "leaselib".is_one_off_8(request)
 $$;
 CREATE FUNCTION leaselib.needs_job_lock_8(snapshot leaselib.claim_snapshot_8, p_decision text) RETURNS boolean
     LANGUAGE sql IMMUTABLE
@@ -766,6 +1080,11 @@ CREATE FUNCTION leaselib.now_ms_8() RETURNS bigint
     AS $$
     SELECT pg_catalog.floor(extract(epoch FROM pg_catalog.clock_timestamp()) * 1000)::bigint
 $$;
+CREATE FUNCTION leaselib.overdue_ms_8(p_metadata jsonb) RETURNS bigint
+    LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT "leaselib".integer_or_null_8(p_metadata -> 'due') + "leaselib".integer_or_null_8(p_metadata -> 'overdue_after')
+$$;
 CREATE FUNCTION leaselib.ping_1(p_namespace text, OUT now_ms bigint, OUT epoch text) RETURNS record
     LANGUAGE sql
     AS $$
@@ -779,6 +1098,29 @@ BEGIN
         UPDATE "leaselib".namespaces n SET epoch = n.epoch WHERE n.namespace = p_namespace;
     END IF;
     RETURN "leaselib".now_ms_8();
+END
+$$;
+CREATE FUNCTION leaselib.preview_claims_8(p_namespace text, p_jobs jsonb, p_slots_ms jsonb) RETURNS json
+    LANGUAGE plpgsql STABLE
+    AS $$
+DECLARE
+    v_now_ms CONSTANT bigint := "leaselib".now_ms_8();
+BEGIN
+    RETURN to_json(ARRAY(
+        SELECT (
+            SELECT CASE
+                WHEN (
+                    SELECT "leaselib".integer_or_null_8(j.notes -> 'due') FROM "leaselib".jobs j
+                    WHERE j.namespace = r.namespace AND j.job = r.job
+                ) <= r.slot_ms THEN NULL
+                WHEN r.status <> 'running' THEN 'finished'
+                WHEN NOT r.released AND r.lease_end_ms - v_now_ms BETWEEN 1 AND r.lease_ms THEN 'running'
+            END
+            FROM "leaselib".runs r
+            WHERE r.namespace = p_namespace AND r.job = claim.job AND r.slot_ms = claim.slot_ms::bigint)
+        FROM ROWS FROM (jsonb_array_elements_text(p_jobs), jsonb_array_elements(p_slots_ms))
+            WITH ORDINALITY AS claim (job, slot_ms, position)
+        ORDER BY claim.position));
 END
 $$;
 CREATE FUNCTION leaselib.purge_1(p_namespace text, p_job text, p_force boolean, p_wait_ms bigint) RETURNS bigint
@@ -809,6 +1151,10 @@ BEGIN
             v_ranges := ARRAY[c_min_time_ms, v_slots[1]];
         END IF;
         PERFORM "leaselib".record_trimmed_8(p_namespace, p_job, v_ranges, v_slots);
+        UPDATE "leaselib".jobs j SET notes = j.notes - 'failed' - 'failures'
+        WHERE j.namespace = p_namespace AND j.job = p_job AND j.notes ?| '{failed, failures}';
+        DELETE FROM "leaselib".run_inputs i
+        WHERE i.namespace = p_namespace AND i.job = p_job AND i.slot_ms = ANY (v_slots);
     END IF;
     -- Without `keep` it is unknown how late a claim may arrive, so the job's row must stay.
     DELETE FROM "leaselib".jobs j
@@ -820,7 +1166,6 @@ CREATE FUNCTION leaselib.put_entry_8(p_namespace text, p_kind text, p_name text,
     LANGUAGE plpgsql
     AS $$
 DECLARE
-    c_min_entry_age_ms CONSTANT bigint := 120000;
     v_existed boolean;
 BEGIN
     IF p_text = '' THEN
@@ -836,18 +1181,44 @@ BEGIN
         ON CONFLICT (namespace, kind, name) DO UPDATE SET at_ms = p_now_ms, text = p_text;
     END IF;
     IF p_keep > 0 THEN
-        DELETE FROM "leaselib".board e
-        WHERE e.namespace = p_namespace AND e.kind = p_kind AND e.at_ms < p_now_ms - c_min_entry_age_ms
-            AND e.name NOT IN (
-                SELECT newest.name FROM "leaselib".board newest
-                WHERE newest.namespace = p_namespace AND newest.kind = p_kind
-                ORDER BY newest.at_ms DESC, newest.text DESC LIMIT p_keep);
+        PERFORM "leaselib".trim_entries_8(p_namespace, p_kind, p_keep, p_now_ms);
     END IF;
     RETURN v_existed;
 END
 $$;
-CREATE FUNCTION leaselib.record_skip_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8, p_reason text) RETURNS void
+CREATE FUNCTION leaselib.record_due_8(request leaselib.claim_request_8, p_metadata jsonb, p_now_ms bigint) RETURNS jsonb
+    LANGUAGE sql STABLE
+    AS $$
+    SELECT CASE
+        WHEN request.next_slot_ms IS NOT NULL THEN jsonb_set(p_metadata, '{due}', to_jsonb(request.next_slot_ms))
+        WHEN "leaselib".is_one_off_8(request) AND p_metadata ? 'retention'
+            THEN jsonb_set(p_metadata - 'due', '{expires}', to_jsonb(p_now_ms + (p_metadata -> 'retention')::bigint))
+        ELSE p_metadata - 'due'
+    END
+$$;
+CREATE FUNCTION leaselib.record_end_8(p_namespace text, p_job text, p_slot_ms bigint, p_status text) RETURNS void
     LANGUAGE plpgsql
+    AS $$
+DECLARE
+    c_max_kept_failures CONSTANT integer := 20;
+BEGIN
+    IF p_status = 'success' THEN
+        UPDATE "leaselib".jobs j SET notes = j.notes - 'failed'
+        WHERE j.namespace = p_namespace AND j.job = p_job AND j.notes ? 'failed';
+        RETURN;
+    END IF;
+    UPDATE "leaselib".jobs j
+    SET notes = j.notes || jsonb_build_object('failed', true, 'failures', (
+        SELECT jsonb_agg(newest.slot_ms ORDER BY newest.slot_ms) FROM (
+            SELECT slot_ms
+            FROM jsonb_array_elements(coalesce(j.notes -> 'failures', '[]') || to_jsonb(p_slot_ms)) AS slot_ms
+            ORDER BY slot_ms DESC LIMIT c_max_kept_failures
+        ) AS newest))
+    WHERE j.namespace = p_namespace AND j.job = p_job;
+END
+$$;
+CREATE FUNCTION leaselib.record_skip_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8, p_reason text) RETURNS jsonb
+    LANGUAGE plpgsql STABLE
     AS $$
 DECLARE
     v_previous CONSTANT jsonb := "leaselib".current_skip_8(snapshot.metadata, snapshot.horizon_ms);
@@ -856,13 +1227,7 @@ DECLARE
     v_streak bigint := 1;
 BEGIN
     IF v_never_started OR request.reason = 'manual' OR request.slot_ms <= v_previous_slot_ms THEN
-        RETURN;
-    END IF;
-    -- Do not wait for the lock: its holder is recording the same skip or starting a run.
-    PERFORM FROM "leaselib".jobs j WHERE j.namespace = request.namespace AND j.job = request.job
-    FOR NO KEY UPDATE SKIP LOCKED;
-    IF NOT FOUND THEN
-        RETURN;
+        RETURN snapshot.metadata;
     END IF;
     IF v_previous IS NOT NULL AND NOT EXISTS (
         SELECT FROM "leaselib".runs r
@@ -871,9 +1236,7 @@ BEGIN
     ) THEN
         v_streak := (v_previous -> 2)::bigint + 1;
     END IF;
-    UPDATE "leaselib".jobs j
-    SET notes = jsonb_set(j.notes, '{skipped}', jsonb_build_array(request.slot_ms, p_reason, v_streak))
-    WHERE j.namespace = request.namespace AND j.job = request.job;
+    RETURN jsonb_set(snapshot.metadata, '{skipped}', jsonb_build_array(request.slot_ms, p_reason, v_streak));
 END
 $$;
 CREATE FUNCTION leaselib.record_start_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8) RETURNS bigint
@@ -881,35 +1244,42 @@ CREATE FUNCTION leaselib.record_start_8(request leaselib.claim_request_8, snapsh
     AS $$
 DECLARE
     v_fence CONSTANT bigint := greatest(snapshot.fence + 1, snapshot.now_ms);
-    v_changes jsonb := '{}';
-    v_removed_keys text[] := '{}';
+    v_metadata jsonb := coalesce(snapshot.metadata, '{}');
     v_stored_slot_ms bigint;
 BEGIN
-    IF request.keep_ms > coalesce((snapshot.metadata -> 'keep')::bigint, -1) THEN
-        v_changes := jsonb_build_object('keep', request.keep_ms);
+    IF v_metadata ? 'removed' THEN  -- Some instance still has the job.
+        v_metadata := v_metadata - 'removed' - 'expires';
+    END IF;
+    IF request.request_id IS NOT NULL THEN
+        v_metadata := jsonb_set(v_metadata, ARRAY['request:' || request.request_id, '1'], to_jsonb(request.slot_ms));
+    END IF;
+    IF request.keep_ms > coalesce((v_metadata -> 'keep')::bigint, -1) THEN
+        v_metadata := jsonb_set(v_metadata, '{keep}', to_jsonb(request.keep_ms));
     END IF;
     IF request.local_time IS NOT NULL THEN
-        v_stored_slot_ms := (snapshot.metadata -> 'local' -> 0)::bigint;
+        v_stored_slot_ms := (v_metadata -> 'local' -> 0)::bigint;
         IF v_stored_slot_ms IS NULL OR v_stored_slot_ms NOT BETWEEN request.slot_ms AND snapshot.horizon_ms THEN
-            v_changes := jsonb_set(v_changes, '{local}', jsonb_build_array(request.slot_ms, request.local_time));
+            v_metadata := jsonb_set(v_metadata, '{local}', jsonb_build_array(request.slot_ms, request.local_time));
         END IF;
     END IF;
-    IF snapshot.metadata ? 'skipped' THEN
+    IF v_metadata ? 'skipped' THEN
         -- Remove the skip if its slot runs after all, or if it is in the future.
-        v_stored_slot_ms := (snapshot.metadata -> 'skipped' -> 0)::bigint;
+        v_stored_slot_ms := (v_metadata -> 'skipped' -> 0)::bigint;
         IF v_stored_slot_ms = request.slot_ms OR v_stored_slot_ms > snapshot.horizon_ms THEN
-            v_removed_keys := '{skipped}';
+            v_metadata := v_metadata - 'skipped';
         END IF;
+    END IF;
+    IF request.sets_due THEN
+        v_metadata := "leaselib".record_due_8(request, v_metadata, snapshot.now_ms);
     END IF;
     IF snapshot.fence IS NULL THEN
         INSERT INTO "leaselib".jobs (namespace, job, fence, kept, notes)
-        VALUES (request.namespace, request.job, v_fence, 1, v_changes)
+        VALUES (request.namespace, request.job, v_fence, 1, v_metadata)
         ON CONFLICT (namespace, job) DO NOTHING;
     ELSE
-        UPDATE "leaselib".jobs j
-        SET fence = v_fence, kept = j.kept + 1, notes = (j.notes || v_changes) - v_removed_keys
+        UPDATE "leaselib".jobs j SET fence = v_fence, kept = j.kept + 1, notes = v_metadata
         WHERE j.namespace = request.namespace AND j.job = request.job
-            AND j.fence = snapshot.fence AND j.kept = snapshot.kept;
+            AND j.fence = snapshot.fence AND j.kept = snapshot.kept AND j.notes = snapshot.metadata;
     END IF;
     RETURN CASE WHEN FOUND THEN v_fence END;
 END
@@ -956,6 +1326,10 @@ CREATE FUNCTION leaselib.release_8(p_namespace text, p_job text, p_slot_ms bigin
 DECLARE
     v_run "leaselib".runs;
 BEGIN
+    -- A cancelled run fails, which changes its job.
+    PERFORM "leaselib".lock_job_8(p_namespace, p_job) FROM "leaselib".runs r
+    WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
+        AND r.token = p_token AND r.status = 'running' AND r.error IS NOT NULL;
     -- FOR UPDATE conflicts with confirm_8, so a run is not handed over while its handler's transaction is open.
     SELECT r.* INTO v_run FROM "leaselib".runs r
     WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
@@ -1002,7 +1376,8 @@ $$;
 CREATE FUNCTION leaselib.runs_1(p_namespace text, p_job text, p_limit bigint) RETURNS SETOF json
     LANGUAGE sql STABLE
     AS $$
-    SELECT json_array_elements("leaselib".list_runs_8(p_namespace, p_job, p_limit))
+    SELECT json_array_elements(
+        "leaselib".without_run_inputs_8("leaselib".list_runs_8(p_namespace, p_job, p_limit)::jsonb)::json)
 $$;
 CREATE FUNCTION leaselib.scan_expired_8(p_namespace text, p_since_ms bigint, p_now_ms bigint) RETURNS json
     LANGUAGE plpgsql STABLE
@@ -1090,6 +1465,25 @@ BEGIN
     RETURN p_response;
 END
 $$;
+CREATE FUNCTION leaselib.trim_entries_8(p_namespace text, p_kind text, p_keep integer, p_now_ms bigint) RETURNS void
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    c_min_entry_age_ms CONSTANT bigint := 120000;
+BEGIN
+    DELETE FROM "leaselib".board e
+    WHERE e.ctid = ANY (ARRAY(
+        SELECT oldest.ctid FROM "leaselib".board oldest
+        WHERE oldest.namespace = p_namespace AND oldest.kind = p_kind AND oldest.at_ms < p_now_ms - c_min_entry_age_ms
+            AND oldest.name NOT IN (
+                SELECT newest.name FROM "leaselib".board newest
+                WHERE newest.namespace = p_namespace AND newest.kind = p_kind
+                ORDER BY newest.at_ms DESC, newest.text DESC LIMIT p_keep)
+        FOR UPDATE SKIP LOCKED));
+EXCEPTION WHEN serialization_failure THEN
+    NULL;  -- The entries were trimmed after the caller's transaction took its snapshot.
+END
+$$;
 CREATE FUNCTION leaselib.trim_history_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8) RETURNS void
     LANGUAGE plpgsql
     AS $$
@@ -1099,7 +1493,9 @@ DECLARE
     c_trim_batch CONSTANT bigint := 16;
     c_min_gap_ms CONSTANT bigint := 60000;
     v_before_ms CONSTANT bigint := snapshot.now_ms - request.keep_ms - c_late_tolerance_ms - c_trim_margin_ms;
-    v_limit CONSTANT bigint := least(c_trim_batch, snapshot.kept - snapshot.running_count - request.history_size);
+    v_kept_failures CONSTANT bigint[] := "leaselib".kept_failures_8(request, snapshot.metadata);
+    v_excess CONSTANT bigint := snapshot.kept - snapshot.running_count - request.history_size;
+    v_limit CONSTANT bigint := least(c_trim_batch + cardinality(v_kept_failures), v_excess);
     v_slots bigint[];
 BEGIN
     -- Match by ctid: matching by slot would make the planner read the job's whole history.
@@ -1110,15 +1506,22 @@ BEGIN
             WHERE oldest.namespace = request.namespace AND oldest.job = request.job
                 AND oldest.status <> 'running' AND oldest.slot_ms < v_before_ms
             ORDER BY oldest.slot_ms LIMIT v_limit))
+            AND r.slot_ms <> ALL (v_kept_failures)
         RETURNING r.slot_ms
     )
     SELECT array_agg(deleted.slot_ms ORDER BY deleted.slot_ms) INTO v_slots FROM deleted;
+    IF v_slots IS NULL THEN
+        RETURN;
+    END IF;
+    DELETE FROM "leaselib".run_inputs i
+    WHERE i.namespace = request.namespace AND i.job = request.job
+        AND i.slot_ms BETWEEN v_slots[1] AND v_slots[cardinality(v_slots)] AND i.slot_ms = ANY (v_slots);
     IF v_slots[1] > snapshot.floor_ms AND v_slots[cardinality(v_slots)] <= snapshot.floor_ms + c_min_gap_ms THEN
         -- The slots continue the last range, so raising the watermark is enough.
         UPDATE "leaselib".jobs j
         SET kept = j.kept - cardinality(v_slots), floor_ms = v_slots[cardinality(v_slots)]
         WHERE j.namespace = request.namespace AND j.job = request.job;
-    ELSIF v_slots IS NOT NULL THEN
+    ELSE
         PERFORM "leaselib".record_trimmed_8(
             request.namespace, request.job, "leaselib".trimmed_ranges_8(snapshot.metadata, snapshot.floor_ms), v_slots);
     END IF;
@@ -1157,32 +1560,109 @@ DECLARE
     v_output jsonb[] := ARRAY[v_result -> 0];
 BEGIN
     FOR n IN 1..cardinality(v_requests) LOOP
-        v_output := v_output || "leaselib".to_legacy_response_8(p_namespace, p_calls -> (n - 1), v_result -> n);
+        v_output := v_output || "leaselib".to_legacy_response_8(
+            p_namespace, p_calls -> (n - 1), "leaselib".without_run_inputs_8(v_result -> n));
     END LOOP;
     RETURN to_jsonb(v_output);
 END
 $$;
 CREATE FUNCTION leaselib.trip_7(p_namespace text, p_calls jsonb, p_looks boolean, p_wait_ms integer) RETURNS text
-    LANGUAGE sql
-    AS $_$SELECT "leaselib".execute_batch_8($1, $2, $3, $4)$_$;
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    v_result CONSTANT jsonb := "leaselib".execute_batch_8(p_namespace, p_calls, p_looks, p_wait_ms);
+BEGIN
+    RETURN to_jsonb(ARRAY(SELECT "leaselib".without_run_inputs_8(jsonb_array_elements(v_result))));
+END
+$$;
+CREATE FUNCTION leaselib.try_store_metadata_8(request leaselib.claim_request_8, snapshot leaselib.claim_snapshot_8, p_metadata jsonb) RETURNS boolean
+    LANGUAGE plpgsql
+    AS $$
+BEGIN
+    PERFORM FROM "leaselib".jobs j
+    WHERE j.namespace = request.namespace AND j.job = request.job
+        AND j.fence = snapshot.fence AND j.notes = snapshot.metadata
+    FOR NO KEY UPDATE SKIP LOCKED;
+    IF FOUND THEN
+        UPDATE "leaselib".jobs j SET notes = p_metadata WHERE j.namespace = request.namespace AND j.job = request.job;
+        RETURN true;
+    END IF;
+    RETURN EXISTS (
+        SELECT FROM "leaselib".jobs j
+        WHERE j.namespace = request.namespace AND j.job = request.job
+            AND j.fence = snapshot.fence AND j.notes = snapshot.metadata);
+END
+$$;
 CREATE FUNCTION leaselib.unfinished_1(p_namespace text, p_jobs jsonb) RETURNS SETOF json
     LANGUAGE sql STABLE
     AS $$
-    SELECT "leaselib".encode_run_8(r)
+    SELECT "leaselib".without_run_inputs_8("leaselib".encode_run_8(r)::jsonb)::json
     FROM jsonb_array_elements_text(p_jobs) AS requested_job
     JOIN "leaselib".runs r ON r.namespace = p_namespace AND r.job = requested_job AND r.status = 'running'
     ORDER BY r.slot_ms, r.job
 $$;
-CREATE FUNCTION leaselib.update_metadata_8(p_namespace text, p_job text, p_changes jsonb) RETURNS boolean
+CREATE FUNCTION leaselib.update_indexes_8() RETURNS trigger
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    v_old "leaselib".job_indexes[] := '{}';
+    v_new "leaselib".job_indexes[] := '{}';
+    v_entry "leaselib".job_indexes;
+    v_old_ms bigint;
+    v_new_ms bigint;
+BEGIN
+    IF TG_OP = 'TRUNCATE' THEN
+        DELETE FROM "leaselib".job_indexes;
+        RETURN NULL;
+    END IF;
+    IF TG_OP = 'UPDATE' AND "leaselib".moves_only_overdue_entry_8(OLD, NEW) THEN
+        v_old_ms := "leaselib".overdue_ms_8(OLD.notes);
+        v_new_ms := "leaselib".overdue_ms_8(NEW.notes);
+        IF v_old_ms IS NOT DISTINCT FROM v_new_ms THEN
+            RETURN NULL;
+        END IF;
+        UPDATE "leaselib".job_indexes i SET time_ms = v_new_ms
+        WHERE i.namespace = OLD.namespace AND i.index_key = 'overdue' AND i.time_ms = v_old_ms AND i.job = OLD.job
+            AND v_new_ms IS NOT NULL;
+        IF FOUND THEN
+            RETURN NULL;
+        END IF;
+    END IF;
+    IF TG_OP <> 'INSERT' THEN
+        v_old := "leaselib".index_times_8(OLD.namespace, OLD.job, OLD.notes);
+    END IF;
+    IF TG_OP <> 'DELETE' THEN
+        v_new := "leaselib".index_times_8(NEW.namespace, NEW.job, NEW.notes);
+    END IF;
+    FOREACH v_entry IN ARRAY v_old LOOP
+        CONTINUE WHEN v_entry.time_ms IS NULL OR v_entry = ANY (v_new);
+        DELETE FROM "leaselib".job_indexes i
+        WHERE i.namespace = v_entry.namespace AND i.index_key = v_entry.index_key AND i.time_ms = v_entry.time_ms
+            AND i.job = v_entry.job;
+    END LOOP;
+    FOREACH v_entry IN ARRAY v_new LOOP
+        CONTINUE WHEN v_entry.time_ms IS NULL OR v_entry = ANY (v_old);
+        INSERT INTO "leaselib".job_indexes VALUES (v_entry.*) ON CONFLICT DO NOTHING;
+    END LOOP;
+    RETURN NULL;
+END
+$$;
+CREATE FUNCTION leaselib.update_metadata_8(p_namespace text, p_job text, p_changes jsonb, p_expected jsonb) RETURNS boolean
     LANGUAGE plpgsql
     AS $$
 DECLARE
     v_removed_keys CONSTANT text[] := ARRAY(SELECT key FROM jsonb_each(p_changes) WHERE value = 'null');
 BEGIN
-    INSERT INTO "leaselib".jobs AS j (namespace, job, fence, kept, notes)
-    VALUES (p_namespace, p_job, 0, 0, p_changes - v_removed_keys)
-    ON CONFLICT (namespace, job) DO UPDATE SET notes = (j.notes || p_changes) - v_removed_keys;
-    RETURN true;
+    IF "leaselib".has_expected_values_8('{}', p_expected) THEN
+        INSERT INTO "leaselib".jobs AS j (namespace, job, fence, kept, notes)
+        VALUES (p_namespace, p_job, 0, 0, p_changes - v_removed_keys)
+        ON CONFLICT (namespace, job) DO UPDATE SET notes = (j.notes || p_changes) - v_removed_keys
+        WHERE "leaselib".has_expected_values_8(j.notes, p_expected);
+    ELSE
+        UPDATE "leaselib".jobs j SET notes = (j.notes || p_changes) - v_removed_keys
+        WHERE j.namespace = p_namespace AND j.job = p_job AND "leaselib".has_expected_values_8(j.notes, p_expected);
+    END IF;
+    RETURN FOUND;
 END
 $$;
 CREATE FUNCTION leaselib.wait_for_job_8(p_namespace text, p_job text, p_wait_ms integer) RETURNS void
@@ -1190,7 +1670,7 @@ CREATE FUNCTION leaselib.wait_for_job_8(p_namespace text, p_job text, p_wait_ms 
     AS $$
 BEGIN
     PERFORM set_config('lock_timeout', p_wait_ms::text, true);
-    PERFORM FROM "leaselib".jobs j WHERE j.namespace = p_namespace AND j.job = p_job FOR NO KEY UPDATE;
+    PERFORM "leaselib".lock_job_8(p_namespace, p_job);
     PERFORM FROM "leaselib".runs r WHERE r.namespace = p_namespace AND r.job = p_job AND r.status = 'running'
     FOR NO KEY UPDATE;
 EXCEPTION WHEN lock_not_available THEN
@@ -1206,6 +1686,18 @@ BEGIN
     RETURN v_skip ->> 1 = 'overlap' AND p_slot_ms <= (v_skip -> 0)::bigint;
 END
 $$;
+CREATE FUNCTION leaselib.without_run_inputs_8(p_response jsonb) RETURNS jsonb
+    LANGUAGE plpgsql IMMUTABLE
+    AS $$
+BEGIN
+    IF jsonb_typeof(p_response) IS DISTINCT FROM 'array' THEN
+        RETURN p_response;
+    ELSIF jsonb_typeof(p_response -> 0) = 'string' AND jsonb_typeof(p_response -> 16) = 'array' THEN
+        RETURN p_response - 17;  -- Only a run has a name first and a list of attempts at this position.
+    END IF;
+    RETURN to_jsonb(ARRAY(SELECT "leaselib".without_run_inputs_8(jsonb_array_elements(p_response))));
+END
+$$;
 CREATE TABLE leaselib.board (
     namespace text NOT NULL COLLATE pg_catalog."C",
     kind text NOT NULL COLLATE pg_catalog."C",
@@ -1217,47 +1709,82 @@ CREATE TABLE leaselib.namespaces (
     namespace text NOT NULL COLLATE pg_catalog."C",
     epoch text NOT NULL
 );
+CREATE TABLE leaselib.run_inputs (
+    namespace text NOT NULL COLLATE pg_catalog."C",
+    job text NOT NULL COLLATE pg_catalog."C",
+    slot_ms bigint NOT NULL,
+    run_input text NOT NULL COLLATE pg_catalog."C"
+);
 CREATE TABLE leaselib.schema_version (
     one boolean DEFAULT true NOT NULL,
     version integer NOT NULL,
     serves integer[] NOT NULL,
     CONSTRAINT schema_version_one_check CHECK (one)
 );
-INSERT INTO leaselib.jobs VALUES ('default', 'report', 1798209153618, NULL, 2, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798209153639, NULL, 2, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798209153658, NULL, 2, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'lives', 1798209153670, NULL, 1, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'handed over', 1798209153684, NULL, 1, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'died', 1798209153717, NULL, 1, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'dead', 1798209153730, NULL, 1, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'superseded', 1798209153747, NULL, 2, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'purged', 1798209154970, 1798209152000, 1, '{"ran": [-62135596800000, 1798209054000, 1798209054000, 1798209152000], "keep": 9999000}');
-INSERT INTO leaselib.namespaces VALUES ('default', '1798209153586-00f852a9b36e49f384c67ae924a0244e');
-INSERT INTO leaselib.runs VALUES ('default', 'report', 1798208253000, 'success', 1, 0, 'report-900-1', 'api-1', 1798209153593, 30000, 1798209183593, false, 'scheduled', 1798209153593, 1798209153613, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'report', 1798208353000, 'failed', 1, 0, 'report-800-1', 'api-1', 1798209153618, 30000, 1798209183618, false, 'catch-up', 1798209153618, 1798209153625, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO leaselib.job_indexes VALUES ('default', 'all', 0, 'report');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'code', 0, 'report');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'failed', 0, 'report');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'all', 0, 'Läufer ✓ 漢字 {a}:b/''x''');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'code', 0, 'Läufer ✓ 漢字 {a}:b/''x''');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'failed', 0, 'Läufer ✓ 漢字 {a}:b/''x''');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'all', 0, 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'code', 0, 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'failed', 0, 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'all', 0, 'lives');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'code', 0, 'lives');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'all', 0, 'handed over');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'code', 0, 'handed over');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'all', 0, 'died');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'code', 0, 'died');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'failed', 0, 'died');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'all', 0, 'dead');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'code', 0, 'dead');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'all', 0, 'superseded');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'code', 0, 'superseded');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'all', 0, 'purged');
+INSERT INTO leaselib.job_indexes VALUES ('default', 'code', 0, 'purged');
+INSERT INTO leaselib.jobs VALUES ('default', 'purged', 1798227930212, 1798227927000, 1, '{"ran": [-62135596800000, 1798227829000, 1798227829000, 1798227927000], "keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'report', 1798227928519, NULL, 2, '{"keep": 9999000, "failed": true, "failures": [1798227128000]}');
+INSERT INTO leaselib.jobs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798227928551, NULL, 2, '{"keep": 9999000, "failed": true, "failures": [1798227128000]}');
+INSERT INTO leaselib.jobs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798227928583, NULL, 2, '{"keep": 9999000, "failed": true, "failures": [1798227128000]}');
+INSERT INTO leaselib.jobs VALUES ('default', 'lives', 1798227928596, NULL, 1, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'handed over', 1798227928616, NULL, 1, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'died', 1798227928684, NULL, 1, '{"keep": 9999000, "failed": true, "failures": [1798227428000]}');
+INSERT INTO leaselib.jobs VALUES ('default', 'dead', 1798227928702, NULL, 1, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'superseded', 1798227928723, NULL, 2, '{"keep": 9999000, "failures": [1798227628000]}');
+INSERT INTO leaselib.namespaces VALUES ('default', '1798227928482-c5d916f5174244458baf38f46fee5033');
+INSERT INTO leaselib.runs VALUES ('default', 'report', 1798227028000, 'success', 1, 0, 'report-900-1', 'api-1', 1798227928490, 30000, 1798227958490, false, 'scheduled', 1798227928490, 1798227928511, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'report', 1798227128000, 'failed', 1, 0, 'report-800-1', 'api-1', 1798227928519, 30000, 1798227958519, false, 'catch-up', 1798227928519, 1798227928531, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798208253000, 'success', 1, 0, 'Läufer ✓ -900-1', 'api-1', 1798209153627, 30000, 1798209183627, false, 'scheduled', 1798209153627, 1798209153636, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798208353000, 'failed', 1, 0, 'Läufer ✓ -800-1', 'api-1', 1798209153639, 30000, 1798209183639, false, 'catch-up', 1798209153639, 1798209153646, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798227028000, 'success', 1, 0, 'Läufer ✓ -900-1', 'api-1', 1798227928534, 30000, 1798227958534, false, 'scheduled', 1798227928534, 1798227928543, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798227128000, 'failed', 1, 0, 'Läufer ✓ -800-1', 'api-1', 1798227928551, 30000, 1798227958551, false, 'catch-up', 1798227928551, 1798227928561, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798208253000, 'success', 1, 0, 'nnnnnnnnn-900-1', 'api-1', 1798209153647, 30000, 1798209183647, false, 'scheduled', 1798209153647, 1798209153656, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798208353000, 'failed', 1, 0, 'nnnnnnnnn-800-1', 'api-1', 1798209153658, 30000, 1798209183658, false, 'catch-up', 1798209153658, 1798209153668, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798227028000, 'success', 1, 0, 'nnnnnnnnn-900-1', 'api-1', 1798227928570, 30000, 1798227958570, false, 'scheduled', 1798227928570, 1798227928581, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798227128000, 'failed', 1, 0, 'nnnnnnnnn-800-1', 'api-1', 1798227928583, 30000, 1798227958583, false, 'catch-up', 1798227928583, 1798227928593, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'lives', 1798208453000, 'running', 1, 0, 'lives-700-1', 'api-1', 1798209153670, 3000000000000, 4798209153682, false, 'scheduled', 1798209153670, NULL, NULL, '{"page": 7, "names": ["L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''", null, 1.5]}', '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'handed over', 1798208553000, 'running', 1, 1, 'handed ov-600-1', 'api-1', 1798209153684, 30000, 1798209153691, true, 'manual', 1798209153684, NULL, NULL, '[1, 2, 3]', '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'died', 1798208653000, 'interrupted', 3, 0, 'died-500-3', 'api-3', 1798209153717, 1, 1798209153718, false, 'takeover', 1798209153717, 1798209153725, 'max_attempts', NULL, '[[1, "api-1", 1798209153694, 1798209153695, "expired"], [2, "api-2", 1798209153702, 1798209153703, "expired"]]');
-INSERT INTO leaselib.runs VALUES ('default', 'dead', 1798208753000, 'running', 1, 0, 'dead-400-1', 'api-1', 1798209153730, 1, 1798209153731, false, 'scheduled', 1798209153730, NULL, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798208853000, 'interrupted', 1, 0, 'supersede-300-1', 'api-1', 1798209153737, 1, 1798209153738, false, 'scheduled', 1798209153737, 1798209153747, 'superseded', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798208953000, 'success', 1, 0, 'supersede-200-1', 'api-1', 1798209153747, 30000, 1798209183747, false, 'scheduled', 1798209153747, 1798209153755, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'purged', 1798209153000, 'success', 1, 0, 'purged-0-1', 'api-1', 1798209154970, 30000, 1798209184970, false, 'scheduled', 1798209154970, 1798209154978, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'lives', 1798227228000, 'running', 1, 0, 'lives-700-1', 'api-1', 1798227928596, 3000000000000, 4798227928612, false, 'scheduled', 1798227928596, NULL, NULL, '{"page": 7, "names": ["L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''", null, 1.5]}', '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'handed over', 1798227328000, 'running', 1, 1, 'handed ov-600-1', 'api-1', 1798227928616, 30000, 1798227928632, true, 'manual', 1798227928616, NULL, NULL, '[1, 2, 3]', '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'died', 1798227428000, 'interrupted', 3, 0, 'died-500-3', 'api-3', 1798227928684, 1, 1798227928685, false, 'takeover', 1798227928684, 1798227928692, 'max_attempts', NULL, '[[1, "api-1", 1798227928634, 1798227928635, "expired"], [2, "api-2", 1798227928668, 1798227928669, "expired"]]');
+INSERT INTO leaselib.runs VALUES ('default', 'dead', 1798227528000, 'running', 1, 0, 'dead-400-1', 'api-1', 1798227928702, 1, 1798227928703, false, 'scheduled', 1798227928702, NULL, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798227628000, 'interrupted', 1, 0, 'supersede-300-1', 'api-1', 1798227928711, 1, 1798227928712, false, 'scheduled', 1798227928711, 1798227928723, 'superseded', NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798227728000, 'success', 1, 0, 'supersede-200-1', 'api-1', 1798227928723, 30000, 1798227958723, false, 'scheduled', 1798227928723, 1798227928742, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'purged', 1798227928000, 'success', 1, 0, 'purged-0-1', 'api-1', 1798227930212, 30000, 1798227960212, false, 'scheduled', 1798227930212, 1798227930221, NULL, NULL, '[]');
 INSERT INTO leaselib.schema_version VALUES (true, 8, '{1,2,3,4,5,6,7,8}');
 ALTER TABLE ONLY leaselib.board
     ADD CONSTRAINT board_pkey PRIMARY KEY (namespace, kind, name);
+ALTER TABLE ONLY leaselib.job_indexes
+    ADD CONSTRAINT job_indexes_pkey PRIMARY KEY (namespace, index_key, time_ms, job);
 ALTER TABLE ONLY leaselib.jobs
     ADD CONSTRAINT jobs_pkey PRIMARY KEY (namespace, job);
 ALTER TABLE ONLY leaselib.namespaces
     ADD CONSTRAINT namespaces_pkey PRIMARY KEY (namespace);
+ALTER TABLE ONLY leaselib.run_inputs
+    ADD CONSTRAINT run_inputs_pkey PRIMARY KEY (namespace, job, slot_ms);
 ALTER TABLE ONLY leaselib.runs
     ADD CONSTRAINT runs_pkey PRIMARY KEY (namespace, job, slot_ms);
 ALTER TABLE ONLY leaselib.schema_version
     ADD CONSTRAINT schema_version_pkey PRIMARY KEY (one);
 CREATE INDEX runs_running ON leaselib.runs USING btree (namespace, job, slot_ms) WHERE (status = 'running'::text);
+CREATE TRIGGER clear_indexes AFTER TRUNCATE ON leaselib.jobs FOR EACH STATEMENT EXECUTE FUNCTION leaselib.update_indexes_8();
+CREATE TRIGGER index_added_or_deleted_job AFTER INSERT OR DELETE ON leaselib.jobs FOR EACH ROW EXECUTE FUNCTION leaselib.update_indexes_8();
+CREATE TRIGGER index_changed_job AFTER UPDATE OF notes, namespace, job ON leaselib.jobs FOR EACH ROW EXECUTE FUNCTION leaselib.update_indexes_8();

@@ -13,24 +13,30 @@ CREATE TABLE leaselib_jobs (
         name TEXT NOT NULL,
         fence INTEGER NOT NULL,
         floor_ms INTEGER,
-        ended INTEGER NOT NULL, notes TEXT NOT NULL DEFAULT '{}',
+        ended INTEGER NOT NULL, notes TEXT NOT NULL DEFAULT '{}', handler TEXT, index_all INTEGER DEFAULT 0, index_code INTEGER DEFAULT 0, index_failed INTEGER DEFAULT NULL, index_paused INTEGER DEFAULT NULL, index_overdue INTEGER DEFAULT NULL, index_due INTEGER DEFAULT NULL, index_requested INTEGER DEFAULT NULL, index_expires INTEGER DEFAULT NULL,
         UNIQUE (namespace, name)
     );
-INSERT INTO "leaselib_jobs" VALUES(1,'default','report',1798209144182,NULL,2,'{"keep": 9999000}');
-INSERT INTO "leaselib_jobs" VALUES(2,'default','Läufer ✓ 漢字 {a}:b/''x''',1798209144228,NULL,2,'{"keep": 9999000}');
-INSERT INTO "leaselib_jobs" VALUES(3,'default','nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn',1798209144268,NULL,2,'{"keep": 9999000}');
-INSERT INTO "leaselib_jobs" VALUES(4,'default','lives',1798209144302,NULL,0,'{"keep": 9999000}');
-INSERT INTO "leaselib_jobs" VALUES(5,'default','handed over',1798209144326,NULL,0,'{"keep": 9999000}');
-INSERT INTO "leaselib_jobs" VALUES(6,'default','died',1798209144374,NULL,1,'{"keep": 9999000}');
-INSERT INTO "leaselib_jobs" VALUES(7,'default','dead',1798209144392,NULL,0,'{"keep": 9999000}');
-INSERT INTO "leaselib_jobs" VALUES(8,'default','superseded',1798209144410,NULL,2,'{"keep": 9999000}');
-INSERT INTO "leaselib_jobs" VALUES(9,'default','purged',1798209146484,1798209143000,1,'{"keep": 9999000, "ran": [-62135596800000, 1798209045000, 1798209045000, 1798209143000]}');
+INSERT INTO "leaselib_jobs" VALUES(1,'default','report',1798227921578,NULL,2,'{"keep": 9999000, "failed": true, "failures": [1798227121000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(2,'default','Läufer ✓ 漢字 {a}:b/''x''',1798227921599,NULL,2,'{"keep": 9999000, "failed": true, "failures": [1798227121000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(3,'default','nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn',1798227921623,NULL,2,'{"keep": 9999000, "failed": true, "failures": [1798227121000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(4,'default','lives',1798227921636,NULL,0,'{"keep": 9999000}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(5,'default','handed over',1798227921649,NULL,0,'{"keep": 9999000}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(6,'default','died',1798227921678,NULL,1,'{"keep": 9999000, "failed": true, "failures": [1798227421000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(7,'default','dead',1798227921692,NULL,0,'{"keep": 9999000}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(8,'default','superseded',1798227921707,NULL,2,'{"keep": 9999000, "failures": [1798227621000]}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(9,'default','purged',1798227923057,1798227920000,1,'{"keep": 9999000, "ran": [-62135596800000, 1798227822000, 1798227822000, 1798227920000]}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
 CREATE TABLE leaselib_meta (
-        only_row INTEGER PRIMARY KEY CHECK (only_row = 1),
-        schema_version INTEGER NOT NULL,
-        epoch TEXT NOT NULL
-    );
-INSERT INTO "leaselib_meta" VALUES(1,1,'1798209144144-63a58eb166f98ddaea89635a48dfeebc');
+    only_row INTEGER PRIMARY KEY CHECK (only_row = 1),
+    schema_version INTEGER NOT NULL,
+    epoch TEXT NOT NULL
+);
+INSERT INTO "leaselib_meta" VALUES(1,1,'1798227921548-e873121cba8f593fb6ec7d5cc836a422');
+CREATE TABLE leaselib_run_inputs (
+        job_id INTEGER NOT NULL,
+        slot_ms INTEGER NOT NULL,
+        text TEXT NOT NULL,
+        PRIMARY KEY (job_id, slot_ms)
+    ) WITHOUT ROWID;
 CREATE TABLE leaselib_runs (
         job_id INTEGER NOT NULL REFERENCES leaselib_jobs (id),
         slot_ms INTEGER NOT NULL,
@@ -51,21 +57,53 @@ CREATE TABLE leaselib_runs (
         past TEXT NOT NULL,
         PRIMARY KEY (job_id, slot_ms)
     ) WITHOUT ROWID;
-INSERT INTO "leaselib_runs" VALUES(1,1798208244000,'success',1,0,'report-900-1','api-1',1798209144155,30000,1798209174155,0,'scheduled',1798209144155,1798209144170,NULL,NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(1,1798208344000,'failed',1,0,'report-800-1','api-1',1798209144182,30000,1798209174182,0,'catch-up',1798209144182,1798209144206,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO "leaselib_runs" VALUES(1,1798227021000,'success',1,0,'report-900-1','api-1',1798227921564,30000,1798227951564,0,'scheduled',1798227921564,1798227921573,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(1,1798227121000,'failed',1,0,'report-800-1','api-1',1798227921578,30000,1798227951578,0,'catch-up',1798227921578,1798227921585,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"',NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(2,1798208244000,'success',1,0,'Läufer ✓ -900-1','api-1',1798209144210,30000,1798209174210,0,'scheduled',1798209144210,1798209144226,NULL,NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(2,1798208344000,'failed',1,0,'Läufer ✓ -800-1','api-1',1798209144228,30000,1798209174228,0,'catch-up',1798209144228,1798209144247,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO "leaselib_runs" VALUES(2,1798227021000,'success',1,0,'Läufer ✓ -900-1','api-1',1798227921587,30000,1798227951587,0,'scheduled',1798227921587,1798227921596,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(2,1798227121000,'failed',1,0,'Läufer ✓ -800-1','api-1',1798227921599,30000,1798227951599,0,'catch-up',1798227921599,1798227921614,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"',NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(3,1798208244000,'success',1,0,'nnnnnnnnn-900-1','api-1',1798209144253,30000,1798209174253,0,'scheduled',1798209144253,1798209144265,NULL,NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(3,1798208344000,'failed',1,0,'nnnnnnnnn-800-1','api-1',1798209144268,30000,1798209174268,0,'catch-up',1798209144268,1798209144291,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO "leaselib_runs" VALUES(3,1798227021000,'success',1,0,'nnnnnnnnn-900-1','api-1',1798227921616,30000,1798227951616,0,'scheduled',1798227921616,1798227921622,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(3,1798227121000,'failed',1,0,'nnnnnnnnn-800-1','api-1',1798227921623,30000,1798227951623,0,'catch-up',1798227921623,1798227921635,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"',NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(4,1798208444000,'running',1,0,'lives-700-1','api-1',1798209144302,3000000000000,4798209144315,0,'scheduled',1798209144302,NULL,NULL,'{"page": 7, "names": ["L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''", null, 1.5]}','[]');
-INSERT INTO "leaselib_runs" VALUES(5,1798208544000,'running',1,1,'handed ov-600-1','api-1',1798209144326,30000,1798209144340,1,'manual',1798209144326,NULL,NULL,'[1, 2, 3]','[]');
-INSERT INTO "leaselib_runs" VALUES(6,1798208644000,'interrupted',3,0,'died-500-3','api-3',1798209144374,1,1798209144375,0,'takeover',1798209144374,1798209144387,'max_attempts',NULL,'[[1, "api-1", 1798209144342, 1798209144343, "expired"], [2, "api-2", 1798209144358, 1798209144359, "expired"]]');
-INSERT INTO "leaselib_runs" VALUES(7,1798208744000,'running',1,0,'dead-400-1','api-1',1798209144392,1,1798209144393,0,'scheduled',1798209144392,NULL,NULL,NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(8,1798208844000,'interrupted',1,0,'supersede-300-1','api-1',1798209144403,1,1798209144404,0,'scheduled',1798209144403,1798209144410,'superseded',NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(8,1798208944000,'success',1,0,'supersede-200-1','api-1',1798209144410,30000,1798209174410,0,'scheduled',1798209144410,1798209144419,NULL,NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(9,1798209144000,'success',1,0,'purged-0-1','api-1',1798209146484,30000,1798209176484,0,'scheduled',1798209146484,1798209146497,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(4,1798227221000,'running',1,0,'lives-700-1','api-1',1798227921636,3000000000000,4798227921646,0,'scheduled',1798227921636,NULL,NULL,'{"page": 7, "names": ["L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''", null, 1.5]}','[]');
+INSERT INTO "leaselib_runs" VALUES(5,1798227321000,'running',1,1,'handed ov-600-1','api-1',1798227921649,30000,1798227921658,1,'manual',1798227921649,NULL,NULL,'[1, 2, 3]','[]');
+INSERT INTO "leaselib_runs" VALUES(6,1798227421000,'interrupted',3,0,'died-500-3','api-3',1798227921678,1,1798227921679,0,'takeover',1798227921678,1798227921685,'max_attempts',NULL,'[[1, "api-1", 1798227921659, 1798227921660, "expired"], [2, "api-2", 1798227921667, 1798227921668, "expired"]]');
+INSERT INTO "leaselib_runs" VALUES(7,1798227521000,'running',1,0,'dead-400-1','api-1',1798227921692,1,1798227921693,0,'scheduled',1798227921692,NULL,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(8,1798227621000,'interrupted',1,0,'supersede-300-1','api-1',1798227921698,1,1798227921699,0,'scheduled',1798227921698,1798227921707,'superseded',NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(8,1798227721000,'success',1,0,'supersede-200-1','api-1',1798227921707,30000,1798227951707,0,'scheduled',1798227921707,1798227921713,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(9,1798227921000,'success',1,0,'purged-0-1','api-1',1798227923057,30000,1798227953057,0,'scheduled',1798227923057,1798227923064,NULL,NULL,'[]');
 CREATE INDEX leaselib_runs_running ON leaselib_runs (job_id, fence) WHERE status = 'running';
+CREATE INDEX leaselib_index_all ON leaselib_jobs (namespace, index_all, name) WHERE index_all NOT NULL;
+CREATE INDEX leaselib_index_code ON leaselib_jobs (namespace, index_code, name) WHERE index_code NOT NULL;
+CREATE INDEX leaselib_index_failed ON leaselib_jobs (namespace, index_failed, name) WHERE index_failed NOT NULL;
+CREATE INDEX leaselib_index_paused ON leaselib_jobs (namespace, index_paused, name) WHERE index_paused NOT NULL;
+CREATE INDEX leaselib_index_overdue ON leaselib_jobs (namespace, index_overdue, name) WHERE index_overdue NOT NULL;
+CREATE INDEX leaselib_index_due ON leaselib_jobs (namespace, handler, index_due, name) WHERE index_due NOT NULL;
+CREATE INDEX leaselib_index_requested ON leaselib_jobs (namespace, index_requested, name) WHERE index_requested NOT NULL;
+CREATE INDEX leaselib_index_expires ON leaselib_jobs (namespace, index_expires, name) WHERE index_expires NOT NULL;
+CREATE TRIGGER leaselib_reindex_pause AFTER UPDATE OF notes ON leaselib_jobs
+WHEN substr(old.notes, nullif(instr(old.notes, '"paused": ['), 0) + 11, 32) IS NOT substr(new.notes, nullif(instr(new.notes, '"paused": ['), 0) + 11, 32) AND new.index_all NOT NULL
+BEGIN
+    UPDATE leaselib_jobs SET (index_paused, index_due, index_overdue) = (
+        SELECT
+            nullif(until_ms, since_ms),
+            CASE WHEN new.handler NOT NULL THEN start_ms END,
+            start_ms + CAST(substr(new.notes, nullif(instr(new.notes, '"overdue_after": '), 0) + 17, 32) AS INTEGER)
+        FROM (
+            SELECT until_ms, since_ms, nullif(max(due_ms, ifnull(until_ms, due_ms)), 253402300800000) AS start_ms
+            FROM (
+                SELECT
+                    CASE substr(pause, 1, 4) WHEN 'null' THEN 253402300800000 ELSE CAST(pause AS INTEGER) END AS until_ms,
+                    CAST(substr(pause, instr(pause, ',') + 1) AS INTEGER) AS since_ms,
+                    CAST(substr(new.notes, nullif(instr(new.notes, '"due": '), 0) + 7, 32) AS INTEGER) AS due_ms
+                FROM (SELECT substr(new.notes, nullif(instr(new.notes, '"paused": ['), 0) + 11, 32) AS pause)
+            )
+        )
+    )
+    WHERE id = new.id;
+END;
+CREATE TRIGGER leaselib_delete_run_input AFTER DELETE ON leaselib_runs BEGIN
+        DELETE FROM leaselib_run_inputs WHERE job_id = old.job_id AND slot_ms = old.slot_ms;
+    END;
 COMMIT;
