@@ -268,13 +268,13 @@ def test_disabled_scheduler_logs_the_reason_and_starts_nothing(tmp_path, monkeyp
         scheduler.every(days=300)(work)
         scheduler.start()
         scheduler.run_forever()
+        assert not os.path.exists("jobs.db")
         try:
-            scheduler.run_now("work")
+            scheduler.run_now("work")  # This looks for another instance in the store.
         except ValueError as error:
             print(error)
         assert threading.active_count() == 1
         assert scheduler.stop()
-        assert not os.path.exists("jobs.db")
     """
     start_log, run_forever_log, run_now_error = run_script(tmp_path, script).output.splitlines()
     assert start_log == run_forever_log

@@ -53,9 +53,10 @@ def test_jobs_are_spread_over_all_nodes(cluster, store):
         assert cluster.slot(runs_key(job)) == cluster.slot(slots_key(job))
         exercise_store(store, job)
     assert store.unfinished(jobs) == []
-    assert store.jobs() == jobs
+    assert store.jobs() == []  # They were purged.
     slot = due(store) + MILLISECOND
     runs = [win(store, slot, job) for job in jobs]
+    assert store.jobs() == jobs
     assert store.unfinished([*reversed(jobs), "unknown"]) == runs
     assert all(node.client().keys("*:runs") for node in cluster.nodes)
 

@@ -22,7 +22,7 @@ def test_script_declares_every_key(server, connect):
         store.pause("other")
         store.cancel("other")
         assert len(store.audit_log()) == 2
-        assert [status.error for status in store.status()] == [None, None]
+        assert [status.error for status in store.status()] == [None]
         assert store.probe()
         assert store.purge("other", force=True) == 1
     assert server.client().smembers("undeclared") == set()

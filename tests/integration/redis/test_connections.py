@@ -12,6 +12,7 @@ from functools import partial
 
 import pytest
 
+from leaselib._model.requests import Purge
 from tests.support.claims import assert_transient, claim, due, win
 from tests.support.redis_data import MILLISECOND, scan
 from tests.support.redis_stand_ins import command_filter
@@ -38,7 +39,7 @@ def every_operation(store):
         "runs": lambda: store.runs("job"),
         "jobs": store.jobs,
         "ping": store.ping,
-        "purge": lambda: store.purge("job"),
+        "purge": lambda: store.send_request(Purge("job", force=False)),
     }
 
 
