@@ -18,6 +18,8 @@ from leaselib._util import clock
 from leaselib._util.logs import get_logger
 
 INTERNAL_ERROR = "An internal error occurred in leaselib. See this instance's log."
+THREAD_LIMIT_ADVICE = "Lower max_workers or raise the process's thread limit."
+MAIN_THREAD_ADVICE = "Keep the main thread alive, or use Python 3.12.3 or newer."
 
 _log = get_logger("leaselib.engine")
 
@@ -60,10 +62,10 @@ class Workers:
                 self.pool.cancel(attempt)
                 self._end(attempt)
                 _log.error(
-                    "Cannot start a thread for job %r: %s. The run is left for takeover. Lower max_workers or raise "
-                    "the process's thread limit.",
+                    "Cannot start a thread for job %r: %s. The run is left for takeover. %s",
                     attempt.job.name,
                     error,
+                    MAIN_THREAD_ADVICE if "interpreter shutdown" in error else THREAD_LIMIT_ADVICE,
                 )
 
     def _spawn(self, work: Callable[[], None]) -> None:

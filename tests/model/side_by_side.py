@@ -134,6 +134,8 @@ class SideBySide:
     def purge(self, job: str, force: bool) -> int:
         now_ms = to_ms(self.store.now())
         removed = self.store.send_request(Purge(job, force))
+        if not self.store.job_states([job], 0)[job].metadata:
+            now_ms = to_ms(self.store.now())  # The job may have become forgettable during the call.
         assert removed == self.reference.purge(job, force, now_ms)
         return removed
 
@@ -155,7 +157,8 @@ class SideBySide:
             self.reference.state(job).to_status(to_ms(self.store.now())) for job in self.jobs
         ]
         for job, state in self.store.job_states(self.jobs, 0).items():
-            assert state.metadata == self.reference.state(job).metadata
+            metadata = self.reference.state(job).metadata
+            assert state.metadata == metadata, f"{state.metadata} != {metadata}"
         self.find(WHOLE_INDEXES)
 
     def _changed_at(self, before: datetime, previous: Run | None, run: Run | None) -> datetime:

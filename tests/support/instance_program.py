@@ -381,7 +381,8 @@ def stop_and_end(scheduler):
 
 @register_in(SCENARIOS)
 def end_with_serving_thread(scheduler):
-    """Leave a non-daemon thread running until the test unblocks "exit"."""
+    """Once two workers exist, leave a non-daemon thread running until the test unblocks "exit"."""
+    wait_for(lambda: sum(thread.name.startswith("leaselib-worker") for thread in threading.enumerate()) >= 2, 20)
     threading.Thread(target=wait_for, args=(lambda: "exit" in unblocked_jobs, 60)).start()
 
 

@@ -93,7 +93,7 @@ def test_unresponsive_handler_delays_the_exit_only_by_the_stop_timeout(cluster, 
 
 @pytest.mark.long
 def test_heartbeats_and_new_runs_continue_after_the_main_thread_ends(cluster):
-    """Some versions of Python refuse to start threads once the main thread has ended."""
+    """Python 3.12.0 to 3.12.2 cannot start threads by then, so a run must need only the threads that exist."""
     lease_s = 3.0
     tick = {"name": "tick", "do": "quick", "every_ms": 400}
     instance = cluster.spawn(job("sleep", seconds=1.5 * lease_s), tick, then="end_with_serving_thread", lease=lease_s)
