@@ -147,6 +147,13 @@ def test_trimming_does_not_affect_other_jobs(driver: StoreDriver) -> None:
     assert driver.slots(JOB) == [1000]
 
 
+def test_forced_purge_of_a_job_without_runs_records_no_deleted_slots(driver: StoreDriver) -> None:
+    assert driver.store.send_request(UpdateJobMetadata.of(JOB, {"since": 1}))
+    for _ in range(2):  # A watermark that the first purge left would reach the metadata in the second.
+        assert driver.store.purge(JOB, force=True) == 0
+    assert "ran" not in driver.store.job_states([JOB], 0)[JOB].metadata
+
+
 def test_forced_purge_of_a_job_without_runs_leaves_it_readable(driver: StoreDriver) -> None:
     assert driver.store.send_request(UpdateJobMetadata(JOB, '{"paused": [null, 1, "ann", ""]}'))
     assert driver.store.purge(JOB, force=True) == 0

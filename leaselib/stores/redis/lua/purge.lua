@@ -59,7 +59,7 @@ function operations.purge(runs_key, slots_key, force)
     if #purged > 0 then metadata.failed, metadata.failures = nil, nil end
     write_hash(runs_key, {
       version = LAYOUT_VERSION,
-      floor = ranges[#ranges] or 0,
+      floor = ranges[#ranges],
       count = #kept_fields,
       running = table.concat(kept_fields, ' '),
       fence = fence,
