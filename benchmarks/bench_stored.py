@@ -12,7 +12,6 @@ import collections
 import itertools
 import multiprocessing
 import os
-import resource
 import statistics
 import sys
 import tempfile
@@ -61,6 +60,12 @@ def fill(store: Store, numbers: range, prefix: str, delay: timedelta) -> None:
     print("\r\033[K", end="", file=sys.stderr)
 
 
+def peak_memory_mib() -> float:
+    """Return the peak resident size of this process. `ru_maxrss` would include that of its parent."""
+    status = Path("/proc/self/status").read_text()
+    return int(status.partition("VmHWM:")[2].split()[0]) / 1024
+
+
 def idle_instance(url: str, seconds: float, results: Connection) -> None:
     with Scheduler(url) as scheduler:
         scheduler.handler("work")(lambda user: None)
@@ -68,7 +73,7 @@ def idle_instance(url: str, seconds: float, results: Connection) -> None:
         before_s = time.process_time()
         time.sleep(seconds)
         cpu_ms_per_s = (time.process_time() - before_s) * 1000 / seconds
-        results.send((resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024, cpu_ms_per_s))
+        results.send((peak_memory_mib(), cpu_ms_per_s))
 
 
 def measure_waiting(url: str, store: Store, seconds: float) -> Costs:
