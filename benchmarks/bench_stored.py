@@ -16,6 +16,7 @@ import statistics
 import sys
 import tempfile
 import time
+from contextlib import closing
 from datetime import timedelta
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -76,29 +77,36 @@ def idle_instance(url: str, seconds: float, results: Connection) -> None:
         results.send((peak_memory_mib(), cpu_ms_per_s))
 
 
-def measure_waiting(url: str, store: Store, seconds: float) -> Costs:
+def measure_idle(url: str, seconds: float) -> tuple[float, float]:
     receiver, sender = PROCESSES.Pipe(duplex=False)
     instance = PROCESSES.Process(target=idle_instance, args=(url, seconds, sender))
     instance.start()
     memory_mib, idle_cpu = receiver.recv()
     instance.join()
-
-    durations_s = []
-    for _ in range(PUT_SAMPLES):
-        schedule = At(store.now() + timedelta(days=1))
-        started_s = time.perf_counter()
-        store.put_job(f"waiting:{os.urandom(6).hex()}", "work", schedule, kwargs={"user": 42})
-        durations_s.append(time.perf_counter() - started_s)
-    return Costs(memory_mib, idle_cpu, statistics.median(durations_s) * 1000)
+    return memory_mib, idle_cpu
 
 
-def compare_sizes(url: str, small: int, large: int, seconds: float) -> None:
-    store = open_store(url)
-    fill(store, range(small), "waiting", timedelta(days=1))
-    few = measure_waiting(url, store, seconds)
-    fill(store, range(small, large), "waiting", timedelta(days=1))
-    many = measure_waiting(url, store, seconds)
-    store.close()
+def time_put_ms(store: Store) -> float:
+    schedule = At(store.now() + timedelta(days=1))
+    started_s = time.perf_counter()
+    store.put_job(f"waiting:{os.urandom(6).hex()}", "work", schedule, kwargs={"user": 42})
+    return (time.perf_counter() - started_s) * 1000
+
+
+def compare_sizes(kind: str, small: int, large: int, seconds: float) -> None:
+    """Compare two separate stores. Calls of `put_job` alternate between them, so both see the same machine load."""
+    with (
+        store_url(kind) as small_url,
+        store_url(kind) as large_url,
+        closing(open_store(small_url)) as small_store,
+        closing(open_store(large_url)) as large_store,
+    ):
+        fill(small_store, range(small), "waiting", timedelta(days=1))
+        fill(large_store, range(large), "waiting", timedelta(days=1))
+        samples_ms = [(time_put_ms(small_store), time_put_ms(large_store)) for _ in range(PUT_SAMPLES)]
+        small_put_ms, large_put_ms = map(statistics.median, zip(*samples_ms, strict=True))
+        few = Costs(*measure_idle(small_url, seconds), small_put_ms)
+        many = Costs(*measure_idle(large_url, seconds), large_put_ms)
     for name, before, after in zip(Costs._fields, few, many, strict=True):
         print(f"  {name:<18} {before:7.2f} with {small:,} jobs, {after:7.2f} with {large:,} ({after / before:.2f}x)")
 
@@ -168,8 +176,8 @@ def main() -> None:
             print(f"{kind} ({versions({kind: url})})", flush=True)
             if options.burst:
                 run_burst(f"{url}{'&' if '?' in url else '?'}namespace=burst", options.burst)
-            if options.large:
-                compare_sizes(url, options.small, options.large, options.seconds)
+        if options.large:
+            compare_sizes(kind, options.small, options.large, options.seconds)
 
 
 if __name__ == "__main__":
