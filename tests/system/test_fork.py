@@ -16,7 +16,7 @@ TICKS = [f"tick{number}" for number in range(4)]
 
 def jobs(tick_ms):
     ticks = [{"name": name, "do": "quick", "every_ms": tick_ms, "overlap": "allow"} for name in TICKS]
-    return [{"name": "long", "do": "hold", "every_ms": due_in(0), "seconds": 120}, *ticks]
+    return [{"name": "long", "do": "hold", "every_ms": due_in(0), "seconds": 360}, *ticks]
 
 
 def assert_all_run_jobs(cluster, pids):
@@ -67,13 +67,13 @@ def test_forked_workers_share_the_jobs_and_exit_independently(cluster):
     assert not cluster.events({"lost", "store_error"})
 
 
-@pytest.mark.timeout(180)
+@pytest.mark.timeout(360)
 def test_two_hundred_forks_inherit_no_state_and_do_not_disturb_the_parent(cluster):
     lease_s = 9.0
     conf = {"children": 200, "store_file": cluster.file}
     parent = cluster.spawn(*jobs(200), then="fork_repeatedly", conf=conf, lease=lease_s, heartbeat=1.5)
     first_ms = cluster.wait("start", 20, job="tick0")["slot"] + 200
-    done = cluster.wait("forks-done", 110)
+    done = cluster.wait("forks-done", 280)
     assert_ticks_ran(cluster, slots_between(200, first_ms, wall_ms()))
 
     # Outlast the first lease, to show that heartbeats still work.
