@@ -60,7 +60,8 @@ def test_refresh_preserves_input_and_expanded_details(page, store, url):
 
 
 def test_refresh_preserves_focus_when_earlier_elements_disappear(page, store, url):
-    page.clock.install()
+    # If the clock jumped during a request, the page would take the response for a slow one and back off.
+    page.clock.pause_at("2100-01-01")
     run = store.add_run("sync", "running")
     page.goto(f"{url}job?name=sync&done=run")
     expect(page.get_by_label("Active runs")).to_have_count(1)
@@ -68,7 +69,9 @@ def test_refresh_preserves_focus_when_earlier_elements_disappear(page, store, ur
     schedule = page.locator("input[name=schedule]")
     schedule.fill("every 7 m")
     store.finish("sync", run.slot, run.token, "success")
+    expect(page.get_by_text("Run started.")).to_have_count(1)
     page.clock.fast_forward(6000)
+    page.clock.resume()
     expect(page.get_by_text("Run started.")).to_have_count(0)
     expect(page.get_by_label("Active runs")).to_have_count(0)
     expect(schedule).to_have_value("every 7 m")
