@@ -27,6 +27,9 @@ class RunInput(NamedTuple):
     def decode(cls, text: str | None) -> RunInput:
         """Parse a stored text, or raise one of `DECODE_ERRORS`."""
         if text is None:
-            return cls()
+            return _NO_INPUT
         fields = json.loads(text)
         return cls(rerun_of_ms=fields.get("rerun_of"), definition=fields.get("definition"))
+
+
+_NO_INPUT = RunInput()
