@@ -86,6 +86,7 @@ class Engine:
         self._store = store
         self._settings = settings
         self._pings = Pings(settings)
+        self._uses_pings = False
         self._group = ThreadGroup(settings)
         self.lock = self._group.lock
         self._heartbeats = Heartbeats(self._group, self.shards, self._wake_threads)
@@ -109,7 +110,13 @@ class Engine:
     def _start_shard(self, name: str) -> Shard:
         coordinator = Coordinator(self._instance, self, randomness.SYSTEM, name)
         try:
-            shard = Shard(coordinator, self._store, self._group, self._wake_threads)
+            shard = Shard(
+                coordinator,
+                self._store,
+                self._group,
+                on_change=self._wake_threads,
+                after_batch=self._workers.wait_for_short_runs,
+            )
             shard.start()
         except Exception:
             coordinator.detach()
@@ -130,6 +137,7 @@ class Engine:
 
     def add_job(self, job: ScheduledJob) -> None:
         with self.lock:
+            self._uses_pings |= job.options.ping is not None
             if self._store.sharded:
                 self._lookup.add(job)
             else:
@@ -137,6 +145,7 @@ class Engine:
 
     def add_handler(self, handler: StoredHandler) -> None:
         with self.lock:
+            self._uses_pings |= handler.options.ping is not None
             self._instance.add_handler(handler)
             if not self.shards:
                 self._lookup.add_stored(handler.name)  # Any name will do. The first shard polls for stored jobs.
@@ -232,10 +241,11 @@ class Engine:
     def emit(
         self, name: str, record: Record | None = None, *, reason: EventReason | None = None, **details: Any
     ) -> None:
-        if record is not None and name in PING_EVENTS:
-            self._ping(name, record)
-        elif ends_without_runner(name, reason, details.get("handler")):
-            self._ping_failure(details["job"], details["slot_ms"], details.get("handler"))
+        if self._uses_pings:
+            if record is not None and name in PING_EVENTS:
+                self._ping(name, record)
+            elif ends_without_runner(name, reason, details.get("handler")):
+                self._ping_failure(details["job"], details["slot_ms"], details.get("handler"))
         if self.dispatcher.is_wanted(name, reason, details.get("error")):
             failure = details.pop("trace", None)
             at = clock.from_ms(self._store_time_ms() or clock.SYSTEM.wall_ms())

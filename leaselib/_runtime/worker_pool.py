@@ -1,12 +1,12 @@
 """A thread pool with one queue and one condition.
 
-Invariant: while the queue is not empty, a woken or new worker has yet to inspect it, or `spawn_error` is set.
+Invariant: while the queue is not empty, a woken or new worker has yet to inspect it, or `spawn_error` is set, or a
+thread is inside `serial`.
 
 Every step that could break the invariant calls `wake_one` before it releases the lock. A wake-up is not addressed to
 a particular worker, and a worker exits only if it finds the queue empty, so an idle timeout cannot lose a task.
 
-Workers wake one at a time, each waking the next. A burst of short tasks therefore needs few thread switches, and no
-task waits behind a long one.
+Workers wake one at a time, each waking the next, so no task waits behind a long one.
 
 `ThreadPoolExecutor` is unsuitable because it joins its workers before exit hooks can hand their runs over.
 """
@@ -15,7 +15,8 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Generic, TypeVar
 
 Task = TypeVar("Task")
@@ -52,7 +53,13 @@ class WorkerPool(Generic[Task]):
         self._queue: deque[Task] = deque()
         self._idle_workers = 0
         self._wakeup_pending = False
+        self._serial = False
         self._closed = False
+
+    @property
+    def has_queued_tasks(self) -> bool:
+        """Whether any task is waiting for a worker."""
+        return bool(self._queue)
 
     def submit(self, task: Task) -> None:
         """Queue a task."""
@@ -66,6 +73,19 @@ class WorkerPool(Generic[Task]):
     def queued(self) -> list[Task]:
         """Return the tasks that no worker has taken yet, oldest first."""
         return list(self._queue)
+
+    @contextmanager
+    def serial(self) -> Iterator[None]:
+        """Keep workers from waking each other during the block, so that one of them runs the queued tasks in turn.
+
+        Tasks can wait behind a long one until the block ends, so it must be brief.
+        """
+        self._serial = True
+        try:
+            yield
+        finally:
+            self._serial = False
+            self.wake_one()
 
     def close(self) -> None:
         """Make workers exit as soon as the queue is empty."""
@@ -95,7 +115,8 @@ class WorkerPool(Generic[Task]):
 
     def _take(self) -> Task:
         task = self._queue.popleft()
-        self.wake_one()
+        if not self._serial:
+            self.wake_one()
         return task
 
     def _wait_for_task(self) -> bool:

@@ -2,14 +2,11 @@
 
 import contextvars
 import threading
+from datetime import datetime, timedelta, timezone
 
 import pytest
 
-from leaselib import (
-    Every,
-    MemoryStore,
-    Scheduler,
-)
+from leaselib import At, Every, MemoryStore, Scheduler
 from leaselib._core import Timing
 from tests.support.runtime import WAIT_S, refuse_threads, run_once, started, thread_names
 from tests.support.waiting import until
@@ -50,6 +47,19 @@ def test_thread_count_does_not_exceed_max_workers_under_load():
             app.scheduler.add(lambda: None, Every(0.05), name=f"job{number}")
         app.wait("success", count=40)
         assert len(thread_names("worker")) == len(thread_names("beat")) == 1
+
+
+def test_long_handlers_run_concurrently_after_short_ones():
+    all_running = threading.Barrier(4, timeout=WAIT_S)
+    with started(max_workers=3, jitter=0) as app:
+        app.scheduler.add(lambda: None, Every(0.01), name="short")
+        until(lambda: any(event.duration == 0 for event in app.named("success")), "a short run")
+        app.scheduler.remove("short")
+        together = At(datetime.now(timezone.utc) + timedelta(milliseconds=200))
+        for number in range(3):
+            app.scheduler.add(all_running.wait, together, name=f"long{number}", catch_up=60)
+        all_running.wait()
+        until(lambda: sum(event.job != "short" for event in app.named("success")) == 3)
 
 
 def test_idle_threads_exit_and_are_replaced():
