@@ -34,19 +34,23 @@ class Registrar:
         self._instance = shard.instance
         self._names: list[str] = []  # The jobs of the round in progress.
         self._next_round_ms = 0
+        self._next_busy_round_ms = 0
         self._warning_count = 0
 
     def due_ms(self, now_ms: int) -> int | None:
-        """Return when `tick` must be called."""
+        """Return when `tick` must be called. Rounds are spaced out while claims wait, as they would delay those."""
         shard = self._shard
         if self._names or not shard.unregistered_jobs or not self._instance.announced or shard.stopping:
             return None
+        if shard.outbox.ready_claims:
+            return max(now_ms, self._next_round_ms, self._next_busy_round_ms)
         return max(now_ms, self._next_round_ms)
 
     def tick(self, now_ms: int) -> None:
         """Start a round if one is due."""
         if self.due_ms(now_ms) != now_ms:
             return
+        self._next_busy_round_ms = now_ms + self._shard.timing.busy_registration_interval_ms
         waiting = self._shard.unregistered_jobs
         self._names = list(itertools.islice(waiting, MAX_JOBS_PER_ROUND))
         for name in self._names:

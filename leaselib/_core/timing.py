@@ -45,6 +45,8 @@ class Timing:
     """How often the instance registers itself in the store. None disables registration."""
     presence_debounce_ms: int = 500
     """Delay between a job change and its registration, so that jobs added together are published together."""
+    busy_registration_interval_ms: int = 1_000
+    """How often a group of jobs is registered while claims are waiting to be sent."""
     stored_poll_interval_ms: int = 1_000
     """How often an instance with handlers looks for stored jobs that are due soon."""
     first_overdue_scan_ms: int = 10_000

@@ -2,11 +2,12 @@
 
 import pytest
 
+from leaselib._core.registrar import MAX_JOBS_PER_ROUND
 from leaselib._model import registry
 from leaselib._model.metadata import ScheduleOverride
 from leaselib._model.requests import UpdateJobMetadata
 from tests.support.core_scenarios import MINUTE_MS
-from tests.support.harness import START_MS, World, lost_request, lost_response, spec
+from tests.support.harness import START_MS, Delivery, World, lost_request, lost_response, spec
 
 HOUR_S = 3_600
 
@@ -36,6 +37,18 @@ def test_restart_with_the_same_jobs_writes_nothing():
     world.polling_instance(spec("y"), spec("x"), name="b")
     world.advance(20 * MINUTE_MS)
     assert world.sent("update_metadata", "b") == []
+
+
+@pytest.mark.parametrize(("interval_s", "expected_span_ms"), [(0.5, range(1_900, 2_200)), (HOUR_S, range(200))])
+def test_registration_yields_to_waiting_claims_but_completes(interval_s, expected_span_ms):
+    world = World()
+    world.delivery = lambda batch: Delivery(out_ms=10, back_ms=10)
+    names = [f"job-{number}" for number in range(3 * MAX_JOBS_PER_ROUND)]
+    world.polling_instance(*(spec(name, every=interval_s, catch_up=0) for name in names))
+    world.advance(4_000)
+    first_ms, *_, last_ms = sorted(request.sent_ms for request in world.sent("update_metadata"))
+    assert last_ms - first_ms in expected_span_ms
+    assert all(schedules(world, name) for name in names)
 
 
 def test_change_of_one_job_touches_only_that_job():
