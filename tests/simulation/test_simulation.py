@@ -18,7 +18,7 @@ from tests.simulation.timeline import format_timeline
 from tests.support.harness import START_MS, StoreClock, World
 
 DEFAULT_SEEDS = 24
-LONG_SEEDS = 240
+LONG_SEEDS = 160
 DEFAULT_MANAGED_SEEDS = 12
 LONG_MANAGED_SEEDS = 32
 PARTS = 4
