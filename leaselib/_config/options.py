@@ -38,8 +38,8 @@ RELOAD_STOP_TIMEOUT_S = 1
 """Replaces the default under a debug reloader, where a developer waits for every restart."""
 
 
-class JobOptionsDict(TypedDict, total=False):
-    """The options that users pass to a scheduler as defaults, or to a single job. Durations are in seconds."""
+class StoredOptionsDict(TypedDict, total=False):
+    """The job options that can be stored. They override those of the handler. Durations are in seconds."""
 
     lease: Duration
     heartbeat: Duration
@@ -51,8 +51,13 @@ class JobOptionsDict(TypedDict, total=False):
     history_size: int
     log_tail: int
     max_runtime: Duration | None
-    run_on_start: bool
     on_store_loss: OnStoreLoss
+
+
+class JobOptionsDict(StoredOptionsDict, total=False):
+    """The options that users pass to a scheduler as defaults, or to a single job. Durations are in seconds."""
+
+    run_on_start: bool
     around: Around | Sequence[Around] | None
     ping: str | Mapping[str, str | None] | PingURLs | None
 
@@ -62,7 +67,13 @@ _OPTION_NAMES = tuple(JobOptionsDict.__annotations__)
 
 @dataclass(frozen=True, slots=True)
 class JobOptions:
-    """A job's validated options. A `jitter_ms` of None selects the default, which depends on the schedule."""
+    """A job's validated options. A `jitter_ms` of None selects the default, which depends on the schedule.
+
+    Attributes:
+        margin_ms: How long before the end of its lease a runner aborts the handler if it could not renew.
+        call_timeout_ms: The timeout of a claim, finish or release. It leaves time for retries within one lease.
+        beat_timeout_ms: The timeout of a heartbeat. A stalled heartbeat does not delay the next one.
+    """
 
     lease_ms: int
     heartbeat_ms: int
@@ -77,7 +88,10 @@ class JobOptions:
     on_store_loss: OnStoreLoss
     around: Around | None
     ping: PingURLs | None
-    run_on_start: bool = False
+    run_on_start: bool
+    margin_ms: int
+    call_timeout_ms: int
+    beat_timeout_ms: int
 
     def unusual(self) -> dict[str, Any]:
         """Return the options that differ from their defaults. The keys are stored, so they must never change."""
@@ -99,11 +113,6 @@ class JobOptions:
         }
 
     @property
-    def margin_ms(self) -> int:
-        """How long before the end of its lease a runner aborts the handler if it could not renew."""
-        return min(self.heartbeat_ms, self.lease_ms // 4)
-
-    @property
     def keep_ms(self) -> int:
         """How late any claim of this job may be. The store must keep runs for at least this long."""
         return max(self.max_late_ms, self.catch_up_ms)
@@ -115,16 +124,6 @@ class JobOptions:
         """
         jitter_ms = min(1000, gap_ms // 10) if self.jitter_ms is None else min(self.jitter_ms, gap_ms)
         return min(jitter_ms, self.max_late_ms // 2)
-
-    @property
-    def call_timeout_ms(self) -> int:
-        """The timeout of a claim, finish or release. It leaves time for retries within one lease."""
-        return max(50, min(10_000, self.lease_ms // 3))
-
-    @property
-    def beat_timeout_ms(self) -> int:
-        """The timeout of a heartbeat. A stalled heartbeat does not delay the next one."""
-        return max(50, min(self.heartbeat_ms, self.lease_ms // HEARTBEATS_PER_LEASE))
 
 
 def default_workers() -> int:
@@ -198,6 +197,9 @@ def job_options(given: Mapping[str, Any], caller: Callable[..., Any] | None = No
         around=_combine_around(given.get("around")),
         ping=ping_urls(given.get("ping")),
         run_on_start=check_bool("run_on_start", given.get("run_on_start", False)),
+        margin_ms=min(heartbeat_ms, lease_ms // 4),
+        call_timeout_ms=max(50, min(10_000, lease_ms // 3)),
+        beat_timeout_ms=max(50, min(heartbeat_ms, lease_ms // HEARTBEATS_PER_LEASE)),
     )
 
 

@@ -5,16 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from leaselib._config.handlers import Handler
-from leaselib._config.options import Around, JobOptions, OnStoreLoss, job_options
+from leaselib._config.options import Around, JobOptions, StoredOptionsDict, job_options
 from leaselib._model.arguments import check_arguments
-from leaselib._model.enums import Overlap
 from leaselib._model.metadata import DECODE_ERRORS
 from leaselib._model.registry import StoredDefinition
 from leaselib._util.foreign_options import unknown_option
-from leaselib._util.validation import Duration, check_name
+from leaselib._util.validation import check_name
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import At, Schedule, parse_schedule
 
@@ -23,23 +22,6 @@ if TYPE_CHECKING:
 
 
 DEFAULT_RETENTION_S = 7 * 86_400
-
-
-class StoredOptionsDict(TypedDict, total=False):
-    """The job options that can be stored. They override those of the handler. Durations are in seconds."""
-
-    lease: Duration
-    heartbeat: Duration
-    max_attempts: int
-    overlap: Overlap
-    jitter: Duration
-    catch_up: Duration
-    max_late: Duration
-    history_size: int
-    log_tail: int
-    max_runtime: Duration | None
-    on_store_loss: OnStoreLoss
-
 
 _STORABLE_OPTIONS = tuple(StoredOptionsDict.__annotations__)
 _HANDLER_OPTIONS = ("around", "ping")

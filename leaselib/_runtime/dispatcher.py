@@ -76,6 +76,10 @@ class Listeners:
             raise ConfigurationError(f"A listener must take one Event and must not be async, got {listener!r:.100}.")
         self._by_event[name].append(listener)
 
+    def exist_for(self, name: str) -> bool:
+        """Return whether an event has any listeners."""
+        return bool(self._by_event[name])
+
     def for_event(self, name: str) -> tuple[Listener, ...]:
         """Return an event's listeners in the order in which they were added."""
         return tuple(self._by_event[name])
@@ -101,7 +105,7 @@ class Dispatcher:
 
     def is_wanted(self, name: str, reason: str | None = None, error: str | None = None) -> bool:
         """Return whether such an event has a listener or would be logged."""
-        return bool(self._listeners.for_event(name)) or is_logged(name, reason, error)
+        return self._listeners.exist_for(name) or is_logged(name, reason, error)
 
     def put(self, event: Event, failure: Failure | None = None) -> None:
         """Queue an event without blocking."""

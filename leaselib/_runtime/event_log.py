@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from functools import cache
 
 from leaselib._runtime.failures import Failure, describe_error
 from leaselib._util.formatting import escape
@@ -26,13 +27,13 @@ _MESSAGE_FIELDS = ("job", "slot", "attempt", "reason", "error", "count")
 
 def is_logged(name: str, reason: str | None, error: str | None) -> bool:
     """Return whether logging is enabled for such an event."""
-    return _logger_for(name).isEnabledFor(_level_for(name, reason, error))
+    return _logger_for(name).isEnabledFor(_level_for(name, reason, error is not None))
 
 
 def log_event(event: Event, failure: Failure | None) -> None:
     """Log an event, with the handler's traceback if there is one."""
     log = _logger_for(event.name)
-    level = logging.INFO if event.handed_over else _level_for(event.name, event.reason, event.error)
+    level = logging.INFO if event.handed_over else _level_for(event.name, event.reason, event.error is not None)
     if not log.isEnabledFor(level):
         return
     record = _make_record(log.logger, level, event)
@@ -45,16 +46,18 @@ def log_event(event: Event, failure: Failure | None) -> None:
         _write_to_stderr(record, error)
 
 
+@cache
 def _logger_for(name: str) -> LibraryLogger:
     return _store_log if name.startswith("store_") else _scheduler_log
 
 
-def _level_for(name: str, reason: str | None, error: str | None) -> int:
+@cache
+def _level_for(name: str, reason: str | None, has_error: bool) -> int:
     if reason in ("takeover", "hand-over"):
         return logging.INFO  # A run that moves between instances appears in both logs.
-    if name == "success" and error is not None:
+    if name == "success" and has_error:
         return logging.WARNING  # The handler raised after committing ctx.finish().
-    if reason == "repeated" and error is not None:
+    if reason == "repeated" and has_error:
         return logging.WARNING  # Instances have different time zone data.
     return _LEVELS.get(name, logging.INFO)
 

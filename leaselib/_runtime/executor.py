@@ -11,7 +11,7 @@ import threading
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, suppress
 from datetime import datetime, tzinfo
 from typing import Any, Protocol
 
@@ -66,25 +66,31 @@ class Executor(ABC):
 
     def call_handler(self) -> None:
         """Call the handler inside its `around` context managers, and keep its result. Exceptions propagate."""
+        if self.attempt.job.options.log_tail == 0:
+            self._call_inside_around()
+        else:
+            tail: deque[LogLine] = deque(maxlen=self.attempt.job.options.log_tail)
+            self.attempt.logs = tail
+            with capture_logs(tail):
+                self._call_inside_around()
+        if self._abort_raised:
+            self._report_swallowed_abort()
+
+    def _call_inside_around(self) -> None:
         job = self.attempt.job
         context = RunContext(self)
         bound = self.attempt.bound_handler
         call, around = (job.handler, job.options.around) if bound is None else (bound.call, bound.around)
-        with self._capturing_logs(), nullcontext() if around is None else around(context):
-            result = call(context)
-            if result is not None:
-                with suppress(BaseException):  # A result never changes the outcome.
-                    self.attempt.result = encode_result(result)
-        if self._abort_raised:
-            self._report_swallowed_abort()
+        if around is None:
+            self._keep_result(call(context))
+        else:
+            with around(context):
+                self._keep_result(call(context))
 
-    def _capturing_logs(self) -> AbstractContextManager[None]:
-        size = self.attempt.job.options.log_tail
-        if size == 0:
-            return nullcontext()
-        tail: deque[LogLine] = deque(maxlen=size)
-        self.attempt.logs = tail
-        return capture_logs(tail)
+    def _keep_result(self, result: object) -> None:
+        if result is not None:
+            with suppress(BaseException):  # A result never changes the outcome.
+                self.attempt.result = encode_result(result)
 
     # AttemptHandle
 

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from leaselib._config.handlers import handler_of
 from leaselib._config.jobs import Job, Registration
-from leaselib._config.stored import DEFAULT_RETENTION_S, StoredOptionsDict
+from leaselib._config.options import StoredOptionsDict
+from leaselib._config.stored import DEFAULT_RETENTION_S
 from leaselib._model.metadata import schedule_override_of
 from leaselib._model.requests import RUN_REQUEST_TTL_MS
 from leaselib._model.views import Run

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from leaselib._config.stored import DEFAULT_RETENTION_S, StoredOptionsDict, validate_definition
+from leaselib._config.options import StoredOptionsDict
+from leaselib._config.stored import DEFAULT_RETENTION_S, validate_definition
 from leaselib._model import registry
 from leaselib._model.metadata import DECODE_ERRORS, EntryKind
 from leaselib._model.records import JobState
