@@ -2,10 +2,11 @@
 
 import pytest
 
-from leaselib._core.registrar import MAX_JOBS_PER_ROUND
+from leaselib._core.registrar import MAX_JOBS_PER_ROUND, MAX_WARNINGS
 from leaselib._model import registry
 from leaselib._model.metadata import ScheduleOverride
 from leaselib._model.requests import UpdateJobMetadata
+from leaselib.errors import StoreError
 from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import START_MS, Delivery, World, lost_request, lost_response, spec
 
@@ -108,6 +109,17 @@ def test_disagreement_is_reported_once_and_does_not_cause_repeated_writes():
     assert "'every 2 min' here, but 'every 1 min' on instance 'a'" in b.warnings[0]
 
 
+def test_number_of_disagreement_warnings_is_limited():
+    world = World()
+    names = [f"job-{number}" for number in range(2 * MAX_WARNINGS)]
+    world.polling_instance(*(spec(name, every=60) for name in names))
+    world.advance(2_000)
+    b = world.polling_instance(*(spec(name, every=120) for name in names), name="b")
+    world.advance(2_000)
+    announces_omission = ["Further warnings" in warning for warning in b.warnings]
+    assert announces_omission == [False] * (MAX_WARNINGS - 1) + [True]
+
+
 def test_jobs_are_registered_again_soon_after_a_reset():
     world = World()
     world.polling_instance(spec(every=HOUR_S))
@@ -141,6 +153,16 @@ def test_registration_is_retried(kind, delivery):
     world.inject(delivery, kind, times=2)
     world.advance(20_000)
     assert schedules(world) == ["every 1 min"]
+
+
+@pytest.mark.parametrize(("transient", "expected_times_ms"), [(True, [500, 1_500, 2_500]), (False, [500])])
+def test_update_that_fails_for_one_job_is_retried_once_a_second_if_transient(transient, expected_times_ms):
+    world = World()
+    error = StoreError("cannot write", transient=transient, job="job")
+    world.inject(Delivery(error=error, affects=lambda request: request.kind == "update_metadata"))
+    world.polling_instance(spec(every=HOUR_S))
+    world.advance(3_000)
+    assert [request.sent_ms - START_MS for request in world.sent("update_metadata")] == expected_times_ms
 
 
 def test_unreadable_override_stops_the_old_schedule_until_it_is_reset():
