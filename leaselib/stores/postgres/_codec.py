@@ -27,6 +27,8 @@ _REPLACEMENT = "\x7f"
 _ACCEPTS_CANCEL_REQUEST = True
 _RUN_LENGTH_WITHOUT_INPUT = 17
 
+_to_json = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
+
 
 def _encode_claim(claim: ClaimRequest) -> list[object]:
     return [
@@ -64,7 +66,7 @@ def _encode_finish(finish: requests.Finish) -> list[object]:
 
 
 def _encode_preview(preview: requests.PreviewClaims) -> list[object]:
-    return ["PreviewClaims", _sanitize(job for job, _ in preview.slots), [slot_ms for _, slot_ms in preview.slots]]
+    return ["PreviewClaims", [job for job, _ in preview.slots], [slot_ms for _, slot_ms in preview.slots]]
 
 
 def _encode_find_jobs(find: requests.FindJobs) -> list[object]:
@@ -81,7 +83,7 @@ _ENCODERS: dict[type, Callable[[Any], list[object]]] = {
     requests.UpdateJobMetadata: lambda request: ["Steer", request.job, request.changes, request.expected],
     requests.PutEntry: lambda request: ["Post", request.kind, request.name, request.text, request.keep],
     requests.ListEntries: lambda request: ["Board", request.kind, request.since_ms],
-    requests.GetJobStates: lambda request: ["Glances", _sanitize(request.jobs), request.counted],
+    requests.GetJobStates: lambda request: ["Glances", request.jobs, request.counted],
     requests.GetRun: lambda request: ["Get", request.job, request.slot_ms],
     requests.PreviewClaims: _encode_preview,
     requests.ListRuns: lambda request: ["Runs", request.job, request.limit],
@@ -97,16 +99,24 @@ _ENCODERS: dict[type, Callable[[Any], list[object]]] = {
 
 def encode_batch(batch: Iterable[AnyRequest]) -> str:
     """Encode requests as a JSON array of `[operation, arguments...]` arrays."""
-    return json.dumps([encode_request(request) for request in batch])
+    return _to_storable_json([_ENCODERS[type(request)](request) for request in batch])
 
 
-def encode_request(request: AnyRequest) -> list[object]:
-    """Return a request as `[operation, arguments...]`."""
-    return _sanitize(_ENCODERS[type(request)](request))
+def encode_request(request: AnyRequest) -> str:
+    """Encode a request as the JSON array `[operation, arguments...]`."""
+    return _to_storable_json(_ENCODERS[type(request)](request))
 
 
-def _sanitize(values: Iterable[object]) -> list[object]:
-    return [_UNSTORABLE.sub(_REPLACEMENT, value) if isinstance(value, str) else value for value in values]
+def _to_storable_json(value: object) -> str:
+    text = _to_json(value)
+    # JSON escapes every unstorable character, so most batches need no search for them.
+    return _to_json(_sanitize(value)) if "\\u" in text else text
+
+
+def _sanitize(value: object) -> object:
+    if isinstance(value, list | tuple):
+        return [_sanitize(item) for item in value]
+    return _UNSTORABLE.sub(_REPLACEMENT, value) if isinstance(value, str) else value
 
 
 def sqlstate_of(value: Any) -> str | None:
@@ -127,6 +137,8 @@ def decode_response(request: AnyRequest, value: Any, epoch: str, display_url: st
 
 def _decode_success(request: AnyRequest, value: Any, epoch: str, display_url: str) -> RawResponse:
     match request:
+        case requests.Finish() | requests.Heartbeat():  # These are frequent, so they skip the remaining cases.
+            return value
         case ClaimRequest():
             outcome, now_ms, superseded, run = value
             if isinstance(run, list):  # Otherwise it is null, or the fence of a new run.

@@ -67,7 +67,7 @@ class RequestSender:
         """Execute a request. The arguments and errors are those of `call`, but no transaction needs to be open."""
         driver_connection = _unwrap(connection)
         _app_connection.autobegin(connection)
-        encoded = json.dumps(_codec.encode_request(request))
+        encoded = _codec.encode_request(request)
         epoch = self._epoch or fetch_epoch()
         try:
             output, _ = _execute(self._config, driver_connection, _EXECUTE, (epoch, encoded))
