@@ -17,7 +17,7 @@ from leaselib.stores.postgres import VERSION, _codec, _schema, schema_sql
 MIGRATION_CHECKSUMS = {
     1: "20aba37714c9fc7f",
     7: "5788a86814df6232",
-    8: "b27ee17b5a088ee3",
+    8: "47af5366a4cec2b5",
 }
 
 PACKAGE = Path(_schema.__file__).parent
@@ -129,6 +129,16 @@ def test_sql_constants_match_the_rules():
 @pytest.mark.parametrize(("store_request", "encoded"), ENCODED_REQUESTS)
 def test_request_encoding(store_request, encoded):
     assert json.loads(_codec.encode_batch([store_request])) == [encoded]
+
+
+@pytest.mark.parametrize(
+    ("name", "sent"), [("a\0", "a\x7f"), ("\ud800", "\x7f"), ("é😀", "é😀"), ("\\u0000", "\\u0000")]
+)
+def test_unstorable_characters_are_replaced_wherever_they_occur(name, sent):
+    batch = [requests.GetRun(name, 1), requests.GetJobStates((name,)), requests.PreviewClaims(((name, 1),))]
+    expected = [["Get", sent, 1], ["Glances", [sent], 0], ["PreviewClaims", [sent], [1]]]
+    assert json.loads(_codec.encode_batch(batch)) == expected
+    assert [json.loads(_codec.encode_request(request)) for request in batch] == expected
 
 
 def test_every_request_type_has_a_snapshot():

@@ -6,7 +6,16 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from leaselib._model.requests import Cancel, DeleteExpiredJob, FindJobs, Finish, Heartbeat, Release, UpdateJobMetadata
+from leaselib._model.requests import (
+    Cancel,
+    DeleteExpiredJob,
+    FindJobs,
+    Finish,
+    Heartbeat,
+    PreviewClaims,
+    Release,
+    UpdateJobMetadata,
+)
 from leaselib._util.clock import to_ms
 from leaselib.stores.postgres import VERSION
 from leaselib.stores.postgres._codec import encode_batch
@@ -123,6 +132,16 @@ def test_start_of_a_job_in_code_updates_its_overdue_entry_in_place(store, app_co
     assert execute(app_connection, claim)[0] == "won"
     writes = "SELECT n_tup_ins, n_tup_upd, n_tup_del FROM pg_stat_xact_user_tables WHERE relname = 'job_indexes'"
     assert app_connection.execute(writes).fetchall() == [(0, 1, 0)]
+
+
+def test_malformed_due_time_is_not_indexed_and_does_not_fail_a_preview(server, store):
+    slots = tuple((job, to_ms(start_run(store, job))) for job in ("bad", "good"))
+    for due in ("null", '"1"', "true", "[]", "[1]", "{}", "1e30", "-1e30"):
+        update(store, "bad", due=1, overdue_after=1)
+        assert find_jobs(store, "overdue") == {"bad": 2}
+        server.sql(f"UPDATE leaselib.jobs SET notes = jsonb_set(notes, '{{due}}', '{due}') WHERE job = 'bad'")
+        assert find_jobs(store, "overdue") == {}, due
+        assert store.send_request(PreviewClaims(slots))[1] == "running", due
 
 
 @pytest.mark.parametrize(("previous", "token"), [("success", "t2"), ("failed", "lost"), ("failed", "t2")])

@@ -31,6 +31,8 @@ CREATE TYPE {schema}.claim_request_8 AS (
 CREATE TYPE {schema}.claim_snapshot_8 AS (
     now_ms bigint,
     horizon_ms bigint,         -- Later slots are in the future: they cannot start and do not count as newer runs.
+    row_ctid tid,              -- The location of the job's row and the transaction that wrote it.
+    row_xmin xid,              -- Together they identify the version of the row that was loaded.
     fence bigint,
     floor_ms bigint,
     kept bigint,
@@ -48,7 +50,7 @@ CREATE TYPE {schema}.claim_snapshot_8 AS (
 
 -- Return the current time, which keeps advancing during a transaction.
 CREATE OR REPLACE FUNCTION {schema}.now_ms_8() RETURNS bigint LANGUAGE sql AS $function$
-    SELECT pg_catalog.floor(extract(epoch FROM pg_catalog.clock_timestamp()) * 1000)::bigint
+    SELECT pg_catalog.floor(pg_catalog.date_part('epoch', pg_catalog.clock_timestamp()) * 1000)::bigint
 $function$;
 
 -- Encode a run for the client. The order of the elements is part of the wire format. The input is omitted if the run

@@ -1,9 +1,9 @@
 -- The job indexes. leaselib/_model/rules/indexes.py is the specification.
 
 -- Return a JSON number as an integer, and NULL for any other value. Malformed metadata must not prevent the migration,
--- or the statement that repairs it.
+-- or the statement that repairs it. Values of other types sort before or after all numbers.
 CREATE OR REPLACE FUNCTION {schema}.integer_or_null_8(p_value jsonb) RETURNS bigint LANGUAGE sql IMMUTABLE AS $function$
-    SELECT CASE WHEN jsonb_typeof(p_value) = 'number' AND p_value BETWEEN '-1e16' AND '1e16' THEN p_value::bigint END
+    SELECT CASE WHEN p_value BETWEEN '-1e16' AND '1e16' THEN p_value::bigint END
 $function$;
 
 -- Return the index entries that follow from a job's metadata. An entry without a time is not in its index.
@@ -51,58 +51,67 @@ CREATE OR REPLACE FUNCTION {schema}.overdue_ms_8(p_metadata jsonb) RETURNS bigin
     SELECT {schema}.integer_or_null_8(p_metadata -> 'due') + {schema}.integer_or_null_8(p_metadata -> 'overdue_after')
 $function$;
 
--- Return whether an update is the usual start of a job that is defined in code.
-CREATE OR REPLACE FUNCTION {schema}.moves_only_overdue_entry_8(p_old {schema}.jobs, p_new {schema}.jobs)
-RETURNS boolean LANGUAGE sql IMMUTABLE AS $function$
-    SELECT (p_old.namespace, p_old.job) = (p_new.namespace, p_new.job)
-        AND jsonb_typeof(p_old.notes) = 'object' AND jsonb_typeof(p_new.notes) = 'object'
-        AND NOT p_new.notes ?| '{paused,handler}'
-        AND p_old.notes - '{due,local,ran}'::text[] = p_new.notes - '{due,local,ran}'::text[]
-$function$;
-
 -- Write only the entries that a change of `jobs` affects. The lock on the job's row also protects its entries.
-CREATE OR REPLACE FUNCTION {schema}.update_indexes_8() RETURNS trigger LANGUAGE plpgsql AS $function$
+CREATE OR REPLACE FUNCTION {schema}.replace_entries_8(p_old {schema}.job_indexes[], p_new {schema}.job_indexes[])
+RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
-    v_old {schema}.job_indexes[] := '{}';
-    v_new {schema}.job_indexes[] := '{}';
     v_entry {schema}.job_indexes;
-    v_old_ms bigint;
-    v_new_ms bigint;
 BEGIN
-    IF TG_OP = 'TRUNCATE' THEN
-        DELETE FROM {schema}.job_indexes;
-        RETURN NULL;
-    END IF;
-    IF TG_OP = 'UPDATE' AND {schema}.moves_only_overdue_entry_8(OLD, NEW) THEN
-        v_old_ms := {schema}.overdue_ms_8(OLD.notes);
-        v_new_ms := {schema}.overdue_ms_8(NEW.notes);
-        IF v_old_ms IS NOT DISTINCT FROM v_new_ms THEN
-            RETURN NULL;
-        END IF;
-        UPDATE {schema}.job_indexes i SET time_ms = v_new_ms
-        WHERE i.namespace = OLD.namespace AND i.index_key = 'overdue' AND i.time_ms = v_old_ms AND i.job = OLD.job
-            AND v_new_ms IS NOT NULL;
-        IF FOUND THEN
-            RETURN NULL;
-        END IF;
-    END IF;
-    IF TG_OP <> 'INSERT' THEN
-        v_old := {schema}.index_times_8(OLD.namespace, OLD.job, OLD.notes);
-    END IF;
-    IF TG_OP <> 'DELETE' THEN
-        v_new := {schema}.index_times_8(NEW.namespace, NEW.job, NEW.notes);
-    END IF;
-
-    FOREACH v_entry IN ARRAY v_old LOOP
-        CONTINUE WHEN v_entry.time_ms IS NULL OR v_entry = ANY (v_new);
+    FOREACH v_entry IN ARRAY p_old LOOP
+        CONTINUE WHEN v_entry.time_ms IS NULL OR v_entry = ANY (p_new);
         DELETE FROM {schema}.job_indexes i
         WHERE i.namespace = v_entry.namespace AND i.index_key = v_entry.index_key AND i.time_ms = v_entry.time_ms
             AND i.job = v_entry.job;
     END LOOP;
-    FOREACH v_entry IN ARRAY v_new LOOP
-        CONTINUE WHEN v_entry.time_ms IS NULL OR v_entry = ANY (v_old);
-        INSERT INTO {schema}.job_indexes VALUES (v_entry.*) ON CONFLICT DO NOTHING;
-    END LOOP;
+    INSERT INTO {schema}.job_indexes
+    SELECT entry.* FROM unnest(p_new) AS entry WHERE entry.time_ms IS NOT NULL AND entry <> ALL (p_old)
+    ON CONFLICT DO NOTHING;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION {schema}.index_added_or_deleted_job_8() RETURNS trigger LANGUAGE plpgsql AS $function$
+BEGIN
+    CASE TG_OP
+    WHEN 'INSERT' THEN
+        INSERT INTO {schema}.job_indexes
+        SELECT entry.* FROM unnest({schema}.index_times_8(NEW.namespace, NEW.job, NEW.notes)) AS entry
+        WHERE entry.time_ms IS NOT NULL
+        ON CONFLICT DO NOTHING;
+    WHEN 'DELETE' THEN
+        PERFORM {schema}.replace_entries_8({schema}.index_times_8(OLD.namespace, OLD.job, OLD.notes), '{}');
+    WHEN 'TRUNCATE' THEN
+        DELETE FROM {schema}.job_indexes;
+    END CASE;
+    RETURN NULL;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION {schema}.index_changed_job_8() RETURNS trigger LANGUAGE plpgsql AS $function$
+DECLARE
+    v_old_ms bigint;
+    v_new_ms bigint;
+BEGIN
+    -- The usual start of a job that is defined in code moves only its `overdue` entry.
+    IF (OLD.namespace, OLD.job) = (NEW.namespace, NEW.job)
+        AND jsonb_typeof(OLD.notes) = 'object' AND jsonb_typeof(NEW.notes) = 'object'
+        AND NOT NEW.notes ?| '{paused,handler}'
+        AND OLD.notes - '{due,local,ran}'::text[] = NEW.notes - '{due,local,ran}'::text[]
+    THEN
+        v_old_ms := {schema}.overdue_ms_8(OLD.notes);
+        v_new_ms := {schema}.overdue_ms_8(NEW.notes);
+        IF v_old_ms <> v_new_ms THEN
+            UPDATE {schema}.job_indexes i SET time_ms = v_new_ms
+            WHERE i.namespace = OLD.namespace AND i.index_key = 'overdue' AND i.time_ms = v_old_ms AND i.job = OLD.job;
+            IF FOUND THEN
+                RETURN NULL;
+            END IF;
+        ELSIF v_old_ms IS NOT DISTINCT FROM v_new_ms THEN
+            RETURN NULL;
+        END IF;
+    END IF;
+    PERFORM {schema}.replace_entries_8(
+        {schema}.index_times_8(OLD.namespace, OLD.job, OLD.notes),
+        {schema}.index_times_8(NEW.namespace, NEW.job, NEW.notes));
     RETURN NULL;
 END
 $function$;
@@ -114,11 +123,11 @@ IF NOT EXISTS (
 ) THEN
     -- A WHEN clause would be parsed again for each statement, which costs more than it saves.
     CREATE TRIGGER index_changed_job AFTER UPDATE OF notes, namespace, job ON {schema}.jobs FOR EACH ROW
-    EXECUTE FUNCTION {schema}.update_indexes_8();
+    EXECUTE FUNCTION {schema}.index_changed_job_8();
     CREATE TRIGGER index_added_or_deleted_job AFTER INSERT OR DELETE ON {schema}.jobs FOR EACH ROW
-    EXECUTE FUNCTION {schema}.update_indexes_8();
+    EXECUTE FUNCTION {schema}.index_added_or_deleted_job_8();
     CREATE TRIGGER clear_indexes AFTER TRUNCATE ON {schema}.jobs
-    EXECUTE FUNCTION {schema}.update_indexes_8();
+    EXECUTE FUNCTION {schema}.index_added_or_deleted_job_8();
 
     DELETE FROM {schema}.job_indexes;
     INSERT INTO {schema}.job_indexes (namespace, index_key, time_ms, job)

@@ -51,7 +51,7 @@ END
 $function$;
 
 -- Return the slots of the unsuccessful runs that are not trimmed, however many runs have followed them.
-CREATE OR REPLACE FUNCTION {schema}.kept_failures_8(request {schema}.claim_request_8, p_metadata jsonb)
+CREATE OR REPLACE FUNCTION {schema}.kept_failures_8(p_history_size bigint, p_metadata jsonb)
 RETURNS bigint[] LANGUAGE plpgsql IMMUTABLE AS $function$
 BEGIN
     IF NOT p_metadata ? 'failures' THEN
@@ -59,7 +59,7 @@ BEGIN
     END IF;
     RETURN ARRAY(
         SELECT slot_ms::bigint FROM jsonb_array_elements(p_metadata -> 'failures') AS slot_ms
-        ORDER BY 1 DESC LIMIT request.history_size);
+        ORDER BY 1 DESC LIMIT p_history_size);
 END
 $function$;
 
@@ -72,7 +72,7 @@ DECLARE
     c_trim_batch CONSTANT bigint := 16;
     c_min_gap_ms CONSTANT bigint := 60000;
     v_before_ms CONSTANT bigint := snapshot.now_ms - request.keep_ms - c_late_tolerance_ms - c_trim_margin_ms;
-    v_kept_failures CONSTANT bigint[] := {schema}.kept_failures_8(request, snapshot.metadata);
+    v_kept_failures CONSTANT bigint[] := {schema}.kept_failures_8(request.history_size, snapshot.metadata);
     v_excess CONSTANT bigint := snapshot.kept - snapshot.running_count - request.history_size;
     v_limit CONSTANT bigint := least(c_trim_batch + cardinality(v_kept_failures), v_excess);
     v_slots bigint[];

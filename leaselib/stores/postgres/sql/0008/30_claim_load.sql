@@ -45,8 +45,8 @@ BEGIN
     snapshot.newer_run_started := false;
     snapshot.needs_clamping := false;
 
-    SELECT j.fence, j.floor_ms, j.kept, j.notes
-    INTO snapshot.fence, snapshot.floor_ms, snapshot.kept, snapshot.metadata
+    SELECT j.ctid, j.xmin, j.fence, j.floor_ms, j.kept, j.notes
+    INTO snapshot.row_ctid, snapshot.row_xmin, snapshot.fence, snapshot.floor_ms, snapshot.kept, snapshot.metadata
     FROM {schema}.jobs j WHERE j.namespace = request.namespace AND j.job = request.job;
 
     IF request.slot_ms <= snapshot.floor_ms THEN
@@ -56,20 +56,20 @@ BEGIN
             WHERE bound > request.slot_ms AND bound <= snapshot.horizon_ms);
     END IF;
 
-    FOR v_run IN
-        (   -- The requested run, and the next newer run that has ended.
-            SELECT r.* FROM {schema}.runs r
+    -- Arrays of whole rows are much cheaper to set up than a cursor over a union.
+    FOREACH v_run IN ARRAY
+        -- The requested run, and the next newer run that has ended.
+        ARRAY(
+            SELECT r FROM {schema}.runs r
             WHERE r.namespace = request.namespace AND r.job = request.job AND r.slot_ms >= request.slot_ms
                 AND (r.slot_ms = request.slot_ms OR r.status <> 'running')
-            ORDER BY r.slot_ms LIMIT 2
-        )
-        UNION ALL
-        (   -- The other unfinished runs, oldest first. The one beyond the limit represents the rest and counts as live.
-            SELECT r.* FROM {schema}.runs r
+            ORDER BY r.slot_ms LIMIT 2)
+        -- The other unfinished runs, oldest first. The one beyond the limit represents the rest and counts as live.
+        || ARRAY(
+            SELECT r FROM {schema}.runs r
             WHERE r.namespace = request.namespace AND r.job = request.job AND r.slot_ms <> request.slot_ms
                 AND r.status = 'running'
-            ORDER BY r.slot_ms LIMIT c_max_running + 1
-        )
+            ORDER BY r.slot_ms LIMIT c_max_running + 1)
     LOOP
         IF v_run.slot_ms > request.slot_ms AND v_run.slot_ms <= snapshot.horizon_ms THEN
             snapshot.newer_run_started := true;

@@ -13,9 +13,9 @@ $function$;
 
 -- Update the job's row for a new run and return the run's fence. Return NULL if the snapshot is out of date.
 --
--- Every start and every purge changes `fence` or `kept`. Comparing the metadata as well ensures that the definition is
--- still current, the run request still pending and the job not paused. A fence is at least the current time, so that
--- fences keep increasing after data loss.
+-- Every start, every purge and every change of the metadata creates a new version of the row. If the loaded version is
+-- still the latest, the definition is therefore current, the run request pending and the job not paused. A fence is at
+-- least the current time, so that fences keep increasing after data loss.
 CREATE OR REPLACE FUNCTION {schema}.record_start_8(request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8)
 RETURNS bigint LANGUAGE plpgsql AS $function$
 DECLARE
@@ -55,8 +55,7 @@ BEGIN
         ON CONFLICT (namespace, job) DO NOTHING;
     ELSE
         UPDATE {schema}.jobs j SET fence = v_fence, kept = j.kept + 1, notes = v_metadata
-        WHERE j.namespace = request.namespace AND j.job = request.job
-            AND j.fence = snapshot.fence AND j.kept = snapshot.kept AND j.notes = snapshot.metadata;
+        WHERE j.ctid = snapshot.row_ctid AND j.xmin = snapshot.row_xmin;
     END IF;
     RETURN CASE WHEN FOUND THEN v_fence END;
 END

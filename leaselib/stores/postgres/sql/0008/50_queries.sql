@@ -11,7 +11,8 @@ $function$;
 
 -- For each job and slot, return the refusal that a first claim would get, or null if it might change something.
 --
--- Subqueries, unlike joins, are always planned as index lookups.
+-- Subqueries, unlike joins, are always planned as index lookups. The due time is compared as JSON, so a malformed one
+-- cannot make the request fail.
 CREATE OR REPLACE FUNCTION {schema}.preview_claims_8(p_namespace text, p_jobs jsonb, p_slots_ms jsonb) RETURNS json
 LANGUAGE plpgsql STABLE AS $function$
 DECLARE
@@ -21,9 +22,9 @@ BEGIN
         SELECT (
             SELECT CASE
                 WHEN (
-                    SELECT {schema}.integer_or_null_8(j.notes -> 'due') FROM {schema}.jobs j
+                    SELECT j.notes -> 'due' <= claim.slot_ms FROM {schema}.jobs j
                     WHERE j.namespace = r.namespace AND j.job = r.job
-                ) <= r.slot_ms THEN NULL
+                ) THEN NULL
                 WHEN r.status <> 'running' THEN 'finished'
                 WHEN NOT r.released AND r.lease_end_ms - v_now_ms BETWEEN 1 AND r.lease_ms THEN 'running'
             END
@@ -74,6 +75,9 @@ BEGIN
         SELECT j.notes INTO v_metadata FROM {schema}.jobs j WHERE j.namespace = p_namespace AND j.job = v_job;
         IF p_counted > 0 THEN
             v_newest := {schema}.list_runs_8(p_namespace, v_job, p_limit => 1) -> 0;
+        END IF;
+        v_counts := '{}';
+        IF v_newest IS NOT NULL THEN
             WITH recent AS (
                 SELECT r.status FROM {schema}.runs r
                 WHERE r.namespace = p_namespace AND r.job = v_job
@@ -83,7 +87,7 @@ BEGIN
             )
             SELECT json_object_agg(status, total) INTO v_counts FROM counts;
         END IF;
-        v_states := v_states || json_build_array(v_unfinished, v_metadata, v_newest, coalesce(v_counts, '{}'));
+        v_states := v_states || json_build_array(v_unfinished, v_metadata, v_newest, v_counts);
     END LOOP;
     RETURN to_json(v_states);
 END

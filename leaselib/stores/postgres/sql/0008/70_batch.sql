@@ -159,8 +159,9 @@ BEGIN
     END IF;
     v_output := ARRAY[to_json(v_epoch)::text];
 
-    FOR v_request IN SELECT * FROM jsonb_array_elements(p_requests) LOOP
+    FOR v_position IN 0..jsonb_array_length(p_requests) - 1 LOOP
         BEGIN
+            v_request := p_requests -> v_position;
             v_job := v_request ->> 1;
             IF v_job = v_locked_job THEN
                 RAISE lock_not_available USING MESSAGE = 'An earlier request for this job is waiting for a lock';

@@ -58,6 +58,8 @@ WITH (fillfactor='70');
 CREATE TYPE leaselib.claim_snapshot_8 AS (
 	now_ms bigint,
 	horizon_ms bigint,
+	row_ctid tid,
+	row_xmin xid,
 	fence bigint,
 	floor_ms bigint,
 	kept bigint,
@@ -438,8 +440,9 @@ BEGIN
         v_epoch := "leaselib".create_namespace_8(p_namespace);
     END IF;
     v_output := ARRAY[to_json(v_epoch)::text];
-    FOR v_request IN SELECT * FROM jsonb_array_elements(p_requests) LOOP
+    FOR v_position IN 0..jsonb_array_length(p_requests) - 1 LOOP
         BEGIN
+            v_request := p_requests -> v_position;
             v_job := v_request ->> 1;
             IF v_job = v_locked_job THEN
                 RAISE lock_not_available USING MESSAGE = 'An earlier request for this job is waiting for a lock';
@@ -789,6 +792,55 @@ BEGIN
     RETURN coalesce(to_json(v_cancel_request), to_json(FOUND));
 END
 $$;
+CREATE FUNCTION leaselib.index_added_or_deleted_job_8() RETURNS trigger
+    LANGUAGE plpgsql
+    AS $$
+BEGIN
+    CASE TG_OP
+    WHEN 'INSERT' THEN
+        INSERT INTO "leaselib".job_indexes
+        SELECT entry.* FROM unnest("leaselib".index_times_8(NEW.namespace, NEW.job, NEW.notes)) AS entry
+        WHERE entry.time_ms IS NOT NULL
+        ON CONFLICT DO NOTHING;
+    WHEN 'DELETE' THEN
+        PERFORM "leaselib".replace_entries_8("leaselib".index_times_8(OLD.namespace, OLD.job, OLD.notes), '{}');
+    WHEN 'TRUNCATE' THEN
+        DELETE FROM "leaselib".job_indexes;
+    END CASE;
+    RETURN NULL;
+END
+$$;
+CREATE FUNCTION leaselib.index_changed_job_8() RETURNS trigger
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    v_old_ms bigint;
+    v_new_ms bigint;
+BEGIN
+    -- The usual start of a job that is defined in code moves only its `overdue` entry.
+    IF (OLD.namespace, OLD.job) = (NEW.namespace, NEW.job)
+        AND jsonb_typeof(OLD.notes) = 'object' AND jsonb_typeof(NEW.notes) = 'object'
+        AND NOT NEW.notes ?| '{paused,handler}'
+        AND OLD.notes - '{due,local,ran}'::text[] = NEW.notes - '{due,local,ran}'::text[]
+    THEN
+        v_old_ms := "leaselib".overdue_ms_8(OLD.notes);
+        v_new_ms := "leaselib".overdue_ms_8(NEW.notes);
+        IF v_old_ms <> v_new_ms THEN
+            UPDATE "leaselib".job_indexes i SET time_ms = v_new_ms
+            WHERE i.namespace = OLD.namespace AND i.index_key = 'overdue' AND i.time_ms = v_old_ms AND i.job = OLD.job;
+            IF FOUND THEN
+                RETURN NULL;
+            END IF;
+        ELSIF v_old_ms IS NOT DISTINCT FROM v_new_ms THEN
+            RETURN NULL;
+        END IF;
+    END IF;
+    PERFORM "leaselib".replace_entries_8(
+        "leaselib".index_times_8(OLD.namespace, OLD.job, OLD.notes),
+        "leaselib".index_times_8(NEW.namespace, NEW.job, NEW.notes));
+    RETURN NULL;
+END
+$$;
 CREATE TABLE leaselib.job_indexes (
     namespace text NOT NULL COLLATE pg_catalog."C",
     index_key text NOT NULL COLLATE pg_catalog."C",
@@ -836,7 +888,7 @@ $_$;
 CREATE FUNCTION leaselib.integer_or_null_8(p_value jsonb) RETURNS bigint
     LANGUAGE sql IMMUTABLE
     AS $$
-    SELECT CASE WHEN jsonb_typeof(p_value) = 'number' AND p_value BETWEEN '-1e16' AND '1e16' THEN p_value::bigint END
+    SELECT CASE WHEN p_value BETWEEN '-1e16' AND '1e16' THEN p_value::bigint END
 $$;
 CREATE FUNCTION leaselib.is_listed_8(p_job leaselib.jobs) RETURNS boolean
     LANGUAGE sql
@@ -867,6 +919,9 @@ BEGIN
         SELECT j.notes INTO v_metadata FROM "leaselib".jobs j WHERE j.namespace = p_namespace AND j.job = v_job;
         IF p_counted > 0 THEN
             v_newest := "leaselib".list_runs_8(p_namespace, v_job, p_limit => 1) -> 0;
+        END IF;
+        v_counts := '{}';
+        IF v_newest IS NOT NULL THEN
             WITH recent AS (
                 SELECT r.status FROM "leaselib".runs r
                 WHERE r.namespace = p_namespace AND r.job = v_job
@@ -876,7 +931,7 @@ BEGIN
             )
             SELECT json_object_agg(status, total) INTO v_counts FROM counts;
         END IF;
-        v_states := v_states || json_build_array(v_unfinished, v_metadata, v_newest, coalesce(v_counts, '{}'));
+        v_states := v_states || json_build_array(v_unfinished, v_metadata, v_newest, v_counts);
     END LOOP;
     RETURN to_json(v_states);
 END
@@ -900,7 +955,7 @@ BEGIN
         ORDER BY r.job LIMIT p_limit);
 END
 $$;
-CREATE FUNCTION leaselib.kept_failures_8(request leaselib.claim_request_8, p_metadata jsonb) RETURNS bigint[]
+CREATE FUNCTION leaselib.kept_failures_8(p_history_size bigint, p_metadata jsonb) RETURNS bigint[]
     LANGUAGE plpgsql IMMUTABLE
     AS $$
 BEGIN
@@ -909,7 +964,7 @@ BEGIN
     END IF;
     RETURN ARRAY(
         SELECT slot_ms::bigint FROM jsonb_array_elements(p_metadata -> 'failures') AS slot_ms
-        ORDER BY 1 DESC LIMIT request.history_size);
+        ORDER BY 1 DESC LIMIT p_history_size);
 END
 $$;
 CREATE FUNCTION leaselib.list_entries_8(p_namespace text, p_kind text, p_since_ms bigint) RETURNS json
@@ -957,8 +1012,8 @@ BEGIN
     snapshot.dead_slots := '{}';
     snapshot.newer_run_started := false;
     snapshot.needs_clamping := false;
-    SELECT j.fence, j.floor_ms, j.kept, j.notes
-    INTO snapshot.fence, snapshot.floor_ms, snapshot.kept, snapshot.metadata
+    SELECT j.ctid, j.xmin, j.fence, j.floor_ms, j.kept, j.notes
+    INTO snapshot.row_ctid, snapshot.row_xmin, snapshot.fence, snapshot.floor_ms, snapshot.kept, snapshot.metadata
     FROM "leaselib".jobs j WHERE j.namespace = request.namespace AND j.job = request.job;
     IF request.slot_ms <= snapshot.floor_ms THEN
         -- A newer run counts even if it has been trimmed.
@@ -966,20 +1021,20 @@ BEGIN
             SELECT FROM unnest("leaselib".trimmed_ranges_8(snapshot.metadata, snapshot.floor_ms)) AS bound
             WHERE bound > request.slot_ms AND bound <= snapshot.horizon_ms);
     END IF;
-    FOR v_run IN
-        (   -- The requested run, and the next newer run that has ended.
-            SELECT r.* FROM "leaselib".runs r
+    -- Arrays of whole rows are much cheaper to set up than a cursor over a union.
+    FOREACH v_run IN ARRAY
+        -- The requested run, and the next newer run that has ended.
+        ARRAY(
+            SELECT r FROM "leaselib".runs r
             WHERE r.namespace = request.namespace AND r.job = request.job AND r.slot_ms >= request.slot_ms
                 AND (r.slot_ms = request.slot_ms OR r.status <> 'running')
-            ORDER BY r.slot_ms LIMIT 2
-        )
-        UNION ALL
-        (   -- The other unfinished runs, oldest first. The one beyond the limit represents the rest and counts as live.
-            SELECT r.* FROM "leaselib".runs r
+            ORDER BY r.slot_ms LIMIT 2)
+        -- The other unfinished runs, oldest first. The one beyond the limit represents the rest and counts as live.
+        || ARRAY(
+            SELECT r FROM "leaselib".runs r
             WHERE r.namespace = request.namespace AND r.job = request.job AND r.slot_ms <> request.slot_ms
                 AND r.status = 'running'
-            ORDER BY r.slot_ms LIMIT c_max_running + 1
-        )
+            ORDER BY r.slot_ms LIMIT c_max_running + 1)
     LOOP
         IF v_run.slot_ms > request.slot_ms AND v_run.slot_ms <= snapshot.horizon_ms THEN
             snapshot.newer_run_started := true;
@@ -1053,14 +1108,6 @@ CREATE FUNCTION leaselib.moves_due_time_8(request leaselib.claim_request_8, p_me
         AND p_decision NOT IN ('early', 'late', 'gone', 'rescheduled')
         AND NOT "leaselib".must_wait_8(request, p_decision)
 $$;
-CREATE FUNCTION leaselib.moves_only_overdue_entry_8(p_old leaselib.jobs, p_new leaselib.jobs) RETURNS boolean
-    LANGUAGE sql IMMUTABLE
-    AS $$
-    SELECT (p_old.namespace, p_old.job) = (p_new.namespace, p_new.job)
-        AND jsonb_typeof(p_old.notes) = 'object' AND jsonb_typeof(p_new.notes) = 'object'
-        AND NOT p_new.notes ?| '{paused,handler}'
-        AND p_old.notes - '{due,local,ran}'::text[] = p_new.notes - '{due,local,ran}'::text[]
-$$;
 CREATE FUNCTION leaselib.must_wait_8(request leaselib.claim_request_8, p_decision text) RETURNS boolean
     LANGUAGE sql IMMUTABLE
     AS $$
@@ -1078,7 +1125,7 @@ $$;
 CREATE FUNCTION leaselib.now_ms_8() RETURNS bigint
     LANGUAGE sql
     AS $$
-    SELECT pg_catalog.floor(extract(epoch FROM pg_catalog.clock_timestamp()) * 1000)::bigint
+    SELECT pg_catalog.floor(pg_catalog.date_part('epoch', pg_catalog.clock_timestamp()) * 1000)::bigint
 $$;
 CREATE FUNCTION leaselib.overdue_ms_8(p_metadata jsonb) RETURNS bigint
     LANGUAGE sql IMMUTABLE
@@ -1110,9 +1157,9 @@ BEGIN
         SELECT (
             SELECT CASE
                 WHEN (
-                    SELECT "leaselib".integer_or_null_8(j.notes -> 'due') FROM "leaselib".jobs j
+                    SELECT j.notes -> 'due' <= claim.slot_ms FROM "leaselib".jobs j
                     WHERE j.namespace = r.namespace AND j.job = r.job
-                ) <= r.slot_ms THEN NULL
+                ) THEN NULL
                 WHEN r.status <> 'running' THEN 'finished'
                 WHEN NOT r.released AND r.lease_end_ms - v_now_ms BETWEEN 1 AND r.lease_ms THEN 'running'
             END
@@ -1278,8 +1325,7 @@ BEGIN
         ON CONFLICT (namespace, job) DO NOTHING;
     ELSE
         UPDATE "leaselib".jobs j SET fence = v_fence, kept = j.kept + 1, notes = v_metadata
-        WHERE j.namespace = request.namespace AND j.job = request.job
-            AND j.fence = snapshot.fence AND j.kept = snapshot.kept AND j.notes = snapshot.metadata;
+        WHERE j.ctid = snapshot.row_ctid AND j.xmin = snapshot.row_xmin;
     END IF;
     RETURN CASE WHEN FOUND THEN v_fence END;
 END
@@ -1364,6 +1410,23 @@ BEGIN
     RETURN v_same_zone AND (
         (p_slot_ms > v_previous_slot_ms AND p_local_time <= v_previous_time)
         OR (p_slot_ms < v_previous_slot_ms AND p_local_time >= v_previous_time));
+END
+$$;
+CREATE FUNCTION leaselib.replace_entries_8(p_old leaselib.job_indexes[], p_new leaselib.job_indexes[]) RETURNS void
+    LANGUAGE plpgsql
+    AS $$
+DECLARE
+    v_entry "leaselib".job_indexes;
+BEGIN
+    FOREACH v_entry IN ARRAY p_old LOOP
+        CONTINUE WHEN v_entry.time_ms IS NULL OR v_entry = ANY (p_new);
+        DELETE FROM "leaselib".job_indexes i
+        WHERE i.namespace = v_entry.namespace AND i.index_key = v_entry.index_key AND i.time_ms = v_entry.time_ms
+            AND i.job = v_entry.job;
+    END LOOP;
+    INSERT INTO "leaselib".job_indexes
+    SELECT entry.* FROM unnest(p_new) AS entry WHERE entry.time_ms IS NOT NULL AND entry <> ALL (p_old)
+    ON CONFLICT DO NOTHING;
 END
 $$;
 CREATE FUNCTION leaselib.restart_lease_8(p_run leaselib.runs, p_now_ms bigint) RETURNS leaselib.runs
@@ -1493,7 +1556,7 @@ DECLARE
     c_trim_batch CONSTANT bigint := 16;
     c_min_gap_ms CONSTANT bigint := 60000;
     v_before_ms CONSTANT bigint := snapshot.now_ms - request.keep_ms - c_late_tolerance_ms - c_trim_margin_ms;
-    v_kept_failures CONSTANT bigint[] := "leaselib".kept_failures_8(request, snapshot.metadata);
+    v_kept_failures CONSTANT bigint[] := "leaselib".kept_failures_8(request.history_size, snapshot.metadata);
     v_excess CONSTANT bigint := snapshot.kept - snapshot.running_count - request.history_size;
     v_limit CONSTANT bigint := least(c_trim_batch + cardinality(v_kept_failures), v_excess);
     v_slots bigint[];
@@ -1601,52 +1664,6 @@ CREATE FUNCTION leaselib.unfinished_1(p_namespace text, p_jobs jsonb) RETURNS SE
     JOIN "leaselib".runs r ON r.namespace = p_namespace AND r.job = requested_job AND r.status = 'running'
     ORDER BY r.slot_ms, r.job
 $$;
-CREATE FUNCTION leaselib.update_indexes_8() RETURNS trigger
-    LANGUAGE plpgsql
-    AS $$
-DECLARE
-    v_old "leaselib".job_indexes[] := '{}';
-    v_new "leaselib".job_indexes[] := '{}';
-    v_entry "leaselib".job_indexes;
-    v_old_ms bigint;
-    v_new_ms bigint;
-BEGIN
-    IF TG_OP = 'TRUNCATE' THEN
-        DELETE FROM "leaselib".job_indexes;
-        RETURN NULL;
-    END IF;
-    IF TG_OP = 'UPDATE' AND "leaselib".moves_only_overdue_entry_8(OLD, NEW) THEN
-        v_old_ms := "leaselib".overdue_ms_8(OLD.notes);
-        v_new_ms := "leaselib".overdue_ms_8(NEW.notes);
-        IF v_old_ms IS NOT DISTINCT FROM v_new_ms THEN
-            RETURN NULL;
-        END IF;
-        UPDATE "leaselib".job_indexes i SET time_ms = v_new_ms
-        WHERE i.namespace = OLD.namespace AND i.index_key = 'overdue' AND i.time_ms = v_old_ms AND i.job = OLD.job
-            AND v_new_ms IS NOT NULL;
-        IF FOUND THEN
-            RETURN NULL;
-        END IF;
-    END IF;
-    IF TG_OP <> 'INSERT' THEN
-        v_old := "leaselib".index_times_8(OLD.namespace, OLD.job, OLD.notes);
-    END IF;
-    IF TG_OP <> 'DELETE' THEN
-        v_new := "leaselib".index_times_8(NEW.namespace, NEW.job, NEW.notes);
-    END IF;
-    FOREACH v_entry IN ARRAY v_old LOOP
-        CONTINUE WHEN v_entry.time_ms IS NULL OR v_entry = ANY (v_new);
-        DELETE FROM "leaselib".job_indexes i
-        WHERE i.namespace = v_entry.namespace AND i.index_key = v_entry.index_key AND i.time_ms = v_entry.time_ms
-            AND i.job = v_entry.job;
-    END LOOP;
-    FOREACH v_entry IN ARRAY v_new LOOP
-        CONTINUE WHEN v_entry.time_ms IS NULL OR v_entry = ANY (v_old);
-        INSERT INTO "leaselib".job_indexes VALUES (v_entry.*) ON CONFLICT DO NOTHING;
-    END LOOP;
-    RETURN NULL;
-END
-$$;
 CREATE FUNCTION leaselib.update_metadata_8(p_namespace text, p_job text, p_changes jsonb, p_expected jsonb) RETURNS boolean
     LANGUAGE plpgsql
     AS $$
@@ -1743,32 +1760,32 @@ INSERT INTO leaselib.job_indexes VALUES ('default', 'all', 0, 'superseded');
 INSERT INTO leaselib.job_indexes VALUES ('default', 'code', 0, 'superseded');
 INSERT INTO leaselib.job_indexes VALUES ('default', 'all', 0, 'purged');
 INSERT INTO leaselib.job_indexes VALUES ('default', 'code', 0, 'purged');
-INSERT INTO leaselib.jobs VALUES ('default', 'purged', 1798227930212, 1798227927000, 1, '{"ran": [-62135596800000, 1798227829000, 1798227829000, 1798227927000], "keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'report', 1798227928519, NULL, 2, '{"keep": 9999000, "failed": true, "failures": [1798227128000]}');
-INSERT INTO leaselib.jobs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798227928551, NULL, 2, '{"keep": 9999000, "failed": true, "failures": [1798227128000]}');
-INSERT INTO leaselib.jobs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798227928583, NULL, 2, '{"keep": 9999000, "failed": true, "failures": [1798227128000]}');
-INSERT INTO leaselib.jobs VALUES ('default', 'lives', 1798227928596, NULL, 1, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'handed over', 1798227928616, NULL, 1, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'died', 1798227928684, NULL, 1, '{"keep": 9999000, "failed": true, "failures": [1798227428000]}');
-INSERT INTO leaselib.jobs VALUES ('default', 'dead', 1798227928702, NULL, 1, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'superseded', 1798227928723, NULL, 2, '{"keep": 9999000, "failures": [1798227628000]}');
-INSERT INTO leaselib.namespaces VALUES ('default', '1798227928482-c5d916f5174244458baf38f46fee5033');
-INSERT INTO leaselib.runs VALUES ('default', 'report', 1798227028000, 'success', 1, 0, 'report-900-1', 'api-1', 1798227928490, 30000, 1798227958490, false, 'scheduled', 1798227928490, 1798227928511, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'report', 1798227128000, 'failed', 1, 0, 'report-800-1', 'api-1', 1798227928519, 30000, 1798227958519, false, 'catch-up', 1798227928519, 1798227928531, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO leaselib.jobs VALUES ('default', 'purged', 1798237082226, 1798237080000, 1, '{"ran": [-62135596800000, 1798236982000, 1798236982000, 1798237080000], "keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'report', 1798237081326, NULL, 2, '{"keep": 9999000, "failed": true, "failures": [1798236281000]}');
+INSERT INTO leaselib.jobs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798237081342, NULL, 2, '{"keep": 9999000, "failed": true, "failures": [1798236281000]}');
+INSERT INTO leaselib.jobs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798237081358, NULL, 2, '{"keep": 9999000, "failed": true, "failures": [1798236281000]}');
+INSERT INTO leaselib.jobs VALUES ('default', 'lives', 1798237081366, NULL, 1, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'handed over', 1798237081373, NULL, 1, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'died', 1798237081397, NULL, 1, '{"keep": 9999000, "failed": true, "failures": [1798236581000]}');
+INSERT INTO leaselib.jobs VALUES ('default', 'dead', 1798237081406, NULL, 1, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'superseded', 1798237081419, NULL, 2, '{"keep": 9999000, "failures": [1798236781000]}');
+INSERT INTO leaselib.namespaces VALUES ('default', '1798237081314-7df2d53ec6f749128db28c44cbcffd9c');
+INSERT INTO leaselib.runs VALUES ('default', 'report', 1798236181000, 'success', 1, 0, 'report-900-1', 'api-1', 1798237081315, 30000, 1798237111315, false, 'scheduled', 1798237081315, 1798237081325, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'report', 1798236281000, 'failed', 1, 0, 'report-800-1', 'api-1', 1798237081326, 30000, 1798237111326, false, 'catch-up', 1798237081326, 1798237081333, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798227028000, 'success', 1, 0, 'Läufer ✓ -900-1', 'api-1', 1798227928534, 30000, 1798227958534, false, 'scheduled', 1798227928534, 1798227928543, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798227128000, 'failed', 1, 0, 'Läufer ✓ -800-1', 'api-1', 1798227928551, 30000, 1798227958551, false, 'catch-up', 1798227928551, 1798227928561, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798236181000, 'success', 1, 0, 'Läufer ✓ -900-1', 'api-1', 1798237081335, 30000, 1798237111335, false, 'scheduled', 1798237081335, 1798237081342, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798236281000, 'failed', 1, 0, 'Läufer ✓ -800-1', 'api-1', 1798237081342, 30000, 1798237111342, false, 'catch-up', 1798237081342, 1798237081349, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798227028000, 'success', 1, 0, 'nnnnnnnnn-900-1', 'api-1', 1798227928570, 30000, 1798227958570, false, 'scheduled', 1798227928570, 1798227928581, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798227128000, 'failed', 1, 0, 'nnnnnnnnn-800-1', 'api-1', 1798227928583, 30000, 1798227958583, false, 'catch-up', 1798227928583, 1798227928593, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798236181000, 'success', 1, 0, 'nnnnnnnnn-900-1', 'api-1', 1798237081350, 30000, 1798237111350, false, 'scheduled', 1798237081350, 1798237081357, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798236281000, 'failed', 1, 0, 'nnnnnnnnn-800-1', 'api-1', 1798237081358, 30000, 1798237111358, false, 'catch-up', 1798237081358, 1798237081365, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'lives', 1798227228000, 'running', 1, 0, 'lives-700-1', 'api-1', 1798227928596, 3000000000000, 4798227928612, false, 'scheduled', 1798227928596, NULL, NULL, '{"page": 7, "names": ["L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''", null, 1.5]}', '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'handed over', 1798227328000, 'running', 1, 1, 'handed ov-600-1', 'api-1', 1798227928616, 30000, 1798227928632, true, 'manual', 1798227928616, NULL, NULL, '[1, 2, 3]', '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'died', 1798227428000, 'interrupted', 3, 0, 'died-500-3', 'api-3', 1798227928684, 1, 1798227928685, false, 'takeover', 1798227928684, 1798227928692, 'max_attempts', NULL, '[[1, "api-1", 1798227928634, 1798227928635, "expired"], [2, "api-2", 1798227928668, 1798227928669, "expired"]]');
-INSERT INTO leaselib.runs VALUES ('default', 'dead', 1798227528000, 'running', 1, 0, 'dead-400-1', 'api-1', 1798227928702, 1, 1798227928703, false, 'scheduled', 1798227928702, NULL, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798227628000, 'interrupted', 1, 0, 'supersede-300-1', 'api-1', 1798227928711, 1, 1798227928712, false, 'scheduled', 1798227928711, 1798227928723, 'superseded', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798227728000, 'success', 1, 0, 'supersede-200-1', 'api-1', 1798227928723, 30000, 1798227958723, false, 'scheduled', 1798227928723, 1798227928742, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'purged', 1798227928000, 'success', 1, 0, 'purged-0-1', 'api-1', 1798227930212, 30000, 1798227960212, false, 'scheduled', 1798227930212, 1798227930221, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'lives', 1798236381000, 'running', 1, 0, 'lives-700-1', 'api-1', 1798237081366, 3000000000000, 4798237081373, false, 'scheduled', 1798237081366, NULL, NULL, '{"page": 7, "names": ["L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''", null, 1.5]}', '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'handed over', 1798236481000, 'running', 1, 1, 'handed ov-600-1', 'api-1', 1798237081373, 30000, 1798237081381, true, 'manual', 1798237081373, NULL, NULL, '[1, 2, 3]', '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'died', 1798236581000, 'interrupted', 3, 0, 'died-500-3', 'api-3', 1798237081397, 1, 1798237081398, false, 'takeover', 1798237081397, 1798237081404, 'max_attempts', NULL, '[[1, "api-1", 1798237081381, 1798237081382, "expired"], [2, "api-2", 1798237081388, 1798237081389, "expired"]]');
+INSERT INTO leaselib.runs VALUES ('default', 'dead', 1798236681000, 'running', 1, 0, 'dead-400-1', 'api-1', 1798237081406, 1, 1798237081407, false, 'scheduled', 1798237081406, NULL, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798236781000, 'interrupted', 1, 0, 'supersede-300-1', 'api-1', 1798237081412, 1, 1798237081413, false, 'scheduled', 1798237081412, 1798237081419, 'superseded', NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798236881000, 'success', 1, 0, 'supersede-200-1', 'api-1', 1798237081419, 30000, 1798237111419, false, 'scheduled', 1798237081419, 1798237081426, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'purged', 1798237081000, 'success', 1, 0, 'purged-0-1', 'api-1', 1798237082226, 30000, 1798237112226, false, 'scheduled', 1798237082226, 1798237082232, NULL, NULL, '[]');
 INSERT INTO leaselib.schema_version VALUES (true, 8, '{1,2,3,4,5,6,7,8}');
 ALTER TABLE ONLY leaselib.board
     ADD CONSTRAINT board_pkey PRIMARY KEY (namespace, kind, name);
@@ -1785,6 +1802,6 @@ ALTER TABLE ONLY leaselib.runs
 ALTER TABLE ONLY leaselib.schema_version
     ADD CONSTRAINT schema_version_pkey PRIMARY KEY (one);
 CREATE INDEX runs_running ON leaselib.runs USING btree (namespace, job, slot_ms) WHERE (status = 'running'::text);
-CREATE TRIGGER clear_indexes AFTER TRUNCATE ON leaselib.jobs FOR EACH STATEMENT EXECUTE FUNCTION leaselib.update_indexes_8();
-CREATE TRIGGER index_added_or_deleted_job AFTER INSERT OR DELETE ON leaselib.jobs FOR EACH ROW EXECUTE FUNCTION leaselib.update_indexes_8();
-CREATE TRIGGER index_changed_job AFTER UPDATE OF notes, namespace, job ON leaselib.jobs FOR EACH ROW EXECUTE FUNCTION leaselib.update_indexes_8();
+CREATE TRIGGER clear_indexes AFTER TRUNCATE ON leaselib.jobs FOR EACH STATEMENT EXECUTE FUNCTION leaselib.index_added_or_deleted_job_8();
+CREATE TRIGGER index_added_or_deleted_job AFTER INSERT OR DELETE ON leaselib.jobs FOR EACH ROW EXECUTE FUNCTION leaselib.index_added_or_deleted_job_8();
+CREATE TRIGGER index_changed_job AFTER UPDATE OF notes, namespace, job ON leaselib.jobs FOR EACH ROW EXECUTE FUNCTION leaselib.index_changed_job_8();
