@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any
 
 from leaselib._model.metadata import DECODE_ERRORS
@@ -40,6 +41,8 @@ from leaselib.stores.redis._topology import Node, create_topology
 
 REPLICA_WAIT_SHARE = 0.6
 """The largest part of the remaining time that is spent waiting for replicas."""
+
+_TWO_STEP_REQUESTS = (ScanExpired, ListJobs)
 
 
 class SharedState:
@@ -132,7 +135,7 @@ class RedisConnection:
         if self._config.wait_replicas:
             self._confirm_replication(executed, responses, deadline)
         for item in executed:
-            if isinstance(item.request, ScanExpired | ListJobs):
+            if isinstance(item.request, _TWO_STEP_REQUESTS):
                 try:
                     responses[item.position] = self._complete(item.request, item.result, deadline)
                 except (*DRIVER_ERRORS, StoreError) as error:
@@ -142,28 +145,26 @@ class RedisConnection:
     def _run_operations(self, requests: Sequence[AnyRequest], deadline: Deadline) -> tuple[list[Any], list[_Executed]]:
         """Return the preliminary responses, and the requests that may need a further step."""
         encoded = [_codec.encode_request(request, self._keyspace) for request in requests]
-        all_operations = [operation for operations in encoded for operation in operations]
+        all_operations = list(chain.from_iterable(encoded))
         results = iter(self._executor.run(all_operations, self._required_access(requests), deadline))
         responses: list[Any] = []
         executed = []
-        for position, (request, operations) in enumerate(zip(requests, encoded, strict=True)):
-            if isinstance(request, GetJobStates):
+        for request, operations in zip(requests, encoded, strict=True):
+            if type(request) is GetJobStates:
                 states = [self._decode(request, operation.keys, next(results)) for operation in operations]
                 responses.append(_find_store_failure(states) or states)
-                continue
-            if isinstance(request, PreviewClaims):
+            elif type(request) is PreviewClaims:
                 previews = [next(results) for _ in operations]
                 outcomes = [preview.value if isinstance(preview, Result) else None for preview in previews]
                 responses.append(_find_store_failure(previews) or outcomes)
-                continue
-            if not operations:
+            elif operations:
+                keys, result = operations[0].keys, next(results)
+                may_continue = self._config.wait_replicas or type(request) in _TWO_STEP_REQUESTS
+                if may_continue and isinstance(result, Result):
+                    executed.append(_Executed(len(responses), request, keys.job, result))
+                responses.append(self._decode(request, keys, result))
+            else:
                 responses.append(None)
-                continue
-            keys = operations[0].keys
-            result = next(results)
-            responses.append(self._decode(request, keys, result))
-            if isinstance(result, Result):
-                executed.append(_Executed(position, request, keys.job, result))
         return responses, executed
 
     def _required_access(self, requests: Sequence[AnyRequest]) -> Access:

@@ -6,7 +6,8 @@ import enum
 import json
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from itertools import chain
+from typing import Any, NamedTuple, TypeVar
 
 import redis
 
@@ -19,6 +20,8 @@ from leaselib.stores.redis._errors import DRIVER_ERRORS, malformed_data_error, t
 from leaselib.stores.redis._keys import EPOCH, JOB_SET, LEASE_INDEX, KeyPair, Keyspace
 from leaselib.stores.redis._router import Command, Router, script_command
 from leaselib.stores.redis._topology import Node
+
+T = TypeVar("T")
 
 MAX_OPERATIONS_PER_CALL = 100
 """A script blocks the server. This many operations take a few milliseconds."""
@@ -58,14 +61,12 @@ class ScriptExecutor:
         """Return a result or an error for each operation. Operations on the same job run in order."""
         if not operations:
             return []
+        if not self._config.sharded:
+            return self._run_calls(_split(operations), access, deadline)
         groups = _group_by_hash_slot(operations)
-        commands = [self._build_command([operations[index] for index in group], access) for group in groups]
-        self._router.send(commands, deadline)
-        results: dict[int, Result | StoreError] = {}
-        for group, command in zip(groups, commands, strict=True):
-            keys = [operations[index].keys for index in group]
-            results.update(zip(group, self._parse_reply(command, keys), strict=True))
-        return [results[index] for index in range(len(operations))]
+        results = self._run_calls([[operations[index] for index in group] for group in groups], access, deadline)
+        by_position = dict(zip(chain.from_iterable(groups), results, strict=True))
+        return [by_position[index] for index in range(len(operations))]
 
     def store_error(self, error: Exception, job: str | None = None) -> StoreError:
         """Translate an error. A shard's failure affects only its jobs, and is transient because it may fail over."""
@@ -74,7 +75,14 @@ class ScriptExecutor:
             return StoreError(str(translated), transient=True, job=job)
         return translated
 
-    def _build_command(self, operations: list[Operation], access: Access) -> Command:
+    def _run_calls(
+        self, calls: Sequence[Sequence[Operation]], access: Access, deadline: Deadline
+    ) -> list[Result | StoreError]:
+        commands = [self._build_command(operations, access) for operations in calls]
+        self._router.send(commands, deadline)
+        return list(chain.from_iterable(map(self._parse_reply, commands, calls)))
+
+    def _build_command(self, operations: Sequence[Operation], access: Access) -> Command:
         has_indexes = not self._config.sharded or any(operation.keys == self._job_set for operation in operations)
         keys = self._namespace_keys + (self._index_keys if has_indexes else [])
         for operation in operations:
@@ -84,18 +92,18 @@ class ScriptExecutor:
         argument = _encode_json((self._config.sharded, has_indexes, epoch_suffix, access is Access.WRITE, batch))
         return script_command(keys, argument.encode(errors="surrogatepass"), operations[0].keys.hash_slot)
 
-    def _parse_reply(self, command: Command, key_pairs: list[KeyPair]) -> list[Result | StoreError]:
+    def _parse_reply(self, command: Command, operations: Sequence[Operation]) -> list[Result | StoreError]:
         try:
             if isinstance(command.reply, Exception):
                 raise command.reply
             now_ms, epoch, *values = decode_json(str(command.reply, "utf-8", "surrogateescape"))
         except (*DRIVER_ERRORS, TypeError) as error:
             self._router.discard(command.node)
-            return [self.store_error(error, keys.job) for keys in key_pairs]
+            return [self.store_error(error, operation.keys.job) for operation in operations]
         results: list[Result | StoreError] = []
-        for keys, value in zip(key_pairs, values, strict=True):
+        for operation, value in zip(operations, values, strict=True):
             if type(value) is dict and "error" in value:
-                results.append(self._operation_error(keys, value["error"], value.get("key")))
+                results.append(self._operation_error(operation.keys, value["error"], value.get("key")))
             else:
                 results.append(Result(value, now_ms, epoch, command.node))
         return results
@@ -111,13 +119,14 @@ class ScriptExecutor:
         return malformed_data_error(message, job=keys.job, key=keys.first.decode())
 
 
-def _group_by_hash_slot(operations: Sequence[Operation]) -> list[list[int]]:
+def _split(items: Sequence[T]) -> list[Sequence[T]]:
+    """Return the items that go into each script call."""
+    return [items[start : start + MAX_OPERATIONS_PER_CALL] for start in range(0, len(items), MAX_OPERATIONS_PER_CALL)]
+
+
+def _group_by_hash_slot(operations: Sequence[Operation]) -> list[Sequence[int]]:
     """Return the positions of the operations that go into each script call."""
     by_hash_slot = defaultdict(list)
     for index, operation in enumerate(operations):
         by_hash_slot[operation.keys.hash_slot].append(index)
-    return [
-        indexes[start : start + MAX_OPERATIONS_PER_CALL]
-        for indexes in by_hash_slot.values()
-        for start in range(0, len(indexes), MAX_OPERATIONS_PER_CALL)
-    ]
+    return [group for indexes in by_hash_slot.values() for group in _split(indexes)]
