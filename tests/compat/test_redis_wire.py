@@ -126,7 +126,8 @@ def test_stored_layout():
         "ended": None,
         "error": None,
     }
-    assert json.loads(contents.pop("leaselib:default:index:entries")["job"]) == dict.fromkeys(INDEXES_OF_A_RUN, 0)
+    entries = {name: json.loads(text) for name, text in contents.pop("leaselib:default:index:entries").items()}
+    assert entries == {"running job": 0, "other job": {"all": 0, "code": 0, "listed": 0}}
     assert contents == {
         **{f"leaselib:default:index:{name}": [("job", 0)] for name in INDEXES_OF_A_RUN},
         "leaselib:default:epoch": response.epoch,

@@ -14,17 +14,18 @@ SOURCE_FILES = (
     "job_record.lua",
     "index_entries.lua",
     "index_write.lua",
-    "index_marks.lua",
-    "index_read.lua",
-    "job_update.lua",
     "claim_load.lua",
     "claim_decide.lua",
     "claim_apply.lua",
     "attempts.lua",
+    "epoch.lua",
+    "batch.lua",  # A batch of claims, heartbeats and completions ends here.
+    "index_marks.lua",
+    "index_read.lua",
+    "job_update.lua",
     "queries.lua",
     "purge.lua",
     "entries.lua",
-    "epoch.lua",
     "main.lua",
 )
 """Each file can use the local variables and functions of the files before it."""

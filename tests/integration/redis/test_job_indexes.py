@@ -1,13 +1,21 @@
 """The permissions and commands that the job indexes need on an unsharded server."""
 
+import json
+
 import pytest
 
 from leaselib._model import requests
+from leaselib._model.records import ClaimRequest
+from leaselib._util.clock import to_ms
 from leaselib.stores.redis import _index_suspects
+from tests.support.claims import due
 from tests.support.redis_data import assert_permanent, count, create_user, find, put_due_job, runs_key, update
 from tests.support.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua
 
 pytestmark = pytest.mark.system
+
+JOB = "nightly: 100% {a}"
+REGISTERED = {"since": 1, "due": 1, "overdue_after": 5}
 
 
 def commands_of(server, action):
@@ -16,6 +24,21 @@ def commands_of(server, action):
     admin.config_resetstat()
     action()
     return {name.removeprefix("cmdstat_"): stats["calls"] for name, stats in admin.info("commandstats").items()}
+
+
+def scheduled_claim(slot_ms):
+    request = ClaimRequest(JOB, slot_ms, "token", "runner", 30_000, 3, "allow", 60_000, 60_000, 100, "scheduled", None)
+    return request._replace(sets_due=True, next_slot_ms=slot_ms + 1)
+
+
+def finish(request, status="success"):
+    return requests.Finish(request.job, request.slot_ms, request.token, status)
+
+
+def indexes_of(server):
+    indexes = {key: value for key, value in server.contents().items() if ":index:" in key}
+    entries = indexes.pop("leaselib:default:index:entries")
+    return indexes, {name: json.loads(text) for name, text in entries.items()}
 
 
 def test_idle_poll_is_one_script_call(server, store):
@@ -60,6 +83,49 @@ def test_claims_write_only_what_changes(primary, connect):
     assert (winning["zadd"], winning["zrem"]) == (4, 1), "the slot, the lease, `running` and the move in `due`"
     losing = commands_of(primary, lambda: store.send_request(request._replace(token="other")))
     assert losing.keys().isdisjoint({"hset", "hdel", "zadd", "zrem", "sadd", "srem"})
+
+
+def test_ordinary_run_does_not_read_its_entries(primary, connect):
+    store = connect(primary.url())
+    update(store, JOB, **REGISTERED)
+    request = scheduled_claim(to_ms(due(store)))
+    commands = commands_of(primary, lambda: store.send_requests([request, finish(request)]))
+    assert commands["hmget"] == 3, "the job for the claim, and the run and the job for the completion"
+    assert "hget" not in commands
+
+
+@pytest.mark.parametrize(
+    "metadata",
+    [
+        {},
+        REGISTERED,
+        REGISTERED | {"failed": True},
+        REGISTERED | {"paused": [2, 2, "operator", ""]},
+        REGISTERED | {"removed": 1, "expires": 2},
+        REGISTERED | {"request:id": [1, None, None]},
+        REGISTERED | {"version": "v1", "handler": "send", "retention": 1000},
+    ],
+    ids=["unregistered", "registered", "failed", "resumed", "removed", "requested", "stored"],
+)
+def test_claims_and_completions_leave_the_indexes_that_a_rebuild_produces(server, store, metadata):
+    if metadata:
+        update(store, JOB, **metadata)
+    slot_ms = to_ms(due(store))
+    runs = [scheduled_claim(slot_ms + offset)._replace(version=metadata.get("version")) for offset in range(7)]
+    last, with_input = runs[5]._replace(next_slot_ms=None), runs[6]._replace(run_input="{}")
+    steps = [
+        *(runs[0], runs[1], finish(runs[1]), finish(runs[0])),
+        *(runs[2], requests.Release(JOB, runs[2].slot_ms, "token"), runs[3], finish(runs[3])),  # One is superseded.
+        *(runs[4], finish(runs[4], "failed")),
+        *(last, finish(last), with_input, finish(with_input)),
+    ]
+    for step in steps:
+        response = store.send_request(step)
+        assert response is True or response.outcome == "won"
+        maintained = indexes_of(server)
+        server.client().delete("leaselib:default:index:entries", *maintained[0])
+        update(store, JOB)
+        assert indexes_of(server) == maintained, step
 
 
 def test_commands_of_a_query_do_not_grow_with_the_number_of_jobs(primary, connect):

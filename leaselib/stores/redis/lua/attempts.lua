@@ -9,15 +9,32 @@ local function save_running(runs_key, field, run, checkpoint, is_shortened)
   if checkpoint ~= null then call('HSET', runs_key, field .. ':checkpoint', checkpoint) end
 end
 
--- Save a run that has just ended. The result payload, if any, replaces the checkpoint.
-local function save_ended(runs_key, field, run, payload)
+-- Save an ended run together with its effect on the job's metadata and entries.
+local function save_outcome(runs_key, field, run, running)
   local job = load_job(runs_key)
-  job.running = table.concat(split_running(job.running, field), ' ')
-  local fields = { [field] = encode(run), running = job.running, [field .. ':checkpoint'] = optional(payload) }
+  job.running = running
+  local fields = { [field] = encode(run), running = running }
   if record_end(job.metadata, run) then fields.notes = encode(job.metadata) end
   update_indexes(runs_key, job, fields)
   write_hash(runs_key, fields)
-  if payload == null then call('HDEL', runs_key, field .. ':checkpoint') end
+end
+
+-- Save a run that has just ended. The result payload, if any, replaces the checkpoint.
+local function save_ended(runs_key, field, run, payload)
+  local running, metadata_text, swept = unpack(call('HMGET', runs_key, 'running', 'notes', 'swept'))
+  running = table.concat(split_running(running, field), ' ')
+  if run.status ~= 'success' or swept or string.find(metadata_text or '', '"failed"', 1, true) then
+    save_outcome(runs_key, field, run, running)
+  else
+    -- A success after a success leaves the metadata as it is. Without inputs, it changes no entry but `running`.
+    if running == '' and not sharded then remove_entry('running', job_name(runs_key)) end
+    call('HSET', runs_key, field, encode(run), 'running', running)
+  end
+  if payload == null then
+    call('HDEL', runs_key, field .. ':checkpoint')
+  else
+    call('HSET', runs_key, field .. ':checkpoint', payload)
+  end
   unindex_run(runs_key, field)
 end
 

@@ -37,6 +37,18 @@ local function sweep_inputs(runs_key, job, request, fields)
   end
 end
 
+local function index_claim(runs_key, snapshot, request, decision)
+  local job, fields = snapshot.job, decision.fields
+  if snapshot.has_plain_entries and decision.is_new_run and #decision.interrupted == 0 and not request.run_input then
+    index_plain_start(runs_key, job.metadata)
+    return
+  end
+  job.exists = true
+  job.running = fields.running
+  if fields.fence then job.fence, job.indexed_fence = fields.fence, fields.fence end
+  update_indexes(runs_key, job, fields)
+end
+
 -- Additions precede deletions, because a full server only rejects a script that has not written yet.
 local function apply_claim(runs_key, slots_key, snapshot, request, decision)
   local job, fields = snapshot.job, decision.fields
@@ -50,10 +62,7 @@ local function apply_claim(runs_key, slots_key, snapshot, request, decision)
   fields.running = join_running(snapshot, request, decision)
   if decision.is_new_run then sweep_inputs(runs_key, job, request, fields) end
 
-  job.exists = true
-  job.running = fields.running
-  if fields.fence then job.fence, job.indexed_fence = fields.fence, fields.fence end
-  update_indexes(runs_key, job, fields)
+  index_claim(runs_key, snapshot, request, decision)
   if decision.is_new_run then call('ZADD', slots_key, request.field, request.field) end
   write_hash(runs_key, fields)
 

@@ -14,6 +14,11 @@ local function earliest_start(metadata)
   return math.max(due, pause[1])
 end
 
+local function overdue_time(metadata)
+  local start = earliest_start(metadata)
+  return start and metadata.overdue_after and start + metadata.overdue_after or nil
+end
+
 local function listed_job_times(metadata)
   local times = { all = 0 }
   if not metadata.version then times.code = 0 end
@@ -25,7 +30,7 @@ local function listed_job_times(metadata)
     times.due = tonumber(tostring(start)) -- Rounded as in JSON, so that the stored entries reproduce the member.
     times.handler = metadata.handler
   end
-  if start and metadata.overdue_after then times.overdue = start + metadata.overdue_after end
+  times.overdue = overdue_time(metadata)
   return times
 end
 

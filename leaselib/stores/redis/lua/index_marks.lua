@@ -8,7 +8,7 @@ local function mark_changed(name, stamp)
   local entries = load_indexed(name)
   entries.stamp = stamp
   call('ZADD', index_keys.marks, 'NX', now, ' ' .. name)
-  call('HSET', index_keys.entries, name, encode(entries))
+  save_other_entries(name, entries)
 end
 
 function operations.mark_changed(_, _, name, stamp, is_started)

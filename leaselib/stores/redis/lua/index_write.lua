@@ -3,24 +3,44 @@
 -- `due` is the exception. A script cannot declare the key of a handler that it has yet to read, so all handlers share
 -- one set. Its scores are 0, and its members sort by handler, time and job.
 --
--- The hash `entries` holds each job's current entries, so that a write touches only the ones that change.
+-- The hash `entries` holds each job's current entries, so that a write touches only the ones that change:
+--   "running <job>", "overdue <job>"  the two entries that every run changes
+--   "other <job>"                     all other entries, as a JSON object
 
 local DUE_TIME_FORMAT = '%015.0f'
+local HAS_OWN_FIELD = { running = true, overdue = true }
 
 local function due_prefix(handler, time)
   return encode(handler) .. string.format(DUE_TIME_FORMAT, time - MIN_TIME_MS)
 end
 
 local function job_name(runs_key)
-  local encoded = string.match(runs_key, ':([^:]*)}:runs$')
+  local encoded = string.match(runs_key, '^leaselib:[^:]*:(.*)}:runs$')
+  if not string.find(encoded, '%', 1, true) then return encoded end
   return (string.gsub(encoded, '%%(%x%x)', function(hex) return string.char(tonumber(hex, 16)) end))
 end
 
 -- Malformed entries count as missing, so that the next write replaces them.
 local function load_indexed(name)
-  local text = call('HGET', index_keys.entries, name)
+  local running, overdue, text = unpack(call(
+    'HMGET', index_keys.entries, 'running ' .. name, 'overdue ' .. name, 'other ' .. name
+  ))
   local entries = text and try(decode, text)
-  return type(entries) == 'table' and entries or {}
+  if type(entries) ~= 'table' then entries = {} end
+  entries.running, entries.overdue = tonumber(running), tonumber(overdue)
+  return entries
+end
+
+local function save_other_entries(name, entries)
+  local others = {}
+  for index, value in pairs(entries) do
+    if not HAS_OWN_FIELD[index] then others[index] = value end
+  end
+  if next(others) then
+    call('HSET', index_keys.entries, 'other ' .. name, encode(others))
+  else
+    call('HDEL', index_keys.entries, 'other ' .. name)
+  end
 end
 
 local function add_entry(index, name, entries)
@@ -29,11 +49,14 @@ local function add_entry(index, name, entries)
     return
   end
   if index == 'listed' then call('SADD', job_set_key, name) end
-  call('ZADD', index_keys[index], entries[index], name)
+  local time = format_integer(entries[index])
+  call('ZADD', index_keys[index], time, name)
+  if HAS_OWN_FIELD[index] then call('HSET', index_keys.entries, index .. ' ' .. name, time) end
 end
 
 local function remove_entry(index, name, entries)
   call('ZREM', index_keys[index], index == 'due' and due_prefix(entries.handler, entries.due) .. name or name)
+  if HAS_OWN_FIELD[index] then call('HDEL', index_keys.entries, index .. ' ' .. name) end
 end
 
 -- Replace a job's entries. With `rewrite`, also restore those that should be there already.
@@ -52,11 +75,7 @@ local function write_entries(name, old, new, rewrite)
   end
   if not changed and #outdated == 0 then return end
 
-  if next(new) then
-    call('HSET', index_keys.entries, name, encode(new))
-  else
-    call('HDEL', index_keys.entries, name)
-  end
+  save_other_entries(name, new)
   for _, index in ipairs(outdated) do remove_entry(index, name, old) end
   if not new.listed and (rewrite or old.listed or not old.all) then
     try(call, 'SREM', job_set_key, name) -- Older ACLs do not grant SREM.
@@ -68,6 +87,25 @@ local function update_indexes(runs_key, job, unsaved, rewrite)
   if sharded then return end
   local name = job_name(runs_key)
   write_entries(name, load_indexed(name), job_entries(runs_key, job, unsaved), rewrite)
+end
+
+-- Return whether the job is indexed, and the start of a run without an input changes only `running` and `overdue`.
+local function has_plain_entries(job)
+  local metadata = job.metadata
+  if sharded or job.indexed_fence ~= job.fence or job.swept then return false end
+  return not (metadata.version or metadata.handler or metadata.removed or metadata.expires or metadata.paused)
+end
+
+-- Do what `update_indexes` does after the start of such a run, without reading the job's entries.
+local function index_plain_start(runs_key, metadata)
+  local name = job_name(runs_key)
+  local entries = { running = 0, overdue = overdue_time(metadata) }
+  add_entry('running', name, entries)
+  if entries.overdue then
+    add_entry('overdue', name, entries)
+  elseif metadata.overdue_after then -- No slot follows.
+    remove_entry('overdue', name)
+  end
 end
 
 local function reindex_job(runs_key, rewrite)

@@ -5,7 +5,7 @@
 -- candidate against its record. Sharded stores have no index, because a script can reach only one hash slot.
 
 local function index_run(runs_key, field, run)
-  if lease_index_key then call('ZADD', lease_index_key, run.lease_end, field .. ' ' .. runs_key) end
+  if lease_index_key then call('ZADD', lease_index_key, format_integer(run.lease_end), field .. ' ' .. runs_key) end
 end
 
 local function unindex_run(runs_key, field)

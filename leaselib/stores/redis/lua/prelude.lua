@@ -95,11 +95,19 @@ local function call(command, key, ...)
   return reply
 end
 
+-- Format a number for a command or the reply. The operations of a batch share most of their times, so the results are cached.
+local formatted = {}
+local function format_integer(number)
+  formatted[number] = formatted[number] or string.format('%.0f', number)
+  return formatted[number]
+end
+
 local function write_hash(key, fields)
-  local arguments = {}
+  local arguments, count = {}, 0
   for name, value in pairs(fields) do
-    arguments[#arguments + 1] = name
-    arguments[#arguments + 1] = value
+    count = count + 2
+    arguments[count - 1] = name
+    arguments[count] = type(value) == 'number' and format_integer(value) or value
   end
   call('HSET', key, unpack(arguments))
 end

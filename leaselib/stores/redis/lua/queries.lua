@@ -1,7 +1,6 @@
 -- Operations that read runs and jobs.
 
 local function load_rows(runs_key, fields)
-  check_layout(call('HGET', runs_key, 'version'))
   local rows = {}
   for i, field in ipairs(fields) do rows[i] = load_row(runs_key, field) end
   return rows
@@ -24,22 +23,25 @@ local function count_statuses(runs_key, fields)
 end
 
 function operations.get_run(runs_key, _, field)
-  return encode(load_rows(runs_key, { field }))
+  check_layout(call('HGET', runs_key, 'version'))
+  return encode({ load_row(runs_key, field) })
 end
 
 function operations.list_runs(runs_key, slots_key, limit)
+  check_layout(call('HGET', runs_key, 'version'))
   return encode(load_rows(runs_key, newest_fields(slots_key, limit)))
 end
 
 -- Return [rows of the running runs, metadata, status counts, a list with the newest run's row].
 function operations.job_state(runs_key, slots_key, counted)
-  local running, metadata_text = unpack(call('HMGET', runs_key, 'running', 'notes'))
+  local version, running, metadata_text = unpack(call('HMGET', runs_key, 'version', 'running', 'notes'))
+  check_layout(version)
   local running_fields = split_running(running)
   local running_rows = load_rows(runs_key, running_fields)
   for i, field in ipairs(running_fields) do
     repair_index(runs_key, field, try(decode_run, running_rows[i][1], field))
   end
-  local recent = newest_fields(slots_key, counted)
+  local recent = counted == '0' and {} or newest_fields(slots_key, counted)
   local newest_rows = load_rows(runs_key, { recent[1] })
   return encode({ running_rows, metadata_text or '{}', count_statuses(runs_key, recent), newest_rows })
 end

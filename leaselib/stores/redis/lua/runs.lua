@@ -29,7 +29,8 @@ end
 -- Split a job's `running` field into a list, optionally leaving out one slot.
 local function split_running(running, excluded_field)
   local fields = {}
-  for field in string.gmatch(running or '', '%S+') do
+  if not running or running == '' or running == excluded_field then return fields end
+  for field in string.gmatch(running, '%S+') do
     if field ~= excluded_field then fields[#fields + 1] = field end
   end
   return fields

@@ -1,0 +1,27 @@
+-- Execute the batch. An error in one operation does not affect the others.
+
+local function execute_batch()
+  local epoch = sharded and '' or load_epoch(epoch_key)
+  local reply = { format_integer(now), encode(epoch) }
+  for _, operation in ipairs(batch) do
+    local succeeded, result = pcall(operations[operation[1]], keys[next_key], keys[next_key + 1], unpack(operation, 2))
+    if not succeeded then
+      local message = type(result) == 'table' and result.err or result
+      result = encode({ error = message, key = active_key })
+      active_key = nil
+    end
+    reply[#reply + 1] = type(result) == 'number' and format_integer(result) or result
+    next_key = next_key + 2
+  end
+  return '[' .. table.concat(reply, ',') .. ']'
+end
+
+local function is_batch_defined()
+  for _, operation in ipairs(batch) do
+    if not operations[operation[1]] then return false end
+  end
+  return true
+end
+
+-- The server defines the script's functions anew in every call. Most batches do not need those of the remaining files.
+if is_batch_defined() then return execute_batch() end
