@@ -128,34 +128,33 @@ def decode_metadata(text: str) -> JobMetadata:
 
 def validate_metadata(metadata: Any) -> JobMetadata:
     """Return a job's parsed metadata, or raise `ValueError` if it is malformed."""
-    if type(metadata) is dict and all(_is_valid_metadata_value(key, value) for key, value in metadata.items()):
+    if type(metadata) is dict and _has_valid_values(metadata):
         return cast("JobMetadata", metadata)
     raise ValueError(f"invalid job metadata: {metadata!r:.300}")
 
 
-def _is_valid_metadata_value(key: str, value: object) -> bool:
-    match key:
-        case "keep" | "overdue_after" | "retention" | "expires":
-            return _is_integer(value)
-        case "since" | "due" | "removed":
-            return _is_time(value)
-        case "version" | "handler":
-            return _is_text(value)
-        case "failures":
-            return isinstance(value, list) and all(map(_is_time, value))
-        case "ran":  # Up to two ranges with two bounds each.
-            return isinstance(value, list) and len(value) in (0, 2, 4) and all(map(_is_integer, value))
-        case "skipped":
-            return _is_array_of(value, _is_time, _is_text, _is_integer)
-        case "local":
-            return _is_array_of(value, _is_time, _is_text)
-        case "paused":
-            return _is_array_of(value, _is_optional_time, _is_time, _is_text, _is_text)
-        case "schedule":
-            return _is_array_of(value, _is_optional_text, _is_time, _is_text, _is_text)
-    if key.startswith(REQUEST_KEY_PREFIX):
-        return _is_array_of(value, _is_time, _is_optional_time, _is_optional_time)
-    return True  # A later release may have added the key.
+def _has_valid_values(metadata: dict[str, object]) -> bool:
+    """Check the values of the known keys. A later release may have added others."""
+    for key, value in metadata.items():
+        if key in _METADATA_CHECKS:
+            if not _METADATA_CHECKS[key](value):
+                return False
+        elif key.startswith(REQUEST_KEY_PREFIX) and not _is_run_request(value):
+            return False
+    return True
+
+
+def _is_run_request(value: object) -> bool:
+    return _is_array_of(value, _is_time, _is_optional_time, _is_optional_time)
+
+
+def _is_time_list(value: object) -> bool:
+    return isinstance(value, list) and all(map(_is_time, value))
+
+
+def _is_range_list(value: object) -> bool:
+    """Return whether the value holds up to two ranges with two bounds each."""
+    return isinstance(value, list) and len(value) in (0, 2, 4) and all(map(_is_integer, value))
 
 
 def _is_array_of(value: object, *checks: Callable[[object], bool]) -> bool:
@@ -192,3 +191,22 @@ def _is_json(value: object) -> bool:
     except (ValueError, RecursionError):
         return False
     return True
+
+
+_METADATA_CHECKS: dict[str, Callable[[object], bool]] = {
+    "keep": _is_integer,
+    "overdue_after": _is_integer,
+    "retention": _is_integer,
+    "expires": _is_integer,
+    "since": _is_time,
+    "due": _is_time,
+    "removed": _is_time,
+    "version": _is_text,
+    "handler": _is_text,
+    "failures": _is_time_list,
+    "ran": _is_range_list,
+    "skipped": lambda value: _is_array_of(value, _is_time, _is_text, _is_integer),
+    "local": lambda value: _is_array_of(value, _is_time, _is_text),
+    "paused": lambda value: _is_array_of(value, _is_optional_time, _is_time, _is_text, _is_text),
+    "schedule": lambda value: _is_array_of(value, _is_optional_text, _is_time, _is_text, _is_text),
+}

@@ -12,7 +12,7 @@ and SQL implementations with it, request by request. Comments refer to the rules
 """
 
 from leaselib._model.rules.claims import ClaimSnapshot, Decision, decide_claim, preview_claim
-from leaselib._model.rules.indexes import index_times, run_index_times
+from leaselib._model.rules.indexes import due_index_times, index_times, run_index_times
 from leaselib._model.rules.jobs import (
     forgettable,
     has_expected_values,
@@ -56,6 +56,7 @@ __all__ = [
     "Decision",
     "cancel",
     "decide_claim",
+    "due_index_times",
     "finish",
     "forgettable",
     "has_expected_values",

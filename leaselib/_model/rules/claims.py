@@ -95,10 +95,10 @@ def decide_claim(snapshot: ClaimSnapshot, request: ClaimRequest, now_ms: int, ep
         epoch=epoch,
         record=verdict.run,
         wait_ms=request.slot_ms - now_ms if verdict.outcome == "early" else 0,
-        interrupted=tuple(run.slot_ms for run in superseded),
+        interrupted=tuple(run.slot_ms for run in superseded) if superseded else (),
     )
     changed_job = None if job is snapshot.job else job
-    return Decision(response=response, writes=tuple(writes.values()), job=changed_job, trimmed=trimmed)
+    return Decision(response, tuple(writes.values()), changed_job, trimmed)
 
 
 def preview_claim(job: JobRecord, run: Record, now_ms: int) -> StartedOutcome | None:
@@ -119,11 +119,12 @@ def _update_job(
     trimmed: tuple[int, ...] = ()
     if verdict.started and verdict.run is not None:
         if snapshot.run is None:
-            kept = kept_failures(request, job)
-            trimmed = tuple(slot_ms for slot_ms in snapshot.trimmable if slot_ms not in kept)
-            job = record_trimmed(job, trimmed)
+            if snapshot.trimmable:
+                kept = kept_failures(request, job)
+                trimmed = tuple(slot_ms for slot_ms in snapshot.trimmable if slot_ms not in kept)
+                job = record_trimmed(job, trimmed)
             job = record_start(job, request, now_ms)
-        job = job._replace(fence=verdict.run.fence, ended=job.ended - len(trimmed))
+        job = JobRecord(verdict.run.fence, job.floor_ms, job.ended - len(trimmed), job.metadata)
     elif verdict.outcome == "interrupted" and verdict.run is not None:
         job = record_end(job, verdict.run)
     elif snapshot.run is None and verdict.outcome in _SKIP_REASONS and not must_wait(verdict, request):
@@ -255,6 +256,8 @@ def start_attempt(snapshot: ClaimSnapshot, request: ClaimRequest, now_ms: int) -
 
 def find_superseded(running: tuple[Record, ...], verdict: Verdict, request: ClaimRequest, now_ms: int) -> list[Record]:
     """Return the dead runs that this claim closes."""
+    if not running:
+        return []
     inspected = running[:MAX_RUNNING]
     superseded = []
     if verdict.started and verdict.run is not None:

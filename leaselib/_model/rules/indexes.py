@@ -36,6 +36,17 @@ def index_times(metadata: JobMetadata) -> dict[IndexName, int]:
     return times
 
 
+def due_index_times(metadata: JobMetadata) -> dict[IndexName, int]:
+    """Return the part of `index_times` that depends on the job's due time."""
+    times: dict[IndexName, int] = {}
+    start_ms = _earliest_start_ms(metadata)
+    if start_ms is not None and "handler" in metadata:
+        times["due"] = start_ms
+    if start_ms is not None and "overdue_after" in metadata:
+        times["overdue"] = start_ms + metadata["overdue_after"]
+    return times
+
+
 def run_index_times(unfinished: Sequence[Record], now_ms: int) -> dict[IndexName, int]:
     """Return a job's time in each index that follows from its unfinished runs and contains it."""
     times: dict[IndexName, int] = {}
@@ -55,17 +66,12 @@ def _listed_job_times(metadata: JobMetadata) -> dict[IndexName, int]:
     pause = pause_of(metadata)
     if pause is not None and not pause.is_resume:
         times["paused"] = MAX_TIME_MS if pause.until_ms is None else pause.until_ms
-    start_ms = _earliest_start_ms(metadata)
-    if start_ms is not None and "handler" in metadata:
-        times["due"] = start_ms
-    if start_ms is not None and "overdue_after" in metadata:
-        times["overdue"] = start_ms + metadata["overdue_after"]
-    return times
+    return times | due_index_times(metadata)
 
 
 def _earliest_start_ms(metadata: JobMetadata) -> int | None:
     """Return the due time, postponed to the end of the last pause. Return None if nothing is going to start."""
-    if "due" not in metadata:
+    if "due" not in metadata or "removed" in metadata:
         return None
     pause = pause_of(metadata)
     if pause is None:

@@ -43,7 +43,9 @@ def trim_before_ms(request: ClaimRequest, now_ms: int) -> int:
 def trim_limit(request: ClaimRequest, job: JobRecord) -> int:
     """Return how many of the oldest ended runs are candidates for trimming if the claim starts a new run."""
     excess = job.ended - request.history_size
-    return max(0, min(TRIM_BATCH + len(kept_failures(request, job)), excess))
+    if excess <= 0:
+        return 0
+    return min(TRIM_BATCH + len(kept_failures(request, job)), excess)
 
 
 def kept_failures(request: ClaimRequest, job: JobRecord) -> list[int]:
@@ -183,9 +185,10 @@ def has_expected_values(job: JobRecord, expected: Mapping[str, object]) -> bool:
 
 def update_metadata(job: JobRecord, changes: Mapping[str, object]) -> JobRecord:
     """Return the job with the changes merged into its metadata. A value of None removes its key."""
-    merged = {**job.metadata, **changes}
-    metadata = {key: value for key, value in merged.items() if value is not None}
-    return job._replace(metadata=cast("JobMetadata", metadata))
+    metadata = {**job.metadata, **changes}
+    if None in metadata.values():
+        metadata = {key: value for key, value in metadata.items() if value is not None}
+    return JobRecord(job.fence, job.floor_ms, job.ended, cast("JobMetadata", metadata))
 
 
 def purge(job: JobRecord, slots: tuple[int, ...], has_other_runs: bool, now_ms: int) -> JobRecord | None:

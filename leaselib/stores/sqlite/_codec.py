@@ -57,7 +57,20 @@ def decode_job(fence: Any, floor_ms: Any, ended: Any, metadata_json: Any) -> Job
     for number in (fence, floor_ms or 0, ended):
         if type(number) is not int or abs(number) > MAX_SAFE_INTEGER:
             raise ValueError(f"invalid fence, floor_ms or ended: {(fence, floor_ms, ended)!r:.100}")
-    return JobRecord(fence=fence, floor_ms=floor_ms, ended=ended, metadata=decode_metadata(metadata_json))
+    return JobRecord(fence, floor_ms, ended, decode_metadata(metadata_json))
+
+
+def encode_metadata(metadata: JobMetadata, stored: JobMetadata, stored_json: str) -> str:
+    """Return the JSON text of a job's metadata, given the text and the value that it replaces."""
+    if metadata == stored:
+        return stored_json
+    # Most claims change only the due time. Replacing it is much cheaper than encoding the job's definitions again.
+    due_ms = metadata.get("due")
+    if type(due_ms) is int and "due" in stored and metadata == {**stored, "due": due_ms}:
+        old_member = f'"due": {stored["due"]}'
+        if old_member in stored_json and stored_json.count('"due"') == 1:
+            return stored_json.replace(old_member, f'"due": {due_ms}')
+    return json.dumps(metadata)
 
 
 def encode_indexes(metadata: JobMetadata) -> tuple[object, ...]:
@@ -78,7 +91,7 @@ def encode_run(run: Record) -> tuple[object, ...]:
         run.fence,
         run.lease_ms,
         run.lease_end_ms,
-        run.released,
+        int(run.released),
         run.reason,
         run.started_ms,
         run.ended_ms,

@@ -25,9 +25,10 @@ _NEW_PAUSE = _text_after("new", '"paused": [')
 _DUE = _text_after("new", '"due": ')
 _OVERDUE_AFTER = _text_after("new", '"overdue_after": ')
 
+# Older releases never change `index_overdue`, so the first condition saves this release's claims the text search.
 # CAST converts the number at the start of a text and ignores the rest.
 CREATE = f"""CREATE TRIGGER IF NOT EXISTS {NAME} AFTER UPDATE OF notes ON leaselib_jobs
-WHEN {_OLD_PAUSE} IS NOT {_NEW_PAUSE} AND new.index_all NOT NULL
+WHEN old.index_overdue IS new.index_overdue AND {_OLD_PAUSE} IS NOT {_NEW_PAUSE} AND new.index_all NOT NULL
 BEGIN
     UPDATE leaselib_jobs SET (index_paused, index_due, index_overdue) = (
         SELECT

@@ -26,6 +26,17 @@ GET_JOB = """
     WHERE j.namespace = :namespace AND j.name = :job
     GROUP BY j.id
 """
+# The last columns are the newest slot up to the horizon, and whether any run is unfinished. They let most claims do
+# without reading a run.
+GET_JOB_SUMMARY = f"""
+    SELECT {_JOB},
+        (SELECT max(slot_ms) FROM leaselib_runs WHERE job_id = j.id AND slot_ms <= :horizon_ms) AS newest_ms,
+        EXISTS (
+            SELECT 1 FROM leaselib_runs INDEXED BY leaselib_runs_running WHERE job_id = j.id AND status = 'running'
+        ) AS has_unfinished
+    FROM leaselib_jobs AS j
+    WHERE j.namespace = :namespace AND j.name = :job
+"""
 # Names are read as bytes, so that one name with invalid UTF-8 does not fail the whole query.
 LIST_JOBS = f"""
     SELECT CAST(j.name AS BLOB), EXISTS (SELECT 1 FROM leaselib_runs WHERE job_id = j.id), {_JOB}
@@ -33,6 +44,11 @@ LIST_JOBS = f"""
     WHERE j.namespace = ?
 """
 INSERT_JOB = "INSERT INTO leaselib_jobs (namespace, name, fence, floor_ms, ended) VALUES (?, ?, 0, NULL, 0)"
+INSERT_INDEXED_JOB = f"""
+    INSERT INTO leaselib_jobs
+        (namespace, name, fence, floor_ms, ended, notes, handler, {", ".join(INDEX_COLUMNS.values())})
+    VALUES (?, ?, ?, ?, ?, ?, ?, {", ".join("?" for _ in INDEX_COLUMNS)})
+"""
 UPDATE_JOB = "UPDATE leaselib_jobs SET fence = ?, floor_ms = ?, ended = ?, notes = ? WHERE id = ?"
 UPDATE_JOB_INDEXES = f"UPDATE leaselib_jobs SET handler = ?, {' = ?, '.join(INDEX_COLUMNS.values())} = ? WHERE id = ?"
 # SQLite rewrites the index entries of every assigned column, so the usual claim assigns only those that it changes.
@@ -58,19 +74,14 @@ LIST_NEWEST_RUNS = f"""
     ORDER BY r.slot_ms DESC
     LIMIT :limit
 """
-# The last column is the job's newest slot up to the horizon, which saves each claim a statement.
-LIST_UNFINISHED_RUNS = f"""
-    SELECT {_JOB}, {_RUN}, (
-        SELECT slot_ms FROM leaselib_runs WHERE job_id = j.id AND slot_ms <= :horizon_ms ORDER BY slot_ms DESC LIMIT 1
-    )
-    FROM leaselib_jobs AS j
-    LEFT JOIN leaselib_runs AS r INDEXED BY leaselib_runs_running ON r.job_id = j.id AND r.status = 'running'
-    WHERE j.namespace = :namespace AND j.name = :job
-    LIMIT :limit
-"""
 
 # Runs
 
+LIST_UNFINISHED_RUNS = f"""
+    SELECT {_RUN} FROM leaselib_runs AS r INDEXED BY leaselib_runs_running
+    WHERE r.job_id = ? AND r.status = 'running'
+    LIMIT ?
+"""
 COUNT_BY_STATUS = """
     SELECT status, count(*)
     FROM (SELECT status FROM leaselib_runs WHERE job_id = ? ORDER BY slot_ms DESC LIMIT ?)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sqlite3
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -21,7 +20,7 @@ from leaselib.stores.sqlite._errors import file_error, is_malformed_data
 
 _NO_LIMIT = -1
 _EMPTY_JOB = JobRecord()
-_FIRST_RUN_COLUMN = len(_codec.JOB_COLUMNS)
+_JOB_COLUMN_COUNT = len(_codec.JOB_COLUMNS)
 _SLOT_KEYS = {"due": None, "local": None, "ran": None, "keep": None}
 """The metadata keys that an ordinary start changes. They affect no index but `overdue` and `due`."""
 
@@ -68,9 +67,7 @@ class SQLiteTable:
         slot_ms = request.slot_ms
         horizon_ms = rules.horizon_ms(self.now_ms)
         max_others = rules.MAX_RUNNING + 1
-        rows = self._query_job(request.job, _queries.LIST_UNFINISHED_RUNS, horizon_ms=horizon_ms, limit=max_others + 1)
-        unfinished = {run.slot_ms: run for run in self._decode_runs(rows)}
-        newest_ms = rows[0][-1] if rows else None
+        newest_ms, unfinished = self._load_unfinished(request.job, horizon_ms, limit=max_others + 1)
         job = self._job
         job.loaded_for_claim = True
 
@@ -84,7 +81,7 @@ class SQLiteTable:
         if run is None and (limit := rules.trim_limit(request, job.record)):
             trimmable = self._query_slots(rules.trim_before_ms(request, self.now_ms), ended_only=True, limit=limit)
         others = tuple(unfinished.values())[:max_others]
-        return rules.ClaimSnapshot(job=job.record, run=run, running=others, newest_ms=newest_ms, trimmable=trimmable)
+        return rules.ClaimSnapshot(job.record, run, others, newest_ms, trimmable)
 
     def load_job(self, job: str) -> JobRecord:
         self._query_job(job, _queries.GET_JOB)
@@ -94,22 +91,24 @@ class SQLiteTable:
         return self._job.record
 
     def put_job(self, _job: str, record: JobRecord, /) -> None:
-        stored = self._job.record
-        same_metadata = record.metadata == stored.metadata
-        only_fence_changed = same_metadata and record.floor_ms == stored.floor_ms and record.ended == stored.ended
-        if self._job.loaded_for_claim and only_fence_changed:
+        job = self._job
+        stored = job.record
+        same_counters = record.floor_ms == stored.floor_ms and record.ended == stored.ended
+        if job.loaded_for_claim and same_counters and record.metadata == stored.metadata:
             # The started run's own row holds the fence until the run ends. This saves one page write per claim.
             return
-        metadata_json = self._job.metadata_json if same_metadata else json.dumps(record.metadata)
+        metadata_json = _codec.encode_metadata(record.metadata, stored.metadata, job.metadata_json)
         columns = (record.fence, record.floor_ms, record.ended, metadata_json)
-        row_id = self._ensure_job_row()
-        if self._job.loaded_for_claim and _differ_only_in_slots(stored.metadata, record.metadata):
-            times = rules.index_times(record.metadata)
+        if job.row_id is None:
+            row = (self._namespace, job.name, *columns, *_codec.encode_indexes(record.metadata))
+            job.row_id = self._cursor.execute(_queries.INSERT_INDEXED_JOB, row).lastrowid
+        elif job.loaded_for_claim and _differ_only_in_slots(stored.metadata, record.metadata):
+            times = rules.due_index_times(record.metadata)
             due_times = (times.get("overdue"), times.get("due"))
-            self._cursor.execute(_queries.UPDATE_JOB_AND_DUE_TIME, (*columns, *due_times, row_id))
+            self._cursor.execute(_queries.UPDATE_JOB_AND_DUE_TIME, (*columns, *due_times, job.row_id))
         else:
-            self._cursor.execute(_queries.UPDATE_JOB, (*columns, row_id))
-            self._cursor.execute(_queries.UPDATE_JOB_INDEXES, (*_codec.encode_indexes(record.metadata), row_id))
+            self._cursor.execute(_queries.UPDATE_JOB, (*columns, job.row_id))
+            self._cursor.execute(_queries.UPDATE_JOB_INDEXES, (*_codec.encode_indexes(record.metadata), job.row_id))
 
     def delete_job(self, _job: str, /) -> None:
         self._cursor.execute(_queries.DELETE_JOB, (self._job.row_id,))
@@ -136,7 +135,7 @@ class SQLiteTable:
             return self._malformed_data_error(error)
 
     def get_run(self, job: str, slot_ms: int) -> Record | None:
-        runs = self._decode_runs(self._query_job(job, _queries.GET_RUN, slot_ms=slot_ms))
+        runs = self._query_runs(job, _queries.GET_RUN, slot_ms=slot_ms)
         return runs[0] if runs else None
 
     def put_run(self, run: Record) -> None:
@@ -149,7 +148,7 @@ class SQLiteTable:
         self._cursor.executemany(_queries.DELETE_RUN, [(self._job.row_id, slot_ms) for slot_ms in slots])
 
     def list_runs(self, job: str, limit: int) -> list[Record]:
-        runs = self._decode_runs(self._query_job(job, _queries.LIST_NEWEST_RUNS, limit=limit))
+        runs = self._query_runs(job, _queries.LIST_NEWEST_RUNS, limit=limit)
         runs.reverse()
         return runs
 
@@ -218,13 +217,26 @@ class SQLiteTable:
         return True
 
     def _read_job_state(self, job: str, counted: int) -> JobState:
-        rows = self._query_job(job, _queries.LIST_UNFINISHED_RUNS, horizon_ms=self.now_ms, limit=_NO_LIMIT)
-        state = JobState(job=job, unfinished=tuple(self._decode_runs(rows)), metadata=self._job.record.metadata)
-        if not counted:
+        _, unfinished = self._load_unfinished(job, self.now_ms, limit=_NO_LIMIT)
+        state = JobState(job, tuple(unfinished.values()), self._job.record.metadata)
+        if not counted or self._job.row_id is None:
             return state
         newest = self.list_runs(job, limit=1)
+        if not newest:
+            return state
         counts = dict(self._cursor.execute(_queries.COUNT_BY_STATUS, (self._job.row_id, counted)))
-        return state._replace(newest=newest[0] if newest else None, counts=counts)
+        return state._replace(newest=newest[0], counts=counts)
+
+    def _load_unfinished(self, job: str, horizon_ms: int, limit: int) -> tuple[int | None, dict[int, Record]]:
+        """Load a job. Return its newest slot up to the horizon, and its unfinished runs by slot, oldest first."""
+        rows = self._query_job(job, _queries.GET_JOB_SUMMARY, horizon_ms=horizon_ms)
+        if not rows:
+            return None, {}
+        newest_ms, has_unfinished = rows[0][_JOB_COLUMN_COUNT:]
+        if not has_unfinished:
+            return newest_ms, {}
+        rows = self._cursor.execute(_queries.LIST_UNFINISHED_RUNS, (self._job.row_id, limit)).fetchall()
+        return newest_ms, {run.slot_ms: run for run in self._decode_runs(rows)}
 
     def _is_listed(self, columns: list[Any], has_runs: bool) -> bool:
         """Apply `rules.is_listed`. Malformed and empty rows stay listed so that an operator can find them."""
@@ -245,15 +257,20 @@ class SQLiteTable:
         except UnicodeEncodeError:  # No stored job can have this name.
             return []
         if rows:
-            job.row_id, fence, floor_ms, ended, job.metadata_json = rows[0][:_FIRST_RUN_COLUMN]
+            job.row_id, fence, floor_ms, ended, job.metadata_json = rows[0][:_JOB_COLUMN_COUNT]
             job.record = _codec.decode_job(fence, floor_ms, ended, job.metadata_json)
         return rows
 
-    def _decode_runs(self, rows: list[Any]) -> list[Record]:
-        """Decode the loaded job's runs, oldest first, and include their fences in the job's record."""
-        if not rows or rows[0][_FIRST_RUN_COLUMN] is None:
+    def _query_runs(self, job: str, query: str, **parameters: int) -> list[Record]:
+        """Run a query for a job with some of its runs. Load the job and return the runs, oldest first."""
+        rows = self._query_job(job, query, **parameters)
+        if not rows or rows[0][_JOB_COLUMN_COUNT] is None:
             return []
-        runs = [_codec.decode_run(self._job.name, row[_FIRST_RUN_COLUMN:]) for row in rows]
+        return self._decode_runs([row[_JOB_COLUMN_COUNT:] for row in rows])
+
+    def _decode_runs(self, rows: list[Any]) -> list[Record]:
+        """Decode at least one run of the loaded job, oldest first, and include their fences in the job's record."""
+        runs = [_codec.decode_run(self._job.name, row) for row in rows]
         highest_fence = max(run.fence for run in runs)
         if highest_fence > self._job.record.fence:
             self._job.record = self._job.record._replace(fence=highest_fence)

@@ -8,9 +8,10 @@ from contextlib import closing
 import pytest
 
 from leaselib._model import rules
-from leaselib._model.requests import FindJobs, GetRun, UpdateJobMetadata
+from leaselib._model.requests import FindJobs, Finish, GetRun, UpdateJobMetadata
 from leaselib._util.clock import to_ms
 from leaselib.stores.sqlite import _codec, _queries, _schema
+from leaselib.stores.sqlite._table import SQLiteTable
 from tests.support.sql_stores import claim_request, current_slot, find_jobs, start_run
 
 PAUSES = [None, [None, 5, "", ""], [5, 5, "", ""], [7, 5, "", '"paused": [null'], [1_800_000_000_000, 5, "", ""]]
@@ -83,3 +84,24 @@ def test_run_inputs_survive_the_loss_of_the_epoch(store, db):
     store.close()
     db.execute("DELETE FROM leaselib_meta")
     assert store.send_request(GetRun("job", slot_ms)).run_input == '{"rerun_of":1}'
+
+
+def test_ordinary_run_needs_five_statements(store):
+    slot_ms = to_ms(current_slot(store))
+    store.send_request(UpdateJobMetadata.of("job", {"due": slot_ms, "overdue_after": 10}))
+    statements = []
+
+    class CountingCursor(sqlite3.Cursor):
+        def execute(self, statement, parameters=()):
+            statements.append(statement)
+            return super().execute(statement, parameters)
+
+    with closing(sqlite3.connect(store.path)) as db:
+        table = SQLiteTable(db.cursor(CountingCursor), store._config())
+        statements.clear()
+        claim = claim_request("job", slot_ms, "t1", sets_due=True, next_slot_ms=slot_ms + 1000)
+        assert table.execute(claim).outcome == "won"
+        assert table.execute(Finish("job", slot_ms, "t1", "success"))
+        db.commit()
+    assert len(statements) == 5
+    assert find_jobs(store, "overdue") == {"job": slot_ms + 1010}

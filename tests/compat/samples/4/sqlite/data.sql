@@ -16,21 +16,21 @@ CREATE TABLE leaselib_jobs (
         ended INTEGER NOT NULL, notes TEXT NOT NULL DEFAULT '{}', handler TEXT, index_all INTEGER DEFAULT 0, index_code INTEGER DEFAULT 0, index_failed INTEGER DEFAULT NULL, index_paused INTEGER DEFAULT NULL, index_overdue INTEGER DEFAULT NULL, index_due INTEGER DEFAULT NULL, index_requested INTEGER DEFAULT NULL, index_expires INTEGER DEFAULT NULL,
         UNIQUE (namespace, name)
     );
-INSERT INTO "leaselib_jobs" VALUES(1,'default','report',1798227921578,NULL,2,'{"keep": 9999000, "failed": true, "failures": [1798227121000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(2,'default','Läufer ✓ 漢字 {a}:b/''x''',1798227921599,NULL,2,'{"keep": 9999000, "failed": true, "failures": [1798227121000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(3,'default','nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn',1798227921623,NULL,2,'{"keep": 9999000, "failed": true, "failures": [1798227121000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(4,'default','lives',1798227921636,NULL,0,'{"keep": 9999000}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(5,'default','handed over',1798227921649,NULL,0,'{"keep": 9999000}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(6,'default','died',1798227921678,NULL,1,'{"keep": 9999000, "failed": true, "failures": [1798227421000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(7,'default','dead',1798227921692,NULL,0,'{"keep": 9999000}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(8,'default','superseded',1798227921707,NULL,2,'{"keep": 9999000, "failures": [1798227621000]}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(9,'default','purged',1798227923057,1798227920000,1,'{"keep": 9999000, "ran": [-62135596800000, 1798227822000, 1798227822000, 1798227920000]}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(1,'default','report',1798237466303,NULL,2,'{"keep": 9999000, "failed": true, "failures": [1798236666000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(2,'default','Läufer ✓ 漢字 {a}:b/''x''',1798237466336,NULL,2,'{"keep": 9999000, "failed": true, "failures": [1798236666000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(3,'default','nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn',1798237466355,NULL,2,'{"keep": 9999000, "failed": true, "failures": [1798236666000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(4,'default','lives',1798237466363,NULL,0,'{"keep": 9999000}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(5,'default','handed over',1798237466372,NULL,0,'{"keep": 9999000}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(6,'default','died',1798237466405,NULL,1,'{"keep": 9999000, "failed": true, "failures": [1798236966000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(7,'default','dead',1798237466415,NULL,0,'{"keep": 9999000}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(8,'default','superseded',1798237466436,NULL,2,'{"keep": 9999000, "failures": [1798237166000]}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(9,'default','purged',1798237468035,1798237465000,1,'{"keep": 9999000, "ran": [-62135596800000, 1798237367000, 1798237367000, 1798237465000]}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
 CREATE TABLE leaselib_meta (
     only_row INTEGER PRIMARY KEY CHECK (only_row = 1),
     schema_version INTEGER NOT NULL,
     epoch TEXT NOT NULL
 );
-INSERT INTO "leaselib_meta" VALUES(1,1,'1798227921548-e873121cba8f593fb6ec7d5cc836a422');
+INSERT INTO "leaselib_meta" VALUES(1,1,'1798237466282-e25415dbc40e513122576bfbfa196207');
 CREATE TABLE leaselib_run_inputs (
         job_id INTEGER NOT NULL,
         slot_ms INTEGER NOT NULL,
@@ -57,22 +57,22 @@ CREATE TABLE leaselib_runs (
         past TEXT NOT NULL,
         PRIMARY KEY (job_id, slot_ms)
     ) WITHOUT ROWID;
-INSERT INTO "leaselib_runs" VALUES(1,1798227021000,'success',1,0,'report-900-1','api-1',1798227921564,30000,1798227951564,0,'scheduled',1798227921564,1798227921573,NULL,NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(1,1798227121000,'failed',1,0,'report-800-1','api-1',1798227921578,30000,1798227951578,0,'catch-up',1798227921578,1798227921585,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO "leaselib_runs" VALUES(1,1798236566000,'success',1,0,'report-900-1','api-1',1798237466292,30000,1798237496292,0,'scheduled',1798237466292,1798237466300,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(1,1798236666000,'failed',1,0,'report-800-1','api-1',1798237466303,30000,1798237496303,0,'catch-up',1798237466303,1798237466315,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"',NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(2,1798227021000,'success',1,0,'Läufer ✓ -900-1','api-1',1798227921587,30000,1798227951587,0,'scheduled',1798227921587,1798227921596,NULL,NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(2,1798227121000,'failed',1,0,'Läufer ✓ -800-1','api-1',1798227921599,30000,1798227951599,0,'catch-up',1798227921599,1798227921614,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO "leaselib_runs" VALUES(2,1798236566000,'success',1,0,'Läufer ✓ -900-1','api-1',1798237466318,30000,1798237496318,0,'scheduled',1798237466318,1798237466330,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(2,1798236666000,'failed',1,0,'Läufer ✓ -800-1','api-1',1798237466336,30000,1798237496336,0,'catch-up',1798237466336,1798237466342,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"',NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(3,1798227021000,'success',1,0,'nnnnnnnnn-900-1','api-1',1798227921616,30000,1798227951616,0,'scheduled',1798227921616,1798227921622,NULL,NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(3,1798227121000,'failed',1,0,'nnnnnnnnn-800-1','api-1',1798227921623,30000,1798227951623,0,'catch-up',1798227921623,1798227921635,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO "leaselib_runs" VALUES(3,1798236566000,'success',1,0,'nnnnnnnnn-900-1','api-1',1798237466346,30000,1798237496346,0,'scheduled',1798237466346,1798237466354,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(3,1798236666000,'failed',1,0,'nnnnnnnnn-800-1','api-1',1798237466355,30000,1798237496355,0,'catch-up',1798237466355,1798237466361,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"',NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(4,1798227221000,'running',1,0,'lives-700-1','api-1',1798227921636,3000000000000,4798227921646,0,'scheduled',1798227921636,NULL,NULL,'{"page": 7, "names": ["L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''", null, 1.5]}','[]');
-INSERT INTO "leaselib_runs" VALUES(5,1798227321000,'running',1,1,'handed ov-600-1','api-1',1798227921649,30000,1798227921658,1,'manual',1798227921649,NULL,NULL,'[1, 2, 3]','[]');
-INSERT INTO "leaselib_runs" VALUES(6,1798227421000,'interrupted',3,0,'died-500-3','api-3',1798227921678,1,1798227921679,0,'takeover',1798227921678,1798227921685,'max_attempts',NULL,'[[1, "api-1", 1798227921659, 1798227921660, "expired"], [2, "api-2", 1798227921667, 1798227921668, "expired"]]');
-INSERT INTO "leaselib_runs" VALUES(7,1798227521000,'running',1,0,'dead-400-1','api-1',1798227921692,1,1798227921693,0,'scheduled',1798227921692,NULL,NULL,NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(8,1798227621000,'interrupted',1,0,'supersede-300-1','api-1',1798227921698,1,1798227921699,0,'scheduled',1798227921698,1798227921707,'superseded',NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(8,1798227721000,'success',1,0,'supersede-200-1','api-1',1798227921707,30000,1798227951707,0,'scheduled',1798227921707,1798227921713,NULL,NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(9,1798227921000,'success',1,0,'purged-0-1','api-1',1798227923057,30000,1798227953057,0,'scheduled',1798227923057,1798227923064,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(4,1798236766000,'running',1,0,'lives-700-1','api-1',1798237466363,3000000000000,4798237466371,0,'scheduled',1798237466363,NULL,NULL,'{"page": 7, "names": ["L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''", null, 1.5]}','[]');
+INSERT INTO "leaselib_runs" VALUES(5,1798236866000,'running',1,1,'handed ov-600-1','api-1',1798237466372,30000,1798237466379,1,'manual',1798237466372,NULL,NULL,'[1, 2, 3]','[]');
+INSERT INTO "leaselib_runs" VALUES(6,1798236966000,'interrupted',3,0,'died-500-3','api-3',1798237466405,1,1798237466406,0,'takeover',1798237466405,1798237466412,'max_attempts',NULL,'[[1, "api-1", 1798237466386, 1798237466387, "expired"], [2, "api-2", 1798237466395, 1798237466396, "expired"]]');
+INSERT INTO "leaselib_runs" VALUES(7,1798237066000,'running',1,0,'dead-400-1','api-1',1798237466415,1,1798237466416,0,'scheduled',1798237466415,NULL,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(8,1798237166000,'interrupted',1,0,'supersede-300-1','api-1',1798237466425,1,1798237466426,0,'scheduled',1798237466425,1798237466436,'superseded',NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(8,1798237266000,'success',1,0,'supersede-200-1','api-1',1798237466436,30000,1798237496436,0,'scheduled',1798237466436,1798237466446,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(9,1798237466000,'success',1,0,'purged-0-1','api-1',1798237468035,30000,1798237498035,0,'scheduled',1798237468035,1798237468042,NULL,NULL,'[]');
 CREATE INDEX leaselib_runs_running ON leaselib_runs (job_id, fence) WHERE status = 'running';
 CREATE INDEX leaselib_index_all ON leaselib_jobs (namespace, index_all, name) WHERE index_all NOT NULL;
 CREATE INDEX leaselib_index_code ON leaselib_jobs (namespace, index_code, name) WHERE index_code NOT NULL;
@@ -83,7 +83,7 @@ CREATE INDEX leaselib_index_due ON leaselib_jobs (namespace, handler, index_due,
 CREATE INDEX leaselib_index_requested ON leaselib_jobs (namespace, index_requested, name) WHERE index_requested NOT NULL;
 CREATE INDEX leaselib_index_expires ON leaselib_jobs (namespace, index_expires, name) WHERE index_expires NOT NULL;
 CREATE TRIGGER leaselib_reindex_pause AFTER UPDATE OF notes ON leaselib_jobs
-WHEN substr(old.notes, nullif(instr(old.notes, '"paused": ['), 0) + 11, 32) IS NOT substr(new.notes, nullif(instr(new.notes, '"paused": ['), 0) + 11, 32) AND new.index_all NOT NULL
+WHEN old.index_overdue IS new.index_overdue AND substr(old.notes, nullif(instr(old.notes, '"paused": ['), 0) + 11, 32) IS NOT substr(new.notes, nullif(instr(new.notes, '"paused": ['), 0) + 11, 32) AND new.index_all NOT NULL
 BEGIN
     UPDATE leaselib_jobs SET (index_paused, index_due, index_overdue) = (
         SELECT
