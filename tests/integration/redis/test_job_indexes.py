@@ -90,7 +90,7 @@ def test_ordinary_run_does_not_read_its_entries(primary, connect):
     update(store, JOB, **REGISTERED)
     request = scheduled_claim(to_ms(due(store)))
     commands = commands_of(primary, lambda: store.send_requests([request, finish(request)]))
-    assert commands["hmget"] == 3, "the job for the claim, and the run and the job for the completion"
+    assert commands["hmget"] == 2, "the job, once for the claim and once for the completion"
     assert "hget" not in commands
 
 
@@ -111,13 +111,16 @@ def test_claims_and_completions_leave_the_indexes_that_a_rebuild_produces(server
     if metadata:
         update(store, JOB, **metadata)
     slot_ms = to_ms(due(store))
-    runs = [scheduled_claim(slot_ms + offset)._replace(version=metadata.get("version")) for offset in range(7)]
-    last, with_input = runs[5]._replace(next_slot_ms=None), runs[6]._replace(run_input="{}")
+    runs = [scheduled_claim(slot_ms + offset)._replace(version=metadata.get("version")) for offset in range(9)]
+    last = runs[5]._replace(next_slot_ms=None)
+    with_input = [run._replace(run_input="{}") for run in runs[6:]]
     steps = [
         *(runs[0], runs[1], finish(runs[1]), finish(runs[0])),
         *(runs[2], requests.Release(JOB, runs[2].slot_ms, "token"), runs[3], finish(runs[3])),  # One is superseded.
         *(runs[4], finish(runs[4], "failed")),
-        *(last, finish(last), with_input, finish(with_input)),
+        *(last, finish(last)),
+        *(with_input[0], finish(with_input[0])),
+        *(with_input[1], with_input[2], finish(with_input[1]), finish(with_input[2])),
     ]
     for step in steps:
         response = store.send_request(step)

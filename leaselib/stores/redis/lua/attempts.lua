@@ -9,31 +9,26 @@ local function save_running(runs_key, field, run, checkpoint, is_shortened)
   if checkpoint ~= null then call('HSET', runs_key, field .. ':checkpoint', checkpoint) end
 end
 
--- Save an ended run together with its effect on the job's metadata and entries.
-local function save_outcome(runs_key, field, run, running)
+-- Save a run that has just ended. The result payload, if any, replaces the checkpoint.
+local function save_ended(runs_key, field, run, payload)
   local job = load_job(runs_key)
-  job.running = running
-  local fields = { [field] = encode(run), running = running }
+  job.running = table.concat(split_running(job.running, field), ' ')
+  local fields = { [field] = encode(run), running = job.running, [field .. ':checkpoint'] = optional(payload) }
   if record_end(job.metadata, run) then fields.notes = encode(job.metadata) end
   update_indexes(runs_key, job, fields)
   write_hash(runs_key, fields)
+  if payload == null then call('HDEL', runs_key, field .. ':checkpoint') end
+  unindex_run(runs_key, field)
 end
 
--- Save a run that has just ended. The result payload, if any, replaces the checkpoint.
-local function save_ended(runs_key, field, run, payload)
-  local running, metadata_text, swept = unpack(call('HMGET', runs_key, 'running', 'notes', 'swept'))
-  running = table.concat(split_running(running, field), ' ')
-  if run.status ~= 'success' or swept or string.find(metadata_text or '', '"failed"', 1, true) then
-    save_outcome(runs_key, field, run, running)
-  else
-    -- A success after a success leaves the metadata as it is. Without inputs, it changes no entry but `running`.
-    if running == '' and not sharded then remove_entry('running', job_name(runs_key)) end
-    call('HSET', runs_key, field, encode(run), 'running', running)
-  end
+-- Do what `save_ended` does for a job's only unfinished run, if the metadata does not change.
+local function save_plain_success(runs_key, field, run, payload, has_inputs)
+  index_plain_end(runs_key, has_inputs)
   if payload == null then
+    call('HSET', runs_key, field, encode(run), 'running', '')
     call('HDEL', runs_key, field .. ':checkpoint')
   else
-    call('HSET', runs_key, field .. ':checkpoint', payload)
+    call('HSET', runs_key, field, encode(run), 'running', '', field .. ':checkpoint', payload)
   end
   unindex_run(runs_key, field)
 end
@@ -51,7 +46,11 @@ function operations.heartbeat(runs_key, _, field, token, lease, checkpoint)
 end
 
 function operations.finish(runs_key, _, field, token, status, message, payload)
-  local run = load_run(runs_key, field)
+  local version, text, running, metadata_text, swept = unpack(call(
+    'HMGET', runs_key, 'version', field, 'running', 'notes', 'swept'
+  ))
+  check_layout(version)
+  local run = text and decode_run(text, field)
   if not run or run.token ~= token then return 0 end
   if run.status == status then
     -- The request was resent. Write the run again so that WAIT on this connection covers it.
@@ -60,7 +59,12 @@ function operations.finish(runs_key, _, field, token, status, message, payload)
   end
   if not is_held(run) then return 0 end
   end_run(run, status, message)
-  save_ended(runs_key, field, run, payload)
+  local may_have_failed = string.find(metadata_text or '', '"failed"', 1, true)
+  if status == 'success' and running == field and not may_have_failed then
+    save_plain_success(runs_key, field, run, payload, swept)
+  else
+    save_ended(runs_key, field, run, payload)
+  end
   return 1
 end
 

@@ -37,7 +37,7 @@ end
 local function index_times(metadata)
   local times = metadata.removed and {} or listed_job_times(metadata)
   for key in pairs(metadata) do
-    if string.sub(key, 1, #REQUEST_KEY_PREFIX) == REQUEST_KEY_PREFIX then times.requested = 0 end
+    if string.find(key, REQUEST_KEY_PREFIX, 1, true) == 1 then times.requested = 0 end
   end
   times.expires = metadata.expires
   return times

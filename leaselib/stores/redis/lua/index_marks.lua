@@ -8,7 +8,7 @@ local function mark_changed(name, stamp)
   local entries = load_indexed(name)
   entries.stamp = stamp
   call('ZADD', index_keys.marks, 'NX', now, ' ' .. name)
-  save_other_entries(name, entries)
+  save_indexed(name, entries)
 end
 
 function operations.mark_changed(_, _, name, stamp, is_started)

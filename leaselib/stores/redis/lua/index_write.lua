@@ -4,11 +4,11 @@
 -- one set. Its scores are 0, and its members sort by handler, time and job.
 --
 -- The hash `entries` holds each job's current entries, so that a write touches only the ones that change:
---   "running <job>", "overdue <job>"  the two entries that every run changes
---   "other <job>"                     all other entries, as a JSON object
+--   "<index> <job>"  the time in an index of HAS_OWN_FIELD. Runs change these entries without reading the others.
+--   "other <job>"    all other entries, as a JSON object
 
 local DUE_TIME_FORMAT = '%015.0f'
-local HAS_OWN_FIELD = { running = true, overdue = true }
+local HAS_OWN_FIELD = { running = true, abandoned = true, overdue = true }
 
 local function due_prefix(handler, time)
   return encode(handler) .. string.format(DUE_TIME_FORMAT, time - MIN_TIME_MS)
@@ -22,25 +22,27 @@ end
 
 -- Malformed entries count as missing, so that the next write replaces them.
 local function load_indexed(name)
-  local running, overdue, text = unpack(call(
-    'HMGET', index_keys.entries, 'running ' .. name, 'overdue ' .. name, 'other ' .. name
+  local running, abandoned, overdue, text = unpack(call(
+    'HMGET', index_keys.entries, 'running ' .. name, 'abandoned ' .. name, 'overdue ' .. name, 'other ' .. name
   ))
   local entries = text and try(decode, text)
   if type(entries) ~= 'table' then entries = {} end
-  entries.running, entries.overdue = tonumber(running), tonumber(overdue)
+  entries.running, entries.abandoned, entries.overdue = tonumber(running), tonumber(abandoned), tonumber(overdue)
   return entries
 end
 
-local function save_other_entries(name, entries)
-  local others = {}
+-- Save the entries that a job has. `remove_entry` deletes the own field of an entry that it no longer has.
+local function save_indexed(name, entries)
+  local fields, others = {}, {}
   for index, value in pairs(entries) do
-    if not HAS_OWN_FIELD[index] then others[index] = value end
+    if HAS_OWN_FIELD[index] then
+      fields[index .. ' ' .. name] = value
+    else
+      others[index] = value
+    end
   end
-  if next(others) then
-    call('HSET', index_keys.entries, 'other ' .. name, encode(others))
-  else
-    call('HDEL', index_keys.entries, 'other ' .. name)
-  end
+  fields['other ' .. name] = encode(others)
+  write_hash(index_keys.entries, fields)
 end
 
 local function add_entry(index, name, entries)
@@ -49,9 +51,7 @@ local function add_entry(index, name, entries)
     return
   end
   if index == 'listed' then call('SADD', job_set_key, name) end
-  local time = format_integer(entries[index])
-  call('ZADD', index_keys[index], time, name)
-  if HAS_OWN_FIELD[index] then call('HSET', index_keys.entries, index .. ' ' .. name, time) end
+  call('ZADD', index_keys[index], format_integer(entries[index]), name)
 end
 
 local function remove_entry(index, name, entries)
@@ -75,7 +75,11 @@ local function write_entries(name, old, new, rewrite)
   end
   if not changed and #outdated == 0 then return end
 
-  save_other_entries(name, new)
+  if next(new) then
+    save_indexed(name, new)
+  else
+    call('HDEL', index_keys.entries, 'other ' .. name)
+  end
   for _, index in ipairs(outdated) do remove_entry(index, name, old) end
   if not new.listed and (rewrite or old.listed or not old.all) then
     try(call, 'SREM', job_set_key, name) -- Older ACLs do not grant SREM.
@@ -99,13 +103,23 @@ end
 -- Do what `update_indexes` does after the start of such a run, without reading the job's entries.
 local function index_plain_start(runs_key, metadata)
   local name = job_name(runs_key)
-  local entries = { running = 0, overdue = overdue_time(metadata) }
-  add_entry('running', name, entries)
-  if entries.overdue then
-    add_entry('overdue', name, entries)
-  elseif metadata.overdue_after then -- No slot follows.
-    remove_entry('overdue', name)
+  local overdue = overdue_time(metadata)
+  call('ZADD', index_keys.running, '0', name)
+  if overdue then
+    call('ZADD', index_keys.overdue, format_integer(overdue), name)
+    call('HSET', index_keys.entries, 'running ' .. name, '0', 'overdue ' .. name, format_integer(overdue))
+  else
+    call('HSET', index_keys.entries, 'running ' .. name, '0')
+    if metadata.overdue_after then remove_entry('overdue', name) end -- No slot follows.
   end
+end
+
+-- Do what `update_indexes` does after a job's only unfinished run has ended without a change to the metadata.
+local function index_plain_end(runs_key, has_inputs)
+  if sharded then return end
+  local name = job_name(runs_key)
+  remove_entry('running', name)
+  if has_inputs then remove_entry('abandoned', name) end
 end
 
 local function reindex_job(runs_key, rewrite)
