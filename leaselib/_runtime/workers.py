@@ -51,7 +51,9 @@ class Workers:
         """
         if self._last_run_was_short and self.pool.has_queued_tasks:
             with self.pool.serial():
-                self._queue_drained.wait(self._group.settings.short_runs_wait_s)
+                if not self._queue_drained.wait(self._group.settings.short_runs_wait_s):
+                    # A long handler may not end for hours. Later batches must not wait for it again.
+                    self._last_run_was_short = False
 
     def wake_handler(self, attempt: ActiveAttempt) -> None:
         """Interrupt the waits of an attempt's handler."""
