@@ -38,7 +38,7 @@ class Registrar:
         self._warning_count = 0
 
     def due_ms(self, now_ms: int) -> int | None:
-        """Return when `tick` must be called. Rounds are spaced out while claims wait, as they would delay those."""
+        """Return when `tick` must be called. A round delays waiting claims, so rounds are rarer while any wait."""
         shard = self._shard
         if self._names or not shard.unregistered_jobs or not self._instance.announced or shard.stopping:
             return None
@@ -70,6 +70,7 @@ class Registrar:
 
     def _on_instances(self, states: list[JobState], entries: list[Entry], now_ms: int) -> None:
         self._names = []
+        self._report_backlog()
         own = self._instance.report()
         store_ms = self._shard.store_ms(now_ms)
         others = [other for other in registry.running_instances(entries, store_ms) if other.key != own.key]
@@ -85,6 +86,13 @@ class Registrar:
                 on_updated = partial(self._on_updated, state.job, job)
                 # A sharded store also updates its indexes, which share a shard with the metadata table.
                 self._shard.outbox.send(Query(update, on_updated, on_error, uses_metadata_table=True))
+
+    def _report_backlog(self) -> None:
+        """Publish whether new jobs remain, so that the overdue scan does not remove them as dropped by a deploy."""
+        registering = any(map(_next_round_has_new_job, self._instance.shards))
+        if registering != self._instance.registering:
+            self._instance.registering = registering
+            self._instance.report_outdated = True
 
     def _plan_registration(self, job: ScheduledJob, state: JobState, members: Membership) -> UpdateJobMetadata | None:
         if "version" in state.metadata:
@@ -134,3 +142,8 @@ class Registrar:
     def _retry(self, names: list[str], now_ms: int) -> None:
         self._shard.mark_unregistered(names)
         self._next_round_ms = now_ms + self._shard.timing.request_retry_ms
+
+
+def _next_round_has_new_job(shard: Shard) -> bool:
+    names = itertools.islice(shard.unregistered_jobs, MAX_JOBS_PER_ROUND)
+    return any(name in shard.jobs and not shard.jobs[name].registered for name in names)

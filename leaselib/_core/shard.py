@@ -45,6 +45,8 @@ class InstanceState:
     group: str | None = None
     """The digest of the jobs that the instance had when it first reported its presence."""
     related_groups: set[str] = field(default_factory=set)
+    registering: bool = False
+    """Whether further rounds are needed to register jobs for the first time."""
     announced: bool = False
     """Whether the store has a presence report of this instance."""
     report_outdated: bool = False
@@ -99,6 +101,7 @@ class InstanceState:
             job_count=sum(len(shard.jobs) - len(shard.stored_jobs) for shard in self.shards),
             handlers=tuple(sorted(self.handlers)),
             interval_ms=self.timing.presence_interval_ms or PRESENCE_INTERVAL_MS,
+            registering=self.registering,
         )
 
 

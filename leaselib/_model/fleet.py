@@ -93,14 +93,20 @@ class Fleet:
         return [] if is_group else instances
 
     def has_successor(self, instance: Instance) -> bool:
-        """Return whether an instance of the same application has started since this one and is running."""
-        return any(other.since > instance.since and _same_application(instance, other) for other in self.running)
+        """Return whether a newer instance of the same application is running and has registered all its jobs."""
+        newer = (other for other in self.running if other.since > instance.since and not is_registering(other))
+        return any(_same_application(instance, other) for other in newer)
 
 
 def holders_of(instance: Instance) -> tuple[str, ...]:
     """Return the instance's own holder and that of its group. An instance of an older release has neither."""
     report = instance.report
     return () if report is None or report.group is None else (report.key, report.group)
+
+
+def is_registering(instance: Instance) -> bool:
+    """Return whether an instance has jobs whose records do not show it yet."""
+    return instance.report is not None and instance.report.registering
 
 
 def _same_application(earlier: Instance, later: Instance) -> bool:

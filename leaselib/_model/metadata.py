@@ -274,6 +274,7 @@ class InstanceInfo(NamedTuple):
         job_count: The number of its jobs that are defined in code.
         handlers: The names of its handlers for stored jobs.
         interval_ms: How often it reports.
+        registering: Whether it has jobs that it has yet to register. A deploy has not dropped those.
     """
 
     name: str
@@ -288,6 +289,7 @@ class InstanceInfo(NamedTuple):
     job_count: int | None = None
     handlers: tuple[str, ...] = ()
     interval_ms: int = PRESENCE_INTERVAL_MS
+    registering: bool = False
 
     @property
     def entry_name(self) -> str:
@@ -320,6 +322,7 @@ class InstanceInfo(NamedTuple):
             "job_count": self.job_count,
             "handlers": self.handlers or None,
             "interval": None if self.interval_ms == PRESENCE_INTERVAL_MS else self.interval_ms,
+            "registering": self.registering or None,
         }
         present = {key: value for key, value in optional.items() if value is not None}
         return json.dumps({**required, **present})
@@ -341,6 +344,7 @@ class InstanceInfo(NamedTuple):
             job_count=_optional(fields.get("job_count"), int),
             handlers=tuple(_required(handler, str) for handler in fields.get("handlers", ())),
             interval_ms=_required(fields.get("interval", PRESENCE_INTERVAL_MS), int),
+            registering=bool(fields.get("registering")),
         )
 
 

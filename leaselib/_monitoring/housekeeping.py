@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from leaselib._model.fleet import Fleet, holders_of
+from leaselib._model.fleet import Fleet, holders_of, is_registering
 from leaselib._model.metadata import (
     REQUEST_KEY_PREFIX,
     EntryKind,
@@ -63,7 +63,10 @@ def _tidy_code_jobs(scan: Scan) -> None:
     """Remove the jobs that a deploy dropped and the registrations of dead holders. Skip this if nothing changed."""
     progress = scan.progress
     if progress.code == START:
-        instances = sorted((holders_of(one), one.report and one.report.related_groups) for one in scan.fleet.running)
+        instances = sorted(
+            (holders_of(one), one.report and one.report.related_groups, is_registering(one))
+            for one in scan.fleet.running
+        )
         stopped = sum(instance.stopped for instance in scan.fleet.instances)
         circumstances = short_digest(repr((instances, stopped, scan.now_ms // TIDY_INTERVAL_MS)))
         if circumstances == progress.tidied_for:
@@ -135,7 +138,9 @@ def _is_replaced(scan: Scan, group: list[Instance]) -> bool:
     jobs = [job for batch in _batches(names) if scan.should_continue() for job in scan.read(batch)]
     left_over = [job for job in jobs if job.versions and "since" not in job.state.metadata]
     started = max(instance.since for instance in group)
-    has_successor = any(instance.since > started for job in jobs for instance in job.running_instances)
+    has_successor = any(
+        instance.since > started and not is_registering(instance) for job in jobs for instance in job.running_instances
+    )
     dropped = [job for job in left_over if max(job.instances, key=lambda instance: instance.seen).stopped]
     removed: set[str] = set()
     if has_successor:

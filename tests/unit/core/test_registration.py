@@ -6,9 +6,10 @@ from leaselib._core.registrar import MAX_JOBS_PER_ROUND, MAX_WARNINGS
 from leaselib._model import registry
 from leaselib._model.metadata import ScheduleOverride
 from leaselib._model.requests import UpdateJobMetadata
+from leaselib._monitoring.overdue import find_overdue
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import MINUTE_MS
-from tests.support.harness import START_MS, Delivery, World, lost_request, lost_response, spec
+from tests.support.harness import START_MS, Delivery, Work, World, lost_request, lost_response, spec
 
 HOUR_S = 3_600
 
@@ -50,6 +51,22 @@ def test_registration_yields_to_waiting_claims_but_completes(interval_s, expecte
     first_ms, *_, last_ms = sorted(request.sent_ms for request in world.sent("update_metadata"))
     assert last_ms - first_ms in expected_span_ms
     assert all(schedules(world, name) for name in names)
+
+
+def test_scan_during_a_slow_registration_removes_only_the_job_that_the_deploy_dropped():
+    world = World()
+    world.work = lambda instance, attempt: Work(MINUTE_MS)
+    kept = [spec(f"job-{number}", every=HOUR_S, catch_up=0) for number in range(3 * MAX_JOBS_PER_ROUND)]
+    old = world.polling_instance(*kept, spec("dropped", every=HOUR_S, catch_up=0))
+    world.advance(2_000)
+    old.stop()
+    world.advance(1_000)
+    world.polling_instance(*kept, spec("busy", every=0.1), spec("waiting", every=0.1), name="b", workers=1)
+    for _ in range(10):
+        world.advance(500)
+        list(find_overdue(world.store, lambda: True))
+        assert len(set(world.store.jobs()) - {"dropped", "busy", "waiting"}) == len(kept)
+    assert "dropped" not in world.store.jobs()
 
 
 def test_change_of_one_job_touches_only_that_job():

@@ -108,6 +108,18 @@ def test_job_list_of_an_older_release_is_retired_after_a_clean_upgrade(records, 
     assert bool(records.store.list_entries(EntryKind.JOB_DEFINITIONS)) is not stopped
 
 
+def test_jobs_of_an_older_release_stay_until_its_successor_has_registered_all_jobs(records):
+    jobs = {"kept": HOURLY, "dropped": HOURLY}
+    register_instance(records.store, "old", jobs, records.wall_ms() - 1, ended=True)
+    records.run("dropped")
+    records.register("kept")
+    for registering, expected in [(True, ["dropped", "kept"]), (False, ["kept"])]:
+        records.running["a"] = records.running["a"]._replace(registering=registering)
+        records.set_time(0, 5)
+        records.scan()
+        assert listed(records) == expected
+
+
 def test_finished_one_offs_are_deleted_after_their_retention(records, monkeypatch):
     monkeypatch.setattr(housekeeping, "BATCH_SIZE", 2)
     for name in "abc":  # The store refuses to delete these, and they come first in the index.
