@@ -22,7 +22,7 @@ def check_arguments(kwargs: object) -> dict[str, Any]:
     """
     if not isinstance(kwargs, Mapping):
         raise ConfigurationError(f"kwargs must be a dict, got {type(kwargs).__name__}. Example: kwargs={{'user': 42}}")
-    _check_size(len(kwargs))
+    _check_size(len(kwargs))  # Each key takes at least one byte, so a huge mapping is refused before it is copied.
     arguments = dict(kwargs)
     _measure(arguments, "kwargs", depth=0, size=0)
     text = json.dumps(arguments, separators=(",", ":"), ensure_ascii=False)

@@ -50,7 +50,7 @@ class JobMetadata(TypedDict, total=False):
         expires: When the job and its runs may be deleted.
         version: For a stored job, the random identity of its definition. A claim for a new run must carry it.
         handler: For a stored job, the name of its handler.
-        retention: For a stored job, how many milliseconds after its last slot was claimed it expires.
+        retention: For a stored job, the milliseconds from the claim of its last slot until it expires.
         startup: The slot that instances share for the `run_on_start` run. Stores do not interpret it.
 
     Each `RunRequest` has a key of its own. No store interprets any other key.

@@ -78,7 +78,8 @@ class WorkerPool(Generic[Task]):
     def serial(self) -> Iterator[None]:
         """Keep workers from waking each other during the block, so that one of them runs the queued tasks in turn.
 
-        Tasks can wait behind a long one until the block ends, so it must be brief.
+        Tasks can wait behind a long one until the block ends, so it must be brief. If the blocks of several threads
+        overlap, the first one to end restores the usual behavior.
         """
         self._serial = True
         try:

@@ -134,7 +134,7 @@ class Workers:
         now_ms = clock.SYSTEM.boot_ms()
         coordinator = self._shards[attempt.shard].coordinator
         coordinator.end_attempt(attempt, now_ms, error, failure)
-        self._last_run_was_short = attempt.duration_ms == 0
+        self._last_run_was_short = attempt.duration_ms == 0  # Less than a millisecond.
         if not self.pool.has_queued_tasks:
             self._queue_drained.notify_all()
         for shard in self._shards.values():  # Any shard may have been waiting for a free worker.

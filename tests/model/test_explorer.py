@@ -55,6 +55,6 @@ def test_injected_bug_violates_its_invariant(mutant: Mutant) -> None:
         with pytest.MonkeyPatch.context() as patch:
             mutant.patch(patch)
             caught = Walk(seed).report().ids() & mutant.caught_by
-        if caught and not Walk(seed).report().violations:
+        if caught and not Walk(seed).report().violations:  # The same walk must pass without the bug.
             return
     pytest.fail(f"{mutant.walks} walks with {mutant.name} broke none of {sorted(mutant.caught_by)}")

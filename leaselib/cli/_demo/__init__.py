@@ -1,1 +1,4 @@
-"""The failover demo: `application` is what each instance runs, `scenario` kills them, `checks` verifies the result."""
+"""The failover demo.
+
+Each instance runs `application`. `scenario` kills the instances, and `checks` verifies the result.
+"""

@@ -94,7 +94,7 @@ def _schedule_field(job: JobView) -> Html:
     schedule = read_schedule(current)
     value = ""
     if isinstance(schedule, Cron) and current == f"cron {schedule.expression!r} {schedule.tz}":
-        value = f"{schedule.expression} {schedule.tz}"
+        value = f"{schedule.expression} {schedule.tz}"  # The short form suffices for a cron without further options.
     elif schedule is not None:
         value = schedule.describe()
     control = element("input", name="schedule", value=value, autocomplete="off", spellcheck="false")

@@ -46,6 +46,7 @@ def read_project_settings() -> ProjectSettings:
     options = _hosting.read_settings(config)
     url = _pop_url(options)
     test_url = options.pop("test_url", None)
+    # START defaults to true. If it is present but unset, as from a missing environment variable, it means false.
     start = _hosting.parse_start(options.pop("start", "START" not in config))
     if "time_zone" in options:
         if "tz" in options:

@@ -109,7 +109,7 @@ def encode_request(request: AnyRequest) -> str:
 
 def _to_storable_json(value: object) -> str:
     text = _to_json(value)
-    # JSON escapes every unstorable character, so most batches need no search for them.
+    # JSON writes every unstorable character as a \u escape, so a text without one contains none.
     return _to_json(_sanitize(value)) if "\\u" in text else text
 
 

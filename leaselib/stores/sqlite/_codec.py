@@ -68,6 +68,7 @@ def encode_metadata(metadata: JobMetadata, stored: JobMetadata, stored_json: str
     due_ms = metadata.get("due")
     if type(due_ms) is int and "due" in stored and metadata == {**stored, "due": due_ms}:
         old_member = f'"due": {stored["due"]}'
+        # Another program may have formatted the text differently, or nested a second "due" key in it.
         if old_member in stored_json and stored_json.count('"due"') == 1:
             return stored_json.replace(old_member, f'"due": {due_ms}')
     return json.dumps(metadata)

@@ -25,7 +25,7 @@ _NEW_PAUSE = _text_after("new", '"paused": [')
 _DUE = _text_after("new", '"due": ')
 _OVERDUE_AFTER = _text_after("new", '"overdue_after": ')
 
-# Older releases never change `index_overdue`, so the first condition saves this release's claims the text search.
+# The first condition skips the text search for a claim of this release. Older releases never change `index_overdue`.
 # CAST converts the number at the start of a text and ignores the rest.
 CREATE = f"""CREATE TRIGGER IF NOT EXISTS {NAME} AFTER UPDATE OF notes ON leaselib_jobs
 WHEN old.index_overdue IS new.index_overdue AND {_OLD_PAUSE} IS NOT {_NEW_PAUSE} AND new.index_all NOT NULL

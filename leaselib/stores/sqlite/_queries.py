@@ -26,8 +26,8 @@ GET_JOB = """
     WHERE j.namespace = :namespace AND j.name = :job
     GROUP BY j.id
 """
-# The last columns are the newest slot up to the horizon, and whether any run is unfinished. They let most claims do
-# without reading a run.
+# The last columns are the newest slot up to the horizon, and whether any run is unfinished. With these, most claims
+# need not read any run.
 GET_JOB_SUMMARY = f"""
     SELECT {_JOB},
         (SELECT max(slot_ms) FROM leaselib_runs WHERE job_id = j.id AND slot_ms <= :horizon_ms) AS newest_ms,

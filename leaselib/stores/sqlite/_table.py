@@ -269,7 +269,7 @@ class SQLiteTable:
         return self._decode_runs([row[_JOB_COLUMN_COUNT:] for row in rows])
 
     def _decode_runs(self, rows: list[Any]) -> list[Record]:
-        """Decode at least one run of the loaded job, oldest first, and include their fences in the job's record."""
+        """Decode the loaded job's runs, oldest first, and add their fences to its record. `rows` must not be empty."""
         runs = [_codec.decode_run(self._job.name, row) for row in rows]
         highest_fence = max(run.fence for run in runs)
         if highest_fence > self._job.record.fence:

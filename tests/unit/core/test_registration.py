@@ -43,6 +43,7 @@ def test_restart_with_the_same_jobs_writes_nothing():
 
 @pytest.mark.parametrize(("interval_s", "expected_span_ms"), [(0.5, range(1_900, 2_200)), (HOUR_S, range(200))])
 def test_registration_yields_to_waiting_claims_but_completes(interval_s, expected_span_ms):
+    """Three rounds are a second apart if frequent jobs keep claims waiting, and follow each other at once otherwise."""
     world = World()
     world.delivery = lambda batch: Delivery(out_ms=10, back_ms=10)
     names = [f"job-{number}" for number in range(3 * MAX_JOBS_PER_ROUND)]

@@ -59,9 +59,11 @@ function operations.finish(runs_key, _, field, token, status, message, payload)
   end
   if not is_held(run) then return 0 end
   end_run(run, status, message)
+  -- A success changes the metadata only if it clears `failed`. A false match merely takes the general path.
   local may_have_failed = string.find(metadata_text or '', '"failed"', 1, true)
   if status == 'success' and running == field and not may_have_failed then
-    save_plain_success(runs_key, field, run, payload, swept)
+    local has_inputs = swept -- The field exists once any run of the job has had an input.
+    save_plain_success(runs_key, field, run, payload, has_inputs)
   else
     save_ended(runs_key, field, run, payload)
   end

@@ -69,7 +69,7 @@ local function load_claim(runs_key, slots_key, request)
   local snapshot = {
     job = job,
     metadata = job.metadata,
-    has_plain_entries = has_plain_entries(job),
+    has_plain_entries = has_plain_entries(job), -- Evaluated here, because the decision modifies the metadata.
     ranges = trimmed_ranges(job.metadata, job.watermark),
     run = run, -- The claimed run, if it exists.
     running_fields = running_fields, -- The job's other running runs.

@@ -20,7 +20,7 @@ local function job_name(runs_key)
   return (string.gsub(encoded, '%%(%x%x)', function(hex) return string.char(tonumber(hex, 16)) end))
 end
 
--- Malformed entries count as missing, so that the next write replaces them.
+-- Malformed entries count as missing, so that the next `update_indexes` replaces them.
 local function load_indexed(name)
   local running, abandoned, overdue, text = unpack(call(
     'HMGET', index_keys.entries, 'running ' .. name, 'abandoned ' .. name, 'overdue ' .. name, 'other ' .. name
@@ -93,14 +93,15 @@ local function update_indexes(runs_key, job, unsaved, rewrite)
   write_entries(name, load_indexed(name), job_entries(runs_key, job, unsaved), rewrite)
 end
 
--- Return whether the job is indexed, and the start of a run without an input changes only `running` and `overdue`.
+-- Return whether a new run can change only the job's `running` and `overdue` entries. The job must be defined in code,
+-- have no pause or removal on record and no run with an input, and no older version may have started its last attempt.
 local function has_plain_entries(job)
   local metadata = job.metadata
   if sharded or job.indexed_fence ~= job.fence or job.swept then return false end
   return not (metadata.version or metadata.handler or metadata.removed or metadata.expires or metadata.paused)
 end
 
--- Do what `update_indexes` does after the start of such a run, without reading the job's entries.
+-- Do what `update_indexes` does after a new run has started, without reading the entries. See `has_plain_entries`.
 local function index_plain_start(runs_key, metadata)
   local name = job_name(runs_key)
   local overdue = overdue_time(metadata)

@@ -95,7 +95,7 @@ local function call(command, key, ...)
   return reply
 end
 
--- Format a number for a command or the reply. The operations of a batch share most of their times, so the results are cached.
+-- Format a number for a command or the reply. Results are cached, because a batch uses the same few times repeatedly.
 local formatted = {}
 local function format_integer(number)
   formatted[number] = formatted[number] or string.format('%.0f', number)
