@@ -5,6 +5,7 @@ This needs neither root nor a conda installation, only the `py-rattler` package.
 
 import argparse
 import asyncio
+import os
 from pathlib import Path
 
 from tests.support.programs import servers_folder
@@ -46,3 +47,6 @@ def main() -> None:
 
 if __name__ == "__main__":
     main()
+    # py-rattler's native threads outlive its calls and can crash the interpreter while it shuts down:
+    # https://github.com/PyO3/pyo3-async-runtimes/issues/40. The work is done, so skip the shutdown.
+    os._exit(0)
