@@ -9,16 +9,12 @@ from tests.simulation.generator import LONG_RUN_SEEDS, make_plan
 from tests.simulation.managed.generator import MANAGED_SEEDS
 from tests.simulation.real_store import simulate_on
 from tests.simulation.timeline import relative_times
+from tests.support.reverted_fixes import DEFECTS, replace_once
 from tests.support.store_registry import STORES
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
 BACKENDS = ["sqlite", "redis", "postgres", pytest.param("redis-cluster", marks=pytest.mark.long)]
-INCOMPLETE_INDEX = {
-    b"if run.status == 'running' then index_run(runs_key, field, run) end": b"",
-    b"  index_run(runs_key, field, run)\n": b"  if run.released then index_run(runs_key, field, run) end\n",
-}
-"""Replacements in the Lua script that keep claims and heartbeats from indexing a run."""
 
 
 @pytest.fixture
@@ -54,11 +50,10 @@ def test_invariants_hold_with_stored_jobs_and_clients(real_store, effort):
 @pytest.mark.long
 @pytest.mark.parametrize("backend", ["redis"])
 def test_incomplete_lease_index_is_detected(real_store, effort, monkeypatch):
-    """Make Redis index a run only when it is released or a second instance asks about it."""
-    text, _ = _script.text_and_digest()
-    for original, replacement in INCOMPLETE_INDEX.items():
-        assert text.count(original) == 1, "the script has changed; update INCOMPLETE_INDEX"
-        text = text.replace(original, replacement)
+    source = _script.text_and_digest()[0].decode()
+    for edit in DEFECTS["incomplete lease index"]:
+        source = replace_once(source, edit.original, edit.replacement)
+    text = source.encode()
     monkeypatch.setattr(_script, "text_and_digest", lambda: (text, hashlib.sha1(text).hexdigest().encode()))
     seeds = LONG_RUN_SEEDS[: 3 * effort]
     detected = []

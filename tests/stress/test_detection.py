@@ -8,6 +8,7 @@ from tests.stress.checks import check_report, run_scenario
 from tests.stress.scenarios import make_scenario
 from tests.support.programs import PROJECT_ROOT
 from tests.support.releases import PREVIOUS_RELEASE, extract_release
+from tests.support.reverted_fixes import DEFECTS, replace_once
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(600)]
 
@@ -24,19 +25,23 @@ def test_defect_of_the_previous_release_is_detected(workload, invariant, new_sto
     assert_detected(workload, invariant, new_store, effort, extract_release(PREVIOUS_RELEASE, tmp_path))
 
 
-@pytest.mark.parametrize("workload", ["idle", "short-timeouts"])
-@pytest.mark.parametrize("backend", ["memory"])
-def test_lost_wake_up_in_the_current_pool_is_detected(workload, new_store, effort, tmp_path):
-    """Let a worker exit after its idle timeout without checking for a wake-up that arrived at the same moment."""
+@pytest.mark.parametrize(
+    ("workload", "backend", "invariant", "defect"),
+    [
+        ("idle", "memory", "L1", "lost wake-up"),
+        ("short-timeouts", "memory", "L1", "lost wake-up"),
+        ("restarts", "redis", "L2", "incomplete lease index"),
+        ("heartbeat-failures", "memory", "S10", "unlimited hand-overs"),
+    ],
+)
+def test_reverted_fix_is_detected(workload, invariant, defect, new_store, effort, tmp_path):
     package = shutil.copytree(
         PROJECT_ROOT / "leaselib", tmp_path / "leaselib", ignore=shutil.ignore_patterns("__pycache__")
     )
-    pool = package / "_runtime" / "worker_pool.py"
-    statement = "self._idle_workers -= 1\n"
-    source = pool.read_text()
-    assert source.count(statement) == 1, "the pool has changed; update this test"
-    pool.write_text(source.replace(statement, f"{statement}            if timed_out: return False\n"))
-    assert_detected(workload, "L1", new_store, effort, tmp_path)
+    for path, original, replacement in DEFECTS[defect]:
+        file = package / path
+        file.write_text(replace_once(file.read_text(), original, replacement))
+    assert_detected(workload, invariant, new_store, effort, tmp_path)
 
 
 def assert_detected(workload, invariant, new_store, effort, package_root):

@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from leaselib import SQLiteStore
-from leaselib._util import clock
+from leaselib._util import clock, randomness
 from leaselib.stores.sqlite import _locking
 from tests.support import history
 from tests.support.cluster import SLACK_S, Cluster
@@ -74,6 +74,7 @@ def slow_lock_retry(folder, *, mutated):
         blocker.execute("BEGIN IMMEDIATE")
         patch.setattr(clock, "sleep", sleep)
         patch.setattr(_locking, "MAX_COOLDOWN_S", 0)
+        patch.setattr(randomness.SYSTEM, "uniform", max)  # Always draw the longest delay.
         if mutated:
             patch.setattr(_locking, "MIN_RETRY_DELAY_S", 2)
             patch.setattr(_locking, "MAX_RETRY_DELAY_S", 4)
