@@ -55,6 +55,7 @@ class Registrar:
         self._names = list(itertools.islice(waiting, MAX_JOBS_PER_ROUND))
         for name in self._names:
             del waiting[name]
+            self._shard.new_jobs.discard(name)
         self._shard.outbox.send(Query(GetJobStates(tuple(self._names), counted=1), self._on_states, self._on_error))
 
     def _on_states(self, states: list[JobState | StoreError], now_ms: int) -> None:
@@ -70,7 +71,7 @@ class Registrar:
 
     def _on_instances(self, states: list[JobState], entries: list[Entry], now_ms: int) -> None:
         self._names = []
-        self._report_backlog()
+        self._instance.update_registering()
         own = self._instance.report()
         store_ms = self._shard.store_ms(now_ms)
         others = [other for other in registry.running_instances(entries, store_ms) if other.key != own.key]
@@ -86,13 +87,6 @@ class Registrar:
                 on_updated = partial(self._on_updated, state.job, job)
                 # A sharded store also updates its indexes, which share a shard with the metadata table.
                 self._shard.outbox.send(Query(update, on_updated, on_error, uses_metadata_table=True))
-
-    def _report_backlog(self) -> None:
-        """Publish whether new jobs remain, so that the overdue scan does not remove them as dropped by a deploy."""
-        registering = any(map(_next_round_has_new_job, self._instance.shards))
-        if registering != self._instance.registering:
-            self._instance.registering = registering
-            self._instance.report_outdated = True
 
     def _plan_registration(self, job: ScheduledJob, state: JobState, members: Membership) -> UpdateJobMetadata | None:
         if "version" in state.metadata:
@@ -142,8 +136,3 @@ class Registrar:
     def _retry(self, names: list[str], now_ms: int) -> None:
         self._shard.mark_unregistered(names)
         self._next_round_ms = now_ms + self._shard.timing.request_retry_ms
-
-
-def _next_round_has_new_job(shard: Shard) -> bool:
-    names = itertools.islice(shard.unregistered_jobs, MAX_JOBS_PER_ROUND)
-    return any(name in shard.jobs and not shard.jobs[name].registered for name in names)

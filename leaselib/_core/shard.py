@@ -88,6 +88,13 @@ class InstanceState:
         definition = RunInput.decode(record.run_input).definition
         return definition is None or bind_handler(self.handlers, definition) is not None
 
+    def update_registering(self) -> None:
+        """Publish whether new jobs await registration, so that the overdue scan does not take them for dropped ones."""
+        registering = any(shard.new_jobs for shard in self.shards)
+        if registering != self.registering:
+            self.registering = registering
+            self.report_outdated = True
+
     def report(self, *, stopped: bool = False) -> InstanceInfo:
         """Return the instance's presence report."""
         return InstanceInfo(
@@ -115,6 +122,7 @@ class Shard:
         stale_jobs: An ordered set of the names of jobs whose stored state must be loaded.
         unregistered_jobs: An ordered set of the names of jobs in code whose records may not show this instance's
             definition, or may still show it after a removal.
+        new_jobs: The names in `unregistered_jobs` that this instance has never registered.
     """
 
     def __init__(self, name: str, instance: InstanceState, effects: Effects, random: RandomSource) -> None:
@@ -130,6 +138,7 @@ class Shard:
         self.stored_jobs: dict[str, ScheduledJob] = {}
         self.stale_jobs: dict[str, None] = {}
         self.unregistered_jobs: dict[str, None] = {}
+        self.new_jobs: set[str] = set()
 
     @property
     def is_one_of_many(self) -> bool:
@@ -151,8 +160,11 @@ class Shard:
 
     def mark_unregistered(self, job_names: Iterable[str]) -> None:
         """Request that the records of these jobs be compared with this instance's definitions."""
-        if self.timing.presence_interval_ms is not None:
-            self.unregistered_jobs.update(dict.fromkeys(name for name in job_names if name not in self.stored_jobs))
+        if self.timing.presence_interval_ms is None:
+            return
+        names = [name for name in job_names if name not in self.stored_jobs]
+        self.unregistered_jobs.update(dict.fromkeys(names))
+        self.new_jobs.update(name for name in names if name in self.jobs and not self.jobs[name].registered)
 
     def load_job(self, name: str) -> None:
         """Request the state of a job of any shard. A job that this instance does not have may be a stored one."""

@@ -4,7 +4,7 @@ import pytest
 
 from leaselib._core.registrar import MAX_JOBS_PER_ROUND, MAX_WARNINGS
 from leaselib._model import registry
-from leaselib._model.metadata import ScheduleOverride
+from leaselib._model.metadata import EntryKind, ScheduleOverride
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._monitoring.overdue import find_overdue
 from leaselib.errors import StoreError
@@ -68,6 +68,43 @@ def test_scan_during_a_slow_registration_removes_only_the_job_that_the_deploy_dr
         list(find_overdue(world.store, lambda: True))
         assert len(set(world.store.jobs()) - {"dropped", "busy", "waiting"}) == len(kept)
     assert "dropped" not in world.store.jobs()
+
+
+def reports_registering(world):
+    """Return whether the only instance's stored report says that it has jobs to register."""
+    (report,) = registry.running_instances(world.store.list_entries(EntryKind.INSTANCES), world.store_ms)
+    return report.registering
+
+
+def test_first_report_says_that_jobs_await_registration():
+    world = World()
+    world.delivery = lambda batch: Delivery(out_ms=10, back_ms=10)
+    names = [f"job-{number}" for number in range(3 * MAX_JOBS_PER_ROUND)]
+    world.polling_instance(*(spec(name, every=HOUR_S, catch_up=0) for name in names))
+    while not world.store.list_entries(EntryKind.INSTANCES):
+        world.advance(10)
+    assert reports_registering(world)
+    world.advance(2_000)
+    assert not reports_registering(world)
+
+
+def test_new_job_is_reported_while_it_waits_behind_registered_jobs():
+    world = World()
+    world.work = lambda instance, attempt: Work(10 * MINUTE_MS)
+    jobs = [spec(f"job-{number}", every=HOUR_S, catch_up=0) for number in range(6 * MAX_JOBS_PER_ROUND)]
+    a = world.polling_instance(*jobs, spec("busy", every=0.1), spec("waiting", every=0.1), workers=1)
+    world.advance(10_000)
+    assert not reports_registering(world)
+    # Start the periodic check of all records. Waiting claims slow it down to one round a second.
+    (shard,) = a.coordinator.instance.shards
+    shard.mark_unregistered(shard.jobs)
+    a.add(spec("new", every=HOUR_S, catch_up=0))
+    world.advance(2_000)
+    assert not schedules(world, "new")
+    assert reports_registering(world)
+    world.advance(10_000)
+    assert schedules(world, "new")
+    assert not reports_registering(world)
 
 
 def test_change_of_one_job_touches_only_that_job():
