@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal, TypedDict
 
 from leaselib._config.handlers import handler_of
@@ -89,9 +89,19 @@ class JobOptions:
     around: Around | None
     ping: PingURLs | None
     run_on_start: bool
-    margin_ms: int
-    call_timeout_ms: int
-    beat_timeout_ms: int
+    margin_ms: int = field(init=False)
+    call_timeout_ms: int = field(init=False)
+    beat_timeout_ms: int = field(init=False)
+
+    def __post_init__(self) -> None:
+        # Every run reads these values several times, so they are fields instead of properties.
+        derived = {
+            "margin_ms": min(self.heartbeat_ms, self.lease_ms // 4),
+            "call_timeout_ms": max(50, min(10_000, self.lease_ms // 3)),
+            "beat_timeout_ms": max(50, min(self.heartbeat_ms, self.lease_ms // HEARTBEATS_PER_LEASE)),
+        }
+        for name, value in derived.items():
+            object.__setattr__(self, name, value)
 
     def unusual(self) -> dict[str, Any]:
         """Return the options that differ from their defaults. The keys are stored, so they must never change."""
@@ -197,9 +207,6 @@ def job_options(given: Mapping[str, Any], caller: Callable[..., Any] | None = No
         around=_combine_around(given.get("around")),
         ping=ping_urls(given.get("ping")),
         run_on_start=check_bool("run_on_start", given.get("run_on_start", False)),
-        margin_ms=min(heartbeat_ms, lease_ms // 4),
-        call_timeout_ms=max(50, min(10_000, lease_ms // 3)),
-        beat_timeout_ms=max(50, min(heartbeat_ms, lease_ms // HEARTBEATS_PER_LEASE)),
     )
 
 
