@@ -139,7 +139,6 @@ class Presence(ControlRequest[bool]):
         instance = self._instance
         if instance.group is None:
             instance.group = self._form_group()
-            instance.update_registering()
         instance.report_outdated = False
         report = instance.report(stopped=self._shard.stopping)
         return PutEntry(EntryKind.INSTANCES, report.entry_name, report.encode(), keep=MAX_INSTANCE_ENTRIES)

@@ -87,11 +87,13 @@ class Coordinator:
             self._detach_job(self.jobs[job.name], self.main.last_response_ms or 0)
         self._attach(job)
         self._startup.job_added(job)
+        self._shard.new_jobs.add(job)
         self._definition_changed(job.name)
         self.refresh_job(job.name)
 
     def remove_job(self, name: str, now_ms: int) -> None:
         """Stop claiming a job. Its running attempts continue."""
+        self._shard.stop_awaiting_registration(self.jobs[name])
         self._detach_job(self.jobs[name], now_ms)
         self._shard.stale_jobs.pop(name, None)
         self._definition_changed(name)

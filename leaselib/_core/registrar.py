@@ -55,7 +55,6 @@ class Registrar:
         self._names = list(itertools.islice(waiting, MAX_JOBS_PER_ROUND))
         for name in self._names:
             del waiting[name]
-            self._shard.new_jobs.discard(name)
         self._shard.outbox.send(Query(GetJobStates(tuple(self._names), counted=1), self._on_states, self._on_error))
 
     def _on_states(self, states: list[JobState | StoreError], now_ms: int) -> None:
@@ -63,15 +62,16 @@ class Registrar:
         for name, state in zip(self._names, states, strict=True):
             if not isinstance(state, StoreError):
                 readable.append(state)
-            elif state.transient:  # Recovery reports any other error.
+            elif state.transient:
                 self._retry([name], now_ms)
+            else:  # Recovery reports this error.
+                self._shard.stop_awaiting_registration(self._shard.jobs.get(name))
         on_instances = partial(self._on_instances, readable)
         request = ListEntries(EntryKind.INSTANCES)
         self._shard.outbox.send(Query(request, on_instances, self._on_error, uses_metadata_table=True))
 
     def _on_instances(self, states: list[JobState], entries: list[Entry], now_ms: int) -> None:
         self._names = []
-        self._instance.update_registering()
         own = self._instance.report()
         store_ms = self._shard.store_ms(now_ms)
         others = [other for other in registry.running_instances(entries, store_ms) if other.key != own.key]
@@ -83,7 +83,7 @@ class Registrar:
             else:
                 update = self._plan_registration(job, state, members)
             if update is not None:
-                on_error = partial(self._on_update_error, state.job)
+                on_error = partial(self._on_update_error, state.job, job)
                 on_updated = partial(self._on_updated, state.job, job)
                 # A sharded store also updates its indexes, which share a shard with the metadata table.
                 self._shard.outbox.send(Query(update, on_updated, on_error, uses_metadata_table=True))
@@ -94,6 +94,7 @@ class Registrar:
                 f"Job {job.name!r} does not run, because a stored job has the same name. Rename the job, or call "
                 f"store.delete_job({job.name!r})."
             )
+            self._shard.stop_awaiting_registration(job)
             return None
         if not job.disagreement_reported and (warning := find_disagreement(job, state, members)):
             job.disagreement_reported = True
@@ -101,8 +102,12 @@ class Registrar:
         self._remember_related_groups(state, members)
         update = plan_registration(job, state, members)
         if update is None:
-            job.registered = True
+            self._mark_registered(job)
         return update
+
+    def _mark_registered(self, job: ScheduledJob) -> None:
+        job.registered = True
+        self._shard.stop_awaiting_registration(job)
 
     def _remember_related_groups(self, state: JobState, members: Membership) -> None:
         related = self._instance.related_groups
@@ -123,11 +128,13 @@ class Registrar:
         if not updated:
             self._shard.mark_unregistered([name])  # Another instance has changed the record, so read it again.
         elif job is not None:
-            job.registered = True
+            self._mark_registered(job)
 
-    def _on_update_error(self, name: str, error: StoreError, now_ms: int) -> None:
+    def _on_update_error(self, name: str, job: ScheduledJob | None, error: StoreError, now_ms: int) -> None:
         if error.transient or error.job is None:
             self._retry([name], now_ms)
+        else:
+            self._shard.stop_awaiting_registration(job)
 
     def _on_error(self, error: StoreError, now_ms: int) -> None:
         self._retry(self._names, now_ms)

@@ -45,8 +45,6 @@ class InstanceState:
     group: str | None = None
     """The digest of the jobs that the instance had when it first reported its presence."""
     related_groups: set[str] = field(default_factory=set)
-    registering: bool = False
-    """Whether further rounds are needed to register jobs for the first time."""
     announced: bool = False
     """Whether the store has a presence report of this instance."""
     report_outdated: bool = False
@@ -88,13 +86,6 @@ class InstanceState:
         definition = RunInput.decode(record.run_input).definition
         return definition is None or bind_handler(self.handlers, definition) is not None
 
-    def update_registering(self) -> None:
-        """Publish whether new jobs await registration, so that the overdue scan does not take them for dropped ones."""
-        registering = any(shard.new_jobs for shard in self.shards)
-        if registering != self.registering:
-            self.registering = registering
-            self.report_outdated = True
-
     def report(self, *, stopped: bool = False) -> InstanceInfo:
         """Return the instance's presence report."""
         return InstanceInfo(
@@ -108,7 +99,7 @@ class InstanceState:
             job_count=sum(len(shard.jobs) - len(shard.stored_jobs) for shard in self.shards),
             handlers=tuple(sorted(self.handlers)),
             interval_ms=self.timing.presence_interval_ms or PRESENCE_INTERVAL_MS,
-            registering=self.registering,
+            registering=any(shard.new_jobs for shard in self.shards),
         )
 
 
@@ -122,7 +113,8 @@ class Shard:
         stale_jobs: An ordered set of the names of jobs whose stored state must be loaded.
         unregistered_jobs: An ordered set of the names of jobs in code whose records may not show this instance's
             definition, or may still show it after a removal.
-        new_jobs: The names in `unregistered_jobs` that this instance has never registered.
+        new_jobs: The jobs in code that await their first registration. The presence report says whether there are
+            any, so that the overdue scan does not mistake them for jobs that a deploy has dropped.
     """
 
     def __init__(self, name: str, instance: InstanceState, effects: Effects, random: RandomSource) -> None:
@@ -138,7 +130,7 @@ class Shard:
         self.stored_jobs: dict[str, ScheduledJob] = {}
         self.stale_jobs: dict[str, None] = {}
         self.unregistered_jobs: dict[str, None] = {}
-        self.new_jobs: set[str] = set()
+        self.new_jobs: set[ScheduledJob] = set()
 
     @property
     def is_one_of_many(self) -> bool:
@@ -160,11 +152,15 @@ class Shard:
 
     def mark_unregistered(self, job_names: Iterable[str]) -> None:
         """Request that the records of these jobs be compared with this instance's definitions."""
-        if self.timing.presence_interval_ms is None:
-            return
-        names = [name for name in job_names if name not in self.stored_jobs]
-        self.unregistered_jobs.update(dict.fromkeys(names))
-        self.new_jobs.update(name for name in names if name in self.jobs and not self.jobs[name].registered)
+        if self.timing.presence_interval_ms is not None:
+            self.unregistered_jobs.update(dict.fromkeys(name for name in job_names if name not in self.stored_jobs))
+
+    def stop_awaiting_registration(self, job: ScheduledJob | None) -> None:
+        """Record that a job has been registered or removed, or that it cannot be registered."""
+        if job in self.new_jobs:
+            self.new_jobs.remove(job)
+            if not self.new_jobs:
+                self.instance.report_outdated = True
 
     def load_job(self, name: str) -> None:
         """Request the state of a job of any shard. A job that this instance does not have may be a stored one."""

@@ -8,6 +8,7 @@ from leaselib._model.metadata import EntryKind, ScheduleOverride
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._monitoring.overdue import find_overdue
 from leaselib.errors import StoreError
+from leaselib.schedules import Every
 from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import START_MS, Delivery, Work, World, lost_request, lost_response, spec
 
@@ -104,6 +105,50 @@ def test_new_job_is_reported_while_it_waits_behind_registered_jobs():
     assert reports_registering(world)
     world.advance(10_000)
     assert schedules(world, "new")
+    assert not reports_registering(world)
+
+
+def failing(kind, error):
+    """Return a delivery rule that fails each request of this kind that concerns the job `x`."""
+
+    def concerns_x(request):
+        return request.kind == kind and (request.job == "x" or "x" in getattr(request.body, "jobs", ()))
+
+    return lambda batch: Delivery(out_ms=5, back_ms=5, error=error, affects=concerns_x)
+
+
+@pytest.mark.parametrize("kind", ["states", "update_metadata"])
+def test_job_survives_a_deploy_although_its_registration_keeps_failing(kind):
+    world = World()
+    kept = [spec(name, every=HOUR_S, catch_up=0) for name in ("w", "x")]
+    old = world.polling_instance(*kept, spec("dropped", every=HOUR_S, catch_up=0))
+    world.advance(2_000)
+    old.stop()
+    world.advance(1_000)
+    world.delivery = failing(kind, StoreError("busy", transient=True, job="x"))
+    world.polling_instance(*kept, name="b")
+    world.advance(20_000)
+    list(find_overdue(world.store, lambda: True))
+    assert reports_registering(world)
+    assert "x" in world.store.jobs()
+    world.restore()
+    world.advance(20_000)
+    list(find_overdue(world.store, lambda: True))
+    assert sorted(world.store.jobs()) == ["w", "x"]
+
+
+@pytest.mark.parametrize("cause", ["removed", "stored job with that name", "malformed record"])
+def test_job_that_cannot_be_registered_is_not_awaited(cause):
+    world = World()
+    if cause == "stored job with that name":
+        world.store.put_job("x", "send", Every(HOUR_S))
+    else:
+        world.delivery = failing("update_metadata", StoreError(cause, transient=cause == "removed", job="x"))
+    a = world.polling_instance(spec("x", every=HOUR_S, catch_up=0))
+    world.advance(2_000)
+    if cause == "removed":
+        a.remove("x")
+    world.advance(2_000)
     assert not reports_registering(world)
 
 
