@@ -86,7 +86,7 @@ class GracefulShutdown:
         if self._schedulers_stopped:
             signal.signal(self._number, signal.SIG_DFL)
             signal.raise_signal(self._number)
-            os._exit(128 + self._number)  # The kernel ignores the default action for PID 1 of a container.
+            os._exit(128 + self._number)  # Reached as PID 1 of a container, where the default action is ignored.
         if self._exiting_pid == os.getpid():
             return
         self._exiting_pid = os.getpid()
@@ -105,7 +105,8 @@ class GracefulShutdown:
             while isinstance(signal.getsignal(self._number), SignalHook):
                 clock.sleep(EXIT_POLL_INTERVAL_S)
                 os.kill(os.getpid(), self._number)
-            # The application's own handler forwarded the signal to this one, and decides how the process ends.
+            # Reached only if the application replaced this handler with one that forwards to it.
+            # That handler decides how the process ends.
             self._exiting_pid = None
 
     def _wait_for_termination(self) -> None:
@@ -156,7 +157,7 @@ def _has_default_action(number: signal.Signals) -> bool:
     if signal.getsignal(number) != signal.SIG_DFL or detection.loaded_module("uwsgi") is not None:
         return False
     try:
-        status = Path("/proc/self/status").read_text("ascii")
+        status = Path("/proc/self/status").read_text("ascii", "replace")  # The process name may be any bytes.
         caught_mask = int(status.partition("SigCgt:")[2].split()[0], 16)
     except (OSError, IndexError, ValueError):  # Only Linux provides this mask.
         return True

@@ -126,8 +126,14 @@ def test_applications_sigterm_handler_is_kept(tmp_path, setup, output):
     assert outcome == Outcome(status=3, output=output, runs=["running"])
 
 
-def test_sigterm_handler_installed_in_c_is_kept(tmp_path):
-    setup = "import faulthandler; faulthandler.register(signal.SIGTERM, open('trace', 'w'))"
+@pytest.mark.parametrize("process_name", [b"worker", "büro".encode(), b"\xff"])
+def test_sigterm_handler_installed_in_c_is_kept(tmp_path, process_name):
+    setup = f"""
+        import faulthandler
+        faulthandler.register(signal.SIGTERM, open("trace", "w"))
+        with open("/proc/self/comm", "wb") as name_file:
+            name_file.write({process_name!r})
+    """
     outcome = run_script(tmp_path, setup, "start_work(); send_sigterm(); os._exit(3)")
     assert outcome == Outcome(status=3, output="", runs=["running"])
     assert (tmp_path / "trace").read_text()
