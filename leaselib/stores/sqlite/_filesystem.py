@@ -10,7 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 
 MOUNT_TABLE = Path("/proc/self/mountinfo")
+DF_TIMEOUT_S = 5
 
+# "network" matches the "network share" that `detect_type` returns on Windows and macOS.
 _SHARED_TYPES = re.compile(
     "network|nfs|cifs|smb|9p|afs|afpfs|ceph|gluster|lustre|gpfs|gfs|ocfs|pvfs|orangefs|beegfs|virtiofs|vboxsf|vmhgfs|"
     "prl_fs|fakeowner|sshfs|s3|rclone|davfs|curlftpfs|grpcfuse|osxfs|juicefs|blobfuse|moosefs|seaweedfs|gvfs|gcsfuse"
@@ -43,7 +45,11 @@ def detect_type(real_path: str) -> str:
 
 
 def _is_remote_on_macos(directory: Path) -> bool:
-    """Return whether df reports a source other than a local device."""
-    result = subprocess.run(["/bin/df", "-P", directory], capture_output=True, check=False)  # noqa: S603
+    """Return whether df reports a source other than a local device. Return False if df fails."""
+    command = ["/bin/df", "-P", str(directory)]
+    try:
+        result = subprocess.run(command, capture_output=True, check=False, timeout=DF_TIMEOUT_S)  # noqa: S603
+    except (OSError, subprocess.TimeoutExpired):
+        return False
     rows = result.stdout.splitlines()[1:]
     return any(not row.startswith(b"/dev/") for row in rows)

@@ -352,6 +352,17 @@ def test_network_share_is_detected_on_macos(tmp_path, monkeypatch, device, refus
         assert "type network share" in str(repeatable_error(SQLiteStore(tmp_path / "leases.db")))
 
 
+@pytest.mark.parametrize("error", [PermissionError(), subprocess.TimeoutExpired("df", 5)])
+def test_file_system_is_unknown_on_macos_if_df_fails(tmp_path, monkeypatch, error):
+    def fail(*_, **__):
+        raise error
+
+    monkeypatch.setattr(_filesystem, "MOUNT_TABLE", tmp_path / "no proc")
+    monkeypatch.setattr(sys, "platform", "darwin")
+    monkeypatch.setattr(subprocess, "run", fail)
+    assert _filesystem.detect_type(str(tmp_path / "leases.db")) == ""
+
+
 @pytest.mark.parametrize(
     ("path", "refused"),
     [
