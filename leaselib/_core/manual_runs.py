@@ -5,7 +5,10 @@ from __future__ import annotations
 from leaselib._core.state import PendingClaim, ScheduledJob
 
 MAX_MANUAL_LEAD_MS = 500
-"""Manual slots stay unique by running ahead of the clock. A larger lead means that the clock was set back."""
+"""Manual runs that are requested in the same millisecond get consecutive slots, which may be ahead of the clock.
+
+A lead of this size or more means that the clock was set back.
+"""
 
 
 def next_manual_slot_ms(job: ScheduledJob, store_ms: int) -> int:
@@ -22,11 +25,12 @@ def find_displaced_slot(manual: PendingClaim) -> PendingClaim | None:
     The catch-up of a job that has never run is not protected, because the slot precedes the job itself.
     """
     job = manual.job
-    slot = job.next_claim
-    if slot is None or job.options.overlap != "skip" or slot.slot_ms > manual.slot_ms:
+    due_claim = job.next_claim
+    if due_claim is None or job.options.overlap != "skip" or due_claim.slot_ms > manual.slot_ms:
         return None
-    if slot.reason == "catch-up" and not job.has_run and job.stored is None:
+    if due_claim.reason == "catch-up" and not job.has_run and job.stored is None:
         return None
-    is_in_this_batch = slot.token is not None and not slot.unconfirmed
-    # A one-off that is refused stays due, so it is safe only once it has started.
-    return None if is_in_this_batch and not slot.is_one_off else slot
+    # A claim that is already in this batch is decided before the manual one, so it is safe.
+    # A one-off is the exception: if it is refused, it stays due and could still be superseded.
+    is_in_this_batch = due_claim.token is not None and not due_claim.unconfirmed
+    return None if is_in_this_batch and not due_claim.is_one_off else due_claim

@@ -1,4 +1,7 @@
-"""Work out which definitions a job has, which of them is in force, and who can run it."""
+"""Work out which definitions a job has, which of them is in force, and who can run it.
+
+A `Holding` is one definition of a job together with the instances that have it.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Schedule, parse_schedule
 
 MAX_FORMER_INSTANCES = 3
-"""How many instances that are no longer running a definition names. Restarts would otherwise grow the list."""
+"""The maximum number of stopped or dead instances listed for a definition. Each restart would otherwise add one."""
 _DURATION_OPTIONS = ("lease", "heartbeat", "jitter", "catch_up", "max_late", "max_runtime")
 
 
@@ -138,8 +141,8 @@ def _merge_equal(holdings: list[Holding]) -> list[Holding]:
     for holding in holdings:
         settings = json.dumps({**holding.definition, "function": None}, sort_keys=True)
         by_function = by_settings.setdefault(settings, {})
-        current = max(by_function, key=lambda function: _precedence(by_function[function]), default=None)
-        function = holding.definition.get("function") or current
+        preferred_function = max(by_function, key=lambda function: _precedence(by_function[function]), default=None)
+        function = holding.definition.get("function") or preferred_function
         known = by_function.get(function)
         if known is None:
             by_function[function] = holding
@@ -160,6 +163,10 @@ def _defined_ms(holding: Holding) -> int:
 
 
 def _schedule_since_ms(state: JobState, holdings: list[Holding]) -> int:
+    """Return when the current schedule took effect.
+
+    Older releases do not store that time, so it is estimated from when their instances started.
+    """
     same = list(takewhile(lambda one: one.definition["schedule"] == holdings[0].definition["schedule"], holdings))
     if "since" in state.metadata and (not same or any(holding.registration for holding in same)):
         return state.metadata["since"]

@@ -89,7 +89,7 @@ def record_trimmed(job: JobRecord, slots: tuple[int, ...], *, purged: bool = Fal
         return job._replace(floor_ms=last_ms)  # This extends the last range without a metadata write.
     bounds = trimmed_ranges(job)
     if purged and not bounds:
-        bounds = [MIN_TIME_MS, first_ms]
+        bounds = [MIN_TIME_MS, first_ms]  # A purge also rules out all earlier slots.
     for slot_ms in sorted(slots):
         bounds = _add_to_ranges(bounds, slot_ms)
     return job._replace(floor_ms=bounds[-1], metadata={**job.metadata, "ran": bounds})
@@ -109,7 +109,11 @@ def _add_to_ranges(bounds: list[int], slot_ms: int) -> list[int]:
 
 
 def _gap_expiry_ms(start_ms: int, end_ms: int) -> int:
-    """Return the time until which undoing the clock jump that caused a gap would land inside that gap."""
+    """Return until when a gap between trimmed ranges is worth keeping.
+
+    A gap may come from a clock that jumped forward by the gap's width. If the clock is corrected before the returned
+    time, it lands inside the gap, and the slots there must still be able to run.
+    """
     width_ms = end_ms - start_ms
     return end_ms + width_ms
 
@@ -137,7 +141,7 @@ def record_start(job: JobRecord, request: ClaimRequest, now_ms: int) -> JobRecor
 
 
 def current_skip(job: JobRecord, now_ms: int) -> LastSkip | None:
-    """Return the last skipped slot, unless it is beyond the horizon."""
+    """Return the last skipped slot, unless it is in the future because the store's clock was set back."""
     skip = last_skip_of(job.metadata)
     if skip is None or skip.slot_ms > horizon_ms(now_ms):
         return None

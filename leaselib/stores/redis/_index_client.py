@@ -35,6 +35,7 @@ class IndexClient:
     def run(self, operations: Sequence[Operation], deadline: Deadline) -> list[Result | StoreError]:
         """Return a result or an error for each operation."""
         try:
+            # Access.READ only selects the epoch check. The operations themselves may write.
             return self._executor.run(operations, Access.READ, deadline)
         except (*DRIVER_ERRORS, StoreError) as error:
             return [self._executor.store_error(error)] * len(operations)

@@ -52,7 +52,7 @@ class Topology:
         return True
 
     def report_failure(self, node: Node) -> None:
-        """Ask other servers first from now on. A server in a minority partition does not know the new primary."""
+        """Move the server to the end of the discovery order. If it is cut off, it does not know the new primary."""
         suspect = node or self._addresses[0]
         others = [address for address in self._addresses if address != suspect]
         self._addresses = (*others, suspect)

@@ -67,6 +67,7 @@ local function blocked_by_operator(metadata, request)
   if request.reason == 'manual' then return nil end
   if metadata.paused then
     local paused_until, since = unpack(metadata.paused)
+    -- A resume is stored as a pause that ends when it starts. Ignore one that is dated in the future.
     local resumed_in_future = paused_until == since and since > horizon
     local covers_slot = paused_until == null or (request.is_one_off and now or request.slot) < paused_until
     if covers_slot and not resumed_in_future then return 'paused' end
@@ -209,7 +210,8 @@ local function record_start(snapshot, request, fields)
   fields[request.field .. ':input'] = request.run_input
 end
 
--- Record a skipped slot, unless the job has never run or the skip is already recorded. Return true if it was.
+-- Record a skipped slot, unless the job has never run or the skip is already recorded.
+-- Return true if the metadata changed.
 local function record_skip(snapshot, request, outcome)
   if snapshot.job.fence == 0 or request.reason == 'manual' then return end
   local skip = current_skip(snapshot.metadata)
@@ -266,7 +268,7 @@ local function decide_claim(snapshot, request)
     started = start_attempt(snapshot, request)
     run = started
     fields.fence = started.fence
-    fields.indexed = started.fence
+    fields.indexed = started.fence -- prelude.lua describes the stored fields.
     if snapshot.run then
       fields[request.field .. ':past'] = append_past_attempt(snapshot.past, snapshot.run)
     else

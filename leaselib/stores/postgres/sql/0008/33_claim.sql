@@ -13,9 +13,11 @@ $function$;
 -- For the outcome 'overlap', `run` is the blocking run. For a new run it is just the fence, because the client knows
 -- the other fields. It is null if there is no run.
 --
--- A claim first loads without locking, so a refused claim never waits. If its snapshot turns out to be out of date, it
--- has usually lost to another claim, which a second pass without a lock finds. If that is not sufficient, it locks the
--- job's row and starts again. A last pass is needed only if that row was created concurrently.
+-- Pass 1 takes no lock, so a refused claim never waits. If its snapshot turns out to be out of date, it has usually
+-- lost to another claim, and pass 2 finds that without a lock. Later passes hold the job's lock, and a decision that
+-- needs the lock skips the unlocked retry. Pass 4 is needed only if the job's row was created concurrently.
+--
+-- `p_has_waited` says that this request has already waited for the job's locks once. See lock_dead_run_8.
 CREATE OR REPLACE FUNCTION {schema}.claim_8(request {schema}.claim_request_8, p_has_waited boolean) RETURNS json
 LANGUAGE plpgsql AS $function$
 DECLARE
