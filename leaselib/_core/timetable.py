@@ -12,7 +12,7 @@ from collections.abc import Collection
 from leaselib._core.outbox import TimerQueue
 from leaselib._core.shard import Shard
 from leaselib._core.state import PendingClaim, ScheduledJob
-from leaselib._core.timing import earliest
+from leaselib._core.timing import earliest, is_due
 from leaselib._model import rules
 from leaselib._model.enums import Reason
 from leaselib._model.metadata import ScheduleOverride
@@ -210,6 +210,9 @@ class Timetable:
 
     def is_late(self, claim: PendingClaim, store_ms: int) -> bool:
         """Return whether it is too late to send a claim as it is."""
+        job = claim.job
+        if job.stored is not None and claim.reason == "catch-up" and is_due(job.following_slot_ms, store_ms):
+            return True  # The slot was missed. Reloading the job records that, so that it is reported only once.
         return store_ms - claim.slot_ms > self.max_late_ms(claim)
 
     def catch_up(self, claim: PendingClaim, now_ms: int) -> bool:

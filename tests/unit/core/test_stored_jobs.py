@@ -444,3 +444,21 @@ def test_polling_slows_down_while_a_backlog_waits_for_workers(monkeypatch):
     monkeypatch.setattr(stored_poll.StoredJobPoll, "build", lambda *args: polls.append(1) or build(*args))
     world.advance(MINUTE_MS)
     assert 40 <= len(polls) <= 80
+
+
+@pytest.mark.parametrize("cause", ["no free worker", "frozen process"])
+@pytest.mark.parametrize("catch_up", [0, 300])
+def test_each_delayed_slot_runs_or_is_reported_exactly_once(cause, catch_up):
+    for delay_ms in (3_000, 20_000, 60_500, 63_000, 70_000, 120_500, 170_000, 400_000):
+        world = Cluster(work_ms=delay_ms if cause == "no free worker" else 0)
+        a = world.worker(workers=1)
+        world.put(Every(60), max_late=5, catch_up=catch_up)
+        world.put(At(from_ms(DUE_MS - 1_000)), name="first")
+        world.advance(MINUTE_MS - 500)
+        world.work_ms = 0
+        if cause == "frozen process":
+            a.freeze(delay_ms)
+        world.advance(10 * MINUTE_MS)
+        started = [event.slot_ms for event in a.events("start") if event.job == "job"]
+        skipped = [event.slot_ms + index * MINUTE_MS for event in a.events("skip") for index in range(event.count)]
+        assert sorted(started + skipped) == list(range(DUE_MS, DUE_MS + 10 * MINUTE_MS, MINUTE_MS)), delay_ms
