@@ -43,6 +43,16 @@ def test_overlap_skip_names_the_blocking_run():
     assert f"{from_ms(SLOT_MS).isoformat()} is still running (attempt 1 on a)" in skip.error
 
 
+def test_busy_skip_is_reported_although_the_first_check_for_another_runner_fails():
+    world = World()
+    world.work = lambda instance, attempt: Work(300_000)
+    a = world.instance(spec("long", every=3_600), without_catch_up(max_late=5), workers=1)
+    world.advance(60_000)
+    world.inject(lost_response(), "states", times=1)
+    world.advance(30_000)
+    assert a.summary("store_error", "skip") == [("store_error", "unreachable"), ("skip", "busy")]
+
+
 def test_busy_skip_is_not_reported_if_another_instance_ran_the_slot():
     world = World()
     world.work = lambda instance, attempt: Work(300_000 if attempt.job.name == "long" else 10)

@@ -162,3 +162,15 @@ def test_exception_while_replanning_after_a_clock_step_suspends_only_that_job():
     schedule.fault = lambda method: None
     world.advance(20_000)
     assert started_slots(a, "job")[-1] == started_slots(a, "other")[-1] < START_MS
+
+
+def test_jobs_that_fail_at_the_same_time_all_recover():
+    def fail_for_five_seconds(method):
+        if world.now_ms < START_MS + 5_000:
+            raise OSError("calendar unavailable")
+
+    world = World()
+    a = world.instance(*(spec(name)._replace(schedule=FaultySchedule(fail_for_five_seconds)) for name in "xyz"))
+    a.errors = []
+    world.advance(60_000)
+    assert [started_slots(a, name)[-1] for name in "xyz"] == [START_MS + 60_000] * 3

@@ -157,3 +157,15 @@ def test_replaced_job_and_its_earlier_run_report_one_error():
     world.restore()
     world.advance(20_000)
     assert store_events(a) == ERROR_THEN_OK
+
+
+def test_shard_outage_is_reported_for_a_job_that_waits_for_a_worker():
+    world = World()
+    a = world.instance(spec(catch_up=0), spec("other", catch_up=0), workers=1, shard="node")
+    world.work = lambda instance, attempt: Work(20_000)
+    world.advance(MINUTE_MS + 500)
+    (waiting,) = {"job", "other"} - {attempt.record.job for attempt in a.coordinator.attempts.values()}
+    world.delivery = lambda batch: Delivery(back_ms=10, error=transient_error("timed out"), shard_error=True)
+    world.advance(30_000)
+    (event,) = (event for event in a.events("store_error") if event.job == waiting)
+    assert (event.reason, event.slot_ms) == ("unreachable", START_MS + MINUTE_MS)

@@ -130,3 +130,13 @@ def test_concurrent_manual_runs_do_not_wait_for_handlers(shards):
     world.advance(0)
     outcomes = [outcome for instance in instances for outcome in instance.manual_outcomes]
     assert sorted(outcomes) == ["busy", "busy", "won", "won"]
+
+
+def test_manual_run_that_yields_the_only_worker_to_a_due_slot_is_reported_as_an_overlap():
+    world = World()
+    a = world.instance(without_catch_up(jitter=10), workers=1)
+    world.advance(61_000)
+    a.run_now()
+    world.advance(10)
+    assert a.manual_outcomes == ["overlap"]
+    assert a.summary("skip", "start") == [("skip", "overlap"), ("start", "scheduled")]

@@ -78,3 +78,17 @@ def test_dead_run_is_taken_over_within_its_lease_after_the_clock_is_set_back():
     b = world.instance(without_catch_up(every=86_400), name="b")
     world.advance(LEASE_MS + 3 * HEARTBEAT_MS)
     assert b.summary("start") == [("start", "takeover")]
+
+
+def test_takeover_waits_until_an_older_live_run_has_died_too():
+    world = World()
+    create_dead_run(world, START_MS - 60_000)
+    create_dead_run(world)
+    a = world.instance(without_catch_up(every=3_600))
+    for _ in range(12):
+        world.advance(HEARTBEAT_MS)
+        assert world.store.heartbeat("job", from_ms(START_MS - 60_000), f"dead-{START_MS - 60_000}", 30)
+    assert takeover_times(world, "a")
+    assert a.events("start") == []
+    world.advance(LEASE_MS + 2 * HEARTBEAT_MS)
+    assert [(event.slot_ms, event.reason) for event in a.events("start")] == [(START_MS, "takeover")]

@@ -196,6 +196,7 @@ def test_rescheduled_event_names_the_operator_and_both_schedules():
     a.decide(lambda now_ms: a.coordinator.refresh_job("job"))
     world.advance(10)
     (event,) = a.events("rescheduled")
+    assert event.job == "job"
     for fact in ("ann", Every(hours=2).describe(), Every(60).describe()):
         assert fact in event.error
 
@@ -207,3 +208,26 @@ def test_catch_up_after_a_suspension_is_delayed_by_jitter():
     a.freeze(1_300_000)
     world.advance(1_305_000)
     assert world.sent("claim")[-1].sent_ms == a.frozen_until_ms + 1_000
+
+
+def test_slot_that_runs_long_after_a_freeze_is_a_catch_up():
+    world = World()
+    a = world.instance(spec(max_late=5))
+    world.advance(1_000)
+    a.freeze(140_000)
+    world.advance(141_000)
+    assert [(event.slot_ms - START_MS, event.reason) for event in a.events("start")[1:]] == [(120_000, "catch-up")]
+
+
+def test_stored_job_does_not_keep_other_jobs_from_replanning_after_the_clock_is_set_back():
+    world = World()
+    a = world.polling_instance()
+    a.add_handler()
+    world.store.put_job("stored", "send", Every(2))
+    world.advance(10_000)
+    assert list(a.coordinator.jobs) == ["stored"]
+    a.add(without_catch_up(every=600))
+    world.advance(1_000)
+    world.store_offset_ms = a.wall_offset_ms = -3_600_000
+    world.advance(600_000)
+    assert [event.slot_ms for event in a.events("start") if event.job == "job"] == [START_MS - 3_000_000]

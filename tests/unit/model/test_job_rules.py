@@ -34,12 +34,19 @@ def test_deleted_slots_never_start_again_after_the_clock_is_set_back():
     [
         ([0, GAP_MS], [0, GAP_MS]),
         ([0, GAP_MS + 1], [0, 0, GAP_MS + 1, GAP_MS + 1]),
+        ([0, HOUR_MS, *range(HOUR_MS + GAP_MS, HOUR_MS + 5 * GAP_MS, GAP_MS)], [0, 0, HOUR_MS, HOUR_MS + 4 * GAP_MS]),
         ([0, HOUR_MS, HOUR_MS + GAP_MS, HOUR_MS + 2 * GAP_MS], [0, 0, HOUR_MS, HOUR_MS + 2 * GAP_MS]),
     ],
 )
 def test_slots_close_together_share_a_range(slots, bounds, together):
     batches = [slots] if together else [[slot_ms] for slot_ms in slots]
     assert trimmed_ranges(after_trimming(*batches)) == bounds
+
+
+def test_range_never_shrinks_when_a_slot_inside_it_is_deleted():
+    job = after_trimming([0, HOUR_MS, HOUR_MS + GAP_MS], [HOUR_MS + 1])
+    assert job.floor_ms == HOUR_MS + GAP_MS
+    assert all(may_have_run(job, slot_ms, now_ms=0) for slot_ms in (0, HOUR_MS, HOUR_MS + 1, HOUR_MS + GAP_MS))
 
 
 def test_trimming_a_frequent_job_does_not_rewrite_its_metadata():
