@@ -9,14 +9,27 @@ from tests.support.core_scenarios import ERROR_THEN_OK, MINUTE_MS, fail_requests
 from tests.support.harness import START_MS, Delivery, Work, World, spec, transient_error
 
 
-def test_shard_outage_is_not_reported_for_a_removed_job() -> None:
-    """No store_ok would ever follow."""
+def shard_outage_with_a_waiting_job():
+    """Return a world whose shard has just gone down, an instance, and the job that waits for its only worker."""
     world = World()
     a = world.instance(spec(catch_up=0), spec("other", catch_up=0), workers=1, shard="node")
     world.work = lambda instance, attempt: Work(20_000)
     world.advance(MINUTE_MS + 500)  # One job runs while the other waits for the worker.
     (waiting,) = {"job", "other"} - {attempt.record.job for attempt in a.coordinator.attempts.values()}
     world.delivery = lambda batch: Delivery(back_ms=10, error=transient_error("timed out"), shard_error=True)
+    return world, a, waiting
+
+
+def test_shard_outage_is_reported_for_a_job_that_waits_for_a_worker():
+    world, a, waiting = shard_outage_with_a_waiting_job()
+    world.advance(30_000)
+    (event,) = (event for event in a.events("store_error") if event.job == waiting)
+    assert (event.reason, event.slot_ms) == ("unreachable", START_MS + MINUTE_MS)
+
+
+def test_shard_outage_is_not_reported_for_a_removed_job() -> None:
+    """No store_ok would ever follow."""
+    world, a, waiting = shard_outage_with_a_waiting_job()
     while not world.sent("heartbeat"):
         world.advance(1)
     a.remove(waiting)
@@ -157,15 +170,3 @@ def test_replaced_job_and_its_earlier_run_report_one_error():
     world.restore()
     world.advance(20_000)
     assert store_events(a) == ERROR_THEN_OK
-
-
-def test_shard_outage_is_reported_for_a_job_that_waits_for_a_worker():
-    world = World()
-    a = world.instance(spec(catch_up=0), spec("other", catch_up=0), workers=1, shard="node")
-    world.work = lambda instance, attempt: Work(20_000)
-    world.advance(MINUTE_MS + 500)
-    (waiting,) = {"job", "other"} - {attempt.record.job for attempt in a.coordinator.attempts.values()}
-    world.delivery = lambda batch: Delivery(back_ms=10, error=transient_error("timed out"), shard_error=True)
-    world.advance(30_000)
-    (event,) = (event for event in a.events("store_error") if event.job == waiting)
-    assert (event.reason, event.slot_ms) == ("unreachable", START_MS + MINUTE_MS)

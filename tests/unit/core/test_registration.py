@@ -9,7 +9,7 @@ from leaselib._model.requests import UpdateJobMetadata
 from leaselib._monitoring.overdue import find_overdue
 from leaselib.errors import StoreError
 from leaselib.schedules import Every
-from tests.support.core_scenarios import MINUTE_MS
+from tests.support.core_scenarios import MINUTE_MS, fail_requests, locked
 from tests.support.harness import START_MS, Delivery, Work, World, lost_request, lost_response, spec
 
 HOUR_S = 3_600
@@ -108,13 +108,9 @@ def test_new_job_is_reported_while_it_waits_behind_registered_jobs():
     assert not reports_registering(world)
 
 
-def failing(kind, error):
-    """Return a delivery rule that fails each request of this kind that concerns the job `x`."""
-
-    def concerns_x(request):
-        return request.kind == kind and (request.job == "x" or "x" in getattr(request.body, "jobs", ()))
-
-    return lambda batch: Delivery(out_ms=5, back_ms=5, error=error, affects=concerns_x)
+def is_for_job_x(kind):
+    """Return a predicate for the requests of this kind that concern the job `x`."""
+    return lambda request: request.kind == kind and (request.job == "x" or "x" in getattr(request.body, "jobs", ()))
 
 
 @pytest.mark.parametrize("kind", ["states", "update_metadata"])
@@ -125,7 +121,7 @@ def test_job_survives_a_deploy_although_its_registration_keeps_failing(kind):
     world.advance(2_000)
     old.stop()
     world.advance(1_000)
-    world.delivery = failing(kind, StoreError("busy", transient=True, job="x"))
+    fail_requests(world, locked("x"), is_for_job_x(kind))
     world.polling_instance(*kept, name="b")
     world.advance(20_000)
     list(find_overdue(world.store, lambda: True))
@@ -143,7 +139,8 @@ def test_job_that_cannot_be_registered_is_not_awaited(cause):
     if cause == "stored job with that name":
         world.store.put_job("x", "send", Every(HOUR_S))
     else:
-        world.delivery = failing("update_metadata", StoreError(cause, transient=cause == "removed", job="x"))
+        error = StoreError(cause, transient=cause == "removed", job="x")
+        fail_requests(world, error, is_for_job_x("update_metadata"))
     a = world.polling_instance(spec("x", every=HOUR_S, catch_up=0))
     world.advance(2_000)
     if cause == "removed":
