@@ -354,12 +354,15 @@ class Scheduler(JobManagement):
 
     # Stored jobs
 
-    def handler(self, name: str, *, replace: bool = False, **options: Unpack[JobOptionsDict]) -> Callable[[F], F]:
+    def handler(
+        self, name: str, *, replace: bool = False, max_workers: int | None = None, **options: Unpack[JobOptionsDict]
+    ) -> Callable[[F], F]:
         """Let this instance run the stored jobs that name this handler. See `put_job`.
 
         Args:
             name: The name that stored jobs use for the decorated function.
             replace: Replace an existing handler of that name.
+            max_workers: The most workers of this instance that the handler's jobs may use at once.
             **options: Job options that override the scheduler's defaults. Each stored job can override them in turn.
 
         Returns:
@@ -373,12 +376,14 @@ class Scheduler(JobManagement):
             raise ConfigurationError("handler needs a name. Write @scheduler.handler('name').")
         name = check_name("handler name", name)
         replace = check_bool("replace", replace)
+        if max_workers is not None:
+            max_workers = check_int("max_workers", max_workers, minimum=1)
         if options.get("run_on_start"):
             raise ConfigurationError("run_on_start does not apply to stored jobs. Call put_job at startup instead.")
         combined = job_options({**self._defaults, **options}, Scheduler.handler)
 
         def register(func: F) -> F:
-            handler = StoredHandler(name, unbound_handler(func), self._defaults, options, combined)
+            handler = StoredHandler(name, unbound_handler(func), self._defaults, options, combined, max_workers)
             with self._process.lock:
                 if name in self._application.handlers and not replace:
                     raise ConfigurationError(

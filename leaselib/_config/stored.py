@@ -55,6 +55,7 @@ class StoredHandler:
         defaults: The scheduler's job options.
         given: The job options that were registered with the handler.
         options: The two combined.
+        max_workers: How many of one instance's workers the handler's jobs may use at once. None sets no limit.
     """
 
     name: str
@@ -62,6 +63,7 @@ class StoredHandler:
     defaults: Mapping[str, Any]
     given: Mapping[str, Any]
     options: JobOptions
+    max_workers: int | None = None
 
     def bind(self, definition: StoredDefinition) -> BoundHandler:
         """Return the call that runs a job."""
@@ -144,9 +146,9 @@ def _storable_options(given: Mapping[str, Any]) -> dict[str, Any]:
     options = job_options(given)
     stored = {}
     for name in given:
-        if hasattr(options, name):
-            stored[name] = getattr(options, name)
-        else:
+        if hasattr(options, f"{name}_ms"):
             duration_ms = getattr(options, f"{name}_ms")
             stored[name] = None if duration_ms is None else duration_ms / 1000
+        else:
+            stored[name] = getattr(options, name)
     return stored

@@ -52,6 +52,10 @@ class JobMetadata(TypedDict, total=False):
         handler: For a stored job, the name of its handler.
         retention: For a stored job, the milliseconds from the claim of its last slot until it expires.
         startup: The slot that instances share for the `run_on_start` run. Stores do not interpret it.
+        changed: When a job in code got its schedule in place of another, or was removed with `Scheduler.remove`.
+        lost: The fields of the most recent `LostSlots`, oldest first.
+        lost_at: When `lost` last got an entry. Present only while it has one.
+        unrunnable: The fields of an `Unrunnable`.
 
     Each `RunRequest` has a key of its own. No store interprets any other key.
     """
@@ -73,6 +77,10 @@ class JobMetadata(TypedDict, total=False):
     handler: str
     retention: int
     startup: int
+    changed: int
+    lost: list[list[Any]]
+    lost_at: int
+    unrunnable: list[Any]
 
 
 class Pause(NamedTuple):
@@ -96,6 +104,16 @@ class Pause(NamedTuple):
         """Return the metadata update that stores this pause."""
         return json.dumps({"paused": [self.until_ms, self.since_ms, self.actor, self.reason]})
 
+    def encode(self) -> str:
+        """Return the entry text for the pause of a handler."""
+        return json.dumps(list(self))
+
+    @classmethod
+    def decode(cls, text: str) -> Pause:
+        """Parse an entry text, or raise one of `DECODE_ERRORS`."""
+        until_ms, since_ms, actor, reason = json.loads(text)
+        return cls(_optional(until_ms, int), _required(since_ms, int), _required(actor, str), _required(reason, str))
+
 
 class ScheduleOverride(NamedTuple):
     """The last schedule change of a job. `schedule` is a `Schedule.describe()` text, or None after a reset."""
@@ -118,6 +136,22 @@ class LastSkip(NamedTuple):
     streak: int
 
 
+class LostSlots(NamedTuple):
+    """Consecutive slots that were due but never started, for the reason `busy`, `missed` or `late`."""
+
+    first_ms: int
+    last_ms: int
+    reason: str
+    slot_count: int
+
+
+class Unrunnable(NamedTuple):
+    """Why an instance that has a stored job's handler cannot run one version of the job's definition."""
+
+    version: str
+    cause: str
+
+
 class LastLocalTime(NamedTuple):
     """The latest started slot that had a local time, in the format of `ClaimRequest.local`."""
 
@@ -126,6 +160,8 @@ class LastLocalTime(NamedTuple):
 
 
 REQUEST_KEY_PREFIX = "request:"
+QUEUED_DEADLINE_MS = 9_000_000_000_000
+"""The deadline of a run request that never expires."""
 
 
 class RunRequest(NamedTuple):
@@ -140,6 +176,11 @@ class RunRequest(NamedTuple):
     deadline_ms: int
     slot_ms: int | None = None
     rerun_of_ms: int | None = None
+
+    @property
+    def is_queued(self) -> bool:
+        """Whether no caller waits for the run. It takes its turn, and an instance deletes the consumed request."""
+        return self.deadline_ms >= QUEUED_DEADLINE_MS
 
     def is_pending(self, now_ms: int) -> bool:
         """Return whether the request can still start a run."""
@@ -198,7 +239,13 @@ class EntryKind:
     OVERDUE_ELECTION: Final = "watch"  # The SCAN_ELECTION of older releases, whose scan does not see job records.
     SCAN_ELECTION: Final = "scans"  # A marker per scan period. Its first writer performs the overdue scan.
     OVERDUE_SCAN: Final = "searched"  # The state of the last overdue scan.
+    HANDLER_PAUSES: Final = "handler-pauses"  # The last Pause of a handler, under its name.
     DASHBOARD: Final = "dashboard"  # The secret that dashboard processes share.
+
+
+def handler_pauses(entries: Iterable[Entry]) -> dict[str, Pause]:
+    """Return the last pause of each handler, which may have ended, given the `HANDLER_PAUSES` entries."""
+    return dict(skip_invalid(lambda entry: (entry.name, Pause.decode(entry.text)), entries))
 
 
 class RunKey(NamedTuple):
@@ -275,6 +322,11 @@ class InstanceInfo(NamedTuple):
         handlers: The names of its handlers for stored jobs.
         interval_ms: How often it reports.
         registering: Whether it has jobs that it has yet to register. A deploy has not dropped those.
+        busy_workers: How many of its workers are in use. None for an older release.
+        blocked: The jobs in code, and the handlers as `handler:<name>`, that it does not start because too many of
+            their calls are hung.
+        attended_since_ms: By handler, since when this instance or its predecessors have run the handler's jobs
+            without downtime.
     """
 
     name: str
@@ -290,6 +342,9 @@ class InstanceInfo(NamedTuple):
     handlers: tuple[str, ...] = ()
     interval_ms: int = PRESENCE_INTERVAL_MS
     registering: bool = False
+    busy_workers: int | None = None
+    blocked: tuple[str, ...] = ()
+    attended_since_ms: Mapping[str, int] = {}
 
     @property
     def entry_name(self) -> str:
@@ -323,6 +378,9 @@ class InstanceInfo(NamedTuple):
             "handlers": self.handlers or None,
             "interval": None if self.interval_ms == PRESENCE_INTERVAL_MS else self.interval_ms,
             "registering": self.registering or None,
+            "busy": self.busy_workers,
+            "blocked": self.blocked or None,
+            "attended": self.attended_since_ms or None,
         }
         present = {key: value for key, value in optional.items() if value is not None}
         return json.dumps({**required, **present})
@@ -345,6 +403,9 @@ class InstanceInfo(NamedTuple):
             handlers=tuple(_required(handler, str) for handler in fields.get("handlers", ())),
             interval_ms=_required(fields.get("interval", PRESENCE_INTERVAL_MS), int),
             registering=bool(fields.get("registering")),
+            busy_workers=_optional(fields.get("busy"), int),
+            blocked=tuple(_required(name, str) for name in fields.get("blocked", ())),
+            attended_since_ms={name: _required(at_ms, int) for name, at_ms in fields.get("attended", {}).items()},
         )
 
 

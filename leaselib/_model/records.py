@@ -16,6 +16,7 @@ from typing import Literal, NamedTuple
 
 from leaselib._model.checkpoints import RunPayload, decode_payload
 from leaselib._model.enums import Outcome, Overlap, Reason, Status
+from leaselib._model.job_facts import JobFacts
 from leaselib._model.metadata import JobMetadata, last_skip_of, pause_of, schedule_override_of
 from leaselib._model.run_input import RunInput
 from leaselib._model.views import Attempt, JobStatus, Override, Run, Skip
@@ -154,6 +155,11 @@ class JobState(NamedTuple):
     metadata: JobMetadata = {}  # noqa: RUF012  Metadata is replaced, never modified.
     newest: Record | None = None  # A store may omit its past attempts.
     counts: Mapping[str, int] = {}  # The number of recent runs by status.
+
+    @property
+    def facts(self) -> JobFacts:
+        """The typed view of `metadata`."""
+        return JobFacts(self.metadata)
 
     def to_status(self, now_ms: int) -> JobStatus:
         """Convert to the public representation as of the given time."""

@@ -1,0 +1,124 @@
+"""Typed access to a job's record. Code above the storage layer reads this instead of the JSON keys."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from leaselib._model.metadata import (
+    JobMetadata,
+    LastSkip,
+    LostSlots,
+    Pause,
+    RunRequest,
+    ScheduleOverride,
+    Unrunnable,
+    last_skip_of,
+    pause_of,
+    run_requests_of,
+    schedule_override_of,
+    skip_invalid,
+)
+
+
+class JobFacts:
+    """A read-only view of `JobMetadata`, whose docstring explains each value."""
+
+    __slots__ = ("_metadata",)
+
+    def __init__(self, metadata: JobMetadata) -> None:
+        self._metadata = metadata
+
+    @property
+    def is_stored(self) -> bool:
+        """Whether the job is defined in the store."""
+        return "version" in self._metadata
+
+    @property
+    def is_defined(self) -> bool:
+        """Whether the job has a definition, in code or in the store."""
+        return "since" in self._metadata
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether the job is hidden from lists and alerts."""
+        return "removed" in self._metadata
+
+    @property
+    def has_run(self) -> bool:
+        """Whether the job has ever started a run."""
+        return "keep" in self._metadata
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the run that ended last did not succeed."""
+        return "failed" in self._metadata
+
+    @property
+    def version(self) -> str | None:
+        """The identity of a stored job's definition."""
+        return self._metadata.get("version")
+
+    @property
+    def handler(self) -> str | None:
+        """The name of a stored job's handler."""
+        return self._metadata.get("handler")
+
+    @property
+    def retention_ms(self) -> int | None:
+        """How long a stored job is kept after its last slot."""
+        return self._metadata.get("retention")
+
+    @property
+    def since_ms(self) -> int | None:
+        """When the job's current schedule was defined."""
+        return self._metadata.get("since")
+
+    @property
+    def changed_ms(self) -> int | None:
+        """When a job in code got its schedule in place of another, or was removed by its program."""
+        changed_ms = self._metadata.get("changed")
+        return changed_ms if type(changed_ms) is int else None
+
+    @property
+    def due_ms(self) -> int | None:
+        """The next slot that has been neither started nor skipped."""
+        return self._metadata.get("due")
+
+    @property
+    def pause(self) -> Pause | None:
+        """The last pause, which may have ended."""
+        return pause_of(self._metadata)
+
+    @property
+    def override(self) -> ScheduleOverride | None:
+        """The last schedule change by an operator, which may be a reset."""
+        return schedule_override_of(self._metadata)
+
+    @property
+    def last_skip(self) -> LastSkip | None:
+        """The latest skipped slot."""
+        return last_skip_of(self._metadata)
+
+    @property
+    def lost(self) -> list[LostSlots]:
+        """The most recently lost slots, oldest first. Malformed entries are left out."""
+        entries = self._metadata.get("lost")
+        return list(skip_invalid(_decode_lost, entries)) if isinstance(entries, list) else []
+
+    @property
+    def unrunnable_cause(self) -> str | None:
+        """Why some instance cannot run the current definition of a stored job."""
+        for noted in skip_invalid(lambda value: Unrunnable(*value), [self._metadata.get("unrunnable", [])]):
+            if noted.version == self.version:
+                return str(noted.cause)
+        return None
+
+    @property
+    def run_requests(self) -> dict[str, RunRequest]:
+        """The run requests by ID, including consumed and expired ones."""
+        return run_requests_of(self._metadata)
+
+
+def _decode_lost(entry: list[Any]) -> LostSlots:
+    first_ms, last_ms, reason, count = entry
+    return LostSlots(int(first_ms), int(last_ms), str(reason), int(count))
