@@ -28,8 +28,8 @@ from leaselib import At, RunContext, Scheduler, Store, open_store
 from leaselib._config.stored import validate_definition
 from leaselib._model.records import JobState
 from leaselib._model.requests import FindJobs, UpdateJobMetadata
+from leaselib._operations.stored_jobs import plan_put
 from leaselib._util.clock import to_ms
-from leaselib.stores._stored_jobs import plan_put
 
 PROCESSES = multiprocessing.get_context("spawn")
 FILL_BATCH = 1_000

@@ -45,15 +45,15 @@ class Job:
         return None if self._read_next_run is None else self._read_next_run(self)
 
 
-class Registration(NamedTuple):
+class ValidatedJob(NamedTuple):
     """A job with its validated options and handler."""
 
     job: Job
     options: JobOptions
     handler: Handler
 
-    def with_next_run(self, read: Callable[[Job], datetime | None]) -> Registration:
-        """Return the registration with the function that computes `Job.next_run_time`."""
+    def with_next_run(self, read: Callable[[Job], datetime | None]) -> ValidatedJob:
+        """Return a copy with the function that computes `Job.next_run_time`."""
         return self._replace(job=replace(self.job, _read_next_run=read))
 
     def warnings(self, now_ms: int) -> list[str]:
@@ -75,7 +75,7 @@ def validate_job(
     kwargs: Mapping[str, Any] | None,
     given: dict[str, Any],
     caller: Callable[..., Any],
-) -> Registration:
+) -> ValidatedJob:
     """Validate the arguments of `Scheduler.add`, or raise ConfigurationError. `given` holds the job options."""
     handler = handler_of(func, args, kwargs)
     name = check_name("job name", name_of(func) if name is None else name)
@@ -87,4 +87,4 @@ def validate_job(
     if "ping" in given:
         given["ping"] = options.ping  # Its repr hides the URLs, which contain secrets.
     job = Job(name, schedule, func, MappingProxyType(given), handler.args, MappingProxyType(handler.kwargs))
-    return Registration(job=job, options=options, handler=handler)
+    return ValidatedJob(job=job, options=options, handler=handler)

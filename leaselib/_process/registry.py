@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import weakref
-from collections.abc import Iterator, Mapping
-from typing import Any, Generic, Protocol, TypeVar
+from collections.abc import Iterator
+from typing import Generic, Protocol, TypeVar
 
 T = TypeVar("T")
 
@@ -23,18 +23,8 @@ class ManagedScheduler(Protocol):
     def store(self) -> object:
         """The scheduler's store."""
 
-    @property
-    def jobs(self) -> Mapping[str, Any]:
-        """The registered jobs by name."""
-
     def stop(self) -> bool:
         """Stop the scheduler and hand its runs over."""
-
-    def _has_job(self, name: str) -> bool:
-        """Return whether a job is registered, without the cost of a snapshot."""
-
-    def _can_run(self, name: str, handler: str | None) -> bool:
-        """Return whether the scheduler is running and has a job or, for a stored job, its handler."""
 
     def _after_fork(self) -> None:
         """Restart as a new instance in a forked child."""

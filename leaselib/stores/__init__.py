@@ -1,13 +1,13 @@
 """The stores that hold runs and leases. A driver is imported only when its store is used."""
 
-from leaselib.stores._admin import ALL_JOBS, MAX_REASON_LENGTH, default_actor, suggest_job
+from leaselib._operations.action import ALL_JOBS, MAX_REASON_LENGTH, default_actor, suggest_job
+from leaselib._operations.manual_runs import RunRefusedError
+from leaselib._operations.storage import COUNTED_RUNS
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._connection import Connection, Deadline, NotInitializedError
 from leaselib.stores._factory import open_store
 from leaselib.stores._finding import ERROR, OK, WARNING, WORST_FIRST, Finding
-from leaselib.stores._manual_runs import RunRefusedError
 from leaselib.stores._memory import MemoryStore
-from leaselib.stores._queries import COUNTED_RUNS
 from leaselib.stores._table import Table, execute_request
 from leaselib.stores._urls import is_this_machine, mask_url
 from leaselib.stores.sqlite import SQLiteStore

@@ -1,35 +1,82 @@
-"""The public `Store` class."""
+"""The public `Store` class. It sends requests, and delegates stored jobs and operator actions to `_operations`."""
 
-# The released signatures of the operator actions name their first parameter `store`.
+# The released signatures of several methods name their first parameter `store`.
 # ruff: noqa: N805
 
 from __future__ import annotations
 
 import copy
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from datetime import datetime, timedelta
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeVar, cast, get_args
 
-from leaselib._model.requests import RUN_REQUEST_TTL_MS, Purge
-from leaselib._model.views import Run
+from leaselib._config.options import StoredOptionsDict
+from leaselib._config.stored import DEFAULT_RETENTION_S
+from leaselib._model import rules
+from leaselib._model.checkpoints import check_checkpoint
+from leaselib._model.enums import FinishStatus, Overlap, Reason
+from leaselib._model.fleet import Fleet
+from leaselib._model.metadata import (
+    ActionRecord,
+    Entry,
+    EntryKind,
+    JobMetadata,
+    Progress,
+    RunKey,
+    skip_invalid,
+)
+from leaselib._model.records import ClaimRequest, ClaimResponse, JobRecord, JobState, Pong, Record, optional_time
+from leaselib._model.requests import (
+    MAX_AUDIT_ENTRIES,
+    RUN_REQUEST_TTL_MS,
+    AnyRequest,
+    FindJobs,
+    Finish,
+    GetJobStates,
+    GetRun,
+    Heartbeat,
+    ListEntries,
+    ListJobs,
+    ListRuns,
+    Ping,
+    Purge,
+    Release,
+    Request,
+)
+from leaselib._model.views import AuditEntry, Instance, JobStatus, Run
+from leaselib._operations.cleanup import Cleanup
+from leaselib._operations.local_jobs import LocalJobs
+from leaselib._operations.manual_runs import ManualRuns
+from leaselib._operations.pauses import Pauses
+from leaselib._operations.rescheduling import Rescheduling
+from leaselib._operations.storage import COUNTED_RUNS, JOBS_PER_QUERY, batched
+from leaselib._operations.stored_jobs import StoredJobs
 from leaselib._process import register_store
-from leaselib._util.validation import Duration, check_bool, check_name
+from leaselib._util import clock
+from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.validation import Duration, check_bool, check_choice, check_int, check_name, duration_ms, timeout_s
+from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Schedule
-from leaselib.stores._cleanup import Cleanup
-from leaselib.stores._client import DEFAULT_TIMEOUT_S, StoreClient
+from leaselib.stores._connection import Connection, ConnectionPool
 from leaselib.stores._finding import Finding
-from leaselib.stores._leases import LeaseOperations
-from leaselib.stores._legacy import Line, flag_alias, link_renamed_members, returning_line
-from leaselib.stores._manual_runs import ManualRuns
-from leaselib.stores._pauses import Pauses
-from leaselib.stores._queries import StoreQueries
-from leaselib.stores._rescheduling import Rescheduling
-from leaselib.stores._stored_jobs import StoredJobs
+from leaselib.stores._instances import Registry, build_instances, decode_reports
+from leaselib.stores._legacy import HookConnection, Line, flag_alias, link_renamed_members, returning_line
+from leaselib.stores._validation import MAX_SAFE_INTEGER, check_slot
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 __all__ = ["DEFAULT_TIMEOUT_S", "Line", "Store"]
 
+T = TypeVar("T")
 
-class Store(StoredJobs, StoreQueries):
+DEFAULT_TIMEOUT_S = 10.0
+MIN_NAMES_PER_QUERY = 250
+MAX_NAMES_PER_QUERY = 5_000
+
+
+class Store:
     """The shared storage for runs and their leases.
 
     Each lease operation is atomic and uses the store's clock. All methods are thread-safe, and they keep working after
@@ -50,6 +97,7 @@ class Store(StoredJobs, StoreQueries):
         is_read_only: Whether the store avoids creating its file, schema and namespace. See `read_only`.
     """
 
+    max_connections = 0
     machine_clock = False
     sharded = False
     can_preview_claims = False
@@ -57,6 +105,7 @@ class Store(StoredJobs, StoreQueries):
 
     def __init__(self, namespace: str = "default") -> None:
         self.namespace = check_name("namespace", namespace)
+        self._local_jobs = LocalJobs()
         self._init_process_state()
         register_store(self)
 
@@ -64,24 +113,62 @@ class Store(StoredJobs, StoreQueries):
         super().__init_subclass__(**kwargs)
         link_renamed_members(cls)
 
-    def read_only(self) -> Store:
-        """Return a view for monitoring, whose queries never create or migrate a file, schema or namespace.
+    # Stored jobs
 
-        The view has its own connections. It is not an access control: use the server's permissions to forbid writes.
+    def put_job(
+        self,
+        name: str,
+        handler: str,
+        schedule: Schedule,
+        *,
+        kwargs: Mapping[str, Any] | None = None,
+        retention: Duration = DEFAULT_RETENTION_S,
+        connection: Any = None,
+        timeout: float = DEFAULT_TIMEOUT_S,
+        **options: Unpack[StoredOptionsDict],
+    ) -> bool:
+        """Create or edit a stored job. Any instance that has the handler can run it.
+
+        Once this method returns, no run starts under an earlier definition. A run that has started keeps its
+        arguments, also after a takeover.
+
+        Args:
+            name: The job's name.
+            handler: The name of a function that instances register with `Scheduler.handler`.
+            schedule: An `At`, `Every` or `Cron`.
+            kwargs: The handler's keyword arguments: JSON values of at most 16 KiB in total.
+            retention: How long the job and its runs are kept after its last slot, in seconds or as a timedelta.
+            connection: On SQLite and PostgreSQL, a connection to the store's database. The change then commits or
+                rolls back with that connection's transaction.
+            timeout: The time limit per round trip, in seconds.
+            **options: Job options that override the handler's, such as `max_late` and `max_attempts`.
+
+        Returns:
+            False if the job already had this definition, in which case nothing changes.
+
+        Raises:
+            ConfigurationError: An argument is invalid, or a job of that name is defined in code.
         """
-        view = copy.copy(self)
-        view.is_read_only = True
-        view._init_process_state()
-        register_store(view)
-        return view
+        jobs = StoredJobs(self, connection=connection, timeout=timeout)
+        return jobs.put(name, handler, schedule, kwargs, retention, options)
 
-    def diagnose(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Finding]:  # noqa: ARG002
-        """Check the store for unsafe settings, without changing anything, and return one finding per check."""
-        return []
+    def delete_job(self, name: str, *, connection: Any = None, timeout: float = DEFAULT_TIMEOUT_S) -> bool:
+        """Delete a stored job. No new run starts once this method returns. Use `cancel` to stop an unfinished one.
 
-    def shards(self, jobs: Sequence[str], timeout: float) -> list[str]:  # noqa: ARG002
-        """Return the name of each job's shard, such as a cluster node. The names are empty unless `sharded` is set."""
-        return [""] * len(jobs)
+        Args:
+            name: The job's name.
+            connection: As for `put_job`.
+            timeout: The time limit per round trip, in seconds.
+
+        Returns:
+            False if there was no such job.
+
+        Raises:
+            ConfigurationError: The job is defined in code.
+        """
+        return StoredJobs(self, connection=connection, timeout=timeout).delete(name)
+
+    # Operator actions
 
     def pause(
         store,
@@ -112,8 +199,8 @@ class Store(StoredJobs, StoreQueries):
         Raises:
             ConfigurationError: The job is unknown, or `until` is not a time in the future.
         """
-        admin = Pauses(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
-        return admin.pause(job, until)
+        action = Pauses(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
+        return action.pause(job, until)
 
     def resume(
         store,
@@ -143,8 +230,8 @@ class Store(StoredJobs, StoreQueries):
         Raises:
             ConfigurationError: The job is unknown.
         """
-        admin = Pauses(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
-        return admin.resume(job, bulk_only=check_bool("bulk_only", bulk_only))
+        action = Pauses(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
+        return action.resume(job, bulk_only=check_bool("bulk_only", bulk_only))
 
     def reschedule(
         store,
@@ -174,8 +261,8 @@ class Store(StoredJobs, StoreQueries):
         Raises:
             ConfigurationError: The job is unknown, or the schedule is invalid.
         """
-        admin = Rescheduling(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
-        admin.reschedule(job, schedule)
+        action = Rescheduling(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
+        action.reschedule(job, schedule)
 
     def run_now(
         store,
@@ -208,8 +295,8 @@ class Store(StoredJobs, StoreQueries):
             StoreError: The job is already running, no running instance has it, or it did not start in time. No run
                 starts, unless the message says that the store failed before that was certain.
         """
-        admin = ManualRuns(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
-        return admin.run_now(job, wait)
+        action = ManualRuns(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
+        return action.run_now(job, wait)
 
     def rerun(
         self,
@@ -271,8 +358,8 @@ class Store(StoredJobs, StoreQueries):
         Raises:
             ConfigurationError: The job is unknown, or `slot` is not a time.
         """
-        admin = Cleanup(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
-        return admin.cancel(job, slot)
+        action = Cleanup(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
+        return action.cancel(job, slot)
 
     def cancel_all(
         self, *, reason: str = "", actor: str | None = None, timeout: float = DEFAULT_TIMEOUT_S
@@ -308,29 +395,506 @@ class Store(StoredJobs, StoreQueries):
         timeout: float = DEFAULT_TIMEOUT_S,
     ) -> int:
         """Call `purge`, record it in the audit log with `reason` and `actor`, and return the number of deleted runs."""
-        admin = Cleanup(self, actor=actor, reason=reason, timeout=timeout)
+        action = Cleanup(self, actor=actor, reason=reason, timeout=timeout)
         deleted = self.purge(job, force=force, timeout=timeout)
-        admin.log_deletion(job, "purge")
+        action.log_deletion(job, "purge")
         return deleted
 
     def delete_job_and_log(
         self, name: str, *, reason: str = "", actor: str | None = None, timeout: float = DEFAULT_TIMEOUT_S
     ) -> bool:
         """Call `delete_job`, record it in the audit log with `reason` and `actor`, and return whether it existed."""
-        admin = Cleanup(self, actor=actor, reason=reason, timeout=timeout)
+        action = Cleanup(self, actor=actor, reason=reason, timeout=timeout)
         deleted = self.delete_job(name, timeout=timeout)
         if deleted:
-            admin.log_deletion(name, "delete")
+            action.log_deletion(name, "delete")
         return deleted
 
+    # Queries
+
+    def ping(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> Pong:
+        """Check that the store is reachable, and return its time and epoch."""
+        return self.send_request(Ping(), timeout)
+
+    def probe(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> Pong:
+        """Check that the store accepts writes, and return its time and epoch. No data changes."""
+        if not self.keeps_metadata:
+            # With per-operation hooks, the request would be routed back to this method.
+            return self.ping(timeout=timeout)
+        return self.send_request(Ping(write=True), timeout)
+
+    def now(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> datetime:
+        """Return the store's time as an aware UTC datetime."""
+        return self.ping(timeout=timeout).now
+
+    def jobs(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[str]:
+        """Return the sorted names of all known jobs. A purged job stays listed while a late claim can arrive."""
+        return self.send_request(ListJobs(), timeout)
+
+    def get(self, job: str, slot: datetime, *, timeout: float = DEFAULT_TIMEOUT_S) -> Run | None:
+        """Return the job's run for a slot, or None if there is none."""
+        record = self.send_request(GetRun(job, check_slot(slot)), timeout)
+        return None if record is None else record.to_run()
+
+    def runs(self, job: str, limit: int = 100, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Run]:
+        """Return up to `limit` runs of a job, newest slot first."""
+        limit = check_int("limit", limit, minimum=-MAX_SAFE_INTEGER, maximum=MAX_SAFE_INTEGER)
+        records = self.send_request(ListRuns(job, max(limit, 0)), timeout)
+        return [record.to_run() for record in records]
+
+    def unfinished(self, jobs: Iterable[str], *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Run]:
+        """Return the jobs' `running` runs, including those with an expired lease, oldest slot first."""
+        records: list[Record] = []
+        for state in self.job_states(jobs, counted=0, timeout=timeout).values():
+            if isinstance(state, StoreError):
+                raise state
+            records.extend(state.unfinished)
+        records.sort(key=lambda record: (record.slot_ms, record.job))
+        return [record.to_run() for record in records]
+
+    def status(self, jobs: Iterable[str] | None = None, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[JobStatus]:
+        """Read the status of jobs.
+
+        Args:
+            jobs: The job names. The default is all known jobs, sorted by name.
+            timeout: The time limit per round trip, in seconds.
+
+        Returns:
+            One status per job. If a job's data cannot be read, its status has `error` set.
+        """
+        if jobs is None:
+            jobs = self.jobs(timeout=timeout)
+        states = self.job_states(jobs, COUNTED_RUNS, timeout)
+        if not states:
+            return []
+        now_ms = to_ms(self.now(timeout=timeout))
+        return [
+            JobStatus(job, error=str(state)) if isinstance(state, StoreError) else state.to_status(now_ms)
+            for job, state in states.items()
+        ]
+
+    def job_states(
+        self, jobs: Iterable[str], counted: int, timeout: float = DEFAULT_TIMEOUT_S
+    ) -> dict[str, JobState | StoreError]:
+        """Return each job's state or read error. `counted` is the number of recent runs to count by status."""
+        states: dict[str, JobState | StoreError] = {}
+        for names in batched(_unique_names(jobs), JOBS_PER_QUERY):
+            responses = self.send_request(GetJobStates(names, counted), timeout)
+            states.update(zip(names, responses, strict=True))
+        return states
+
+    def recent_runs(
+        self, jobs: Iterable[str], limit: int, *, timeout: float = DEFAULT_TIMEOUT_S
+    ) -> dict[str, list[Record] | StoreError]:
+        """Return each job's newest `limit` records or its read error. A failure of the whole store is raised."""
+        runs: dict[str, list[Record] | StoreError] = {}
+        for names in batched(_unique_names(jobs), JOBS_PER_QUERY):
+            responses = self.send_batch([ListRuns(job, limit) for job in names], timeout)
+            for job, response in zip(names, responses, strict=True):
+                if isinstance(response, StoreError) and response.job is None:
+                    raise response
+                runs[job] = response
+        return runs
+
+    def list_entries(self, kind: str, since_ms: int = 0, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Entry]:
+        """Return the metadata table's entries of one kind that were written at or after `since_ms`, oldest first."""
+        return self.send_request(ListEntries(kind, since_ms), timeout)
+
+    def progress_reports(self, since_ms: int = 0, *, timeout: float = DEFAULT_TIMEOUT_S) -> dict[RunKey, Progress]:
+        """Return each run's latest progress report since a time, with `at_ms` set to when the store received it."""
+        entries = self.list_entries(EntryKind.PROGRESS, since_ms, timeout=timeout)
+        return dict(skip_invalid(_decode_progress, entries))
+
+    def audit_log(store, limit: int = MAX_AUDIT_ENTRIES, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[AuditEntry]:
+        """Return up to `limit` operator actions, newest first."""
+        entries = store.list_entries(EntryKind.AUDIT, timeout=timeout)
+        return list(skip_invalid(_decode_audit_entry, reversed(entries)))[:limit]
+
+    def instances(store, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Instance]:
+        """Return the running and recently stopped instances, most recently seen first."""
+        reports = decode_reports(store.list_entries(EntryKind.INSTANCES, timeout=timeout))
+        has_older_release = any(info.group is None for info, _ in reports)
+        job_lists = store.list_entries(EntryKind.JOB_DEFINITIONS, timeout=timeout) if has_older_release else []
+        registry = Registry(
+            list_names=lambda: store.indexed_jobs(FindJobs("code"), timeout=timeout),
+            read=lambda jobs: store._metadata(jobs, timeout),
+        )
+        return build_instances(reports, job_lists, registry, to_ms(store.now(timeout=timeout)))
+
+    def has_job(self, job: str, *, timeout: float = DEFAULT_TIMEOUT_S) -> bool:
+        """Return whether a job is defined, or has runs or other state and has not been removed."""
+        state = self.job_states([job], 1, timeout)[job]
+        if isinstance(state, StoreError):
+            return True
+        record = JobRecord(metadata=state.metadata)
+        if rules.is_listed(record, state.newest is not None, to_ms(self.now(timeout=timeout))):
+            return True
+        return bool(Fleet(self.instances(timeout=timeout)).with_job(job, state.metadata))
+
+    def instances_with_job(self, job: str, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Instance]:
+        """Return the running instances that have a job or, for a stored job, its handler."""
+        metadata = self._metadata([job], timeout).get(job, {})
+        instances = Fleet(self.instances(timeout=timeout)).with_job(job, metadata)
+        return [instance for instance in instances if instance.alive]
+
+    def indexed_jobs(
+        self, query: FindJobs, limit: int = MAX_SAFE_INTEGER, *, timeout: float = DEFAULT_TIMEOUT_S
+    ) -> Iterator[str]:
+        """Yield up to `limit` names from a job index, in pages. Concurrent changes can shift a name between pages."""
+        offset = 0
+        while offset < limit:
+            size = min(max(offset, MIN_NAMES_PER_QUERY), MAX_NAMES_PER_QUERY, limit - offset)
+            members = self.send_request(query._replace(offset=offset, limit=size), timeout).jobs
+            yield from (member.job for member in members)
+            if len(members) < size:
+                return
+            offset += size
+
+    def _wait_for_instances(self, seconds: float) -> None:
+        """Give the instances time to act on a request. A simulated store runs them instead."""
+        clock.sleep(seconds)
+
+    def _metadata(self, jobs: Iterable[str], timeout: float) -> dict[str, JobMetadata]:
+        states = self.job_states(jobs, 0, timeout)
+        return {job: state.metadata for job, state in states.items() if isinstance(state, JobState)}
+
+    # Leases
+
+    def claim(
+        self,
+        job: str,
+        slot: datetime,
+        token: str,
+        runner: str,
+        *,
+        lease: float = 30.0,
+        max_attempts: int = 3,
+        overlap: Overlap = "skip",
+        max_late: float = 60.0,
+        keep: float | None = None,
+        history_size: int = 100,
+        reason: Reason = "scheduled",
+        takeover_of: int | None = None,
+        local: str | None = None,
+        schedule: str | None = None,
+        timeout: float = DEFAULT_TIMEOUT_S,
+    ) -> ClaimResponse:
+        """Try to start a run or its next attempt.
+
+        Args:
+            job: The job's name.
+            slot: The time at which the run is due, as an aware datetime.
+            token: A new random value for each attempt. Reuse it only to resend the same claim.
+            runner: The name of the claiming instance.
+            lease: The lease duration in seconds.
+            max_attempts: How often the run may start, not counting hand-overs.
+            overlap: `skip` refuses the claim while another run of the job has a live lease. `allow` permits it.
+            max_late: How many seconds after its slot a new run may start. The store adds a tolerance of 10 seconds.
+            keep: The largest `max_late` of any claim for this job. Younger runs are not trimmed.
+            history_size: The number of ended runs to keep.
+            reason: The reason to record for a first attempt.
+            takeover_of: The number of the attempt to take over, or None to claim a new run.
+            local: The slot's local time and zone, such as `2026-01-31T06:00:00 Europe/Paris`. The job runs once per
+                local time, even if instances have different time zone data.
+            schedule: The `Schedule.describe()` text of the slot's schedule. It must match any schedule override.
+            timeout: The time limit in seconds.
+
+        Returns:
+            The store's decision. The caller holds the run if its `outcome` is `won`.
+        """
+        max_late_ms = duration_ms("max_late", max_late, min_ms=0)
+        keep_ms = max_late_ms
+        if keep is not None:
+            keep_ms = max(max_late_ms, duration_ms("keep", keep, min_ms=0))
+        request = ClaimRequest(
+            job=check_name("job", job),
+            slot_ms=check_slot(slot),
+            token=check_name("token", token),
+            runner=check_name("runner", runner),
+            lease_ms=duration_ms("lease", lease, min_ms=1),
+            max_attempts=check_int("max_attempts", max_attempts, minimum=1),
+            overlap=check_choice("overlap", overlap, get_args(Overlap)),
+            max_late_ms=max_late_ms,
+            keep_ms=keep_ms,
+            history_size=check_int("history_size", history_size, minimum=0),
+            reason=check_choice("reason", reason, get_args(Reason)),
+            takeover_of=None if takeover_of is None else check_int("takeover_of", takeover_of, minimum=0),
+            local=None if local is None else check_name("local", local),
+            schedule=schedule,
+        )
+        return self.send_request(request, timeout)
+
+    def heartbeat(
+        self,
+        job: str,
+        slot: datetime,
+        token: str,
+        lease: float,
+        checkpoint: str | None = None,
+        *,
+        timeout: float = DEFAULT_TIMEOUT_S,
+    ) -> bool:
+        """Renew a lease. An expired lease can be renewed until another attempt takes the run over.
+
+        Args:
+            job: The job's name.
+            slot: The run's slot.
+            token: The attempt's token.
+            lease: The number of seconds from now until the lease ends.
+            checkpoint: JSON text to save, or None to keep the stored checkpoint.
+            timeout: The time limit in seconds.
+
+        Returns:
+            True if the lease was renewed, False if the attempt no longer holds the run.
+        """
+        request = Heartbeat(
+            job=check_name("job", job),
+            slot_ms=check_slot(slot),
+            token=token,
+            lease_ms=duration_ms("lease", lease, min_ms=1),
+            checkpoint=check_checkpoint(checkpoint),
+        )
+        return self.send_request(request, timeout).renewed
+
+    def finish(
+        self,
+        job: str,
+        slot: datetime,
+        token: str,
+        status: FinishStatus,
+        error: str | None = None,
+        *,
+        timeout: float = DEFAULT_TIMEOUT_S,
+    ) -> bool:
+        """End a run.
+
+        Args:
+            job: The job's name.
+            slot: The run's slot.
+            token: The attempt's token.
+            status: `success` or `failed`.
+            error: The error text, which is truncated to 4 KiB.
+            timeout: The time limit in seconds.
+
+        Returns:
+            True if this call or an identical earlier one ended the run, False if the attempt no longer holds it.
+        """
+        request = Finish(
+            job=check_name("job", job),
+            slot_ms=check_slot(slot),
+            token=token,
+            status=check_choice("status", status, get_args(FinishStatus)),
+            error=error,
+        )
+        return self.send_request(request, timeout)
+
+    def release(
+        self, job: str, slot: datetime, token: str, checkpoint: str | None = None, *, timeout: float = DEFAULT_TIMEOUT_S
+    ) -> bool:
+        """End a lease now to hand the run over. The attempt does not count against `max_attempts`.
+
+        Args:
+            job: The job's name.
+            slot: The run's slot.
+            token: The attempt's token.
+            checkpoint: JSON text to save, or None to keep the stored checkpoint.
+            timeout: The time limit in seconds.
+
+        Returns:
+            True if this call or an identical earlier one released the run, False if the attempt no longer holds it.
+        """
+        request = Release(
+            job=check_name("job", job), slot_ms=check_slot(slot), token=token, checkpoint=check_checkpoint(checkpoint)
+        )
+        return self.send_request(request, timeout)
+
+    def confirm(self, connection: Any, job: str, slot: datetime, token: str) -> bool:
+        """Check that an attempt holds its run, and prevent a takeover until the caller's transaction ends.
+
+        Args:
+            connection: A connection to the store's database with an open transaction.
+            job: The job's name.
+            slot: The run's slot.
+            token: The attempt's token.
+
+        Returns:
+            Whether the attempt holds the run. Roll back if it does not.
+
+        Raises:
+            ConfigurationError: The connection is unsuitable, or the store does not support transactions.
+        """
+        return self._confirm(connection, check_name("job", job), check_slot(slot), token)
+
+    def finish_in_transaction(self, connection: Any, job: str, slot: datetime, token: str) -> bool:
+        """Record a run's success as part of the caller's transaction.
+
+        Args:
+            connection: A connection to the store's database with an open transaction.
+            job: The job's name.
+            slot: The run's slot.
+            token: The attempt's token.
+
+        Returns:
+            Whether the success was recorded. Roll back if it was not.
+
+        Raises:
+            ConfigurationError: The connection is unsuitable, or the store does not support transactions.
+        """
+        return self._finish_in_transaction(connection, check_name("job", job), check_slot(slot), token)
+
+    def _confirm(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:  # noqa: ARG002
+        """Implement `confirm` in a store that supports transactions."""
+        raise self._transactions_unsupported()
+
+    def _finish_in_transaction(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:  # noqa: ARG002
+        """Implement `finish_in_transaction` in a store that supports transactions."""
+        raise self._transactions_unsupported()
+
+    def _send_in_transaction(self, connection: Any, request: Request[T]) -> T:  # noqa: ARG002
+        """Execute a request on the caller's connection, so that it commits or rolls back with their transaction.
+
+        The request is a `Ping`, `GetJobStates`, `UpdateJobMetadata` or `PutEntry`. In autocommit mode it commits at
+        once. Errors of the caller's database driver are raised unchanged.
+        """
+        raise ConfigurationError(
+            f"{type(self).__name__} cannot take part in a transaction. Omit connection=, or use PostgresStore or "
+            "SQLiteStore."
+        )
+
+    def _transactions_unsupported(self) -> ConfigurationError:
+        return ConfigurationError(
+            f"{type(self).__name__} cannot take part in a transaction, which ctx.confirm and ctx.finish require. "
+            "Use PostgresStore or SQLiteStore, or protect your writes with ctx.fence."
+        )
+
+    # Connections and requests
+
+    def read_only(self) -> Store:
+        """Return a view for monitoring, whose queries never create or migrate a file, schema or namespace.
+
+        The view has its own connections. It is not an access control: use the server's permissions to forbid writes.
+        """
+        view = copy.copy(self)
+        view.is_read_only = True
+        view._init_process_state()
+        register_store(view)
+        return view
+
+    def diagnose(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Finding]:  # noqa: ARG002
+        """Check the store for unsafe settings, without changing anything, and return one finding per check."""
+        return []
+
+    def shards(self, jobs: Sequence[str], timeout: float) -> list[str]:  # noqa: ARG002
+        """Return the name of each job's shard, such as a cluster node. The names are empty unless `sharded` is set."""
+        return [""] * len(jobs)
+
+    def _open_connection(self) -> Connection:
+        """Return a new connection. Every store implements this, unless it uses the older per-operation hooks."""
+        return HookConnection(self)
+
+    @property
+    def keeps_metadata(self) -> bool:
+        """Whether the store keeps job records and instance reports. One with the older per-operation hooks does not."""
+        return type(self)._open_connection is not Store._open_connection
+
+    def _init_process_state(self) -> None:
+        """Create the locks and caches that must not be shared with a forked child or a read-only view."""
+        self._request_pool = ConnectionPool(self.max_connections)
+
+    def _after_fork(self) -> None:
+        """Replace the state inherited from the parent process."""
+        self._init_process_state()
+
+    def after_fork(self) -> None:
+        """Discard the parent's connections without closing them. leaselib calls this in a forked child."""
+        self._after_fork()
+
+    def open_connection(self) -> Connection:
+        """Return a dedicated connection outside the pool. The caller must close it."""
+        return self._open_connection()
+
+    def close(self) -> None:
+        """Close the idle connections. The store remains usable and reconnects when needed."""
+        self._request_pool.shrink(0)
+
+    @contextmanager
+    def temporary_connections(self) -> Iterator[None]:
+        """Shrink the pool back to its previous size when the block ends."""
+        size = len(self._request_pool.idle)
+        try:
+            yield
+        finally:
+            self._request_pool.shrink(size)
+
+    def send_request(self, request: Request[T], timeout: float = DEFAULT_TIMEOUT_S) -> T:
+        """Execute one request and return its response.
+
+        Raises:
+            StoreError: The request failed.
+        """
+        return self.send_requests([request], timeout)[0]
+
+    def send_requests(self, requests: Sequence[Request[T]], timeout: float = DEFAULT_TIMEOUT_S) -> list[T]:
+        """Execute a batch and return its responses in order.
+
+        Raises:
+            StoreError: A request failed. The others may have been executed.
+        """
+        responses = []
+        for response in self.send_batch(requests, timeout):
+            if isinstance(response, StoreError):
+                raise response
+            responses.append(response)
+        return responses
+
+    def send_batch(self, requests: Sequence[Request[T]], timeout: float = DEFAULT_TIMEOUT_S) -> list[T | StoreError]:
+        """Execute a batch and return a response or an error for each request.
+
+        Raises:
+            StoreError: No connection became available in time.
+        """
+        if not requests:
+            return []
+        batch = cast("Sequence[AnyRequest]", requests)
+        raw_responses = self._request_pool.execute(self._open_connection, batch, timeout_s(timeout))
+        return [
+            raw if isinstance(raw, StoreError) else request.parse_response(raw)
+            for request, raw in zip(requests, raw_responses, strict=True)
+        ]
+
     # Names from earlier releases. A subclass may override either name; see `_legacy.link_renamed_members`.
-    acts = StoreQueries.audit_log
+    acts = audit_log
     examine = diagnose
-    finish_inside = LeaseOperations.finish_in_transaction
-    line = returning_line(StoreClient.open_connection)
+    finish_inside = finish_in_transaction
+    line = returning_line(open_connection)
     only_looks = flag_alias("is_read_only")
     places = shards
     scattered = flag_alias("sharded")
-    _begin = StoreClient._init_process_state
-    _finish_inside = LeaseOperations._finish_in_transaction
-    _open_line = returning_line(StoreClient._open_connection)
+    _begin = _init_process_state
+    _finish_inside = _finish_in_transaction
+    _open_line = returning_line(_open_connection)
+
+
+def _unique_names(jobs: Iterable[str]) -> list[str]:
+    if isinstance(jobs, str):
+        raise ConfigurationError(f"jobs must be a list of names, got a string. Use [{jobs!r:.100}].")
+    return list(dict.fromkeys(jobs))
+
+
+def _decode_progress(entry: Entry) -> tuple[RunKey, Progress]:
+    progress = Progress.decode(entry.text)._replace(at_ms=entry.at_ms)
+    return RunKey.decode(entry.name), progress
+
+
+def _decode_audit_entry(entry: Entry) -> AuditEntry:
+    record = ActionRecord.decode(entry.text)
+    return AuditEntry(
+        at=from_ms(entry.at_ms),
+        by=record.actor,
+        verb=record.action,
+        job=record.job,
+        why=record.reason,
+        slot=optional_time(record.slot_ms),
+        until=optional_time(record.until_ms),
+        schedule=record.schedule,
+    )

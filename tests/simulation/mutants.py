@@ -20,8 +20,9 @@ from leaselib._model import rules
 from leaselib._model.rules import claims, runs
 from leaselib._model.run_input import RunInput
 from leaselib._monitoring import conditions, overdue
+from leaselib._operations import manual_runs
+from leaselib._operations import stored_jobs as put_planning
 from leaselib._util.clock import to_ms
-from leaselib.stores import _manual_runs, _stored_jobs
 from tests.simulation.generator import LONG_RUN_SEEDS
 
 
@@ -274,9 +275,9 @@ def successful_read_ends_a_write_outage(original, probe, now_ms):
     return original(probe, now_ms)._replace(write=False)
 
 
-@mutant("S36", _stored_jobs, "plan_put", requires=has_clients)
+@mutant("S36", put_planning, "plan_put", requires=has_clients)
 def edit_of_the_arguments_is_dropped(original, state, definition, *args):
-    is_edit = _stored_jobs._stored_schedule(state.metadata) == definition.schedule
+    is_edit = put_planning._stored_schedule(state.metadata) == definition.schedule
     return None if is_edit else original(state, definition, *args)
 
 
@@ -309,7 +310,7 @@ def manual_run_goes_before_a_due_slot(original, manual):
     return None
 
 
-@mutant("S35", _manual_runs.ManualRuns, "_await_slot_ms", requires=has_clients)
+@mutant("S35", manual_runs.ManualRuns, "_await_slot_ms", requires=has_clients)
 def caller_is_given_another_run(original, admin, job, *args):
     slot_ms = original(admin, job, *args)
     return slot_ms and min(to_ms(run.slot) for run in admin._store.runs(job, 2))

@@ -3,8 +3,8 @@
 import json
 from collections import Counter
 
+from leaselib._operations.manual_runs import RunRefusedError
 from leaselib._util.clock import to_ms
-from leaselib.stores._manual_runs import RunRefusedError
 from tests.simulation import checks
 from tests.simulation.managed.alert_checks import check_alerts
 from tests.simulation.managed.cluster import ManagedCluster

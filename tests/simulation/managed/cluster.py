@@ -9,9 +9,9 @@ from unittest import mock
 from leaselib._core import Timing
 from leaselib._model.run_input import RunInput
 from leaselib._monitoring.overdue import GIVE_UP_MS, find_overdue
+from leaselib._operations import manual_runs
 from leaselib._util import randomness
 from leaselib.errors import StoreError
-from leaselib.stores import _manual_runs
 from tests.simulation.cluster import Cluster
 from tests.simulation.managed import threads
 from tests.simulation.managed.clients import Clients
@@ -92,7 +92,7 @@ class ManagedCluster(Cluster):
         identifiers = (f"{number:016x}" for number in itertools.count())
         clock = SimpleNamespace(SYSTEM=StoreClock(self), sleep=threads.sleep)
         with (
-            mock.patch.object(_manual_runs, "clock", clock),
+            mock.patch.object(manual_runs, "clock", clock),
             mock.patch.object(randomness.SYSTEM, "token", identifiers.__next__),
         ):
             try:

@@ -89,21 +89,6 @@ def test_run_now_fails_immediately_without_an_instance(store: MemoryStore) -> No
         store.run_now("sync")
 
 
-def test_run_now_asks_an_older_release_through_the_audit_log() -> None:
-    store = MemoryStore()
-    register_instance(store, "api-1", {"work": {}}, to_ms(store.now()))
-
-    def start_next() -> None:
-        requested = until(store.audit_log, "the run request")[0].slot
-        assert requested is not None
-        store.claim("work", requested, "token", "api-1", reason="manual")
-
-    instance = threading.Thread(target=start_next)
-    instance.start()
-    assert store.run_now("work").slot == store.audit_log()[0].slot
-    instance.join()
-
-
 def test_requested_run_reports_progress_and_keeps_its_result_when_cancelled() -> None:
     def work(ctx: RunContext) -> dict[str, int]:
         ctx.progress(1, 4, "invoices")

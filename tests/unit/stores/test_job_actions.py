@@ -8,8 +8,8 @@ import pytest
 from leaselib import ConfigurationError, Cron, Every, MemoryStore, Scheduler, StoreError
 from leaselib._model.registry import Registration
 from leaselib._model.requests import FindJobs, GetJobStates, ListJobs, UpdateJobMetadata
+from leaselib._operations import storage
 from leaselib._util.clock import to_ms
-from leaselib.stores import _admin
 from tests.support.instance_info import register_instance
 from tests.support.store_registry import ManualClock
 
@@ -72,13 +72,13 @@ def test_bulk_pause_keeps_a_pause_that_is_set_concurrently(store, monkeypatch):
 
 
 def test_bulk_pause_misses_no_job_while_others_are_deleted(store, monkeypatch):
-    monkeypatch.setattr(_admin, "NAMES_PER_PAGE", 10)
+    monkeypatch.setattr(storage, "NAMES_PER_PAGE", 10)
     for number in range(60):
         store.put_job(f"job {number:02}", "remind", Every(hours=1))
     doomed = [f"job {number:02}" for number in range(8)]
 
     def delete_earlier_jobs(request):
-        while isinstance(request, FindJobs) and request.offset > 0 and doomed:
+        while isinstance(request, FindJobs) and request.min_ms == 0 and doomed:
             store.delete_job(doomed.pop())
 
     observe(monkeypatch, store, delete_earlier_jobs)

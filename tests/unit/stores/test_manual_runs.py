@@ -10,8 +10,8 @@ import pytest
 from leaselib import At, ConfigurationError, Every, MemoryStore, Scheduler, StoreError
 from leaselib._model.metadata import run_requests_of
 from leaselib._model.requests import UpdateJobMetadata
+from leaselib._operations.manual_runs import MAX_PENDING_REQUESTS
 from leaselib._util.clock import to_ms
-from leaselib.stores._manual_runs import MAX_PENDING_REQUESTS
 from leaselib.testing import Simulation
 from tests.support.fast_polling import override_timing
 from tests.support.instance_info import register_instance
@@ -81,14 +81,6 @@ def test_rerun_refuses_unknown_and_unfinished_runs():
         with pytest.raises(StoreError, match=message):
             store.rerun("job", slot)
     assert store.audit_log() == []
-
-
-def test_rerun_is_refused_if_only_an_older_release_has_the_job():
-    store = MemoryStore()
-    add_run(store, "failed", ago_s=10)
-    register_instance(store, "old", {"job": "every 1 h"}, to_ms(store.now()))
-    with pytest.raises(StoreError, match="too old to rerun"):
-        store.rerun("job")
 
 
 def test_missed_one_off_can_be_rerun():

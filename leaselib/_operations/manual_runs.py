@@ -10,14 +10,15 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Any, Literal
 
+from leaselib._config.jobs import Job
 from leaselib._model import registry
-from leaselib._model.fleet import Fleet, holders_of
-from leaselib._model.metadata import REQUEST_KEY_PREFIX, RunRequest, last_skip_of, run_requests_of
+from leaselib._model.fleet import Fleet
+from leaselib._model.metadata import REQUEST_KEY_PREFIX, RunRequest
 from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._model.views import Instance, Run
-from leaselib._process import registry as process_registry
-from leaselib._process.registry import ManagedScheduler
+from leaselib._operations.action import Action
+from leaselib._operations.storage import COUNTED_RUNS
 from leaselib._util import clock, randomness
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.formatting import format_iso
@@ -25,8 +26,6 @@ from leaselib._util.timeparse import to_datetime
 from leaselib._util.validation import Duration, check_name, duration_ms
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import At, parse_schedule
-from leaselib.stores._admin import Admin
-from leaselib.stores._queries import COUNTED_RUNS
 
 MAX_PENDING_REQUESTS = 50
 """Every claim of a job decodes its requests, so their number is limited."""
@@ -35,8 +34,6 @@ LAST_REQUEST_KEY = "last_request"
 POLL_INTERVAL_S = 0.1
 REGISTRATION_DELAY_MS = 3_000
 """How long after its start an instance may still be registering its jobs."""
-CLAIM_MARGIN_MS = 500
-"""A request to an older release cannot be withdrawn, so it expires this long before its caller stops waiting."""
 _ID_LENGTH = 16
 
 
@@ -46,15 +43,13 @@ class RunRefusedError(StoreError):
     outcome: Literal["overlap", "busy", "no-instance"] = "busy"
 
 
-class ManualRuns(Admin):
+class ManualRuns(Action):
     """Requests manual runs and reruns."""
 
     def run_now(self, job: str, wait: Duration) -> Run:
         wait_ms = duration_ms("wait", wait, min_ms=0)
-        state, takes_requests = self._check_can_start(check_name("job", job), wait_ms)
-        if not takes_requests:
-            return self._request_through_audit_log(job, wait_ms)
-        # Instances execute the "run" entries of older releases. The deadline keeps them from executing this one.
+        state = self._check_can_start(check_name("job", job), wait_ms)
+        # The previous release executes a "run" entry as a request of its own. The deadline prevents that.
         self._audit(self._record(job, "run")._replace(deadline_ms=0))
         return self._request(state, None, wait_ms)
 
@@ -64,9 +59,7 @@ class ManualRuns(Admin):
         now_ms = self._now_ms()
         slot_ms = None if slot is None else to_ms(to_datetime("slot", slot, from_ms(now_ms), upcoming=False))
         original_ms = self._find_original_ms(self._read(job), slot_ms, now_ms)
-        state, takes_requests = self._check_can_start(job, wait_ms)
-        if not takes_requests:
-            raise _refusal("no-instance", f"The instances that have job {job!r} are too old to rerun it. Upgrade them.")
+        state = self._check_can_start(job, wait_ms)
         self._audit(self._record(job, "rerun")._replace(slot_ms=original_ms))
         return self._request(state, original_ms, wait_ms)
 
@@ -75,7 +68,7 @@ class ManualRuns(Admin):
         job = state.job
         missed_ms = _missed_slot_ms(state, now_ms)
         if slot_ms is None:
-            # Older releases do not record their failures in the job's record.
+            # Older stored formats do not list the failures in the job's record.
             recent = self._store.runs(job, COUNTED_RUNS, timeout=self._timeout)
             slots_ms = [to_ms(run.slot) for run in recent if run.status in ("failed", "interrupted")]
             slots_ms += state.metadata.get("failures", [])
@@ -94,33 +87,27 @@ class ManualRuns(Admin):
             raise _refusal("overlap", f"Slot {shown} of job {job!r} has not finished. Wait for that run or cancel it.")
         return to_ms(run.rerun_of or run.slot)
 
-    def _check_can_start(self, job: str, wait_ms: int) -> tuple[JobState, bool]:
-        """Raise unless a run can start. Return the job, and whether any of its instances reads run requests."""
+    def _check_can_start(self, job: str, wait_ms: int) -> JobState:
+        """Raise unless a run can start. Return the job."""
         give_up_ms = clock.SYSTEM.boot_ms() + min(wait_ms, REGISTRATION_DELAY_MS)
         while True:
             fleet = Fleet(self._store.instances(timeout=self._timeout))
             state = self._read(job)
             now_ms = self._now_ms()
             holders = [instance for instance in fleet.with_job(job, state.metadata) if instance.alive]
-            local = self._local_scheduler(state)  # It may not have registered its jobs yet.
+            is_local = self._store._local_jobs.can_run(job, state.facts.handler)  # It may not be registered yet.
             is_starting = any(_is_new(instance, now_ms) for instance in fleet.running)
-            if holders or local or not is_starting or clock.SYSTEM.boot_ms() >= give_up_ms:
+            if holders or is_local or not is_starting or clock.SYSTEM.boot_ms() >= give_up_ms:
                 break
             clock.sleep(POLL_INTERVAL_S)
-        if not holders and local is None:
+        if not holders and not is_local:
             self._check_known(job)
-            handler = state.metadata.get("handler")
+            handler = state.facts.handler
             missing = f"job {job!r}" if handler is None else f"the handler {handler!r} of job {job!r}"
             raise _refusal("no-instance", f"No running instance has {missing}. Start the application that defines it.")
-        _check_not_running(state, _allows_overlap(state, holders, local), now_ms)
+        _check_not_running(state, _allows_overlap(state, holders, self._store._local_jobs.get(job)), now_ms)
         _check_request_count(state, now_ms)
-        return state, local is not None or any(holders_of(instance) for instance in holders)
-
-    def _local_scheduler(self, state: JobState) -> ManagedScheduler | None:
-        for scheduler in process_registry.schedulers:
-            if scheduler.store is self._store and scheduler._can_run(state.job, state.metadata.get("handler")):
-                return scheduler
-        return None
+        return state
 
     def _request(self, state: JobState, rerun_of_ms: int | None, wait_ms: int) -> Run:
         job = state.job
@@ -150,20 +137,20 @@ class ManualRuns(Admin):
 
     def _submit(self, state: JobState, request_id: str, request: RunRequest, give_up_ms: int) -> None:
         changes = {REQUEST_KEY_PREFIX + request_id: request.to_json(), LAST_REQUEST_KEY: request_id}
-        while request_id not in run_requests_of(state.metadata):  # A resent update fails, but the first has applied.
+        while request_id not in state.facts.run_requests:  # A resent update fails, but the first has applied.
             metadata: Mapping[str, Any] = state.metadata
             update = UpdateJobMetadata.of(state.job, changes, {LAST_REQUEST_KEY: metadata.get(LAST_REQUEST_KEY)})
             if self._store.send_request(update, self._timeout) or clock.SYSTEM.boot_ms() >= give_up_ms:
                 return
             state = self._read(state.job)
-            if request_id not in run_requests_of(state.metadata):
+            if request_id not in state.facts.run_requests:
                 _check_request_count(state, self._now_ms())
 
     def _await_slot_ms(self, job: str, request_id: str, give_up_ms: int) -> int | None:
         while clock.SYSTEM.boot_ms() < give_up_ms:
             self._store._wait_for_instances(POLL_INTERVAL_S)
             try:
-                request = run_requests_of(self._read(job).metadata).get(request_id)
+                request = self._read(job).facts.run_requests.get(request_id)
             except StoreError as error:
                 if not error.transient:
                     raise
@@ -183,7 +170,7 @@ class ManualRuns(Admin):
                 self._store.send_request(UpdateJobMetadata.of(job, {LAST_REQUEST_KEY: key}), self._timeout)
             if self._store.send_request(update, self._timeout):
                 return None
-            return run_requests_of(self._read(job).metadata).get(request_id, request).slot_ms
+            return self._read(job).facts.run_requests.get(request_id, request).slot_ms
         except StoreError as error:
             raise StoreError(
                 f"Cannot tell whether job {job!r} has started. Check `leaselib runs` before you try again. {error}",
@@ -204,17 +191,6 @@ class ManualRuns(Admin):
             raise StoreError(f"{started}, but the run has been deleted since.")
         return run
 
-    def _request_through_audit_log(self, job: str, wait_ms: int) -> Run:
-        """Request a run from instances of an older release, which start the slot that the audit entry names."""
-        slot_ms = self._now_ms()
-        give_up_ms = clock.SYSTEM.boot_ms() + wait_ms
-        self._audit(self._record(job, "run")._replace(slot_ms=slot_ms, deadline_ms=slot_ms + wait_ms - CLAIM_MARGIN_MS))
-        while clock.SYSTEM.boot_ms() < give_up_ms:
-            clock.sleep(POLL_INTERVAL_S)
-            if run := self._store.get(job, from_ms(slot_ms), timeout=self._timeout):
-                return run
-        raise _not_started(job, wait_ms)
-
 
 def _refusal(outcome: Literal["overlap", "busy", "no-instance"], message: str) -> RunRefusedError:
     error = RunRefusedError(message, transient=outcome == "busy")
@@ -231,18 +207,17 @@ def _not_started(job: str, wait_ms: int) -> RunRefusedError:
 
 
 def _is_new(instance: Instance, now_ms: int) -> bool:
-    return bool(holders_of(instance)) and now_ms - to_ms(instance.since) < REGISTRATION_DELAY_MS
+    return now_ms - to_ms(instance.since) < REGISTRATION_DELAY_MS
 
 
-def _allows_overlap(state: JobState, holders: list[Instance], local: ManagedScheduler | None) -> bool:
-    if "version" in state.metadata:
+def _allows_overlap(state: JobState, holders: list[Instance], local: Job | None) -> bool:
+    if state.facts.is_stored:
         # The option may come from the handler, which only the instances know. Assume the default in that case.
         stored = registry.stored_definition_of(state.metadata)
         return stored is not None and stored.options.get("overlap") == "allow"
     if holders:
         return holders[0].jobs.get(state.job, {}).get("overlap") == "allow"
-    job = None if local is None else local.jobs.get(state.job)
-    return job is not None and job.options.get("overlap") == "allow"
+    return local is not None and local.options.get("overlap") == "allow"
 
 
 def _check_not_running(state: JobState, allows_overlap: bool, now_ms: int) -> None:
@@ -258,14 +233,14 @@ def _check_not_running(state: JobState, allows_overlap: bool, now_ms: int) -> No
 
 
 def _check_request_count(state: JobState, now_ms: int) -> None:
-    pending = sum(request.is_pending(now_ms) for request in run_requests_of(state.metadata).values())
+    pending = sum(request.is_pending(now_ms) for request in state.facts.run_requests.values())
     if pending >= MAX_PENDING_REQUESTS:
         raise _refusal("busy", f"Job {state.job!r} already has {pending} pending run requests. Try again later.")
 
 
 def _missed_slot_ms(state: JobState, now_ms: int) -> int | None:
     """Return the slot of a one-off that can no longer start. It was missed unless it has a run."""
-    skip = last_skip_of(state.metadata)
+    skip = state.facts.last_skip
     if skip is not None and skip.reason == "missed":
         return skip.slot_ms
     registration = registry.newest_registration(registry.registrations_of(state.metadata).values())

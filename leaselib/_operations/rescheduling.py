@@ -8,22 +8,20 @@ from typing import Any
 
 from leaselib._config.stored import validate_definition
 from leaselib._model import registry
-from leaselib._model.fleet import Fleet
-from leaselib._model.metadata import DECODE_ERRORS, ScheduleOverride, schedule_override_of
+from leaselib._model.metadata import DECODE_ERRORS, ScheduleOverride
 from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
-from leaselib._process import registry as process_registry
+from leaselib._operations.action import Action
+from leaselib._operations.stored_jobs import MAX_UPDATE_TRIES, new_version, plan_put
 from leaselib._util.logs import get_logger
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Cron, Schedule, parse_schedule, schedule_warnings
 from leaselib.schedules._typed import parse_typed_schedule
-from leaselib.stores._admin import Admin
-from leaselib.stores._stored_jobs import MAX_UPDATE_TRIES, new_version, plan_put
 
 _log = get_logger("leaselib.store")
 
 
-class Rescheduling(Admin):
+class Rescheduling(Action):
     """Changes a job's schedule. Instances learn of it from the audit log; until then the store refuses their claims."""
 
     def reschedule(self, job: str, schedule: Schedule | str | None) -> None:
@@ -33,7 +31,7 @@ class Rescheduling(Admin):
             state = self._store.job_states([job], 0, self._timeout)[job]
             if isinstance(state, StoreError):
                 text, update = self._plan_override(JobState(job), requested, force=True)
-            elif "version" in state.metadata:
+            elif state.facts.is_stored:
                 text, update = self._plan_edit(state, requested)
             else:
                 text, update = self._plan_override(state, requested, force=False)
@@ -45,7 +43,7 @@ class Rescheduling(Admin):
     def _plan_override(
         self, state: JobState, requested: Schedule | None, *, force: bool
     ) -> tuple[str | None, UpdateJobMetadata | None]:
-        override = schedule_override_of(state.metadata)
+        override = state.facts.override
         current = None if override is None else override.schedule
         in_code = self._schedule_in_code(state)
         schedule = None if requested is None else _in_zone_of(requested, current, in_code)
@@ -54,11 +52,11 @@ class Rescheduling(Admin):
             return text, None  # Storing the same schedule with a new time would refuse a slot that is already due.
         now_ms = self._now_ms()
         changes: dict[str, object] = {"schedule": list(ScheduleOverride(text, now_ms, self._actor, self._reason))}
-        if "since" in state.metadata:
+        if state.facts.is_defined:
             # Only its instances know the slots of a custom schedule. Their next run sets the due time again.
             effective = schedule or _read(in_code)
             changes["due"] = None if effective is None else effective.next_ms(now_ms)
-        expected = {"version": None} if force else {"version": None, "since": state.metadata.get("since")}
+        expected = {"version": None} if force else {"version": None, "since": state.facts.since_ms}
         return text, UpdateJobMetadata.of(state.job, changes, expected)
 
     def _plan_edit(self, state: JobState, requested: Schedule | None) -> tuple[str, UpdateJobMetadata | None]:
@@ -80,11 +78,8 @@ class Rescheduling(Admin):
         newest = registry.newest_registration(registry.registrations_of(state.metadata).values())
         if newest is not None:
             return str(newest.fields()["schedule"])
-        for scheduler in process_registry.schedulers:
-            if scheduler.store is self._store and (job := scheduler.jobs.get(state.job)) is not None:
-                return str(job.schedule.describe())
-        holdings = Fleet(self._store.instances(timeout=self._timeout)).holdings(state.job, state.metadata)
-        return holdings[0].definition.get("schedule") if holdings else None
+        job = self._store._local_jobs.get(state.job)
+        return None if job is None else job.schedule.describe()
 
 
 def _parse(schedule: Schedule | str) -> Schedule:

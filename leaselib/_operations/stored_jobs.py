@@ -1,29 +1,23 @@
-"""The part of `Store` that creates, edits and deletes stored jobs."""
+"""Create, edit and delete stored jobs."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
-from leaselib._config.options import StoredOptionsDict
-from leaselib._config.stored import DEFAULT_RETENTION_S, validate_definition
+from leaselib._config.stored import validate_definition
 from leaselib._model import registry
-from leaselib._model.metadata import DECODE_ERRORS, EntryKind
+from leaselib._model.metadata import DECODE_ERRORS
 from leaselib._model.records import JobState
 from leaselib._model.registry import STORED_DEFINITION_KEY, StoredDefinition
-from leaselib._model.requests import GetJobStates, ListEntries, Ping, Request, UpdateJobMetadata
-from leaselib._process import registry as process_registry
+from leaselib._model.requests import GetJobStates, Ping, Request, UpdateJobMetadata
+from leaselib._operations.storage import Storage
 from leaselib._util import randomness
 from leaselib._util.clock import to_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.validation import Duration, check_name, duration_ms
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import At, Schedule, parse_schedule, schedule_warnings
-from leaselib.stores._client import DEFAULT_TIMEOUT_S
-from leaselib.stores._leases import LeaseOperations
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 T = TypeVar("T")
 
@@ -43,52 +37,30 @@ class Change(NamedTuple):
     expected: dict[str, object]
 
 
-class StoredJobs(LeaseOperations):
-    """Jobs that are defined in the store rather than in code. See `Store` for timeouts and errors."""
+class StoredJobs:
+    """Changes stored jobs, on the store's own connections or in the transaction of `connection`."""
 
-    sharded: bool
+    def __init__(self, store: Storage, *, connection: Any, timeout: float) -> None:
+        self._store = store
+        self._connection = connection
+        self._timeout = timeout
 
-    def put_job(
+    def put(
         self,
         name: str,
         handler: str,
         schedule: Schedule,
-        *,
-        kwargs: Mapping[str, Any] | None = None,
-        retention: Duration = DEFAULT_RETENTION_S,
-        connection: Any = None,
-        timeout: float = DEFAULT_TIMEOUT_S,
-        **options: Unpack[StoredOptionsDict],
+        kwargs: Mapping[str, Any] | None,
+        retention: Duration,
+        options: Mapping[str, Any],
     ) -> bool:
-        """Create or edit a stored job. Any instance that has the handler can run it.
-
-        Once this method returns, no run starts under an earlier definition. A run that has started keeps its
-        arguments, also after a takeover.
-
-        Args:
-            name: The job's name.
-            handler: The name of a function that instances register with `Scheduler.handler`.
-            schedule: An `At`, `Every` or `Cron`.
-            kwargs: The handler's keyword arguments: JSON values of at most 16 KiB in total.
-            retention: How long the job and its runs are kept after its last slot, in seconds or as a timedelta.
-            connection: On SQLite and PostgreSQL, a connection to the store's database. The change then commits or
-                rolls back with that connection's transaction.
-            timeout: The time limit per round trip, in seconds.
-            **options: Job options that override the handler's, such as `max_late` and `max_attempts`.
-
-        Returns:
-            False if the job already had this definition, in which case nothing changes.
-
-        Raises:
-            ConfigurationError: An argument is invalid, or a job of that name is defined in code.
-        """
         name = check_name("job name", name)
         definition = validate_definition(handler, schedule, kwargs, options)
         retention_ms = duration_ms("retention", retention, min_ms=0)
         warnings: list[str] = []
 
         def plan(state: JobState, now_ms: int) -> Change | None:
-            if self._is_in_code(state, now_ms, connection, timeout):
+            if self._is_in_code(state):
                 raise ConfigurationError(
                     f"Job {name!r} is defined in code, so it cannot be a stored job. Choose another name. If no "
                     "program defines it any more, remove it with `leaselib purge`."
@@ -96,73 +68,49 @@ class StoredJobs(LeaseOperations):
             warnings[:] = _put_warnings(state, schedule)
             return plan_put(state, definition, retention_ms, new_version(), now_ms)
 
-        changed = self._change_job(name, plan, connection, timeout)
+        changed = self._change_job(name, plan)
         if changed:
             for message in warnings:
                 _log.warning("Job %r: %s", name, message)
-        if self.sharded and not changed:
+        if self._store.sharded and not changed:
             # The indexes are on another shard, which may have lost its data. Any update indexes the job again.
-            self.send_request(UpdateJobMetadata.of(name, {}), timeout)
+            self._store.send_request(UpdateJobMetadata.of(name, {}), self._timeout)
         return changed
 
-    def delete_job(self, name: str, *, connection: Any = None, timeout: float = DEFAULT_TIMEOUT_S) -> bool:
-        """Delete a stored job. No new run starts once this method returns. Use `cancel` to stop an unfinished one.
-
-        Args:
-            name: The job's name.
-            connection: As for `put_job`.
-            timeout: The time limit per round trip, in seconds.
-
-        Returns:
-            False if there was no such job.
-
-        Raises:
-            ConfigurationError: The job is defined in code.
-        """
-
+    def delete(self, name: str) -> bool:
         def plan(state: JobState, now_ms: int) -> Change | None:
-            if self._is_in_code(state, now_ms, connection, timeout):
+            if self._is_in_code(state):
                 raise ConfigurationError(
                     f"Job {name!r} is defined in code, and delete_job deletes only stored jobs. Pause the job, or "
                     "deploy the application without it."
                 )
             return plan_delete(state, now_ms)
 
-        return self._change_job(check_name("job name", name), plan, connection, timeout)
+        return self._change_job(check_name("job name", name), plan)
 
-    def _change_job(
-        self, name: str, plan: Callable[[JobState, int], Change | None], connection: Any, timeout: float
-    ) -> bool:
+    def _change_job(self, name: str, plan: Callable[[JobState, int], Change | None]) -> bool:
         """Read a job and apply the change that `plan` derives from it. Start again if the job changes meanwhile."""
         for _ in range(MAX_UPDATE_TRIES):
             reads: list[Request[Any]] = [GetJobStates((name,), counted=1), Ping(job=name)]
-            (state,), pong = self._send_on(connection, reads, timeout)
+            (state,), pong = self._send(reads)
             if isinstance(state, StoreError):
                 raise state
             change = plan(state, to_ms(pong.now))
             if change is None:
                 return False
-            (updated,) = self._send_on(connection, [UpdateJobMetadata.of(name, *change)], timeout)
+            (updated,) = self._send([UpdateJobMetadata.of(name, *change)])
             if updated:
                 return True
         raise StoreError(f"Job {name!r} is being changed continuously by others. Try again.", transient=True, job=name)
 
-    def _send_on(self, connection: Any, requests: list[Request[T]], timeout: float) -> list[T]:
-        if connection is None:
-            return self.send_requests(requests, timeout)
-        return [self._send_in_transaction(connection, request) for request in requests]
+    def _send(self, requests: list[Request[T]]) -> list[T]:
+        if self._connection is None:
+            return self._store.send_requests(requests, self._timeout)
+        return [self._store._send_in_transaction(self._connection, request) for request in requests]
 
-    def _is_in_code(self, state: JobState, now_ms: int, connection: Any, timeout: float) -> bool:
-        if "version" in state.metadata:
-            return False
-        in_code = "since" in state.metadata or any(
-            scheduler.store is self and scheduler._has_job(state.job) for scheduler in process_registry.schedulers
-        )
-        if not in_code and state.newest is not None and "removed" not in state.metadata:
-            # Instances of older releases run jobs without registering them.
-            (entries,) = self._send_on(connection, [ListEntries(EntryKind.INSTANCES)], timeout)
-            in_code = any(instance.group is None for instance in registry.running_instances(entries, now_ms))
-        return in_code
+    def _is_in_code(self, state: JobState) -> bool:
+        facts = state.facts
+        return not facts.is_stored and (facts.is_defined or self._store._local_jobs.get(state.job) is not None)
 
 
 def new_version() -> str:

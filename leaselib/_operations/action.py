@@ -8,25 +8,21 @@ from __future__ import annotations
 import functools
 import getpass
 import socket
-from collections.abc import Iterator
-from itertools import chain, islice
+from itertools import islice
 
-from leaselib._model.fleet import Fleet
 from leaselib._model.metadata import ActionRecord, EntryKind
 from leaselib._model.records import JobState
 from leaselib._model.requests import MAX_AUDIT_ENTRIES, FindJobs, PutEntry
-from leaselib._process import registry
+from leaselib._operations.storage import Storage, walk_index
 from leaselib._util import randomness
 from leaselib._util.clock import to_ms
 from leaselib._util.validation import MAX_NAME_LENGTH, check_name, suggest_name
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.stores._queries import StoreQueries
 
 ALL_JOBS = "*"
 """The job name in the audit entry of a bulk action."""
 MAX_REASON_LENGTH = 500
 MAX_SUGGESTION_CANDIDATES = 1_000
-NAMES_PER_PAGE = 5_000
 _ENTRY_NAME_LENGTH = 16
 
 
@@ -46,26 +42,20 @@ def audit_request(record: ActionRecord) -> PutEntry:
     return PutEntry(kind=EntryKind.AUDIT, name=name, text=record.encode(), keep=MAX_AUDIT_ENTRIES)
 
 
-def suggest_job(store: StoreQueries, job: str, timeout: float) -> str:
+def suggest_job(store: Storage, job: str, timeout: float) -> str:
     """Return a sentence for an "unknown job" error. It considers a bounded number of names."""
-    indexed = store.indexed_jobs(FindJobs("code"), MAX_SUGGESTION_CANDIDATES, timeout=timeout)
-    stored = store.indexed_jobs(FindJobs("all"), MAX_SUGGESTION_CANDIDATES, timeout=timeout)
-    unindexed = islice(_unindexed_jobs(store, timeout), MAX_SUGGESTION_CANDIDATES)
-    return suggest_name(job, sorted({*indexed, *stored, *unindexed} - {job}))
+    in_code, listed = store.send_requests(
+        [FindJobs("code", limit=MAX_SUGGESTION_CANDIDATES), FindJobs("all", limit=MAX_SUGGESTION_CANDIDATES)], timeout
+    )
+    names = {member.job for member in (*in_code.jobs, *listed.jobs)}
+    names.update(islice(store._local_jobs.names(), MAX_SUGGESTION_CANDIDATES))
+    return suggest_name(job, sorted(names - {job}))
 
 
-def _unindexed_jobs(store: StoreQueries, timeout: float) -> Iterator[str]:
-    """Yield the jobs of older releases, and those of this process's schedulers, which may not be registered yet."""
-    yield from Fleet(store.instances(timeout=timeout)).listed_jobs()
-    for scheduler in registry.schedulers:
-        if scheduler.store is store:
-            yield from scheduler.jobs
-
-
-class Admin:
+class Action:
     """The base class for actions on behalf of one actor. The `Store` methods of the same names document them."""
 
-    def __init__(self, store: StoreQueries, *, actor: str | None, reason: str, timeout: float) -> None:
+    def __init__(self, store: Storage, *, actor: str | None, reason: str, timeout: float) -> None:
         self._store = store
         self._actor = default_actor() if actor is None else check_name("actor", actor)
         self._reason = _clean_reason(reason)
@@ -87,7 +77,7 @@ class Admin:
         return state
 
     def _is_in_this_process(self, job: str) -> bool:
-        return any(scheduler.store is self._store and scheduler._has_job(job) for scheduler in registry.schedulers)
+        return self._store._local_jobs.get(job) is not None
 
     def _check_known(self, job: str) -> None:
         check_name("job", job)
@@ -96,23 +86,9 @@ class Admin:
         raise ConfigurationError(f"This store has no job {job!r}. {suggest_job(self._store, job, self._timeout)}")
 
     def _bulk_candidates(self, query: FindJobs) -> list[str]:
-        """Return the sorted names in an index, and those that older releases may have kept out of it."""
-        others = chain(self._read_index(FindJobs("code")), _unindexed_jobs(self._store, self._timeout))
-        return sorted(self._read_index(query).union(others))
-
-    def _read_index(self, query: FindJobs) -> set[str]:
-        """Read an index in overlapping pages, so that concurrent deletions cannot shift a job out of sight."""
-        names: set[str] = set()
-        offset = 0
-        while True:
-            page = self._store.send_request(query._replace(offset=offset, limit=NAMES_PER_PAGE), self._timeout).jobs
-            if offset > 0 and not (page and page[0].job in names):
-                offset = max(0, offset - NAMES_PER_PAGE // 2)
-                continue
-            names.update(member.job for member in page)
-            if len(page) < NAMES_PER_PAGE:
-                return names
-            offset += NAMES_PER_PAGE - 1
+        """Return the sorted names in an index, and this process's jobs, which may not be registered yet."""
+        indexed = {member.job for member in walk_index(self._store, query, self._timeout)}
+        return sorted(indexed.union(self._store._local_jobs.names()))
 
 
 def _clean_reason(reason: str) -> str:

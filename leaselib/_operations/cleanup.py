@@ -7,25 +7,26 @@ from datetime import datetime
 from typing import Any
 
 from leaselib._model import registry
+from leaselib._model.fleet import Fleet
 from leaselib._model.records import JobState
 from leaselib._model.requests import Cancel, FindJobs, UpdateJobMetadata
 from leaselib._model.views import Run
+from leaselib._operations.action import ALL_JOBS, Action
+from leaselib._operations.storage import JOBS_PER_QUERY, batched
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.timeparse import to_datetime
 from leaselib._util.validation import check_name
 from leaselib.errors import StoreError
-from leaselib.stores._admin import ALL_JOBS, Admin
-from leaselib.stores._queries import JOBS_PER_QUERY, batched
 
 _log = get_logger("leaselib.store")
 
 
-class Cleanup(Admin):
+class Cleanup(Action):
     """Cancels unfinished runs, and completes a purge."""
 
     def cancel(self, job: str, slot: datetime | str | None) -> list[Run]:
-        unfinished = self._store.unfinished([check_name("job", job)], timeout=self._timeout)
+        unfinished = [record.to_run() for record in self._read(check_name("job", job)).unfinished]
         if not unfinished:  # A removed job is unknown, but it can still have a run to cancel.
             self._check_known(job)
         if slot is not None:
@@ -60,9 +61,10 @@ class Cleanup(Admin):
         try:
             state = self._read(job)
             metadata: Mapping[str, Any] = state.metadata
-            if not metadata or state.newest is not None or "version" in metadata or "removed" in metadata:
+            if not metadata or state.newest is not None or state.facts.is_stored or state.facts.is_removed:
                 return
-            if self._is_in_this_process(job) or self._store.instances_with_job(job, timeout=self._timeout):
+            holders = Fleet(self._store.instances(timeout=self._timeout)).with_job(job, metadata)
+            if self._is_in_this_process(job) or any(instance.alive for instance in holders):
                 return
             # An instance that registers the job meanwhile changes one of these keys.
             expected = {key: metadata.get(key) for key in ("version", "since", registry.LAST_WRITER_KEY)}

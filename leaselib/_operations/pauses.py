@@ -9,12 +9,12 @@ from typing import Any
 from leaselib._model.metadata import Pause
 from leaselib._model.records import JobState
 from leaselib._model.requests import FindJobs, UpdateJobMetadata
+from leaselib._operations.action import ALL_JOBS, Action
+from leaselib._operations.storage import batched
+from leaselib._operations.stored_jobs import MAX_UPDATE_TRIES
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.timeparse import to_datetime
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.stores._admin import ALL_JOBS, Admin
-from leaselib.stores._queries import batched
-from leaselib.stores._stored_jobs import MAX_UPDATE_TRIES
 
 BULK_KEY = "bulk_pause"
 """Marks a pause as part of a bulk pause. It holds the start, then the fields of the job's own pause if it had one."""
@@ -24,7 +24,7 @@ Metadata = Mapping[str, Any]
 Changes = dict[str, object]
 
 
-class Pauses(Admin):
+class Pauses(Action):
     """Pauses and resumes one job or all jobs."""
 
     def pause(self, job: str | None, until: datetime | timedelta | str | None) -> list[str]:

@@ -1,0 +1,50 @@
+"""The jobs that this process defines in code, which the store does not know until an instance has registered them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Protocol
+
+from leaselib._config.jobs import Job
+from leaselib._process.registry import WeakRegistry
+
+
+class JobSource(Protocol):
+    """The part of `Scheduler` that defines jobs."""
+
+    @property
+    def jobs(self) -> Mapping[str, Job]:
+        """The jobs by name."""
+
+    def _find_job(self, name: str) -> Job | None:
+        """Return one job, without the cost of a snapshot."""
+
+    def _can_run(self, name: str, handler: str | None) -> bool:
+        """Return whether the source is running and has a job or, for a stored job, its handler."""
+
+
+class LocalJobs:
+    """The jobs of the schedulers that have been given one store object. Each scheduler attaches itself."""
+
+    def __init__(self) -> None:
+        self._sources: WeakRegistry[JobSource] = WeakRegistry()
+
+    def attach(self, source: JobSource) -> None:
+        """Include a source's jobs until it is garbage collected."""
+        self._sources.add(source)
+
+    def get(self, name: str) -> Job | None:
+        """Return the job of that name, if any source defines one."""
+        for source in self._sources:
+            if (job := source._find_job(name)) is not None:
+                return job
+        return None
+
+    def names(self) -> Iterator[str]:
+        """Yield the names of all jobs."""
+        for source in self._sources:
+            yield from source.jobs
+
+    def can_run(self, name: str, handler: str | None) -> bool:
+        """Return whether a running source has a job or, for a stored job, its handler."""
+        return any(source._can_run(name, handler) for source in self._sources)

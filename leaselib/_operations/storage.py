@@ -1,0 +1,76 @@
+"""What operations need from a store."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+from itertools import islice
+from typing import Any, Protocol, TypeVar
+
+from leaselib._model.records import JobState
+from leaselib._model.requests import FindJobs, IndexedJob, Request
+from leaselib._model.views import Instance, Run
+from leaselib._operations.local_jobs import LocalJobs
+from leaselib.errors import StoreError
+
+T = TypeVar("T")
+
+JOBS_PER_QUERY = 50
+"""Queries for more jobs are split, because Redis serves no other client while it executes a batch."""
+COUNTED_RUNS = 100
+"""How many recent runs `JobStatus.counts` covers."""
+NAMES_PER_PAGE = 500
+
+
+class Storage(Protocol):
+    """The part of `Store` that operations use. `Store` documents the members."""
+
+    sharded: bool
+    _local_jobs: LocalJobs
+
+    def send_request(self, request: Request[T], timeout: float) -> T: ...
+
+    def send_requests(self, requests: Sequence[Request[T]], timeout: float) -> list[T]: ...
+
+    def send_batch(self, requests: Sequence[Request[T]], timeout: float) -> list[T | StoreError]: ...
+
+    def now(self, *, timeout: float) -> datetime: ...
+
+    def job_states(self, jobs: Iterable[str], counted: int, timeout: float) -> dict[str, JobState | StoreError]: ...
+
+    def has_job(self, job: str, *, timeout: float) -> bool: ...
+
+    def get(self, job: str, slot: datetime, *, timeout: float) -> Run | None: ...
+
+    def runs(self, job: str, limit: int, *, timeout: float) -> list[Run]: ...
+
+    def instances(self, *, timeout: float) -> list[Instance]: ...
+
+    def _send_in_transaction(self, connection: Any, request: Request[T]) -> T: ...
+
+    def _wait_for_instances(self, seconds: float) -> None: ...
+
+
+def batched(items: Iterable[T], size: int) -> Iterator[tuple[T, ...]]:
+    """Split items lazily into consecutive groups of at most `size`."""
+    iterator = iter(items)
+    while batch := tuple(islice(iterator, size)):
+        yield batch
+
+
+def walk_index(store: Storage, query: FindJobs, timeout: float) -> Iterator[IndexedJob]:
+    """Yield the members of an index range in order. Changes to other jobs cannot hide or repeat a member.
+
+    Each page starts at the last member of the previous one.
+    """
+    query = query._replace(limit=NAMES_PER_PAGE)
+    last: IndexedJob | None = None
+    while True:
+        page = store.send_request(query, timeout).jobs
+        yield from (member for member in page if last is None or member > last)
+        if len(page) < query.limit:
+            return
+        if last is not None and page[0] < last:  # A custom store may ignore `min_name` and start further back.
+            query = query._replace(limit=2 * query.limit)
+        last = page[-1] if last is None else max(last, page[-1])
+        query = query._replace(min_ms=last.time_ms)
