@@ -240,6 +240,7 @@ class EntryKind:
     SCAN_ELECTION: Final = "scans"  # A marker per scan period. Its first writer performs the overdue scan.
     OVERDUE_SCAN: Final = "searched"  # The state of the last overdue scan.
     HANDLER_PAUSES: Final = "handler-pauses"  # The last Pause of a handler, under its name.
+    IMPORTS: Final = "imports"  # How many items of a file have been imported, under the digest of its content.
     DASHBOARD: Final = "dashboard"  # The secret that dashboard processes share.
 
 
@@ -276,6 +277,8 @@ class ActionRecord(NamedTuple):
     until_ms: int | None = None  # The end of a timed pause.
     deadline_ms: int | None = None  # The time at which a run request expires.
     schedule: str | None = None  # The new schedule override.
+    previous: str | None = None  # The schedule before a change.
+    selection: str | None = None  # Which jobs a bulk action covers, such as "handler remind". None means all.
 
     def encode(self) -> str:
         """Return the entry text."""
@@ -285,6 +288,8 @@ class ActionRecord(NamedTuple):
             "until": self.until_ms,
             "wanted_ms": self.deadline_ms,
             "schedule": self.schedule,
+            "previous": self.previous,
+            "selection": self.selection,
         }
         present = {key: value for key, value in optional.items() if value is not None}
         return json.dumps({**required, **present})
@@ -302,6 +307,8 @@ class ActionRecord(NamedTuple):
             until_ms=_optional(fields.get("until"), int),
             deadline_ms=_optional(fields.get("wanted_ms"), int),
             schedule=_optional(fields.get("schedule"), str),
+            previous=_optional(fields.get("previous"), str),
+            selection=_optional(fields.get("selection"), str),
         )
 
 

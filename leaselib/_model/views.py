@@ -181,11 +181,13 @@ class AuditEntry:
         at: When it was recorded, on the store's clock.
         by: The same as `actor`.
         verb: The same as `action`.
-        job: The name of the affected job, or `*` for an action on all jobs.
+        job: The name of the affected job, or `*` for a bulk action.
         why: The same as `reason`.
         slot: The slot of the cancelled run, or the original slot of a rerun.
         until: The end of a timed pause.
         schedule: The new schedule override, or None for a reset.
+        previous: The schedule that a change has replaced.
+        selection: Which jobs a bulk action covers, such as `handler remind`. None if it covers all jobs.
     """
 
     at: datetime
@@ -196,10 +198,12 @@ class AuditEntry:
     slot: datetime | None = None
     until: datetime | None = None
     schedule: str | None = None
+    previous: str | None = None
+    selection: str | None = None
 
     @property
     def action(self) -> str:
-        """One of `pause`, `resume`, `run`, `rerun`, `cancel`, `reschedule`, `purge` and `delete`."""
+        """One of `pause`, `resume`, `run`, `rerun`, `cancel`, `reschedule`, `purge`, `delete` and `import`."""
         return self.verb
 
     @property
