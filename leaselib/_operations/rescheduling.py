@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any
+from datetime import datetime
+from typing import Any, NamedTuple
 
 from leaselib._config.stored import validate_definition
 from leaselib._model import registry
@@ -12,54 +13,100 @@ from leaselib._model.metadata import DECODE_ERRORS, ScheduleOverride
 from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations.action import Action
+from leaselib._operations.schedule_input import parse_schedule_input
 from leaselib._operations.stored_jobs import MAX_UPDATE_TRIES, new_version, plan_put
+from leaselib._util.clock import from_ms
+from leaselib._util.formatting import format_duration, format_iso
 from leaselib._util.logs import get_logger
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.schedules import Cron, Schedule, parse_schedule, schedule_warnings
-from leaselib.schedules._typed import parse_typed_schedule
+from leaselib.schedules import At, Cron, Schedule, parse_schedule, schedule_warnings
 
 _log = get_logger("leaselib.store")
+
+PAST_TOLERANCE_MS = 300_000
+"""How far in the past a new time may be. An earlier one is probably mistyped, and would start a run at once."""
+PREVIEWED_RUNS = 3
+
+
+class SchedulePreview(NamedTuple):
+    """A change of a job's schedule.
+
+    Attributes:
+        old: The description of the current schedule, or None if it is unknown.
+        new: The description of the new schedule, or None if it is unknown. `reschedule` accepts this text.
+        next_runs: The first few slots after the change, regardless of a pause.
+    """
+
+    old: str | None
+    new: str | None
+    next_runs: tuple[datetime, ...]
+
+    @property
+    def was_one_off(self) -> bool:
+        """Whether the current schedule has a single slot."""
+        return isinstance(_read(self.old), At)
+
+    @property
+    def is_one_off(self) -> bool:
+        """Whether the new schedule has a single slot."""
+        return isinstance(_read(self.new), At)
+
+
+class _Plan(NamedTuple):
+    preview: SchedulePreview
+    update: UpdateJobMetadata | None
 
 
 class Rescheduling(Action):
     """Changes a job's schedule. Instances learn of it from the audit log; until then the store refuses their claims."""
 
-    def reschedule(self, job: str, schedule: Schedule | str | None) -> None:
-        requested = None if schedule is None else _parse(schedule)
+    def preview(self, job: str, schedule: Schedule | str | None) -> SchedulePreview:
+        self._check_known(job)
+        return self._plan(job, schedule).preview
+
+    def reschedule(self, job: str, schedule: Schedule | str | None) -> SchedulePreview:
         self._check_known(job)
         for _ in range(MAX_UPDATE_TRIES):
-            state = self._store.job_states([job], 0, self._timeout)[job]
-            if isinstance(state, StoreError):
-                text, update = self._plan_override(JobState(job), requested, force=True)
-            elif state.facts.is_stored:
-                text, update = self._plan_edit(state, requested)
-            else:
-                text, update = self._plan_override(state, requested, force=False)
+            preview, update = self._plan(job, schedule)
             if update is None or self._store.send_request(update, self._timeout):
-                self._audit(self._record(job, "reschedule")._replace(schedule=text))
-                return
+                text = None if schedule is None else preview.new
+                self._audit(self._record(job, "reschedule")._replace(schedule=text, previous=preview.old))
+                return preview
         raise StoreError(f"Job {job!r} is malformed or is being changed continuously. Check `leaselib status`.")
 
-    def _plan_override(
-        self, state: JobState, requested: Schedule | None, *, force: bool
-    ) -> tuple[str | None, UpdateJobMetadata | None]:
+    def _plan(self, job: str, schedule: Schedule | str | None) -> _Plan:
+        state = self._store.job_states([job], 1, self._timeout)[job]
+        if isinstance(state, StoreError):
+            return self._plan_override(JobState(job), schedule, force=True)
+        if state.facts.is_stored:
+            return self._plan_edit(state, schedule)
+        return self._plan_override(state, schedule, force=False)
+
+    def _plan_override(self, state: JobState, requested: Schedule | str | None, *, force: bool) -> _Plan:
+        now_ms = self._now_ms()
         override = state.facts.override
         current = None if override is None else override.schedule
         in_code = self._schedule_in_code(state)
-        schedule = None if requested is None else _in_zone_of(requested, current, in_code)
+        schedule = None if requested is None else _resolve(requested, now_ms, current, in_code)
         text = None if schedule is None else schedule.describe()
+        # Only its instances know the slots of a custom schedule. Their next run sets the due time again.
+        effective = schedule or _read(in_code)
+        due_ms = None if effective is None else effective.next_ms(now_ms)
+        if isinstance(schedule, At) and due_ms is None:
+            raise ConfigurationError(
+                f"Job {state.job!r} is defined in code, so its new time must be in the future. To start it now, use "
+                "`leaselib run` or run_now."
+            )
+        preview = SchedulePreview(current or in_code, text or in_code, _next_runs(effective, due_ms))
         if text == current and not force:
-            return text, None  # Storing the same schedule with a new time would refuse a slot that is already due.
-        now_ms = self._now_ms()
+            return _Plan(preview, None)  # Storing the same schedule again would refuse a slot that is already due.
         changes: dict[str, object] = {"schedule": list(ScheduleOverride(text, now_ms, self._actor, self._reason))}
         if state.facts.is_defined:
-            # Only its instances know the slots of a custom schedule. Their next run sets the due time again.
-            effective = schedule or _read(in_code)
-            changes["due"] = None if effective is None else effective.next_ms(now_ms)
+            changes["due"] = due_ms
         expected = {"version": None} if force else {"version": None, "since": state.facts.since_ms}
-        return text, UpdateJobMetadata.of(state.job, changes, expected)
+        return _Plan(preview, UpdateJobMetadata.of(state.job, changes, expected))
 
-    def _plan_edit(self, state: JobState, requested: Schedule | None) -> tuple[str, UpdateJobMetadata | None]:
+    def _plan_edit(self, state: JobState, requested: Schedule | str | None) -> _Plan:
         if requested is None:
             raise ConfigurationError(
                 f"Job {state.job!r} is a stored job, so it has no schedule in code to restore. Give a new schedule."
@@ -70,9 +117,13 @@ class Rescheduling(Action):
             retention_ms = state.metadata["retention"]
         except DECODE_ERRORS:
             raise StoreError(f"The definition of job {state.job!r} is malformed. Replace it with put_job.") from None
-        new = validate_definition(old.handler, _in_zone_of(requested, old.schedule), old.kwargs, old.options)
-        change = plan_put(state, new, retention_ms, new_version(), self._now_ms())
-        return new.schedule, None if change is None else UpdateJobMetadata.of(state.job, *change)
+        now_ms = self._now_ms()
+        schedule = _resolve(requested, now_ms, old.schedule)
+        new = validate_definition(old.handler, schedule, old.kwargs, old.options)
+        change = plan_put(state, new, retention_ms, new_version(), now_ms)
+        changed: Mapping[str, Any] = metadata if change is None else {**metadata, **change.changes}
+        preview = SchedulePreview(old.schedule, new.schedule, _next_runs(schedule, changed.get("due")))
+        return _Plan(preview, None if change is None else UpdateJobMetadata.of(state.job, *change))
 
     def _schedule_in_code(self, state: JobState) -> str | None:
         newest = registry.newest_registration(registry.registrations_of(state.metadata).values())
@@ -82,9 +133,28 @@ class Rescheduling(Action):
         return None if job is None else job.schedule.describe()
 
 
-def _parse(schedule: Schedule | str) -> Schedule:
-    if isinstance(schedule, str):
-        schedule = parse_typed_schedule(schedule)
+def _resolve(requested: Schedule | str, now_ms: int, *descriptions: str | None) -> Schedule:
+    """Return the requested schedule for a job. The first of the descriptions that is not None is in force."""
+    if isinstance(requested, str):
+        current = _read(next(filter(None, descriptions), None))
+        requested = parse_schedule_input(requested, from_ms(now_ms), is_one_off=isinstance(current, At))
+    if isinstance(requested, At) and requested.slot_ms < now_ms - PAST_TOLERANCE_MS:
+        raise ConfigurationError(
+            f"{format_iso(requested.when)} was {format_duration((now_ms - requested.slot_ms) / 1000)} ago. Give a time "
+            "in the future, or 'now' to start a stored job at once."
+        )
+    return _in_zone_of(_check(requested), *descriptions)
+
+
+def _next_runs(schedule: Schedule | None, slot_ms: int | None) -> tuple[datetime, ...]:
+    slots: list[datetime] = []
+    while schedule is not None and slot_ms is not None and len(slots) < PREVIEWED_RUNS:
+        slots.append(from_ms(slot_ms))
+        slot_ms = schedule.next_ms(slot_ms)
+    return tuple(slots)
+
+
+def _check(schedule: Schedule) -> Schedule:
     if not isinstance(schedule, Schedule):
         raise ConfigurationError(
             f"schedule must be a Schedule such as Every(minutes=5), a string or None, got {schedule!r:.100}."

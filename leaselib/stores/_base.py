@@ -49,7 +49,7 @@ from leaselib._operations.cleanup import Cleanup
 from leaselib._operations.local_jobs import LocalJobs
 from leaselib._operations.manual_runs import ManualRuns
 from leaselib._operations.pauses import Pauses
-from leaselib._operations.rescheduling import Rescheduling
+from leaselib._operations.rescheduling import Rescheduling, SchedulePreview
 from leaselib._operations.storage import COUNTED_RUNS, JOBS_PER_QUERY, batched
 from leaselib._operations.stored_jobs import StoredJobs
 from leaselib._process import register_store
@@ -251,7 +251,8 @@ class Store:
         Args:
             job: The job's name.
             schedule: The new schedule, or None to restore the schedule defined in code. A cron schedule that names no
-                time zone gets the job's.
+                time zone gets the job's. For a one-off, text such as `"2h"`, `"09:00"` or `"now"` is its new time, and
+                `"every 2h"` makes it repeat.
             reason: The reason to record in the audit log.
             actor: Who performs the action. The default is `user@host`.
             timeout: The time limit per round trip, in seconds.
@@ -259,10 +260,19 @@ class Store:
             by: The earlier name of `actor`.
 
         Raises:
-            ConfigurationError: The job is unknown, or the schedule is invalid.
+            ConfigurationError: The job is unknown, the schedule is invalid, or its time is over 5 minutes ago.
         """
         action = Rescheduling(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
         action.reschedule(job, schedule)
+
+    def preview_reschedule(
+        self, job: str, schedule: Schedule | str | None, *, timeout: float = DEFAULT_TIMEOUT_S
+    ) -> SchedulePreview:
+        """Return the old schedule, the new one and its next runs, without changing anything.
+
+        The arguments and errors are those of `reschedule`.
+        """
+        return Rescheduling(self, actor=None, reason="", timeout=timeout).preview(job, schedule)
 
     def run_now(
         store,
@@ -897,4 +907,6 @@ def _decode_audit_entry(entry: Entry) -> AuditEntry:
         slot=optional_time(record.slot_ms),
         until=optional_time(record.until_ms),
         schedule=record.schedule,
+        previous=record.previous,
+        selection=record.selection,
     )

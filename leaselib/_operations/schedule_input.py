@@ -1,0 +1,58 @@
+"""Interpret what an operator types as a job's new schedule. The CLI, the dashboard and `reschedule` share this.
+
+Text such as `2h` can be a time or an interval. It never changes whether a job repeats: that takes `every`, `at`, `in`
+or a cron expression.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime
+
+from leaselib._util.timeparse import parse_time
+from leaselib._util.validation import clean_text
+from leaselib.errors import ConfigurationError
+from leaselib.schedules import At, Every, Schedule
+from leaselib.schedules._typed import parse_typed_schedule
+
+MIN_CRON_FIELDS = 5
+
+
+def parse_moment(text: str, now: datetime) -> At:
+    """Parse `now`, or anything that `parse_time` accepts, with an optional `at`."""
+    typed = re.sub(r"^at\s+", "", clean_text(text), flags=re.IGNORECASE)
+    return At(now if typed.lower() == "now" else parse_time(typed, now))
+
+
+def parse_schedule_input(text: str, now: datetime, *, is_one_off: bool) -> Schedule:
+    """Parse a time, an interval or a cron expression for a job that currently is, or is not, a one-off.
+
+    Raises:
+        ConfigurationError: The text is none of these, or could mean either for a job that repeats.
+    """
+    typed = " ".join(clean_text(text).split())
+    if typed.lower().startswith(("at ", "in ")):
+        return parse_moment(typed, now)
+    if typed.lower().startswith(("every ", "cron ", "@")):
+        return parse_typed_schedule(typed)
+    try:
+        moment = parse_moment(typed, now)
+    except ConfigurationError:
+        if is_one_off and len(typed.split()) < MIN_CRON_FIELDS:
+            raise
+        return parse_typed_schedule(typed)
+    return moment if is_one_off else _interval_only(typed)
+
+
+def _interval_only(typed: str) -> Every:
+    """Parse text that is a valid time as an interval. A time of day such as `09:00:00` is not taken for one."""
+    try:
+        schedule = None if ":" in typed else parse_typed_schedule(typed)
+    except ConfigurationError:
+        schedule = None
+    if not isinstance(schedule, Every):
+        raise ConfigurationError(
+            f"{typed!r:.100} is a time, but the job repeats. Write {'at ' + typed!r:.110} to run it only once, or give "
+            "an interval such as 'every 2h' or a cron expression such as '0 9 * * *'."
+        )
+    return schedule

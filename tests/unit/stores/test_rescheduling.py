@@ -1,0 +1,82 @@
+"""Typed schedules, previews and refusals of `reschedule`."""
+
+from datetime import timedelta
+
+import pytest
+
+from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Scheduler
+from tests.support.store_registry import ManualClock
+
+FAR = At("2040-01-01T09:00:00Z")
+
+
+@pytest.fixture
+def store():
+    """Return a store whose time is 2027-01-15 08:00 UTC, with a one-off and a recurring job."""
+    store = MemoryStore(clock=ManualClock())
+    store.put_job("once", "remind", FAR)
+    store.put_job("daily", "digest", Cron("0 6 * * *", "Europe/Paris"))
+    return store
+
+
+def schedule_of(store, job):
+    return store.preview_reschedule(job, "every 1h").old
+
+
+@pytest.mark.parametrize(
+    ("job", "text", "expected"),
+    [
+        ("once", "2h", "at 2027-01-15T10:00:00Z"),
+        ("once", " In 2 hours ", "at 2027-01-15T10:00:00Z"),
+        ("once", "09:00:00Z", "at 2027-01-15T09:00:00Z"),
+        ("once", "tomorrow 9am Europe/Paris", "at 2027-01-16T08:00:00Z"),
+        ("once", "Jan 20, 2027 9:30 pm UTC", "at 2027-01-20T21:30:00Z"),
+        ("once", "at 2027-02-01T00:00:00.250Z", "at 2027-02-01T00:00:00.250Z"),
+        ("once", "Now", "at 2027-01-15T08:00:00Z"),
+        ("once", "Every 2h", "every 2 h"),
+        ("once", "0 9 * * *", "cron '0 9 * * *' UTC"),
+        ("daily", "2h", "every 2 h"),
+        ("daily", "0 9 * * *", "cron '0 9 * * *' Europe/Paris"),
+        ("daily", "at 09:00Z", "at 2027-01-15T09:00:00Z"),
+        ("daily", "in 2h", "at 2027-01-15T10:00:00Z"),
+    ],
+)
+def test_preview_shows_what_the_change_does(store, job, text, expected):
+    old = schedule_of(store, job)
+    preview = store.preview_reschedule(job, text)
+    assert (preview.old, preview.new) == (old, expected)
+    assert len(preview.next_runs) == (1 if preview.is_one_off else 3)
+    assert schedule_of(store, job) == old
+    assert store.audit_log() == []
+    assert store.preview_reschedule(job, preview.new) == preview
+
+    store.reschedule(job, text)
+    assert schedule_of(store, job) == expected
+    (entry,) = store.audit_log()
+    assert (entry.previous, entry.schedule) == (old, expected)
+
+
+def test_time_of_day_never_makes_a_one_off_repeat(store):
+    assert store.preview_reschedule("once", "09:00:00").is_one_off
+
+
+@pytest.mark.parametrize("text", ["09:00:00", "9am", "2030-01-01 09:00", "now"])
+def test_bare_time_is_refused_for_a_recurring_job_with_working_advice(store, text):
+    with pytest.raises(ConfigurationError, match=f"but the job repeats. Write 'at {text}'"):
+        store.reschedule("daily", text)
+    assert store.preview_reschedule("daily", f"at {text}").is_one_off
+
+
+@pytest.mark.parametrize("schedule", ["2026-01-20 09:00Z", At("2027-01-15T07:54:00Z")])
+def test_time_long_past_is_refused(store, schedule):
+    with pytest.raises(ConfigurationError, match=r"ago\. Give a time in the future"):
+        store.reschedule("once", schedule)
+    assert schedule_of(store, "once") == FAR.describe()
+
+
+def test_job_in_code_cannot_get_a_time_that_would_never_run(store):
+    scheduler = Scheduler(store)
+    scheduler.add(print, Every(minutes=5), name="sync")
+    with pytest.raises(ConfigurationError, match="must be in the future"):
+        store.reschedule("sync", At(store.now() - timedelta(seconds=1)))
+    assert store.preview_reschedule("sync", None).new == "every 5 min"
