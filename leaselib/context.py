@@ -12,15 +12,18 @@ from typing import Any, Protocol
 
 import tenacity
 
-from leaselib._model.checkpoints import encode_checkpoint
+from leaselib._model.checkpoints import encode_checkpoint, has_non_string_key
 from leaselib._model.enums import AbortReason
 from leaselib._model.records import Record
 from leaselib._model.run_input import RunInput
 from leaselib._util.clock import from_ms
+from leaselib._util.logs import get_logger
 from leaselib._util.validation import check_bool, to_float, to_timedelta
 from leaselib.errors import Aborted, ConfigurationError
 
 MAX_PROGRESS_TEXT_LENGTH = 200
+
+_log = get_logger("leaselib.engine")
 
 
 class AttemptHandle(Protocol):
@@ -127,6 +130,7 @@ class RunContext:
         self.runner = record.runner
         self.reason = record.reason
         self.fence = record.fence
+        self._warned_about_keys = False
 
     @property
     def local_slot(self) -> datetime:
@@ -205,7 +209,8 @@ class RunContext:
         """Save a value that the next attempt of this run receives as `resume`.
 
         Args:
-            value: A JSON-serializable value of at most 64 KiB and 500 levels of nesting.
+            value: A JSON-serializable value of at most 64 KiB and 500 levels of nesting. Dict keys come back as
+                strings, and tuples as lists.
             flush: Wait until the value is stored. Otherwise it is sent with the next heartbeat or the hand-over.
 
         Raises:
@@ -213,7 +218,15 @@ class RunContext:
             Aborted: With `flush`, the handler should stop.
             StoreError: With `flush`, the value was not stored in time. Later heartbeats still send it.
         """
-        self._handle.checkpoint(encode_checkpoint(value), flush=check_bool("flush", flush))
+        text = encode_checkpoint(value)
+        if not self._warned_about_keys and has_non_string_key(value):
+            self._warned_about_keys = True
+            _log.warning(
+                "The checkpoint of job %r has a dict key that is not a str. JSON converts it, so that {0: 500} comes "
+                "back in ctx.resume as {'0': 500}. Use str keys.",
+                self.job,
+            )
+        self._handle.checkpoint(text, flush=check_bool("flush", flush))
 
     def progress(self, done: float, total: float | None = None, text: str = "") -> None:
         """Report progress, as in `ctx.progress(30, 100, "invoices")`. It is sent with the next heartbeat.

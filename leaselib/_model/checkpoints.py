@@ -49,6 +49,17 @@ def encode_checkpoint(value: Any) -> str:
     return _encode(value, MAX_CHECKPOINT_BYTES)
 
 
+def has_non_string_key(value: object) -> bool:
+    """Return whether JSON converts a dict key in a valid checkpoint to a string."""
+    pending = [value]
+    while pending:
+        item = pending.pop()
+        if isinstance(item, dict) and not all(isinstance(key, str) for key in item):
+            return True
+        pending.extend(_children(item) or ())
+    return False
+
+
 def encode_result(value: Any) -> str | None:
     """Return a handler's return value as JSON text, or None if it cannot be stored.
 
