@@ -33,6 +33,7 @@ class ProjectScheduler(HostedScheduler):
         self.settings = settings
         self._url = settings.url
         super().__init__(settings.url, _wait_for_apps, settings.options)
+        self.configured_store = super().store  # Unlike `store`, this stays the same in tests.
 
     @property
     def url(self) -> str:

@@ -16,16 +16,7 @@ from leaselib._util.validation import suggest_name
 from leaselib.integrations import _hosting
 
 _EXAMPLE = "Example: LEASELIB = {'DATABASE': 'default'} or LEASELIB = {'URL': 'sqlite:///jobs.db'}"
-# Django's PostgreSQL backend consumes these OPTIONS. It passes all others to libpq.
-_DJANGO_OPTIONS = (
-    "assume_role",
-    "context",
-    "cursor_factory",
-    "isolation_level",
-    "pool",
-    "prepare_threshold",
-    "server_side_binding",
-)
+_STORE_LOCATION_OPTIONS = ("schema", "namespace")  # Ignoring these would move the store of a backend that has them.
 
 
 @dataclass(frozen=True)
@@ -99,10 +90,11 @@ def _sqlite_path(alias: str, database: Mapping[str, Any]) -> str:
 
 def _postgres_url(database: Mapping[str, Any], query: Mapping[str, str]) -> str:
     options = database.get("OPTIONS") or {}
-    parameters = {name: value for name, value in options.items() if name not in _DJANGO_OPTIONS and value is not None}
+    # The other OPTIONS belong to Django or to a third-party backend. Django itself reports misspelled names.
+    names = {*_libpq_parameter_names(), *_STORE_LOCATION_OPTIONS}
+    parameters = {name: value for name, value in options.items() if name in names and value is not None}
     if role := options.get("assume_role"):
-        escaped_role = re.sub(r"([\\ ])", r"\\\1", role)
-        parameters["options"] = f"{parameters.get('options', '')} -c role={escaped_role}".lstrip()
+        parameters["role"] = role
     # As in Django, the top-level settings take precedence over OPTIONS.
     parameters |= {key.lower(): database[key] for key in ("USER", "PASSWORD", "HOST", "PORT") if database.get(key)}
     host, port, name = (str(database.get(key) or "") for key in ("HOST", "PORT", "NAME"))
@@ -110,6 +102,18 @@ def _postgres_url(database: Mapping[str, Any], query: Mapping[str, str]) -> str:
     if re.fullmatch(r"[\w.-]+", host) and "," not in port:  # Messages show this part of the URL, but not the query.
         authority = parameters.pop("host") + (f":{parameters.pop('port')}" if port else "")
     return _with_query(f"postgresql://{authority}/{quote(name, safe='')}", {**parameters, **query})
+
+
+def _libpq_parameter_names() -> list[str]:
+    try:
+        from psycopg import pq
+    except ImportError as error:
+        raise ImproperlyConfigured(
+            f"A PostgreSQL store needs psycopg 3 ({error}). Install leaselib's `postgres` extra. Django then also uses "
+            "psycopg 3 instead of psycopg2, so test the project with it. To stay on psycopg2, set LEASELIB['URL'] to a "
+            "Redis or SQLite store."
+        ) from error
+    return [option.keyword.decode() for option in pq.Conninfo.get_defaults()]
 
 
 def _with_query(url: str, query: Mapping[str, object]) -> str:

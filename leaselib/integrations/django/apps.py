@@ -28,6 +28,7 @@ class LeaselibConfig(AppConfig):
         """Import every application's `jobs.py`. In a server, start the scheduler unless `START` is False."""
         autodiscover_modules("jobs")
         checks.register(_checks.check_time_zone, _checks.TAG)
+        checks.register(_checks.check_shared_sqlite_file, _checks.TAG)
         if not project_scheduler.settings.start:
             return
         if _is_known_server():

@@ -26,7 +26,7 @@ _INVALID_URL = (
     f"Cannot parse the PostgreSQL URL (not shown, because it may contain a password). Use the form {_EXAMPLE_URL}, "
     "and write the characters @ / ? # % in the password as %40 %2F %3F %23 %25."
 )
-_STORE_OPTIONS = ("namespace", "schema", "create", "max_connections")
+_STORE_OPTIONS = ("namespace", "schema", "create", "max_connections", "role")
 _DEFAULT_PARAMETERS = {"fallback_application_name": "leaselib", "keepalives_idle": "15", "keepalives_interval": "5"}
 # SQLAlchemy URLs name a driver, as in postgresql+psycopg://.
 _SCHEME = re.compile(r"postgres(ql)?(\+\w+)?://", re.IGNORECASE)
@@ -43,6 +43,7 @@ class PostgresConfig:
         connect_timeout_s: The time limit for connecting to one address; infinite if none is configured.
         parameters: The connection parameters for libpq, which may include the password.
         password_provider: The function that returns the password for each new connection, if any.
+        role: The role to assume in each transaction, if any.
     """
 
     namespace: str
@@ -53,6 +54,7 @@ class PostgresConfig:
     connect_timeout_s: float
     parameters: Mapping[str, str] = field(repr=False)
     password_provider: Callable[[], str] | None = field(default=None, repr=False)
+    role: str | None = None
 
     @property
     def hosts(self) -> list[str]:
@@ -95,6 +97,7 @@ def parse_config(
         connect_timeout_s=_parse_connect_timeout(connect_timeout),
         parameters=parameters,
         password_provider=password if callable(password) else None,
+        role=check_name("role", options["role"]) if "role" in options else None,
     )
 
 

@@ -37,7 +37,8 @@ class Connector:
             # An unresponsive address must leave time for the remaining ones.
             available_s = deadline.left() if target is targets[-1] else deadline.left() / 2
             try:
-                return Session({**target, **login}, Deadline(min(available_s, self._config.connect_timeout_s)))
+                connect_deadline = Deadline(min(available_s, self._config.connect_timeout_s))
+                return Session({**target, **login}, connect_deadline, self._config.role)
             except Error as error:
                 self.mark_failed(address_of(target))
                 errors.append(error)

@@ -50,7 +50,8 @@ _ADVICE = {
 # are reported in a language other than English count as transient.
 _REJECTION_MESSAGE = re.compile(
     "authentication failed|no password supplied|no pg_hba|not permitted to log in|does not exist|no such user|"
-    "no such database|does not support ssl|certificate|private key file|does not match host name|invalid .* value: ",
+    "no such database|does not support ssl|certificate|private key file|does not match host name|invalid .* value: |"
+    "unsupported startup parameter",
     re.IGNORECASE,
 )
 

@@ -35,7 +35,7 @@ def address_of(parameters: Mapping[str, Any]) -> str:
 class Session:
     """One autocommit session. All failures are raised as psycopg.Error."""
 
-    def __init__(self, parameters: Mapping[str, Any], deadline: Deadline) -> None:
+    def __init__(self, parameters: Mapping[str, Any], deadline: Deadline, role: str | None = None) -> None:
         """Connect to one address. It must already be resolved, or libpq would resolve it while holding the GIL."""
         self.address = address_of(parameters)
         self._pid = os.getpid()
@@ -46,6 +46,8 @@ class Session:
             self.close()
             raise
         self._pgconn.nonblocking = 1
+        # A pooler rejects a role among the startup parameters, and may not keep one that is set for the session.
+        self._prefix = "" if role is None else f"SET LOCAL ROLE {self.quote_literal(role)}; "
 
         # The handler must not refer to self: a reference cycle would keep an abandoned session open.
         sources: list[str] = []
@@ -74,7 +76,7 @@ class Session:
         unknown, and the caller must close the session.
         """
         self._notice_sources.clear()
-        self._pgconn.send_query(sql.encode())
+        self._pgconn.send_query((self._prefix + sql).encode())
         while self._pgconn.flush():
             self._receive(EVENT_READ | EVENT_WRITE, deadline)
         result = self._read_results(deadline)[-1]

@@ -538,15 +538,15 @@ password = "p@ss/w?rd &#%+"
 for host in ("db.example", "/run/postgresql", "::1"):
     database = {
         "ENGINE": "django.contrib.gis.db.backends.postgis", "NAME": "my shop", "USER": "a@b", "PASSWORD": password,
-        "HOST": host, "PORT": 6432, "OPTIONS": {"sslmode": "require", "pool": True, "assume_role": "owner"},
+        "HOST": host, "PORT": 6432,
+        "OPTIONS": {"sslmode": "require", "pool": True, "assume_role": "owner", "POOL_LIMIT": 8, "max_connections": 0},
     }
     config = parse_config(database_url("main", {"main": database}, "shop"))
     expected = {
         "dbname": "my shop", "user": "a@b", "password": password, "host": host, "port": "6432", "sslmode": "require",
-        "options": "-c role=owner",
     }
     assert expected.items() <= config.parameters.items()
-    assert config.namespace == "shop" and "rd" not in config.display_url
+    assert config.role == "owner" and config.namespace == "shop" and "rd" not in config.display_url
 
 databases = {"default": {"ENGINE": "django.db.backends.mysql"}, "small": {"ENGINE": "sqlite3", "NAME": ":memory:"}}
 for alias, message in {"defualt": "Did you mean", "default": "SQLite or PostgreSQL", "small": "file path"}.items():
@@ -558,3 +558,40 @@ print("checked")
 
 def test_database_alias_is_converted_to_a_store_url(project):
     assert "checked" in project.run("manage.py", "shell", "-c", SETTINGS_SCRIPT)
+
+
+SHARED_FILE_SCRIPT = """
+from django.conf import settings
+from django.core import checks
+
+def warns(**database):
+    settings.DATABASES["default"].update(database)
+    return "leaselib.W002" in [message.id for message in checks.run_checks(tags=["leaselib"])]
+
+assert not warns(OPTIONS={"transaction_mode": "immediate"})
+assert warns(OPTIONS={"transaction_mode": "DEFERRED"})
+assert warns(OPTIONS={}, NAME="db.sqlite3")
+assert not warns(NAME="other.sqlite3")
+print("checked")
+"""
+
+
+def test_check_warns_about_deferred_transactions_on_the_stores_file(project):
+    assert "checked" in project.run("manage.py", "shell", "-c", SHARED_FILE_SCRIPT)
+
+
+WITHOUT_PSYCOPG_SCRIPT = """
+import sys
+import pytest
+from django.core.exceptions import ImproperlyConfigured
+from leaselib.integrations.django._settings import database_url
+
+sys.modules["psycopg"] = None
+with pytest.raises(ImproperlyConfigured, match="psycopg 3 instead of psycopg2"):
+    database_url("main", {"main": {"ENGINE": "django.db.backends.postgresql"}})
+print("checked")
+"""
+
+
+def test_missing_driver_error_warns_that_django_will_switch_to_it(project):
+    assert "checked" in project.run("manage.py", "shell", "-c", WITHOUT_PSYCOPG_SCRIPT)
