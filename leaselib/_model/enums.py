@@ -23,7 +23,9 @@ Outcome = Literal[
     "rescheduled",
 ]
 StartedOutcome = Literal["running", "finished"]
-IndexName = Literal["all", "code", "failed", "paused", "overdue", "due", "requested", "expires", "running", "abandoned"]
+IndexName = Literal[
+    "all", "code", "failed", "lost", "paused", "overdue", "due", "requested", "expires", "running", "abandoned"
+]
 AbortReason = Literal["stopping", "refused", "unreachable", "timeout", "cancelled"]
 SkipReason = Literal["overlap", "late", "missed", "busy", "superseded", "repeated", "paused"]
 StoreErrorReason = Literal["unreachable", "permanent", "malformed", "reset", "locked"]

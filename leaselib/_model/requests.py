@@ -244,6 +244,7 @@ class FindJobs(NamedTuple):
         offset: The number of matches to skip.
         limit: The maximum number of jobs to return.
         count_limit: The number of matches at which counting stops.
+        min_name: Among the jobs whose time is `min_ms`, the lowest name to include, in code point order.
     """
 
     index_name: IndexName
@@ -253,6 +254,7 @@ class FindJobs(NamedTuple):
     offset: int = 0
     limit: int = 100
     count_limit: int = 0
+    min_name: str = ""
 
     def parse_response(self, raw: FoundJobs) -> FoundJobs:
         """Return the jobs and their count."""

@@ -5,6 +5,9 @@ from __future__ import annotations
 import json
 from typing import NamedTuple
 
+RERUN_INPUT_PREFIX = '{"rerun_of":'
+"""How the encoded input of a rerun begins. Stores compare the text, so that they need not parse a definition."""
+
 
 class RunInput(NamedTuple):
     """The decoded form of `Record.run_input`. An ordinary run of a job defined in code has none.

@@ -54,7 +54,7 @@ def scan_jobs(table: ScannableTable, request: FindJobs, jobs: Iterable[str] | No
 
 def select_range(members: Sequence[IndexedJob], request: FindJobs) -> FoundJobs:
     """Return the requested part of a sorted index."""
-    start = bisect_left(members, request.min_ms, key=lambda member: member.time_ms)
+    start = bisect_left(members, IndexedJob(request.min_ms, request.min_name))
     end = max(start, bisect_right(members, request.max_ms, key=lambda member: member.time_ms))
     first = start + request.offset
     page = members[first : min(end, first + request.limit)]

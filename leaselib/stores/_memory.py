@@ -119,13 +119,16 @@ class MemoryTable:
         horizon_index = bisect(stored.sorted_slots, rules.horizon_ms(self.now_ms))
         trim_before_ms = rules.trim_before_ms(request, self.now_ms)
         old_slots = takewhile(lambda slot: slot < trim_before_ms, stored.sorted_slots)
-        trimmable = (slot for slot in old_slots if slot not in stored.running_slots)
+        ended_slots = (slot for slot in old_slots if slot not in stored.running_slots)
+        trimmable = tuple(islice(ended_slots, rules.trim_limit(request, stored.record)))
+        successes = (slot for slot in reversed(stored.sorted_slots) if rules.is_original_success(stored.runs[slot]))
         return rules.ClaimSnapshot(
             job=stored.record,
             run=stored.runs.get(request.slot_ms),
             running=tuple(stored.runs[slot] for slot in other_slots[: rules.MAX_RUNNING + 1]),
             newest_ms=stored.sorted_slots[horizon_index - 1] if horizon_index else None,
-            trimmable=tuple(islice(trimmable, rules.trim_limit(request, stored.record))),
+            trimmable=trimmable,
+            last_success_ms=next(successes, None) if trimmable else None,
         )
 
     def load_job(self, job: str) -> JobRecord:

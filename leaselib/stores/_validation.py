@@ -148,6 +148,12 @@ def _is_run_request(value: object) -> bool:
     return _is_array_of(value, _is_time, _is_optional_time, _is_optional_time)
 
 
+def _is_lost_list(value: object) -> bool:
+    if not isinstance(value, list):
+        return False
+    return all(_is_array_of(entry, _is_time, _is_time, _is_text, _is_integer) for entry in value)
+
+
 def _is_time_list(value: object) -> bool:
     return isinstance(value, list) and all(map(_is_time, value))
 
@@ -201,10 +207,13 @@ _METADATA_CHECKS: dict[str, Callable[[object], bool]] = {
     "since": _is_time,
     "due": _is_time,
     "removed": _is_time,
+    "lost_at": _is_time,
     "version": _is_text,
     "handler": _is_text,
     "failures": _is_time_list,
     "ran": _is_range_list,
+    "lost": _is_lost_list,
+    "unrunnable": lambda value: _is_array_of(value, _is_text, _is_text),
     "skipped": lambda value: _is_array_of(value, _is_time, _is_text, _is_integer),
     "local": lambda value: _is_array_of(value, _is_time, _is_text),
     "paused": lambda value: _is_array_of(value, _is_optional_time, _is_time, _is_text, _is_text),

@@ -13,7 +13,8 @@ from leaselib.stores.sqlite import _queries
 from tests.support.store_registry import ManualClock
 
 NOW_MS = 1_800_000_000_000
-INDEXES = [f"index_{name}" for name in ("all", "code", "failed", "paused", "overdue", "due", "requested", "expires")]
+INDEX_NAMES = ("all", "code", "failed", "paused", "overdue", "due", "requested", "expires", "lost")
+INDEXES = [f"index_{name}" for name in INDEX_NAMES]
 
 
 def test_stored_rows(tmp_path):

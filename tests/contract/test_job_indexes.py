@@ -27,6 +27,24 @@ def test_count_ignores_the_page_and_stops_at_its_limit(driver):
     assert driver.store.send_request(FindJobs("all", limit=0, count_limit=10)).total == 5
 
 
+@pytest.mark.parametrize("index_name", ["all", "running"])
+def test_listing_continues_from_a_name_in_code_point_order(driver, index_name):
+    names = ["B", "a", "a b", "b", "é", "\uffee", "\U0001f600"]
+    for job in names:
+        driver.win(job=job)
+    for position, job in enumerate(names):
+        assert list(driver.index(index_name, min_ms=0, min_name=job, limit=2)) == names[position:][:2]
+    request = FindJobs(index_name, min_ms=0, min_name="aa", offset=1, limit=1, count_limit=10)
+    assert driver.store.send_request(request) == (((0, "é"),), 4)
+
+
+def test_lowest_name_applies_only_at_the_lowest_time(driver):
+    for job, expires in (("z", 1), ("b", 2), ("d", 2), ("a", 3)):
+        driver.update(job, expires=expires)
+    assert list(driver.index("expires", min_ms=2, min_name="c")) == ["d", "a"]
+    assert list(driver.index("expires", min_ms=0, min_name="zz", max_ms=2)) == ["z", "b", "d"]
+
+
 def test_due_index_has_one_range_per_handler(driver):
     for job, handler, due in (("c", "send", 10), ("b", "send", 20), ("a", "send", 20), ("d", "send ", 15)):
         driver.update(job, handler=handler, version="v1", due=due)
@@ -61,6 +79,19 @@ def test_pause_postpones_the_due_and_overdue_times(driver):
     assert times() == [3000, 3000, 3500]
     driver.update(paused=[20, 20, "operator", "resumed"])
     assert times() == [None, 1000, 1500]
+
+
+def test_lost_index_holds_the_listed_jobs_by_the_time_of_their_last_loss(driver):
+    driver.update("a", lost=[[1, 2, "busy", 2]], lost_at=20)
+    driver.update(lost=[[1, 1, "missed", 1]], lost_at=10)
+    assert list(driver.index("lost").items()) == [(JOB, 10), ("a", 20)]
+    driver.update(lost_at=30)
+    assert driver.index("lost", min_ms=21) == {JOB: 30}
+    driver.update(removed=40)
+    assert driver.index("lost") == {"a": 20}
+    driver.complete()  # A start undoes the removal.
+    driver.update("a", lost=None, lost_at=None)
+    assert driver.index("lost") == {JOB: 30}
 
 
 def test_job_is_requested_while_it_has_a_run_request(driver):

@@ -75,6 +75,16 @@ def test_status_reports_the_last_skip_and_counts_each_slot_once(driver: StoreDri
     assert last_skip(driver) == Skip(driver.slot(50), "late", 1)
 
 
+@pytest.mark.parametrize(("first", "kept"), [("busy", "late"), ("paused", "late"), ("overlap", "overlap")])
+def test_second_refusal_of_a_slot_replaces_any_reason_but_overlap(driver: StoreDriver, first: str, kept: str) -> None:
+    driver.complete(-50)
+    driver.update(skipped=[driver.slot_ms(-30), first, 3])
+    assert driver.claim(-30, max_late=1).outcome == "late"
+    assert last_skip(driver) == Skip(driver.slot(-30), kept, 3)
+    assert driver.claim(-40, max_late=1).outcome == "late"
+    assert last_skip(driver) == Skip(driver.slot(-30), kept, 3)
+
+
 def test_skip_is_cleared_when_a_later_claim_wins_the_slot(driver: StoreDriver) -> None:
     long_run = driver.win(0)
     assert driver.claim(0.5).outcome == "overlap"

@@ -119,15 +119,37 @@ def test_run_keeps_its_input_through_an_edit_a_takeover_and_its_end(driver):
     assert driver.run().rerun_of == driver.runs()[0].rerun_of == driver.slot(-3600)
 
 
-def test_one_off_waits_for_an_overlapping_run(driver):
+@pytest.mark.parametrize("overlap", ["skip", "allow"])
+@pytest.mark.parametrize("state", ["live", "release", "expire"])
+def test_one_off_waits_until_every_other_run_has_ended(driver, state, overlap):
     driver.update(version="v1")
-    earlier = driver.send_claim(-10, version="v1")
+    earlier = driver.send_claim(-10, version="v1", lease_ms=20_000)
+    if state != "live":
+        getattr(driver, state)(earlier)
     driver.update(due=driver.slot_ms(0))
-    assert driver.send_claim(**ONE_OFF).outcome == "overlap"
-    assert driver.metadata()["due"] == driver.slot_ms(0)
-    assert "skipped" not in driver.metadata()
+    before = driver.metadata()
+    with driver.assert_unchanged():
+        response = driver.send_claim(**ONE_OFF, overlap=overlap)
+    assert (response.outcome, response.run.slot) == ("overlap", driver.slot(-10))
+    assert driver.metadata() == before
+    if state != "live":
+        earlier = driver.send_claim(-10, **ONE_OFF, takeover_of=1)
     assert driver.finish(earlier)
-    assert driver.send_claim(**ONE_OFF).outcome == "won"
+    assert driver.send_claim(**ONE_OFF, overlap=overlap).outcome == "won"
+
+
+@pytest.mark.parametrize(("at", "outcome"), [(-5, "superseded"), (-100, "late")])
+def test_one_off_that_cannot_start_stays_due_and_records_no_skip(driver, at, outcome):
+    driver.complete(0)
+    driver.update(version="v1", due=driver.slot_ms(at), retention=1)
+    before = driver.metadata()
+    assert driver.send_claim(at, **ONE_OFF).outcome == outcome
+    assert driver.metadata() == before
+
+
+def test_overlap_of_an_earlier_schedule_does_not_block_a_one_off(driver):
+    driver.update(version="v1", due=driver.slot_ms(-5), skipped=[driver.slot_ms(0), "overlap", 1])
+    assert driver.send_claim(-5, **ONE_OFF, reason="catch-up").outcome == "won"
 
 
 def test_one_off_waits_for_the_end_of_a_pause(driver):
@@ -221,6 +243,20 @@ def test_successes_do_not_evict_the_most_recent_failures(driver, history_size, k
     failed = [at for at in driver.slots() if at < -28]
     assert failed == list(range(-28 - kept, -28))
     assert len(driver.runs()) == kept + max(5, history_size + 1)
+
+
+def test_last_success_outlives_later_failures_and_reruns(driver):
+    driver.complete(-4)
+    driver.complete(-3)
+    assert driver.finish(driver.send_claim(-2, reason="manual", run_input=RunInput(rerun_of_ms=5).encode()))
+    driver.finish(driver.win(-1), "failed", "error")
+    driver.set_now(driver.slot(1000))
+    for at in (990, 991):
+        driver.finish(driver.win(at, history_size=1), "failed", "error")
+    assert driver.slots() == [-3, 990, 991]
+    driver.complete(992, history_size=1)
+    driver.win(993, history_size=1)
+    assert driver.slots() == [990, 991, 992, 993]
 
 
 def test_purge_forgets_failures_but_keeps_a_definition(driver):

@@ -54,6 +54,7 @@ class Reference:
             has_handler = query.index_name != "due" or job_record.metadata.get("handler") == query.handler
             if has_handler and query.index_name in times and query.min_ms <= times[query.index_name] <= query.max_ms:
                 matches.append(IndexedJob(times[query.index_name], job))
+        matches = [match for match in matches if match >= (query.min_ms, query.min_name)]
         page = sorted(matches)[query.offset :][: query.limit]
         return FoundJobs(tuple(page), total=min(len(matches), query.count_limit))
 
@@ -73,6 +74,7 @@ class Reference:
                 (record.slot_ms for record in records if record.slot_ms <= rules.horizon_ms(now_ms)), default=None
             ),
             trimmable=tuple(slot for slot in ended if slot < before_ms)[:limit],
+            last_success_ms=max((run.slot_ms for run in records if rules.is_original_success(run)), default=None),
         )
 
     def claim(self, request: ClaimRequest, now_ms: int) -> ClaimResponse:

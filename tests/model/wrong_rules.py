@@ -359,6 +359,15 @@ def manual_run_supersedes_a_dead_run(patch: pytest.MonkeyPatch) -> None:
     )
 
 
+@mutant("S39", walks=2_000)
+def one_off_supersedes_a_dead_run(patch: pytest.MonkeyPatch) -> None:
+    _wrap(
+        patch,
+        "find_blocking_run",
+        lambda original, running, request, now_ms: original(running, request._replace(sets_due=False), now_ms),
+    )
+
+
 @mutant("S38")
 def one_off_does_not_wait(patch: pytest.MonkeyPatch) -> None:
     _replace(patch, "must_wait", lambda *_: False)

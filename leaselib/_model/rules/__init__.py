@@ -7,7 +7,8 @@ and SQL implementations with it, request by request. Comments refer to the rules
 2. A heartbeat extends the lease if it carries the current token and the run has not been released.
 3. A run with an expired lease can be claimed again, up to `max_attempts` times, unless a newer run starts first.
 4. Finishing or releasing a run requires the current token.
-5. With `overlap="skip"`, no run starts while another run of the job has a live lease.
+5. With `overlap="skip"`, no run starts while another run of the job has a live lease. A stored one-off waits
+   until every other run of its job has ended, under either setting.
 6. A claim for a new run is refused if it arrives too late on the store's clock.
 """
 
@@ -18,6 +19,7 @@ from leaselib._model.rules.jobs import (
     has_expected_values,
     has_expired,
     is_listed,
+    is_original_success,
     purge,
     record_end,
     trim_before_ms,
@@ -66,6 +68,7 @@ __all__ = [
     "horizon_ms",
     "index_times",
     "is_listed",
+    "is_original_success",
     "preview_claim",
     "purge",
     "record_end",

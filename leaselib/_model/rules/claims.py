@@ -37,6 +37,8 @@ class ClaimSnapshot(NamedTuple):
         running: Up to `MAX_RUNNING + 1` other unfinished runs, oldest slot first.
         newest_ms: The highest slot of any stored run up to `horizon_ms`.
         trimmable: Up to `trim_limit` slots of ended runs before `trim_before_ms`, oldest first.
+        last_success_ms: The highest slot of a run for which `is_original_success` holds. That run is not
+            trimmed, unless `history_size` is 0. A store needs to look it up only if `trimmable` is not empty.
     """
 
     job: JobRecord
@@ -44,6 +46,7 @@ class ClaimSnapshot(NamedTuple):
     running: tuple[Record, ...]
     newest_ms: int | None
     trimmable: tuple[int, ...] = ()
+    last_success_ms: int | None = None
 
 
 class Decision(NamedTuple):
@@ -120,7 +123,7 @@ def _update_job(
     if verdict.started and verdict.run is not None:
         if snapshot.run is None:
             if snapshot.trimmable:
-                kept = kept_failures(request, job)
+                kept = (*kept_failures(request, job), snapshot.last_success_ms) if request.history_size else ()
                 trimmed = tuple(slot_ms for slot_ms in snapshot.trimmable if slot_ms not in kept)
                 job = record_trimmed(job, trimmed)
             job = record_start(job, request, now_ms)
@@ -133,8 +136,11 @@ def _update_job(
 
 
 def must_wait(verdict: Verdict, request: ClaimRequest) -> bool:
-    """Return whether a refused slot stays due, so that it is claimed again later."""
-    return request.is_one_off and verdict.outcome in ("overlap", "paused")
+    """Return whether a refused slot stays due and is not recorded as skipped.
+
+    No slot follows a one-off, so its claimant must retry it, move it after the newest run or record it as lost.
+    """
+    return request.is_one_off and verdict.outcome in ("overlap", "paused", "superseded", "late")
 
 
 def moves_due_time(snapshot: ClaimSnapshot, verdict: Verdict, request: ClaimRequest) -> bool:
@@ -280,9 +286,10 @@ def supersedes(started: Record, other: Record, request: ClaimRequest, now_ms: in
 
 def find_blocking_run(running: tuple[Record, ...], request: ClaimRequest, now_ms: int) -> Record | None:
     """Return the unfinished run that keeps a new run from starting, if any."""
-    if request.overlap == "skip" and (live_run := find_live_run(running, now_ms)):  # Rule 5
+    exclusive = request.overlap == "skip" or request.is_one_off
+    if exclusive and (live_run := find_live_run(running, now_ms)):  # Rule 5
         return live_run
-    if request.reason == "manual":
+    if request.reason == "manual" or request.is_one_off:
         # Its start would supersede a run that is waiting for a takeover.
         return next((run for run in reversed(running[:MAX_RUNNING]) if not run.live(now_ms)), None)
     return None
@@ -307,7 +314,7 @@ def newer_run_started(snapshot: ClaimSnapshot, slot_ms: int, now_ms: int) -> boo
 
 def was_refused_as_overlap(job: JobRecord, request: ClaimRequest, now_ms: int) -> bool:
     """Return whether a catch-up claim is for a slot that was skipped as an overlap, and so was not missed."""
-    if request.reason != "catch-up":
+    if request.reason != "catch-up" or request.is_one_off:  # A one-off would wait for ever.
         return False
     skip = current_skip(job, now_ms)
     return skip is not None and skip.reason == "overlap" and request.slot_ms <= skip.slot_ms

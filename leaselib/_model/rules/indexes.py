@@ -5,6 +5,7 @@
 | `all` | not removed | 0 |
 | `code` | not removed and not stored | 0 |
 | `failed` | the run that ended last did not succeed | 0 |
+| `lost` | not removed, with lost slots on record | when the last one was recorded |
 | `paused` | paused and not resumed | the end of the pause, which may have passed |
 | `overdue` | with a due slot | when the job becomes overdue |
 | `due` | stored, with a due slot; there is one such index per handler | when the slot can start |
@@ -63,6 +64,8 @@ def _listed_job_times(metadata: JobMetadata) -> dict[IndexName, int]:
         times["code"] = 0
     if "failed" in metadata:
         times["failed"] = 0
+    if "lost_at" in metadata:
+        times["lost"] = metadata["lost_at"]
     pause = pause_of(metadata)
     if pause is not None and not pause.is_resume:
         times["paused"] = MAX_TIME_MS if pause.until_ms is None else pause.until_ms

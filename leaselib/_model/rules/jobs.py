@@ -31,6 +31,7 @@ from leaselib._model.rules.limits import (
     TRIM_MARGIN_MS,
     horizon_ms,
 )
+from leaselib._model.run_input import RERUN_INPUT_PREFIX
 
 _MAX_RANGES = 2
 
@@ -53,6 +54,11 @@ def kept_failures(request: ClaimRequest, job: JobRecord) -> list[int]:
     if request.history_size == 0:
         return []
     return job.metadata.get("failures", [])[-request.history_size :]
+
+
+def is_original_success(run: Record) -> bool:
+    """Return whether a run succeeded and is not a rerun. Trimming keeps the newest such run."""
+    return run.status == "success" and not (run.run_input or "").startswith(RERUN_INPUT_PREFIX)
 
 
 def trimmed_ranges(job: JobRecord) -> list[int]:
@@ -151,16 +157,23 @@ def current_skip(job: JobRecord, now_ms: int) -> LastSkip | None:
 def record_skip(
     job: JobRecord, request: ClaimRequest, outcome: Outcome, newest_ms: int | None, now_ms: int
 ) -> JobRecord:
-    """Return the job with a refused slot recorded. `newest_ms` is the slot of its newest run."""
+    """Return the job with a refused slot recorded. `newest_ms` is the slot of its newest run.
+
+    The latest reason for a slot replaces an earlier one. `overlap` is final, because it rules out a catch-up.
+    """
     has_never_run = job.fence == 0
     if has_never_run or request.reason == "manual":
         return job
     streak = 1
     previous = current_skip(job, now_ms)
     if previous is not None:
-        if request.slot_ms <= previous.slot_ms:
+        if request.slot_ms < previous.slot_ms:
             return job
-        if newest_ms is None or newest_ms < previous.slot_ms:
+        if request.slot_ms == previous.slot_ms:
+            if previous.reason in (outcome, "overlap"):
+                return job
+            streak = previous.streak
+        elif newest_ms is None or newest_ms < previous.slot_ms:
             streak += previous.streak
     return job._replace(metadata={**job.metadata, "skipped": [request.slot_ms, outcome, streak]})
 

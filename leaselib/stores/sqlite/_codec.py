@@ -45,8 +45,15 @@ INDEX_COLUMNS: dict[IndexName, str] = {
     "due": "index_due",
     "requested": "index_requested",
     "expires": "index_expires",
+    "lost": "index_lost",
 }
 """The columns of `leaselib_jobs` that hold the times of `rules.index_times`. NULL means that the job is no member."""
+INDEX_CONDITIONS: dict[IndexName, str] = {
+    **{index_name: f"{column} NOT NULL" for index_name, column in INDEX_COLUMNS.items()},
+    # The previous release removes and restores jobs without updating `index_lost`, so that column ignores removal.
+    "lost": "index_lost NOT NULL AND index_all NOT NULL",
+}
+"""The SQL condition for membership in each index."""
 
 _BOOLEANS = {0: False, 1: True}
 _EMPTY_LIST = "[]"
@@ -76,7 +83,7 @@ def encode_metadata(metadata: JobMetadata, stored: JobMetadata, stored_json: str
 
 def encode_indexes(metadata: JobMetadata) -> tuple[object, ...]:
     """Return the values of the column `handler` and of INDEX_COLUMNS."""
-    times = rules.index_times(metadata)
+    times = {**rules.index_times(metadata), "lost": metadata.get("lost_at")}
     return (metadata.get("handler"), *map(times.get, INDEX_COLUMNS))
 
 

@@ -7,7 +7,8 @@ INDEXED BY prevents the planner from scanning a job's whole history.
 # The statements interpolate only the constant column lists.
 # ruff: noqa: S608
 
-from leaselib.stores.sqlite._codec import INDEX_COLUMNS, JOB_COLUMNS, RUN_COLUMNS
+from leaselib._model.run_input import RERUN_INPUT_PREFIX
+from leaselib.stores.sqlite._codec import INDEX_COLUMNS, INDEX_CONDITIONS, JOB_COLUMNS, RUN_COLUMNS
 
 _JOB = ", ".join(f"j.{column}" for column in JOB_COLUMNS)
 _RUN_INPUT = "(SELECT text FROM leaselib_run_inputs WHERE job_id = r.job_id AND slot_ms = r.slot_ms)"
@@ -93,6 +94,10 @@ LIST_SLOTS = """
     ORDER BY slot_ms
     LIMIT :limit
 """
+GET_LAST_SUCCESS = f"""
+    SELECT max(slot_ms) FROM leaselib_runs AS r
+    WHERE job_id = ? AND status = 'success' AND instr(ifnull({_RUN_INPUT}, ''), '{RERUN_INPUT_PREFIX}') <> 1
+"""
 # CROSS JOIN makes SQLite start from the unfinished runs, which are usually fewer than the jobs.
 _ALL_UNFINISHED = """
     FROM leaselib_runs AS r INDEXED BY leaselib_runs_running
@@ -134,7 +139,7 @@ _UNFINISHED_JOBS = """
 _INDEX_MEMBERS = {
     index_name: f"""
         SELECT {column} AS time_ms, name FROM leaselib_jobs INDEXED BY leaselib_{column}
-        WHERE namespace = :namespace AND {column} NOT NULL
+        WHERE namespace = :namespace AND {INDEX_CONDITIONS[index_name]}
     """
     for index_name, column in INDEX_COLUMNS.items()
 }
@@ -143,7 +148,7 @@ _INDEX_MEMBERS["running"] = _UNFINISHED_JOBS
 _INDEX_MEMBERS["abandoned"] = f"""
     {_UNFINISHED_JOBS} AND (r.released OR r.lease_end_ms <= :now_ms) AND {_RUN_INPUT} NOT NULL
 """
-_IN_RANGE = "time_ms BETWEEN :min_ms AND :max_ms"
+_IN_RANGE = "(time_ms, name) >= (:min_ms, :min_name) AND time_ms <= :max_ms"
 FIND_JOBS = {
     index_name: f"""
         SELECT time_ms, CAST(name AS BLOB) FROM ({members}) WHERE {_IN_RANGE}

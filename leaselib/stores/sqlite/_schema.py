@@ -91,7 +91,13 @@ _RUN_INPUT_OBJECTS = (
 _DELETE_ORPHANED_INPUTS = """DELETE FROM leaselib_run_inputs AS i
     WHERE NOT EXISTS (SELECT 1 FROM leaselib_runs WHERE job_id = i.job_id AND slot_ms = i.slot_ms)"""
 
-_ADDED_OBJECTS = ("leaselib_board", _pause_trigger.NAME, "leaselib_run_inputs", "leaselib_delete_run_input")
+_ADDED_OBJECTS = (
+    "leaselib_board",
+    "leaselib_index_lost",
+    _pause_trigger.NAME,
+    "leaselib_run_inputs",
+    "leaselib_delete_run_input",
+)
 _START_EPOCH = "INSERT OR REPLACE INTO leaselib_meta (only_row, schema_version, epoch) VALUES (1, ?, ?)"
 
 
@@ -123,8 +129,7 @@ def create_missing_objects(db: _Executor, clock: Clock) -> None:
     if not _has_job_column(db, "notes"):
         db.execute(_ADD_JOB_METADATA)
     db.execute(_CREATE_METADATA_TABLE)
-    if not _has_job_column(db, "handler"):
-        _add_job_indexes(db)
+    _add_job_indexes(db)
     db.execute(_pause_trigger.CREATE)
     for statement in _RUN_INPUT_OBJECTS:
         db.execute(statement)
@@ -132,13 +137,24 @@ def create_missing_objects(db: _Executor, clock: Clock) -> None:
 
 
 def _add_job_indexes(db: _Executor) -> None:
-    db.execute("ALTER TABLE leaselib_jobs ADD COLUMN handler TEXT")
+    has_indexes = _has_job_column(db, "handler")
+    if not has_indexes:
+        db.execute("ALTER TABLE leaselib_jobs ADD COLUMN handler TEXT")
     for index_name, column in _codec.INDEX_COLUMNS.items():
-        default = "0" if index_name in _DEFAULT_INDEXES else "NULL"
+        if not _has_job_column(db, column):
+            default = "0" if index_name in _DEFAULT_INDEXES else "NULL"
+            db.execute(f"ALTER TABLE leaselib_jobs ADD COLUMN {column} INTEGER DEFAULT {default}")
         key = "namespace, handler" if index_name == "due" else "namespace"
-        db.execute(f"ALTER TABLE leaselib_jobs ADD COLUMN {column} INTEGER DEFAULT {default}")
-        db.execute(f"CREATE INDEX leaselib_{column} ON leaselib_jobs ({key}, {column}, name) WHERE {column} NOT NULL")
+        covered = "name, index_all" if index_name == "lost" else "name"
+        db.execute(
+            f"CREATE INDEX IF NOT EXISTS leaselib_{column} ON leaselib_jobs ({key}, {column}, {covered}) "
+            f"WHERE {_codec.INDEX_CONDITIONS[index_name]}"
+        )
+    if not has_indexes:
+        _fill_job_indexes(db)
 
+
+def _fill_job_indexes(db: _Executor) -> None:
     # A malformed job keeps the defaults. Its own requests report it.
     rows = db.execute("SELECT id, CAST(notes AS BLOB) FROM leaselib_jobs WHERE notes <> '{}'").fetchall()
     updates = skip_invalid(lambda row: (*_codec.encode_indexes(decode_metadata(row[1].decode())), row[0]), rows)

@@ -80,8 +80,11 @@ class SQLiteTable:
         trimmable: tuple[int, ...] = ()
         if run is None and (limit := rules.trim_limit(request, job.record)):
             trimmable = self._query_slots(rules.trim_before_ms(request, self.now_ms), ended_only=True, limit=limit)
+        last_success_ms = None
+        if trimmable:
+            (last_success_ms,) = self._cursor.execute(_queries.GET_LAST_SUCCESS, (job.row_id,)).fetchone()
         others = tuple(unfinished.values())[:max_others]
-        return rules.ClaimSnapshot(job.record, run, others, newest_ms, trimmable)
+        return rules.ClaimSnapshot(job.record, run, others, newest_ms, trimmable, last_success_ms)
 
     def load_job(self, job: str) -> JobRecord:
         self._query_job(job, _queries.GET_JOB)

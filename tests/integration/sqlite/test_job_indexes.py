@@ -37,7 +37,7 @@ def test_query_reads_a_range_of_its_index_without_sorting(db, queries, index_nam
     parameters = {**FindJobs(index_name)._asdict(), "namespace": "default"}
     plan = " ".join(row[-1] for row in db.execute(f"EXPLAIN QUERY PLAN {queries[index_name]}", parameters))
     assert f"COVERING INDEX leaselib_index_{index_name} " in plan
-    assert f"index_{index_name}>? AND index_{index_name}<?" in plan
+    assert f"(index_{index_name},name)>(?,?) AND index_{index_name}<?" in plan
     assert "TEMP B-TREE" not in plan
 
 

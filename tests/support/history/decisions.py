@@ -14,7 +14,7 @@ from itertools import pairwise
 from leaselib._model.records import ClaimRequest, ClaimResponse, Record, truncate_error
 from tests.support.history import job_record
 from tests.support.history.base import Entry, Violation
-from tests.support.history.job_model import EARLY_MS, LATE_TOLERANCE_MS, TRIM_MARGIN_MS, JobModel
+from tests.support.history.job_model import EARLY_MS, LATE_TOLERANCE_MS, TRIM_MARGIN_MS, JobModel, is_one_off, stays_due
 
 Problems = Iterator[tuple[str, str]]
 
@@ -143,7 +143,7 @@ def _check_win(job: JobModel, entry: Entry) -> Problems:
 def _check_refusal(job: JobModel, entry: Entry) -> Problems:
     outcome = entry.response.outcome
     run = job.runs.get(entry.slot_ms)
-    if run is None and entry.request.reason != "manual":
+    if run is None and entry.request.reason != "manual" and not stays_due(entry.request, outcome):
         job.record_refusal(entry.slot_ms, outcome)
     if not _is_true_refusal(job, entry.request, outcome, entry.now_ms):
         yield "L1", f"{entry.token!r} was refused as {outcome!r}, which is not true of {run}"
@@ -160,6 +160,8 @@ def _is_true_refusal(job: JobModel, request: ClaimRequest, outcome: str, now_ms:
         case "running" if run is not None and run.status == "running":
             may_be_late_duplicate = request.takeover_of is None and run.attempt > 1
             return run.live(now_ms) or run.token == request.token or may_be_late_duplicate
+        case "overlap" if run is None and is_one_off(request):
+            return bool(job.running_slots)
         case "overlap":
             refused_before = request.reason == "catch-up" and slot_ms <= job.last_overlap_ms
             live = job.live_slots(now_ms)
@@ -268,7 +270,8 @@ def _check_new_run(job: JobModel, request: ClaimRequest, now_ms: int) -> Problem
         yield "S11", f"slot {slot_ms} started {late_ms} ms late; max_late is {request.max_late_ms} ms"
     if -late_ms > EARLY_MS:
         yield "S12", f"slot {slot_ms} started {-late_ms} ms early"
-    if request.reason == "catch-up" and (job.last_skip_ms, job.last_skip_reason) == (slot_ms, "overlap"):
+    was_overlap = (job.last_skip_ms, job.last_skip_reason) == (slot_ms, "overlap")
+    if request.reason == "catch-up" and was_overlap and not is_one_off(request):
         yield "S31", f"slot {slot_ms} was caught up after it had been refused as an overlap"
     if any(other_ms > now_ms + EARLY_MS for other_ms in job.slot_by_local_time.values()):
         job.slot_by_local_time.clear()

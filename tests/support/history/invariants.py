@@ -58,7 +58,8 @@ INVARIANTS = {
     "S36": "A new run of a stored job starts only under the definition in force. All its attempts have that input.",
     "S37": "A manual run displaces no scheduled work: it interrupts no run, and keeps no one-off from running.",
     "S38": "A claim moves a job's due slot to the next one when it starts the slot, and otherwise only if the slot "
-    "will never start. A slot that is missed, and a one-off that waits for a pause or an overlap, stay due.",
+    "will never start. A slot that is missed, and a one-off that is paused, overlapped or superseded, stay due.",
+    "S39": "A stored one-off starts only after every other run of its job has ended, so it supersedes none.",
     "L1": "Every due slot promptly gets a run or a reported reason, and that reason is true.",
     "L2": "A run is taken over or closed within two heartbeats, plus request time, after its lease ends.",
     "L6": "Without the store, a handler is aborted within 250 ms after its local deadline or its process resumes.",

@@ -23,6 +23,16 @@ def counted_starts(run) -> int:
     return run.attempt - completed_handovers
 
 
+def is_one_off(request: ClaimRequest) -> bool:
+    """Return whether a claim is for the last slot of a stored job."""
+    return request.version is not None and request.sets_due and request.next_slot_ms is None
+
+
+def stays_due(request: ClaimRequest, outcome: str) -> bool:
+    """Return whether a refusal leaves a one-off due, without recording a skip."""
+    return is_one_off(request) and outcome in ("overlap", "paused", "superseded", "late")
+
+
 @dataclass(frozen=True)
 class Start:
     """The attempt that a token started."""
@@ -87,8 +97,7 @@ class OperatorSettings:
             return None
         horizon_ms = now_ms + EARLY_MS
         resumed_in_future = self.resumed and self.paused_until_ms > horizon_ms
-        waits_for_resume = request.version is not None and request.sets_due and request.next_slot_ms is None
-        if (now_ms if waits_for_resume else request.slot_ms) < self.paused_until_ms and not resumed_in_future:
+        if (now_ms if is_one_off(request) else request.slot_ms) < self.paused_until_ms and not resumed_in_future:
             return "paused"
         if request.overridden and self.schedule is None:
             return "rescheduled"
@@ -135,6 +144,10 @@ class JobModel:
         self.metadata = {key: value for key, value in {**self.metadata, **changes}.items() if value is not None}
         if "failures" in changes:
             self.failed_slots = set(changes["failures"] or ())
+        if "skipped" in changes:  # An instance records a slot that it gave up without a claim.
+            self.last_skip_ms, self.last_skip_reason, _ = changes["skipped"] or (-math.inf, None, 0)
+            if self.last_skip_reason == "overlap":
+                self.last_overlap_ms = max(self.last_overlap_ms, self.last_skip_ms)
 
     def is_current(self, request: ClaimRequest) -> bool:
         """Return whether a claim carries the version that the job has. A job in code has none."""
@@ -207,7 +220,8 @@ class JobModel:
     def record_refusal(self, slot_ms: int, outcome: str) -> None:
         if outcome == "overlap":
             self.last_overlap_ms = max(self.last_overlap_ms, slot_ms)
-        if outcome in get_args(SkipReason) and slot_ms > self.last_skip_ms:
+        replaces_reason = slot_ms == self.last_skip_ms and self.last_skip_reason not in (None, "overlap")
+        if outcome in get_args(SkipReason) and (slot_ms > self.last_skip_ms or replaces_reason):
             self.last_skip_ms = slot_ms
             self.last_skip_reason = outcome
 

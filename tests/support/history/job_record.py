@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from leaselib._model.records import ClaimRequest, Record
 from tests.support.history.base import Entry
-from tests.support.history.job_model import LATE_TOLERANCE_MS, JobModel
+from tests.support.history.job_model import LATE_TOLERANCE_MS, JobModel, is_one_off, stays_due
 
 Problems = Iterator[tuple[str, str]]
 
@@ -25,6 +25,8 @@ def check_new_run(job: JobModel, request: ClaimRequest, record: Record, now_ms: 
         yield "S36", f"slot {record.slot_ms} has input {record.run_input!r}; its claim had {request.run_input!r}"
     if request.request_id is not None and not job.has_pending_request(request.request_id, now_ms):
         yield "S35", f"slot {record.slot_ms} started for request {request.request_id}, which was not pending"
+    if is_one_off(request) and job.running_slots:
+        yield "S39", f"the one-off {record.slot_ms} started while {sorted(job.running_slots)} were unfinished"
 
 
 def check_manual_claim(job: JobModel, entry: Entry) -> Problems:
@@ -54,9 +56,8 @@ def check_due(job: JobModel, entry: Entry) -> Problems:
 def _settles_due_slot(job: JobModel, request: ClaimRequest, outcome: str) -> bool:
     if not request.sets_due or not job.is_current(request) or job.metadata.get("due", float("inf")) > request.slot_ms:
         return False
-    if outcome in ("overlap", "paused"):
-        return request.version is None or request.next_slot_ms is not None  # The last slot of a stored job waits.
-    return outcome in ("won", "running", "finished", "interrupted", "superseded", "repeated")
+    settled = ("won", "running", "finished", "interrupted", "overlap", "paused", "superseded", "repeated")
+    return outcome in settled and not stays_due(request, outcome)
 
 
 def check_trimmed_failure(job: JobModel, request: ClaimRequest, run: Record) -> Problems:

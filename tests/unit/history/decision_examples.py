@@ -705,6 +705,21 @@ def paused_one_off_is_no_longer_due(history: Decisions) -> None:
     history.entries[-1].metadata_after = {}
 
 
+@violates("S39")
+def one_off_supersedes_a_dead_run(history: Decisions) -> None:
+    _set_metadata(history, version="1")
+    now_ms = T0 + 20_000
+    closed = replace(history.claim(record(), version="1"), status="interrupted", ended_ms=now_ms, error="superseded")
+    history.claim(record(now_ms, "b", now_ms), now_ms, closed, version="1", sets_due=True)
+
+
+@violates("S39")
+def one_off_starts_beside_a_live_run(history: Decisions) -> None:
+    _set_metadata(history, version="1")
+    history.claim(record(), version="1", overlap="allow")
+    history.claim(record(T0 + 1, "b", T0 + 1), T0 + 1, version="1", sets_due=True, overlap="allow")
+
+
 @violates("S22")
 def job_is_deleted_before_it_expires(history: Decisions) -> None:
     _set_metadata(history, version="1", expires=T0 + 1)
