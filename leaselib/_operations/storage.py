@@ -26,6 +26,7 @@ class Storage(Protocol):
     """The part of `Store` that operations use. `Store` documents the members."""
 
     sharded: bool
+    wait_replicas: int
     _local_jobs: LocalJobs
 
     def send_request(self, request: Request[T], timeout: float) -> T: ...
@@ -49,6 +50,20 @@ class Storage(Protocol):
     def _send_in_transaction(self, connection: Any, request: Request[T]) -> T: ...
 
     def _wait_for_instances(self, seconds: float) -> None: ...
+
+
+def send(store: Storage, requests: Sequence[Request[T]], timeout: float, connection: Any) -> list[T | StoreError]:
+    """Execute a batch, in the caller's transaction if there is a `connection`. An error there is raised."""
+    if connection is None:
+        return store.send_batch(requests, timeout)
+    return [store._send_in_transaction(connection, request) for request in requests]
+
+
+def send_all(store: Storage, requests: Sequence[Request[T]], timeout: float, connection: Any) -> list[T]:
+    """Execute a batch as `send` does, and raise the first error."""
+    if connection is None:
+        return store.send_requests(requests, timeout)
+    return [store._send_in_transaction(connection, request) for request in requests]
 
 
 def batched(items: Iterable[T], size: int) -> Iterator[tuple[T, ...]]:

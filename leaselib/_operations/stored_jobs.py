@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from collections.abc import Mapping
+from typing import Any
 
 from leaselib._config.stored import validate_definition
 from leaselib._model import registry
 from leaselib._model.metadata import DECODE_ERRORS
 from leaselib._model.records import JobState
 from leaselib._model.registry import STORED_DEFINITION_KEY, StoredDefinition
-from leaselib._model.requests import GetJobStates, Ping, Request, UpdateJobMetadata
+from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations.storage import Storage
+from leaselib._operations.updates import Change, update_job
 from leaselib._util import randomness
-from leaselib._util.clock import to_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.validation import Duration, check_name, duration_ms
-from leaselib.errors import ConfigurationError, StoreError
+from leaselib.errors import ConfigurationError
 from leaselib.schedules import At, Schedule, parse_schedule, schedule_warnings
-
-T = TypeVar("T")
 
 _log = get_logger("leaselib.store")
 
@@ -28,13 +26,6 @@ MAX_UPDATE_TRIES = 20
 JUST_BEGUN_MS = 10_000
 """A new recurring job still runs its very first slot if that is at most this old."""
 _VERSION_LENGTH = 16
-
-
-class Change(NamedTuple):
-    """A metadata update, and the values that it was derived from."""
-
-    changes: dict[str, object]
-    expected: dict[str, object]
 
 
 class StoredJobs:
@@ -68,11 +59,11 @@ class StoredJobs:
             warnings[:] = _put_warnings(state, schedule)
             return plan_put(state, definition, retention_ms, new_version(), now_ms)
 
-        changed = self._change_job(name, plan)
+        changed = update_job(self._store, name, plan, timeout=self._timeout, connection=self._connection)
         if changed:
             for message in warnings:
                 _log.warning("Job %r: %s", name, message)
-        if self._store.sharded and not changed:
+        if (self._store.sharded or self._store.wait_replicas) and not changed:
             # The indexes are on another shard, which may have lost its data. Any update indexes the job again.
             self._store.send_request(UpdateJobMetadata.of(name, {}), self._timeout)
         return changed
@@ -86,27 +77,9 @@ class StoredJobs:
                 )
             return plan_delete(state, now_ms)
 
-        return self._change_job(check_name("job name", name), plan)
-
-    def _change_job(self, name: str, plan: Callable[[JobState, int], Change | None]) -> bool:
-        """Read a job and apply the change that `plan` derives from it. Start again if the job changes meanwhile."""
-        for _ in range(MAX_UPDATE_TRIES):
-            reads: list[Request[Any]] = [GetJobStates((name,), counted=1), Ping(job=name)]
-            (state,), pong = self._send(reads)
-            if isinstance(state, StoreError):
-                raise state
-            change = plan(state, to_ms(pong.now))
-            if change is None:
-                return False
-            (updated,) = self._send([UpdateJobMetadata.of(name, *change)])
-            if updated:
-                return True
-        raise StoreError(f"Job {name!r} is being changed continuously by others. Try again.", transient=True, job=name)
-
-    def _send(self, requests: list[Request[T]]) -> list[T]:
-        if self._connection is None:
-            return self._store.send_requests(requests, self._timeout)
-        return [self._store._send_in_transaction(self._connection, request) for request in requests]
+        return update_job(
+            self._store, check_name("job name", name), plan, timeout=self._timeout, connection=self._connection
+        )
 
     def _is_in_code(self, state: JobState) -> bool:
         facts = state.facts

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, cast, get_args
@@ -93,6 +93,7 @@ class Store:
         max_connections: The maximum number of concurrent direct calls, or 0 for no limit.
         machine_clock: Whether the store's clock is this machine's wall clock.
         sharded: Whether jobs are spread over shards that can fail independently.
+        wait_replicas: How many replicas must confirm a write before it counts as done.
         can_preview_claims: Whether the store executes `PreviewClaims`, with which instances avoid losing claims.
         is_read_only: Whether the store avoids creating its file, schema and namespace. See `read_only`.
     """
@@ -100,6 +101,7 @@ class Store:
     max_connections = 0
     machine_clock = False
     sharded = False
+    wait_replicas = 0
     can_preview_claims = False
     is_read_only = False
 
@@ -793,6 +795,15 @@ class Store:
     def diagnose(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Finding]:  # noqa: ARG002
         """Check the store for unsafe settings, without changing anything, and return one finding per check."""
         return []
+
+    def repair(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:  # noqa: ARG002
+        """Rebuild the job indexes from the job records, and return the number of jobs. Instances may keep running.
+
+        Args:
+            progress: A function that receives the number of finished jobs after each batch.
+            timeout: The time limit per round trip, in seconds.
+        """
+        raise ConfigurationError(f"{type(self).__name__} does not implement repair().")
 
     def shards(self, jobs: Sequence[str], timeout: float) -> list[str]:  # noqa: ARG002
         """Return the name of each job's shard, such as a cluster node. The names are empty unless `sharded` is set."""

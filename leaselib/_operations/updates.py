@@ -1,0 +1,114 @@
+"""Change job records: read them, plan each change in Python, and write it unless the record has changed meanwhile."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+from leaselib._model.records import JobState
+from leaselib._model.requests import GetJobStates, Ping, Request, UpdateJobMetadata
+from leaselib._operations.storage import JOBS_PER_QUERY, Storage, batched, send, send_all
+from leaselib._util import clock, randomness
+from leaselib._util.clock import to_ms
+from leaselib._util.validation import timeout_s
+from leaselib.errors import ConfigurationError, LeaselibError, StoreError
+
+MIN_TRIES = 3
+"""How often a conflicting change is tried even if the tries take longer than the timeout."""
+BACKOFF_STEP_S = 0.002
+MAX_BACKOFF_S = 0.05
+
+
+class Change(NamedTuple):
+    """A metadata update, and the values that it was derived from."""
+
+    changes: dict[str, object]
+    expected: dict[str, object]
+
+
+Plan = Callable[[JobState, int], Change | None]
+"""Derives a change from a job's state and the store's time. It may raise ConfigurationError, and be called again."""
+Result = bool | LeaselibError
+"""Whether a job was changed, or the error that prevented its change."""
+
+
+def update_job(store: Storage, name: str, plan: Plan, *, timeout: float, connection: Any = None) -> bool:
+    """Apply a plan to one job as `update_jobs` does. Return whether the job was changed, or raise its error."""
+    result = update_jobs(store, {name: plan}, timeout=timeout, connection=connection)[name]
+    if isinstance(result, LeaselibError):
+        raise result
+    return result
+
+
+def update_jobs(
+    store: Storage, plans: Mapping[str, Plan], *, timeout: float, connection: Any = None
+) -> dict[str, Result]:
+    """Apply each job's plan, in batches. A job that is locked or has changed meanwhile is tried again until `timeout`.
+
+    Raises:
+        StoreError: The whole store failed. Some jobs may have been changed.
+    """
+    results: dict[str, Result] = {}
+    for names in batched(plans, JOBS_PER_QUERY):
+        remaining = {name: plans[name] for name in names}
+        give_up_ms = clock.SYSTEM.boot_ms() + timeout_s(timeout) * 1000
+        tries = 0
+        while remaining:
+            if tries > 1:  # Spread out the clients that compete for a job.
+                clock.sleep(randomness.SYSTEM.uniform(0, min(tries * BACKOFF_STEP_S, MAX_BACKOFF_S)))
+            outcomes = _try_once(store, remaining, timeout, connection)
+            tries += 1
+            has_time = clock.SYSTEM.boot_ms() < give_up_ms
+            for name, outcome in outcomes.items():
+                if outcome is None and (has_time or tries < MIN_TRIES):
+                    continue
+                if isinstance(outcome, StoreError) and outcome.locked and has_time:
+                    continue
+                results[name] = _keeps_changing(name, timeout) if outcome is None else outcome
+                del remaining[name]
+    return results
+
+
+def _try_once(store: Storage, plans: Mapping[str, Plan], timeout: float, connection: Any) -> dict[str, Result | None]:
+    """Read, plan and write once. The outcome is None for a job that changed between the read and the write."""
+    names = tuple(plans)
+    reads: list[Request[Any]] = [GetJobStates(names, counted=1), Ping(job=names[0])]
+    states, pong = send_all(store, reads, timeout, connection)
+    outcomes: dict[str, Result | None] = {}
+    changes: dict[str, Change] = {}
+    for name, state in zip(names, states, strict=True):
+        if isinstance(state, StoreError):
+            outcomes[name] = state
+            continue
+        try:
+            change = plans[name](state, to_ms(pong.now))
+        except ConfigurationError as error:
+            outcomes[name] = error
+            continue
+        if change is None:
+            outcomes[name] = False
+        else:
+            changes[name] = change
+    return outcomes | write_changes(store, changes, timeout, connection)
+
+
+def write_changes(
+    store: Storage, changes: Mapping[str, Change], timeout: float, connection: Any
+) -> dict[str, Result | None]:
+    """Write changes in one batch. Return True for each job, its error, or None if it lacked the expected values."""
+    updates = [UpdateJobMetadata.of(name, *change) for name, change in changes.items()]
+    outcomes: dict[str, Result | None] = {}
+    for name, response in zip(changes, send(store, updates, timeout, connection), strict=True):
+        if isinstance(response, StoreError) and response.job is None and not response.locked:
+            raise response
+        outcomes[name] = response or None
+    return outcomes
+
+
+def _keeps_changing(name: str, timeout: float) -> StoreError:
+    return StoreError(
+        f"Cannot change job {name!r}, because other clients kept changing it for {timeout:g} s. Try again, or raise "
+        "the timeout.",
+        transient=True,
+        job=name,
+    )
