@@ -114,7 +114,7 @@ class Scheduler:
             stop_at_exit=self.stop,
         )
         self._launcher: Launcher = self._process
-        self.store._local_jobs.attach(self)
+        self._launcher.store._local_jobs.attach(self)
         register_scheduler(self)
 
     # Jobs in code
@@ -757,7 +757,7 @@ class Scheduler:
     def _use_launcher(self, launcher: Launcher | None) -> None:
         """Run jobs through another launcher, such as a simulation's. None restores the default."""
         self._launcher = launcher or self._process
-        self.store._local_jobs.attach(self)
+        self._launcher.store._local_jobs.attach(self)
 
 
 def _to_scheduled_job(validated: ValidatedJob, replaced: ValidatedJob | None = None) -> ScheduledJob:
