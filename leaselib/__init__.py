@@ -21,7 +21,7 @@ from leaselib._monitoring.views import JobView
 from leaselib._runtime.health import Health
 from leaselib._version import __version__ as __version__
 from leaselib.context import RunContext
-from leaselib.errors import Aborted, ConfigurationError, LeaselibError, StoreError
+from leaselib.errors import Aborted, CommandError, ConfigurationError, LeaselibError, StoreError
 from leaselib.events import Event
 from leaselib.scheduler import Job, RunningAttempt, Scheduler
 from leaselib.schedules import At, Cron, Every, Schedule
@@ -44,6 +44,7 @@ __all__ = [
     "AuditEntry",
     "ClaimAnswer",
     "ClaimResponse",
+    "CommandError",
     "ConfigurationError",
     "Cron",
     "Event",

@@ -4,29 +4,37 @@ from __future__ import annotations
 
 import json
 import math
+import subprocess
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta, tzinfo
 from functools import cached_property
-from typing import Any, Protocol
+from typing import Any, ParamSpec, Protocol, TypeVar
 
 import tenacity
 
+from leaselib._commands.call import call
+from leaselib._commands.run import Argument, Commands, Redirect
+from leaselib._commands.supervisor import CommandOwner
 from leaselib._model.checkpoints import encode_checkpoint, has_non_string_key
 from leaselib._model.enums import AbortReason
 from leaselib._model.records import Record
 from leaselib._model.run_input import RunInput
+from leaselib._model.views import Run
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.validation import check_bool, to_float, to_timedelta
 from leaselib.errors import Aborted, ConfigurationError
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 MAX_PROGRESS_TEXT_LENGTH = 200
 
 _log = get_logger("leaselib.engine")
 
 
-class AttemptHandle(Protocol):
+class AttemptHandle(CommandOwner, Protocol):
     """The operations on a running attempt that a context needs from its runtime. For internal use."""
 
     @property
@@ -43,8 +51,8 @@ class AttemptHandle(Protocol):
     def should_stop(self) -> bool:
         """Return whether the handler should stop."""
 
-    def aborted_error(self) -> Aborted:
-        """Create the exception to raise in a handler that should stop."""
+    def last_success(self, before: datetime) -> Run | None:
+        """Read the job's last successful run before a slot, not counting reruns."""
 
     def wait(self, seconds: float, until: Callable[[], bool]) -> bool:
         """Wait until the handler should stop or `until()` is true. Return False if the time passes first."""
@@ -144,6 +152,16 @@ class RunContext:
         return None if checkpoint is None else json.loads(checkpoint)
 
     @property
+    def previous(self) -> Run | None:
+        """The job's last successful run before this slot, or None. Reruns do not count.
+
+        The first access reads the store, and raises `StoreError` if that fails for a whole lease.
+        """
+        if "_previous" not in vars(self):  # Before Python 3.12, cached_property would make all jobs wait for this read.
+            self._previous = self._handle.last_success(before=self.slot)
+        return self._previous
+
+    @property
     def signal(self) -> threading.Event:
         """A `threading.Event` that is set when the handler should stop."""
         signal: Signal | None = vars(self).get("_signal")
@@ -204,6 +222,106 @@ class RunContext:
         options.setdefault("wait", tenacity.wait_exponential(max=60))
         options.setdefault("reraise", True)
         return tenacity.Retrying(sleep=self.sleep, **options)
+
+    def run(
+        self,
+        args: Argument | Sequence[Argument],
+        *,
+        env: Mapping[str, str] | None = None,
+        cwd: Argument | None = None,
+        input: str | bytes | None = None,  # noqa: A002  The name in subprocess.run().
+        shell: bool = False,
+        check: bool = True,
+        timeout: float | timedelta | None = None,
+        capture_output: bool = False,
+        stdout: Redirect = None,
+        stderr: Redirect = None,
+        text: bool = False,
+        encoding: str | None = None,
+        errors: str | None = None,
+    ) -> subprocess.CompletedProcess[Any]:
+        """Run a command as `subprocess.run` does, and kill it before another attempt can start.
+
+        The command and its children are also ended when the handler should stop. Output that is neither captured nor
+        redirected goes to the logger `leaselib.command` and to the run's log tail.
+
+        Args:
+            args: The program and its arguments or, with `shell`, a command line.
+            env: The environment, in place of this process's. `LEASELIB_JOB`, `LEASELIB_SLOT`, `LEASELIB_ATTEMPT` and
+                `LEASELIB_FENCE` are always added.
+            cwd: The working directory.
+            input: The standard input, which is otherwise empty.
+            shell: Run the command in the system's shell.
+            check: Raise if the exit status is not 0. Unlike in `subprocess.run`, this is the default.
+            timeout: Kill the command after this many seconds.
+            capture_output: Return both output streams instead of logging them.
+            stdout: An open file, `subprocess.PIPE` or `subprocess.DEVNULL`.
+            stderr: The same, or `subprocess.STDOUT`.
+            text: Use strings instead of bytes for `input` and captured output.
+            encoding: The encoding of that text. The default is the locale's.
+            errors: How to handle encoding errors, as in `open()`.
+
+        Returns:
+            The exit status and the captured output.
+
+        Raises:
+            CommandError: The command failed. This is a `subprocess.CalledProcessError`.
+            Aborted: The handler should stop. The command is gone.
+            OSError: The command could not be started.
+            subprocess.TimeoutExpired: `timeout` has passed.
+            ConfigurationError: An argument is invalid, or there is no Python interpreter for the guard process.
+        """
+        if capture_output:
+            if stdout is not None or stderr is not None:
+                raise ConfigurationError("capture_output cannot be combined with stdout or stderr. Leave one out.")
+            stdout = stderr = subprocess.PIPE
+        self.check()
+        return self._commands().run(
+            args,
+            env=env,
+            cwd=cwd,
+            input=input,
+            shell=shell,
+            check=check,
+            timeout=timeout,
+            stdout=stdout,
+            stderr=stderr,
+            text=text,
+            encoding=encoding,
+            errors=errors,
+        )
+
+    def call(self, func: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Call a function in a new Python interpreter, which is supervised like a command of `run()`.
+
+        The child process starts no scheduler. If the function raises, this method raises the same exception, with the
+        child's traceback as its cause.
+
+        Args:
+            func: A function defined at the top level of a module.
+            *args: Positional arguments that can be pickled.
+            **kwargs: Keyword arguments that can be pickled.
+
+        Returns:
+            The function's result.
+
+        Raises:
+            CommandError: The child process crashed or was killed.
+            Aborted: The handler should stop. The child process is gone.
+            ConfigurationError: The call cannot be pickled, or there is no Python interpreter.
+        """
+        self.check()
+        result: T = call(self._commands(), func, args, kwargs)
+        return result
+
+    def _commands(self) -> Commands:
+        variables = {
+            "LEASELIB_JOB": self.job,
+            "LEASELIB_SLOT": self.slot.isoformat(),
+            "LEASELIB_ATTEMPT": str(self.attempt),
+            "LEASELIB_FENCE": str(self.fence),
+        }
+        return Commands(self._handle, self.job, variables)
 
     def checkpoint(self, value: Any, flush: bool = False) -> None:
         """Save a value that the next attempt of this run receives as `resume`.

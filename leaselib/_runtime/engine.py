@@ -5,6 +5,7 @@
 | scheduler | one per shard | `shard` | runs slot and backup timers; sends claims and results |
 | worker-N | one per running handler | `workers` | calls handlers |
 | beat-N | one per worker | `heartbeats` | renews leases and enforces deadlines |
+| command | one per `ctx.run()` | `_commands.supervisor` | sends each renewed deadline to the command's guard |
 | shards | one, if the store is sharded | `shard_lookup` | finds the shard of each new job |
 | events | one, on demand | `dispatcher` | calls listeners and logs events |
 | pings | one per host | `pings` | notifies monitoring services |
@@ -100,7 +101,6 @@ class Engine:
             info={"version": __version__, "since": clock.SYSTEM.wall_ms()},
             can_preview_claims=store.can_preview_claims,
         )
-        self._stop_deadline_ms: int | None = None
         with self.lock:
             if store.sharded:
                 self._lookup.start()
@@ -358,9 +358,9 @@ class Engine:
         """Stop claiming, abort the handlers and wait for them. Return whether all of them ended in time."""
         deadline_ms = clock.SYSTEM.boot_ms() + timeout_ms
         with self.lock:
-            if self._stop_deadline_ms is not None:
-                return self._wait_for_first_stop(self._stop_deadline_ms, deadline_ms)
-            self._stop_deadline_ms = deadline_ms
+            if self._group.stop_deadline_ms is not None:
+                return self._wait_for_first_stop(self._group.stop_deadline_ms, deadline_ms)
+            self._group.stop_deadline_ms = deadline_ms
             self.phase = Phase.DRAINING
             self._lookup.close()
             for shard in self.shards.values():

@@ -15,12 +15,14 @@ from contextlib import AbstractContextManager, suppress
 from datetime import datetime, tzinfo
 from typing import Any, Protocol
 
+from leaselib._commands.supervisor import Limits
 from leaselib._core import ActiveAttempt, AttemptState
 from leaselib._model.checkpoints import encode_result
 from leaselib._model.diagnostics import LogLine
 from leaselib._model.enums import AbortReason
 from leaselib._model.metadata import Progress
 from leaselib._model.records import Record
+from leaselib._model.views import Run
 from leaselib._runtime.log_capture import capture_logs
 from leaselib._util.clock import Clock, from_ms
 from leaselib._util.logs import get_logger
@@ -35,12 +37,18 @@ ABORT_MESSAGES: dict[AbortReason, str] = {
     "cancelled": "it was cancelled",
 }
 STALLED_MESSAGE = "this process was paused or overloaded and did not renew the lease in time"
+COMMAND_GRACE_MS = 5_000
+"""The longest time between SIGTERM and SIGKILL for a command."""
+READ_RETRY_S = 0.5
 
 _log = get_logger("leaselib.engine")
 
 
-class TransactionalStore(Protocol):
-    """The `Store` methods that take part in a handler's transaction."""
+class HandlerStore(Protocol):
+    """The `Store` methods that a handler's context calls directly."""
+
+    def runs(self, job: str, limit: int, /) -> list[Run]:
+        """Return the job's most recent runs, newest slot first."""
 
     def confirm(self, connection: Any, job: str, slot: datetime, token: str, /) -> bool:
         """Lock the run, and return whether the attempt holds it."""
@@ -56,7 +64,7 @@ class Executor(ABC):
         thread: The thread that calls the handler, which is the one that created the executor.
     """
 
-    def __init__(self, attempt: ActiveAttempt, store: TransactionalStore, clock: Clock) -> None:
+    def __init__(self, attempt: ActiveAttempt, store: HandlerStore, clock: Clock) -> None:
         self.attempt = attempt
         self.thread = threading.current_thread()
         self._store = store
@@ -166,6 +174,49 @@ class Executor(ABC):
         self._abort_unless(holds_run)
         with self._updating():
             self.attempt.transaction_written()
+
+    def last_success(self, before: datetime) -> Run | None:
+        limit = 2  # Usually, these are the current run and the one wanted.
+        while True:
+            runs = self._read_runs(limit)
+            for run in runs:
+                if run.slot < before and run.status == "success" and run.rerun_of is None:
+                    return run
+            if len(runs) < limit:
+                return None
+            limit *= 8
+
+    def _read_runs(self, limit: int) -> list[Run]:
+        """Read the job's history. Outlast an outage that the lease would, because a failed run is not retried."""
+        give_up_ms = self._clock.boot_ms() + self.record.lease_ms
+        while True:
+            try:
+                return self._store.runs(self.record.job, limit)
+            except StoreError as error:
+                if not error.transient or self._clock.boot_ms() >= give_up_ms:
+                    raise
+                if self.wait(READ_RETRY_S, until=lambda: False):
+                    raise self.aborted_error() from error
+
+    def command_limits(self) -> Limits:
+        attempt = self.attempt
+        deadline_ms = attempt.deadline_ms
+        grace_ms = None
+        if self._must_stop():
+            holds_run = attempt.abort_reason in ("stopping", "timeout", "cancelled") and not attempt.lost
+            grace_ms = self._command_grace_ms() if holds_run else 0
+        return Limits(deadline_ms if attempt.is_expired(deadline_ms) else None, grace_ms)
+
+    def _command_grace_ms(self) -> int:
+        return min(COMMAND_GRACE_MS, self.record.lease_ms // 2)  # After a whole lease the handler counts as hung.
+
+    def expire(self) -> None:
+        if not self._must_stop():  # The lease was renewed, but too late for the guard.
+            self._lose("unreachable")
+
+    def add_to_log_tail(self, line: LogLine) -> None:
+        if isinstance(self.attempt.logs, deque):
+            self.attempt.logs.append(line)
 
     # Supplied by subclasses
 

@@ -23,6 +23,7 @@ class ThreadGroup:
         unlocked: A context manager that releases the lock.
         changed: Notified when runs make progress. `run_now()`, `stop()` and checkpoint flushes wait on it.
         internal_errors: The number of unexpected exceptions so far.
+        stop_deadline_ms: When the first `stop()` gives up waiting for handlers. None until it is called.
     """
 
     def __init__(self, settings: RuntimeSettings) -> None:
@@ -31,6 +32,7 @@ class ThreadGroup:
         self.unlocked = threads.Unlocked(self.lock)
         self.changed = self.new_condition()
         self.internal_errors = 0
+        self.stop_deadline_ms: int | None = None
         self._pid = os.getpid()
         self._threads: list[threading.Thread] = []
 

@@ -98,6 +98,13 @@ class ThreadedExecutor(Executor):
             while not (self._must_stop() or until()) and clock.SYSTEM.boot_ms() < end_ms:
                 self._group.changed.wait(min(clock.SYSTEM.seconds_until(end_ms), self._seconds_until_next_check()))
 
+    def _command_grace_ms(self) -> int:
+        grace_ms = super()._command_grace_ms()
+        stop_deadline_ms = self._group.stop_deadline_ms
+        if stop_deadline_ms is None:
+            return grace_ms
+        return min(grace_ms, (stop_deadline_ms - clock.SYSTEM.boot_ms()) // 2)  # Leave time for the hand-over.
+
     def _lose(self, reason: AbortReason) -> None:
         with self._updating():
             self._coordinator.lose_attempt(self.attempt, reason, clock.SYSTEM.boot_ms())

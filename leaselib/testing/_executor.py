@@ -7,6 +7,7 @@ from abc import abstractmethod
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 
+from leaselib._commands.supervisor import Limits
 from leaselib._runtime.executor import Executor
 from leaselib.errors import ConfigurationError
 from leaselib.testing._triggers import Point
@@ -38,6 +39,10 @@ class VirtualExecutor(Executor):
                 f"its signal. Abort it with at_check(...), or set max_runtime."
             )
         return False
+
+    def command_limits(self) -> Limits:
+        """Set no deadline, because virtual time stands still while a command runs."""
+        return Limits(deadline_ms=None, grace_ms=None if self.attempt.abort_reason is None else 0)
 
     def wake(self) -> None:
         """Do nothing, because no other thread is waiting."""

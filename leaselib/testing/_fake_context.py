@@ -9,11 +9,14 @@ from typing import Any, get_args
 
 from leaselib._config.options import job_options
 from leaselib._core import ActiveAttempt, AttemptState, ScheduledJob
-from leaselib._model.checkpoints import encode_checkpoint
+from leaselib._model.checkpoints import encode_checkpoint, encode_payload, encode_result
 from leaselib._model.enums import AbortReason
 from leaselib._model.records import Record
+from leaselib._model.views import Run
+from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.validation import check_choice
 from leaselib.context import RunContext
+from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron
 from leaselib.testing._clock import DEFAULT_START, VirtualClock, instant_ms
 from leaselib.testing._executor import VirtualExecutor
@@ -23,6 +26,8 @@ from leaselib.testing._triggers import Point, Triggers
 class FakeContext(Triggers, RunContext):
     """A `RunContext` that records what a handler does. It accepts and rejects the same arguments as a real one.
 
+    `run()` and `call()` start real processes. To avoid that, assign a mock to them.
+
     A test may assign `fence`, `reason`, `runner` and `token`.
 
     Args:
@@ -31,6 +36,8 @@ class FakeContext(Triggers, RunContext):
         tz: The time zone of `local_slot`.
         attempt: The attempt number.
         resume: The checkpoint of the previous attempt.
+        previous: The job's last successful run, or only its slot.
+        previous_result: The result of that run, if `previous` is a slot.
 
     Attributes:
         checkpoints: The values passed to `checkpoint()`, after a round trip through JSON.
@@ -42,15 +49,24 @@ class FakeContext(Triggers, RunContext):
     """
 
     def __init__(
-        self, job: str = "job", *, slot: datetime = DEFAULT_START, tz: str = "UTC", attempt: int = 1, resume: Any = None
+        self,
+        job: str = "job",
+        *,
+        slot: datetime = DEFAULT_START,
+        tz: str = "UTC",
+        attempt: int = 1,
+        resume: Any = None,
+        previous: Run | datetime | None = None,
+        previous_result: Any = None,
     ) -> None:
         self.checkpoints: list[Any] = []
         self.finished: list[Any] = []
         self.slept = 0.0
         scheduled_job = ScheduledJob(name=job, schedule=Cron("@daily", tz), options=job_options({}))
         self._attempt = _running_attempt(scheduled_job, instant_ms("slot", slot), attempt, resume)
+        store = _AcceptingStore(_earlier_runs(self._attempt, previous, previous_result))
         Triggers.__init__(self)
-        RunContext.__init__(self, _RecordingExecutor(self._attempt, self))
+        RunContext.__init__(self, _RecordingExecutor(self._attempt, store, self))
 
     def abort(self, reason: AbortReason = "stopping") -> None:
         """Signal the handler to stop.
@@ -84,8 +100,30 @@ def _running_attempt(job: ScheduledJob, slot_ms: int, number: int, resume: Any) 
     return ActiveAttempt(job=job, record=record, state=AttemptState.RUNNING, deadline_ms=record.lease_end_ms)
 
 
+def _earlier_runs(attempt: ActiveAttempt, previous: Run | datetime | None, result: Any) -> list[Run]:
+    if previous is None:
+        return []
+    if not isinstance(previous, Run):
+        slot_ms = instant_ms("previous", previous)
+        payload = encode_payload(progress=None, result=encode_result(result))
+        record = _running_attempt(attempt.job, slot_ms, 1, None).record
+        previous = record._replace(status="success", ended_ms=slot_ms, checkpoint=payload).to_run()
+    if previous.status != "success" or previous.rerun_of is not None or to_ms(previous.slot) >= attempt.record.slot_ms:
+        raise ConfigurationError(
+            f"previous must be a successful run before slot ({from_ms(attempt.record.slot_ms)}) and not a rerun, got "
+            f"the {previous.status} run of {previous.slot}."
+        )
+    return [previous]
+
+
 class _AcceptingStore:
     """Reports that every attempt holds its run."""
+
+    def __init__(self, earlier_runs: list[Run]) -> None:
+        self._earlier_runs = earlier_runs
+
+    def runs(self, *_: object) -> list[Run]:
+        return self._earlier_runs
 
     def confirm(self, *_: object) -> bool:
         return True
@@ -97,8 +135,8 @@ class _AcceptingStore:
 class _RecordingExecutor(VirtualExecutor):
     """Records operations on a FakeContext. Its clock stands still, so the lease never expires."""
 
-    def __init__(self, attempt: ActiveAttempt, context: FakeContext) -> None:
-        super().__init__(attempt, _AcceptingStore(), VirtualClock(attempt.record.slot_ms))
+    def __init__(self, attempt: ActiveAttempt, store: _AcceptingStore, context: FakeContext) -> None:
+        super().__init__(attempt, store, VirtualClock(attempt.record.slot_ms))
         self._context = context
 
     def finish(self, connection: Any) -> None:

@@ -1,0 +1,12 @@
+"""Commands that cannot outlive their lease: `ctx.run`, `ctx.call` and crontab files.
+
+    instance                guard process                  command
+    `supervisor` ---------> `guard` ---------------------> a session (`posix`) or a job object (`windows`)
+                 <---------         <---------------------
+                 `messages`          output
+
+The instance sends each renewed deadline to the guard. The guard starts the command, relays its output, and kills it
+when the deadline passes or the instance dies. A frozen instance sends nothing, so its command is killed too.
+
+The guard imports this file, so it must not import anything.
+"""

@@ -1,0 +1,94 @@
+"""The process that `ctx.call` starts. It reads a call from its standard input and writes the outcome to a pipe."""
+
+from __future__ import annotations
+
+import os
+import pickle  # noqa: TID251
+import sys
+import traceback
+from contextlib import suppress
+from importlib import import_module
+from importlib.machinery import SourceFileLoader
+from types import ModuleType
+from typing import IO, Any, NamedTuple, NoReturn
+
+MAIN_ALIAS = "__mp_main__"
+"""The name under which the parent's main script is imported, as in `multiprocessing`."""
+
+
+class Setup(NamedTuple):
+    """What the child needs to resemble its parent."""
+
+    argv: list[str]
+    main_path: str | None
+    main_package: str | None
+    uses_django: bool
+
+
+class Outcome(NamedTuple):
+    """The pickled result or, if there is a traceback, the pickled exception."""
+
+    pickled: bytes
+    summary: str = ""
+    traceback: str | None = None
+
+
+class _CallUnpickler(pickle.Unpickler):
+    """Imports the parent's main script only if the call refers to it. It may be a web server."""
+
+    def __init__(self, file: IO[bytes], setup: Setup) -> None:
+        super().__init__(file)
+        self._setup = setup
+        self._has_main = False
+
+    def find_class(self, module: str, name: str) -> Any:
+        if module in ("__main__", MAIN_ALIAS) and not self._has_main and self._setup.main_path is not None:
+            self._has_main = True
+            _import_main(self._setup.main_path, self._setup.main_package)
+        return super().find_class(module, name)
+
+
+def _import_main(path: str, package: str | None) -> None:
+    module = sys.modules["__main__"] = sys.modules[MAIN_ALIAS] = ModuleType(MAIN_ALIAS)
+    module.__file__ = path
+    module.__package__ = package
+    loader = SourceFileLoader(MAIN_ALIAS, path)
+    exec(loader.source_to_code(loader.get_data(path), path), vars(module))  # noqa: S102
+
+
+def _call(request: IO[bytes]) -> Outcome:
+    try:
+        setup = pickle.load(request)  # noqa: S301
+        sys.argv = setup.argv
+        if setup.uses_django:
+            import_module("django").setup()
+        func, args, kwargs = _CallUnpickler(request, setup).load()
+        return Outcome(pickle.dumps(func(*args, **kwargs)))
+    except BaseException as error:  # noqa: BLE001
+        pickled = b""
+        with suppress(Exception):
+            pickled = pickle.dumps(error)
+        summary = "".join(traceback.format_exception_only(error)).strip()
+        return Outcome(pickled, summary, "".join(traceback.format_exception(error)).rstrip())
+
+
+def _open_result_pipe(number: int) -> IO[bytes]:
+    if sys.platform == "win32":
+        import msvcrt
+
+        number = msvcrt.open_osfhandle(number, os.O_WRONLY)
+    os.set_inheritable(number, False)
+    return os.fdopen(number, "wb")
+
+
+def main() -> NoReturn:
+    """Make the call and exit, without waiting for threads that the function left behind."""
+    pid = os.getpid()
+    with _open_result_pipe(int(sys.argv[1])) as pipe:
+        outcome = _call(sys.stdin.buffer)
+        if os.getpid() == pid:  # A process that the function forked may return here too.
+            pickle.dump(outcome, pipe)
+    for stream in (sys.stdout, sys.stderr):
+        with suppress(Exception):
+            stream.flush()
+    os._exit(0)

@@ -1,0 +1,198 @@
+"""The guard process: starts one command, relays its output, and kills it when the instance's orders say so.
+
+The main thread never reads or writes a pipe while the command runs, so a frozen instance cannot block it. The guard
+runs without site-packages and without `leaselib/__init__.py`. Keep its imports few: every command waits for them.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import threading
+from contextlib import suppress
+from functools import partial
+from typing import IO, NoReturn
+
+from leaselib._commands import messages
+from leaselib._commands.messages import Cause, Ending, Kind, Order, Request
+from leaselib._util import clock, threads
+
+if sys.platform == "win32":
+    from leaselib._commands.windows import ProcessGroup
+else:
+    from leaselib._commands.posix import ProcessGroup
+
+POLL_INTERVAL_MS = 100
+"""The longest sleep. Waits do not count system suspend, and the death of the instance may not close the pipe."""
+EXIT_POLL_INTERVAL_MS = 20
+LEFTOVER_GRACE_MS = 1_000
+"""How long other processes may run after the first has exited, for example to flush a log."""
+SURVIVOR_WAIT_MS = 10_000
+"""How long to wait for killed processes other than the first. They may belong to another user."""
+DRAIN_ROUNDS = 50
+CHUNK_BYTES = 64 * 1024
+KILL_NOW = Order(kill_at_ms=0)
+
+
+class Guard:
+    """Supervises one command for the parent process."""
+
+    def __init__(self, orders: IO[bytes], reports: IO[bytes]) -> None:
+        self._instance_pid = os.getppid()
+        self._orders = orders
+        self._reports = reports
+        self._reports_lock = threading.Lock()
+        self._changed = threading.Event()
+        self._order = KILL_NOW
+        self._relays: list[threading.Thread] = []
+
+    def run(self) -> None:
+        """Run the requested command and report how it ended. Raise EOFError if no request arrives."""
+        request = Request(*messages.decode(messages.receive(self._orders)[1]))
+        _, input_data = messages.receive(self._orders)
+        self._receive_order()
+        if self._order.terminate or self._remaining_ms() <= 0:
+            self._report(Kind.ENDED, messages.encode(Ending(returncode=1, cause=self._cause_of_kill())))
+            return
+        try:
+            group = self._start(request, input_data)
+        except OSError as error:
+            details = (error.errno, error.strerror, error.filename, getattr(error, "winerror", None))
+            self._report(Kind.REFUSED, messages.encode(details))
+            return
+        ending = self._supervise(group)
+        self._drain_output()
+        self._report(Kind.ENDED, messages.encode(ending))
+
+    def _start(self, request: Request, input_data: bytes) -> ProcessGroup:
+        result_reader, result_writer = os.pipe() if request.result_pipe else (None, None)
+        group = ProcessGroup(
+            request.args,
+            result_writer,
+            env=request.env,
+            cwd=request.cwd,
+            shell=request.shell,
+            stdin=subprocess.PIPE if input_data else subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT if request.merge_stderr else subprocess.PIPE,
+        )
+        process = group.process
+        try:
+            self._report(Kind.STARTED, messages.encode(process.pid))  # The pipe is empty, so this cannot block.
+            threads.spawn("wait", partial(group.wait, self._changed.set))
+            threads.spawn("orders", self._follow_orders)
+            if process.stdin is not None:
+                threads.spawn("input", partial(_feed, process.stdin, input_data))
+            for kind, pipe in ((Kind.STDOUT, process.stdout), (Kind.STDERR, process.stderr)):
+                if pipe is not None:
+                    self._start_relay(kind, pipe.fileno())
+            if result_reader is not None and result_writer is not None:
+                os.close(result_writer)
+                self._start_relay(Kind.RESULT, result_reader)
+        except BaseException:
+            group.kill()
+            raise
+        return group
+
+    # Supervision
+
+    def _supervise(self, group: ProcessGroup) -> Ending:
+        """Return once all processes of the command are gone."""
+        cause: Cause = "exited"
+        while group.process.returncode is None:
+            if self._order.terminate and cause == "exited":
+                cause = "terminated"
+                group.terminate()
+            if self._remaining_ms() <= 0:
+                return self._kill(group, self._cause_of_kill())
+            self._sleep(min(self._remaining_ms(), POLL_INTERVAL_MS))
+
+        # After SIGTERM a shell exits at once, while its children may use the whole grace period.
+        leftovers_end_ms = clock.SYSTEM.boot_ms() + LEFTOVER_GRACE_MS
+        while not group.is_empty():
+            if self._remaining_ms() <= 0 or (cause == "exited" and clock.SYSTEM.boot_ms() >= leftovers_end_ms):
+                return self._kill(group, cause)
+            self._sleep(min(self._remaining_ms(), EXIT_POLL_INTERVAL_MS))
+        return Ending(group.process.returncode, cause)
+
+    def _kill(self, group: ProcessGroup, cause: Cause) -> Ending:
+        give_up_ms = clock.SYSTEM.boot_ms() + SURVIVOR_WAIT_MS
+        while True:
+            group.kill()
+            is_empty = group.is_empty()
+            returncode = group.process.returncode
+            if returncode is not None and (is_empty or clock.SYSTEM.boot_ms() >= give_up_ms):
+                return Ending(returncode, cause, killed_leftovers=cause == "exited", has_survivors=not is_empty)
+            self._sleep(EXIT_POLL_INTERVAL_MS)
+
+    def _cause_of_kill(self) -> Cause:
+        return "terminated" if self._order.terminate else "expired"
+
+    def _remaining_ms(self) -> float:
+        """Return the time until the command must be killed."""
+        # A forked child of the instance keeps the pipe open, so its end does not always reveal a crash.
+        if sys.platform != "win32" and os.getppid() != self._instance_pid:
+            return 0
+        kill_at_ms = self._order.kill_at_ms
+        return float("inf") if kill_at_ms is None else kill_at_ms - clock.SYSTEM.boot_ms()
+
+    def _sleep(self, duration_ms: float) -> None:
+        self._changed.wait(duration_ms / 1000)
+        self._changed.clear()
+
+    # Pipes
+
+    def _receive_order(self) -> None:
+        self._order = Order(*messages.decode(messages.receive(self._orders)[1]))
+        self._changed.set()
+
+    def _follow_orders(self) -> None:
+        with suppress(EOFError, OSError):
+            while True:
+                self._receive_order()
+        self._order = KILL_NOW
+        self._changed.set()
+
+    def _start_relay(self, kind: Kind, fd: int) -> None:
+        def relay() -> None:
+            while chunk := os.read(fd, CHUNK_BYTES):
+                self._report(kind, chunk)
+
+        self._relays.append(threads.spawn("relay", relay))
+
+    def _drain_output(self) -> None:
+        """Relay what is left in the pipes. Do not wait long, because a daemon may keep them open."""
+        for relay in self._relays:
+            for _ in range(DRAIN_ROUNDS):
+                with self._reports_lock:  # The time that a slow instance takes to read does not count.
+                    pass
+                relay.join(0.01)
+
+    def _report(self, kind: Kind, payload: bytes) -> None:
+        with self._reports_lock, suppress(OSError):  # The instance is gone.
+            messages.send(self._reports, kind, payload)
+
+
+def _feed(pipe: IO[bytes], data: bytes) -> None:
+    with suppress(OSError), pipe:  # The command need not read its input.
+        pipe.write(data)
+
+
+def _ignore_stop_signals() -> None:
+    """Leave it to the instance to stop the command if a service manager signals every process."""
+    if sys.platform != "win32":
+        # Unlike SIG_IGN, a handler is not inherited by the command.
+        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+            signal.signal(number, lambda *_: None)
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If it is ignored, exit statuses are lost.
+        signal.pthread_sigmask(signal.SIG_SETMASK, ())
+
+
+def main() -> NoReturn:
+    """Run the guard on the standard streams."""
+    _ignore_stop_signals()
+    with suppress(EOFError):
+        Guard(sys.stdin.buffer, sys.stdout.buffer).run()
+    os._exit(0)  # A normal exit would wait for the streams that other threads are blocked on.

@@ -1,0 +1,104 @@
+"""The messages between an instance and its guard, which travel over the guard's standard input and output."""
+
+from __future__ import annotations
+
+import json
+import struct
+from enum import IntEnum
+from typing import IO, Any, Literal, NamedTuple
+
+_HEADER = struct.Struct("!BQ")
+
+
+class Kind(IntEnum):
+    """The type of a message."""
+
+    # From the instance. It begins with one of each, in this order.
+    REQUEST = 1
+    INPUT = 2
+    ORDER = 3
+    # From the guard.
+    STARTED = 4  # The command's process ID.
+    STDOUT = 5
+    STDERR = 6
+    RESULT = 7
+    # The guard's last message is one of these.
+    REFUSED = 8  # The arguments of the OSError that prevented the start.
+    ENDED = 9
+
+
+class Request(NamedTuple):
+    """The command to start.
+
+    Attributes:
+        merge_stderr: Whether the command's error output shares the pipe of its standard output.
+        result_pipe: Whether the command gets a third pipe. Its descriptor or handle is appended to `args`.
+    """
+
+    args: str | list[str]
+    env: dict[str, str]
+    cwd: str | None = None
+    shell: bool = False
+    merge_stderr: bool = False
+    result_pipe: bool = False
+
+
+class Order(NamedTuple):
+    """What the guard must do until the next order arrives.
+
+    Attributes:
+        kill_at_ms: When to kill the command, on the boot clock, which all processes share. None means never.
+        terminate: Whether to ask the command to exit now.
+    """
+
+    kill_at_ms: int | None
+    terminate: bool = False
+
+
+Cause = Literal["exited", "terminated", "expired"]
+
+
+class Ending(NamedTuple):
+    """How a command ended.
+
+    Attributes:
+        returncode: The exit status of its first process, as in `subprocess`.
+        cause: Whether it ended by itself, after an order to terminate, or because no order came in time.
+        killed_leftovers: Whether it exited by itself and left processes behind.
+        has_survivors: Whether some of its processes could not be killed.
+    """
+
+    returncode: int
+    cause: Cause
+    killed_leftovers: bool = False
+    has_survivors: bool = False
+
+
+def send(stream: IO[bytes], kind: Kind, payload: bytes) -> None:
+    """Write one message to a buffered stream."""
+    stream.write(_HEADER.pack(kind, len(payload)))
+    stream.write(payload)
+    stream.flush()
+
+
+def receive(stream: IO[bytes]) -> tuple[Kind, bytes]:
+    """Read one message from a buffered stream, or raise EOFError."""
+    kind, length = _HEADER.unpack(_read_exactly(stream, _HEADER.size))
+    return Kind(kind), _read_exactly(stream, length)
+
+
+def _read_exactly(stream: IO[bytes], length: int) -> bytes:
+    data = stream.read(length)
+    if len(data) < length:
+        raise EOFError
+    return data
+
+
+def encode(value: object) -> bytes:
+    """Return the payload for a number or a tuple."""
+    return json.dumps(value).encode()
+
+
+def decode(payload: bytes) -> Any:
+    """Reverse `encode`. A tuple is returned as a list."""
+    return json.loads(payload)

@@ -1,0 +1,77 @@
+"""The destinations of a command's output. Only captured output uses memory without limit."""
+
+from __future__ import annotations
+
+import codecs
+import locale
+import logging
+
+from leaselib._commands.supervisor import CommandOwner
+from leaselib._model.diagnostics import LogLine
+from leaselib._util import clock
+from leaselib._util.logs import get_logger
+
+MAX_LINE_LENGTH = 1_500
+"""Longer lines are logged in parts, which the log tail keeps whole."""
+ERROR_TAIL_BYTES = 1_300
+"""However these bytes decode, they fit into a run's stored error."""
+
+LOGGER_NAME = "leaselib.command"
+_log = get_logger(LOGGER_NAME)
+
+
+def default_encoding() -> str:
+    """Return the encoding that `subprocess` uses for text."""
+    return locale.getpreferredencoding(do_setlocale=False)
+
+
+class OutputLog:
+    """Logs a stream line by line."""
+
+    def __init__(self, owner: CommandOwner, job: str, level: int, encoding: str) -> None:
+        self._owner = owner
+        self._job = job
+        self._level = level
+        self._decoder = codecs.getincrementaldecoder(encoding)("replace")
+        self._unfinished_line = ""
+
+    def write(self, chunk: bytes) -> None:
+        """Log the lines that this chunk completes."""
+        *lines, rest = (self._unfinished_line + self._decoder.decode(chunk)).split("\n")
+        logged_length = len(rest) - len(rest) % MAX_LINE_LENGTH
+        self._unfinished_line = rest[logged_length:]
+        for line in (*lines, rest[:logged_length]):
+            self.log(line.removesuffix("\r"))
+
+    def close(self) -> None:
+        """Log the last line if it has no line break."""
+        self.log(self._unfinished_line + self._decoder.decode(b"", final=True))
+
+    def log(self, line: str) -> None:
+        """Log one line, unless it is empty. It reaches the log tail whatever the logger's level is."""
+        for start in range(0, len(line), MAX_LINE_LENGTH):
+            part = line[start : start + MAX_LINE_LENGTH]
+            if _log.isEnabledFor(self._level):
+                _log.log(self._level, "%s: %s", self._job, part)
+            else:
+                level = logging.getLevelName(self._level)
+                self._owner.add_to_log_tail(LogLine(clock.SYSTEM.wall_ms(), level, LOGGER_NAME, f"{self._job}: {part}"))
+
+
+class Tail:
+    """Keeps the end of a stream."""
+
+    def __init__(self) -> None:
+        self._data = b""
+        self._is_cut = False
+
+    def write(self, chunk: bytes) -> None:
+        """Append a chunk."""
+        data = self._data + chunk
+        self._is_cut |= len(data) > ERROR_TAIL_BYTES
+        self._data = data[-ERROR_TAIL_BYTES:]
+
+    def text(self, encoding: str) -> str:
+        """Return the end as text."""
+        text = self._data.decode(encoding, "replace").strip()
+        return f"...{text}" if self._is_cut else text
