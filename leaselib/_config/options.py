@@ -127,6 +127,11 @@ class JobOptions:
         """How late any claim of this job may be. The store must keep runs for at least this long."""
         return max(self.max_late_ms, self.catch_up_ms)
 
+    @property
+    def kept_runs(self) -> int:
+        """The history size that claims send. With 0 a store would not keep the last success for `ctx.previous`."""
+        return max(1, self.history_size)
+
     def jitter(self, gap_ms: int) -> int:
         """Return the maximum random delay before a claim, given the time between two slots.
 
