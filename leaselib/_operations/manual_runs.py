@@ -18,14 +18,15 @@ from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._model.views import Instance, Run
 from leaselib._operations.action import Action
+from leaselib._operations.rerun_targets import forget_lost, is_lost, missed_slot_ms
 from leaselib._operations.storage import COUNTED_RUNS
+from leaselib._operations.updates import Change, update_job
 from leaselib._util import clock, randomness
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.formatting import format_iso
 from leaselib._util.timeparse import to_datetime
 from leaselib._util.validation import Duration, check_name, duration_ms
-from leaselib.errors import ConfigurationError, StoreError
-from leaselib.schedules import At, parse_schedule
+from leaselib.errors import StoreError
 
 MAX_PENDING_REQUESTS = 50
 """Every claim of a job decodes its requests, so their number is limited."""
@@ -60,25 +61,49 @@ class ManualRuns(Action):
         slot_ms = None if slot is None else to_ms(to_datetime("slot", slot, from_ms(now_ms), upcoming=False))
         original_ms = self._find_original_ms(self._read(job), slot_ms, now_ms)
         state = self._check_can_start(job, wait_ms)
+        if any(
+            request.is_queued and request.slot_ms is None and request.rerun_of_ms == original_ms
+            for request in state.facts.run_requests.values()
+        ):
+            shown = format_iso(from_ms(original_ms))
+            raise _refusal("busy", f"A rerun of slot {shown} of job {job!r} is already queued. It waits for a worker.")
         self._audit(self._record(job, "rerun")._replace(slot_ms=original_ms))
-        return self._request(state, original_ms, wait_ms)
+        run = self._request(state, original_ms, wait_ms)
+        if is_lost(state, original_ms):
+            self._forget_lost(run, original_ms)
+        return run
+
+    def _forget_lost(self, run: Run, slot_ms: int) -> None:
+        def plan(state: JobState, _: int) -> Change | None:
+            changes = forget_lost(state, [slot_ms])
+            expected = {key: state.metadata.get(key) for key in ("lost_at", LAST_REQUEST_KEY)}
+            return Change(changes, expected) if changes else None
+
+        try:
+            update_job(self._store, run.job, plan, timeout=self._timeout)
+        except StoreError as error:
+            raise StoreError(
+                f"Job {run.job!r} has started (slot {format_iso(run.slot)}), but the original slot is still listed as "
+                f"lost. Do not rerun it again. {error}"
+            ) from error
 
     def _find_original_ms(self, state: JobState, slot_ms: int | None, now_ms: int) -> int:
         """Return the scheduled time to run again."""
         job = state.job
-        missed_ms = _missed_slot_ms(state, now_ms)
+        missed_ms = missed_slot_ms(state, now_ms)
         if slot_ms is None:
             # Older stored formats do not list the failures in the job's record.
             recent = self._store.runs(job, COUNTED_RUNS, timeout=self._timeout)
             slots_ms = [to_ms(run.slot) for run in recent if run.status in ("failed", "interrupted")]
             slots_ms += state.metadata.get("failures", [])
+            slots_ms += [lost.last_ms for lost in state.facts.lost]
             if missed_ms is not None and self._store.get(job, from_ms(missed_ms), timeout=self._timeout) is None:
                 slots_ms.append(missed_ms)
             if not slots_ms:
                 raise StoreError(f"Job {job!r} has no unsuccessful run. To repeat another run, give its slot.")
             slot_ms = max(slots_ms)
         run = self._store.get(job, from_ms(slot_ms), timeout=self._timeout)
-        if run is None and slot_ms == missed_ms:
+        if run is None and (slot_ms == missed_ms or is_lost(state, slot_ms)):
             return slot_ms
         shown = format_iso(from_ms(slot_ms))
         if run is None:
@@ -111,7 +136,7 @@ class ManualRuns(Action):
 
     def _request(self, state: JobState, rerun_of_ms: int | None, wait_ms: int) -> Run:
         job = state.job
-        request_id = randomness.SYSTEM.token()[:_ID_LENGTH]
+        request_id = new_request_id()
         request = RunRequest(deadline_ms=self._now_ms() + wait_ms, rerun_of_ms=rerun_of_ms)
         give_up_ms = clock.SYSTEM.boot_ms() + wait_ms
         failure: StoreError = _not_started(job, wait_ms)
@@ -238,16 +263,6 @@ def _check_request_count(state: JobState, now_ms: int) -> None:
         raise _refusal("busy", f"Job {state.job!r} already has {pending} pending run requests. Try again later.")
 
 
-def _missed_slot_ms(state: JobState, now_ms: int) -> int | None:
-    """Return the slot of a one-off that can no longer start. It was missed unless it has a run."""
-    skip = state.facts.last_skip
-    if skip is not None and skip.reason == "missed":
-        return skip.slot_ms
-    registration = registry.newest_registration(registry.registrations_of(state.metadata).values())
-    if registration is None or "ran" in state.metadata:  # Its run may have been deleted.
-        return None
-    with suppress(ConfigurationError):  # A custom schedule.
-        schedule = parse_schedule(registration.fields()["schedule"])
-        if isinstance(schedule, At) and now_ms > schedule.slot_ms + state.metadata.get("overdue_after", 0):
-            return schedule.slot_ms
-    return None
+def new_request_id() -> str:
+    """Return the random ID of a run request."""
+    return randomness.SYSTEM.token()[:_ID_LENGTH]

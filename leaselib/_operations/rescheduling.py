@@ -14,7 +14,8 @@ from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations.action import Action
 from leaselib._operations.schedule_input import parse_schedule_input
-from leaselib._operations.stored_jobs import MAX_UPDATE_TRIES, new_version, plan_put
+from leaselib._operations.stored_jobs import new_version, plan_put
+from leaselib._operations.updates import Change, update_job
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_duration, format_iso
 from leaselib._util.logs import get_logger
@@ -54,7 +55,7 @@ class SchedulePreview(NamedTuple):
 
 class _Plan(NamedTuple):
     preview: SchedulePreview
-    update: UpdateJobMetadata | None
+    change: Change | None
 
 
 class Rescheduling(Action):
@@ -62,28 +63,37 @@ class Rescheduling(Action):
 
     def preview(self, job: str, schedule: Schedule | str | None) -> SchedulePreview:
         self._check_known(job)
-        return self._plan(job, schedule).preview
+        return self._plan(self._read(job), schedule, self._now_ms()).preview
 
     def reschedule(self, job: str, schedule: Schedule | str | None) -> SchedulePreview:
         self._check_known(job)
-        for _ in range(MAX_UPDATE_TRIES):
-            preview, update = self._plan(job, schedule)
-            if update is None or self._store.send_request(update, self._timeout):
-                text = None if schedule is None else preview.new
-                self._audit(self._record(job, "reschedule")._replace(schedule=text, previous=preview.old))
-                return preview
-        raise StoreError(f"Job {job!r} is malformed or is being changed continuously. Check `leaselib status`.")
+        plans: list[_Plan] = []
 
-    def _plan(self, job: str, schedule: Schedule | str | None) -> _Plan:
-        state = self._store.job_states([job], 1, self._timeout)[job]
-        if isinstance(state, StoreError):
-            return self._plan_override(JobState(job), schedule, force=True)
+        def plan(state: JobState, now_ms: int) -> Change | None:
+            plans.append(self._plan(state, schedule, now_ms))
+            return plans[-1].change
+
+        try:
+            update_job(self._store, job, plan, timeout=self._timeout)
+        except StoreError as error:
+            if error.transient or error.job is None:
+                raise
+            # A malformed run keeps the job from being read, but an override needs nothing from its record.
+            plans.append(self._plan_override(JobState(job), schedule, self._now_ms(), force=True))
+            change = plans[-1].change
+            if change is None or not self._store.send_request(UpdateJobMetadata.of(job, *change), self._timeout):
+                raise
+        preview = plans[-1].preview
+        text = None if schedule is None else preview.new
+        self._audit(self._record(job, "reschedule")._replace(schedule=text, previous=preview.old))
+        return preview
+
+    def _plan(self, state: JobState, schedule: Schedule | str | None, now_ms: int) -> _Plan:
         if state.facts.is_stored:
-            return self._plan_edit(state, schedule)
-        return self._plan_override(state, schedule, force=False)
+            return self._plan_edit(state, schedule, now_ms)
+        return self._plan_override(state, schedule, now_ms, force=False)
 
-    def _plan_override(self, state: JobState, requested: Schedule | str | None, *, force: bool) -> _Plan:
-        now_ms = self._now_ms()
+    def _plan_override(self, state: JobState, requested: Schedule | str | None, now_ms: int, *, force: bool) -> _Plan:
         override = state.facts.override
         current = None if override is None else override.schedule
         in_code = self._schedule_in_code(state)
@@ -103,10 +113,10 @@ class Rescheduling(Action):
         changes: dict[str, object] = {"schedule": list(ScheduleOverride(text, now_ms, self._actor, self._reason))}
         if state.facts.is_defined:
             changes["due"] = due_ms
-        expected = {"version": None} if force else {"version": None, "since": state.facts.since_ms}
-        return _Plan(preview, UpdateJobMetadata.of(state.job, changes, expected))
+        expected: dict[str, object] = {"version": None} if force else {"version": None, "since": state.facts.since_ms}
+        return _Plan(preview, Change(changes, expected))
 
-    def _plan_edit(self, state: JobState, requested: Schedule | str | None) -> _Plan:
+    def _plan_edit(self, state: JobState, requested: Schedule | str | None, now_ms: int) -> _Plan:
         if requested is None:
             raise ConfigurationError(
                 f"Job {state.job!r} is a stored job, so it has no schedule in code to restore. Give a new schedule."
@@ -117,13 +127,12 @@ class Rescheduling(Action):
             retention_ms = state.metadata["retention"]
         except DECODE_ERRORS:
             raise StoreError(f"The definition of job {state.job!r} is malformed. Replace it with put_job.") from None
-        now_ms = self._now_ms()
         schedule = _resolve(requested, now_ms, old.schedule)
         new = validate_definition(old.handler, schedule, old.kwargs, old.options)
         change = plan_put(state, new, retention_ms, new_version(), now_ms)
         changed: Mapping[str, Any] = metadata if change is None else {**metadata, **change.changes}
         preview = SchedulePreview(old.schedule, new.schedule, _next_runs(schedule, changed.get("due")))
-        return _Plan(preview, None if change is None else UpdateJobMetadata.of(state.job, *change))
+        return _Plan(preview, change)
 
     def _schedule_in_code(self, state: JobState) -> str | None:
         newest = registry.newest_registration(registry.registrations_of(state.metadata).values())

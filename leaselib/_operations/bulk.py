@@ -1,0 +1,204 @@
+"""Actions on many jobs.
+
+Each action walks an index in batches and changes every job on its own. A job that already has the change is left
+alone, so an interrupted action can be repeated. Its audit entry is written with the first change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+from itertools import chain
+
+from leaselib._model.metadata import ActionRecord, Pause
+from leaselib._model.records import JobState
+from leaselib._model.requests import FindJobs
+from leaselib._operations.action import ALL_JOBS, Action
+from leaselib._operations.pause_plans import future_ms, plan_bulk_pause, plan_resume, plan_selected_pause
+from leaselib._operations.queued_reruns import RerunPlanner
+from leaselib._operations.selection import Selection, hidden_jobs
+from leaselib._operations.storage import JOBS_PER_QUERY, Storage, batched
+from leaselib._operations.stored_jobs import plan_delete
+from leaselib._operations.updates import Change, Plan, Result, update_jobs, write_changes
+from leaselib._util.logs import get_logger
+from leaselib.errors import ConfigurationError, LeaselibError, StoreError
+
+_log = get_logger("leaselib.store")
+
+MAX_KEPT_ERRORS = 5
+
+Observer = Callable[[str, bool | None], None]
+"""Receives each examined job, and whether it was changed. None means that it was not selected or has failed."""
+
+
+@dataclass
+class BulkResult:
+    """What a bulk action has done.
+
+    Attributes:
+        matched: The number of selected jobs.
+        changed: How many of them were changed.
+        runs: The number of queued reruns.
+        skipped: For a rerun, how many jobs were left out entirely or in part, by cause.
+        error_count: The number of jobs that could not be read or changed.
+        errors: The first few of their errors.
+    """
+
+    matched: int = 0
+    changed: int = 0
+    runs: int = 0
+    skipped: dict[str, int] = field(default_factory=dict)
+    error_count: int = 0
+    errors: list[str] = field(default_factory=list)
+
+    def add_error(self, job: str, error: LeaselibError) -> None:
+        """Count a job that could not be read or changed."""
+        self.error_count += 1
+        if len(self.errors) < MAX_KEPT_ERRORS:
+            self.errors.append(f"{job!r}: {error}")
+
+    def raise_errors(self, action: str) -> None:
+        """Raise StoreError if any job could not be read or changed."""
+        if self.error_count:
+            raise StoreError(
+                f"Cannot {action} {self.error_count:,} of the jobs. The other jobs are done, and it is safe to repeat "
+                f"the action. The first error is for job {self.errors[0]}"
+            )
+
+
+class BulkActions(Action):
+    """Reruns, pauses, resumes and deletes the jobs of a selection. An error of one job does not stop the others."""
+
+    def __init__(
+        self, store: Storage, *, actor: str | None, reason: str, timeout: float, observer: Observer | None = None
+    ) -> None:
+        super().__init__(store, actor=actor, reason=reason, timeout=timeout)
+        self._observer = observer or (lambda *_: None)
+
+    def rerun(self, selection: Selection) -> BulkResult:
+        """Queue a rerun of each failed job's last failure or, for the state `lost`, of the lost slots."""
+        if selection.state is None:
+            raise ConfigurationError("A bulk rerun needs the state 'failed' or 'lost'.")
+        planner = RerunPlanner(self._store, self._timeout, of_lost_slots=selection.state == "lost")
+        result = BulkResult()
+        candidates = selection.candidates(self._store, self._timeout)
+        for job, changed in self._apply(self._entry("rerun", selection), selection, candidates, planner.plan, result):
+            runs, cause = planner.pop_outcome(job)
+            result.runs += runs if changed else 0
+            if cause is not None:
+                result.skipped[cause] = result.skipped.get(cause, 0) + 1
+        return result
+
+    def pause(self, selection: Selection, until: datetime | timedelta | str | None = None) -> BulkResult:
+        """Pause jobs without shortening a pause. Only a pause of all jobs is one that `bulk_only` ends."""
+        now_ms = self._now_ms()
+        until_ms = None if until is None else future_ms(until, now_ms)
+        pause = Pause(until_ms=until_ms, since_ms=now_ms, actor=self._actor, reason=self._reason)
+        plan = plan_bulk_pause if selection.describe() is None else plan_selected_pause
+        entry = self._entry("pause", selection)._replace(until_ms=until_ms)
+        return self._change_pauses(entry, selection, None, lambda state, _: plan(state.metadata, pause))
+
+    def resume(self, selection: Selection, *, bulk_only: bool = False) -> BulkResult:
+        """End the jobs' pauses, or only what a pause of all jobs has added."""
+        now_ms = self._now_ms()
+        ended = Pause(until_ms=now_ms, since_ms=now_ms, actor=self._actor, reason=self._reason)
+        return self._change_pauses(
+            self._entry("resume", selection),
+            selection,
+            FindJobs("paused", min_ms=now_ms + 1),
+            lambda state, _: plan_resume(state.metadata, ended, bulk_only=bulk_only),
+        )
+
+    def count_deletable(self, selection: Selection) -> int:
+        """Return how many jobs `delete` would cover."""
+        count = 0
+        for names in batched(selection.candidates(self._store, self._timeout), JOBS_PER_QUERY):
+            for name, state in self._store.job_states(names, 1, self._timeout).items():
+                is_covered = isinstance(state, JobState) and state.facts.is_stored and selection.matches(state)
+                count += is_covered
+                self._observer(name, False if is_covered else None)
+        return count
+
+    def delete(self, selection: Selection) -> BulkResult:
+        """Delete the selected stored jobs. Jobs in code are left alone."""
+        result = BulkResult()
+        candidates = selection.candidates(self._store, self._timeout)
+        _exhaust(self._apply(self._entry("delete", selection), selection, candidates, plan_delete, result))
+        return result
+
+    def _entry(self, action: str, selection: Selection) -> ActionRecord:
+        return self._record(ALL_JOBS, action)._replace(selection=selection.describe())
+
+    def _change_pauses(
+        self, entry: ActionRecord, selection: Selection, query: FindJobs | None, plan: Plan
+    ) -> BulkResult:
+        """Also cover the jobs that the indexes lack: hidden ones, and those that this process has yet to register."""
+        local = set(filter(selection.matches_name, self._store._local_jobs.names()))
+        indexed = selection.candidates(self._store, self._timeout, query)
+        hidden = () if selection.handler else hidden_jobs(self._store, self._timeout, selection.prefix or "")
+        candidates = chain(sorted(local), (name for name in chain(indexed, hidden) if name not in local))
+        result = BulkResult()
+        _exhaust(self._apply(entry, selection, candidates, plan, result, even_if_unreadable=not selection.handler))
+        return result
+
+    def _apply(
+        self,
+        entry: ActionRecord,
+        selection: Selection,
+        candidates: Iterable[str],
+        plan: Plan,
+        result: BulkResult,
+        *,
+        even_if_unreadable: bool = False,
+    ) -> Iterator[tuple[str, bool]]:
+        """Apply a plan and add to the result. Yield each selected job, and whether it was changed."""
+        selected: set[str] = set()
+        is_logged = False
+
+        def plan_if_selected(state: JobState, now_ms: int) -> Change | None:
+            nonlocal is_logged
+            if not selection.matches(state):
+                return None
+            selected.add(state.job)
+            change = plan(state, now_ms)
+            if change is not None and not is_logged:
+                self._write_entry(entry)
+                is_logged = True
+            return change
+
+        for names in batched(candidates, JOBS_PER_QUERY):
+            selected.clear()
+            outcomes = update_jobs(self._store, dict.fromkeys(names, plan_if_selected), timeout=self._timeout)
+            if even_if_unreadable:
+                outcomes |= self._write_unread(outcomes, plan_if_selected)
+            for name, outcome in outcomes.items():
+                if isinstance(outcome, LeaselibError):
+                    result.add_error(name, outcome)
+                if isinstance(outcome, LeaselibError) or name not in selected:
+                    self._observer(name, None)
+                    continue
+                result.matched += 1
+                result.changed += outcome
+                self._observer(name, outcome)
+                yield name, outcome
+
+    def _write_unread(self, outcomes: dict[str, Result], plan: Plan) -> dict[str, Result]:
+        """Change the jobs that have a malformed run, as if their records were empty. The store may still run them."""
+        unread = [name for name, error in outcomes.items() if isinstance(error, StoreError) and not error.transient]
+        changes = {name: change for name in unread if (change := plan(JobState(name), self._now_ms()))}
+        written = write_changes(self._store, changes, self._timeout, None)
+        return {name: True for name, outcome in written.items() if outcome is True}
+
+    def _write_entry(self, entry: ActionRecord) -> None:
+        try:
+            self._audit(entry)
+        except StoreError as error:
+            if entry.action != "delete" or error.transient:
+                raise
+            _log.warning("The deletion could not be logged: %s", error)  # Freeing space in a full store must succeed.
+
+
+def _exhaust(iterator: Iterator[object]) -> None:
+    for _ in iterator:
+        pass

@@ -1,0 +1,91 @@
+"""Plan reruns that wait in their job's record until an instance has a worker for them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import islice
+
+from leaselib._model.metadata import QUEUED_DEADLINE_MS, REQUEST_KEY_PREFIX, RunRequest
+from leaselib._model.records import JobState
+from leaselib._model.run_input import RunInput
+from leaselib._operations.manual_runs import LAST_REQUEST_KEY, MAX_PENDING_REQUESTS, new_request_id
+from leaselib._operations.pause_plans import active_pause
+from leaselib._operations.rerun_targets import forget_lost, is_waiting_one_off, lost_slots_ms, missed_slot_ms
+from leaselib._operations.storage import Storage
+from leaselib._operations.updates import Change
+from leaselib._util.clock import from_ms, to_ms
+
+MAX_QUEUED_RERUNS = MAX_PENDING_REQUESTS - 10
+"""The limit for one job. It leaves room for requests whose callers wait."""
+MIN_RETENTION_MS = 7 * 86_400_000
+"""How long a finished job is kept at least, so that it is not deleted while its rerun waits."""
+
+
+class RerunPlanner:
+    """Plans the queued reruns of each job, and remembers what it has decided."""
+
+    def __init__(self, store: Storage, timeout: float, *, of_lost_slots: bool) -> None:
+        self._store = store
+        self._timeout = timeout
+        self._of_lost_slots = of_lost_slots
+        self._outcomes: dict[str, tuple[int, str | None]] = {}
+
+    def plan(self, state: JobState, now_ms: int) -> Change | None:
+        """Return the change that queues a job's reruns, or None if it needs none."""
+        pending = [request for request in state.facts.run_requests.values() if request.is_pending(now_ms)]
+        slots_ms: list[int] = []
+        cause: str | None
+        if state.facts.is_removed:
+            cause = "removed"
+        elif active_pause(state.metadata, now_ms):
+            cause = "paused"
+        elif self._of_lost_slots:
+            room = max(0, MAX_QUEUED_RERUNS - len(pending))
+            slots_ms = list(islice(lost_slots_ms(state), room + 1))
+            cause = "limit" if len(slots_ms) > room else None
+            slots_ms = slots_ms[:room]
+        elif pending or state.unfinished:
+            cause = "queued" if pending else "running"
+        elif is_waiting_one_off(state):
+            cause = "waiting"
+        else:
+            slots_ms = self._failed_slots_ms(state, now_ms)
+            cause = None if slots_ms else "deleted"
+
+        new_slots_ms = sorted(set(slots_ms) - {request.rerun_of_ms for request in pending})
+        self._outcomes[state.job] = len(new_slots_ms), cause
+        if not slots_ms:
+            return None
+        changes = queue_changes(new_slots_ms, state.metadata.get("expires"), now_ms) | forget_lost(state, slots_ms)
+        guarded_keys = (LAST_REQUEST_KEY, "version", "removed", "failed", "lost_at", "expires")
+        return Change(changes, {key: state.metadata.get(key) for key in guarded_keys})
+
+    def pop_outcome(self, job: str) -> tuple[int, str | None]:
+        """Return the number of runs in a job's last plan, and why any were left out."""
+        return self._outcomes.pop(job)
+
+    def _failed_slots_ms(self, state: JobState, now_ms: int) -> list[int]:
+        """Return the scheduled time of the last failure, unless its run has been deleted."""
+        newest = state.newest
+        missed_ms = missed_slot_ms(state, now_ms)
+        if missed_ms is not None and (newest is None or newest.slot_ms < missed_ms):
+            return [missed_ms]
+        if newest is not None and newest.status != "success":
+            rerun_of_ms = RunInput.decode(newest.run_input).rerun_of_ms
+            return [newest.slot_ms if rerun_of_ms is None else rerun_of_ms]
+        # Runs may overlap, and an older one has failed after the newest succeeded.
+        failures_ms = state.metadata.get("failures", [])[-1:]
+        runs = (self._store.get(state.job, from_ms(slot_ms), timeout=self._timeout) for slot_ms in failures_ms)
+        return [to_ms(run.rerun_of or run.slot) for run in runs if run is not None]
+
+
+def queue_changes(slots_ms: Iterable[int], expires_ms: int | None, now_ms: int) -> dict[str, object]:
+    """Return the metadata changes that queue reruns. Instances start the earliest deadline first."""
+    changes: dict[str, object] = {}
+    for position, slot_ms in enumerate(slots_ms):
+        changes[LAST_REQUEST_KEY] = request_id = new_request_id()
+        request = RunRequest(deadline_ms=QUEUED_DEADLINE_MS + position, rerun_of_ms=slot_ms)
+        changes[REQUEST_KEY_PREFIX + request_id] = request.to_json()
+    if changes and expires_ms is not None:
+        changes["expires"] = max(expires_ms, now_ms + MIN_RETENTION_MS)
+    return changes

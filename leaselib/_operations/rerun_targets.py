@@ -1,0 +1,101 @@
+"""Decide which slots of a job can be rerun. These functions do no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from leaselib._model import registry
+from leaselib._model.metadata import DECODE_ERRORS, LostSlots
+from leaselib._model.records import JobState
+from leaselib.errors import ConfigurationError
+from leaselib.schedules import At, Schedule, parse_schedule
+
+
+def schedule_of(state: JobState) -> Schedule | None:
+    """Return the schedule in force, or None if it is unknown, custom or malformed."""
+    with suppress(ConfigurationError, *DECODE_ERRORS):
+        if (stored := registry.stored_definition_of(state.metadata)) is not None:
+            return parse_schedule(stored.schedule)
+        override = state.facts.override
+        if override is not None and override.schedule is not None:
+            return parse_schedule(override.schedule)
+        newest = registry.newest_registration(registry.registrations_of(state.metadata).values())
+        return None if newest is None else parse_schedule(newest.fields()["schedule"])
+    return None
+
+
+def is_waiting_one_off(state: JobState) -> bool:
+    """Return whether a job is a stored one-off whose run is still to come."""
+    return state.facts.is_stored and state.facts.due_ms is not None and isinstance(schedule_of(state), At)
+
+
+def missed_slot_ms(state: JobState, now_ms: int) -> int | None:
+    """Return the slot of a one-off that can no longer start. It was missed unless it has a run."""
+    skip = state.facts.last_skip
+    if skip is not None and skip.reason == "missed":
+        return skip.slot_ms
+    if state.facts.is_stored or "ran" in state.metadata:  # Its run may have been deleted.
+        return None
+    schedule = schedule_of(state)
+    if isinstance(schedule, At) and now_ms > schedule.slot_ms + state.metadata.get("overdue_after", 0):
+        return schedule.slot_ms
+    return None
+
+
+def lost_slots_ms(state: JobState) -> Iterator[int]:
+    """Yield the lost slots, newest first. Of a range from an earlier schedule, only the two ends are known."""
+    schedule = schedule_of(state)
+    for lost in reversed(state.facts.lost):
+        slot_ms: int | None = lost.last_ms
+        if schedule is not None and _follows(lost, schedule):
+            while slot_ms is not None and slot_ms >= lost.first_ms:
+                yield slot_ms
+                slot_ms = schedule.latest_ms(slot_ms - 1)
+        else:
+            yield from dict.fromkeys((lost.last_ms, lost.first_ms))
+
+
+def is_lost(state: JobState, slot_ms: int) -> bool:
+    """Return whether `lost_slots_ms` includes a slot."""
+    schedule = schedule_of(state)
+    return any(_contains(lost, slot_ms, schedule) for lost in state.facts.lost)
+
+
+def forget_lost(state: JobState, slots_ms: list[int]) -> dict[str, object]:
+    """Return the metadata changes that take slots off the job's list of lost slots."""
+    schedule = schedule_of(state)
+    entries = state.facts.lost
+    for slot_ms in slots_ms:
+        entries = [part for lost in entries for part in _without(lost, slot_ms, schedule)]
+    if entries == state.facts.lost:
+        return {}
+    return {"lost": [list(lost) for lost in entries]} if entries else {"lost": None, "lost_at": None}
+
+
+def _follows(lost: LostSlots, schedule: Schedule) -> bool:
+    return all(schedule.latest_ms(slot_ms) == slot_ms for slot_ms in (lost.first_ms, lost.last_ms))
+
+
+def _contains(lost: LostSlots, slot_ms: int, schedule: Schedule | None) -> bool:
+    if slot_ms in (lost.first_ms, lost.last_ms):
+        return True
+    if schedule is None or not lost.first_ms < slot_ms < lost.last_ms:
+        return False
+    return _follows(lost, schedule) and schedule.latest_ms(slot_ms) == slot_ms
+
+
+def _without(lost: LostSlots, slot_ms: int, schedule: Schedule | None) -> list[LostSlots]:
+    """Return what remains of a range without one slot."""
+    if not _contains(lost, slot_ms, schedule):
+        return [lost]
+    if schedule is None or not _follows(lost, schedule):
+        other_ends = {lost.first_ms, lost.last_ms} - {slot_ms}
+        return [LostSlots(end_ms, end_ms, lost.reason, 1) for end_ms in other_ends]
+    later_count = schedule.count_ms(slot_ms + 1, lost.last_ms, max(1, lost.slot_count))
+    parts = []
+    if (previous_ms := schedule.latest_ms(slot_ms - 1)) is not None and previous_ms >= lost.first_ms:
+        parts.append(lost._replace(last_ms=previous_ms, slot_count=max(1, lost.slot_count - later_count - 1)))
+    if (next_ms := schedule.next_ms(slot_ms)) is not None and next_ms <= lost.last_ms:
+        parts.append(lost._replace(first_ms=next_ms, slot_count=later_count))
+    return parts
