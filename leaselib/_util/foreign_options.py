@@ -21,7 +21,10 @@ _APSCHEDULER = {
     "jobstores": _STORE,
     "max_instances": "Use overlap='skip' for one run at a time, or overlap='allow'.",
     "misfire_grace_time": "Use catch_up for slots missed during downtime, and max_late for slots that have to wait.",
-    "next_run_time": "Use run_on_start=True to run at startup, or start to set the first slot.",
+    "next_run_time": (
+        "Instead of next_run_time=None, add the job and then call scheduler.pause(name), which lasts until someone "
+        "resumes it. Instead of a time, use start to set the first slot, or run_on_start=True to run at startup."
+    ),
     "replace_existing": "Use replace.",
     "run_date": "Use at(when) or At(when).",
     "start_date": "Use start.",

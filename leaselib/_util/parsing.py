@@ -19,6 +19,8 @@ _FALSE = ("false", "f", "no", "n", "off", "0")
 _DECIMAL = r"(?:\d+(?:_\d+)*(?:[.,]\d+|\.)?|\.\d+)"
 _NUMBER = re.compile(rf"[+-]?{_DECIMAL}(?:[eE][+-]?\d{{1,3}})?", re.ASCII)
 _AMBIGUOUS_COMMA = re.compile(r"[+-]?[1-9]\d{0,2},\d{3}")
+_THOUSANDS_SEPARATOR = "[.,' ]"
+_GROUPED_DIGITS = re.compile(rf"[+-]?[1-9]\d{{0,2}}(?:{_THOUSANDS_SEPARATOR}\d{{3}})+", re.ASCII)
 
 _UNITS_MS = {
     name: unit_ms
@@ -79,8 +81,11 @@ def parse_number(text: str) -> Decimal:
 
 def parse_int(text: str) -> int:
     """Parse a whole number. Raise ParseError otherwise."""
-    number = parse_number(text)
-    if re.search(r"\.\d{3}$", normalize(text)):
+    typed = normalize(text)
+    if _GROUPED_DIGITS.fullmatch(typed):
+        raise ParseError(f"If that is a thousands separator, write {re.sub(_THOUSANDS_SEPARATOR, '', typed)}.")
+    number = parse_number(typed)
+    if re.search(r"\.\d{3}$", typed):
         raise ParseError("The dot could be a thousands separator; write digits only.")
     if number != int(number):
         raise ParseError

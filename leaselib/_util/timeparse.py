@@ -64,8 +64,9 @@ def parse_time(text: str, now: datetime, *, upcoming: bool = True) -> datetime:
             return _to_utc(*dated)
         return _parse_time_of_day(typed, now, upcoming=upcoming) or _parse_relative(typed, now)
     except (ValueError, OverflowError, OSError) as error:
+        soon = now.date() + timedelta(days=2)  # Many commands refuse a time in the past.
         raise ConfigurationError(
-            f"Cannot parse {text!r:.100} as a time or duration.{explain(error)} Examples: '2026-12-24 08:00', 18:00, "
+            f"Cannot parse {text!r:.100} as a time or duration.{explain(error)} Examples: '{soon} 08:00', 18:00, "
             f"9am, 2h, 30min. Times are local to this machine; write 18:00Z for UTC."
         ) from None
 
@@ -91,6 +92,13 @@ def parse_datetime(text: str) -> datetime:
         return _to_utc(local, zone)
     except OverflowError:
         raise ParseError from None
+
+
+def is_date_only(text: str) -> bool:
+    """Return whether text that `parse_datetime` accepts has no time of day."""
+    typed = _prepare(text)
+    date_match = _match_date(typed)
+    return date_match is not None and date_match.end() == len(typed)
 
 
 def to_datetime(what: str, value: object, now: datetime, *, upcoming: bool = True) -> datetime:
@@ -124,20 +132,39 @@ def _prepare(text: str) -> str:
     typed = normalize(clean_text(text))
     if _RANGE.search(typed):
         raise ParseError("It looks like a range. Give one time, and write a negative offset as in 18:00 UTC-05:00.")
-    return _COMPACT_CLOCK.sub(lambda match: ":".join(match.groups("00")), typed)
+    return _date_first(_COMPACT_CLOCK.sub(lambda match: ":".join(match.groups("00")), typed))
+
+
+def _date_first(typed: str) -> str:
+    """Move a date in front of its time of day, so that `9 am tomorrow` becomes `tomorrow 9 am`."""
+    typed = re.sub("^at ", "", typed, flags=_FLAGS)
+    if _match_date(typed):
+        return typed
+    for gap in re.finditer(",? (?:on )?", typed, _FLAGS):
+        clock, rest = typed[: gap.start()], typed[gap.end() :]
+        if (date_match := _match_date(rest)) and _parse_clock(clock):
+            day, zone = rest[: date_match.end()].rstrip(", "), rest[date_match.end() :]
+            return f"{day} {clock} {zone}".rstrip()
+    return typed
+
+
+def _match_date(typed: str) -> re.Match[str] | None:
+    """Match the date at the start of the text, after an optional weekday."""
+    weekday = _WEEKDAY.match(typed)
+    start = weekday.end() if weekday else 0
+    return next(filter(None, (pattern.match(typed, start) for pattern in _DATES)), None)
 
 
 def _parse_date_and_clock(typed: str, now: datetime | None) -> tuple[datetime, str] | None:
     """Return a naive datetime and the text of its zone, or None if the text does not start with a date."""
     weekday = _WEEKDAY.match(typed)
-    rest = typed[weekday.end() :] if weekday else typed
-    date_match = next(filter(None, (pattern.match(rest) for pattern in _DATES)), None)
+    date_match = _match_date(typed)
     if date_match is None:
         if weekday:
             raise ParseError("A weekday needs a date.")
         return None
 
-    rest = rest[date_match.end() :]
+    rest = typed[date_match.end() :]
     parsed_clock = _parse_clock(rest or "00:00")
     if parsed_clock is None:
         raise ParseError(f"Expected a time of day after the date, got {rest!r}.")

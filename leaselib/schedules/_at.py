@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime, tzinfo
 
 from leaselib._util.clock import from_ms
 from leaselib.schedules._base import Schedule
-from leaselib.schedules._instants import Instant, format_instant, instant_ms
+from leaselib.schedules._instants import Instant, format_instant, read_instant
 from leaselib.schedules._zones import DEFAULT_ZONE, chosen_zone
 
 
@@ -27,9 +27,12 @@ class At(Schedule):
     """
 
     slot_ms: int
+    _warnings: tuple[str, ...] = field(default=(), compare=False)
 
     def __init__(self, when: Instant, tz: str | tzinfo = DEFAULT_ZONE) -> None:
-        object.__setattr__(self, "slot_ms", instant_ms("The time", when, chosen_zone(tz)))
+        given = read_instant("The time", when, chosen_zone(tz))
+        object.__setattr__(self, "slot_ms", given.ms)
+        object.__setattr__(self, "_warnings", tuple(given.warnings()))
 
     @property
     def when(self) -> datetime:

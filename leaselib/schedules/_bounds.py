@@ -8,7 +8,7 @@ from datetime import datetime, tzinfo
 from leaselib._util.clock import from_ms
 from leaselib.errors import ConfigurationError
 from leaselib.schedules._base import Schedule
-from leaselib.schedules._instants import Instant, explain_instant, format_instant, instant_ms
+from leaselib.schedules._instants import GivenTime, Instant, explain_instant, format_instant, read_instant
 
 
 @dataclass(frozen=True)
@@ -19,15 +19,13 @@ class Bounds:
     end_ms: int | None = None
 
     @classmethod
-    def parse(cls, start: Instant | None, end: Instant | None, zone: tzinfo | None) -> Bounds:
-        """Validate the `start` and `end` arguments, or raise ConfigurationError."""
-        start_ms = None if start is None else instant_ms("start", start, zone)
-        end_ms = None if end is None else instant_ms("end", end, zone)
-        if start_ms is not None and end_ms is not None and end_ms < start_ms:
+    def of(cls, start: GivenTime | None, end: GivenTime | None) -> Bounds:
+        """Return the period between two times, or raise ConfigurationError."""
+        if start is not None and end is not None and end.ms < start.ms:
             raise ConfigurationError(
-                f"end ({format_instant(end_ms)}) is before start ({format_instant(start_ms)}). Swap or correct them."
+                f"end ({format_instant(end.ms)}) is before start ({format_instant(start.ms)}). Swap or correct them."
             )
-        return cls(start_ms, end_ms)
+        return cls(None if start is None else start.ms, None if end is None else end.ms)
 
     def not_before_start(self, at_ms: int) -> int:
         """Return the time from which to search forward."""
@@ -54,10 +52,42 @@ class Bounds:
         return [(word, at_ms) for word, at_ms in limits.items() if at_ms is not None]
 
 
+def read_bounds(
+    start: Instant | None, end: Instant | None, zone: tzinfo | None
+) -> tuple[GivenTime | None, GivenTime | None]:
+    """Read the `start` and `end` arguments, or raise ConfigurationError."""
+    return (
+        None if start is None else read_instant("start", start, zone),
+        None if end is None else read_instant("end", end, zone),
+    )
+
+
 class BoundedSchedule(Schedule):
     """A recurring schedule that takes `start` and `end`."""
 
     _bounds: Bounds = Bounds()
+    _warnings: tuple[str, ...] = ()  # Likely mistakes in the arguments, which the description no longer shows.
+
+    def _set_bounds(self, start: GivenTime | None, end: GivenTime | None) -> None:
+        """Limit a new schedule that is otherwise complete."""
+        bounds = Bounds.of(start, end)
+        object.__setattr__(self, "_bounds", Bounds(start_ms=bounds.start_ms))
+        if end is not None and end.is_date and self._is_due_later_that_day(end):
+            day = end.aware.date()
+            self._add_warnings(
+                f"end={str(day)!r} means 00:00 on that day, so the later runs of that day are left out. Write "
+                f"end='{day} 23:59:59' to include them, or end='{day} 00:00' to confirm this."
+            )
+        object.__setattr__(self, "_bounds", bounds)
+        for given in filter(None, (start, end)):
+            self._add_warnings(*given.warnings())
+
+    def _is_due_later_that_day(self, given: GivenTime) -> bool:
+        slot_ms = self.next_ms(given.ms)
+        return slot_ms is not None and from_ms(slot_ms).astimezone(given.aware.tzinfo).date() == given.aware.date()
+
+    def _add_warnings(self, *messages: str) -> None:
+        object.__setattr__(self, "_warnings", (*self._warnings, *messages))
 
     @property
     def start(self) -> datetime | None:

@@ -8,14 +8,13 @@ from __future__ import annotations
 import operator
 import re
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from functools import lru_cache
 from itertools import islice
 from typing import Any
 
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import _cron_parse as syntax
-from leaselib.schedules._cron_fields import LAST_OCCURRENCE, MONTHS, WEEKDAYS, CronFields, NthWeekday
+from leaselib.schedules._cron_fields import LAST_OCCURRENCE, WEEKDAYS, CronFields, NthWeekday
 
 FieldValue = int | str | Iterable[int | str]
 
@@ -30,19 +29,29 @@ FIELDS = {
     "month": syntax.MONTH,
     "year": syntax.Field("year", 1970, 2199),
 }
-_ABBREVIATIONS = {name.lower(): name[:3].lower() for name in (*MONTHS, *WEEKDAYS)}
-_WEEKDAY = "|".join(name[:3].lower() for name in WEEKDAYS)
+_WEEKDAY_NAMES = [name[:3].lower() for name in WEEKDAYS]
+_WEEKDAY = "|".join(_WEEKDAY_NAMES)
 _WEEKDAY_RANGE = re.compile(rf"\*|(?:{_WEEKDAY})(?:-(?:{_WEEKDAY}))?")
+_WEEKDAY_STEP = re.compile(rf"\b({_WEEKDAY})-({_WEEKDAY})/([1-7])\b")
 _NTH_WEEKDAY = re.compile(rf"({_WEEKDAY})#([1-5]|last)")
 _ORDINAL_WEEKDAY = re.compile(rf"\b(?:([1-5])(?:st|nd|rd|th)|(last)) ({_WEEKDAY})\b")
 
 
 def format_fields(given: Mapping[str, object]) -> str:
-    """Write the given fields as text, or raise ConfigurationError if a value has the wrong type or size."""
+    """Write the given fields as text, or raise ConfigurationError if a value is invalid."""
     columns = {name: _format_value(name, given[name]) for name in FIELDS if name in given}
+    source = {name: name for name in columns}
     if "#" in columns.get("day", "") and "weekday" not in columns:  # APScheduler writes day="2nd fri".
-        columns["weekday"] = columns["day"]
-        columns["day"] = "*"
+        columns.update(weekday=columns["day"], day="*")
+        source["weekday"] = "day"
+    for name, column in columns.items():
+        try:
+            if name == "weekday":
+                _parse_weekdays(column)
+            else:
+                _parse_values(name, column)
+        except ValueError:
+            raise _field_error(source[name], given[source[name]]) from None
     return " ".join(f"{name}={columns[name]}" for name in FIELDS if name in columns)
 
 
@@ -54,12 +63,20 @@ def _format_value(name: str, value: Any) -> str:
         raise _field_error(name, value) from None
     text = ",".join(sorted(items) if isinstance(value, set | frozenset) else items)  # Set order differs by process.
     syntax.check_length(name, text)
-    text = re.sub("[a-z]+", lambda word: _ABBREVIATIONS.get(word[0], word[0]), " ".join(text.lower().split()))
+    text = syntax.abbreviate_names(" ".join(text.lower().split()))
     text = _ORDINAL_WEEKDAY.sub(lambda day: f"{day[3]}#{day[1] or day[2]}", text)
     text = re.sub(" ?([-,/]) ?", r"\1", text)
+    text = _WEEKDAY_STEP.sub(_list_weekdays, text)  # Older instances read the stored text, and know no such steps.
     if not re.fullmatch("[-a-z0-9*,/#]+", text):
         raise _field_error(name, value)
     return text
+
+
+def _list_weekdays(step: re.Match[str]) -> str:
+    """Write a range with a step, such as `mon-fri/2`, as a list."""
+    first, last = _WEEKDAY_NAMES.index(step[1]), _WEEKDAY_NAMES.index(step[2])
+    days = range(first, first + (last - first) % 7 + 1, int(step[3]))
+    return step[0] if first == last else ",".join(_WEEKDAY_NAMES[day % 7] for day in days)
 
 
 def _format_item(item: Any) -> str:
@@ -77,16 +94,11 @@ def split_fields(text: str) -> dict[str, str]:
 
 @lru_cache(maxsize=4_096)
 def parse_fields(text: str) -> CronFields:
-    """Parse the result of `format_fields`, or raise ConfigurationError. This does not check that the dates exist."""
+    """Parse the result of `format_fields`. This does not check that the dates exist."""
     columns = _with_defaults(split_fields(text))
 
     def values(name: str) -> tuple[int, ...]:
-        items = columns[name].upper().split(",")
-        if name == "day":
-            items = [re.sub("-L(AST)?", "-31", item) for item in items if item not in ("L", "LAST")]
-        with suppress(ValueError):
-            return syntax.parse_items(FIELDS[name], items)
-        raise _field_error(name, columns[name])
+        return _parse_values(name, columns[name])
 
     weekdays, nth_weekdays = _parse_weekdays(columns["weekday"])
     return CronFields(
@@ -118,7 +130,16 @@ def _with_defaults(given: dict[str, str]) -> dict[str, str]:
     return columns
 
 
+def _parse_values(name: str, column: str) -> tuple[int, ...]:
+    """Return the values that a field other than `weekday` matches, or raise ValueError."""
+    items = column.upper().split(",")
+    if name == "day":
+        items = [re.sub("-L(AST)?", "-31", item) for item in items if item not in ("L", "LAST")]
+    return syntax.parse_items(FIELDS[name], items)
+
+
 def _parse_weekdays(column: str) -> tuple[tuple[int, ...], tuple[NthWeekday, ...]]:
+    """Return the plain weekdays and the nth weekdays, or raise ValueError."""
     items = column.split(",")
     if all(_NTH_WEEKDAY.fullmatch(item) for item in items):
         days = {
@@ -127,20 +148,29 @@ def _parse_weekdays(column: str) -> tuple[tuple[int, ...], tuple[NthWeekday, ...
         }
         return (), tuple(sorted(days))
     if all(_WEEKDAY_RANGE.fullmatch(item) for item in items):
-        with suppress(ValueError):
-            return syntax.parse_items(syntax.WEEKDAY, column.upper().split(",")), ()
-    raise _field_error("weekday", column)
+        return syntax.parse_items(syntax.WEEKDAY, column.upper().split(",")), ()
+    raise ValueError(column)
 
 
 def _field_error(name: str, value: object) -> ConfigurationError:
-    field = FIELDS[name]
-    if name == "weekday":
-        advice = (
-            "Use names, such as 'mon', 'mon-fri' or 'sat,sun', or else '2nd fri' or 'last fri'. Numbers are not "
-            "accepted, because 0 is Monday in APScheduler and Sunday in cron."
-        )
-    else:
-        first = field.minimum
-        advice = f"Use values from {first} to {field.maximum}, such as {first}, '{first}-{first + 4}', '*/2' or a list."
+    advice = _weekday_advice(value) if name == "weekday" else _number_advice(name)
     shown = f"{value!r:.100}" if not isinstance(value, int) or value.bit_length() < 64 else "a very large number"
     return ConfigurationError(f"{name}={shown} is invalid or ambiguous. {advice}")
+
+
+def _weekday_advice(value: object) -> str:
+    advice = "Use names, such as 'mon', 'mon-fri' or 'sat,sun', or else only days such as '2nd fri' or 'last fri'."
+    text = value if isinstance(value, str) else ""
+    if "/" in text:
+        advice += " A step needs a range of names, as in 'mon-fri/2', because the first day of the week varies."
+    if not text or re.search(r"(?<![/#\d])\d+\b", text):
+        advice += " Numbers are not accepted, because 0 is Monday in APScheduler and Sunday in cron."
+    return advice
+
+
+def _number_advice(name: str) -> str:
+    first, last = FIELDS[name].minimum, FIELDS[name].maximum
+    advice = f"Use values from {first} to {last}, such as {first}, a range '{first}-{first + 4}' or a step '*/2'."
+    if name == "day":
+        advice += " You can also use 'last'. A day such as '2nd fri' cannot be combined with dates or with weekday."
+    return advice

@@ -10,6 +10,7 @@ from itertools import product
 
 from leaselib.schedules._at import At
 from leaselib.schedules._base import Schedule
+from leaselib.schedules._bounds import Bounds
 from leaselib.schedules._cron import Cron
 from leaselib.schedules._cron_fields import ALL_DAYS, ALL_HOURS, ALL_MONTHS, ALL_WEEKDAYS, MONTHS, WEEKDAYS, CronFields
 from leaselib.schedules._every import Every
@@ -25,11 +26,19 @@ def explain_schedule(schedule: Schedule) -> str:
     if isinstance(schedule, At):
         return f"once, at {explain_instant(schedule.slot_ms)}"
     if isinstance(schedule, Every):
-        count, unit = schedule._count_and_unit()
-        return _every(count, _UNITS[unit]) + schedule._bounds.explain()
+        return _explain_every(schedule)
     if isinstance(schedule, Cron):
         return _explain_cron(schedule) + schedule._bounds.explain()
     return schedule.describe()
+
+
+def _explain_every(schedule: Every) -> str:
+    count, unit = schedule._count_and_unit()
+    interval = _every(count, _UNITS[unit])
+    if schedule._local_days is None:
+        return interval + schedule._bounds.explain()
+    until = Bounds(end_ms=schedule._bounds.end_ms).explain()
+    return f"{interval} at the same local time, from {schedule._local_days.format(0, ' ')}{until}"
 
 
 def _explain_cron(schedule: Cron) -> str:

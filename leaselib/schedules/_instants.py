@@ -2,23 +2,56 @@
 
 from __future__ import annotations
 
-from datetime import date, datetime, time, tzinfo
+from datetime import date, datetime, time, timezone, tzinfo
+from typing import NamedTuple
 
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.parsing import ParseError
-from leaselib._util.timeparse import parse_datetime
+from leaselib._util.timeparse import is_date_only, parse_datetime
 from leaselib._util.validation import explain
 from leaselib.errors import ConfigurationError
 from leaselib.schedules._base import END_MS, MIN_MS
 
 Instant = datetime | date | str
 
-INSTANT_PATTERN = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{3})?Z"
+LOCAL_TIME_PATTERN = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{3})?"
+INSTANT_PATTERN = LOCAL_TIME_PATTERN + "Z"
 """Matches the result of `format_instant`."""
 
 
-def instant_ms(what: str, value: object, zone: tzinfo | None) -> int:
-    """Convert a datetime, a date or ISO 8601 text to milliseconds, or raise ConfigurationError.
+class GivenTime(NamedTuple):
+    """A point in time as the user gave it.
+
+    Attributes:
+        what: The name of the argument, for messages.
+        aware: The time in the zone in which it was given.
+        is_date: Whether it was given without a time of day, which means midnight.
+    """
+
+    what: str
+    aware: datetime
+    is_date: bool
+
+    @property
+    def ms(self) -> int:
+        """The time in milliseconds since the Unix epoch."""
+        return to_ms(self.aware)
+
+    def warnings(self) -> list[str]:
+        """Return a message if the clock never shows this time."""
+        given = self.aware.replace(tzinfo=None)
+        shown = self.aware.astimezone(timezone.utc).astimezone(self.aware.tzinfo).replace(tzinfo=None)
+        if shown == given or self.is_date:
+            return []
+        message = (
+            f"{self.what} {given} does not exist in {self.aware.tzinfo}, because a daylight saving time change skips "
+            f"it. It is read as {shown}. Give a time that exists."
+        )
+        return [message]
+
+
+def read_instant(what: str, value: object, zone: tzinfo | None) -> GivenTime:
+    """Read a datetime, a date or ISO 8601 text, or raise ConfigurationError.
 
     A value without a UTC offset is local time in `zone`. Without a zone it is refused, because it would mean a
     different time on each machine.
@@ -40,7 +73,13 @@ def instant_ms(what: str, value: object, zone: tzinfo | None) -> int:
             f"{what} must be a datetime or ISO 8601 text such as '2026-01-31T09:00:00Z', before the year 9999, "
             f"got {value!r:.100}.{cause}"
         )
-    return to_ms(instant)
+    is_date = is_date_only(value) if isinstance(value, str) else not isinstance(value, datetime)
+    return GivenTime(what, instant, is_date)
+
+
+def instant_ms(what: str, value: object, zone: tzinfo | None) -> int:
+    """Convert a time to milliseconds, as `read_instant` reads it."""
+    return read_instant(what, value, zone).ms
 
 
 def _to_datetime(value: object) -> datetime | None:

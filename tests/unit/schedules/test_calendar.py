@@ -156,3 +156,30 @@ def test_bounds_are_inclusive_and_start_sets_the_phase(
     assert schedule.latest_ms(at_ms) == max((slot for slot in slots if slot <= at_ms), default=None)
     assert schedule.count_ms(at_ms, last_ms, 10**6) == sum(at_ms <= slot <= last_ms for slot in slots)
     assert parse_schedule(schedule.describe()) == parse_schedule_input(schedule.describe()) == schedule
+
+
+@pytest.mark.parametrize(
+    ("weekday", "stored"),
+    [("mon-fri/2", "mon,wed,fri"), ("Monday - Sunday/3", "mon,thu,sun"), ("tues,fri-mon/2", "tue,fri,sun")],
+)
+def test_weekday_step_is_stored_as_a_list(weekday: str, stored: str) -> None:
+    assert Cron(weekday=weekday).describe() == f"cron weekday={stored} UTC"
+
+
+@pytest.mark.parametrize(
+    ("field", "value", "blames_numbers"),
+    [
+        ("weekday", "*/2", False),
+        ("weekday", "Mon-Mon/2", False),
+        ("weekday", "2nd fri,sat", False),
+        ("weekday", "1-5/2", True),
+        ("weekday", 0, True),
+        ("day", "1st mon,15", False),
+        ("month", "January - Smarch", False),
+    ],
+)
+def test_error_quotes_the_given_field(field: str, value: object, blames_numbers: bool) -> None:
+    with pytest.raises(ConfigurationError) as raised:
+        Cron(**{field: value})
+    assert str(raised.value).startswith(f"{field}={value!r} is invalid")
+    assert ("Numbers are not accepted" in str(raised.value)) == blames_numbers

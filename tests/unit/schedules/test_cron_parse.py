@@ -92,7 +92,7 @@ PASTED = {
     ],
     "has a non-ASCII character": ["0 6 * * 1–5", "0 6 * * 1—5", "0 6 * * 1−5", "0 6 ＊ * *", "0 6\u200b * * *"],
     "'2026' is a year": ["0 6 * * * 2026", "0 0 6 * * * 2026", "0 6 1 1 2026"],
-    "'monday' is an invalid or ambiguous day of week": ["0 6 * * monday", "0 0 6 * * monday"],
+    "'mondays' is an invalid or ambiguous day of week": ["0 6 * * mondays", "0 0 6 * * mondays"],
     "'lundi' is an invalid or ambiguous day of week": ["0 6 * * lundi"],
     "'février' is an invalid or ambiguous month": ["0 6 1 février *"],
     "'backup' is an invalid or ambiguous day of week": ["0 6 * * * backup", "0 30 6 * MON backup -x all"],
@@ -249,3 +249,16 @@ def test_weekday_ranges_and_steps_match_the_oracle() -> None:
         expression = f"0 0 * * {text}"
         schedule, rule = Cron(expression), cron_oracle.Rule(expression)
         assert [day for day in days if schedule.latest(day) == day] == [day for day in days if rule.matches(day)], text
+
+
+@pytest.mark.parametrize(
+    ("expression", "stored"),
+    [
+        ("0 9 * * Monday", "0 9 * * Mon"),
+        ("0 9 * January,sept MONDAY-thurs", "0 9 * Jan,sep MON-thu"),
+        ("0 0 9 ? * Friday#2", "0 0 9 ? * Fri#2"),
+        ("@monthly", "@monthly"),
+    ],
+)
+def test_long_names_are_stored_in_the_form_that_every_release_reads(expression: str, stored: str) -> None:
+    assert Cron(expression).describe() == f"cron {stored!r} UTC"

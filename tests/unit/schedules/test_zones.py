@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import os
+import time
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
 from leaselib import ConfigurationError, Cron, Scheduler
+from leaselib.schedules import _zones
 
 
 @pytest.mark.parametrize("name", ["utc", "Utc", "Z", "gmt", "etc/utc", "+00:00", "UTC+0"])
@@ -40,6 +44,36 @@ def test_local_zone_without_a_name_is_refused(monkeypatch: pytest.MonkeyPatch, v
     monkeypatch.setenv("TZ", variable)
     with pytest.raises(ConfigurationError, match="has no known name"):
         Scheduler("memory://", tz="local")
+
+
+@pytest.fixture
+def set_machine_zone(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[str, str], None]]:
+    """A function that sets the rules of the process's clock, and the name that the system reports for them."""
+
+    def set_zone(rules: str, name: str) -> None:
+        patch.setenv("TZ", rules)
+        time.tzset()
+        # Hide the variable from leaselib, but not from the C library.
+        patch.setattr(os, "environ", {key: value for key, value in os.environ.items() if key != "TZ"})
+        patch.setattr("tzlocal.get_localzone_name", lambda: name)
+
+    _zones._warn_once.cache_clear()
+    with monkeypatch.context() as patch:
+        yield set_zone
+    time.tzset()
+
+
+@pytest.mark.skipif(not hasattr(time, "tzset"), reason="needs time.tzset")
+@pytest.mark.parametrize(
+    ("rules", "name", "warnings"),
+    [("CST-8", "Etc/UTC", 1), ("GMT0BST,M3.5.0/1,M10.5.0", "Etc/UTC", 1), ("CST-8", "Asia/Shanghai", 0)],
+)
+def test_local_zone_that_disagrees_with_the_clock_is_reported_once(
+    set_machine_zone: Callable[[str, str], None], caplog: pytest.LogCaptureFixture, rules: str, name: str, warnings: int
+) -> None:
+    set_machine_zone(rules, name)
+    assert Cron("@daily", "local").tz == Cron("@weekly", "local").tz
+    assert ["but the process's clock uses" in message for message in caplog.messages] == [True] * warnings
 
 
 def test_scheduler_zone_applies_to_schedules_without_their_own() -> None:

@@ -147,3 +147,19 @@ def test_fixed_datetime_is_naive_unless_it_names_a_zone():
 def test_fixed_datetime_depends_on_neither_the_clock_nor_the_machine(text):
     with pytest.raises(ParseError):
         parse_datetime(text)
+
+
+@pytest.mark.parametrize("day", ["tomorrow", "2026-12-23", "Wed, 23 Dec 2026", "Dec 23rd, 2026"])
+@pytest.mark.parametrize(
+    "form", ["9 am {}", "at 09:00 on {}", "9a.m., {}", "9:00 UTC {}", "9am {} UTC", "10:00 Europe/Paris on {}"]
+)
+def test_time_of_day_may_precede_the_date(form, day):
+    text = form.format(day)
+    zone = " UTC" if "UTC" in text or "Paris" in text else ""
+    assert parse_time(text, NOW) == parse_time(f"{day} 09:00{zone}", NOW)
+
+
+@pytest.mark.parametrize("text", ["9am tomorrow 10am", "9 tomorrow", "9am UTC tomorrow Europe/Paris", "2h tomorrow"])
+def test_unclear_text_before_a_date_is_refused(text):
+    with pytest.raises(ConfigurationError, match="Cannot parse"):
+        parse_time(text, NOW)

@@ -1,4 +1,4 @@
-"""Recognize valid cron text that was probably meant differently."""
+"""Recognize valid schedules that were probably meant differently."""
 
 from __future__ import annotations
 
@@ -6,10 +6,12 @@ import re
 from collections.abc import Iterator
 
 from leaselib.errors import ConfigurationError
+from leaselib.schedules._at import At
 from leaselib.schedules._base import Schedule
 from leaselib.schedules._cron import Cron
 from leaselib.schedules._cron_fields import ALL_DAYS, ALL_WEEKDAYS, CronFields
 from leaselib.schedules._cron_parse import parse
+from leaselib.schedules._every import Every
 from leaselib.schedules._explain import explain_schedule
 
 _FRIDAY = 5
@@ -17,7 +19,13 @@ _FRIDAY = 5
 
 def schedule_warnings(schedule: Schedule) -> list[str]:
     """Return a message for each likely mistake in a schedule. The schedule keeps its meaning."""
-    if not isinstance(schedule, Cron) or schedule._has_calendar_fields or schedule.expression.startswith("@"):
+    if isinstance(schedule, Cron):
+        return [*schedule._warnings, *_expression_warnings(schedule)]
+    return list(schedule._warnings) if isinstance(schedule, At | Every) else []
+
+
+def _expression_warnings(schedule: Cron) -> list[str]:
+    if schedule._has_calendar_fields or schedule.expression.startswith("@"):
         return []
     return [
         f"Cron expression {schedule.expression!r} is due {explain_schedule(schedule)}. {advice}"

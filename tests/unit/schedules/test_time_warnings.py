@@ -1,0 +1,66 @@
+"""Warnings about times that are valid, but probably meant differently."""
+
+from __future__ import annotations
+
+from datetime import date, datetime, timedelta
+from zoneinfo import ZoneInfo
+
+import pytest
+import pytz
+
+from leaselib import At, Cron, Every, Schedule, Scheduler
+from leaselib.schedules import parse_schedule, schedule_warnings
+
+PARIS = ZoneInfo("Europe/Paris")
+SKIPPED = datetime(2040, 3, 25, 2, 30, tzinfo=PARIS)
+MOVES = "move from 09:00 to another local time"
+LEFT_OUT = "end='2040-12-31' means 00:00 on that day"
+DOES_NOT_EXIST = "2040-03-25 02:30:00 does not exist in Europe/Paris"
+
+
+@pytest.mark.parametrize(
+    ("schedule", "warning"),
+    [
+        (Every(weeks=2, start="2040-01-02 09:00", tz=PARIS), MOVES),
+        (Every(days=1, start=datetime(2040, 7, 2, 9, tzinfo=PARIS)), MOVES),
+        (Every(days=1, start=pytz.timezone("Europe/Paris").localize(datetime(2030, 7, 2, 9))), MOVES),
+        (Every(hours=1, end="2040-12-31", tz=PARIS), LEFT_OUT),
+        (Cron(hour=9, end=date(2040, 12, 31), tz=PARIS), LEFT_OUT),
+        (Cron(hour=9, end="Mon 31 Dec 2040", tz="Pacific/Auckland"), LEFT_OUT),
+        (At("2040-03-25 02:30", PARIS), DOES_NOT_EXIST),
+        (At(SKIPPED), DOES_NOT_EXIST),
+        (Every(hours=1, start=SKIPPED), DOES_NOT_EXIST),
+        (Cron(hour=9, end=SKIPPED), DOES_NOT_EXIST),
+    ],
+)
+def test_each_entry_point_warns_and_keeps_the_slots(
+    schedule: Schedule, warning: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    scheduler = Scheduler("memory://", tz="Asia/Tokyo")
+    scheduler.add(print, schedule, name="in code")
+    scheduler.store.put_job("stored", "handler", schedule)
+    scheduler.reschedule("in code", schedule)
+    assert sum(warning in message for message in caplog.messages) == 3
+    assert parse_schedule(schedule.describe()) == schedule
+
+
+@pytest.mark.parametrize(
+    "schedule",
+    [
+        Every(weeks=2, start="2040-01-02 09:00", tz=PARIS, local_time=False),
+        Every(weeks=2, start="2040-01-02 09:00", tz=PARIS, local_time=True),
+        Every(weeks=2, start="2040-01-02 09:00", end="2040-03-01 09:00", tz=PARIS),
+        Every(weeks=2, start="2040-01-02 09:00", tz="Asia/Tokyo"),
+        Every(weeks=2, start="2040-01-02 09:00Z", tz=PARIS),
+        Every(hours=5, start="2040-01-02 09:00", tz=PARIS),
+        Every(days=1, tz=PARIS),
+        Cron(hour=9, end="2040-12-31 00:00", tz=PARIS),
+        Cron(hour=9, end="2040-12-31 23:59:59", tz=PARIS),
+        Cron(hour=0, end="2040-12-31", tz=PARIS),
+        Cron(hour=9, weekday="tue", end="2040-12-31", tz=PARIS),
+        At(date(2023, 9, 3), "America/Santiago"),  # That day begins at 01:00.
+        At(SKIPPED + timedelta(hours=1)),
+    ],
+)
+def test_clear_intent_causes_no_warning(schedule: Schedule) -> None:
+    assert schedule_warnings(schedule) == []
