@@ -132,6 +132,7 @@ class Scheduler:
         start: Instant | None = None,
         end: Instant | None = None,
         tz: str | tzinfo = DEFAULT_ZONE,
+        local_time: bool | None = None,
         args: Sequence[Any] | None = None,
         kwargs: Mapping[str, Any] | None = None,
         replace: bool = False,
@@ -144,6 +145,7 @@ class Scheduler:
             start: The first slot, as a datetime or ISO 8601 text. Give every instance the same value.
             end: The latest possible slot.
             tz: The time zone of `start` and `end` if they have no UTC offset. The default is the scheduler's.
+            local_time: Keep the local time of `start` over whole days when daylight saving time changes. See `Every`.
             name: The job's name. The default is the function's name.
             args: Positional arguments for the function.
             kwargs: Keyword arguments for the function.
@@ -159,7 +161,7 @@ class Scheduler:
         # Check the options first, so that every(minute=5) reports the typo and not a missing interval.
         job_options({**self._defaults, **options}, Scheduler.every)
         parts: dict[str, Any] = {"seconds": seconds, "minutes": minutes, "hours": hours, "days": days, "weeks": weeks}
-        schedule = Every(interval, **parts, start=start, end=end, tz=chosen_zone(tz) or self._tz)
+        schedule = Every(interval, **parts, start=start, end=end, tz=chosen_zone(tz) or self._tz, local_time=local_time)
         return lambda func: self.add(func, schedule, name=name, args=args, kwargs=kwargs, replace=replace, **options)
 
     def cron(

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
-from leaselib import ConfigurationError, Cron, Every
+from leaselib import ConfigurationError, Cron, Every, Scheduler
 from leaselib._util.clock import to_ms
 from leaselib.schedules import explain_schedule, parse_schedule
 
@@ -53,6 +53,12 @@ def test_daily_interval_agrees_with_cron(change: Any, days_before: int, quarters
     assert every.latest_ms(at_ms) == cron.latest_ms(at_ms)
     assert every.count_ms(at_ms, at_ms + 2 * DAY_MS, 9) == cron.count_ms(at_ms, at_ms + 2 * DAY_MS, 9)
     assert parse_schedule(every.describe()) == every
+
+
+def test_decorator_uses_the_schedulers_zone() -> None:
+    scheduler = Scheduler("memory://", tz="Europe/Paris")
+    scheduler.every(weeks=2, start="2040-01-02 09:00", end="2040-12-31 23:59", local_time=True)(print)
+    assert scheduler.jobs["print"].schedule == PAYROLL
 
 
 def test_description_differs_from_that_of_elapsed_time() -> None:
