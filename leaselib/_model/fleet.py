@@ -6,22 +6,25 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
+from leaselib._model.metadata import Pause
 from leaselib._model.registry import Registration, registrations_of
 from leaselib._model.views import Instance
 
+MAX_NAMED_INSTANCES = 3
+
 
 class Holding(NamedTuple):
-    """One definition of a job that is defined in code, with the instances that have it.
+    """One registration of a job that is defined in code, with its instances. It can outlast all their reports."""
 
-    Attributes:
-        definition: The schedule, the options that differ from their defaults and, if known, the function.
-        instances: The instances. A registration can outlast all their reports.
-        registration: The registration, or None if the definition comes from the job list of an older release.
-    """
-
-    definition: Mapping[str, Any]
+    registration: Registration
     instances: list[Instance]
-    registration: Registration | None = None
+
+
+class WorkerCount(NamedTuple):
+    """The workers of some instances, as of their last reports. Those of the previous release never count as busy."""
+
+    busy: int
+    total: int
 
 
 class Fleet:
@@ -30,33 +33,34 @@ class Fleet:
     Attributes:
         instances: All instances.
         running: The running instances.
-        job_lists: The instances of older releases, grouped by the job list that they share.
+        handler_pauses: The last pause of each handler, which may have ended.
     """
 
-    def __init__(self, instances: Iterable[Instance]) -> None:
+    def __init__(self, instances: Iterable[Instance], handler_pauses: Mapping[str, Pause] | None = None) -> None:
         self.instances = list(instances)
         self.running = [instance for instance in self.instances if instance.alive]
+        self.handler_pauses = handler_pauses or {}
         self._by_holder: dict[str, list[Instance]] = defaultdict(list)
         self._by_handler: dict[str, list[Instance]] = defaultdict(list)
-        job_lists: dict[int, list[Instance]] = defaultdict(list)
         for instance in self.instances:
             for holder in holders_of(instance):
                 self._by_holder[holder].append(instance)
             for handler in instance.handlers:
                 self._by_handler[handler].append(instance)
-            if not holders_of(instance) and instance.jobs:
-                # Store.instances() gives such instances the same mapping object, which saves comparing the contents.
-                job_lists[id(instance.jobs)].append(instance)
-        self.job_lists = list(job_lists.values())
 
     @property
-    def runs_older_release(self) -> bool:
-        """Whether any running instance publishes a job list instead of registering its jobs."""
-        return not all(holders_of(instance) for instance in self.running)
+    def workers(self) -> WorkerCount:
+        """The workers of the running instances."""
+        return count_workers(self.running)
 
-    def listed_jobs(self) -> set[str]:
-        """Return the names in the job lists of older releases."""
-        return {job for group in self.job_lists for job in group[0].jobs}
+    @property
+    def handlers(self) -> set[str]:
+        """The handlers that some known instance has."""
+        return set(self._by_handler)
+
+    def paused_handlers(self, now_ms: int) -> dict[str, Pause]:
+        """Return the active pause of each paused handler."""
+        return {name: pause for name, pause in self.handler_pauses.items() if is_active(pause, now_ms)}
 
     def with_holder(self, holder: str) -> list[Instance]:
         """Return the instances that a holder stands for."""
@@ -70,21 +74,17 @@ class Fleet:
         """Return the instances that have a job or, for a stored job, its handler."""
         if "handler" in metadata:
             return self.with_handler(metadata["handler"])
-        return [instance for holding in self.holdings(job, metadata) for instance in holding.instances]
+        return [instance for holding in self.holdings(metadata) for instance in holding.instances]
 
-    def holdings(self, job: str, metadata: Mapping[str, Any]) -> list[Holding]:
-        """Return the definitions of a job that is defined in code, with the registered ones first."""
+    def holdings(self, metadata: Mapping[str, Any]) -> list[Holding]:
+        """Return the definitions of a job that is defined in code, oldest first."""
         registrations = registrations_of(metadata)
         own = {id(instance) for holder in registrations for instance in self._with_key(holder)}
         holdings = []
         for holder, registration in registrations.items():
             if registration.definition is not None:
                 group = [instance for instance in self.with_holder(holder) if id(instance) not in own]
-                holdings.append(Holding(registration.fields(), self._with_key(holder) or group, registration))
-        for group in self.job_lists:
-            is_current = "removed" not in metadata or any(instance.alive for instance in group)
-            if is_current and job in group[0].jobs:
-                holdings.append(Holding(group[0].jobs[job], group))
+                holdings.append(Holding(registration, self._with_key(holder) or group))
         return holdings
 
     def _with_key(self, holder: str) -> list[Instance]:
@@ -97,9 +97,36 @@ class Fleet:
         newer = (other for other in self.running if other.since > instance.since and not is_registering(other))
         return any(_same_application(instance, other) for other in newer)
 
+    def warnings(self, now_ms: int) -> list[str]:
+        """Return a message for each problem that running instances of earlier releases cause."""
+        messages = []
+        if unsupported := [instance for instance in self.running if not instance.supported]:
+            messages.append(
+                f"Instances of a leaselib release that is too old to share this store are running: "
+                f"{_names(unsupported)}. Their jobs are not monitored. Stop or upgrade them, then run `leaselib repair`."
+            )
+        for handler in sorted(self.paused_handlers(now_ms)):
+            # The release that added handler pauses is also the first to report its busy workers.
+            if unaware := [one for one in self.with_handler(handler) if one.alive and one.busy_workers is None]:
+                messages.append(
+                    f"The handler {handler!r} is paused, but instances of the previous leaselib release still run its "
+                    f"jobs: {_names(unaware)}. Stop or upgrade them."
+                )
+        return messages
+
+
+def is_active(pause: Pause | None, now_ms: int) -> bool:
+    """Return whether a pause is in force."""
+    return pause is not None and not pause.is_resume and pause.covers(now_ms)
+
+
+def count_workers(instances: list[Instance]) -> WorkerCount:
+    """Add up the workers of some instances."""
+    return WorkerCount(sum(one.busy_workers or 0 for one in instances), sum(one.workers for one in instances))
+
 
 def holders_of(instance: Instance) -> tuple[str, ...]:
-    """Return the instance's own holder and that of its group. An instance of an older release has neither."""
+    """Return the instance's own holder and that of its group. An unsupported instance has neither."""
     report = instance.report
     return () if report is None or report.group is None else (report.key, report.group)
 
@@ -112,6 +139,10 @@ def is_registering(instance: Instance) -> bool:
 def _same_application(earlier: Instance, later: Instance) -> bool:
     if earlier.report is None or later.report is None:
         return False
-    if earlier.report.group is not None:
-        return earlier.report.group in (later.report.group, *later.report.related_groups)
-    return later.report.group is None and not earlier.jobs.keys().isdisjoint(later.jobs)
+    return earlier.report.group in (later.report.group, *later.report.related_groups)
+
+
+def _names(instances: list[Instance]) -> str:
+    names = sorted(instance.name for instance in instances)
+    others = len(names) - MAX_NAMED_INSTANCES
+    return ", ".join(names[:MAX_NAMED_INSTANCES]) + (f" and {others} more" if others > 0 else "")

@@ -85,6 +85,31 @@ class JobFacts:
         return self._metadata.get("due")
 
     @property
+    def is_dropped(self) -> bool:
+        """Whether housekeeping has hidden a job in code. It keeps its definition, because its program may return."""
+        return self.is_removed and self.is_defined
+
+    @property
+    def overdue_after_ms(self) -> int | None:
+        """How long after its due slot the job is overdue."""
+        return self._metadata.get("overdue_after")
+
+    @property
+    def expires_ms(self) -> int | None:
+        """When the job and its runs may be deleted."""
+        return self._metadata.get("expires")
+
+    @property
+    def failure_slots(self) -> list[int]:
+        """The slots of the most recent unsuccessful runs, oldest first."""
+        return self._metadata.get("failures", [])
+
+    @property
+    def lost_at_ms(self) -> int | None:
+        """When the job last lost a slot."""
+        return self._metadata.get("lost_at")
+
+    @property
     def pause(self) -> Pause | None:
         """The last pause, which may have ended."""
         return pause_of(self._metadata)

@@ -26,6 +26,9 @@ DEFAULT_MAX_LATE_MS = 60_000
 OVERDUE_GRACE_MS = 15_000
 """A slot becomes overdue this long after the job's `max_late` has passed."""
 
+LISTED: Mapping[str, object] = {"removed": None, "expires": None}
+"""The metadata changes that list a hidden job again. A pause includes them, because a paused job is never hidden."""
+
 
 class Registration(NamedTuple):
     """One holder's definition of a job.

@@ -255,3 +255,18 @@ class Instance:
     def handlers(self) -> tuple[str, ...]:
         """The names of its handlers for stored jobs."""
         return () if self.report is None else self.report.handlers
+
+    @property
+    def busy_workers(self) -> int | None:
+        """How many of its workers were in use at its last report. None for an instance of an earlier release."""
+        return None if self.report is None else self.report.busy_workers
+
+    @property
+    def blocked(self) -> tuple[str, ...]:
+        """The jobs, and the handlers as `handler:NAME`, that it does not start because too many calls are hung."""
+        return () if self.report is None else self.report.blocked
+
+    @property
+    def supported(self) -> bool:
+        """Whether its leaselib release can share a store with this one."""
+        return self.report is None or self.report.group is not None

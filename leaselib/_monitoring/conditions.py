@@ -1,22 +1,25 @@
 """The rules that decide whether a job is overdue, blocked or failed. Views, metrics and the scan all use them.
 
 A job is overdue once its due slot is more than `overdue_after` in the past. Claims keep the due slot in the job's
-record, but they cannot record everything: older releases do not move it, and a schedule change, a pause or a long run
-can pass it without any claim. `due_slot_ms` accounts for these.
+record, but they cannot record everything: a schedule change, a pause or a long run can pass it without any claim.
+`due_slot_ms` accounts for these.
 """
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
-from leaselib._model.metadata import JobMetadata, last_skip_of, pause_of, schedule_override_of
-from leaselib._model.records import Record
+from leaselib._model.fleet import is_active
+from leaselib._model.records import JobState, Record
 from leaselib._model.rules import horizon_ms
 from leaselib._monitoring.definitions import DefinedJob
 from leaselib.schedules import Schedule
 
 BLOCKED_THRESHOLDS = ((2, 600_000), (10, 60_000))
 """A job is blocked once a single run has held up this many slots, the first of them this many milliseconds ago."""
+RECENT_LOSS_MS = 7 * 86_400_000
+"""How long a job is listed and counted after it has lost a slot."""
+LOSS_REASONS = ("busy", "missed", "late")
 
 
 class MissedSlots(NamedTuple):
@@ -49,23 +52,23 @@ def missed_slots(job: DefinedJob, now_ms: int) -> MissedSlots | None:
 
 def due_slot_ms(job: DefinedJob, now_ms: int) -> int | None:
     """Return the first slot that is still expected to start, or None if there is none."""
-    metadata = job.state.metadata
+    facts = job.state.facts
     if not job.versions:
         return None
-    recorded_ms = metadata.get("due")
+    recorded_ms = facts.due_ms
     schedule = job.schedule
     if schedule is None:
         has_run = recorded_ms is not None and any(run.slot_ms >= recorded_ms for run in _runs(job, now_ms))
         return None if has_run else recorded_ms
     if is_waiting_one_off(job):
         return recorded_ms
-    if recorded_ms is None and "since" in metadata and schedule_override_of(metadata) is None:
+    if recorded_ms is None and facts.is_defined and facts.override is None:
         return None
 
-    settled_ms = [override_changed_ms(metadata) - 1, _occupied_until_ms(job, now_ms)]
+    settled_ms = [override_changed_ms(job) - 1, _occupied_until_ms(job, now_ms)]
     settled_ms += [run.slot_ms for run in _runs(job, now_ms)]
-    skip = last_skip_of(metadata)
-    if skip is not None and skip.reason != "late" and skip.slot_ms <= horizon_ms(now_ms):  # A late claim is a miss.
+    skip = facts.last_skip
+    if skip is not None and skip.reason not in LOSS_REASONS and skip.slot_ms <= horizon_ms(now_ms):
         settled_ms.append(skip.slot_ms)
     trusted_ms = recorded_ms if recorded_ms is not None and _could_be_due(schedule, recorded_ms, now_ms) else None
     if trusted_ms is not None:
@@ -83,7 +86,7 @@ def _could_be_due(schedule: Schedule, slot_ms: int, now_ms: int) -> bool:
 
 def is_waiting_one_off(job: DefinedJob) -> bool:
     """Return whether the last slot of a stored job is due. It runs however late it is."""
-    due_ms = job.state.metadata.get("due")
+    due_ms = job.state.facts.due_ms
     if job.stored is None or due_ms is None or job.schedule is None:
         return False
     return job.schedule.next_ms(due_ms) is None
@@ -107,25 +110,39 @@ def _occupied_until_ms(job: DefinedJob, now_ms: int) -> int:
 
 def applies_since_ms(job: DefinedJob) -> int:
     """Return the time before which no slot is due: the schedule's definition, or an operator's last change."""
-    return max(job.since_ms, override_changed_ms(job.state.metadata))
+    return max(job.since_ms, override_changed_ms(job))
 
 
-def override_changed_ms(metadata: JobMetadata) -> int:
+def override_changed_ms(job: DefinedJob) -> int:
     """Return the end of the last pause or the time of the last schedule change, whichever is later, or 0."""
-    pause = pause_of(metadata)
-    override = schedule_override_of(metadata)
-    times_ms = []
-    if pause is not None and pause.until_ms is not None:
-        times_ms.append(pause.until_ms)
-    if override is not None:
+    times_ms = [pause.until_ms for pause in job.pauses if pause.until_ms is not None]
+    if (override := job.state.facts.override) is not None:
         times_ms.append(override.since_ms)
     return max(times_ms, default=0)
 
 
 def is_paused(job: DefinedJob, now_ms: int) -> bool:
-    """Return whether a pause is active."""
-    pause = pause_of(job.state.metadata)
-    return pause is not None and not pause.is_resume and pause.covers(now_ms)
+    """Return whether a pause of the job is active, or one of its handler while the job has a slot to come."""
+    is_held = is_active(job.handler_pause, now_ms) and job.state.facts.due_ms is not None
+    return is_held or is_active(job.state.facts.pause, now_ms)
+
+
+def next_slot_ms(job: DefinedJob, now_ms: int) -> int | None:
+    """Return the next slot that will run, or None if there is none or nothing is going to run it."""
+    if job.stored is None and not job.running_instances:
+        return None
+    after_ms = now_ms
+    for pause in job.pauses:
+        if pause.until_ms is None:
+            return None
+        if is_active(pause, now_ms):
+            after_ms = max(after_ms, pause.until_ms - 1)  # A slot exactly at the end of the pause runs.
+    due_ms = job.state.facts.due_ms
+    if is_waiting_one_off(job):
+        return due_ms
+    if job.schedule is None:
+        return due_ms if due_ms is not None and due_ms > after_ms else None
+    return job.schedule.next_ms(after_ms)
 
 
 def blockage(job: DefinedJob, now_ms: int) -> Blockage | None:
@@ -146,27 +163,32 @@ def blockage(job: DefinedJob, now_ms: int) -> Blockage | None:
 def _held_up_slots(job: DefinedJob, after_ms: int, now_ms: int) -> tuple[int | None, int]:
     """Return the first slot after a time, and how many have passed, up to the highest threshold."""
     if is_waiting_one_off(job):  # No further slot will come, so only the time that it has waited counts.
-        return max(job.state.metadata["due"], after_ms), min(BLOCKED_THRESHOLDS)[0]
+        return max(job.state.facts.due_ms or 0, after_ms), min(BLOCKED_THRESHOLDS)[0]
     if job.schedule is None:
-        skip = last_skip_of(job.state.metadata)
+        skip = job.state.facts.last_skip
         return after_ms, skip.streak if skip is not None and skip.slot_ms > after_ms else 0
     return job.schedule.next_ms(after_ms), job.schedule.count_ms(after_ms + 1, now_ms, max(BLOCKED_THRESHOLDS)[0])
 
 
 def has_failed(job: DefinedJob) -> bool:
-    """Return whether the last outcome was bad. Older releases do not record it, so the newest run counts too."""
-    metadata = job.state.metadata
-    newest = job.state.newest
-    if newest is None or newest.status == "running":
-        return "failed" in metadata
-    if newest.status != "success":
-        return "failed" in metadata or newest.slot_ms not in metadata.get("failures", [])
-    return "failed" in metadata and (job.allows_overlap or was_missed(job))
+    """Return whether the run that ended last did not succeed, or a one-off was missed."""
+    facts, newest = job.state.facts, job.state.newest
+    if facts.has_failed or facts.is_defined or newest is None:
+        return facts.has_failed
+    # The first stored formats do not record the outcome. It is added when an instance registers the job.
+    return newest.status in ("failed", "interrupted") and newest.slot_ms not in facts.failure_slots
 
 
-def was_missed(job: DefinedJob) -> bool:
+def has_lost_recently(job: DefinedJob, now_ms: int) -> bool:
+    """Return whether the job has lost a slot within `RECENT_LOSS_MS` that nobody has rerun."""
+    lost_at_ms = job.state.facts.lost_at_ms
+    return lost_at_ms is not None and lost_at_ms >= now_ms - RECENT_LOSS_MS
+
+
+def was_missed(state: JobState) -> bool:
     """Return whether the last slot of a stored job was given up because it was too late."""
-    skip = last_skip_of(job.state.metadata)
-    if job.stored is None or skip is None or skip.reason != "missed" or "due" in job.state.metadata:
+    facts = state.facts
+    skip = facts.last_skip
+    if not facts.is_stored or skip is None or skip.reason not in LOSS_REASONS or facts.due_ms is not None:
         return False
-    return job.state.newest is None or job.state.newest.slot_ms < skip.slot_ms
+    return state.newest is None or state.newest.slot_ms < skip.slot_ms

@@ -5,21 +5,20 @@ A `Holding` is one definition of a job together with the instances that have it.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from functools import lru_cache
-from itertools import takewhile
 from typing import Any, NamedTuple
 
 from leaselib._model.fleet import Fleet, Holding
-from leaselib._model.metadata import DECODE_ERRORS, schedule_override_of
+from leaselib._model.metadata import DECODE_ERRORS, EntryKind, Pause, handler_pauses
 from leaselib._model.records import JobState
 from leaselib._model.registry import DEFAULT_MAX_LATE_MS, OVERDUE_GRACE_MS, StoredDefinition, stored_definition_of
 from leaselib._model.views import Instance
 from leaselib._monitoring.views import JobDefinition
-from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.clock import from_ms
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Schedule, parse_schedule
+from leaselib.stores import DEFAULT_TIMEOUT_S, Store
 
 MAX_FORMER_INSTANCES = 3
 """The maximum number of stopped or dead instances listed for a definition. Each restart would otherwise add one."""
@@ -34,8 +33,9 @@ class DefinedJob(NamedTuple):
         versions: The distinct definitions. The first is in force.
         instances: The instances that have or had the job or its handler.
         since_ms: When the schedule of the first definition began to apply.
-        dropped: Whether a deploy has dropped the job from the code.
+        dropped: Whether the job was removed, or a deploy seems to have dropped it from the code.
         stored: The definition of a stored job.
+        handler_pause: The last pause of a stored job's handler, which may have ended.
     """
 
     state: JobState
@@ -44,6 +44,7 @@ class DefinedJob(NamedTuple):
     since_ms: int
     dropped: bool = False
     stored: StoredDefinition | None = None
+    handler_pause: Pause | None = None
 
     @property
     def handler(self) -> str | None:
@@ -56,9 +57,20 @@ class DefinedJob(NamedTuple):
         return [instance for instance in self.instances if instance.alive]
 
     @property
+    def hung_instances(self) -> list[Instance]:
+        """The running instances that do not start the job, because too many of its calls are hung."""
+        key = self.state.job if self.handler is None else f"handler:{self.handler}"
+        return [instance for instance in self.running_instances if key in instance.blocked]
+
+    @property
+    def pauses(self) -> list[Pause]:
+        """The last pause of the job and that of its handler. Either may have ended."""
+        return [pause for pause in (self.state.facts.pause, self.handler_pause) if pause is not None]
+
+    @property
     def schedule_text(self) -> str | None:
         """The description of the schedule in force."""
-        override = schedule_override_of(self.state.metadata)
+        override = self.state.facts.override
         if override is not None and override.schedule is not None:
             return override.schedule
         return self.versions[0].schedule if self.versions else None
@@ -81,7 +93,8 @@ class DefinedJob(NamedTuple):
     @property
     def overdue_after_ms(self) -> int:
         """How long after its due slot the job is overdue."""
-        return self.state.metadata.get("overdue_after", self.allowance_ms)
+        recorded_ms = self.state.facts.overdue_after_ms
+        return self.allowance_ms if recorded_ms is None else recorded_ms
 
     @property
     def allowance_ms(self) -> int:
@@ -97,6 +110,12 @@ def read_schedule(text: str | None) -> Schedule | None:
         return None if text is None else parse_schedule(text)
     except ConfigurationError:
         return None
+
+
+def read_fleet(store: Store, instances: list[Instance] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> Fleet:
+    """Read the pauses of handlers and, unless they are given, the instances."""
+    pauses = handler_pauses(store.list_entries(EntryKind.HANDLER_PAUSES, timeout=timeout))
+    return Fleet(store.instances(timeout=timeout) if instances is None else instances, pauses)
 
 
 def define(state: JobState | StoreError, fleet: Fleet) -> DefinedJob | StoreError:
@@ -117,68 +136,47 @@ def _define_stored(state: JobState, stored: StoredDefinition, fleet: Fleet) -> D
         if (seconds := options.pop(name, None)) is not None:
             options[f"{name}_ms"] = round(seconds * 1000)
     instances = fleet.with_handler(stored.handler)
-    since_ms = state.metadata.get("since", 0)
-    version = _build_definition({**options, "schedule": stored.schedule}, instances, since_ms)
-    return DefinedJob(state=state, versions=(version,), instances=instances, since_ms=since_ms, stored=stored)
+    since_ms = state.facts.since_ms or 0
+    return DefinedJob(
+        state=state,
+        versions=(_build_definition({**options, "schedule": stored.schedule}, instances, since_ms),),
+        instances=instances,
+        since_ms=since_ms,
+        stored=stored,
+        handler_pause=fleet.handler_pauses.get(stored.handler),
+    )
 
 
 def _define_in_code(state: JobState, fleet: Fleet) -> DefinedJob:
-    holdings = sorted(_merge_equal(fleet.holdings(state.job, state.metadata)), key=_precedence, reverse=True)
+    holdings = sorted(_merge_equal(fleet.holdings(state.metadata)), key=_precedence, reverse=True)
     instances = [instance for holding in holdings for instance in holding.instances]
     last = max(instances, key=lambda instance: (instance.alive, instance.seen, instance.stopped), default=None)
+    is_replaced = last is not None and last.stopped and fleet.has_successor(last)
+    is_hidden = state.facts.is_removed and not (last is not None and last.alive)
+    versions = [
+        _build_definition(registration.fields(), holders, registration.registered_ms)
+        for registration, holders in holdings
+    ]
     return DefinedJob(
         state=state,
-        versions=tuple(_build_definition(one.definition, one.instances, _defined_ms(one)) for one in holdings),
+        versions=tuple(versions),
         instances=instances,
-        since_ms=_schedule_since_ms(state, holdings),
-        dropped=last is not None and last.stopped and fleet.has_successor(last),
+        since_ms=state.facts.since_ms or 0,
+        dropped=is_replaced or is_hidden,
     )
 
 
 def _merge_equal(holdings: list[Holding]) -> list[Holding]:
-    """Merge equal definitions. Older releases do not name the function, so theirs match any."""
-    by_settings: dict[str, dict[object, Holding]] = {}
-    for holding in holdings:
-        settings = json.dumps({**holding.definition, "function": None}, sort_keys=True)
-        by_function = by_settings.setdefault(settings, {})
-        preferred_function = max(by_function, key=lambda function: _precedence(by_function[function]), default=None)
-        function = holding.definition.get("function") or preferred_function
-        known = by_function.get(function)
-        if known is None:
-            by_function[function] = holding
-        else:
-            instances = known.instances + holding.instances
-            by_function[function] = Holding(known.definition, instances, holding.registration or known.registration)
-    return [holding for by_function in by_settings.values() for holding in by_function.values()]
+    """Merge the holdings that have the same definition, and keep the newest registration of each."""
+    merged: dict[str | None, Holding] = {}
+    for registration, instances in holdings:
+        earlier = merged.get(registration.definition)
+        merged[registration.definition] = Holding(registration, (earlier.instances if earlier else []) + instances)
+    return list(merged.values())
 
 
 def _precedence(holding: Holding) -> tuple[bool, int]:
-    return any(instance.alive for instance in holding.instances), _defined_ms(holding)
-
-
-def _defined_ms(holding: Holding) -> int:
-    if holding.registration is not None:
-        return holding.registration.registered_ms
-    return min(to_ms(instance.since) for instance in holding.instances)
-
-
-def _schedule_since_ms(state: JobState, holdings: list[Holding]) -> int:
-    """Return when the current schedule took effect.
-
-    Older releases do not store that time, so it is estimated from when their instances started.
-    """
-    same = list(takewhile(lambda one: one.definition["schedule"] == holdings[0].definition["schedule"], holdings))
-    if "since" in state.metadata and (not same or any(holding.registration for holding in same)):
-        return state.metadata["since"]
-    instances = [instance for holding in same for instance in holding.instances]
-    if state.newest is None:  # The job may have been added after its instances started.
-        return min((_last_addition_ms(instance) for instance in instances), default=0)
-    return min((to_ms(instance.since) for instance in instances), default=0)
-
-
-def _last_addition_ms(instance: Instance) -> int:
-    added_ms = instance.report.added_ms if instance.report else None
-    return added_ms or to_ms(instance.since)
+    return any(instance.alive for instance in holding.instances), holding.registration.registered_ms
 
 
 def _build_definition(fields: Mapping[str, Any], instances: list[Instance], defined_ms: int) -> JobDefinition:

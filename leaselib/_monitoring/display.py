@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Literal
 
 from leaselib._model.views import Attempt, Run, Skip
-from leaselib._monitoring.views import JobView
+from leaselib._monitoring.views import JobView, LostSlotsView
 from leaselib._util.formatting import format_duration, format_time
 from leaselib.stores import ERROR, OK, WARNING, WORST_FIRST, Finding
 
@@ -19,6 +19,7 @@ SKIP_REASONS = {
     "superseded": "a newer run had already started",
     "paused": "the job was paused",
     "missed": "no instance started it in time",
+    "busy": "no worker was free in time",
     "repeated": "an instance with different time zone data had already run it",
 }
 FINDING_LABELS = {ERROR: "error", WARNING: "warning", OK: "ok"}
@@ -72,6 +73,12 @@ def format_skip_reason(skip: Skip) -> str:
     return SKIP_REASONS.get(skip.reason, skip.reason) + streak
 
 
+def format_lost(lost: LostSlotsView, now: datetime) -> str:
+    first = format_time(lost.first, now)
+    slots = f"slot {first}" if lost.count == 1 else f"{lost.count:,} slots from {first} to {format_time(lost.last, now)}"
+    return f"lost {slots}: {SKIP_REASONS.get(lost.reason, lost.reason)}"
+
+
 def format_run_duration(run: Run | Attempt) -> str:
     """Return the duration of an attempt or of a run's latest attempt, or a dash if it has not ended."""
     if run.ended_at is None:
@@ -81,4 +88,4 @@ def format_run_duration(run: Run | Attempt) -> str:
 
 def pluralize(count: int, noun: str) -> str:
     """Return a count with a regular noun, such as `1 run` or `3 runs`."""
-    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
+    return f"{count} {noun}" if count == 1 else f"{count:,} {noun}s"

@@ -1,40 +1,43 @@
 """Filter, count and page through jobs by way of the store's indexes.
 
-The cost does not depend on the number of jobs, with two exceptions: a search reads names until its page is full, and
-jobs that older releases run are read one by one, because those releases do not maintain the indexes.
+The cost does not depend on the number of jobs, except that a search reads names until its page is full.
 """
 
 from __future__ import annotations
 
-import heapq
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from itertools import islice
 from typing import Literal, NamedTuple, get_args
 
-from leaselib._model.fleet import Fleet, holders_of
 from leaselib._model.requests import FindJobs
 from leaselib._model.views import Instance
 from leaselib._monitoring import conditions
-from leaselib._monitoring.definitions import DefinedJob, define
+from leaselib._monitoring.definitions import DefinedJob, define, read_fleet
+from leaselib._monitoring.sources import is_crowded, unpaused_due_queries
 from leaselib._util.clock import to_ms
 from leaselib.stores import DEFAULT_TIMEOUT_S, Store
 
-JobFilter = Literal["all", "failed", "overdue", "running", "paused"]
+JobFilter = Literal["all", "code", "failed", "overdue", "lost", "blocked", "running", "paused"]
 JOB_FILTERS: tuple[JobFilter, ...] = get_args(JobFilter)
 
 COUNT_LIMIT = 10_000
 OVERDUE_COUNT_LIMIT = 200
 """Lower than `COUNT_LIMIT`, because each overdue job has to be read."""
+SAMPLE_LIMIT = 1_000
+"""How many jobs are read to learn more than an index says, such as the errors of the failed ones."""
 MAX_SEARCHED_NAMES = 200_000
 MAX_VERIFIED_JOBS = 10_000
 _BATCH_SIZE = 50
 
-_MATCHES: dict[JobFilter, Callable[[DefinedJob, int], bool]] = {
-    "all": lambda job, _: bool(job.versions) or "removed" not in job.state.metadata,
-    "failed": lambda job, _: conditions.has_failed(job) and "removed" not in job.state.metadata,
-    "overdue": lambda job, now_ms: conditions.missed_slots(job, now_ms) is not None,
-    "running": lambda job, _: bool(job.state.unfinished),
+_MATCHES: dict[JobFilter, Callable[[DefinedJob, int], object]] = {
+    "all": lambda job, _: True,
+    "code": lambda job, _: job.stored is None,
+    "failed": lambda job, _: conditions.has_failed(job),
+    "overdue": conditions.missed_slots,
+    "lost": conditions.has_lost_recently,
+    "blocked": conditions.blockage,
+    "running": lambda job, _: job.state.unfinished,
     "paused": conditions.is_paused,
 }
 
@@ -49,11 +52,19 @@ class JobCount(NamedTuple):
         return f"{self.value:,}{'+' if self.capped else ''}"
 
 
+class Sample(NamedTuple):
+    """Some jobs. If `capped` is set, reading stopped early and there may be more."""
+
+    jobs: list[DefinedJob]
+    capped: bool
+
+
 class JobPage(NamedTuple):
     """One page of job names.
 
     Attributes:
-        names: The names. Overdue jobs come longest overdue first, paused ones by the end of the pause, others by name.
+        names: The names. Overdue jobs come longest overdue first, paused ones by the end of the pause, those with lost
+            slots by their last loss, and others by name.
         has_more: Whether another page follows.
         truncated: Whether the search gave up before it had examined every job.
     """
@@ -89,73 +100,117 @@ class JobListing:
     """The jobs of a store at one point in time."""
 
     def __init__(self, store: Store, instances: list[Instance] | None, timeout: float) -> None:
-        self._store = store
-        self._timeout = timeout
-        self.fleet = Fleet(store.instances(timeout=timeout) if instances is None else instances)
+        self.store = store
+        self.timeout = timeout
+        self.fleet = read_fleet(store, instances, timeout)
         self.now_ms = to_ms(store.now(timeout=timeout))
+        self._samples: dict[FindJobs, Sample] = {}
 
     def page(self, job_filter: JobFilter, search: str, offset: int, limit: int) -> JobPage:
         """See `job_page`."""
-        query = self._query(job_filter)
-        if not search and self._is_index_exact(job_filter):
-            found = self._store.send_request(query._replace(offset=offset, limit=limit + 1), self._timeout)
+        queries = self._queries(job_filter)
+        is_verified = self._needs_verification(job_filter)
+        if not search and not is_verified and len(queries) == 1:
+            found = self.store.send_request(queries[0]._replace(offset=offset, limit=limit + 1), self.timeout)
             names = [member.job for member in found.jobs]
             return JobPage(names[:limit], has_more=len(names) > limit)
-        budget = offset + limit + (MAX_VERIFIED_JOBS if job_filter == "overdue" else MAX_SEARCHED_NAMES)
+        budget = offset + limit + (MAX_VERIFIED_JOBS if is_verified else MAX_SEARCHED_NAMES)
         names = list(islice(self._names(job_filter, search, budget), offset, offset + limit + 1))
-        has_more = len(names) > limit
-        return JobPage(names[:limit], has_more=has_more, truncated=not has_more and self._total(query, budget).capped)
+        if len(names) > limit:
+            return JobPage(names[:limit], has_more=True)
+        return JobPage(names, has_more=False, truncated=self.total(queries, budget).capped)
 
     def count(self, job_filter: JobFilter) -> JobCount:
         """Count the jobs that pass a filter."""
-        limit = OVERDUE_COUNT_LIMIT if job_filter == "overdue" else COUNT_LIMIT
-        total = self._total(self._query(job_filter), limit)
-        if self._is_index_exact(job_filter):
+        if self._needs_verification(job_filter):
+            jobs, capped = self.sample(job_filter)
+            return JobCount(len(jobs), capped)
+        queries = self._queries(job_filter)
+        total = self.total(queries, COUNT_LIMIT)
+        if len(queries) == 1 or total.capped:
             return total
-        return JobCount(sum(1 for _ in self._names(job_filter, "", limit)), total.capped)
+        return JobCount(sum(1 for _ in self.candidates(queries, COUNT_LIMIT)))  # A job can be in two indexes.
+
+    def matches(self, name: str, job_filter: JobFilter) -> bool:
+        """Return whether an existing job passes a filter."""
+        return job_filter == "all" or any(_MATCHES[job_filter](job, self.now_ms) for job in self.read([name]))
+
+    def sample(self, job_filter: JobFilter) -> Sample:
+        """Read a limited number of the jobs that pass a filter."""
+        limit = OVERDUE_COUNT_LIMIT if job_filter == "overdue" else SAMPLE_LIMIT
+        samples = [self._first_jobs(query, limit) for query in self._queries(job_filter)]
+        unique = {job.state.job: job for sample in samples for job in sample.jobs}
+        jobs = [job for job in unique.values() if _MATCHES[job_filter](job, self.now_ms)]
+        return Sample(jobs, capped=any(sample.capped for sample in samples))
 
     def read(self, names: Iterable[str]) -> Iterator[DefinedJob]:
         """Read jobs in batches. Unreadable ones are left out."""
         remaining = iter(names)
         while batch := list(islice(remaining, _BATCH_SIZE)):
-            for state in self._store.job_states(batch, 1, self._timeout).values():
+            for state in self.store.job_states(batch, 1, self.timeout).values():
                 if isinstance(job := define(state, self.fleet), DefinedJob):
                     yield job
 
-    def _query(self, job_filter: JobFilter) -> FindJobs:
-        if job_filter == "overdue":
-            return FindJobs("overdue", max_ms=self.now_ms)
-        if job_filter == "paused":
-            return FindJobs("paused", min_ms=self.now_ms + 1)
-        return FindJobs(job_filter)
+    def candidates(self, queries: list[FindJobs], budget: int) -> Iterator[str]:
+        """Yield the distinct names among the first `budget` that each query finds."""
+        seen = set()
+        for query in queries:
+            for name in self.store.indexed_jobs(query, budget, timeout=self.timeout):
+                if name not in seen:
+                    seen.add(name)
+                    yield name
 
-    def _total(self, query: FindJobs, limit: int) -> JobCount:
-        total = self._store.send_request(query._replace(limit=0, count_limit=limit + 1), self._timeout).total
+    def total(self, queries: list[FindJobs], limit: int) -> JobCount:
+        """Add up the numbers of jobs that the queries find, up to a limit."""
+        total = 0
+        for query in queries:
+            if total <= limit:
+                counting = query._replace(limit=0, count_limit=limit + 1 - total)
+                total += self.store.send_request(counting, self.timeout).total
         return JobCount(min(total, limit), capped=total > limit)
 
-    def _is_index_exact(self, job_filter: JobFilter) -> bool:
-        return job_filter != "overdue" and not self._unindexed
+    def _first_jobs(self, query: FindJobs, limit: int) -> Sample:
+        if query not in self._samples:
+            names = list(self.candidates([query], limit + 1))
+            self._samples[query] = Sample(list(self.read(names[:limit])), capped=len(names) > limit)
+        return self._samples[query]
 
-    def _names(self, job_filter: JobFilter, search: str, budget: int) -> Iterator[str]:
-        """Yield the matching names, examining at most `budget` members of the index."""
-        term = search.casefold()
-        members = self._store.indexed_jobs(self._query(job_filter), budget, timeout=self._timeout)
-        names: Iterable[str] = (name for name in members if term in name.casefold() and name not in self._unindexed)
-        matches = _MATCHES[job_filter]
-        if job_filter == "overdue":
-            names = (job.state.job for job in self.read(names) if matches(job, self.now_ms))
-        others = [
-            name
-            for name, job in self._unindexed.items()
-            if term in name.casefold() and (job_filter == "all" if job is None else matches(job, self.now_ms))
-        ]
-        return iter(heapq.merge(names, others))
+    def _needs_verification(self, job_filter: JobFilter) -> bool:
+        """Return whether the filter's indexes only supply candidates."""
+        return job_filter in ("overdue", "blocked") or (job_filter == "failed" and self._awaits_registration)
+
+    @property
+    def _awaits_registration(self) -> bool:
+        """Whether no instance has registered jobs yet, so that failures from the first stored formats are unindexed."""
+        return not any(instance.supported for instance in self.fleet.instances)
+
+    def _queries(self, job_filter: JobFilter) -> list[FindJobs]:
+        """Return the index ranges that together contain the jobs that pass a filter."""
+        match job_filter:
+            case "overdue" if self._is_crowded:
+                return [FindJobs("code"), *unpaused_due_queries(self.fleet, self.now_ms)]
+            case "overdue":
+                return [FindJobs("overdue", max_ms=self.now_ms)]
+            case "paused":
+                held = [FindJobs("due", handler) for handler in sorted(self.fleet.paused_handlers(self.now_ms))]
+                return [FindJobs("paused", min_ms=self.now_ms + 1), *held]
+            case "failed" if self._awaits_registration:
+                return [FindJobs("code"), FindJobs("failed")]
+            case "lost":
+                return [FindJobs("lost", min_ms=self.now_ms - conditions.RECENT_LOSS_MS)]
+            case "blocked":
+                return [FindJobs("running")]
+            case _:
+                return [FindJobs(job_filter)]
 
     @cached_property
-    def _unindexed(self) -> dict[str, DefinedJob | None]:
-        """The jobs whose index entries cannot be trusted, by name in order. Unreadable ones map to None."""
-        names = self.fleet.listed_jobs()
-        if not any(holders_of(instance) for instance in self.fleet.instances):
-            names.update(self._store.indexed_jobs(FindJobs("code"), timeout=self._timeout))
-        jobs: dict[str, DefinedJob | None] = dict.fromkeys(sorted(names))
-        return jobs | {job.state.job: job for job in self.read(jobs)}
+    def _is_crowded(self) -> bool:
+        return is_crowded(self.store, self.fleet, self.now_ms, self.timeout)
+
+    def _names(self, job_filter: JobFilter, search: str, budget: int) -> Iterator[str]:
+        """Yield the matching names, examining at most `budget` members of each index."""
+        term = search.casefold()
+        names = (name for name in self.candidates(self._queries(job_filter), budget) if term in name.casefold())
+        if not self._needs_verification(job_filter):
+            return names
+        return (job.state.job for job in self.read(names) if _MATCHES[job_filter](job, self.now_ms))

@@ -10,25 +10,33 @@ slots.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from datetime import datetime
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 
-from leaselib._model.metadata import ActionRecord, EntryKind, RunKey, skip_invalid
-from leaselib._model.requests import PutEntry
+from leaselib._model.metadata import ActionRecord, EntryKind, skip_invalid
+from leaselib._model.requests import FindJobs
 from leaselib._monitoring import conditions
+from leaselib._monitoring.causes import format_utc, overdue_cause
 from leaselib._monitoring.conditions import MissedSlots
 from leaselib._monitoring.definitions import DefinedJob
 from leaselib._monitoring.housekeeping import clean_up, corrections
-from leaselib._monitoring.scan import BATCH_SIZE, Position, Scan, Walk
+from leaselib._monitoring.scan import BATCH_SIZE, Position, Scan, Walk, batches
+from leaselib._monitoring.sources import is_crowded, unpaused_due_queries
 from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.logs import get_logger
+from leaselib.errors import StoreError
 from leaselib.stores import Store
+
+_log = get_logger("leaselib.scheduler")
 
 GIVE_UP_MS = 60_000
 """The time after which the caller should abandon a scan."""
 CATCH_UP_ALLOWANCE_MS = 30_000
 """How long an instance that has just started gets to catch up before the slots in question are reported."""
 DEFAULT_CATCH_UP_MS = 300_000
+MAX_SEPARATE_WAITING = 5
+"""If more jobs of one handler are only waiting for a worker, a scan reports them as one."""
 
 _REPORTED_OVERDUE = "reported"  # The metadata key for the latest slot that was reported as overdue.
 _REPORTED_BLOCKED = "reported_blocked"  # The metadata key for the slot of the last run that was reported as blocking.
@@ -50,9 +58,10 @@ def find_overdue(store: Store, should_continue: Callable[[], bool]) -> Iterator[
     """
     with store.temporary_connections():
         scan = Scan(store, should_continue)
+        for warning in scan.fleet.warnings(scan.now_ms):
+            _log.warning("%s", warning)
         try:
-            for names in _candidates(scan):
-                yield from _report_overdue(scan, names)
+            yield from _report_all(scan)
             clean_up(scan)
         finally:
             scan.save()
@@ -72,8 +81,48 @@ def find_blocked(store: Store, should_continue: Callable[[], bool]) -> Iterator[
             scan.save()
 
 
+def _report_all(scan: Scan) -> Iterator[Report]:
+    """Yield the reports of each batch. Those of stored jobs that only wait for a worker come last, summarized."""
+    waiting: dict[str, list[Report]] = defaultdict(list)
+    try:
+        for names in _candidates(scan):
+            for report, waits_for_worker in _report_overdue(scan, names):
+                if waits_for_worker and report.handler is not None:
+                    waiting[report.handler].append(report)
+                else:
+                    yield report
+    except StoreError:
+        yield from _summarize(waiting)  # They are marked as reported already.
+        raise
+    yield from _summarize(waiting)
+
+
+def _summarize(waiting: Mapping[str, list[Report]]) -> Iterator[Report]:
+    for reports in waiting.values():
+        if len(reports) <= MAX_SEPARATE_WAITING:
+            yield from reports
+        else:
+            oldest = min(reports, key=lambda report: report.slot_ms)
+            others = f"At least {len(reports) - 1:,} other jobs of this handler are overdue for the same reason."
+            yield oldest._replace(reason=f"{oldest.reason} {others}")
+
+
 def _candidates(scan: Scan) -> Iterator[list[str]]:
     """Yield batches of jobs that may be overdue, and advance the scan's positions."""
+    crowded = is_crowded(scan.store, scan.fleet, scan.now_ms)
+    yield from _beside_paused_handlers(scan) if crowded else _from_overdue_index(scan)
+
+    # The index can hold a time from before an operator's change.
+    actions = scan.store.list_entries(EntryKind.AUDIT, scan.progress.scanned_ms - GIVE_UP_MS)
+    changed = {action.job for action in skip_invalid(ActionRecord.decode, [entry.text for entry in actions])}
+    for names in batches(sorted(changed)):
+        if not scan.should_continue():
+            return
+        yield names
+    scan.progress.scanned_ms = scan.now_ms
+
+
+def _from_overdue_index(scan: Scan) -> Iterator[list[str]]:
     progress = scan.progress
     previous = min(progress.frontier, Position(scan.now_ms))  # The store's clock may have been set back.
     frontier = Walk(scan, "overdue", previous, scan.now_ms)
@@ -86,29 +135,35 @@ def _candidates(scan: Scan) -> Iterator[list[str]]:
     yield from recheck
     progress.recheck = recheck.position_or_start()
 
-    # The index misses the jobs of older releases, and can hold a time from before an operator's change.
-    actions = scan.store.list_entries(EntryKind.AUDIT, progress.scanned_ms - GIVE_UP_MS)
-    changed = {action.job for action in skip_invalid(ActionRecord.decode, [entry.text for entry in actions])}
-    names = sorted(changed | scan.fleet.listed_jobs())
-    for start in range(0, len(names), BATCH_SIZE):
-        if not scan.should_continue():
-            return
-        yield names[start : start + BATCH_SIZE]
-    progress.scanned_ms = scan.now_ms
+
+def _beside_paused_handlers(scan: Scan) -> Iterator[list[str]]:
+    """Yield the jobs in code, each other handler's oldest jobs, and some that have just become overdue.
+
+    The last group reveals handlers that no known instance has. The frontier stays where it is until the pause ends.
+    """
+    code = Walk(scan, "code", scan.progress.beside_pause)
+    yield from code
+    scan.progress.beside_pause = code.position_or_start()
+    recent = FindJobs("overdue", min_ms=scan.progress.scanned_ms, max_ms=scan.now_ms)
+    for query in (*unpaused_due_queries(scan.fleet, scan.now_ms), recent):
+        if scan.should_continue():
+            yield [member.job for member in scan.store.send_request(query._replace(limit=BATCH_SIZE)).jobs]
 
 
-def _report_overdue(scan: Scan, names: list[str]) -> list[Report]:
+def _report_overdue(scan: Scan, names: list[str]) -> list[tuple[Report, bool]]:
+    """Mark the overdue jobs as reported. Return each one's report, and whether it only waits for a worker."""
     found = []
     updates = []
     for job in scan.read(names):
         changes = corrections(job, scan.now_ms)
         missed = conditions.missed_slots(job, scan.now_ms)
         if missed and _is_news(job, missed) and not _is_about_to_catch_up(job, missed, scan.now_ms):
-            found.append(Report(job.state.job, missed.latest_ms, _explain(job, missed), job.handler))
+            cause = overdue_cause(job, missed)
+            found.append((Report(job.state.job, missed.latest_ms, cause.text, job.handler), cause.waits_for_worker))
             changes[_REPORTED_OVERDUE] = missed.latest_ms
         updates.append((job, changes))
     updated = scan.update(updates)
-    return _not_reported_by_older_release(scan, (overdue for overdue in found if overdue.job in updated))
+    return [(report, waits) for report, waits in found if report.job in updated]
 
 
 def _is_news(job: DefinedJob, missed: MissedSlots) -> bool:
@@ -130,44 +185,12 @@ def _is_about_to_catch_up(job: DefinedJob, missed: MissedSlots, now_ms: int) -> 
     return conditions.is_waiting_one_off(job) or min(starts_ms) - missed.latest_ms <= catch_up_ms
 
 
-def _not_reported_by_older_release(scan: Scan, found: Iterable[Report]) -> list[Report]:
-    """Also write the markers that older releases use, if any of them takes part in the election."""
-    slots = list(found)
-    if not scan.fleet.runs_older_release:
-        return slots
-    markers = [PutEntry(EntryKind.OVERDUE, RunKey(slot.job, slot.slot_ms).encode(), "-") for slot in slots]
-    return [slot for slot, existed in zip(slots, scan.store.send_requests(markers), strict=True) if not existed]
-
-
-def _explain(job: DefinedJob, missed: MissedSlots) -> str:
-    """Return the likely cause of an overdue slot."""
-    subject = "this job" if job.stored is None else f"the handler {job.stored.handler!r}"
-    if not job.instances:
-        return f"No running instance has {subject}."
-    last = max(job.instances, key=lambda instance: instance.seen)
-    running = job.running_instances
-    if not running:
-        ending = "shut down" if last.stopped else "was last seen"
-        return f"No running instance has {subject}; {last.name} {ending} at {_format_utc(last.seen)}."
-    first_start = min(instance.since for instance in running)
-    if missed.latest_ms < to_ms(first_start):
-        return f"No instance with {subject} was running at the time. One started at {_format_utc(first_start)}."
-    return (
-        f"No instance started this run. The instances with {subject} ({len(running)}) may be busy or unable to "
-        f"reach the store; {last.name} was last seen at {_format_utc(last.seen)}."
-    )
-
-
 def _unreported_blockage(job: DefinedJob, now_ms: int) -> Report | None:
     blockage = conditions.blockage(job, now_ms)
     if blockage is None or job.state.metadata.get(_REPORTED_BLOCKED) == blockage.run.slot_ms:
         return None
     reason = (
-        f"This run on {blockage.run.runner} has kept every slot since {_format_utc(from_ms(blockage.since_ms))} from "
+        f"This run on {blockage.run.runner} has kept every slot since {format_utc(from_ms(blockage.since_ms))} from "
         "starting. If it hangs, cancel it or restart that instance, and set max_runtime."
     )
     return Report(job.state.job, blockage.run.slot_ms, reason, job.handler)
-
-
-def _format_utc(time: datetime) -> str:
-    return f"{time:%Y-%m-%d %H:%M:%S} UTC"

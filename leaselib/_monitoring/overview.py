@@ -5,18 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime, timedelta
 
-from leaselib._model.fleet import Fleet
+from leaselib._model.fleet import is_active
 from leaselib._model.metadata import Progress, RunKey
 from leaselib._model.records import JobState, optional_time
 from leaselib._model.views import Instance, JobStatus, Run
 from leaselib._monitoring import conditions
-from leaselib._monitoring.definitions import DefinedJob, define, read_schedule
-from leaselib._monitoring.views import JobView, ProgressView
+from leaselib._monitoring.causes import overdue_cause
+from leaselib._monitoring.definitions import DefinedJob, define, read_fleet, read_schedule
+from leaselib._monitoring.failures import JobFailure, count_queued_reruns, read_failures
+from leaselib._monitoring.views import JobView, LostSlotsView, ProgressView, pause_view
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.errors import StoreError
 from leaselib.stores import COUNTED_RUNS, Store
 
-__all__ = ["job_names", "overview", "read_schedule", "run_histories"]
+__all__ = ["overview", "read_schedule", "run_histories"]
 
 MAX_PROGRESS_TEXT_LENGTH = 200
 
@@ -44,32 +46,27 @@ def overview(
     Raises:
         StoreError: The store cannot be read.
     """
-    if instances is None:
-        instances = store.instances(timeout=timeout)
     if names is None:
-        names = job_names(store, instances, timeout=timeout)
+        names = store.jobs(timeout=timeout)
     if not names:
         return []
     if now is None:
         now = store.now(timeout=timeout)
-    fleet = Fleet(instances)
+    fleet = read_fleet(store, instances, timeout)
     states = store.job_states(names, COUNTED_RUNS, timeout)
     reports = _read_progress(store, states.values(), timeout)
+    jobs = {name: define(state, fleet) for name, state in states.items()}
+    failed = [job.state for job in jobs.values() if isinstance(job, DefinedJob) and conditions.has_failed(job)]
+    failures = read_failures(store, failed, timeout)
     read_ms = to_ms(store.now(timeout=timeout))  # A job may have been resumed since `now`.
     views = []
-    for name, state in states.items():
-        job = define(state, fleet)
+    for name, job in jobs.items():
         if isinstance(job, StoreError):
             unreadable = DefinedJob(state=JobState(name), versions=(), instances=[], since_ms=0)
-            views.append(_build_view(unreadable, JobStatus(name, error=str(job)), reports, now))
+            views.append(_build_view(unreadable, JobStatus(name, error=str(job)), reports, None, now))
         else:
-            views.append(_build_view(job, job.state.to_status(read_ms), reports, now))
+            views.append(_build_view(job, job.state.to_status(read_ms), reports, failures.get(name), now))
     return views
-
-
-def job_names(store: Store, instances: Iterable[Instance], *, timeout: float = 10.0) -> list[str]:
-    """Return the sorted names of all jobs. For a store with many jobs, use `listing.job_page` instead."""
-    return sorted(Fleet(instances).listed_jobs().union(store.jobs(timeout=timeout)))
 
 
 def run_histories(store: Store, names: list[str], limit: int, *, timeout: float = 10.0) -> dict[str, tuple[Run, ...]]:
@@ -89,15 +86,19 @@ def _read_progress(store: Store, states: Iterable[JobState | StoreError], timeou
     return store.progress_reports(since_ms, timeout=timeout)
 
 
-def _build_view(job: DefinedJob, status: JobStatus, reports: dict[RunKey, Progress], now: datetime) -> JobView:
-    metadata = job.state.metadata
+def _build_view(
+    job: DefinedJob, status: JobStatus, reports: dict[RunKey, Progress], failure: JobFailure | None, now: datetime
+) -> JobView:
+    facts = job.state.facts
     now_ms = to_ms(now)
+    is_held = is_active(job.handler_pause, now_ms) and facts.due_ms is not None
+    handler_paused = pause_view(job.handler_pause) if is_held else None
     missed = conditions.missed_slots(job, now_ms)
     blockage = conditions.blockage(job, now_ms)
     return JobView(
         name=status.job,
         schedule=job.schedule_text,
-        next=optional_time(_next_slot_ms(job, status, now_ms)),
+        next=optional_time(conditions.next_slot_ms(job, now_ms)),
         overdue=from_ms(missed.latest_ms) if missed else None,
         overdue_since=from_ms(missed.first_ms) if missed else None,
         versions=job.versions,
@@ -106,38 +107,32 @@ def _build_view(job: DefinedJob, status: JobStatus, reports: dict[RunKey, Progre
         progress=_progress_by_slot(status.unfinished, reports, now),
         counts=dict(status.counts),
         skipped=status.skipped,
-        paused=status.paused,
+        paused=status.paused or handler_paused,
         rescheduled=status.rescheduled,
         error=status.error,
-        steered_ms=conditions.override_changed_ms(metadata),
+        steered_ms=conditions.override_changed_ms(job),
         defined_at=from_ms(job.since_ms) if job.versions else None,
         failed=conditions.has_failed(job),
-        failures=tuple(from_ms(slot_ms) for slot_ms in reversed(metadata.get("failures", []))),
+        failures=tuple(from_ms(slot_ms) for slot_ms in reversed(facts.failure_slots)),
         blocked_since=from_ms(blockage.since_ms) if blockage else None,
-        removed=job.dropped or ("removed" in metadata and not job.versions),
+        removed=job.dropped,
         handler=job.handler,
         kwargs=job.stored.kwargs if job.stored else None,
-        finished=job.stored is not None and "due" not in metadata and not status.unfinished,
-        missed=conditions.was_missed(job),
-        expires=optional_time(metadata.get("expires")),
+        finished=job.stored is not None and facts.due_ms is None and not status.unfinished,
+        missed=conditions.was_missed(job.state),
+        expires=optional_time(facts.expires_ms),
+        last_error=failure.error if failure else None,
+        overdue_cause=overdue_cause(job, missed).text if missed else None,
+        unrunnable=facts.unrunnable_cause,
+        lost=tuple(
+            LostSlotsView(from_ms(lost.first_ms), from_ms(lost.last_ms), lost.reason, lost.slot_count)
+            for lost in reversed(facts.lost)
+        ),
+        lost_at=optional_time(facts.lost_at_ms),
+        queued_reruns=count_queued_reruns(job.state, now_ms),
+        handler_paused=handler_paused,
+        blocked_on=tuple(sorted(instance.name for instance in job.hung_instances)),
     )
-
-
-def _next_slot_ms(job: DefinedJob, status: JobStatus, now_ms: int) -> int | None:
-    if job.stored is None and not job.running_instances:
-        return None
-    if status.paused is None:
-        after_ms = now_ms
-    elif status.paused.until is not None:
-        after_ms = to_ms(status.paused.until) - 1  # A slot exactly at the end of the pause runs.
-    else:
-        return None
-    due_ms = job.state.metadata.get("due")
-    if conditions.is_waiting_one_off(job):
-        return due_ms
-    if job.schedule is None:
-        return due_ms if due_ms is not None and due_ms > after_ms else None
-    return job.schedule.next_ms(after_ms)
 
 
 def _progress_by_slot(

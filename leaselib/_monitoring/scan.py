@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any, NamedTuple
 
 from leaselib._model.enums import IndexName
-from leaselib._model.fleet import Fleet
 from leaselib._model.metadata import Entry, EntryKind, skip_invalid
 from leaselib._model.registry import LAST_WRITER_KEY
 from leaselib._model.requests import FindJobs, PutEntry, UpdateJobMetadata
 from leaselib._model.rules import MAX_TIME_MS, MIN_TIME_MS
-from leaselib._monitoring.definitions import DefinedJob, define
+from leaselib._monitoring.definitions import DefinedJob, define, read_fleet
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
 from leaselib.stores import Store
@@ -47,6 +46,7 @@ class ScanProgress:
         recheck: The next job to read again in the `overdue` index.
         running: The next job to read in the `running` index.
         code: The next job to tidy in the `code` index.
+        beside_pause: The next job to read in the `code` index while a paused handler crowds the `overdue` index.
         tidied_for: The digest of the circumstances under which the current or last pass over `code` began.
     """
 
@@ -55,13 +55,15 @@ class ScanProgress:
     recheck: Position = START
     running: Position = START
     code: Position = START
+    beside_pause: Position = START
     tidied_for: str = ""
 
     @classmethod
     def decode(cls, entry: Entry) -> ScanProgress:
         """Parse an entry, or raise one of `DECODE_ERRORS`."""
         fields = json.loads(entry.text)
-        positions = {key: Position(*map(int, fields[key])) for key in ("frontier", "recheck", "running", "code")}
+        keys = ("frontier", "recheck", "running", "code", "beside_pause")
+        positions = {key: Position(*map(int, fields.get(key, START))) for key in keys}
         return cls(scanned_ms=int(fields["scanned_ms"]), tidied_for=str(fields["tidied_for"]), **positions)
 
 
@@ -72,7 +74,7 @@ class Scan:
         self.store = store
         self._should_continue = should_continue
         self._abandoned = False
-        self.fleet = Fleet(store.instances())
+        self.fleet = read_fleet(store)
         self.now_ms = to_ms(store.now())
         entries = [entry for entry in store.list_entries(EntryKind.OVERDUE_SCAN) if entry.name == _PROGRESS_ENTRY]
         self.progress = next(skip_invalid(ScanProgress.decode, entries), ScanProgress())
@@ -90,7 +92,7 @@ class Scan:
         """
         states = self.store.job_states(names, 1)
         if refresh_fleet:
-            self.fleet = Fleet(self.store.instances())
+            self.fleet = read_fleet(self.store)
         jobs = [define(state, self.fleet) for state in states.values()]
         return [job for job in jobs if isinstance(job, DefinedJob)]
 
@@ -153,3 +155,8 @@ class Walk:
     def position_or_start(self) -> Position:
         """Return where the next walk begins if walks cycle through the index."""
         return START if self.finished else self.position
+
+
+def batches(names: Sequence[str]) -> Iterator[list[str]]:
+    """Split names into consecutive groups of at most `BATCH_SIZE`."""
+    return (list(names[start : start + BATCH_SIZE]) for start in range(0, len(names), BATCH_SIZE))

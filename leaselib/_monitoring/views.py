@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any
 
+from leaselib._model.metadata import Pause
+from leaselib._model.records import optional_time
 from leaselib._model.views import Override, Run, Skip
 from leaselib._util.clock import from_ms
 
@@ -39,6 +41,23 @@ class ProgressView:
     def part(self) -> float | None:
         """An alias of `fraction`."""
         return self.fraction
+
+
+@dataclass(frozen=True, slots=True)
+class LostSlotsView:
+    """Consecutive slots that were due but never started.
+
+    Attributes:
+        first: The first of the slots.
+        last: The last of the slots.
+        reason: `busy`, `missed` or `late`.
+        count: The number of slots.
+    """
+
+    first: datetime
+    last: datetime
+    reason: str
+    count: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +106,7 @@ class JobView:
         progress: The progress of the unfinished runs that report it, by slot.
         counts: The number of runs with each status among the last 100.
         skipped: The latest skipped slot.
-        paused: The active pause.
+        paused: The active pause of the job, or else that of its handler.
         rescheduled: The active schedule override.
         error: Why the job's records cannot be read, if so.
         steered_ms: `override_changed_at` in milliseconds since the Unix epoch, or 0.
@@ -101,6 +120,14 @@ class JobView:
         finished: Whether a stored job has no further slot and no unfinished run.
         missed: Whether the last slot of a stored job was given up because it was too late.
         expires: When a finished or removed job can be deleted with its runs.
+        last_error: The first line of the error, if the job counts as failed.
+        overdue_cause: Why the overdue slot has probably not started.
+        unrunnable: Why some instance with a stored job's handler cannot call it, such as an unknown argument.
+        lost: The most recent slots that were due but never started and have not been rerun, newest first.
+        lost_at: When the last of them was given up.
+        queued_reruns: The number of reruns that are waiting for their turn.
+        handler_paused: The active pause of a waiting stored job's handler.
+        blocked_on: The instances that do not start the job, because too many of its calls are hung.
     """
 
     name: str
@@ -128,6 +155,19 @@ class JobView:
     finished: bool = False
     missed: bool = False
     expires: datetime | None = None
+    last_error: str | None = None
+    overdue_cause: str | None = None
+    unrunnable: str | None = None
+    lost: tuple[LostSlotsView, ...] = ()
+    lost_at: datetime | None = None
+    queued_reruns: int = 0
+    handler_paused: Override | None = None
+    blocked_on: tuple[str, ...] = ()
+
+    @property
+    def has_own_pause(self) -> bool:
+        """Whether the job itself is paused, whether or not its handler is."""
+        return self.paused is not None and self.paused is not self.handler_paused
 
     @property
     def definitions_differ(self) -> bool:
@@ -148,3 +188,10 @@ class JobView:
     def override_changed_at(self) -> datetime | None:
         """The end of the last pause or the last schedule change, whichever is later. Earlier slots are not due."""
         return from_ms(self.steered_ms) if self.steered_ms else None
+
+
+def pause_view(pause: Pause | None) -> Override | None:
+    """Convert a stored pause to its public form."""
+    if pause is None:
+        return None
+    return Override(from_ms(pause.since_ms), by=pause.actor, why=pause.reason, until=optional_time(pause.until_ms))

@@ -7,7 +7,6 @@ from datetime import timedelta
 from typing import NamedTuple
 
 from leaselib import ConfigurationError, Run, Store
-from leaselib._model.fleet import Fleet, holders_of
 from leaselib._model.requests import FindJobs
 from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.overview import overview, run_histories
@@ -51,9 +50,9 @@ def read_samples(store: Store, timeout_s: float) -> Iterator[Sample]:
     fleet = listing.fleet
     yield Sample(name="leaselib_instances", value=len(fleet.running))
 
-    names = fleet.listed_jobs().union(store.indexed_jobs(FindJobs("code"), timeout=timeout_s))
+    names = set(store.indexed_jobs(FindJobs("code"), timeout=timeout_s))
     views = overview(store, sorted(names), fleet.instances, from_ms(listing.now_ms), timeout=timeout_s)
-    jobs = [job for job in views if _is_current(job, fleet)]
+    jobs = [job for job in views if _is_current(job)]
     successes = _last_successes(store, jobs, timeout_s)
     for job in jobs:
         for name, value in _job_gauges(job, successes.get(job.name)):
@@ -61,19 +60,8 @@ def read_samples(store: Store, timeout_s: float) -> Iterator[Sample]:
     yield from map(Sample._make, handler_gauges(store, listing, timeout_s))
 
 
-def _is_current(job: JobView, fleet: Fleet) -> bool:
-    if job.removed or job.handler is not None or not (job.versions or job.last or job.paused):
-        return False
-    return job.has_instance or not _was_dropped_from_job_lists(job.name, fleet)
-
-
-def _was_dropped_from_job_lists(job: str, fleet: Fleet) -> bool:
-    """Return whether an older release has been redeployed without the job, even if it is down as well by now."""
-    if not any(job in group[0].jobs for group in fleet.job_lists):
-        return False
-    instances = [instance for instance in fleet.instances if not holders_of(instance)]  # Most recently seen first.
-    position, owner = next((index, one) for index, one in enumerate(instances) if job in one.jobs)
-    return any(not owner.jobs.keys().isdisjoint(newer.jobs) for newer in instances[:position])
+def _is_current(job: JobView) -> bool:
+    return not job.removed and job.handler is None and bool(job.versions or job.last or job.paused)
 
 
 def _job_gauges(job: JobView, last_success: Run | None) -> Iterator[tuple[str, float]]:

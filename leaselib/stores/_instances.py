@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import cached_property
@@ -12,8 +11,6 @@ from leaselib._model.metadata import Entry, InstanceInfo, JobMetadata, skip_inva
 from leaselib._model.registry import Registration, registration_of, registrations_of
 from leaselib._model.views import Instance
 from leaselib._util.clock import from_ms
-
-JobDefinitions = Mapping[str, Mapping[str, Any]]
 
 
 class Registry:
@@ -76,11 +73,8 @@ def decode_reports(entries: list[Entry]) -> list[tuple[InstanceInfo, int]]:
     return list(skip_invalid(lambda entry: (InstanceInfo.decode(entry), entry.at_ms), reversed(entries)))
 
 
-def build_instances(
-    reports: list[tuple[InstanceInfo, int]], job_lists: list[Entry], registry: Registry, now_ms: int
-) -> list[Instance]:
-    """Combine presence reports with the registry or, for an older release, with its job list."""
-    lists = dict(skip_invalid(_decode_job_list, job_lists))
+def build_instances(reports: list[tuple[InstanceInfo, int]], registry: Registry, now_ms: int) -> list[Instance]:
+    """Combine presence reports with the registry."""
 
     def build(report: tuple[InstanceInfo, int]) -> Instance:
         info, seen_ms = report
@@ -91,17 +85,12 @@ def build_instances(
             since=from_ms(info.since_ms),
             seen=from_ms(seen_ms),
             alive=info.is_alive(seen_ms, now_ms),
-            jobs=lists.get(info.jobs_digest, {}) if info.group is None else RegisteredJobs(info, registry),
+            jobs={} if info.group is None else RegisteredJobs(info, registry),
             stopped=info.stopped,
             report=info,
         )
 
     return _mark_restarted(list(skip_invalid(build, reports)))
-
-
-def _decode_job_list(entry: Entry) -> tuple[str, JobDefinitions]:
-    jobs = json.loads(entry.text)
-    return entry.name, {job: definition for job, definition in jobs.items() if isinstance(definition, dict)}
 
 
 def _mark_restarted(instances: list[Instance]) -> list[Instance]:

@@ -1,25 +1,22 @@
 """Overdue detection, progress reports and the dashboard work on every store."""
 
-import json
 import re
 
 from leaselib import At
-from leaselib._model.metadata import EntryKind, InstanceInfo, Progress, RunKey
+from leaselib._model.metadata import EntryKind, Progress, RunKey
 from leaselib._model.requests import PutEntry
 from leaselib._monitoring.listing import job_page
 from leaselib._monitoring.overdue import find_overdue
 from leaselib.dashboard import dashboard
 from leaselib.stores import NotInitializedError
 from tests.support.dashboard import fetch
+from tests.support.instance_info import register_instance
 from tests.support.job_records import HOUR, Records
 
 
 def test_overdue_slot_is_reported_by_only_one_of_two_concurrent_scans(driver):
     jobs = ["job", "schönes 'job'"]
-    definitions = json.dumps({job: {"schedule": "every 1 h"} for job in jobs})
-    info = InstanceInfo(name="crashed", version="1", workers=1, since_ms=driver.slot_ms(), jobs_digest="digest")
-    driver.store.send_request(PutEntry(EntryKind.JOB_DEFINITIONS, info.jobs_digest, definitions))
-    driver.store.send_request(PutEntry(EntryKind.INSTANCES, info.entry_name, info.encode()))
+    register_instance(driver.store, "crashed", dict.fromkeys(jobs, "every 1 h"), driver.slot_ms())
     driver.clock.advance(7200)
     reports = []
 

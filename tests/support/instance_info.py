@@ -2,18 +2,41 @@
 
 import json
 
-from leaselib._model.metadata import EntryKind, RunKey
-from leaselib._model.requests import PutEntry
+from leaselib._model.metadata import EntryKind, RunKey, short_digest
+from leaselib._model.registry import newest_registration, registrations_of
+from leaselib._model.requests import PutEntry, UpdateJobMetadata
+from leaselib._monitoring.definitions import read_schedule
 from leaselib._util.clock import to_ms
 
 
 def register_instance(store, name, jobs, since_ms, **extra_fields):
-    """Store an instance's presence report. `jobs` maps each name to a schedule text or a complete definition."""
+    """Store an instance's report and register its jobs. `jobs` maps each name to a schedule text or a definition."""
     definitions = {job: value if isinstance(value, dict) else {"schedule": value} for job, value in jobs.items()}
-    text = json.dumps(definitions, sort_keys=True)  # The text also serves as its own digest.
-    report = {"version": "0.1.0", "workers": 4, "since": since_ms, "jobs": text, **extra_fields}
-    entries = [PutEntry(EntryKind.JOB_DEFINITIONS, text, text), PutEntry(EntryKind.INSTANCES, name, json.dumps(report))]
-    store.send_requests(entries, 5)
+    group = short_digest(json.dumps(definitions, sort_keys=True))
+    related = set()
+    for job, state in store.job_states(definitions, 0).items():
+        registrations = registrations_of(getattr(state, "metadata", {}))
+        related.update(registrations)
+        if group not in registrations:
+            _register(store, job, definitions[job], group, newest_registration(registrations.values()), since_ms)
+    report = {"version": "0.2.0", "workers": 4, "since": since_ms, "jobs": "", "group": group, "job_count": len(jobs)}
+    report |= {"related": sorted(related - {group}), **extra_fields}
+    store.send_request(PutEntry(EntryKind.INSTANCES, name, json.dumps(report)), 5)
+
+
+def _register(store, job, definition, group, previous, since_ms):
+    changes = {f"registered:{group}": [json.dumps(definition, sort_keys=True), since_ms, since_ms]}
+    changes |= {"overdue_after": definition.get("max_late_ms", 60_000) + 15_000, "removed": None, "expires": None}
+    if previous is None or previous.fields()["schedule"] != definition["schedule"]:
+        schedule = read_schedule(definition["schedule"])
+        changes |= {"since": since_ms, "due": schedule and schedule.next_ms(since_ms - 1)}
+    store.send_request(UpdateJobMetadata.of(job, changes), 5)
+
+
+def report_unsupported_instance(store, name):
+    """Store the report of an instance from before jobs were registered. It has no group."""
+    report = {"version": "0.1.0", "workers": 4, "since": to_ms(store.now()), "jobs": "digest"}
+    store.send_request(PutEntry(EntryKind.INSTANCES, name, json.dumps(report)), 5)
 
 
 def report_progress(store, job, slot, done, total, text="", *, runner_time_ms=0):

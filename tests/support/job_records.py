@@ -4,7 +4,7 @@ import json
 from datetime import datetime, timedelta, timezone
 
 from leaselib import MemoryStore
-from leaselib._model.metadata import EntryKind, InstanceInfo
+from leaselib._model.metadata import EntryKind, InstanceInfo, Pause
 from leaselib._model.registry import StoredDefinition
 from leaselib._model.requests import PutEntry, UpdateJobMetadata
 from leaselib._monitoring.definitions import read_schedule
@@ -62,18 +62,25 @@ class Records:
         times = {"since": now_ms, "due": due_ms, "overdue_after": 75_000 + max(0, now_ms - due_ms)}
         self.update(job, stored=stored, version="1", handler=handler, retention=3_600_000, **times)
 
+    def lose(self, job, slot, reason="missed"):
+        self.update(job, lost=[[to_ms(slot), to_ms(slot), reason, 1]], lost_at=self.wall_ms())
+
+    def pause_handler(self, handler, until=None):
+        pause = Pause(until and to_ms(until), self.wall_ms(), "ann", "")
+        self.store.send_request(PutEntry(EntryKind.HANDLER_PAUSES, handler, pause.encode()))
+
     def update(self, job, **changes):
         self.store.send_request(UpdateJobMetadata.of(job, changes))
 
     def metadata(self, job):
         return self.store.job_states([job], 0)[job].metadata
 
-    def run(self, job, status="success", lease=30):
-        """Start a run now without moving the due slot, as an older release does. None leaves it unfinished."""
+    def run(self, job, status="success", lease=30, error=None):
+        """Start a run now without moving the due slot. None leaves it unfinished."""
         token = f"{job} {self.now}"
         assert self.store.claim(job, self.now, token, "a", lease=lease).outcome == "won"
         if status is not None:
-            assert self.store.finish(job, self.now, token, status)
+            assert self.store.finish(job, self.now, token, status, error)
         return job, self.now, token
 
     def scan(self):

@@ -1,15 +1,15 @@
 """What the background scan removes from a store, and what it must leave."""
 
+import itertools
+
 import pytest
 
 from leaselib import At, Every, MemoryStore, Scheduler, overview
-from leaselib._model.metadata import EntryKind
 from leaselib._model.registry import registrations_of
 from leaselib._monitoring import housekeeping, scan
 from leaselib._monitoring.listing import job_page
 from tests.support.fast_polling import override_timing
-from tests.support.instance_info import register_instance
-from tests.support.job_records import HOUR, HOURLY, START
+from tests.support.job_records import HOUR, START
 from tests.support.waiting import until
 
 
@@ -27,21 +27,84 @@ def deploy(records, ending="stop"):
     records.set_time(0, 15)
 
 
-def test_dropped_job_is_unlisted_at_once_and_deleted_after_a_day(records):
+def test_dropped_job_is_hidden_at_once_and_deleted_after_30_days(records):
     records.register("dropped")
     records.run("dropped")
     deploy(records)
     assert overview(records.store, ["dropped"])[0].removed
     assert records.scan() == {}
     assert listed(records) == records.store.jobs() == ["kept"]
-    assert not records.store.has_job("dropped")
     assert list(registrations_of(records.metadata("kept"))) == ["v2"]
-    records.set_time(24)
-    records.scan()
+    records.set_time(30 * 24)
+    assert list(records.scan()) == ["kept 29 days, 23:00:00"]
     assert len(records.store.runs("dropped")) == 1
-    records.set_time(24, 16)
+    assert overview(records.store, ["dropped"])[0].removed
+    records.set_time(30 * 24, 16)
+    records.scan()
     records.scan()
     assert (records.store.runs("dropped"), records.metadata("dropped")) == ([], {})
+
+
+def test_hiding_a_job_changes_nothing_that_decides_what_runs(records):
+    records.register("dropped")
+    records.run("dropped")
+    records.update("dropped", changed=1)
+    records.store.reschedule("dropped", "every 2 h")
+    before = records.metadata("dropped")
+    deploy(records)
+    for hour in (0, 5, 29 * 24):
+        records.set_time(hour, 20)
+        records.scan()
+        after = dict(records.metadata("dropped"))
+        assert after.pop("removed") < after.pop("expires")
+        assert after | {"due": None} == before | {"due": None}
+
+
+def test_paused_job_is_hidden_only_after_its_pause_has_ended(records):
+    records.register("dropped")
+    records.store.pause(None)
+    deploy(records)
+    records.set_time(100 * 24)
+    records.scan()
+    assert job_page(records.store, "paused").names == ["dropped"]
+    assert records.store.resume(None) == ["dropped"]
+    records.set_time(100 * 24 + 1)
+    records.scan()
+    assert listed(records) == ["kept"]
+
+
+@pytest.mark.parametrize("job", [None, "dropped"])
+def test_pause_and_resume_reach_a_hidden_job(records, job):
+    records.register("dropped")
+    deploy(records)
+    records.scan()
+    assert "dropped" in records.store.pause(job)
+    assert "dropped" in records.store.resume(None)
+
+
+def test_holder_that_starts_during_the_scan_is_seen(records):
+    """The scan's first list of instances lacks both the rollback and the holder that it registers."""
+    records.register("dropped")
+    deploy(records)
+    stale = scan.Scan(records.store, lambda: True)
+    records.start("rollback", group="v0")
+    records.register("dropped", holder="v0")
+    records.register("kept", holder="v0")
+    records.set_time(0, 16)
+    records.register("kept", holder="v2")
+    housekeeping.clean_up(stale)
+    assert listed(records) == ["dropped", "kept"]
+    assert list(registrations_of(records.metadata("kept"))) == ["v0", "v2"]
+
+
+def test_newest_definition_stays_although_its_holder_is_gone(records):
+    records.register("job")
+    records.set_time(0, 1)
+    records.start("b", group="v2")
+    records.register("job", "every 2 h", holder="v2")
+    records.stop("b")
+    records.scan()
+    assert list(registrations_of(records.metadata("job"))) == ["v1", "v2"]
 
 
 def test_schedulers_remove_the_job_that_a_deploy_dropped():
@@ -75,13 +138,14 @@ def test_job_of_a_crashed_release_stays_and_its_registration_goes_after_an_hour(
 def test_job_that_is_registered_again_during_the_scan_is_not_removed(records, monkeypatch):
     records.register("dropped")
     deploy(records)
-    removal = housekeeping.removal
+    update = scan.Scan.update
 
-    def register_first(*arguments):
-        records.update("dropped", registrar="rollback")
-        return removal(*arguments)
+    def register_first(self, updates):
+        records.update("dropped", registrar=f"rollback {next(numbers)}")
+        return update(self, updates)
 
-    monkeypatch.setattr(housekeeping, "removal", register_first)
+    numbers = itertools.count()
+    monkeypatch.setattr(scan.Scan, "update", register_first)
     records.scan()
     assert listed(records) == ["dropped", "kept"]
 
@@ -97,25 +161,12 @@ def test_many_dropped_jobs_are_removed_over_several_scans(records, monkeypatch):
     assert listed(records) == ["kept"]
 
 
-@pytest.mark.parametrize(("stopped", "expected"), [(True, ["kept"]), (False, ["dropped", "kept"])])
-def test_job_list_of_an_older_release_is_retired_after_a_clean_upgrade(records, stopped, expected):
-    jobs = {"kept": HOURLY, "dropped": HOURLY}
-    register_instance(records.store, "old", jobs, records.wall_ms() - 1, ended=stopped)
-    records.register("kept")
-    records.set_time(0, 5)
-    records.scan()
-    assert listed(records) == expected
-    assert bool(records.store.list_entries(EntryKind.JOB_DEFINITIONS)) is not stopped
-
-
-def test_jobs_of_an_older_release_stay_until_its_successor_has_registered_all_jobs(records):
-    jobs = {"kept": HOURLY, "dropped": HOURLY}
-    register_instance(records.store, "old", jobs, records.wall_ms() - 1, ended=True)
-    records.run("dropped")
-    records.register("kept")
+def test_job_stays_listed_until_the_successor_has_registered_all_its_jobs(records):
+    records.register("dropped")
+    deploy(records)
     for registering, expected in [(True, ["dropped", "kept"]), (False, ["kept"])]:
-        records.running["a"] = records.running["a"]._replace(registering=registering)
-        records.set_time(0, 5)
+        records.running["b"] = records.running["b"]._replace(registering=registering)
+        records.set_time(0, 15)
         records.scan()
         assert listed(records) == expected
 
@@ -153,12 +204,3 @@ def test_restarts_grow_neither_the_views_nor_the_stored_reports(records):
     records.set_time(2)
     records.scan()
     assert len(records.store.instances()) == 4
-
-
-def test_outcome_of_a_run_by_an_older_release_reaches_the_failed_filter(records):
-    records.register("job")
-    records.run("job", "failed")
-    records.update("job", failed=None, failures=None)
-    assert overview(records.store)[0].failed
-    records.scan()
-    assert job_page(records.store, "failed").names == ["job"]

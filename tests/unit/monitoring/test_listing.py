@@ -9,34 +9,50 @@ from leaselib import At, overview
 from leaselib._model.metadata import EntryKind
 from leaselib._model.requests import GetJobStates, ListEntries, ListJobs
 from leaselib._monitoring import listing
-from leaselib._monitoring.listing import JobPage, job_counts, job_page
+from leaselib._monitoring.listing import JobListing, JobPage, job_counts, job_page
+from leaselib._monitoring.views import LostSlotsView
 from leaselib._util.clock import to_ms
-from tests.support.instance_info import register_instance
 from tests.support.job_records import HOUR, HOURLY, START, Records
 
 
-@pytest.mark.parametrize("release", ["current", "older"])
-def test_each_filter_finds_its_jobs(release):
-    records = Records()
-    jobs = ["failed", "healthy", "overdue", "paused", "running"]
-    if release == "older":
-        register_instance(records.store, "a", dict.fromkeys(jobs, HOURLY), records.wall_ms())
-    else:
-        records.start("a")
-        for job in jobs:
-            records.register(job)
+def test_each_filter_finds_its_jobs(records):
+    jobs = ["blocked", "failed", "healthy", "lost", "overdue", "paused"]
+    for job in jobs:
+        records.register(job, "every 1 s" if job == "blocked" else HOURLY)
+    records.put("stored", At(START + 9 * HOUR))
     records.store.pause("paused")
     records.store.pause("healthy", until=START + HOUR / 2)
     records.set_time(1)
     records.run("failed", "failed")
     records.run("healthy")
-    records.run("running", None, lease=1000)
-    if release == "older":
-        records.update("failed", failed=None, failures=None)
+    records.run("lost")
+    records.lose("lost", START)
+    records.run("blocked", None, lease=1000)
     records.set_time(1, 5)
-    expected = {"all": jobs, **{name: [name] for name in ("failed", "overdue", "running", "paused")}}
+    expected = {"all": [*jobs, "stored"], "code": jobs, "running": ["blocked"]}
+    expected |= {name: [name] for name in ("failed", "overdue", "lost", "blocked", "paused")}
     assert {name: job_page(records.store, name).names for name in expected} == expected
     assert job_counts(records.store) == {name: (len(names), False) for name, names in expected.items()}
+    jobs = JobListing(records.store, None, 5)
+    assert {name: [job for job in expected["all"] if jobs.matches(job, name)] for name in expected} == expected
+
+
+def test_failure_from_the_first_stored_formats_is_found_before_any_registration():
+    records = Records()
+    records.run("healthy")
+    records.run("job", "failed")
+    records.update("job", failed=None, failures=None)
+    assert overview(records.store, ["job"])[0].failed
+    assert job_page(records.store, "failed").names == ["job"]
+
+
+def test_lost_slots_are_counted_for_a_week_and_stay_with_the_job(records):
+    records.register("job")
+    records.lose("job", START, "busy")
+    for hour, count in [(7 * 24, 1), (7 * 24 + 1, 0)]:
+        records.set_time(hour)
+        assert job_counts(records.store)["lost"].value == count
+        assert overview(records.store)[0].lost == (LostSlotsView(START, START, "busy", 1),)
 
 
 def test_pages_and_searches_say_whether_more_follows(records, monkeypatch):
@@ -72,7 +88,8 @@ def test_reading_one_job_reads_no_other(records):
         assert job_counts(store)["all"].value == 20
     requests = [request for call in send_batch.call_args_list for request in call.args[0]]
     assert {request.jobs for request in requests if isinstance(request, GetJobStates)} == {("job7",)}
-    assert {request.kind for request in requests if isinstance(request, ListEntries)} == {EntryKind.INSTANCES}
+    kinds = {request.kind for request in requests if isinstance(request, ListEntries)}
+    assert kinds == {EntryKind.INSTANCES, EntryKind.HANDLER_PAUSES}
     assert not any(isinstance(request, ListJobs) for request in requests)
 
 
@@ -95,7 +112,6 @@ def test_own_registration_takes_precedence_over_that_of_the_group(records):
 @pytest.mark.parametrize("difference", [{}, {"function": "forum.work"}, {"schedule": "every 2 h"}, {"lease_ms": 1}])
 def test_definitions_differ_only_while_running_instances_disagree(records, difference):
     records.register("job")
-    register_instance(records.store, "old", {"job": HOURLY}, records.wall_ms())
     records.start("b", group="v2")
     records.register("job", holder="v2", **difference)
     assert overview(records.store)[0].definitions_differ == bool(difference)

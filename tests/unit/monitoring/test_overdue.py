@@ -1,4 +1,4 @@
-"""Which slots the overdue scan reports for instances of an older release, which publish job lists."""
+"""Which slots the overdue scan reports as instances come and go."""
 
 from contextlib import ExitStack
 from datetime import datetime, timedelta, timezone
@@ -12,7 +12,6 @@ from leaselib import (
     Scheduler,
 )
 from leaselib._model.metadata import EntryKind, RunKey
-from leaselib._model.requests import PutEntry
 from leaselib._monitoring.overdue import find_overdue
 from leaselib._util.clock import SystemClock, from_ms, to_ms
 from tests.support.fast_polling import override_timing
@@ -134,12 +133,11 @@ def test_slot_before_job_was_added_or_moved_is_not_reported(cluster):
     cluster.set_time(8)
     cluster.run("old")
     cluster.set_time(8, 30)
-    deployed_ms = cluster.wall_ms()
     cluster.report("a", before, ended=True)
-    cluster.report("b", after, added=deployed_ms)
+    cluster.report("b", after)
     assert cluster.scan() == {}
     cluster.set_time(30, 30)
-    cluster.report("b", after, added=deployed_ms)
+    cluster.report("b", after)
     assert list(cluster.scan()) == ["moved 1 day, 6:00:00", "new 1 day, 6:00:00", "old 1 day, 6:00:00"]
 
 
@@ -187,19 +185,6 @@ def test_stopped_application_is_reported_once_by_another(cluster):
     cluster.report("a", {"job": HOURLY}, ended=True)
     reason = "No running instance has this job; a shut down at 2026-03-02 00:00:01 UTC."
     assert scan_hourly(cluster, [1, 2, 3], healthy_job="unrelated") == [[reason], [], []]
-
-
-def test_markers_are_shared_with_an_older_release_until_it_stops(cluster):
-    jobs = {"job": HOURLY, "taken": HOURLY}
-    cluster.report("a", jobs)
-    cluster.set_time(1, 5)
-    cluster.report("a", jobs)
-    cluster.store.send_request(PutEntry(EntryKind.OVERDUE, RunKey("taken", to_ms(START) + 3_600_000).encode(), "-"))
-    assert list(cluster.scan()) == ["job 1:00:00"]
-    assert cluster.jobs_with_entries(EntryKind.OVERDUE) == ["job", "taken"]
-    cluster.set_time(1, 30)
-    assert cluster.scan() == {}
-    assert cluster.jobs_with_entries(EntryKind.OVERDUE) == []
 
 
 def test_orphaned_progress_is_deleted_after_run_ends(cluster):

@@ -7,9 +7,10 @@ import pytest
 
 from leaselib import At, Every, overview
 from leaselib._monitoring import scan
-from leaselib._monitoring.listing import job_page
+from leaselib._monitoring.listing import job_counts, job_page
 from leaselib._monitoring.overdue import find_blocked, find_overdue
 from leaselib._util.clock import to_ms
+from tests.support.instance_info import report_unsupported_instance
 from tests.support.job_records import HOUR, START
 
 
@@ -56,7 +57,7 @@ def test_simultaneous_scans_report_a_slot_once(records):
     assert rival == ["job 1:00:00"]
 
 
-def test_run_of_an_older_release_corrects_the_due_slot(records):
+def test_run_that_was_claimed_directly_corrects_the_due_slot(records):
     records.register("job")
     records.set_time(1)
     records.run("job")
@@ -236,3 +237,80 @@ def test_stored_job_whose_handler_allows_overlaps_is_not_blocked_and_keeps_its_d
     records.scan()
     assert records.metadata("job")["due"] == due_ms
     assert list(find_blocked(records.store, lambda: True)) == []
+
+
+@pytest.mark.parametrize(
+    ("report", "record", "expected"),
+    [
+        ({"busy_workers": 4}, {}, "waiting for a worker. The instances with the handler 'remind' are using 4 of their 4"),
+        ({"busy_workers": 1}, {}, "Check the handler's own max_workers"),
+        ({"busy_workers": 0}, {}, "may be busy or unable to reach the store"),
+        ({"busy_workers": 4}, {"unrunnable": ["1", "unexpected argument 'user'"]}, "unexpected argument 'user'"),
+        ({"busy_workers": 0}, {"unrunnable": ["0", "about an earlier definition"]}, "No instance started this run"),
+        ({"busy_workers": 4, "blocked": ("handler:remind",)}, {}, "calls of the handler 'remind' are hung. Restart b"),
+    ],
+)
+def test_scan_and_view_give_the_same_cause(records, report, record, expected):
+    records.start("b", handlers=("remind",), **report)
+    records.put("once", At(START + HOUR))
+    records.update("once", **record)
+    records.set_time(1, 5)
+    (reason,) = records.scan().values()
+    assert expected in reason
+    assert overview(records.store)[0].overdue_cause == reason
+
+
+@pytest.mark.usefixtures("small_scans")
+def test_many_jobs_that_wait_for_a_worker_are_reported_as_one_per_handler(records):
+    records.start("b", handlers=("remind", "bill"), busy_workers=4)
+    for number in range(6):
+        records.put(f"remind{number}", At(START + HOUR + timedelta(seconds=number)))
+    records.put("bill", At(START + HOUR), handler="bill")
+    records.set_time(1, 5)
+    reports = records.scan()
+    assert sorted(reports) == ["bill 1:00:00", "remind0 1:00:00"]
+    assert "At least 5 other jobs" in reports["remind0 1:00:00"]
+    assert records.scan() == {}
+
+
+@pytest.mark.parametrize("count", [3, 2_000])
+def test_jobs_of_a_paused_handler_are_paused_and_hide_no_overdue_job(records, count):
+    records.start("b", handlers=("remind", "bill"), busy_workers=0)
+    records.pause_handler("remind")
+    for number in range(count):
+        records.put(f"remind{number}", At(START + HOUR / 2))
+    records.put("bill", At(START + HOUR), handler="bill")
+    records.register("report")
+    records.set_time(1, 5)
+    with mock.patch.object(records.store, "job_states", wraps=records.store.job_states) as job_states:
+        assert sorted(records.scan()) == ["bill 1:00:00", "report 1:00:00"]
+        assert sorted(job_page(records.store, "overdue").names) == ["bill", "report"]
+        counts = job_counts(records.store)
+    assert sum(len(call.args[0]) for call in job_states.call_args_list) < 300
+    assert (counts["overdue"], counts["paused"]) == ((2, False), (count, False))
+    (view,) = overview(records.store, ["remind0"])
+    assert (view.overdue, view.next, view.has_own_pause) == (None, None, False)
+    assert view.paused.actor == view.handler_paused.actor == "ann"
+
+
+def test_jobs_of_a_resumed_handler_get_their_allowance_again(records):
+    records.put("once", At(START + HOUR))
+    records.pause_handler("remind", until=START + 2 * HOUR)
+    for minute, expected in [(-1, []), (1, []), (2, ["once"])]:
+        records.set_time(2, minute)
+        assert overdue_jobs(records) == expected
+
+
+def test_scan_warns_about_instances_of_earlier_releases_while_they_run(records, caplog):
+    report_unsupported_instance(records.store, "ancient")
+    records.start("previous", handlers=("remind",))
+    records.start("current", handlers=("remind",), busy_workers=0)
+    records.pause_handler("remind")
+    records.scan()
+    too_old, ignores_pause = caplog.messages
+    assert "too old to share this store are running: ancient." in too_old
+    assert "still run its jobs: previous." in ignores_pause
+    records.stop("previous")
+    records.set_time(0, 5)
+    records.scan()
+    assert len(caplog.messages) == 2

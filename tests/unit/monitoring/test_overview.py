@@ -53,5 +53,4 @@ def test_pause_postpones_next_slot(store):
 
 
 def test_every_stored_skip_reason_has_a_label():
-    never_stored = {"busy"}
-    assert set(SKIP_REASONS) == set(get_args(SkipReason)) - never_stored
+    assert set(SKIP_REASONS) == set(get_args(SkipReason))

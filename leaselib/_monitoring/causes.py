@@ -1,0 +1,53 @@
+"""Explain why an overdue slot has not started."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import NamedTuple
+
+from leaselib._model.fleet import count_workers
+from leaselib._monitoring import conditions
+from leaselib._monitoring.conditions import MissedSlots
+from leaselib._monitoring.definitions import DefinedJob
+from leaselib._util.clock import to_ms
+
+
+class Cause(NamedTuple):
+    """The likely cause of an overdue slot, and whether the job needs nothing but a free worker."""
+
+    text: str
+    waits_for_worker: bool = False
+
+
+def overdue_cause(job: DefinedJob, missed: MissedSlots) -> Cause:
+    """Return the likely cause, judging by the job's record and the last reports of its instances."""
+    subject = "this job" if job.handler is None else f"the handler {job.handler!r}"
+    if not job.instances:
+        return Cause(f"No running instance has {subject}.")
+    last = max(job.instances, key=lambda instance: instance.seen)
+    running = job.running_instances
+    if not running:
+        ending = "shut down" if last.stopped else "was last seen"
+        return Cause(f"No running instance has {subject}; {last.name} {ending} at {format_utc(last.seen)}.")
+    if unrunnable := job.state.facts.unrunnable_cause:
+        return Cause(f"An instance with {subject} cannot run this job: {unrunnable}")
+    if len(job.hung_instances) == len(running):
+        return Cause(f"Too many calls of {subject} are hung. Restart {last.name}, and set max_runtime.")
+    first_start = min(instance.since for instance in running)
+    if missed.latest_ms < to_ms(first_start) and not conditions.is_waiting_one_off(job):
+        return Cause(f"No instance with {subject} was running at the time. One started at {format_utc(first_start)}.")
+    busy, total = count_workers(running)
+    load = f"It is waiting for a worker. The instances with {subject} are using {busy} of their {total} workers."
+    if busy >= total:
+        return Cause(f"{load} Raise max_workers or add instances.", waits_for_worker=True)
+    if busy and job.handler is not None:
+        return Cause(f"{load} Check the handler's own max_workers.", waits_for_worker=True)
+    return Cause(
+        f"No instance started this run. The instances with {subject} ({len(running)}) may be busy or unable to "
+        f"reach the store; {last.name} was last seen at {format_utc(last.seen)}."
+    )
+
+
+def format_utc(time: datetime) -> str:
+    """Format a time for an explanation, which may be read long afterwards."""
+    return f"{time:%Y-%m-%d %H:%M:%S} UTC"

@@ -1,0 +1,137 @@
+"""Find the errors of failed jobs, and group them by cause."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import datetime
+from typing import NamedTuple
+
+from leaselib._model.metadata import short_digest
+from leaselib._model.records import JobState, Record
+from leaselib._model.requests import GetRun
+from leaselib._monitoring.conditions import was_missed
+from leaselib._monitoring.listing import JobListing
+from leaselib._util.clock import from_ms
+from leaselib.stores import Store
+
+MAX_ERROR_LINE_LENGTH = 200
+
+MISSED = "Missed: no instance started the run in time"
+UNKNOWN = "The run did not succeed, and its error is no longer stored"
+_INTERRUPTIONS = {
+    "max_attempts": "Interrupted: every attempt died with its instance (max_attempts)",
+    "superseded": "Interrupted: its instance died and a newer run started (superseded)",
+}
+_VARYING_TEXT = re.compile(r"""'[^']*'|"[^"]*"|[^\s@]+@\S+|\b[0-9a-f]{8}-[0-9a-f-]{27}\b|\w*\d\w*""")
+"""What tends to differ between errors with one cause: quoted values, addresses, IDs and numbers."""
+
+
+class JobFailure(NamedTuple):
+    """Why a job counts as failed, in one line, and when that happened."""
+
+    error: str
+    at_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class FailureGroup:
+    """Failed jobs that have the same handler and the same cause.
+
+    Attributes:
+        key: The result of `cause_key` for each of the jobs.
+        handler: The handler, or None for jobs in code.
+        error: The most recent error.
+        jobs: The jobs' names, most recently failed first.
+        latest: When the most recent of them failed.
+        queued: How many of them are waiting for a rerun.
+    """
+
+    key: str
+    handler: str | None
+    error: str
+    jobs: tuple[str, ...]
+    latest: datetime
+    queued: int
+
+
+class FailureReport(NamedTuple):
+    """The groups, largest first. If `capped` is set, more jobs have failed than were examined."""
+
+    groups: list[FailureGroup]
+    examined: int
+    capped: bool
+
+
+def failure_groups(listing: JobListing, *, handler: str | None = None) -> FailureReport:
+    """Group the first `SAMPLE_LIMIT` failed jobs by cause, and keep the groups of `handler` if it is given."""
+    jobs, capped = listing.sample("failed")
+    states = {job.state.job: job.state for job in jobs if handler is None or job.handler == handler}
+    failures = read_failures(listing.store, states.values(), listing.timeout)
+    by_key: dict[str, list[JobState]] = defaultdict(list)
+    for name in sorted(failures, key=lambda name: failures[name].at_ms, reverse=True):
+        by_key[cause_key(states[name].facts.handler, failures[name].error)].append(states[name])
+    groups = [
+        FailureGroup(
+            key=key,
+            handler=members[0].facts.handler,
+            error=failures[members[0].job].error,
+            jobs=tuple(state.job for state in members),
+            latest=from_ms(failures[members[0].job].at_ms),
+            queued=sum(bool(count_queued_reruns(state, listing.now_ms)) for state in members),
+        )
+        for key, members in by_key.items()
+    ]
+    return FailureReport(sorted(groups, key=lambda group: -len(group.jobs)), len(jobs), capped)
+
+
+def read_failures(store: Store, states: Iterable[JobState], timeout: float) -> dict[str, JobFailure]:
+    """Return the failure of each failed job. A failed run is read only if a newer one has started since."""
+    failures = {}
+    older_runs = []
+    for state in states:
+        failures[state.job] = failure_of(state)
+        if failures[state.job].error == UNKNOWN and state.facts.failure_slots:
+            older_runs.append(GetRun(state.job, state.facts.failure_slots[-1]))
+    for run in store.send_batch(older_runs, timeout):
+        if isinstance(run, Record):
+            failures[run.job] = _failure_of_run(run)
+    return failures
+
+
+def failure_of(state: JobState) -> JobFailure:
+    """Return the failure of a failed job, as far as its record and its newest run show it."""
+    newest = state.newest
+    skip = state.facts.last_skip
+    if skip is not None and was_missed(state):
+        return JobFailure(MISSED, skip.slot_ms)
+    if newest is not None and newest.status in ("failed", "interrupted"):
+        return _failure_of_run(newest)
+    return JobFailure(UNKNOWN, max(state.facts.failure_slots, default=state.facts.since_ms or 0))
+
+
+def cause_key(handler: str | None, error: str) -> str:
+    """Return a short text that is equal for errors which differ only in their values."""
+    kind, separator, message = error_line(error).partition(": ")
+    cause = f"{kind}: {_VARYING_TEXT.sub('*', message)}" if separator else _VARYING_TEXT.sub("*", kind)
+    return short_digest(repr((handler, cause)))
+
+
+def error_line(error: str) -> str:
+    """Return the first line of an error, cut to a length that fits into a list."""
+    line = error.strip().partition("\n")[0]
+    return line if len(line) <= MAX_ERROR_LINE_LENGTH else f"{line[: MAX_ERROR_LINE_LENGTH - 1]}…"
+
+
+def count_queued_reruns(state: JobState, now_ms: int) -> int:
+    """Return how many reruns of a job are waiting for their turn."""
+    return sum(request.is_queued and request.is_pending(now_ms) for request in state.facts.run_requests.values())
+
+
+def _failure_of_run(run: Record) -> JobFailure:
+    error = run.error or "The run failed without an error text"
+    if run.status == "interrupted":
+        error = _INTERRUPTIONS.get(error, error)
+    return JobFailure(error_line(error), run.ended_ms or run.slot_ms)

@@ -1,0 +1,107 @@
+"""Summarize stored jobs by handler, at a cost that does not depend on their number."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass
+from datetime import datetime
+
+from leaselib._model.requests import FindJobs, FoundJobs
+from leaselib._model.views import Override
+from leaselib._monitoring.listing import COUNT_LIMIT, SAMPLE_LIMIT, JobCount, JobListing
+from leaselib._monitoring.views import pause_view
+from leaselib._util.clock import from_ms
+
+MIN_COUNT_LIMIT = 1_000
+DISCOVERY_SAMPLE = 100
+"""How many of the jobs that are due first are read to find handlers that no known instance has."""
+
+
+@dataclass(frozen=True, slots=True)
+class HandlerSummary:
+    """The stored jobs of one handler.
+
+    Attributes:
+        name: The handler's name.
+        waiting: The jobs that have a slot to come or one that is due, except those that are paused one by one.
+        due: Those among them whose time has come.
+        oldest_due: The time of the job that has been due longest.
+        running: The jobs with an unfinished run.
+        failed: The jobs whose last run did not succeed or was missed.
+        paused: The handler's active pause.
+        instances: The number of running instances that have the handler.
+        blocked_on: The instances that start none of its jobs, because too many of its calls are hung.
+    """
+
+    name: str
+    waiting: JobCount
+    due: JobCount
+    oldest_due: datetime | None
+    running: JobCount
+    failed: JobCount
+    paused: Override | None
+    instances: int
+    blocked_on: tuple[str, ...]
+
+
+def handler_summaries(listing: JobListing, *, count_limit: int | None = None) -> list[HandlerSummary]:
+    """Return a summary of each handler that has an instance, a pause or jobs, sorted by name.
+
+    Args:
+        listing: The store and its instances.
+        count_limit: Where each count of waiting or due jobs stops. By default, the handlers of a large store share
+            `COUNT_LIMIT`.
+    """
+    fleet = listing.fleet
+    running, more_running = listing.sample("running")
+    running_counts = Counter(job.handler for job in running)
+    failed_counts, more_failed = _count_by_handler(listing, FindJobs("failed"), SAMPLE_LIMIT)
+    pauses = fleet.paused_handlers(listing.now_ms)
+    names = sorted(name for name in {*known_handlers(listing), *running_counts, *failed_counts} if name is not None)
+    limit = count_limit or _shared_count_limit(listing, len(names))
+    counting = FindJobs("due", limit=1, count_limit=limit + 1)
+    all_waiting = listing.store.send_requests([counting._replace(handler=name) for name in names], listing.timeout)
+    due_queries = [counting._replace(handler=name, max_ms=listing.now_ms) for name in names]
+    all_due = listing.store.send_requests(due_queries, listing.timeout)
+
+    summaries = []
+    for name, waiting, due in zip(names, all_waiting, all_due, strict=True):
+        instances = [instance for instance in fleet.with_handler(name) if instance.alive]
+        if instances or waiting.total or name in pauses or running_counts[name] or failed_counts[name]:
+            summary = HandlerSummary(
+                name=name,
+                waiting=_capped(waiting, limit),
+                due=_capped(due, limit),
+                oldest_due=from_ms(due.jobs[0].time_ms) if due.jobs else None,
+                running=JobCount(running_counts[name], more_running),
+                failed=JobCount(failed_counts[name], more_failed),
+                paused=pause_view(pauses.get(name)),
+                instances=len(instances),
+                blocked_on=tuple(sorted(one.name for one in instances if f"handler:{name}" in one.blocked)),
+            )
+            summaries.append(summary)
+    return summaries
+
+
+def known_handlers(listing: JobListing) -> set[str]:
+    """Return the handlers that a known instance has, that are paused, or whose jobs are among the first to be due."""
+    sampled, _ = _count_by_handler(listing, FindJobs("overdue"), DISCOVERY_SAMPLE)
+    return {*listing.fleet.handlers, *listing.fleet.paused_handlers(listing.now_ms), *sampled}
+
+
+def _count_by_handler(listing: JobListing, query: FindJobs, limit: int) -> tuple[Counter[str], bool]:
+    """Count the first jobs of an index by handler, without reading their runs. Also return whether there are more."""
+    names = list(listing.candidates([query], limit + 1))
+    states = listing.store.job_states(names[:limit], 0, listing.timeout).values()
+    handlers = (state.facts.handler for state in states if not isinstance(state, Exception))
+    return Counter(handler for handler in handlers if handler is not None), len(names) > limit
+
+
+def _shared_count_limit(listing: JobListing, handler_count: int) -> int:
+    if handler_count > 1 and listing.count("all").capped:
+        return max(MIN_COUNT_LIMIT, round(COUNT_LIMIT // handler_count, -3))
+    return COUNT_LIMIT
+
+
+def _capped(found: FoundJobs, limit: int) -> JobCount:
+    return JobCount(min(found.total, limit), capped=found.total > limit)

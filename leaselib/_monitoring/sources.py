@@ -1,0 +1,28 @@
+"""Where to look for overdue jobs while a handler is paused.
+
+Pausing a handler does not touch its jobs, so they stay in the `overdue` index, where any number of them can precede a
+job that really is overdue. Readers then turn to the `code` index and the `due` indexes of the other handlers.
+"""
+
+from __future__ import annotations
+
+from leaselib._model.fleet import Fleet
+from leaselib._model.registry import OVERDUE_GRACE_MS
+from leaselib._model.requests import FindJobs
+from leaselib.stores import DEFAULT_TIMEOUT_S, Store
+
+MAX_PAUSED_CANDIDATES = 100
+"""Up to this many due jobs of paused handlers are simply read and passed over."""
+
+
+def is_crowded(store: Store, fleet: Fleet, now_ms: int, timeout: float = DEFAULT_TIMEOUT_S) -> bool:
+    """Return whether the `overdue` index holds too many jobs of paused handlers to be read in order."""
+    query = FindJobs("due", max_ms=now_ms, limit=0, count_limit=MAX_PAUSED_CANDIDATES + 1)
+    queries = [query._replace(handler=handler) for handler in fleet.paused_handlers(now_ms)]
+    return sum(found.total for found in store.send_requests(queries, timeout)) > MAX_PAUSED_CANDIDATES
+
+
+def unpaused_due_queries(fleet: Fleet, now_ms: int) -> list[FindJobs]:
+    """Return a query for each known handler that is not paused. It finds the jobs that can be overdue, oldest first."""
+    handlers = fleet.handlers - fleet.paused_handlers(now_ms).keys()
+    return [FindJobs("due", handler, max_ms=now_ms - OVERDUE_GRACE_MS) for handler in sorted(handlers)]

@@ -1,0 +1,77 @@
+"""List the next run of each job in time order.
+
+Each handler's `due` index is in that order already. The jobs in code have no such index, so they are read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime
+from typing import NamedTuple
+
+from leaselib._model.requests import FindJobs, IndexedJob
+from leaselib._monitoring import conditions
+from leaselib._monitoring.handlers import known_handlers
+from leaselib._monitoring.listing import JobListing
+from leaselib._util.clock import from_ms
+
+
+class UpcomingRun(NamedTuple):
+    """The next run of a job. Only a stored job has a handler."""
+
+    at: datetime
+    job: str
+    handler: str | None
+    schedule: str | None
+
+
+class UpcomingPage(NamedTuple):
+    """One page of upcoming runs. `truncated` says that there are too many jobs in code to consider them all."""
+
+    runs: list[UpcomingRun]
+    has_more: bool
+    truncated: bool = False
+
+
+def upcoming_runs(
+    listing: JobListing, *, handler: str | None = None, after_ms: int | None = None, offset: int = 0, limit: int = 100
+) -> UpcomingPage:
+    """Return one page of the runs to come, leaving out those that a pause holds.
+
+    Args:
+        listing: The store and its instances.
+        handler: List this handler's whole queue instead, including the jobs that are due or held by its pause.
+        after_ms: Leave out the jobs whose next run is before this time.
+        offset: The number of runs to skip. The cost grows with it.
+        limit: The maximum number of runs to return.
+    """
+    wanted = FindJobs("due", limit=offset + limit + 1)
+    wanted = wanted if after_ms is None else wanted._replace(min_ms=after_ms)
+    if handler is None:
+        wanted = wanted._replace(min_ms=max(wanted.min_ms, listing.now_ms))
+        queries = list(_handler_queries(listing, wanted))
+        members, truncated = _code_runs(listing, wanted.min_ms)
+    else:
+        queries = [wanted._replace(handler=handler)]
+        members, truncated = [], False
+    members += [member for found in listing.store.send_requests(queries, listing.timeout) for member in found.jobs]
+    times_ms = {name: time_ms for time_ms, name in sorted(members)[offset : offset + limit]}
+    runs = [
+        UpcomingRun(from_ms(times_ms[job.state.job]), job.state.job, job.handler, job.schedule_text)
+        for job in listing.read(times_ms)
+    ]
+    return UpcomingPage(runs, has_more=len(members) > offset + limit, truncated=truncated)
+
+
+def _handler_queries(listing: JobListing, wanted: FindJobs) -> Iterator[FindJobs]:
+    pauses = listing.fleet.paused_handlers(listing.now_ms)
+    for handler in sorted(known_handlers(listing)):
+        resumes_ms = pauses[handler].until_ms if handler in pauses else listing.now_ms
+        if resumes_ms is not None:
+            yield wanted._replace(handler=handler, min_ms=max(wanted.min_ms, resumes_ms))
+
+
+def _code_runs(listing: JobListing, min_ms: int) -> tuple[list[IndexedJob], bool]:
+    jobs, truncated = listing.sample("code")
+    slots = ((conditions.next_slot_ms(job, listing.now_ms), job.state.job) for job in jobs)
+    return [IndexedJob(slot_ms, name) for slot_ms, name in slots if slot_ms is not None and slot_ms >= min_ms], truncated

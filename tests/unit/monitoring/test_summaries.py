@@ -1,0 +1,132 @@
+"""The view by handler, upcoming runs and failures by cause."""
+
+import random
+from datetime import timedelta
+from unittest import mock
+
+import pytest
+
+from leaselib import At, overview
+from leaselib._model.metadata import QUEUED_DEADLINE_MS
+from leaselib._monitoring import failures, handlers, listing
+from leaselib._monitoring.failures import cause_key, failure_groups
+from leaselib._monitoring.handlers import handler_summaries
+from leaselib._monitoring.listing import JobListing
+from leaselib._monitoring.upcoming import upcoming_runs
+from leaselib._util.clock import to_ms
+from tests.support.job_records import HOUR, START
+
+
+def jobs_of(records):
+    return JobListing(records.store, None, 5)
+
+
+def fail(records, job, error, handler="remind"):
+    records.now += timedelta(seconds=1)
+    records.run(job, "failed", error=error)
+    records.put(job, At(records.now), handler)
+    records.update(job, due=None)
+
+
+def test_handlers_are_summarized_with_or_without_an_instance(records):
+    records.start("b", handlers=("remind", "idle"), busy_workers=3, blocked=("handler:idle",))
+    records.run("running", None, lease=10_000)
+    for job, hours in {"old": 1, "due": 2, "later": 9, "running": 9}.items():
+        records.put(job, At(START + hours * HOUR))
+    records.put("orphan", At(START + 9 * HOUR), "unknown")
+    fail(records, "failed", "Error")
+    records.pause_handler("held")
+    records.set_time(2)
+    held, idle, remind, unknown = handler_summaries(jobs_of(records))
+    assert [str(count) for count in (remind.waiting, remind.due, remind.running, remind.failed)] == list("4211")
+    assert (remind.oldest_due, remind.paused, remind.instances) == (START + HOUR, None, 1)
+    assert (unknown.name, unknown.instances, unknown.waiting.value, unknown.oldest_due) == ("unknown", 0, 1, None)
+    assert (held.paused.actor, idle.blocked_on) == ("ann", ("b",))
+    assert jobs_of(records).fleet.workers == (3, 8)
+
+
+def test_summaries_say_which_figures_are_capped(records, monkeypatch):
+    monkeypatch.setattr(handlers, "COUNT_LIMIT", 2)
+    monkeypatch.setattr(handlers, "SAMPLE_LIMIT", 2)
+    monkeypatch.setattr(listing, "SAMPLE_LIMIT", 2)
+    for number in range(3):
+        records.put(f"job{number}", At(START + HOUR))
+        fail(records, f"failed{number}", "Error")
+    (summary,) = handler_summaries(jobs_of(records))
+    assert (str(summary.waiting), str(summary.due), str(summary.failed)) == ("2+", "0", "2+")
+    assert failure_groups(jobs_of(records))[1:] == (2, True)
+
+
+def test_upcoming_runs_of_all_kinds_come_in_time_order_on_every_page(records):
+    rng = random.Random(1)
+    expected = []
+    for number in range(40):
+        at = START + rng.randrange(1, 20) * HOUR
+        records.put(f"job{number}", At(at), rng.choice("abc"))
+        expected.append((at, f"job{number}"))
+    records.register("code", "cron '30 5 * * *' UTC")
+    expected.append((START + 5.5 * HOUR, "code"))
+    records.register("paused")
+    records.store.pause("paused")
+    records.put("held", At(START + HOUR), "held")
+    records.pause_handler("held")
+    pages = [upcoming_runs(jobs_of(records), offset=offset, limit=7) for offset in range(0, 42, 7)]
+    assert [run[:2] for page in pages for run in page.runs] == sorted(expected)
+    assert [page.has_more for page in pages] == [True] * 5 + [False]
+    later = upcoming_runs(jobs_of(records), after_ms=to_ms(START + 10 * HOUR))
+    assert [run[:2] for run in later.runs] == sorted(one for one in expected if one[0] >= START + 10 * HOUR)
+
+
+def test_due_jobs_are_listed_only_in_their_handlers_queue(records):
+    records.put("due", At(START - HOUR))
+    records.put("later", At(START + HOUR))
+    assert [run.job for run in upcoming_runs(jobs_of(records)).runs] == ["later"]
+    assert [run.job for run in upcoming_runs(jobs_of(records), handler="remind").runs] == ["due", "later"]
+
+
+def test_failures_are_grouped_by_handler_and_cause(records):
+    for number in range(3):
+        fail(records, f"mail{number}", f"SMTPError: user{number}@example.com refused after {number} s\nmore")
+    fail(records, "other", "SMTPError: ann@example.com refused after 5 s", handler="bill")
+    records.put("missed", At(START))
+    records.update("missed", due=None, failed=True, skipped=[to_ms(START), "missed", 1])
+    records.update("mail0", **{"request:1": [QUEUED_DEADLINE_MS, None, 0]})
+    largest, *others = failure_groups(jobs_of(records)).groups
+    assert (largest.jobs, largest.queued) == (("mail2", "mail1", "mail0"), 1)
+    assert largest.error == "SMTPError: user2@example.com refused after 2 s"
+    assert [(group.handler, group.jobs) for group in others] == [("bill", ("other",)), ("remind", ("missed",))]
+    assert others[1].error == failures.MISSED
+    assert [group.jobs for group in failure_groups(jobs_of(records), handler="bill").groups] == [("other",)]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "same"),
+    [
+        ("KeyError: 'ann'", "KeyError: 'bob'", True),
+        ("Gone: 123e4567-e89b-12d3-a456-426614174000", "Gone: deadbeef-dead-beef-dead-beefdeadbeef", True),
+        ("Error: mail server down", "Error: invalid address", False),
+        ("Http404: order 1", "Http500: order 1", False),
+    ],
+)
+def test_errors_have_one_cause_if_only_their_values_differ(first, second, same):
+    assert (cause_key("h", first) == cause_key("h", second)) is same
+
+
+def test_error_is_still_shown_while_the_next_run_is_under_way(records):
+    records.register("job")
+    records.run("job", "failed", error="ValueError: boom")
+    records.set_time(1)
+    records.run("job", None)
+    assert overview(records.store)[0].last_error == "ValueError: boom"
+
+
+@pytest.mark.parametrize("read", [handler_summaries, upcoming_runs, failure_groups])
+def test_number_of_jobs_read_does_not_grow_with_the_waiting_ones(records, read):
+    counts = []
+    for total in (150, 600):
+        for number in range(total):
+            records.put(f"job{number}", At(START + HOUR))
+        with mock.patch.object(records.store, "job_states", wraps=records.store.job_states) as job_states:
+            read(jobs_of(records))
+        counts.append(sum(len(call.args[0]) for call in job_states.call_args_list))
+    assert counts[0] == counts[1]
