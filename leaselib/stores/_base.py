@@ -525,13 +525,11 @@ class Store:
     def instances(store, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Instance]:
         """Return the running and recently stopped instances, most recently seen first."""
         reports = decode_reports(store.list_entries(EntryKind.INSTANCES, timeout=timeout))
-        has_older_release = any(info.group is None for info, _ in reports)
-        job_lists = store.list_entries(EntryKind.JOB_DEFINITIONS, timeout=timeout) if has_older_release else []
         registry = Registry(
             list_names=lambda: store.indexed_jobs(FindJobs("code"), timeout=timeout),
             read=lambda jobs: store._metadata(jobs, timeout),
         )
-        return build_instances(reports, job_lists, registry, to_ms(store.now(timeout=timeout)))
+        return build_instances(reports, registry, to_ms(store.now(timeout=timeout)))
 
     def has_job(self, job: str, *, timeout: float = DEFAULT_TIMEOUT_S) -> bool:
         """Return whether a job is defined, or has runs or other state and has not been removed."""
