@@ -13,7 +13,7 @@ import json
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-from leaselib._model.metadata import Entry, InstanceInfo, skip_invalid
+from leaselib._model.metadata import Entry, InstanceInfo, JobMetadata, pause_of, skip_invalid
 from leaselib._model.records import Record
 from leaselib._model.run_input import RunInput
 
@@ -25,6 +25,8 @@ LAST_WRITER_KEY = "registrar"
 DEFAULT_MAX_LATE_MS = 60_000
 OVERDUE_GRACE_MS = 15_000
 """A slot becomes overdue this long after the job's `max_late` has passed."""
+DROPPED_JOB_RETENTION_MS = 30 * 86_400_000
+"""How long a job that seems to have been dropped from the code is kept with its runs."""
 
 LISTED: Mapping[str, object] = {"removed": None, "expires": None}
 """The metadata changes that list a hidden job again. A pause includes them, because a paused job is never hidden."""
@@ -139,3 +141,15 @@ def removal(metadata: Mapping[str, Any], now_ms: int, keep_for_ms: int = 0) -> d
     keys = ["since", "changed", "due", "overdue_after", "version", "handler", "retention", STORED_DEFINITION_KEY]
     keys += [key for key in metadata if key.startswith(REGISTRATION_KEY_PREFIX)]
     return {**dict.fromkeys(keys), "removed": now_ms, "expires": now_ms + keep_for_ms}
+
+
+def dropped(metadata: JobMetadata, now_ms: int) -> dict[str, object]:
+    """Return the changes that hide a job in code, whose program may only be stopped, from lists and alerts.
+
+    They leave everything that decides what runs. A paused job is not hidden, so that an operator can see the pause and
+    end it. The update must therefore expect the pause that it was planned with.
+    """
+    pause = pause_of(metadata)
+    if "removed" in metadata or (pause is not None and not pause.is_resume and pause.covers(now_ms)):
+        return {}
+    return {"removed": now_ms, "expires": now_ms + DROPPED_JOB_RETENTION_MS}

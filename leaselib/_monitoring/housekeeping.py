@@ -1,8 +1,7 @@
 """Correct job records and delete what is no longer needed. This is the second half of the overdue scan.
 
 Housekeeping can only guess that a deploy has dropped a job: its program may merely be stopped. It therefore hides such
-a job and leaves everything that decides what runs, until the job has been gone for `DROPPED_JOB_RETENTION_MS`. A paused
-job is never hidden, so that an operator can see the pause and end it.
+a job and leaves everything that decides what runs, until the job has been gone for 30 days. See `registry.dropped`.
 """
 
 from __future__ import annotations
@@ -13,22 +12,22 @@ from leaselib._model.metadata import (
     EntryKind,
     InstanceInfo,
     RunKey,
+    RunRequest,
     short_digest,
     skip_invalid,
 )
 from leaselib._model.records import JobState
-from leaselib._model.registry import REGISTRATION_KEY_PREFIX, newest_registration, registrations_of, removal
+from leaselib._model.registry import REGISTRATION_KEY_PREFIX, dropped, newest_registration, registrations_of, removal
 from leaselib._model.requests import DeleteExpiredJob, FindJobs, PutEntry
 from leaselib._model.views import Instance
 from leaselib._monitoring import conditions
 from leaselib._monitoring.definitions import MAX_FORMER_INSTANCES, DefinedJob
+from leaselib._monitoring.failures import count_queued_reruns
 from leaselib._monitoring.scan import BATCH_SIZE, START, Scan, Walk, batches
 from leaselib._util.clock import to_ms
 
 RETENTION_MS = 600_000
 """How long expired run requests and orphaned progress reports are kept."""
-DROPPED_JOB_RETENTION_MS = 30 * 86_400_000
-"""How long a job that a deploy seems to have dropped is kept with its runs."""
 SILENT_INSTANCE_RETENTION_MS = 3_600_000
 """How long an instance that has stopped reporting keeps its registrations, because it may only be cut off."""
 TIDY_INTERVAL_MS = 3_600_000
@@ -85,8 +84,8 @@ def _tidy(scan: Scan, names: list[str]) -> None:
         if not job.dropped and not _has_lost_all_holders(job):
             obsolete = _obsolete_registrations(job, scan.fleet, scan.now_ms)
             updates.append((job, corrections(job, scan.now_ms) | dict.fromkeys(obsolete)))
-        elif not job.state.facts.is_removed and not conditions.is_paused(job, scan.now_ms):
-            updates.append((job, {"removed": scan.now_ms, "expires": scan.now_ms + DROPPED_JOB_RETENTION_MS}))
+        else:
+            updates.append((job, dropped(job.state.metadata, scan.now_ms)))
     scan.update(updates)
 
 
@@ -118,10 +117,15 @@ def _delete_old_requests(scan: Scan) -> None:
     for names in Walk(scan, "requested", START):
         updates = []
         for job in scan.read(names):
-            old = [key for key, one in job.state.facts.run_requests.items() if one.deadline_ms < cutoff_ms]
+            old = [key for key, one in job.state.facts.run_requests.items() if _needed_until_ms(one) < cutoff_ms]
             changes: dict[str, object] = {REQUEST_KEY_PREFIX + key: None for key in old}
             updates.append((job, changes))
         scan.update(updates)
+
+
+def _needed_until_ms(request: RunRequest) -> int:
+    """Return the deadline or, for a queued request that has been consumed, the slot of its run."""
+    return request.slot_ms if request.is_queued and request.slot_ms is not None else request.deadline_ms
 
 
 def _delete_expired_jobs(scan: Scan) -> None:
@@ -131,12 +135,22 @@ def _delete_expired_jobs(scan: Scan) -> None:
             return
         query = FindJobs("expires", max_ms=scan.now_ms, offset=kept, limit=BATCH_SIZE)
         members = scan.store.send_request(query).jobs
-        responses = scan.store.send_batch([DeleteExpiredJob(member.job) for member in members])
-        refused = [member.job for member, response in zip(members, responses, strict=True) if response is not True]
+        names = _without_pending_requests(scan, [member.job for member in members])
+        responses = scan.store.send_batch([DeleteExpiredJob(name) for name in names])
+        refused = [name for name, response in zip(names, responses, strict=True) if response is not True]
         _forget_definitions(scan, refused)
-        kept += len(refused)
+        kept += len(members) - len(names) + len(refused)
         if len(members) < BATCH_SIZE:
             return
+
+
+def _without_pending_requests(scan: Scan, names: list[str]) -> list[str]:
+    """Leave out the jobs that are waiting for a rerun. Usually no job has a request, so that none has to be read."""
+    if not names or not scan.store.send_request(FindJobs("requested", limit=1)).jobs:
+        return names
+    states = [state for state in scan.store.job_states(names, 0).values() if isinstance(state, JobState)]
+    waiting = {state.job for state in states if count_queued_reruns(state, scan.now_ms)}
+    return [name for name in names if name not in waiting]
 
 
 def _forget_definitions(scan: Scan, expired: list[str]) -> None:

@@ -18,7 +18,7 @@ from leaselib._monitoring.sources import is_crowded, unpaused_due_queries
 from leaselib._util.clock import to_ms
 from leaselib.stores import DEFAULT_TIMEOUT_S, Store
 
-JobFilter = Literal["all", "code", "failed", "overdue", "lost", "blocked", "running", "paused"]
+JobFilter = Literal["all", "failed", "overdue", "running", "paused", "lost", "blocked", "code"]
 JOB_FILTERS: tuple[JobFilter, ...] = get_args(JobFilter)
 
 COUNT_LIMIT = 10_000

@@ -11,7 +11,7 @@ from leaselib._util.clock import to_ms
 
 def register_instance(store, name, jobs, since_ms, **extra_fields):
     """Store an instance's report and register its jobs. `jobs` maps each name to a schedule text or a definition."""
-    definitions = {job: value if isinstance(value, dict) else {"schedule": value} for job, value in jobs.items()}
+    definitions = {job: _definition(value) for job, value in jobs.items()}
     group = short_digest(json.dumps(definitions, sort_keys=True))
     related = set()
     for job, state in store.job_states(definitions, 0).items():
@@ -19,9 +19,13 @@ def register_instance(store, name, jobs, since_ms, **extra_fields):
         related.update(registrations)
         if group not in registrations:
             _register(store, job, definitions[job], group, newest_registration(registrations.values()), since_ms)
-    report = {"version": "0.2.0", "workers": 4, "since": since_ms, "jobs": "", "group": group, "job_count": len(jobs)}
+    report = {"version": "0.1.0", "workers": 4, "since": since_ms, "jobs": "", "group": group, "job_count": len(jobs)}
     report |= {"related": sorted(related - {group}), **extra_fields}
     store.send_request(PutEntry(EntryKind.INSTANCES, name, json.dumps(report)), 5)
+
+
+def _definition(value):
+    return {"schedule": "custom", **value} if isinstance(value, dict) else {"schedule": value}
 
 
 def _register(store, job, definition, group, previous, since_ms):

@@ -17,11 +17,11 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from leaselib import At, Every, Health, MemoryStore, Scheduler, SQLiteStore, StoreError, integrations
-from leaselib._model.requests import PutEntry
 from leaselib._util import clock
 from leaselib._util.clock import to_ms
 from leaselib.integrations.prometheus import StoreCollector, observe
 from leaselib.testing import Simulation
+from tests.support.instance_info import register_instance
 from tests.support.job_records import START, Records
 from tests.support.ports import free_port
 from tests.support.programs import require_program
@@ -66,9 +66,7 @@ def total(metrics, prefix):
 
 def add_stopped_instance(store, name, *jobs):
     """Record an instance with hourly jobs that started ten hours ago and has since stopped."""
-    info = {"version": "1", "workers": 1, "since": to_ms(store.now() - 10 * HOUR), "jobs": name, "ended": True}
-    definitions = json.dumps({job: {"schedule": "every 1 h"} for job in jobs})
-    store.send_requests([PutEntry("code", name, definitions), PutEntry("instances", name, json.dumps(info))], 10)
+    register_instance(store, name, dict.fromkeys(jobs, "every 1 h"), to_ms(store.now() - 10 * HOUR), ended=True)
 
 
 def add_finished_run(store, job, slot, status):
@@ -212,7 +210,7 @@ def test_jobs_of_a_stopped_application_keep_their_deadline_but_removed_jobs_do_n
     store = MemoryStore()
     add_stopped_instance(store, "1", "kept", "removed")
     add_stopped_instance(store, "2", "other")
-    add_stopped_instance(store, "3", "kept")
+    register_instance(store, "3", {"kept": "every 1 h"}, to_ms(store.now()))
     assert {key for key in scrape_store(store) if key.startswith(DEADLINE)} == {f"{DEADLINE} kept", f"{DEADLINE} other"}
 
 

@@ -5,6 +5,7 @@ import itertools
 import pytest
 
 from leaselib import At, Every, MemoryStore, Scheduler, overview
+from leaselib._model.metadata import QUEUED_DEADLINE_MS
 from leaselib._model.registry import registrations_of
 from leaselib._monitoring import housekeeping, scan
 from leaselib._monitoring.listing import job_page
@@ -192,6 +193,18 @@ def test_only_run_requests_well_past_their_deadline_are_deleted(records):
     records.update("job", **{"request:recent": [records.wall_ms() - 1, None, None]})
     records.scan()
     assert [key for key in records.metadata("job") if key.startswith("request:")] == ["request:recent"]
+
+
+def test_queued_rerun_keeps_its_job_until_it_has_been_consumed(records):
+    records.put("job", At(START))
+    records.update("job", due=None, expires=records.wall_ms(), **{"request:1": [QUEUED_DEADLINE_MS, None, 0]})
+    records.set_time(5)
+    records.scan()
+    assert "request:1" in records.metadata("job")
+    records.update("job", expires=None, **{"request:1": [QUEUED_DEADLINE_MS, records.wall_ms(), 0]})
+    records.set_time(6)
+    records.scan()
+    assert "request:1" not in records.metadata("job")
 
 
 def test_restarts_grow_neither_the_views_nor_the_stored_reports(records):
