@@ -100,14 +100,15 @@ class Fleet:
     def warnings(self, now_ms: int) -> list[str]:
         """Return a message for each problem that running instances of earlier releases cause."""
         messages = []
-        if unsupported := [instance for instance in self.running if not instance.supported]:
+        if too_old := [instance for instance in self.running if not instance.supported]:
             messages.append(
-                f"Instances of a leaselib release that is too old to share this store are running: "
-                f"{_names(unsupported)}. Their jobs are not monitored. Stop or upgrade them, then run `leaselib repair`."
+                f"Instances of a leaselib release that is too old to share this store are running: {_names(too_old)}. "
+                "Their jobs are not monitored. Stop or upgrade them, then run `leaselib repair`."
             )
         for handler in sorted(self.paused_handlers(now_ms)):
             # The release that added handler pauses is also the first to report its busy workers.
-            if unaware := [one for one in self.with_handler(handler) if one.alive and one.busy_workers is None]:
+            unaware = [one for one in self.with_handler(handler) if one.alive and one.busy_workers is None]
+            if unaware:
                 messages.append(
                     f"The handler {handler!r} is paused, but instances of the previous leaselib release still run its "
                     f"jobs: {_names(unaware)}. Stop or upgrade them."

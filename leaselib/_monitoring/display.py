@@ -75,7 +75,9 @@ def format_skip_reason(skip: Skip) -> str:
 
 def format_lost(lost: LostSlotsView, now: datetime) -> str:
     first = format_time(lost.first, now)
-    slots = f"slot {first}" if lost.count == 1 else f"{lost.count:,} slots from {first} to {format_time(lost.last, now)}"
+    slots = (
+        f"slot {first}" if lost.count == 1 else f"{lost.count:,} slots from {first} to {format_time(lost.last, now)}"
+    )
     return f"lost {slots}: {SKIP_REASONS.get(lost.reason, lost.reason)}"
 
 

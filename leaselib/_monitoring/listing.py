@@ -31,7 +31,7 @@ MAX_VERIFIED_JOBS = 10_000
 _BATCH_SIZE = 50
 
 _MATCHES: dict[JobFilter, Callable[[DefinedJob, int], object]] = {
-    "all": lambda job, _: True,
+    "all": lambda *_: True,
     "code": lambda job, _: job.stored is None,
     "failed": lambda job, _: conditions.has_failed(job),
     "overdue": conditions.missed_slots,

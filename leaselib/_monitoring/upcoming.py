@@ -74,4 +74,6 @@ def _handler_queries(listing: JobListing, wanted: FindJobs) -> Iterator[FindJobs
 def _code_runs(listing: JobListing, min_ms: int) -> tuple[list[IndexedJob], bool]:
     jobs, truncated = listing.sample("code")
     slots = ((conditions.next_slot_ms(job, listing.now_ms), job.state.job) for job in jobs)
-    return [IndexedJob(slot_ms, name) for slot_ms, name in slots if slot_ms is not None and slot_ms >= min_ms], truncated
+    return [
+        IndexedJob(slot_ms, name) for slot_ms, name in slots if slot_ms is not None and slot_ms >= min_ms
+    ], truncated

@@ -138,7 +138,7 @@ def test_slot_before_job_was_added_or_moved_is_not_reported(cluster):
     assert cluster.scan() == {}
     cluster.set_time(30, 30)
     cluster.report("b", after)
-    assert list(cluster.scan()) == ["moved 1 day, 6:00:00", "new 1 day, 6:00:00", "old 1 day, 6:00:00"]
+    assert sorted(cluster.scan()) == ["moved 1 day, 6:00:00", "new 1 day, 6:00:00", "old 1 day, 6:00:00"]
 
 
 @pytest.mark.parametrize("new_options", [{}, {"lease_ms": 90_000}])
