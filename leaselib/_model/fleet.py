@@ -70,7 +70,7 @@ class Fleet:
         """Return the instances that have a handler for stored jobs."""
         return self._by_handler.get(handler, [])
 
-    def with_job(self, job: str, metadata: Mapping[str, Any]) -> list[Instance]:
+    def with_job(self, metadata: Mapping[str, Any]) -> list[Instance]:
         """Return the instances that have a job or, for a stored job, its handler."""
         if "handler" in metadata:
             return self.with_handler(metadata["handler"])

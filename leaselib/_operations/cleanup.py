@@ -63,7 +63,7 @@ class Cleanup(Action):
             metadata: Mapping[str, Any] = state.metadata
             if not metadata or state.newest is not None or state.facts.is_stored or state.facts.is_removed:
                 return
-            holders = Fleet(self._store.instances(timeout=self._timeout)).with_job(job, metadata)
+            holders = Fleet(self._store.instances(timeout=self._timeout)).with_job(metadata)
             if self._is_in_this_process(job) or any(instance.alive for instance in holders):
                 return
             # An instance that registers the job meanwhile changes one of these keys.

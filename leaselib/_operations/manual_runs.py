@@ -119,7 +119,7 @@ class ManualRuns(Action):
             fleet = Fleet(self._store.instances(timeout=self._timeout))
             state = self._read(job)
             now_ms = self._now_ms()
-            holders = [instance for instance in fleet.with_job(job, state.metadata) if instance.alive]
+            holders = [instance for instance in fleet.with_job(state.metadata) if instance.alive]
             is_local = self._store._local_jobs.can_run(job, state.facts.handler)  # It may not be registered yet.
             is_starting = any(_is_new(instance, now_ms) for instance in fleet.running)
             if holders or is_local or not is_starting or clock.SYSTEM.boot_ms() >= give_up_ms:

@@ -539,12 +539,12 @@ class Store:
         record = JobRecord(metadata=state.metadata)
         if rules.is_listed(record, state.newest is not None, to_ms(self.now(timeout=timeout))):
             return True
-        return bool(Fleet(self.instances(timeout=timeout)).with_job(job, state.metadata))
+        return bool(Fleet(self.instances(timeout=timeout)).with_job(state.metadata))
 
     def instances_with_job(self, job: str, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Instance]:
         """Return the running instances that have a job or, for a stored job, its handler."""
         metadata = self._metadata([job], timeout).get(job, {})
-        instances = Fleet(self.instances(timeout=timeout)).with_job(job, metadata)
+        instances = Fleet(self.instances(timeout=timeout)).with_job(metadata)
         return [instance for instance in instances if instance.alive]
 
     def indexed_jobs(

@@ -58,9 +58,9 @@ def _with_matching_job(store: Store, instances: list[Instance], args: argparse.N
     if page.has_more or page.truncated:
         print_error(f"Only the first {len(page.names)} matching jobs were considered. Give a more exact name.")
     matches: set[int] = set()
-    for job, state in store.job_states(page.names, 0, args.timeout).items():
+    for state in store.job_states(page.names, 0, args.timeout).values():
         metadata = state.metadata if isinstance(state, JobState) else {}
-        matches.update(id(instance) for instance in listing.fleet.with_job(job, metadata))
+        matches.update(id(instance) for instance in listing.fleet.with_job(metadata))
     return [instance for instance in instances if id(instance) in matches]
 
 
