@@ -12,9 +12,12 @@ from typing import Any, NamedTuple
 
 from leaselib._model import requests
 from leaselib._model.records import ClaimRequest, ClaimResponse, JobState, PastAttempt, Pong, Record, truncate_error
+from leaselib._model.rules import MAX_TIME_MS, MIN_TIME_MS
 from leaselib._util.clock import from_ms
 from leaselib.stores._validation import build_claim_response, validate_metadata, validate_record
 from leaselib.stores.redis._keys import EPOCH, JOB_SET, LEASE_INDEX, KeyPair, Keyspace
+
+_MAX_INDEX_SIZE = 2**32  # Lua would round much larger numbers.
 
 # Lua writes large integers, such as a time in the year 9000, in exponent notation.
 decode_json = json.JSONDecoder(parse_float=lambda text: int(float(text))).decode
@@ -79,8 +82,7 @@ def needs_index_reader(request: requests.AnyRequest, keyspace: Keyspace) -> bool
 def _encode_namespace_request(request: requests.AnyRequest, keyspace: Keyspace) -> Operation:
     match request:
         case requests.FindJobs():
-            bounds = (request.min_ms, request.max_ms, str(request.offset), str(request.limit), str(request.count_limit))
-            return Operation(keyspace.for_namespace(JOB_SET), ("read_index", request.index_name, "", *bounds))
+            return encode_index_read(request, keyspace)
         case requests.PutEntry():
             arguments = ("put_entry", request.name, request.text, request.keep)
             return Operation(keyspace.for_namespace(request.kind), arguments)
@@ -124,6 +126,16 @@ def _claim_values(request: ClaimRequest) -> tuple[Any, ...]:
         request.request_id,
         request.run_input,
     )
+
+
+def encode_index_read(request: requests.FindJobs, keyspace: Keyspace) -> Operation:
+    """Return the operation that reads a range of an index as it is stored."""
+    # A member of `due` cannot represent other times.
+    min_ms, max_ms = (max(MIN_TIME_MS, min(bound, 2 * MAX_TIME_MS)) for bound in (request.min_ms, request.max_ms))
+    bounds = (min_ms, request.min_name, max_ms)
+    sizes = (min(size, _MAX_INDEX_SIZE) for size in (request.offset, request.limit, request.count_limit))
+    arguments = ("read_index", request.index_name, request.handler, *bounds, *sizes)
+    return Operation(keyspace.for_namespace(JOB_SET), arguments)
 
 
 def encode_scan_job(keys: KeyPair, since_ms: int, slots: list[str]) -> Operation:

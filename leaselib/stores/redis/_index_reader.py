@@ -9,12 +9,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from leaselib._model.requests import FindJobs, FoundJobs, IndexedJob
-from leaselib._model.rules import MAX_TIME_MS, MIN_TIME_MS
+from leaselib._model.rules import MAX_TIME_MS
 from leaselib._util import randomness
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores._index import select_range
-from leaselib.stores.redis._codec import Operation, decode_index_rows
+from leaselib.stores.redis._codec import Operation, decode_index_rows, encode_index_read
 from leaselib.stores.redis._executor import Result
 from leaselib.stores.redis._index_client import Entries, IndexClient, value_of
 from leaselib.stores.redis._index_suspects import Cursors, Suspects
@@ -88,12 +88,10 @@ class _Search:
         """Return the operation that reads enough of the index to answer the request."""
         if request.index_name in _RUN_INDEXES:
             return self._indexes.on_indexes("read_members", request.index_name, 0, -1)
-        min_ms, max_ms = _clamp(request.min_ms), _clamp(request.max_ms)
-        offset, limit, count_limit = request.offset, request.limit, request.count_limit
         if margin := 2 * len(self._excluded(request)):  # Doubling skips a failed node's jobs in few reads.
-            offset, limit, count_limit = 0, offset + limit + margin, count_limit and count_limit + margin
-        bounds = (min_ms, max_ms, str(offset), str(limit), str(count_limit))
-        return self._indexes.on_indexes("read_index", request.index_name, request.handler, *bounds)
+            limit, count_limit = request.offset + request.limit, request.count_limit
+            request = request._replace(offset=0, limit=limit + margin, count_limit=count_limit and count_limit + margin)
+        return encode_index_read(request, self._indexes.keyspace)
 
     def answer(self, request: FindJobs, page: Result | StoreError) -> FoundJobs | StoreError:
         """Return the response, given the result of `encode_page`."""
@@ -209,11 +207,7 @@ def _matches(request: FindJobs, entries_by_job: Mapping[str, Entries]) -> list[I
         IndexedJob(entries[name], job)
         for job, entries in entries_by_job.items()
         if name in entries
-        and request.min_ms <= entries[name] <= request.max_ms
+        and (request.min_ms, request.min_name) <= (entries[name], job)
+        and entries[name] <= request.max_ms
         and (name != "due" or entries["handler"] == request.handler)
     ]
-
-
-def _clamp(time_ms: int) -> int:
-    """Limit a bound to the times that a member of `due` can represent."""
-    return max(MIN_TIME_MS, min(time_ms, 2 * MAX_TIME_MS))

@@ -28,7 +28,7 @@ from leaselib.stores.redis._codec import Operation
 from leaselib.stores.redis._executor import Result
 from leaselib.stores.redis._index_client import IndexClient, value_of
 
-WINDOW_SIZES = {"code": 100, "watched": 200, "marks": 1000}
+WINDOW_SIZES = {"code": 100, "watched": 200, "marks": 1000, "lost": 100}
 """How many members of each source one read inspects. The next read continues after them."""
 AUDIT_OVERLAP_MS = 5000
 """How long an audit entry stays suspect, because it can precede the change that it describes."""
@@ -37,6 +37,7 @@ _AFFECTED_INDEXES = {
     "job set": {"all", "code", "paused", "running"},
     "legacy": {"paused", "running"},
     "code": {"paused", "running"},
+    "lost": {"lost"},
     "watched": {"running", "abandoned", "failed", "expires"},
 }
 

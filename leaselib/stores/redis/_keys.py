@@ -27,6 +27,7 @@ INDEX_NAMES = (
     "legacy",
     "watched",
     "marks",
+    "lost",
 )
 """The keys of the job indexes, in the order that the script expects."""
 

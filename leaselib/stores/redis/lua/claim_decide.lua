@@ -3,6 +3,7 @@
 local MAX_SAFE_INTEGER = 2 ^ 53
 local SKIP_OUTCOMES = { overlap = true, superseded = true, late = true, repeated = true, paused = true }
 local STILL_DUE_OUTCOMES = { early = true, late = true, gone = true, rescheduled = true }
+local WAITING_OUTCOMES = { overlap = true, paused = true, superseded = true, late = true }
 
 local function clamp_lease(run, field, writes)
   if is_held(run) and run.lease_end > now + run.lease then
@@ -37,9 +38,9 @@ end
 
 -- Return the unfinished run that keeps a new run from starting, if any.
 local function find_blocking_run(running, request)
-  local live_run = request.overlap == 'skip' and find_live_run(running)
-  if live_run or request.reason ~= 'manual' then return live_run end
-  -- The start of a manual run would supersede a run that is waiting for a takeover.
+  local live_run = (request.overlap == 'skip' or request.is_one_off) and find_live_run(running)
+  if live_run or not (request.reason == 'manual' or request.is_one_off) then return live_run end
+  -- Its start would supersede a run that is waiting for a takeover.
   return find_newest({ unpack(running, 1, math.min(#running, MAX_RUNNING)) }, is_dead)
 end
 
@@ -83,7 +84,8 @@ end
 
 -- Return whether a catch-up asks for a slot that was skipped as an overlap, and so was not missed.
 local function was_refused_as_overlap(metadata, request)
-  local skip = request.reason == 'catch-up' and current_skip(metadata)
+  if request.reason ~= 'catch-up' or request.is_one_off then return false end -- A one-off would wait for ever.
+  local skip = current_skip(metadata)
   return skip and skip.reason == 'overlap' and request.slot <= skip.slot
 end
 
@@ -210,21 +212,26 @@ local function record_start(snapshot, request, fields)
   fields[request.field .. ':input'] = request.run_input
 end
 
--- Record a skipped slot, unless the job has never run or the skip is already recorded.
--- Return true if the metadata changed.
+-- Record a skipped slot, unless the job has never run. Return true if the metadata changed.
+-- The latest reason for a slot replaces an earlier one. 'overlap' is final, because it rules out a catch-up.
 local function record_skip(snapshot, request, outcome)
   if snapshot.job.fence == 0 or request.reason == 'manual' then return end
   local skip = current_skip(snapshot.metadata)
-  if skip and request.slot <= skip.slot then return end
+  if skip and request.slot < skip.slot then return end
   local streak = 1
-  if skip and (snapshot.newest or 0) < skip.slot then streak = skip.streak + 1 end
+  if skip and request.slot == skip.slot then
+    if skip.reason == outcome or skip.reason == 'overlap' then return end
+    streak = skip.streak
+  elseif skip and (snapshot.newest or 0) < skip.slot then
+    streak = skip.streak + 1
+  end
   snapshot.metadata.skipped = { request.slot, outcome, streak }
   return true
 end
 
--- Return whether a refused slot stays due, so that it is claimed again later.
+-- Return whether a refused slot stays due and is not recorded as skipped.
 local function must_wait(outcome, request)
-  return request.is_one_off and (outcome == 'overlap' or outcome == 'paused')
+  return request.is_one_off and WAITING_OUTCOMES[outcome]
 end
 
 -- Return whether the claim moves the job's due time to the next slot.

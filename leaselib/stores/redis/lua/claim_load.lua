@@ -42,8 +42,27 @@ local function trim_limit(request, job, running_count, kept)
   return math.min(TRIM_BATCH + #kept, job.count - running_count - request.history_size)
 end
 
--- Return the oldest ended slots beyond the history size that no late claim can ask for, except the kept failures.
-local function load_trimmable(slots_key, snapshot, request)
+local function is_scheduled_success(runs_key, field)
+  local text, input = unpack(call('HMGET', runs_key, field, field .. ':input'))
+  local is_rerun = input and string.find(input, '^{"rerun_of":')
+  return text and not is_rerun and string.find(text, '"status":"success"', 1, true)
+end
+
+-- Return the highest slot whose run succeeded and is not a rerun. It is usually the newest one.
+local function find_last_success(runs_key, slots_key)
+  local offset = 0
+  repeat
+    local fields = call('ZREVRANGEBYSCORE', slots_key, '+inf', '-inf', 'LIMIT', offset, offset + 1)
+    for _, field in ipairs(fields) do
+      if is_scheduled_success(runs_key, field) then return field end
+    end
+    offset = offset + #fields
+  until #fields == 0
+end
+
+-- Return the oldest ended slots beyond the history size that no late claim can ask for.
+-- The kept failures and the last success are left out.
+local function load_trimmable(runs_key, slots_key, snapshot, request)
   local trimmable = {}
   local running_count = #snapshot.running_fields
   local kept = kept_failures(request, snapshot.metadata)
@@ -51,10 +70,12 @@ local function load_trimmable(slots_key, snapshot, request)
   if limit <= 0 then return trimmable end
   local cutoff = now - request.keep - LATE_TOLERANCE_MS - TRIM_MARGIN_MS
   local is_running, is_kept = to_set(snapshot.running_fields), to_set(kept)
-  for _, field in ipairs(call('ZRANGEBYSCORE', slots_key, '-inf', cutoff - 1, 'LIMIT', '0', limit + running_count)) do
+  local candidates = call('ZRANGEBYSCORE', slots_key, '-inf', cutoff - 1, 'LIMIT', '0', limit + running_count)
+  local last_success = candidates[1] and find_last_success(runs_key, slots_key)
+  for _, field in ipairs(candidates) do
     if not is_running[field] and limit > 0 then
       limit = limit - 1
-      if not is_kept[tonumber(field)] then trimmable[#trimmable + 1] = field end
+      if not is_kept[tonumber(field)] and field ~= last_success then trimmable[#trimmable + 1] = field end
     end
   end
   return trimmable
@@ -82,7 +103,7 @@ local function load_claim(runs_key, slots_key, request)
   if run then
     snapshot.past = call('HGET', runs_key, request.field .. ':past')
   else
-    snapshot.trimmable = load_trimmable(slots_key, snapshot, request)
+    snapshot.trimmable = load_trimmable(runs_key, slots_key, snapshot, request)
   end
   return snapshot
 end

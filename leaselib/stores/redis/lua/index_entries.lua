@@ -23,6 +23,7 @@ local function listed_job_times(metadata)
   local times = { all = 0 }
   if not metadata.version then times.code = 0 end
   if metadata.failed ~= nil then times.failed = 0 end
+  times.lost = metadata.lost_at
   local pause = metadata.paused
   if pause and pause[1] ~= pause[2] then times.paused = pause[1] == null and MAX_TIME_MS or pause[1] end
   local start = earliest_start(metadata)

@@ -2,33 +2,74 @@
 --
 -- Older ACLs grant no command that counts, so each count falls back to listing the members.
 
+local HAS_NO_TIMES = { all = true, code = true, failed = true, requested = true, running = true }
+
 local function members(index, max, offset, limit)
   return call('ZRANGEBYSCORE', index_keys[index], '-inf', max, 'LIMIT', offset, limit)
 end
 
-local function read_due(handler, min, max, offset, limit, count_limit)
-  local key = index_keys.due
-  local first, last = '[' .. due_prefix(handler, min), '(' .. due_prefix(handler, max + 1)
-  local time_start, time_end = #encode(handler) + 1, #first - 1
-  local rows = {}
-  for i, member in ipairs(call('ZRANGEBYLEX', key, first, last, 'LIMIT', offset, limit)) do
-    rows[2 * i - 1] = string.sub(member, time_end + 1)
-    rows[2 * i] = string.format('%.0f', string.sub(member, time_start, time_end) + MIN_TIME_MS)
-  end
-  if count_limit == '0' then return rows, 0 end
-  return rows, try(call, 'ZLEXCOUNT', key, first, last) or #call('ZRANGEBYLEX', key, first, last, 'LIMIT', 0, count_limit)
+local function read_by_name(key, first, last, offset, limit, count_limit)
+  local names = call('ZRANGEBYLEX', key, first, last, 'LIMIT', offset, limit)
+  if count_limit == 0 then return names, 0 end
+  return names, try(call, 'ZLEXCOUNT', key, first, last) or #call('ZRANGEBYLEX', key, first, last, 'LIMIT', 0, count_limit)
 end
 
-local function read_by_time(key, min, max, offset, limit, count_limit)
-  local rows = call('ZRANGEBYSCORE', key, min, max, 'WITHSCORES', 'LIMIT', offset, limit)
-  if count_limit == '0' then return rows, 0 end
-  return rows, try(call, 'ZCOUNT', key, min, max) or #call('ZRANGEBYSCORE', key, min, max, 'LIMIT', 0, count_limit)
+local function read_due(handler, min, min_name, max, ...)
+  local prefix = due_prefix(handler, min)
+  local found, count = read_by_name(index_keys.due, '[' .. prefix .. min_name, '(' .. due_prefix(handler, max + 1), ...)
+  local time_start = #encode(handler) + 1
+  local rows = {}
+  for i, member in ipairs(found) do
+    rows[2 * i - 1] = string.sub(member, #prefix + 1)
+    rows[2 * i] = format_integer(string.sub(member, time_start, #prefix) + MIN_TIME_MS)
+  end
+  return { rows, count }
+end
+
+-- Read an index in which every time is 0, starting at a name.
+local function read_from_name(key, min_name, ...)
+  local names, count = read_by_name(key, '[' .. min_name, '+', ...)
+  local rows = {}
+  for i, name in ipairs(names) do rows[2 * i - 1], rows[2 * i] = name, 0 end
+  return { rows, count }
+end
+
+-- Compare as a sorted set does. Lua's own operator follows the server's locale.
+local function sorts_before(a, b)
+  local i = 1
+  while i <= #a and string.byte(a, i) == string.byte(b, i) do i = i + 1 end
+  return (string.byte(a, i) or -1) < (string.byte(b, i) or -1)
+end
+
+-- Count the members that have this time and sort before the name, by a binary search.
+local function count_before(key, time, name)
+  local function has_at_least(count)
+    local member = call('ZRANGEBYSCORE', key, time, time, 'LIMIT', count - 1, 1)[1]
+    return member and sorts_before(member, name)
+  end
+  local low, high = 0, 1
+  while has_at_least(high) do low, high = high, 2 * high end
+  while high - low > 1 do
+    local middle = (low + high) / 2
+    if has_at_least(middle) then low = middle else high = middle end
+  end
+  return low
+end
+
+local function read_by_time(key, min, min_name, max, offset, limit, count_limit)
+  local skipped = min_name ~= '' and min <= max and count_before(key, min, min_name) or 0
+  local rows = call('ZRANGEBYSCORE', key, min, max, 'WITHSCORES', 'LIMIT', offset + skipped, limit)
+  if count_limit == 0 then return { rows, 0 } end
+  local total = try(call, 'ZCOUNT', key, min, max)
+  return { rows, total and total - skipped or #call('ZRANGEBYSCORE', key, min, max, 'LIMIT', skipped, count_limit) }
 end
 
 -- Return [[job, time, job, time, ...], count]. The count may exceed its limit.
-function operations.read_index(_, _, index, handler, min, max, offset, limit, count_limit)
-  if index == 'due' then return encode({ read_due(handler, min, max, offset, limit, count_limit) }) end
-  return encode({ read_by_time(index_keys[index], min, max, offset, limit, count_limit) })
+function operations.read_index(_, _, index, handler, min, min_name, max, ...)
+  if index == 'due' then return encode(read_due(handler, min, min_name, max, ...)) end
+  local key = index_keys[index]
+  local can_seek = min_name ~= '' and HAS_NO_TIMES[index] and min == 0 and max >= 0
+  return encode(can_seek and try(read_from_name, key, min_name, ...) or read_by_time(key, min, min_name, max, ...))
 end
 
 -- Return the members of an index whose time has come. A limit of -1 means all.

@@ -5,10 +5,11 @@
 --
 -- The hash `entries` holds each job's current entries, so that a write touches only the ones that change:
 --   "<index> <job>"  the time in an index of HAS_OWN_FIELD. Runs change these entries without reading the others.
+--                    `lost` is among them because the previous release drops unknown keys from the JSON object.
 --   "other <job>"    all other entries, as a JSON object
 
 local DUE_TIME_FORMAT = '%015.0f'
-local HAS_OWN_FIELD = { running = true, abandoned = true, overdue = true }
+local HAS_OWN_FIELD = { running = true, abandoned = true, overdue = true, lost = true }
 
 local function due_prefix(handler, time)
   return encode(handler) .. string.format(DUE_TIME_FORMAT, time - MIN_TIME_MS)
@@ -22,12 +23,14 @@ end
 
 -- Malformed entries count as missing, so that the next `update_indexes` replaces them.
 local function load_indexed(name)
-  local running, abandoned, overdue, text = unpack(call(
-    'HMGET', index_keys.entries, 'running ' .. name, 'abandoned ' .. name, 'overdue ' .. name, 'other ' .. name
+  local text, running, abandoned, overdue, lost = unpack(call(
+    'HMGET', index_keys.entries,
+    'other ' .. name, 'running ' .. name, 'abandoned ' .. name, 'overdue ' .. name, 'lost ' .. name
   ))
   local entries = text and try(decode, text)
   if type(entries) ~= 'table' then entries = {} end
-  entries.running, entries.abandoned, entries.overdue = tonumber(running), tonumber(abandoned), tonumber(overdue)
+  entries.running, entries.abandoned = tonumber(running), tonumber(abandoned)
+  entries.overdue, entries.lost = tonumber(overdue), tonumber(lost)
   return entries
 end
 

@@ -48,7 +48,7 @@ local LAYOUT_VERSION = '1'
 local REQUEST_KEY_PREFIX = 'request:'
 local INDEX_NAMES = {
   'entries', 'all', 'code', 'failed', 'paused', 'overdue', 'due', 'requested', 'expires', 'running', 'abandoned',
-  'listed', 'legacy', 'watched', 'marks',
+  'listed', 'legacy', 'watched', 'marks', 'lost',
 }
 
 local encode = cjson.encode
