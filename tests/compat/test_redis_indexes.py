@@ -1,4 +1,4 @@
-"""The Redis job indexes stay correct while earlier releases, which do not know them, write to the same store."""
+"""The Redis indexes take in the data of release 0.1, and stay correct while release 0.2 writes to the same store."""
 
 import os
 import subprocess
@@ -7,16 +7,19 @@ from contextlib import closing
 
 import pytest
 
-from leaselib._model.run_input import RunInput
-from leaselib._util.clock import from_ms
-from leaselib.stores.redis import RedisStore, _index_suspects
-from tests.support.claims import due, win
-from tests.support.redis_data import count, create_user, find, put_due_job, runs_key, update
+from leaselib._model import requests
+from leaselib._model.metadata import QUEUED_DEADLINE_MS
+from leaselib._util.clock import to_ms
+from leaselib.stores.redis import RedisStore
+from tests.support.claims import claim, due, win
+from tests.support.redis_data import count, create_user, find, put_due_job, scan, update
 from tests.support.redis_servers import RedisCluster, RedisServer
-from tests.support.releases import FIRST_RELEASE, PREVIOUS_RELEASE, extract_release
+from tests.support.releases import extract_release
 
 pytestmark = pytest.mark.system
 
+RELEASES_WITHOUT_INDEXES = ["e676e59", "a793046"]
+RELEASE_WITH_INDEXES = "0cf6be3"
 WRITE_PERMISSIONS = ["+set", "+hset", "+hdel", "+zadd", "+zrem", "+sadd", "+srem", "+del"]
 PRELUDE = """
 import datetime, os, sys
@@ -25,6 +28,12 @@ assert leaselib.__file__.startswith(os.getcwd()), leaselib.__file__
 store = leaselib.RedisStore(sys.argv[1])
 now = store.now().replace(microsecond=0)
 """
+ADDED_METADATA = {
+    "lost": [[1_790_000_000_001, 1_790_000_060_001, "busy", 2], [1_790_000_120_001, 1_790_000_120_001, "late", 1]],
+    "lost_at": 1_790_000_180_001,
+    "unrunnable": ["v1", 'unexpected argument "señor/✓"'],
+    "request:queued": [QUEUED_DEADLINE_MS, None, 1_790_000_000_001],
+}
 
 
 @pytest.fixture(scope="module", params=[RedisServer, RedisCluster])
@@ -44,11 +53,12 @@ def store(deployment):
 @pytest.fixture(scope="module")
 def run_old(deployment, tmp_path_factory):
     folder = tmp_path_factory.mktemp("releases")
-    roots = {release: extract_release(release, folder) for release in (FIRST_RELEASE, PREVIOUS_RELEASE)}
+    roots = {name: extract_release(name, folder) for name in (*RELEASES_WITHOUT_INDEXES, RELEASE_WITH_INDEXES)}
 
     def run(release, code):
         root = roots[release]
-        command = [sys.executable, "-c", PRELUDE + code, deployment.url()]
+        imports = "from leaselib._model import requests\n" if release == RELEASE_WITH_INDEXES else ""
+        command = [sys.executable, "-c", PRELUDE + imports + code, deployment.url()]
         subprocess.run(command, cwd=root, env={**os.environ, "PYTHONPATH": str(root)}, check=True, timeout=60)
 
     return run
@@ -61,50 +71,87 @@ def readers(deployment, store):
         yield read_only, store
 
 
-@pytest.mark.parametrize("release", [FIRST_RELEASE, PREVIOUS_RELEASE])
-def test_jobs_and_runs_of_an_earlier_release_are_found(store, readers, run_old, release):
+@pytest.mark.parametrize("release", RELEASES_WITHOUT_INDEXES)
+def test_first_query_indexes_the_jobs_and_leases_of_an_earlier_release(store, readers, run_old, release):
     update(store, "b", since=1)
     update(store, "d", since=1)
-    assert find(store, "all") == ["b", "d"]
-    code = "for job in 'abc': store.claim(job, now, 't', 'old')\nstore.finish('c', now, 't', 'success')"
-    run_old(release, code)
+    run_old(release, "for job in 'ace': store.claim(job, now, 't', 'old')\nstore.finish('c', now, 't', 'success')")
+    run_old(release, "assert store.release('e', store.runs('e')[0].slot, 't')")
     for reader in readers:
         assert find(reader, "all", offset=1, limit=2) == ["b", "c"]
-        assert (count(reader, "all"), count(reader, "code")) == (4, 4)
-        assert find(reader, "running") == ["a", "b"]
+        assert (count(reader, "all"), count(reader, "code")) == (5, 5)
+        assert find(reader, "running") == ["a", "e"]
+    assert [record.job for record in scan(store, "a", "e").expired] == ["e"]
 
 
-def test_pause_and_resume_by_an_earlier_release_are_found(store, readers, run_old, monkeypatch):
-    monkeypatch.setitem(_index_suspects.WINDOW_SIZES, "code", 0)  # As if there were many jobs.
-    for job in ("paused", "resumed"):
-        win(store, due(store), job)
-    update(store, "paused", since=1, due=1, overdue_after=1)
-    update(store, "resumed", since=1, due=1, overdue_after=1, paused=[None, 1, "operator", ""])
-    run_old(PREVIOUS_RELEASE, "store.pause('paused')\nstore.resume('resumed')")
-    for reader in readers:
-        assert (find(reader, "paused"), count(reader, "paused")) == (["paused"], 1)
-        assert find(reader, "overdue") == ["resumed"]
+def test_first_query_indexes_what_an_earlier_release_wrote_beside_the_previous_one(store, run_old):
+    run_old("a793046", "store.claim('job', now, 't', 'old')")
+    run_old(RELEASE_WITH_INDEXES, "assert store.send_request(requests.FindJobs('running')).jobs")
+    run_old("a793046", "store.finish('job', store.runs('job')[0].slot, 't', 'success')\nstore.pause('job')")
+    assert (find(store, "running"), find(store, "paused")) == ([], ["job"])
 
 
-@pytest.mark.parametrize("release", [FIRST_RELEASE, PREVIOUS_RELEASE])
-def test_input_survives_an_earlier_takeover_and_is_deleted_after_an_earlier_trim(deployment, store, run_old, release):
-    request = put_due_job(store, "job")._replace(run_input=RunInput(rerun_of_ms=5).encode(), max_late_ms=10**7)
-    first = request._replace(slot_ms=request.slot_ms - 3_600_000)
-    slot = from_ms(first.slot_ms)
-    assert store.send_request(first).outcome == "won"
-    assert store.release("job", slot, first.token)
-    take_over = f"""
-slot = datetime.datetime.fromisoformat({slot.isoformat()!r})
-assert store.claim('job', slot, 'old', 'old', takeover_of=1).outcome == 'won'
-assert store.finish('job', slot, 'old', 'success')
+@pytest.mark.parametrize("release", [*RELEASES_WITHOUT_INDEXES, RELEASE_WITH_INDEXES])
+def test_running_instance_of_an_unsupported_release_is_reported_once(store, run_old, release, caplog):
+    run_old(
+        release, "for job in 'ab': store.claim(job, now, 't', job + '-host')\nstore.finish('b', now, 't', 'success')"
+    )
+    slot = store.runs("a")[0].slot
+    assert claim(store, slot, "b", reason="catch-up").outcome == "finished"
+    assert caplog.messages == [], "an ended run may be from before the upgrade"
+    for _ in range(2):
+        assert [claim(store, slot, job).outcome for job in "ab"] == ["running", "finished"]
+    reported = [message.split()[1] for message in caplog.messages if "leaselib repair" in message]
+    assert reported == ([] if release == RELEASE_WITH_INDEXES else ["'a-host'", "'b-host'"])
+
+
+def test_added_metadata_survives_the_scripts_of_both_releases(store, run_old):
+    def added_metadata():
+        metadata = store.job_states(["job"], 0)["job"].metadata
+        return {key: metadata[key] for key in ADDED_METADATA}
+
+    update(store, "job", since=1, **ADDED_METADATA)
+    run = win(store, due(store, -10))
+    assert store.finish("job", run.slot, run.token, "failed")
+    assert repr(added_metadata()) == repr(ADDED_METADATA)  # The text would show a float.
+    code = """
+assert store.claim('job', now, 't', 'old').outcome == 'won'
+assert store.finish('job', now, 't', 'failed')
+store.pause('job')
+assert store.send_request(requests.FindJobs('paused')).jobs
+store.send_request(requests.Purge('job', False))
 """
-    run_old(release, take_over)
-    assert (store.get("job", slot).attempt, store.get("job", slot).rerun_of) == (2, from_ms(5))
-    assert find(store, "running") == find(store, "abandoned") == []
+    run_old(RELEASE_WITH_INDEXES, code)
+    assert repr(added_metadata()) == repr(ADDED_METADATA)
+    assert find(store, "lost") == find(store, "requested") == find(store, "paused") == ["job"]
+    update(store, "job", lost=None, lost_at=None)
+    assert find(store, "lost") == []
 
-    run_old(release, "store.claim('job', now - datetime.timedelta(seconds=30), 'old', 'old', history_size=0)")
-    assert store.get("job", slot) is None
-    assert store.send_request(request._replace(run_input=None, overlap="allow")).outcome == "won"
-    assert [run.rerun_of for run in store.runs("job")] == [None, None]
-    server = deployment.owner(runs_key("job")) if store.sharded else deployment
-    assert [field for field in server.client().hkeys(runs_key("job")) if field.endswith(":input")] == []
+
+def test_jobs_that_the_previous_release_removes_leave_the_lost_index(store, readers, run_old):
+    for job in ("deleted", "kept", "removed"):
+        update(store, job, version="v1", handler="send", since=1, lost_at=to_ms(store.now()))
+    assert count(store, "lost") == 3
+    code = """
+store.send_request(requests.UpdateJobMetadata.of('removed', {'removed': 1}))
+store.send_request(requests.UpdateJobMetadata.of('deleted', {'expires': 1}))
+assert store.send_request(requests.DeleteExpiredJob('deleted'))
+"""
+    run_old(RELEASE_WITH_INDEXES, code)
+    for reader in readers:
+        assert (count(reader, "lost"), find(reader, "lost")) == (1, ["kept"])
+
+
+def test_previous_release_finds_the_jobs_and_runs_of_this_one(store, run_old):
+    update(store, "code", since=1, lost_at=1)
+    win(store, due(store), "code")
+    request = put_due_job(store, "abandoned")
+    assert store.send_request(request).outcome == "won"
+    assert store.send_request(requests.Release("abandoned", request.slot_ms, request.token))
+    put_due_job(store, "due")
+    code = """
+expected = dict(code=['code'], running=['abandoned', 'code'], abandoned=['abandoned'], due=['due'])
+found = {name: [job for _, job in store.send_request(requests.FindJobs(name, 'send')).jobs] for name in expected}
+assert found == expected, found
+"""
+    run_old(RELEASE_WITH_INDEXES, code)

@@ -31,7 +31,7 @@ class Operation(NamedTuple):
 
 
 def encode_request(request: requests.AnyRequest, keyspace: Keyspace) -> list[Operation]:
-    """Return the operations for a request: one per job if it reads several, none for most FindJobs, otherwise one."""
+    """Return the operations for a request: one per job if it reads several, otherwise one."""
     arguments: tuple[Any, ...]
     match request:
         case ClaimRequest():
@@ -65,18 +65,7 @@ def _encode_multi_job_request(request: requests.AnyRequest, keyspace: Keyspace) 
         return [Operation(keyspace.for_job(job), ("job_state", str(request.counted))) for job in request.jobs]
     if isinstance(request, requests.PreviewClaims):
         return [Operation(keyspace.for_job(job), ("preview_claim", str(slot_ms))) for job, slot_ms in request.slots]
-    if needs_index_reader(request, keyspace):
-        return []
     return [_encode_namespace_request(request, keyspace)]
-
-
-def needs_index_reader(request: requests.AnyRequest, keyspace: Keyspace) -> bool:
-    """Return whether a request reads an index whose entries may be wrong.
-
-    On an unsharded server, `requested` is always right, because older releases have no run requests. Every instance
-    polls it, so it is read in the same script call as the rest of the batch.
-    """
-    return isinstance(request, requests.FindJobs) and (keyspace.sharded or request.index_name != "requested")
 
 
 def _encode_namespace_request(request: requests.AnyRequest, keyspace: Keyspace) -> Operation:
@@ -184,11 +173,16 @@ def decode_index_rows(rows: Iterable[Any]) -> list[requests.IndexedJob]:
 def _decode_claim(request: ClaimRequest, value: Any, now_ms: int, epoch: str) -> ClaimResponse:
     if type(value) is int:  # The fence of a first attempt.
         return build_claim_response(request, "won", now_ms, epoch, (), value)
-    outcome, job_epoch, interrupted, row = value
+    outcome, job_epoch, interrupted, row, _has_obsolete_runner = value
     record = decode_record(request.job, *row) if row else None
     if record is None and request.version is not None and not job_epoch:
         epoch = epoch or f"{now_ms}-0"  # A deleted stored job has no epoch, and a sharded store may not know its own.
     return build_claim_response(request, outcome, now_ms, epoch or job_epoch, interrupted, record, job_epoch or None)
+
+
+def has_obsolete_runner(claim_result: Any) -> bool:
+    """Return whether the run in a claim's result shows that an instance of release 0.1 is running."""
+    return type(claim_result) is list and bool(claim_result[-1])
 
 
 def _decode_job_state(job: str, value: Any) -> JobState:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import chain
 from typing import Any
 
 from leaselib._model.metadata import DECODE_ERRORS
-from leaselib._model.records import ClaimResponse
+from leaselib._model.records import ClaimResponse, Record
 from leaselib._model.requests import (
     READ_REQUESTS,
     AnyRequest,
@@ -24,6 +24,7 @@ from leaselib._model.requests import (
     RawResponse,
     ScanExpired,
 )
+from leaselib._util.logs import get_logger
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis import _codec
@@ -35,6 +36,7 @@ from leaselib.stores.redis._index_reader import IndexReader
 from leaselib.stores.redis._index_suspects import Cursors
 from leaselib.stores.redis._index_upkeep import ChangedJobs, IndexUpkeep, brief_deadline, has_lease_requests
 from leaselib.stores.redis._keys import KeyPair, Keyspace
+from leaselib.stores.redis._repair import IndexRepair
 from leaselib.stores.redis._router import Router
 from leaselib.stores.redis._scan import ExpiredLeaseScanner
 from leaselib.stores.redis._topology import Node, create_topology
@@ -43,6 +45,7 @@ REPLICA_WAIT_SHARE = 0.6
 """The largest part of the remaining time that is spent waiting for replicas."""
 
 _TWO_STEP_REQUESTS = (ScanExpired, ListJobs)
+_log = get_logger("leaselib.store")
 
 
 class SharedState:
@@ -52,6 +55,7 @@ class SharedState:
         epoch: The namespace's epoch at the last ping. Only used when sharded, where other calls cannot read it.
         changed_jobs: The jobs of a sharded store whose changes the indexes have not been told of yet.
         cursors: How far the checks of the indexes have advanced.
+        obsolete_runners: The instances of release 0.1 that have been reported.
     """
 
     def __init__(self, config: RedisConfig) -> None:
@@ -60,6 +64,7 @@ class SharedState:
         self.epoch = ""
         self.changed_jobs = ChangedJobs()
         self.cursors = Cursors()
+        self.obsolete_runners: set[str] = set()
 
 
 @dataclass(slots=True)
@@ -83,9 +88,9 @@ class RedisConnection:
         self._router = Router(shared.topology)
         self._executor = ScriptExecutor(config, self._keyspace, self._router)
         self._scanner = ExpiredLeaseScanner(self._keyspace, self._router, self._executor)
-        indexes = IndexClient(self._keyspace, self._executor)
-        self._upkeep = IndexUpkeep(indexes, shared.changed_jobs)
-        self._reader = IndexReader(indexes, shared.cursors, read_only=read_only)
+        self._indexes = IndexClient(self._keyspace, self._router, self._executor)
+        self._upkeep = IndexUpkeep(self._indexes, shared.changed_jobs)
+        self._reader = IndexReader(self._indexes, shared.cursors, read_only=read_only)
 
     def execute(self, requests: Sequence[AnyRequest], timeout: float, /) -> list[RawResponse | StoreError]:
         """Return a response or an error for each request."""
@@ -110,6 +115,13 @@ class RedisConnection:
             raise self._executor.store_error(error) from error
         nodes = [slot_map[self._keyspace.for_job(job).hash_slot] for job in jobs]
         return ["" if node is None else str(node) for node in nodes]
+
+    def repair(self, progress: Callable[[int], None] | None, timeout: float) -> int:
+        """Rebuild the indexes, and return the number of jobs."""
+        try:
+            return IndexRepair(self._indexes, self._router, self._executor, timeout).run(progress or (lambda _: None))
+        except DRIVER_ERRORS as error:
+            raise self._executor.store_error(error) from error
 
     def _execute(self, requests: Sequence[AnyRequest], deadline: Deadline) -> list[Any]:
         if self._config.sharded:
@@ -144,7 +156,10 @@ class RedisConnection:
 
     def _run_operations(self, requests: Sequence[AnyRequest], deadline: Deadline) -> tuple[list[Any], list[_Executed]]:
         """Return the preliminary responses, and the requests that may need a further step."""
-        encoded = [_codec.encode_request(request, self._keyspace) for request in requests]
+        deferred = FindJobs if self._reader.is_needed(requests) else None
+        encoded = [
+            [] if type(request) is deferred else _codec.encode_request(request, self._keyspace) for request in requests
+        ]
         all_operations = list(chain.from_iterable(encoded))
         results = iter(self._executor.run(all_operations, self._required_access(requests), deadline))
         responses: list[Any] = []
@@ -190,7 +205,20 @@ class RedisConnection:
             return self._executor.store_error(error, keys.job)
         if keys.job is None and isinstance(request, Ping) and self._config.sharded:
             self._shared.epoch = response.epoch
+        elif type(response) is ClaimResponse and response.record and _codec.has_obsolete_runner(result.value):
+            self._warn_of_obsolete_runner(response.record)
         return response
+
+    def _warn_of_obsolete_runner(self, record: Record) -> None:
+        if record.runner not in self._shared.obsolete_runners:
+            self._shared.obsolete_runners.add(record.runner)
+            _log.warning(
+                "Instance %r ran job %r with leaselib 0.1, which cannot share a store with this release. No run starts "
+                "twice, but its runs may be missing from listings and may not be taken over. Stop or upgrade all such "
+                "instances, then run `leaselib repair URL`.",
+                record.runner,
+                record.job,
+            )
 
     def _complete(self, request: ScanExpired | ListJobs, result: Result, deadline: Deadline) -> Any:
         """Finish a request that needs keys which its first operation could not declare."""

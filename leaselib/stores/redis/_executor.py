@@ -68,9 +68,10 @@ class ScriptExecutor:
         by_position = dict(zip(chain.from_iterable(groups), results, strict=True))
         return [by_position[index] for index in range(len(operations))]
 
-    def store_error(self, error: Exception, job: str | None = None) -> StoreError:
+    def store_error(self, error: Exception, job: str | None = None, node: Node = None) -> StoreError:
         """Translate an error. A shard's failure affects only its jobs, and is transient because it may fail over."""
-        translated = to_store_error(error, self._config.masked_url)
+        url = self._config.masked_url
+        translated = to_store_error(error, f"Node {node} of {url}" if node else url)
         if self._config.sharded and job is not None:
             return StoreError(str(translated), transient=True, job=job)
         return translated
@@ -99,21 +100,21 @@ class ScriptExecutor:
             now_ms, epoch, *values = decode_json(str(command.reply, "utf-8", "surrogateescape"))
         except (*DRIVER_ERRORS, TypeError) as error:
             self._router.discard(command.node)
-            return [self.store_error(error, operation.keys.job) for operation in operations]
+            return [self.store_error(error, operation.keys.job, command.node) for operation in operations]
         results: list[Result | StoreError] = []
         for operation, value in zip(operations, values, strict=True):
             if type(value) is dict and "error" in value:
-                results.append(self._operation_error(operation.keys, value["error"], value.get("key")))
+                results.append(self._operation_error(operation.keys, command.node, value["error"], value.get("key")))
             else:
                 results.append(Result(value, now_ms, epoch, command.node))
         return results
 
-    def _operation_error(self, keys: KeyPair, message: str, rejected_key: str | None) -> StoreError:
+    def _operation_error(self, keys: KeyPair, node: Node, message: str, rejected_key: str | None) -> StoreError:
         """Blame the stored data only if the script could not parse it, or if its key has the wrong type."""
         if rejected_key is not None:
             is_own_key = rejected_key.encode() in (keys.first, keys.second)
             if "WRONGTYPE" not in message:
-                return self.store_error(redis.ResponseError(message), keys.job)
+                return self.store_error(redis.ResponseError(message), keys.job, node)
             if not is_own_key:
                 return StoreError(f"Key {rejected_key!r} has the wrong type. Check whether another program uses it.")
         return malformed_data_error(message, job=keys.job, key=keys.first.decode())

@@ -11,6 +11,7 @@ from leaselib.stores.redis._codec import Operation
 from leaselib.stores.redis._errors import DRIVER_ERRORS
 from leaselib.stores.redis._executor import Access, Result, ScriptExecutor
 from leaselib.stores.redis._keys import JOB_SET, Keyspace
+from leaselib.stores.redis._router import Router
 
 Entries = dict[str, Any]
 """A job's time in each index that contains it, and its `handler` if it is in `due`."""
@@ -19,8 +20,9 @@ Entries = dict[str, Any]
 class IndexClient:
     """Builds and runs index operations. Every failure is returned as the result of its operation."""
 
-    def __init__(self, keyspace: Keyspace, executor: ScriptExecutor) -> None:
+    def __init__(self, keyspace: Keyspace, router: Router, executor: ScriptExecutor) -> None:
         self.keyspace = keyspace
+        self._router = router
         self._executor = executor
         self._job_set = keyspace.for_namespace(JOB_SET)
 
@@ -44,6 +46,21 @@ class IndexClient:
         """Return the entries that each job should have."""
         results = self.run([self.on_job(job, "inspect_job") for job in jobs], deadline)
         return [result if isinstance(result, StoreError) else dict(result.value) for result in results]
+
+    def forget_failed_nodes(self) -> None:
+        """Try every node again."""
+        self._router.failed_nodes.clear()
+
+    def on_failed_nodes(self, jobs: Iterable[str], deadline: Deadline) -> list[str]:
+        """Return the jobs whose cluster node could not be reached since `forget_failed_nodes`."""
+        failed = self._router.failed_nodes
+        if not failed or not self.keyspace.sharded:
+            return []
+        try:
+            slot_map = self._router.slot_map(deadline)
+        except DRIVER_ERRORS as error:
+            raise self._executor.store_error(error) from error
+        return [job for job in jobs if slot_map[self.keyspace.for_job(job).hash_slot] in failed]
 
 
 def value_of(result: Result | StoreError) -> Any:

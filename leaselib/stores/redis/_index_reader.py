@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from leaselib._model.requests import FindJobs, FoundJobs, IndexedJob
+from leaselib._model.requests import AnyRequest, FindJobs, FoundJobs, IndexedJob
 from leaselib._model.rules import MAX_TIME_MS
 from leaselib._util import randomness
 from leaselib.errors import StoreError
@@ -22,9 +22,12 @@ from leaselib.stores.redis._index_suspects import Cursors, Suspects
 MAX_PAGE_READS = 8
 """How often a page is read at most. After that, it may contain jobs that have not been checked."""
 JOBS_PER_CHECK = 1000
-"""How many jobs are repaired at a time, so that a backfill makes progress even if its request times out."""
+"""How many jobs are repaired at a time, so that a migration makes progress even if its request times out."""
+MAX_INSPECTION_S = 2.0
+"""How long a frozen cluster node can delay a search."""
 
 _RUN_INDEXES = ("running", "abandoned")
+_INEXACT_INDEXES = {"abandoned", "lost"}  # On an unsharded server.
 _MALFORMED_JOB: Entries = {"all": 0, "code": 0, "listed": 0}  # It stays listed, so that an operator can find it.
 
 
@@ -43,8 +46,15 @@ class IndexReader:
         self._cursors = cursors
         self._read_only = read_only
 
+    def is_needed(self, requests: Sequence[AnyRequest]) -> bool:
+        """Return whether a batch reads an index whose entries may be wrong. Otherwise its script call reads them."""
+        names = {request.index_name for request in requests if type(request) is FindJobs}
+        is_exact = self._cursors.is_migrated and not self._indexes.keyspace.sharded
+        return bool(names & _INEXACT_INDEXES if is_exact else names)
+
     def find(self, requests: Sequence[FindJobs], deadline: Deadline) -> list[FoundJobs | StoreError]:
         """Return a response or an error for each request. Without suspects or candidates, this is one round trip."""
+        self._indexes.forget_failed_nodes()
         suspects = Suspects(self._indexes, self._cursors, {request.index_name for request in requests})
         search = _Search(self._indexes, suspects, deadline, read_only=self._read_only)
         pages = [search.encode_page(request) for request in requests]
@@ -53,8 +63,8 @@ class IndexReader:
             suspects.collect(results[len(pages) :])
             if search.check(suspects.jobs):
                 results = self._indexes.run([search.encode_page(request) for request in requests], deadline)
-            if search.is_repaired:
-                suspects.confirm_repaired()
+            if search.has_indexed(suspects.unindexed):
+                self._cursors.is_migrated = True
         except StoreError as error:
             results = [error] * len(requests)
         search.begin_pages()
@@ -75,10 +85,9 @@ class _Search:
         self._unavailable: set[str] = set()
         self._are_pages_current = True
 
-    @property
-    def is_repaired(self) -> bool:
-        """Whether the indexes are correct for all jobs that were checked."""
-        return not self._corrections and not self._unavailable
+    def has_indexed(self, jobs: set[str]) -> bool:
+        """Return whether the indexes are now correct for these jobs, which have been checked."""
+        return jobs.isdisjoint(self._corrections) and jobs.isdisjoint(self._unavailable)
 
     def begin_pages(self) -> None:
         """Note that the pages have been read after all checks so far."""
@@ -104,7 +113,8 @@ class _Search:
                 found = self._correct_page(request, page)
                 is_skipping = request.index_name == "due" and self._unavailable
                 candidates = list(value_of(page)[0])[::2] if is_skipping else [job for _, job in found.jobs]
-                if not self._sharded or not self.check(candidates):
+                must_check = self._sharded or request.index_name in _INEXACT_INDEXES
+                if not must_check or not self.check(candidates):
                     return found
                 page = self._read_page(request)
             return self._correct_page(request, page)
@@ -118,7 +128,9 @@ class _Search:
         outdated = [self._check_jobs(jobs[start : start + JOBS_PER_CHECK]) for start in starts]
         return any(outdated)
 
-    def _check_jobs(self, jobs: list[str]) -> bool:
+    def _check_jobs(self, candidates: list[str]) -> bool:
+        self._unavailable.update(self._indexes.on_failed_nodes(candidates, self._deadline))
+        jobs = [job for job in candidates if job not in self._unavailable]
         # A stamp must be read before its job is inspected.
         stored = self._indexes.run([self._indexes.on_indexes("read_entries", job) for job in jobs], self._deadline)
         indexed = {job: dict(value_of(result)) for job, result in zip(jobs, stored, strict=True)}
@@ -128,12 +140,12 @@ class _Search:
         wrong = [job for job in inspected if self._actual[job] != indexed[job] or job in self._suspects.damaged]
         repaired = self._repair({job: stamps[job] for job in wrong})
         self._corrections |= {job: _Correction(indexed[job], self._actual[job]) for job in wrong if job not in repaired}
-        is_outdated = bool(wrong) or len(inspected) < len(jobs)
+        is_outdated = bool(wrong) or len(inspected) < len(candidates)
         self._are_pages_current &= not is_outdated
         return is_outdated
 
     def _inspect(self, indexed: Mapping[str, Entries]) -> None:
-        deadline = Deadline(self._deadline.left() / 2) if self._sharded else self._deadline  # A node may be frozen.
+        deadline = Deadline(min(self._deadline.left() / 2, MAX_INSPECTION_S)) if self._sharded else self._deadline
         for job, entries in zip(indexed, self._indexes.inspect(indexed, deadline), strict=True):
             if not isinstance(entries, StoreError):
                 self._actual[job] = entries
@@ -172,7 +184,9 @@ class _Search:
         if excluded := self._excluded(request):
             added = _matches(request, {job: correction.actual for job, correction in self._corrections.items()})
             removed = _matches(request, {job: correction.indexed for job, correction in self._corrections.items()})
-            members = sorted([*(member for member in members if member.job not in excluded), *added])
+            # One unavailable job stays, so that the instance that loads it reports why its node has failed.
+            unavailable = [member for member in members if member.job in excluded and member.job in self._unavailable]
+            members = sorted([*(member for member in members if member.job not in excluded), *added, *unavailable[:1]])
             members = members[request.offset : request.offset + request.limit]
             total = max(0, total + len(added) - len(removed))
         return FoundJobs(jobs=tuple(members), total=min(total, request.count_limit))

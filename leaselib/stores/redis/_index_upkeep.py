@@ -59,7 +59,17 @@ class ChangedJobs:
         self._jobs: dict[str, bool] = {}  # Whether the job must also be added to the job set.
         self._listed: set[str] = set()
         self._mark_after_ns = 0
-        self.retry_after_ns = 0
+        self._retry_after_ns = 0
+        self._failure: StoreError | None = None
+
+    def record_failure(self, error: StoreError) -> None:
+        """Remember that a write to the indexes has failed."""
+        self._failure = error
+        self._retry_after_ns = clock.SYSTEM.boot_ns() + RETRY_DELAY_NS
+
+    def recent_failure(self) -> StoreError | None:
+        """Return the error for which urgent batches avoid the index node, if any."""
+        return self._failure if clock.SYSTEM.boot_ns() < self._retry_after_ns else None
 
     def add(self, job: str, *, is_started: bool = False) -> None:
         """Remember a job. The start of a job that may be missing from the job set is marked without delay."""
@@ -85,7 +95,7 @@ class ChangedJobs:
     def take(self, *, force: bool) -> dict[str, bool]:
         """Remove and return the jobs if it is time to mark them."""
         with self._lock:
-            if not force and clock.SYSTEM.boot_ns() < max(self._mark_after_ns, self.retry_after_ns):
+            if not force and clock.SYSTEM.boot_ns() < max(self._mark_after_ns, self._retry_after_ns):
                 return {}
             jobs, self._jobs = self._jobs, {}
             return jobs
@@ -132,13 +142,13 @@ class IndexUpkeep:
         """Return each job's stamp, or the error that prevented its announcement."""
         if not jobs:
             return {}
-        if is_urgent and clock.SYSTEM.boot_ns() < self._changed.retry_after_ns:
-            return dict.fromkeys(jobs, StoreError("their node failed a moment ago", transient=True))
+        if is_urgent and (failure := self._changed.recent_failure()):
+            return dict.fromkeys(jobs, failure)
         duration_ms = int(deadline.left() * 1000) + ANNOUNCEMENT_MARGIN_MS
         operations = [self._indexes.on_indexes("announce_write", job, token, duration_ms) for job in jobs]
         results = self._indexes.run(operations, brief_deadline(deadline) if is_urgent else _half(deadline))
-        if any(isinstance(result, StoreError) for result in results):
-            self._changed.retry_after_ns = clock.SYSTEM.boot_ns() + RETRY_DELAY_NS
+        if failure := next((result for result in results if isinstance(result, StoreError)), None):
+            self._changed.record_failure(failure)
         return {
             job: result if isinstance(result, StoreError) else result.value
             for job, result in zip(jobs, results, strict=True)
@@ -178,8 +188,8 @@ class IndexUpkeep:
         for job in errors:
             self._changed.add(job, is_started=jobs[job])
         if errors:
-            self._changed.retry_after_ns = clock.SYSTEM.boot_ns() + RETRY_DELAY_NS
             error = next(iter(errors.values()))
+            self._changed.record_failure(error)
             _log.warning("Could not update the job list, so `leaselib status` may be out of date: %s", error)
 
 

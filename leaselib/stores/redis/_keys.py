@@ -66,6 +66,10 @@ class Keyspace:
         hash_tag = b":{%b}" % job_set if self.sharded else b""
         return [job_set, *(self.for_namespace(f"index:{name}").first + hash_tag for name in INDEX_NAMES)]
 
+    def runs_key_pattern(self) -> bytes:
+        """Return the SCAN pattern that matches the hash of every job."""
+        return f"leaselib:{{{self._namespace}:*}}:runs".encode()
+
     def _build_job_keys(self, job: str) -> KeyPair:
         # The braces are a hash tag, which puts both keys in one hash slot.
         encoded_job = quote(job, safe="", errors="surrogatepass")
@@ -79,5 +83,10 @@ class Keyspace:
 def parse_index_entry(entry: str) -> tuple[str, str]:
     """Return the job and the slot of a lease index entry, `<slot> leaselib:{<namespace>:<job>}:runs`."""
     slot, key = entry.split(" ")
+    return parse_runs_key(key), slot
+
+
+def parse_runs_key(key: str) -> str:
+    """Return the job of a key `leaselib:{<namespace>:<job>}:runs`."""
     _prefix, _namespace, job, _suffix = key.split(":")
-    return unquote(job.removesuffix("}"), errors="surrogatepass"), slot
+    return unquote(job.removesuffix("}"), errors="surrogatepass")

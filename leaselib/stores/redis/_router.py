@@ -37,11 +37,20 @@ def script_command(keys: Sequence[bytes], argument: bytes, hash_slot: int) -> Co
 
 
 class Router:
-    """Holds one connection per node. Used by one thread at a time."""
+    """Holds one connection per node. Used by one thread at a time.
+
+    Attributes:
+        failed_nodes: The nodes whose connection has failed since the caller last cleared this set.
+    """
 
     def __init__(self, topology: Topology) -> None:
         self._topology = topology
         self._connections: dict[Node, NodeConnection] = {}
+        self.failed_nodes: set[Node] = set()
+
+    def slot_map(self, deadline: Deadline) -> Sequence[Node]:
+        """Return the node for each hash slot, or raise one of `DRIVER_ERRORS`."""
+        return self._topology.slot_map(deadline)
 
     def send(self, commands: Sequence[Command], deadline: Deadline) -> None:
         """Set each command's `reply`. Raise one of `DRIVER_ERRORS` only if the slot map cannot be loaded."""
@@ -106,6 +115,7 @@ class Router:
                 answered += 1
         except DRIVER_ERRORS as error:
             self.discard(node)
+            self.failed_nodes.add(node)
             for command in commands[answered:]:
                 command.reply = error
 

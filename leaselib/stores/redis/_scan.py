@@ -60,7 +60,7 @@ class ExpiredLeaseScanner:
             if isinstance(command.reply, Exception):
                 if "WRONGTYPE" not in str(command.reply):
                     self._router.discard(command.node)
-                    raise self._executor.store_error(command.reply, job)
+                    raise self._executor.store_error(command.reply, job, command.node)
             elif command.reply:
                 slots[job] = command.reply.decode(errors="replace").split()
         return slots

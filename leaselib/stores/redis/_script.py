@@ -22,6 +22,7 @@ SOURCE_FILES = (
     "batch.lua",  # A batch of claims, heartbeats and completions ends here.
     "index_marks.lua",
     "index_read.lua",
+    "index_repair.lua",
     "job_update.lua",
     "queries.lua",
     "purge.lua",

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import closing
 from datetime import timedelta
 from typing import TYPE_CHECKING
 
+from leaselib._util.validation import timeout_s
 from leaselib.errors import ConfigurationError
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._finding import Finding
@@ -101,6 +103,20 @@ class RedisStore(Store):
         from leaselib.stores.redis._diagnostics import diagnose
 
         return diagnose(self._config, self._shared.topology, timeout)
+
+    def repair(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:
+        """Rebuild the job indexes from the job records, and return the number of jobs. Instances may keep running.
+
+        Args:
+            progress: A function that receives the number of jobs done after each batch.
+            timeout: The time limit per batch, in seconds.
+
+        Raises:
+            StoreError: A server failed, the user lacks a permission, or some jobs are malformed. Malformed jobs do not
+                keep the others from being indexed.
+        """
+        with closing(self._open_connection()) as connection:
+            return connection.repair(progress, timeout_s(timeout))
 
     def _init_process_state(self) -> None:
         super()._init_process_state()

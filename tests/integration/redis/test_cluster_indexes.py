@@ -1,14 +1,16 @@
 """A sharded store's indexes lose no job when clients die, writes are reordered or nodes fail."""
 
 import itertools
+import re
 from contextlib import contextmanager
 
 import pytest
 
 from leaselib import At, StoreError
 from leaselib._model import requests
-from leaselib.stores.redis import _index_suspects, _index_upkeep
+from leaselib.stores.redis import _index_reader, _index_suspects, _index_upkeep
 from leaselib.stores.redis._executor import ScriptExecutor
+from leaselib.stores.redis._index_client import IndexClient
 from tests.support.claims import due, win
 from tests.support.redis_data import JOB_SET_KEY, count, find, job_on, put_due_job, update
 from tests.support.redis_servers import RedisCluster
@@ -166,9 +168,42 @@ def test_jobs_of_a_failed_node_do_not_hide_other_due_jobs(cluster, store):
     for job in (*blocked, available):
         put_due_job(store, job)
     with refusing_scripts(failed):
-        assert find(store, "due", limit=2) == [available]
+        assert find(store, "due", limit=2) == [blocked[0], available], "loading one of them reveals the failure"
         assert find(store, "all") == [*blocked, available]
     assert find(store, "due") == [*blocked, available]
+
+
+def test_search_waits_for_a_frozen_node_only_once(cluster, store, monkeypatch):
+    monkeypatch.setattr(_index_reader, "JOBS_PER_CHECK", 2)
+    healthy = cluster.owner(JOB_SET_KEY)
+    frozen = cluster.other_node(healthy)
+    blocked = sorted(job_on(cluster, frozen, prefix=f"a{number}") for number in range(20))
+    available = job_on(cluster, healthy, prefix="b")
+    for job in (*blocked, available):
+        put_due_job(store, job)
+    inspected = []
+    inspect = IndexClient.inspect
+    monkeypatch.setattr(IndexClient, "inspect", lambda *args: inspected.extend(args[1]) or inspect(*args))
+    frozen.freeze()
+    try:
+        assert find(store, "due", limit=2) == [blocked[0], available]
+    finally:
+        frozen.thaw()
+    assert inspected == [*blocked[:2], available]
+
+
+def test_each_error_names_the_refusing_node_and_its_cause(cluster, store):
+    index_node = cluster.owner(JOB_SET_KEY)
+    request = put_due_job(store, job_on(cluster, cluster.other_node(index_node)))
+    local_job = job_on(cluster, index_node)
+    batch = [request, requests.UpdateJobMetadata.of(request.job, {}), requests.GetRun(local_job, 1)]
+    with refusing_scripts(index_node):
+        for _ in range(2):  # The second batch avoids the index node.
+            response, *errors = store.send_batch([*batch, requests.FindJobs("due", "send")])
+            assert response.outcome == "won"
+            assert [error.job for error in errors] == [request.job, local_job, None]
+            for error in errors:
+                assert re.search(rf"Node 127.0.0.1:{index_node.port} of .* denied permission", str(error))
 
 
 def test_late_claim_of_a_deleted_job_leaves_no_key(cluster, store):

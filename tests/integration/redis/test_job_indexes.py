@@ -7,7 +7,6 @@ import pytest
 from leaselib._model import requests
 from leaselib._model.records import ClaimRequest
 from leaselib._util.clock import to_ms
-from leaselib.stores.redis import _index_suspects
 from tests.support.claims import due
 from tests.support.redis_data import assert_permanent, count, create_user, find, put_due_job, runs_key, update
 from tests.support.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua
@@ -135,6 +134,7 @@ def test_commands_of_a_query_do_not_grow_with_the_number_of_jobs(primary, connec
     def measure(job_count):
         store = connect(primary.url(), namespace=str(job_count))
         store.send_batch([requests.UpdateJobMetadata.of(f"job-{n}", {"since": 1}) for n in range(job_count)], 30)
+        find(store, "all")  # The first query of a process looks for jobs to migrate.
         queries = [requests.FindJobs(name, count_limit=1000) for name in ("all", "paused", "running", "failed")]
         return commands_of(primary, lambda: store.send_batch(queries, 30))
 
@@ -144,16 +144,16 @@ def test_commands_of_a_query_do_not_grow_with_the_number_of_jobs(primary, connec
 
 
 @pytest.mark.parametrize("has_older_acl", [False, True])
-def test_successive_reads_check_every_job_defined_in_code(primary, connect, monkeypatch, has_older_acl):
-    monkeypatch.setitem(_index_suspects.WINDOW_SIZES, "code", 2)
+@pytest.mark.parametrize("index_name", ["all", "overdue"])
+def test_page_can_start_at_any_name(primary, connect, index_name, has_older_acl):
     store = connect(create_user(primary) if has_older_acl else primary.url())
-    for job in "abcde":
-        update(store, job, since=1)
-    pause = '{"paused": [null, 1, "operator", ""]}'
-    primary.client().hset(runs_key("e"), "notes", pause)
-    assert [find(store, "paused") for _ in range(3)] == [[], [], ["e"]]
-    primary.client().hset(runs_key("a"), "notes", pause)
-    assert find(store, "paused") == ["a", "e"]
+    names = sorted(["B", "a", "a b", "ab", "z", "é", "漢", "😀", *map(str, range(9))])
+    for name in names:
+        update(store, name, since=1, due=0, overdue_after=0)
+    for start in ("", "aa", "😁", *names):
+        expected = [name for name in names if name >= start]
+        found = store.send_request(requests.FindJobs(index_name, min_ms=0, min_name=start, offset=1, count_limit=99))
+        assert ([job for _, job in found.jobs], found.total) == (expected[1:], len(expected))
 
 
 def test_malformed_job_stays_listed(primary, connect):

@@ -1,4 +1,4 @@
-"""The lease index must contain every running run, including those of older instances once they are seen."""
+"""The lease index must contain every running run."""
 
 import pytest
 
@@ -53,30 +53,6 @@ def test_every_way_of_ending_a_run_removes_its_entry(server, store):
     assert index_of(server) == entry_for(successor)
 
 
-def test_unindexed_run_of_an_older_instance_is_indexed_when_seen(server, store):
-    run = win(store, due(store))
-    server.client().hdel(runs_key("job"), "indexed")
-    for observe in (
-        lambda: claim(store, run.slot),
-        lambda: claim(store, run.slot + MILLISECOND),
-        lambda: store.unfinished(["job"]),
-    ):
-        server.client().delete(LEASE_INDEX_KEY)
-        observe()
-        assert index_of(server) == entry_for(run)
-
-
-@pytest.mark.parametrize("has_newer_run", [False, True])
-def test_preview_leaves_a_run_of_an_older_instance_to_the_claim_that_indexes_it(server, store, has_newer_run):
-    run = win(store, due(store), overlap="allow")
-    preview = requests.PreviewClaims((("job", to_ms(run.slot)),))
-    assert store.send_request(preview) == ["running"]
-    server.client().hdel(runs_key("job"), "indexed")
-    if has_newer_run:
-        win(store, run.slot + MILLISECOND, overlap="allow")
-    assert store.send_request(preview) == [None]
-
-
 def test_malformed_job_does_not_fail_the_preview_of_others(server, store):
     slot = due(store)
     win(store, slot)
@@ -85,13 +61,12 @@ def test_malformed_job_does_not_fail_the_preview_of_others(server, store):
     assert store.send_request(preview) == [None, "running"]
 
 
-def test_scan_repairs_entries_that_an_older_instance_left_stale(server, store):
+def test_scan_checks_each_entry_against_its_run(server, store):
     renewed = win(store, due(store), "renewed")
     ended = win(store, due(store), "ended")
     assert store.finish("ended", ended.slot, ended.token, "success")
     server.client().zadd(LEASE_INDEX_KEY, dict.fromkeys(entry_for(renewed) | entry_for(ended), 1))
     assert scan(store, "renewed", "ended").expired == ()
-    assert index_of(server) == entry_for(renewed)
 
 
 def test_malformed_job_or_entry_does_not_hide_other_runs(server, store):

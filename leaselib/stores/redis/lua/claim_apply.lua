@@ -17,26 +17,6 @@ local function delete_run(runs_key, slots_key, field)
   call('ZREM', slots_key, field)
 end
 
--- Delete the inputs that an older version left behind when it trimmed or purged their runs.
-local function delete_orphaned_inputs(runs_key)
-  local names = call('HKEYS', runs_key)
-  local exists = to_set(names)
-  for _, name in ipairs(names) do
-    local field = string.match(name, '^(.*):input$')
-    if field and not exists[field] then call('HDEL', runs_key, name) end
-  end
-end
-
--- Before a new run is written, check whether anything else has moved the watermark since the last one.
-local function sweep_inputs(runs_key, job, request, fields)
-  local watermark = job.watermark or 0
-  if job.swept and job.swept ~= watermark then delete_orphaned_inputs(runs_key) end
-  if job.swept or request.run_input then
-    job.swept = fields.floor or watermark
-    fields.swept = job.swept
-  end
-end
-
 local function index_claim(runs_key, snapshot, request, decision)
   local job, fields = snapshot.job, decision.fields
   if snapshot.has_plain_entries and decision.is_new_run and #decision.interrupted == 0 and not request.run_input then
@@ -45,7 +25,7 @@ local function index_claim(runs_key, snapshot, request, decision)
   end
   job.exists = true
   job.running = fields.running
-  if fields.fence then job.fence, job.indexed_fence = fields.fence, fields.fence end
+  job.fence = fields.fence or job.fence
   update_indexes(runs_key, job, fields)
 end
 
@@ -60,7 +40,7 @@ local function apply_claim(runs_key, slots_key, snapshot, request, decision)
   end
   if not job.has_layout then fields.version = LAYOUT_VERSION end
   fields.running = join_running(snapshot, request, decision)
-  if decision.is_new_run then sweep_inputs(runs_key, job, request, fields) end
+  if decision.is_new_run and request.run_input and not job.has_inputs then job.has_inputs, fields.swept = true, '0' end
 
   index_claim(runs_key, snapshot, request, decision)
   if decision.is_new_run then call('ZADD', slots_key, request.field, request.field) end
@@ -77,8 +57,14 @@ local function apply_claim(runs_key, slots_key, snapshot, request, decision)
   end
 end
 
--- Return [outcome, job epoch, interrupted slots, row or null]. For an ordinary first attempt, return only
--- the fence, because the client can derive the rest from its request.
+-- Return whether an instance of release 0.1 has just started the run or is still running it.
+local function has_obsolete_runner(run, snapshot, request, decision)
+  if not run or run.fence <= (decision.fields.indexed or snapshot.job.indexed_fence or 0) then return false end
+  return is_live(run) or (run == snapshot.run and request.reason == 'scheduled')
+end
+
+-- Return [outcome, job epoch, interrupted slots, row or null, has obsolete runner]. For an ordinary first attempt,
+-- return only the fence, because the client can derive the rest from its request.
 function operations.claim(runs_key, slots_key, values)
   local request = parse_claim(values)
   local snapshot = load_claim(runs_key, slots_key, request)
@@ -87,16 +73,8 @@ function operations.claim(runs_key, slots_key, values)
 
   local run = decision.run
   if decision.is_new_run and #decision.interrupted == 0 and not sharded then return run.fence end
-  local row = null
-  if run then
-    local field = run == snapshot.run and request.field or tostring(run.slot)
-    if not sharded and run.fence ~= snapshot.job.indexed_fence and is_live(run) then
-      -- An older version may have started this attempt.
-      repair_index(runs_key, field, run)
-      try(reindex_job, runs_key)
-    end
-    row = load_row(runs_key, field)
-  end
+  local row = run and load_row(runs_key, run == snapshot.run and request.field or tostring(run.slot)) or null
   local job_epoch = snapshot.job.epoch or decision.fields.epoch or ''
-  return encode({ decision.outcome, job_epoch, decision.interrupted, row })
+  local is_obsolete = has_obsolete_runner(run, snapshot, request, decision)
+  return encode({ decision.outcome, job_epoch, decision.interrupted, row, is_obsolete })
 end

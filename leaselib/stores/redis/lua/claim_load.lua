@@ -42,9 +42,9 @@ local function trim_limit(request, job, running_count, kept)
   return math.min(TRIM_BATCH + #kept, job.count - running_count - request.history_size)
 end
 
-local function is_scheduled_success(runs_key, field)
+local function is_original_success(runs_key, field)
   local text, input = unpack(call('HMGET', runs_key, field, field .. ':input'))
-  local is_rerun = input and string.find(input, '^{"rerun_of":')
+  local is_rerun = input and string.find(input, RERUN_INPUT_PREFIX, 1, true) == 1
   return text and not is_rerun and string.find(text, '"status":"success"', 1, true)
 end
 
@@ -54,7 +54,7 @@ local function find_last_success(runs_key, slots_key)
   repeat
     local fields = call('ZREVRANGEBYSCORE', slots_key, '+inf', '-inf', 'LIMIT', offset, offset + 1)
     for _, field in ipairs(fields) do
-      if is_scheduled_success(runs_key, field) then return field end
+      if is_original_success(runs_key, field) then return field end
     end
     offset = offset + #fields
   until #fields == 0
@@ -71,7 +71,7 @@ local function load_trimmable(runs_key, slots_key, snapshot, request)
   local cutoff = now - request.keep - LATE_TOLERANCE_MS - TRIM_MARGIN_MS
   local is_running, is_kept = to_set(snapshot.running_fields), to_set(kept)
   local candidates = call('ZRANGEBYSCORE', slots_key, '-inf', cutoff - 1, 'LIMIT', '0', limit + running_count)
-  local last_success = candidates[1] and find_last_success(runs_key, slots_key)
+  local last_success = candidates[1] and request.history_size > 0 and find_last_success(runs_key, slots_key)
   for _, field in ipairs(candidates) do
     if not is_running[field] and limit > 0 then
       limit = limit - 1

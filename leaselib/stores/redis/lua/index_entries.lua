@@ -2,8 +2,8 @@
 --
 -- Besides the indexes of leaselib._model.rules.indexes, these serve the store itself:
 --   abandoned  the earliest lease end of the unfinished runs with an input. Heartbeats may have extended it since.
---   listed     a copy of the job set, which reveals the members that older versions add or remove
---   legacy     the jobs that an older version wrote last, and may write again without updating any index
+--   listed     a copy of the job set, which reveals the members that predate the indexes
+--   legacy     the jobs that release 0.1 wrote last. Only release 0.2 adds entries; indexing a job removes its entry.
 --   watched    sharded stores only: the time from which a claim or a finish may change the job
 
 -- Return the due time, postponed to the end of the last pause, or nil if nothing is going to start.
@@ -48,7 +48,7 @@ end
 local function run_index_times(times, runs_key, job, unsaved)
   if not job.running or job.running == '' then return end
   times.running = 0
-  if not job.swept then return end -- No run has had an input.
+  if not job.has_inputs then return end
   for _, field in ipairs(split_running(job.running)) do
     local text, input = unpack(call('HMGET', runs_key, field, field .. ':input'))
     if input or unsaved[field .. ':input'] then
@@ -61,7 +61,6 @@ local function job_entries(runs_key, job, unsaved)
   if not job.exists then return {} end
   local entries = index_times(job.metadata)
   run_index_times(entries, runs_key, job, unsaved)
-  if entries.code and job.indexed_fence ~= job.fence then entries.legacy = 0 end
   -- A sharded listing cannot check its jobs, so the job set itself must omit the forgotten ones.
   if entries.code and (not sharded or is_listed(job)) then entries.listed = 0 end
   if sharded then

@@ -77,12 +77,6 @@ function operations.read_members(_, _, index, offset, limit)
   return encode(members(index, now, offset, limit))
 end
 
--- Return the members of `code` after a name. The fallback is slower, because servers skip an offset one by one.
-function operations.read_code_jobs(_, _, after, offset, limit)
-  local names = try(call, 'ZRANGEBYLEX', index_keys.code, '(' .. after, '+', 'LIMIT', 0, limit)
-  return encode(names or members('code', now, offset, limit))
-end
-
 -- Return [mark, the time after which it may be removed, ...].
 function operations.read_marks(_, _, offset, limit)
   return encode(call('ZRANGEBYSCORE', index_keys.marks, '-inf', '+inf', 'WITHSCORES', 'LIMIT', offset, limit))
@@ -90,17 +84,6 @@ end
 
 function operations.read_entries(_, _, name)
   return encode(load_indexed(name))
-end
-
--- Return the jobs that are in only one of the job set and its copy. Equal sizes are taken to mean that there are none.
-function operations.compare_job_set()
-  local size = try(call, 'SCARD', job_set_key)
-  if size and size == try(call, 'ZCOUNT', index_keys.listed, '-inf', '+inf') then return '[]' end
-  local unmatched = to_set(members('listed', '+inf', 0, -1))
-  for _, name in ipairs(call('SMEMBERS', job_set_key)) do unmatched[name] = not unmatched[name] or nil end
-  local names = {}
-  for name in pairs(unmatched) do names[#names + 1] = name end
-  return encode(names)
 end
 
 -- Return the members of the job set, followed by the stored jobs.

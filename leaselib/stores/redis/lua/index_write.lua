@@ -100,7 +100,7 @@ end
 -- have no pause or removal on record and no run with an input, and no older version may have started its last attempt.
 local function has_plain_entries(job)
   local metadata = job.metadata
-  if sharded or job.indexed_fence ~= job.fence or job.swept then return false end
+  if sharded or job.indexed_fence ~= job.fence or job.has_inputs then return false end
   return not (metadata.version or metadata.handler or metadata.removed or metadata.expires or metadata.paused)
 end
 
@@ -124,13 +124,4 @@ local function index_plain_end(runs_key, has_inputs)
   local name = job_name(runs_key)
   remove_entry('running', name)
   if has_inputs then remove_entry('abandoned', name) end
-end
-
-local function reindex_job(runs_key, rewrite)
-  update_indexes(runs_key, load_job(runs_key), {}, rewrite)
-  return 1
-end
-
-function operations.reindex_job(runs_key)
-  return reindex_job(runs_key, true)
 end

@@ -16,7 +16,7 @@ local function load_job(runs_key, field)
     epoch = epoch,
     metadata = decode_metadata(metadata_text),
     indexed_fence = tonumber(indexed_fence),
-    swept = tonumber(swept),
+    has_inputs = swept,
   }
   return job, run_text
 end

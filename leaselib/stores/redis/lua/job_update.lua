@@ -22,10 +22,7 @@ function operations.update_metadata(runs_key, _, changes, expected)
   if expected ~= null and not has_expected_values(job.metadata, decode(expected)) then return 0 end
   for key, value in pairs(decode(changes)) do job.metadata[key] = optional(value) end
   local fields = { version = LAYOUT_VERSION, notes = encode(job.metadata) }
-  if not job.running or job.running == '' then -- No run of an older version is left to index.
-    job.indexed_fence = job.fence
-    fields.indexed = job.fence
-  end
+  if job.fence == 0 and not job.metadata.version then fields.indexed = '0' end
   job.exists = true
   update_indexes(runs_key, job, fields)
   write_hash(runs_key, fields)

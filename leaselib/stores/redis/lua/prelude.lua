@@ -21,8 +21,8 @@
 --                  count              the number of stored runs
 --                  running            the slots whose status is "running", separated by spaces
 --                  notes              the job's metadata, as a JSON object
---                  indexed            the last fence that was not issued by an older version, which has no indexes
---                  swept              the watermark up to which inputs were deleted; absent if no run has had one
+--                  indexed            the last fence that was not issued by release 0.1, which has no indexes
+--                  swept              present once a run has had an input
 --                  epoch              the job's own epoch (sharded stores only)
 --   <job>:slots  Sorted set of all stored slots. It keeps the cost of a claim independent of the history size.
 --
@@ -46,6 +46,7 @@ local MAX_TIME_MS = 253402300800000
 local MIN_ENTRY_AGE_MS = 120000
 local LAYOUT_VERSION = '1'
 local REQUEST_KEY_PREFIX = 'request:'
+local RERUN_INPUT_PREFIX = '{"rerun_of":'
 local INDEX_NAMES = {
   'entries', 'all', 'code', 'failed', 'paused', 'overdue', 'due', 'requested', 'expires', 'running', 'abandoned',
   'listed', 'legacy', 'watched', 'marks', 'lost',

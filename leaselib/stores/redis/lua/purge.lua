@@ -11,7 +11,6 @@ local function delete_runs_except(runs_key, slots_key, kept_fields)
       slots[#slots + 1] = tonumber(field)
     end
   end
-  delete_orphaned_inputs(runs_key)
   table.sort(slots)
   return slots
 end
@@ -66,7 +65,7 @@ function operations.purge(runs_key, slots_key, force)
       notes = encode(metadata),
     })
   end
-  reindex_job(runs_key, force or is_deleted)
+  update_indexes(runs_key, load_job(runs_key), {}, force or is_deleted)
   return #purged
 end
 
@@ -76,5 +75,6 @@ function operations.delete_expired_job(runs_key, slots_key)
   if not has_expired(runs_key, job) then return 0 end
   call('DEL', runs_key, slots_key)
   for _, field in ipairs(split_running(job.running)) do unindex_run(runs_key, field) end
-  return reindex_job(runs_key)
+  update_indexes(runs_key, { exists = false })
+  return 1
 end

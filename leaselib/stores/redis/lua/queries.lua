@@ -36,11 +36,7 @@ end
 function operations.job_state(runs_key, slots_key, counted)
   local version, running, metadata_text = unpack(call('HMGET', runs_key, 'version', 'running', 'notes'))
   check_layout(version)
-  local running_fields = split_running(running)
-  local running_rows = load_rows(runs_key, running_fields)
-  for i, field in ipairs(running_fields) do
-    repair_index(runs_key, field, try(decode_run, running_rows[i][1], field))
-  end
+  local running_rows = load_rows(runs_key, split_running(running))
   local recent = counted == '0' and {} or newest_fields(slots_key, counted)
   local newest_rows = load_rows(runs_key, { recent[1] })
   return encode({ running_rows, metadata_text or '{}', count_statuses(runs_key, recent), newest_rows })
@@ -58,9 +54,7 @@ end
 
 -- Return the refusal that a first claim for this slot would get, or null if the claim might change something.
 function operations.preview_claim(runs_key, _, field)
-  local text, version, metadata_text, indexed_fence = unpack(call(
-    'HMGET', runs_key, field, 'version', 'notes', 'indexed'
-  ))
+  local text, version, metadata_text = unpack(call('HMGET', runs_key, field, 'version', 'notes'))
   if not text then return 'null' end
   check_layout(version)
   local due = metadata_text and find_number(metadata_text, '"due":')
@@ -69,8 +63,25 @@ function operations.preview_claim(runs_key, _, field)
 
   local run = decode_run(text, field)
   if run.status ~= 'running' then return '"finished"' end
-  -- If an older version started the attempt, only a claim adds it to the lease index, which a takeover depends on.
-  if run.fence ~= tonumber(indexed_fence) then return 'null' end
   local needs_clamping = run.lease_end > now + run.lease
   return is_live(run) and not needs_clamping and '"running"' or 'null'
+end
+
+-- The expired-lease scan, step 1. See _scan.py for the client's part.
+-- Return the number of indexed runs, and the entries whose lease ended at or after `since`.
+function operations.scan_index(index_key, _, since)
+  local total = #call('ZRANGEBYSCORE', index_key, '-inf', '+inf') -- Older ACLs grant no command that counts.
+  return encode({ total, call('ZRANGEBYSCORE', index_key, since, now) })
+end
+
+-- Step 2. Return the rows of the candidate runs that expired or were released at or after `since`.
+function operations.scan_job(runs_key, _, since, candidates)
+  local rows = {}
+  for _, field in ipairs(candidates) do
+    local run = load_run(runs_key, field)
+    if run and run.status == 'running' and not is_live(run) and run.lease_end >= since then
+      rows[#rows + 1] = load_row(runs_key, field)
+    end
+  end
+  return encode(rows)
 end

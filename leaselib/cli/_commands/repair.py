@@ -1,0 +1,49 @@
+"""Rebuild the job indexes.
+
+Instances find due jobs through indexes, and listings and alerts read them too. Rebuild them after a partial restore,
+after the Redis Cluster node that holds them has lost its data, or after the last instance of leaselib 0.1 has stopped.
+
+The command changes no job and no run. Instances may keep running, and an interrupted repair can be started again.
+
+Exit codes: 0 on success; 1 if the store is unavailable or some jobs are malformed.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+
+from leaselib._monitoring.display import pluralize
+from leaselib._util import clock
+from leaselib.cli import _arguments
+from leaselib.cli._output import ExitCode, print_json, print_text
+from leaselib.cli._store import open_existing_store
+
+PROGRESS_INTERVAL_NS = 2_000_000_000
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    _arguments.add_store(parser)
+    _arguments.add_json(parser)
+
+
+def run(args: argparse.Namespace) -> ExitCode:
+    started_ns = reported_ns = clock.SYSTEM.boot_ns()
+
+    def report_progress(done: int) -> None:
+        nonlocal reported_ns
+        now_ns = clock.SYSTEM.boot_ns()
+        if now_ns - reported_ns >= PROGRESS_INTERVAL_NS:
+            reported_ns = now_ns
+            elapsed_s = (now_ns - started_ns) / 1e9
+            print(f"Repairing: {pluralize(done, 'job')} indexed, {elapsed_s:.0f} s", file=sys.stderr, flush=True)
+
+    with open_existing_store(args) as store:
+        jobs = store.repair(progress=report_progress, timeout=args.timeout)
+    if args.json:
+        print_json({"jobs": jobs})
+    elif jobs:
+        print_text(f"Rebuilt the indexes of {pluralize(jobs, 'job')}.")
+    else:
+        print_text(f"The namespace {store.namespace!r} has no jobs. Check the URL if you expected some.")
+    return ExitCode.SUCCESS

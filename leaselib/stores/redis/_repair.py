@@ -1,0 +1,149 @@
+"""Rebuild the indexes from the jobs' own keys. See `lua/index_repair.lua`.
+
+Each step reads one page of a SCAN command, so memory stays flat. Each write is atomic or conditional, and nothing is
+cleared first, so instances can keep running and an interrupted repair does no harm.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any
+
+from leaselib._model.metadata import DECODE_ERRORS, skip_invalid
+from leaselib._util import randomness
+from leaselib.errors import StoreError
+from leaselib.stores._connection import Deadline
+from leaselib.stores.redis._codec import Operation
+from leaselib.stores.redis._executor import Result, ScriptExecutor
+from leaselib.stores.redis._index_client import IndexClient, value_of
+from leaselib.stores.redis._keys import INDEX_NAMES, JOB_SET, LEASE_INDEX, parse_index_entry, parse_runs_key
+from leaselib.stores.redis._router import Command, Router
+
+PAGE_SIZE = 1000
+_DUE_TIME_DIGITS = 15
+
+
+class IndexRepair:
+    """Rebuilds the indexes of one namespace."""
+
+    def __init__(self, indexes: IndexClient, router: Router, executor: ScriptExecutor, timeout: float) -> None:
+        self._indexes = indexes
+        self._keyspace = indexes.keyspace
+        self._router = router
+        self._executor = executor
+        self._timeout = timeout
+        self._index_slot = self._keyspace.for_namespace(JOB_SET).hash_slot
+        self._job_set, *keys = self._keyspace.index_keys()
+        self._index_keys = dict(zip(INDEX_NAMES, keys, strict=True))
+
+    def run(self, progress: Callable[[int], None]) -> int:
+        """Index every job, remove the entries that no job calls for, and return the number of jobs."""
+        done = malformed = 0
+        first_error = None
+        for jobs in self._scan_jobs():
+            errors = self._reindex(jobs)
+            done += len(jobs)
+            malformed += len(errors)
+            first_error = first_error or next(iter(errors), None)
+            progress(done)
+        for names in self._scan_indexed_jobs():
+            self._reindex(self._only_deleted(names))
+            progress(done)
+        for operations in self._scan_members():
+            _job_errors(self._run(operations))
+            progress(done)
+        if first_error is not None:
+            raise StoreError(f"{malformed:,} of {done:,} jobs could not be indexed. {first_error}", job=first_error.job)
+        return done
+
+    def _scan_jobs(self) -> Iterator[list[str]]:
+        """Yield the names of all jobs that have a key, node by node."""
+        slot_map = self._router.slot_map(Deadline(self._timeout))
+        slot_by_node = {node: slot for slot, node in enumerate(slot_map) if node or not self._keyspace.sharded}
+        for hash_slot in slot_by_node.values():
+            for keys in self._scan([b"SCAN"], hash_slot, [b"MATCH", self._keyspace.runs_key_pattern()]):
+                yield list(skip_invalid(parse_runs_key, keys))
+
+    def _scan_indexed_jobs(self) -> Iterator[list[str]]:
+        """Yield the names in the hash of entries and in the job set."""
+        for page in self._scan([b"HSCAN", self._index_keys["entries"]], self._index_slot):
+            yield list({field.partition(" ")[2] for field in page[::2]})
+        yield from self._scan([b"SSCAN", self._job_set], self._index_slot)
+
+    def _scan_members(self) -> Iterator[list[Operation]]:
+        """Yield an operation for each member of an index, which removes the member if it is stale."""
+        for index, key in self._index_keys.items():
+            if index not in ("entries", "marks"):
+                for page in self._scan([b"ZSCAN", key], self._index_slot):
+                    jobs = {member: _job_of_due(member) if index == "due" else member for member in page[::2]}
+                    yield [self._indexes.on_indexes("prune_member", index, *item) for item in jobs.items()]
+        if not self._keyspace.sharded:
+            for page in self._scan([b"ZSCAN", self._keyspace.for_namespace(LEASE_INDEX).first], self._index_slot):
+                runs = skip_invalid(parse_index_entry, page[::2])
+                yield [Operation(self._keyspace.for_job(job), ("prune_lease", slot)) for job, slot in runs]
+
+    def _scan(self, start: list[bytes], hash_slot: int, options: Sequence[bytes] = ()) -> Iterator[list[str]]:
+        """Yield the pages of a SCAN command or one of its variants."""
+        cursor = b"0"
+        nodes = set()
+        while True:
+            command = Command([*start, cursor, *options, b"COUNT", b"%d" % PAGE_SIZE], hash_slot)
+            ((cursor, page),) = self._send([command])
+            nodes.add(command.node)
+            if len(nodes) > 1:  # A cursor is valid only on the server that issued it.
+                raise StoreError("The cluster has changed during the repair. Run it again.", transient=True)
+            yield list(skip_invalid(lambda item: item.decode(errors="surrogatepass"), page))
+            if cursor == b"0":
+                return
+
+    def _only_deleted(self, jobs: list[str]) -> list[str]:
+        keys = map(self._keyspace.for_job, jobs)
+        versions = self._send([Command([b"HGET", pair.first, b"version"], pair.hash_slot) for pair in keys])
+        return [job for job, version in zip(jobs, versions, strict=True) if version is None]
+
+    def _reindex(self, jobs: list[str]) -> list[StoreError]:
+        """Write all entries of the jobs, and return the errors of the malformed ones."""
+        if not self._keyspace.sharded:
+            return _job_errors(self._run([self._indexes.on_job(job, "reindex_job") for job in jobs]))
+        # A stamp must be read before its job is inspected. See `_index_upkeep`.
+        stored = self._run([self._indexes.on_indexes("read_entries", job) for job in jobs])
+        stamps = [dict(value_of(result)).get("stamp", "") for result in stored]
+        inspected = self._indexes.inspect(jobs, Deadline(self._timeout))
+        token = randomness.SYSTEM.token()
+        operations = [
+            self._indexes.on_indexes("store_entries", job, stamp, token, entries, [], True)
+            for job, stamp, entries in zip(jobs, stamps, inspected, strict=True)
+            if not isinstance(entries, StoreError)
+        ]
+        return _job_errors([*inspected, *self._run(operations)])
+
+    def _run(self, operations: Sequence[Operation]) -> list[Result | StoreError]:
+        return self._indexes.run(operations, Deadline(self._timeout))
+
+    def _send(self, commands: list[Command]) -> list[Any]:
+        """Return the replies. A job's key of the wrong type is left to `_reindex`, which has reported it."""
+        self._router.send(commands, Deadline(self._timeout))
+        for command in commands:
+            is_malformed_job = command.arguments[0] == b"HGET" and "WRONGTYPE" in str(command.reply)
+            if isinstance(command.reply, Exception) and not is_malformed_job:
+                raise self._executor.store_error(command.reply, node=command.node)
+        return [command.reply for command in commands]
+
+
+def _job_errors(results: Iterable[object]) -> list[StoreError]:
+    """Return the errors of malformed jobs, and raise any other."""
+    errors = [result for result in results if isinstance(result, StoreError)]
+    for error in errors:
+        if error.transient or error.job is None:
+            raise error
+    return errors
+
+
+def _job_of_due(member: str) -> str:
+    """Return the job of a member of `due`, which follows the handler as a JSON string and the time."""
+    try:
+        _handler, end = json.JSONDecoder().raw_decode(member)
+    except DECODE_ERRORS:
+        return ""
+    return member[end + _DUE_TIME_DIGITS :]
