@@ -10,7 +10,12 @@ pytest.register_assert_rewrite("tests.support")
 
 from tests.support import store_registry  # noqa: E402
 
-pytest_plugins = ["tests.support.leak_check", "tests.support.skip_summary", "tests.support.store_registry"]
+pytest_plugins = [
+    "tests.support.leak_check",
+    "tests.support.skip_summary",
+    "tests.support.store_registry",
+    "tests.support.virtual_programs",
+]
 
 # A slow example indicates a busy machine, not a bug.
 settings.register_profile("no deadline", settings.default, deadline=None, suppress_health_check=[HealthCheck.too_slow])

@@ -85,14 +85,19 @@ def violated_invariants(plan):
 
 def shrink(plan, still_fails):
     """Return the indexes of a minimal set of faults for which `still_fails(plan)` is true."""
-    kept = list(range(len(plan.faults)))
+    return shrink_indexes(range(len(plan.faults)), lambda kept: still_fails(plan.keeping(kept)))
+
+
+def shrink_indexes(indexes, still_fails):
+    """Return a minimal part of the indexes for which `still_fails(indexes)` is true."""
+    kept = list(indexes)
     chunk = max(1, len(kept) // 2)
     runs = 0
     while chunk > 0 and runs < MAX_SHRINK_RUNS:
         for start in range(0, len(kept), chunk):
             candidate = kept[:start] + kept[start + chunk :]
             runs += 1
-            if still_fails(plan.keeping(candidate)):
+            if still_fails(candidate):
                 kept = candidate
                 break
         else:

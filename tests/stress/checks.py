@@ -1,14 +1,10 @@
 """Run a stress scenario in a child process and check its report."""
 
-import json
-import os
-import subprocess
-import sys
-
 from tests.stress.scenarios import HEARTBEAT_S
-from tests.stress.virtual_threads import START_S
 from tests.support.history import Violation, guarantees
 from tests.support.programs import PROJECT_ROOT
+from tests.support.virtual_programs import run_program
+from tests.support.virtual_threads import START_S
 
 DELAY_ALLOWANCE_MS = 300
 """Virtual time that the injected delays may add to a takeover."""
@@ -18,11 +14,7 @@ PENDING_S = 61
 
 def run_scenario(workload, seed, store_arguments=(), package_root=PROJECT_ROOT):
     """Run a scenario with the leaselib package in `package_root`, and return the program's report."""
-    command = [sys.executable, "-m", "tests.stress.program", workload, str(seed), *store_arguments]
-    environment = {**os.environ, "PYTHONPATH": str(PROJECT_ROOT), "PYTHONHASHSEED": "0"}
-    result = subprocess.run(command, cwd=package_root, env=environment, capture_output=True, text=True, check=False)
-    assert result.returncode == 0, f"{' '.join(command)} failed:\n{result.stderr[-6_000:]}"
-    return json.loads(result.stdout)
+    return run_program("tests.stress.program", [workload, seed, *store_arguments], package_root)
 
 
 def check_report(scenario, report):

@@ -11,15 +11,12 @@ import json
 import sys
 import time
 from itertools import pairwise
-from pathlib import Path
 
-from tests.stress import virtual_threads
 from tests.stress.scenarios import HEARTBEAT_S, LEASE_S, make_scenario
-from tests.stress.virtual_threads import KERNEL
-from tests.support.frozen_clock import freeze_clock
+from tests.support import virtual_threads
+from tests.support.virtual_stores import REAL_TIMEOUT_S, SharedStore
+from tests.support.virtual_threads import KERNEL
 
-REAL_TIMEOUT_S = 120
-"""Store I/O takes no virtual time, so a slow machine must not make it time out."""
 HISTORY_SIZE = 10_000
 
 
@@ -49,39 +46,6 @@ def shrink_timeouts(scheduler):
     scheduler._launcher.runtime_factory = functools.partial(Engine, settings=settings)
 
 
-class FaultyConnection:
-    """A store connection that applies the current faults and keeps the server's clock on virtual time."""
-
-    def __init__(self, instance, connection):
-        self._instance = instance
-        self._execute = getattr(connection, "execute", None) or connection.trip
-        self._connection = connection
-        self.close = connection.close
-
-    def shards(self, jobs, timeout):
-        with KERNEL.without_delays():
-            return self._connection.shards(jobs, REAL_TIMEOUT_S)
-
-    def execute(self, requests, timeout):
-        from leaselib import StoreError
-
-        KERNEL.maybe_delay()
-        failures = [self._fails(request) for request in requests]
-        delivered = [request for request, fails in zip(requests, failures, strict=True) if not fails]
-        with KERNEL.without_delays():
-            self._instance.cluster.set_server_clock()
-            responses = iter(self._execute(delivered, REAL_TIMEOUT_S) if delivered else ())
-        KERNEL.maybe_delay()
-        return [StoreError("injected failure", transient=True) if fails else next(responses) for fails in failures]
-
-    trip = execute  # The name in the previous release.
-
-    def _fails(self, request):
-        if self._instance.crashed:
-            return True
-        return self._instance.cluster.heartbeats_fail and type(request).__name__ == "Heartbeat"
-
-
 class Instance:
     """A scheduler that records its handler starts and events."""
 
@@ -93,7 +57,7 @@ class Instance:
         self.crashed = False
         self._stopping = False
         self._scheduler = Scheduler(
-            self._open_store(),
+            cluster.shared.connect(self._transmit),
             max_workers=cluster.scenario.workers,
             lease=LEASE_S,
             heartbeat=HEARTBEAT_S,
@@ -109,12 +73,17 @@ class Instance:
             shrink_timeouts(self._scheduler)
         self._scheduler.start()
 
-    def _open_store(self):
-        store = self.cluster.open_store()
-        hook = "_open_connection" if hasattr(store, "_open_connection") else "_open_line"
-        connect = getattr(self.cluster.store, hook)
-        setattr(store, hook, lambda: FaultyConnection(self, connect()))
-        return store
+    def _transmit(self, requests, execute):
+        from leaselib import StoreError
+
+        KERNEL.maybe_delay()
+        failures = [self._fails(request) for request in requests]
+        responses = iter(execute([request for request, fails in zip(requests, failures, strict=True) if not fails]))
+        KERNEL.maybe_delay()
+        return [StoreError("injected failure", transient=True) if fails else next(responses) for fails in failures]
+
+    def _fails(self, request):
+        return self.crashed or (self.cluster.heartbeats_fail and type(request).__name__ == "Heartbeat")
 
     def _handle(self, ctx):
         self._record("handler", ctx)
@@ -148,31 +117,14 @@ class Instance:
 class Cluster:
     """The instances of one scenario and their shared store."""
 
-    def __init__(self, scenario, url=None, clock_file=None):
+    def __init__(self, scenario, *store_arguments):
         self.scenario = scenario
         self.events = []
         self.leftovers = []
         self.heartbeats_fail = False
         self.latest_runner = None
-        self._url = url
-        self._clock_file = clock_file
-        self.set_server_clock()
-        self.store = self.open_store()
-        self.store.ping(timeout=REAL_TIMEOUT_S)
+        self.shared = SharedStore(*store_arguments)
         self._instances = [Instance(self) for _ in range(scenario.instances)]
-
-    def open_store(self):
-        from leaselib import MemoryStore, SQLiteStore, open_store
-
-        if self._url is None:
-            return MemoryStore()
-        if self._url.startswith("sqlite:///"):  # No scenario cuts the power, so commits need not be flushed.
-            return SQLiteStore(self._url.removeprefix("sqlite:///"), synchronous="NORMAL")
-        return open_store(self._url)
-
-    def set_server_clock(self):
-        if self._clock_file is not None:
-            freeze_clock(Path(self._clock_file), now_ms())
 
     def run(self):
         for fault in self.scenario.faults:
@@ -204,7 +156,7 @@ class Cluster:
 
     def _dead_runs(self):
         for job in self.scenario.jobs:
-            for run in self.store.runs(job.name, HISTORY_SIZE, timeout=REAL_TIMEOUT_S):
+            for run in self.shared.store.runs(job.name, HISTORY_SIZE, timeout=REAL_TIMEOUT_S):
                 key = {"job": run.job, "slot_ms": to_ms(run.slot)}
                 for expired_ms, resolved_ms in _periods_without_lease(run):
                     yield {**key, "expired_ms": expired_ms, "resolved_ms": resolved_ms}

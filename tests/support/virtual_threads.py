@@ -40,6 +40,7 @@ class Kernel:
     def __init__(self):
         self.now_s = 0.0
         self.random = random.Random(0)
+        self.delay_probability = DELAY_PROBABILITY
         self.current = Task(threading.main_thread(), wake_s=0.0)
         self.tasks = [self.current]
         self._undelayed = set()
@@ -62,7 +63,7 @@ class Kernel:
     def maybe_delay(self):
         """Sometimes suspend the current thread, as an operating system could."""
         self.now_s += LOCK_COST_S
-        if self.current not in self._undelayed and self.random.random() < DELAY_PROBABILITY:
+        if self.current not in self._undelayed and self.random.random() < self.delay_probability:
             self.sleep(self.random.uniform(0, MAX_DELAY_S))
 
     @contextlib.contextmanager
@@ -84,6 +85,12 @@ def abort(message):
         traceback.print_stack(frame)
     print(message, file=sys.stderr, flush=True)
     os._exit(1)
+
+
+def exit_process():
+    """End the process without stopping the threads that are still waiting."""
+    sys.stdout.flush()
+    os._exit(0)
 
 
 class Lock:

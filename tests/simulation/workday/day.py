@@ -1,0 +1,164 @@
+"""Index the journal of a day. Times are milliseconds since its start."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from dataclasses import dataclass, field
+from types import SimpleNamespace
+
+from tests.simulation.workday.plan import CODE, HEARTBEAT_MS, Definition
+
+START_UP_MS = 1_500
+"""An instance has loaded and registered its jobs this long after it has started."""
+RECOVERY_MS = 3_500 + 2 * HEARTBEAT_MS
+"""After an outage, an instance reconnects and then lets runners renew their leases before it claims."""
+
+
+@dataclass
+class Instance:
+    """One process. `handlers` maps each handler to its `max_workers`, and `calls` are its handler calls."""
+
+    name: str
+    workers: int
+    handlers: dict[str, int | None]
+    since_ms: int
+    until_ms: int
+    calls: list[SimpleNamespace] = field(default_factory=list)
+
+
+@dataclass
+class Holding:
+    """A period in which an instance had a job in code. `removed` says whether `remove()` ended it."""
+
+    instance: Instance
+    definition: Definition
+    since_ms: int
+    until_ms: int
+    removed: bool = False
+
+
+@dataclass
+class Edition:
+    """A definition of a stored job. It is certainly in force from `since_ms` to `until_ms`."""
+
+    number: int
+    definition: Definition
+    began_ms: int
+    since_ms: int
+    until_ms: int
+
+
+def source_of(job: str) -> str:
+    return job.partition(":")[0] if ":" in job else CODE
+
+
+class Day:
+    """What was observed from outside the instances.
+
+    Attributes:
+        holdings: For each job in code, who had it when.
+        editions: For each stored job, its definitions in order. A deletion has none.
+    """
+
+    def __init__(self, journal):
+        self._entries = defaultdict(list)
+        self.journal = [SimpleNamespace(**fields) for fields in journal]
+        for entry in self.journal:
+            self._entries[entry.kind].append(entry)
+            if getattr(entry, "job", None):
+                self._entries[entry.kind, entry.job].append(entry)
+        self.end_ms = self.entries("end")[0].at_ms
+        self.instances: dict[str, Instance] = {}
+        self.holdings: dict[str, list[Holding]] = defaultdict(list)
+        self.editions: dict[str, list[Edition]] = defaultdict(list)
+        self._read_instances()
+        self._read_editions()
+
+    def entries(self, kind, job=None):
+        """Return the journal's entries of one kind, for one job or for all."""
+        return self._entries[kind if job is None else (kind, job)]
+
+    def _read_instances(self):
+        current = {}
+        for entry in self.journal:
+            instance = self.instances.get(getattr(entry, "instance", None))
+            if entry.kind == "up":
+                instance = Instance(entry.instance, entry.workers, entry.handlers, entry.at_ms, self.end_ms)
+                self.instances[instance.name] = instance
+            elif entry.kind == "call":
+                entry.ended_ms = self.end_ms if entry.ended_ms is None else entry.ended_ms
+                instance.calls.append(entry)
+            elif entry.kind == "down":
+                instance.until_ms = entry.at_ms
+            if entry.kind in ("add", "remove") and (ended := current.pop((instance.name, entry.job), None)):
+                ended.until_ms = entry.at_ms
+                ended.removed = entry.kind == "remove"
+            if entry.kind == "add":
+                holding = Holding(instance, Definition(**entry.definition), entry.at_ms, self.end_ms)
+                current[instance.name, entry.job] = holding
+                self.holdings[entry.job].append(holding)
+        for holding in current.values():
+            holding.until_ms = holding.instance.until_ms
+
+    def _read_editions(self):
+        for call in self.entries("client"):
+            if call.method not in ("put_job", "delete_job"):
+                continue
+            editions = self.editions[call.job]
+            if editions:
+                editions[-1].until_ms = min(editions[-1].until_ms, call.at_ms)
+            if call.method == "put_job":
+                definition = Definition(**call.definition)
+                editions.append(Edition(call.edition, definition, call.at_ms, call.ended_ms, self.end_ms))
+
+    def healthy_parts(self, since_ms, until_ms):
+        """Return the parts of a period in which the store was reachable and instances had recovered from outages."""
+        parts = []
+        for outage in self.entries("outage"):
+            parts.append((since_ms, min(until_ms, outage.at_ms)))
+            since_ms = max(since_ms, outage.ended_ms + RECOVERY_MS)
+        parts.append((since_ms, until_ms))
+        return [(first_ms, last_ms) for first_ms, last_ms in parts if first_ms < last_ms]
+
+    def attendances(self, job, definition=None):
+        """Return (instance, first time, last time) for each period in which an instance could claim the job."""
+        if source_of(job) == CODE:
+            holdings = [holding for holding in self.holdings[job] if definition in (None, holding.definition)]
+            periods = [(holding.instance, holding.since_ms, holding.until_ms) for holding in holdings]
+        else:
+            instances = [instance for instance in self.instances.values() if source_of(job) in instance.handlers]
+            periods = [(instance, instance.since_ms, instance.until_ms) for instance in instances]
+        return [
+            (instance, first_ms, last_ms)
+            for instance, since_ms, until_ms in periods
+            for first_ms, last_ms in self.healthy_parts(since_ms + START_UP_MS, until_ms)
+        ]
+
+    def pauses(self, job):
+        """Return the periods in which the job may have been paused."""
+        resumes = [call for call in self.entries("client") if call.method == "resume" and call.job in (job, None)]
+        periods = []
+        for pause in (call for call in self.entries("client", job) if call.method == "pause" and call.ended_ms):
+            ends_ms = [resume.ended_ms or math.inf for resume in resumes if resume.at_ms > pause.ended_ms]
+            periods.append((pause.at_ms, min(ends_ms, default=math.inf)))
+        return periods
+
+    def lost_records(self, job):
+        """Return (first slot, last slot, reason) for the slots that the store has shown as lost at any time."""
+        return {tuple(lost[:3]) for record in self.entries("record", job) for lost in record.lost}
+
+    def is_recorded_as_lost(self, job, slot_ms):
+        return any(first_ms <= slot_ms <= last_ms for first_ms, last_ms, _ in self.lost_records(job))
+
+    def refusals(self, job, slot_ms):
+        """Return (time, reason) for each time that the store refused a slot or stored a reason for skipping it."""
+        claims = [claim for claim in self.entries("claim", job) if claim.slot_ms == slot_ms]
+        records = [record for record in self.entries("record", job) if record.skipped and record.skipped[0] == slot_ms]
+        found = [(claim.at_ms, claim.outcome) for claim in claims] + [(one.at_ms, one.skipped[1]) for one in records]
+        return sorted(refusal for refusal in found if refusal[1] in ("overlap", "superseded", "paused"))
+
+    def first_win(self, job, slot_ms):
+        """Return the claim with which the store started a slot, or None."""
+        claims = self.entries("claim", job)
+        return next((claim for claim in claims if claim.slot_ms == slot_ms and claim.outcome == "won"), None)
