@@ -14,6 +14,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from leaselib._config.stored_job import StoredJob
 from leaselib._model.records import ClaimResponse, Pong
 from leaselib._model.views import Attempt, AuditEntry, Instance, JobStatus, LogEntry, Override, Run, Skip
 from leaselib._monitoring.overview import overview
@@ -72,6 +73,7 @@ __all__ = [
     "Skip",
     "Store",
     "StoreError",
+    "StoredJob",
     "open_store",
     "overview",
 ]

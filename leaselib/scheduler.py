@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta, tzinfo
 from itertools import islice
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from leaselib._config.handlers import handler_of, is_defined_anew, qualified_name, unbound_handler
+from leaselib._config.handlers import is_defined_anew, qualified_name, unbound_handler
 from leaselib._config.jobs import Job, ValidatedJob, validate_job
 from leaselib._config.options import (
     DEFAULT_STOP_TIMEOUT_S,
@@ -21,9 +21,11 @@ from leaselib._config.options import (
     job_options,
 )
 from leaselib._config.stored import DEFAULT_RETENTION_S, StoredHandler
+from leaselib._config.stored_job import PutArguments, StoredJob, put_arguments
 from leaselib._core import AttemptState, ScheduledJob
 from leaselib._model.requests import RUN_REQUEST_TTL_MS
 from leaselib._model.views import Run
+from leaselib._operations.job_search import StoredJobState
 from leaselib._process import detection, register_scheduler, registry, signals
 from leaselib._runtime.dispatcher import Listeners, check_event_name
 from leaselib._runtime.health import Health
@@ -306,19 +308,20 @@ class Scheduler:
             if other is self or not isinstance(other, Scheduler):
                 continue
             existing = other._jobs.get(job.name)
-            if existing is None or other.runner is None or other._store_identity() != self._store_identity():
+            if existing is None or other.runner is None:
                 continue
-            if replace or is_defined_anew(job.func, existing.job.func):
+            shares_store = _is_same_store(self.store, other.store)
+            # Rerunning a notebook cell with a memory:// URL opens another store, but it continues the same program.
+            is_same_program = shares_store or (self._opened_memory_store() and other._opened_memory_store())
+            if (replace and shares_store) or (is_same_program and is_defined_anew(job.func, existing.job.func)):
                 with suppress(ConfigurationError):  # Another thread has just removed it.
                     other.remove(job.name)
-            elif detection.is_interactive():
-                _log.warning("%r still runs an earlier job %r. Pass replace=True to remove it.", other, job.name)
+            elif is_same_program and detection.is_interactive():
+                advice = "Pass replace=True to remove it" if shares_store else "Stop that scheduler to end it"
+                _log.warning("%r still runs an earlier job %r. %s.", other, job.name, advice)
 
-    def _store_identity(self) -> object:
-        """Return a value that is equal for stores that were opened separately on the same location."""
-        if isinstance(self.store, MemoryStore) and not self._process.owns_store:
-            return self.store
-        return repr(self.store)
+    def _opened_memory_store(self) -> bool:
+        return isinstance(self.store, MemoryStore) and self._process.owns_store
 
     def remove(self, name: str) -> None:
         """Remove a job from this instance. Active runs continue.
@@ -413,6 +416,8 @@ class Scheduler:
         *,
         kwargs: Mapping[str, Any] | None = None,
         retention: Duration = DEFAULT_RETENTION_S,
+        paused: bool | None = None,
+        replace: bool = True,
         connection: Any = None,
         **options: Unpack[StoredOptionsDict],
     ) -> bool:
@@ -422,21 +427,86 @@ class Scheduler:
         checked against its parameters.
 
         Returns:
-            False if the job already had this definition.
+            Whether anything changed.
 
         Raises:
             ConfigurationError: An argument is invalid, or a job of that name is defined in code.
             StoreError: The store request failed.
         """
-        if isinstance(handler, str) and handler in self._application.handlers:
-            handler_of(self._application.handlers[handler].handler.func, kwargs=kwargs)
-        schedule = self._in_own_zone(schedule)
+        self._check_kwargs(handler, kwargs)
         changed = self.store.put_job(
-            name, handler, schedule, kwargs=kwargs, retention=retention, connection=connection, **options
+            name,
+            handler,
+            self._in_own_zone(schedule),
+            kwargs=kwargs,
+            retention=retention,
+            paused=paused,
+            replace=replace,
+            connection=connection,
+            **options,
         )
+        self._poll_stored_jobs()
+        return changed
+
+    def put_jobs(self, jobs: Iterable[PutArguments], *, connection: Any = None) -> int:
+        """Create or edit many stored jobs, as `Store.put_jobs` does, with the time zone and checks of `put_job`.
+
+        Returns:
+            The number of jobs that changed.
+
+        Raises:
+            ConfigurationError: A job is invalid, or its name belongs to a job that is defined in code.
+            StoreError: A store request failed.
+        """
+
+        def prepare(job: PutArguments) -> PutArguments:
+            arguments = put_arguments(job)
+            self._check_kwargs(arguments["handler"], arguments.get("kwargs"))
+            return {**arguments, "schedule": self._in_own_zone(arguments["schedule"])}
+
+        changed = self.store.put_jobs(map(prepare, jobs), connection=connection)
+        self._poll_stored_jobs()
+        return changed
+
+    def _check_kwargs(self, handler: object, kwargs: object) -> None:
+        """Raise ConfigurationError if this scheduler's handler cannot take the arguments. The store checks the rest."""
+        registered = self._application.handlers.get(handler) if isinstance(handler, str) else None
+        kwargs = {} if kwargs is None else kwargs
+        if registered is None or not isinstance(kwargs, Mapping) or not all(isinstance(key, str) for key in kwargs):
+            return
+        if reason := registered.handler.why_not_callable(kwargs):
+            raise ConfigurationError(reason)
+
+    def _poll_stored_jobs(self) -> None:
         if runtime := self._launcher.runtime:
             runtime.poll_stored_jobs()
-        return changed
+
+    def get_job(self, name: str, *, connection: Any = None) -> StoredJob | None:
+        """Read a stored job, as `Store.get_job` does. The jobs that are defined in code are in `jobs`.
+
+        Returns:
+            The job, or None if there is no stored job of that name.
+
+        Raises:
+            StoreError: The store request failed.
+        """
+        return self.store.get_job(name, connection=connection)
+
+    def find_jobs(
+        self,
+        *,
+        handler: str | None = None,
+        prefix: str | None = None,
+        state: StoredJobState | None = None,
+        due_before: datetime | timedelta | str | None = None,
+    ) -> Iterator[StoredJob]:
+        """Iterate over the stored jobs that meet all given conditions, as `Store.find_jobs` does.
+
+        Raises:
+            ConfigurationError: An argument is invalid.
+            StoreError: A store request failed.
+        """
+        return self.store.find_jobs(handler=handler, prefix=prefix, state=state, due_before=due_before)
 
     def delete_job(self, name: str, *, connection: Any = None) -> bool:
         """Delete a stored job, as `Store.delete_job` does.
@@ -533,6 +603,8 @@ class Scheduler:
         self,
         name: str | None = None,
         *,
+        handler: str | None = None,
+        connection: Any = None,
         until: datetime | timedelta | str | None = None,
         reason: str = "",
         actor: str | None = None,
@@ -542,6 +614,8 @@ class Scheduler:
 
         Args:
             name: The job's name, or None for all jobs.
+            handler: Instead of `name`, hold all stored jobs of this handler, including those created later.
+            connection: A connection with whose transaction the change commits, as for `put_job`.
             until: When the pause ends, as in `Store.pause`. By default it lasts until `resume()`.
             reason: An explanation for the audit log.
             actor: The name in the audit log. The default is this instance's name.
@@ -551,12 +625,16 @@ class Scheduler:
             ConfigurationError: An argument is invalid.
             StoreError: The store request failed.
         """
-        self.store.pause(name, until=until, reason=reason or why, actor=actor or self.runner)
+        options = _given(handler=handler, connection=connection)
+        self.store.pause(name, **options, until=until, reason=reason or why, actor=actor or self.runner)
+        self._poll_stored_jobs()
 
     def resume(
         self,
         name: str | None = None,
         *,
+        handler: str | None = None,
+        connection: Any = None,
         bulk_only: bool = False,
         reason: str = "",
         actor: str | None = None,
@@ -566,6 +644,8 @@ class Scheduler:
 
         Args:
             name: The job's name, or None for all jobs.
+            handler: Instead of `name`, end the pause of this handler.
+            connection: A connection with whose transaction the change commits, as for `put_job`.
             bulk_only: End only what a pause of all jobs has added, as in `Store.resume`.
             reason: An explanation for the audit log.
             actor: The name in the audit log. The default is this instance's name.
@@ -575,8 +655,9 @@ class Scheduler:
             ConfigurationError: An argument is invalid.
             StoreError: The store request failed.
         """
-        options: dict[str, Any] = {"bulk_only": bulk_only} if bulk_only else {}  # Older subclasses of Store lack it.
+        options = _given(handler=handler, connection=connection, bulk_only=bulk_only or None)
         self.store.resume(name, **options, reason=reason or why, actor=actor or self.runner)
+        self._poll_stored_jobs()
 
     def reschedule(
         self, name: str, schedule: Schedule | None, *, reason: str = "", actor: str | None = None, why: str = ""
@@ -760,6 +841,18 @@ class Scheduler:
         """Run jobs through another launcher, such as a simulation's. None restores the default."""
         self._launcher = launcher or self._process
         self._launcher.store._local_jobs.attach(self)
+
+
+def _is_same_store(first: Store, second: Store) -> bool:
+    """Return whether two stores are one object, or were opened separately on the same location."""
+    if first is second:
+        return True
+    return not isinstance(first, MemoryStore) and first._location() == second._location()
+
+
+def _given(**arguments: Any) -> dict[str, Any]:
+    """Leave out the arguments that are None, because a subclass of `Store` from an earlier release may lack them."""
+    return {name: value for name, value in arguments.items() if value is not None}
 
 
 def _to_scheduled_job(validated: ValidatedJob, replaced: ValidatedJob | None = None) -> ScheduledJob:

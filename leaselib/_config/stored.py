@@ -108,7 +108,7 @@ def validate_definition(
         handler=check_name("handler", handler),
         schedule=_describe_schedule(schedule),
         kwargs=check_arguments({} if kwargs is None else kwargs),
-        options=_storable_options(options),
+        options=_storable_options(options) if options else {},
     )
 
 
@@ -118,6 +118,8 @@ def _describe_schedule(schedule: Schedule) -> str:
             f"schedule must be a leaselib.At, Every or Cron, such as At(when), got {schedule!r:.100}."
         )
     text = schedule.describe()
+    if type(schedule) is At:  # Every time can be rebuilt, and parsing it is a large part of the cost of a one-off.
+        return text
     try:
         is_built_in = type(parse_schedule(text)) is type(schedule)
     except ConfigurationError:
@@ -135,17 +137,17 @@ def _storable_options(given: Mapping[str, Any]) -> dict[str, Any]:
     for name in given:
         if name == "args":
             raise ConfigurationError("A stored job takes only keyword arguments. Use kwargs={...} instead of args.")
-        if name in ("replace", "replace_existing"):
-            raise ConfigurationError(f"Remove {name}: put_job always replaces a stored job of the same name.")
+        if name == "replace_existing":
+            raise ConfigurationError("Remove replace_existing: put_job replaces a job unless you pass replace=False.")
         if name == "run_on_start":
             raise ConfigurationError("run_on_start does not apply to stored jobs. To run one now, call run_now.")
         if name in _HANDLER_OPTIONS:
             raise ConfigurationError(f"{name} cannot be stored with a job. Pass it to @scheduler.handler instead.")
         if name not in _STORABLE_OPTIONS:
-            raise unknown_option(name, ("kwargs", "retention", "connection", *_STORABLE_OPTIONS))
+            raise unknown_option(name, ("kwargs", "retention", "paused", "replace", "connection", *_STORABLE_OPTIONS))
     options = job_options(given)
     stored = {}
-    for name in given:
+    for name in sorted(given):
         if hasattr(options, f"{name}_ms"):
             duration_ms = getattr(options, f"{name}_ms")
             stored[name] = None if duration_ms is None else duration_ms / 1000

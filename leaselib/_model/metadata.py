@@ -96,6 +96,10 @@ class Pause(NamedTuple):
         """Whether this records a resume, which is stored as a pause that ends when it begins."""
         return self.until_ms == self.since_ms
 
+    def is_active(self, now_ms: int) -> bool:
+        """Return whether this is a pause that has not ended."""
+        return not self.is_resume and self.covers(now_ms)
+
     def covers(self, time_ms: int) -> bool:
         """Return whether the time is before the end of the pause."""
         return self.until_ms is None or time_ms < self.until_ms

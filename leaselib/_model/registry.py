@@ -30,6 +30,7 @@ DROPPED_JOB_RETENTION_MS = 30 * 86_400_000
 
 LISTED: Mapping[str, object] = {"removed": None, "expires": None}
 """The metadata changes that list a hidden job again. A pause includes them, because a paused job is never hidden."""
+_COMPACT_JSON = json.JSONEncoder(separators=(",", ":"))
 
 
 class Registration(NamedTuple):
@@ -104,9 +105,16 @@ class StoredDefinition(NamedTuple):
     options: dict[str, Any]
 
     def encode(self) -> str:
-        """Return the stored text. Equal definitions have equal texts."""
-        fields = {"handler": self.handler, "schedule": self.schedule, "kwargs": self.kwargs, "options": self.options}
-        return json.dumps(fields, sort_keys=True, separators=(",", ":"))
+        """Return the stored text. It keeps the order of the arguments and of the dictionaries inside them."""
+        fields = {"handler": self.handler, "kwargs": self.kwargs, "options": self.options, "schedule": self.schedule}
+        return _COMPACT_JSON.encode(fields)
+
+    def is_same_as(self, other: StoredDefinition) -> bool:
+        """Compare definitions regardless of the order of the arguments and options. Unlike `==`, tell 1 from True."""
+        return self._in_order().encode() == other._in_order().encode()
+
+    def _in_order(self) -> StoredDefinition:
+        return self._replace(kwargs=dict(sorted(self.kwargs.items())), options=dict(sorted(self.options.items())))
 
     @classmethod
     def decode(cls, text: str) -> StoredDefinition:

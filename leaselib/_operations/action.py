@@ -9,15 +9,19 @@ import functools
 import getpass
 import socket
 from itertools import islice
+from typing import Any, TypeVar
 
+from leaselib._model import rules
 from leaselib._model.metadata import ActionRecord, EntryKind
-from leaselib._model.records import JobState
-from leaselib._model.requests import MAX_AUDIT_ENTRIES, FindJobs, PutEntry
-from leaselib._operations.storage import Storage, walk_index
+from leaselib._model.records import JobRecord, JobState
+from leaselib._model.requests import MAX_AUDIT_ENTRIES, FindJobs, GetJobStates, Ping, PutEntry, Request
+from leaselib._operations.storage import Storage, send_all, walk_index
 from leaselib._util import randomness
 from leaselib._util.clock import to_ms
 from leaselib._util.validation import MAX_NAME_LENGTH, check_name, suggest_name
 from leaselib.errors import ConfigurationError, StoreError
+
+T = TypeVar("T")
 
 ALL_JOBS = "*"
 """The job name in the audit entry of a bulk action."""
@@ -55,20 +59,28 @@ def suggest_job(store: Storage, job: str, timeout: float) -> str:
 class Action:
     """The base class for actions on behalf of one actor. The `Store` methods of the same names document them."""
 
-    def __init__(self, store: Storage, *, actor: str | None, reason: str, timeout: float) -> None:
+    def __init__(
+        self, store: Storage, *, actor: str | None, reason: str, timeout: float, connection: Any = None
+    ) -> None:
         self._store = store
+        self._connection = connection
         self._actor = default_actor() if actor is None else check_name("actor", actor)
         self._reason = _clean_reason(reason)
         self._timeout = timeout
 
+    def _send(self, request: Request[T]) -> T:
+        return send_all(self._store, [request], self._timeout, self._connection)[0]
+
     def _now_ms(self) -> int:
-        return to_ms(self._store.now(timeout=self._timeout))
+        return to_ms(self._send(Ping()).now)
 
     def _record(self, job: str, action: str) -> ActionRecord:
         return ActionRecord(job=job, action=action, actor=self._actor, reason=self._reason)
 
     def _audit(self, record: ActionRecord) -> None:
-        self._store.send_request(audit_request(record), self._timeout)
+        request = audit_request(record)
+        # An eviction in the caller's transaction would lock old entries, and hold up all other actions.
+        self._send(request if self._connection is None else request._replace(keep=0))
 
     def _read(self, job: str) -> JobState:
         state = self._store.job_states([job], 1, self._timeout)[job]
@@ -80,10 +92,16 @@ class Action:
         return self._store._local_jobs.get(job) is not None
 
     def _check_known(self, job: str) -> None:
-        check_name("job", job)
-        if self._is_in_this_process(job) or self._store.has_job(job, timeout=self._timeout):
+        reads: list[Request[Any]] = [GetJobStates((check_name("job", job),), counted=1), Ping(job=job)]
+        (state,), pong = send_all(self._store, reads, self._timeout, self._connection)
+        # A job that is hidden because a deploy has dropped it is still defined.
+        if isinstance(state, StoreError) or state.facts.is_defined or self._is_in_this_process(job):
             return
-        raise ConfigurationError(f"This store has no job {job!r}. {suggest_job(self._store, job, self._timeout)}")
+        if rules.is_listed(JobRecord(metadata=state.metadata), state.newest is not None, to_ms(pong.now)):
+            return
+        # The search for similar names could wait for the caller's own transaction.
+        advice = suggest_job(self._store, job, self._timeout) if self._connection is None else "Check the name."
+        raise ConfigurationError(f"This store has no job {job!r}. {advice}")
 
     def _bulk_candidates(self, query: FindJobs) -> list[str]:
         """Return the sorted names in an index, and this process's jobs, which may not be registered yet."""

@@ -16,10 +16,10 @@ from leaselib._model.records import JobState
 from leaselib._model.requests import FindJobs
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.pause_plans import future_ms, plan_bulk_pause, plan_resume, plan_selected_pause
+from leaselib._operations.put_planning import plan_delete
 from leaselib._operations.queued_reruns import RerunPlanner
 from leaselib._operations.selection import Selection, hidden_jobs
 from leaselib._operations.storage import JOBS_PER_QUERY, Storage, batched
-from leaselib._operations.stored_jobs import plan_delete
 from leaselib._operations.updates import Change, Plan, Result, update_jobs, write_changes
 from leaselib._util.logs import get_logger
 from leaselib.errors import ConfigurationError, LeaselibError, StoreError

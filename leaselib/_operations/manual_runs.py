@@ -18,15 +18,18 @@ from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._model.views import Instance, Run
 from leaselib._operations.action import Action
-from leaselib._operations.rerun_targets import forget_lost, is_lost, missed_slot_ms
+from leaselib._operations.rerun_targets import forget_lost, is_lost, is_waiting_one_off, missed_slot_ms
 from leaselib._operations.storage import COUNTED_RUNS
 from leaselib._operations.updates import Change, update_job
 from leaselib._util import clock, randomness
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.formatting import format_iso
+from leaselib._util.logs import get_logger
 from leaselib._util.timeparse import to_datetime
 from leaselib._util.validation import Duration, check_name, duration_ms
 from leaselib.errors import StoreError
+
+_log = get_logger("leaselib.store")
 
 MAX_PENDING_REQUESTS = 50
 """Every claim of a job decodes its requests, so their number is limited."""
@@ -52,7 +55,16 @@ class ManualRuns(Action):
         state = self._check_can_start(check_name("job", job), wait_ms)
         # The previous release executes a "run" entry as a request of its own. The deadline prevents that.
         self._audit(self._record(job, "run")._replace(deadline_ms=0))
-        return self._request(state, None, wait_ms)
+        run = self._request(state, None, wait_ms)
+        due_ms = state.facts.due_ms
+        if due_ms is not None and due_ms > to_ms(run.slot) and is_waiting_one_off(state):
+            _log.warning(
+                "Job %r has started, and will run again at its scheduled time, %s. To run a one-off only once, move it "
+                "with reschedule(name, 'now') instead. To cancel the second run, delete the job.",
+                job,
+                format_iso(from_ms(due_ms)),
+            )
+        return run
 
     def rerun(self, job: str, slot: datetime | str | None, wait: Duration) -> Run:
         wait_ms = duration_ms("wait", wait, min_ms=0)

@@ -5,13 +5,24 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import datetime, timedelta
 
+from leaselib._model import registry
 from leaselib._model.metadata import Pause
+from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations.action import Action
 from leaselib._operations.bulk import BulkActions, BulkResult
 from leaselib._operations.pause_plans import BULK_KEY, future_ms, plan_resume
 from leaselib._operations.selection import Selection
-from leaselib._operations.updates import update_job
+from leaselib._operations.updates import Change, update_job
+from leaselib.errors import ConfigurationError, StoreError
+
+
+def check_pause_target(job: str | None, handler: str | None, connection: object) -> None:
+    """Raise ConfigurationError if the arguments of `pause` or `resume` contradict each other."""
+    if job is not None and handler is not None:
+        raise ConfigurationError(f"Got both the job {job!r:.100} and the handler {handler!r:.100}. Give only one.")
+    if job is None and handler is None and connection is not None:
+        raise ConfigurationError("An action on all jobs cannot be part of a transaction. Give a job or a handler.")
 
 
 class Pauses(Action):
@@ -24,7 +35,18 @@ class Pauses(Action):
         until_ms = None if until is None else future_ms(until, now_ms)
         pause = Pause(until_ms=until_ms, since_ms=now_ms, actor=self._actor, reason=self._reason)
         self._check_known(job)
-        self._store.send_request(UpdateJobMetadata.of(job, {"paused": list(pause), BULK_KEY: None}), self._timeout)
+        changes: dict[str, object] = {"paused": list(pause), BULK_KEY: None}
+
+        def plan(state: JobState, _now_ms: int) -> Change:
+            listed = registry.LISTED if state.facts.is_dropped else {}  # A paused job is never hidden.
+            return Change({**changes, **listed}, {"removed": state.metadata.get("removed")})
+
+        try:
+            update_job(self._store, job, plan, timeout=self._timeout, connection=self._connection)
+        except StoreError as error:
+            if error.transient or error.job is None:
+                raise
+            self._send(UpdateJobMetadata.of(job, changes))  # A malformed run must not keep a job from being paused.
         self._audit(self._record(job, "pause")._replace(until_ms=until_ms))
         return [job]
 
@@ -39,6 +61,7 @@ class Pauses(Action):
             job,
             lambda state, _: plan_resume(state.metadata, ended, bulk_only=bulk_only),
             timeout=self._timeout,
+            connection=self._connection,
         ):
             return []
         self._audit(self._record(job, "resume"))

@@ -13,8 +13,8 @@ from leaselib._model.metadata import DECODE_ERRORS, ScheduleOverride
 from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations.action import Action
+from leaselib._operations.put_planning import new_version, plan_put, shared_due_ms
 from leaselib._operations.schedule_input import parse_schedule_input
-from leaselib._operations.stored_jobs import new_version, plan_put
 from leaselib._operations.updates import Change, update_job
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_duration, format_iso
@@ -107,10 +107,14 @@ class Rescheduling(Action):
                 f"Job {state.job!r} is defined in code, so its new time must be in the future. To start it now, use "
                 "`leaselib run` or run_now."
             )
+        # The store refuses slots before the start of an override, so it starts at a slot that is due anyway.
+        shared_ms = shared_due_ms(current or in_code, state.facts.due_ms, effective, now_ms)
+        since_ms = shared_ms or now_ms
+        due_ms = shared_ms or due_ms
         preview = SchedulePreview(current or in_code, text or in_code, _next_runs(effective, due_ms))
         if text == current and not force:
             return _Plan(preview, None)  # Storing the same schedule again would refuse a slot that is already due.
-        changes: dict[str, object] = {"schedule": list(ScheduleOverride(text, now_ms, self._actor, self._reason))}
+        changes: dict[str, object] = {"schedule": list(ScheduleOverride(text, since_ms, self._actor, self._reason))}
         if state.facts.is_defined:
             changes["due"] = due_ms
         expected: dict[str, object] = {"version": None} if force else {"version": None, "since": state.facts.since_ms}

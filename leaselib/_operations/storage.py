@@ -10,6 +10,7 @@ from typing import Any, Protocol, TypeVar
 from leaselib._model.records import JobState
 from leaselib._model.requests import FindJobs, IndexedJob, Request
 from leaselib._model.views import Instance, Run
+from leaselib._operations.creation_clock import CreationClock
 from leaselib._operations.local_jobs import LocalJobs
 from leaselib.errors import StoreError
 
@@ -25,9 +26,14 @@ NAMES_PER_PAGE = 500
 class Storage(Protocol):
     """The part of `Store` that operations use. `Store` documents the members."""
 
+    machine_clock: bool
     sharded: bool
     wait_replicas: int
+    _creation_clock: CreationClock
     _local_jobs: LocalJobs
+
+    @property
+    def keeps_metadata(self) -> bool: ...
 
     def send_request(self, request: Request[T], timeout: float) -> T: ...
 
@@ -38,8 +44,6 @@ class Storage(Protocol):
     def now(self, *, timeout: float) -> datetime: ...
 
     def job_states(self, jobs: Iterable[str], counted: int, timeout: float) -> dict[str, JobState | StoreError]: ...
-
-    def has_job(self, job: str, *, timeout: float) -> bool: ...
 
     def get(self, job: str, slot: datetime, *, timeout: float) -> Run | None: ...
 
@@ -88,4 +92,4 @@ def walk_index(store: Storage, query: FindJobs, timeout: float) -> Iterator[Inde
         if last is not None and page[0] < last:  # A custom store may ignore `min_name` and start further back.
             query = query._replace(limit=2 * query.limit)
         last = page[-1] if last is None else max(last, page[-1])
-        query = query._replace(min_ms=last.time_ms)
+        query = query._replace(min_ms=last.time_ms, min_name=last.job)

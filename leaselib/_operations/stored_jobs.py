@@ -1,31 +1,80 @@
-"""Create, edit and delete stored jobs."""
+"""Create, edit and delete stored jobs. `put_planning` decides the changes."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from leaselib._config.stored import validate_definition
-from leaselib._model import registry
-from leaselib._model.metadata import DECODE_ERRORS
+from leaselib._config.stored import DEFAULT_RETENTION_S, validate_definition
+from leaselib._config.stored_job import PutArguments, put_arguments
 from leaselib._model.records import JobState
-from leaselib._model.registry import STORED_DEFINITION_KEY, StoredDefinition
 from leaselib._model.requests import UpdateJobMetadata
-from leaselib._operations.storage import Storage
-from leaselib._operations.updates import Change, update_job
-from leaselib._util import randomness
+from leaselib._operations import put_planning
+from leaselib._operations.action import default_actor
+from leaselib._operations.storage import JOBS_PER_QUERY, Storage
+from leaselib._operations.updates import Change, Result, is_locked, update_job, update_jobs, write_changes
 from leaselib._util.logs import get_logger
-from leaselib._util.validation import Duration, check_name, duration_ms
-from leaselib.errors import ConfigurationError
-from leaselib.schedules import At, Schedule, parse_schedule, schedule_warnings
+from leaselib._util.validation import Duration, check_bool, check_name, duration_ms
+from leaselib.errors import ConfigurationError, LeaselibError
+from leaselib.schedules import At, Schedule
 
 _log = get_logger("leaselib.store")
 
-MAX_UPDATE_TRIES = 20
-"""Each failed try means that another change of the same job has succeeded."""
-JUST_BEGUN_MS = 10_000
-"""A new recurring job still runs its very first slot if that is at most this old."""
-_VERSION_LENGTH = 16
+_UNUSED_NAME = {"keep": None, "paused": None}
+"""With the values that `plan_put` expects, these show that a name has neither a definition, nor runs, nor a pause."""
+
+
+class Put:
+    """The validated arguments of one `put_job` call, and what its plan last found.
+
+    Attributes:
+        warnings: The messages to log if the job is changed.
+        created_ms: The store's time, if the name was unused.
+        was_written: Whether the record had this call's version. A write whose response was lost causes that.
+    """
+
+    def __init__(
+        self,
+        store: Storage,
+        /,
+        name: str,
+        handler: str,
+        schedule: Schedule,
+        kwargs: Mapping[str, Any] | None = None,
+        retention: Duration = DEFAULT_RETENTION_S,
+        paused: bool | None = None,
+        replace: bool = True,
+        **options: Any,
+    ) -> None:
+        self.name = check_name("job name", name)
+        self.schedule = schedule
+        self.warnings: list[str] = []
+        self.created_ms: int | None = None
+        self.was_written = False
+        self._store = store
+        self._definition = validate_definition(handler, schedule, kwargs, options)
+        self._retention_ms = duration_ms("retention", retention, min_ms=0)
+        self._paused = None if paused is None else check_bool("paused", paused)
+        self._replace = check_bool("replace", replace)
+        self._version = put_planning.new_version()
+
+    def plan(self, state: JobState, now_ms: int) -> Change | None:
+        """Return the change of the definition and the pause, if any."""
+        if _is_in_code(self._store, state):
+            raise ConfigurationError(
+                f"Job {self.name!r} is defined in code, so it cannot be a stored job. Choose another name. If no "
+                "program defines it any more, remove it with `leaselib purge`."
+            )
+        self.created_ms = None if state.metadata else now_ms
+        self.was_written = state.facts.version == self._version
+        if self.was_written or (state.facts.is_stored and not self._replace):
+            return None
+        self.warnings = put_planning.put_warnings(state, self._definition, self.schedule)
+        edit = put_planning.plan_put(state, self._definition, self._retention_ms, self._version, now_ms, self.schedule)
+        pause = None if self._paused is None else put_planning.plan_paused(state, self._paused, default_actor(), now_ms)
+        if edit is None or pause is None:
+            return edit or pause
+        return Change(edit.changes | pause.changes, edit.expected | pause.expected)
 
 
 class StoredJobs:
@@ -36,133 +85,88 @@ class StoredJobs:
         self._connection = connection
         self._timeout = timeout
 
-    def put(
-        self,
-        name: str,
-        handler: str,
-        schedule: Schedule,
-        kwargs: Mapping[str, Any] | None,
-        retention: Duration,
-        options: Mapping[str, Any],
-    ) -> bool:
-        name = check_name("job name", name)
-        definition = validate_definition(handler, schedule, kwargs, options)
-        retention_ms = duration_ms("retention", retention, min_ms=0)
-        warnings: list[str] = []
+    def put(self, put: Put) -> bool:
+        """Put one job, and return whether it changed."""
+        return self._put_batch({put.name: put}) == 1
 
-        def plan(state: JobState, now_ms: int) -> Change | None:
-            if self._is_in_code(state):
-                raise ConfigurationError(
-                    f"Job {name!r} is defined in code, so it cannot be a stored job. Choose another name. If no "
-                    "program defines it any more, remove it with `leaselib purge`."
-                )
-            warnings[:] = _put_warnings(state, schedule)
-            return plan_put(state, definition, retention_ms, new_version(), now_ms)
+    def put_many(self, jobs: Iterable[PutArguments]) -> int:
+        """Put jobs in batches, and return how many changed."""
+        return sum(self._put_batch(batch) for batch in self._validated_batches(jobs))
 
-        changed = update_job(self._store, name, plan, timeout=self._timeout, connection=self._connection)
-        if changed:
-            for message in warnings:
-                _log.warning("Job %r: %s", name, message)
-        if (self._store.sharded or self._store.wait_replicas) and not changed:
-            # The indexes are on another shard, which may have lost its data. Any update indexes the job again.
-            self._store.send_request(UpdateJobMetadata.of(name, {}), self._timeout)
-        return changed
+    def _validated_batches(self, jobs: Iterable[PutArguments]) -> Iterator[dict[str, Put]]:
+        """Yield batches in which no name occurs twice, so that the last definition of a name wins."""
+        batch: dict[str, Put] = {}
+        sent = 0
+        try:
+            for job in jobs:
+                put = Put(self._store, **put_arguments(job))
+                if len(batch) == JOBS_PER_QUERY or put.name in batch:
+                    yield batch
+                    sent += len(batch)
+                    batch = {}
+                batch[put.name] = put
+        except ConfigurationError as error:
+            done = f"The first {sent} jobs have been put" if sent else "No job has been put"
+            raise ConfigurationError(f"The job at index {sent + len(batch)} is invalid. {done}. {error}") from None
+        if batch:
+            yield batch
+
+    def _put_batch(self, puts: dict[str, Put]) -> int:
+        """Put jobs and return how many changed. The first error of a job is raised after the others are done."""
+        results = self._create_without_reading(puts)
+        if plans := {name: put.plan for name, put in puts.items() if name not in results}:
+            results |= update_jobs(self._store, plans, timeout=self._timeout, connection=self._connection)
+            times_ms = [puts[name].created_ms for name in plans]
+            self._store._creation_clock.set(None if None in times_ms else times_ms[-1])
+
+        changed = [put for put in puts.values() if results[put.name] is True or put.was_written]
+        for put in changed:
+            for message in put.warnings:
+                _log.warning("Job %r: %s", put.name, message)
+        if self._store.sharded or self._store.wait_replicas:
+            # The caller may be repeating a put that has not reached the index shard or the replicas. Any update does.
+            unchanged = [UpdateJobMetadata.of(name, {}) for name, result in results.items() if result is False]
+            self._store.send_requests(unchanged, self._timeout)
+        for result in results.values():
+            if isinstance(result, LeaselibError):
+                raise result
+        return len(changed)
+
+    def _create_without_reading(self, puts: dict[str, Put]) -> dict[str, Result]:
+        """Create one-offs on the condition that their names are unused, and return the results of those created.
+
+        This saves one of two round trips to a server. It is tried only while recent puts have found unused names. An
+        estimate of the store's time is enough, because the slot of a one-off does not depend on it.
+        """
+        now_ms = None if self._store.machine_clock else self._store._creation_clock.now_ms()
+        if now_ms is None:
+            return {}
+        changes = {}
+        for name, put in puts.items():
+            is_candidate = isinstance(put.schedule, At) and self._store._local_jobs.get(name) is None
+            if is_candidate and (change := put.plan(JobState(name), now_ms)):
+                changes[name] = Change(change.changes, change.expected | _UNUSED_NAME)
+        outcomes = write_changes(self._store, changes, self._timeout, self._connection)
+        return {name: outcome for name, outcome in outcomes.items() if outcome is not None and not is_locked(outcome)}
 
     def delete(self, name: str) -> bool:
+        """Delete a job, and return whether it existed."""
+
         def plan(state: JobState, now_ms: int) -> Change | None:
-            if self._is_in_code(state):
+            if _is_in_code(self._store, state):
                 raise ConfigurationError(
                     f"Job {name!r} is defined in code, and delete_job deletes only stored jobs. Pause the job, or "
                     "deploy the application without it."
                 )
-            return plan_delete(state, now_ms)
+            return put_planning.plan_delete(state, now_ms)
 
-        return update_job(
-            self._store, check_name("job name", name), plan, timeout=self._timeout, connection=self._connection
-        )
-
-    def _is_in_code(self, state: JobState) -> bool:
-        facts = state.facts
-        return not facts.is_stored and (facts.is_defined or self._store._local_jobs.get(state.job) is not None)
+        check_name("job name", name)
+        return update_job(self._store, name, plan, timeout=self._timeout, connection=self._connection)
 
 
-def new_version() -> str:
-    """Return a random version for a definition. The store refuses claims that carry any other."""
-    return randomness.SYSTEM.token()[:_VERSION_LENGTH]
-
-
-def plan_put(
-    state: JobState, definition: StoredDefinition, retention_ms: int, version: str, now_ms: int
-) -> Change | None:
-    """Return the change that gives a job a definition, or None if it has that definition already."""
-    metadata: Mapping[str, Any] = state.metadata
-    text = definition.encode()
-    if metadata.get(STORED_DEFINITION_KEY) == text and metadata.get("retention") == retention_ms:
-        return None
-
-    max_late_ms = round(definition.options.get("max_late", registry.DEFAULT_MAX_LATE_MS / 1000) * 1000)
-    overdue_after_ms = max_late_ms + registry.OVERDUE_GRACE_MS
-    changes: dict[str, object] = {
-        STORED_DEFINITION_KEY: text,
-        "version": version,
-        "handler": definition.handler,
-        "retention": retention_ms,
-        "removed": None,
-    }
-    if _stored_schedule(metadata) == definition.schedule:
-        # The due slot stays as it is, and runs under the new definition.
-        changes["overdue_after"] = overdue_after_ms
-        if "expires" in metadata:
-            changes["expires"] = now_ms + retention_ms
-    else:
-        due_ms = _first_slot_ms(parse_schedule(definition.schedule), state, now_ms)
-        changes.update(since=now_ms, due=due_ms, expires=None, schedule=None)
-        changes["overdue_after"] = overdue_after_ms + max(0, now_ms - due_ms)  # Do not count the time before now.
-    # Without "removed", a delayed copy of the update that created a job would create it again after its deletion.
-    return Change(changes, expected={key: metadata.get(key) for key in ("version", "since", "removed")})
-
-
-def plan_delete(state: JobState, now_ms: int) -> Change | None:
-    """Return the change that deletes a stored job, or None if there is no such job."""
-    if "version" not in state.metadata:
-        return None
-    changes = {**registry.removal(state.metadata, now_ms), "paused": None, "schedule": None}
-    return Change(changes, expected={"version": state.metadata["version"]})
-
-
-def _put_warnings(state: JobState, schedule: Schedule) -> list[str]:
-    """Return a message for each likely mistake in a job's new schedule."""
-    if _stored_schedule(state.metadata) == schedule.describe():
-        return []
-    messages = schedule_warnings(schedule)
-    if isinstance(schedule, At) and state.newest is not None and schedule.slot_ms == state.newest.slot_ms:
-        messages.append(
-            f"The schedule ({schedule.describe()}) will not run, because the job has already run for that time. Give "
-            "it the current time, or use another name."
-        )
-    return messages
-
-
-def _stored_schedule(metadata: Mapping[str, Any]) -> str | None:
-    try:
-        definition = registry.stored_definition_of(metadata)
-    except DECODE_ERRORS:
-        return None  # The new definition replaces the malformed one.
-    return None if definition is None else definition.schedule
-
-
-def _first_slot_ms(schedule: Schedule, state: JobState, now_ms: int) -> int:
-    """Return the first slot of a new schedule.
-
-    It is in the past only for a one-off, and for a schedule that has just begun, as with `Every(start=now)`.
-    """
-    if isinstance(schedule, At):
-        if state.newest is not None and schedule.slot_ms < state.newest.slot_ms:
-            return state.newest.slot_ms + 1  # The lease rules refuse a slot that a newer run has overtaken.
-        return schedule.slot_ms
-    recent_ms = now_ms - JUST_BEGUN_MS
-    has_just_begun = schedule.latest_ms(recent_ms) is None
-    slot_ms = schedule.next_ms(recent_ms if has_just_begun else now_ms)
-    if slot_ms is None:
-        raise ConfigurationError(f"The schedule ({schedule.describe()}) has no further slots. Check its end.")
-    return slot_ms
+def _is_in_code(store: Storage, state: JobState) -> bool:
+    """Return whether a program defines the job. The name of one that a deploy has dropped is free."""
+    facts = state.facts
+    if facts.is_stored:
+        return False
+    return (facts.is_defined and not facts.is_dropped) or store._local_jobs.get(state.job) is not None

@@ -62,7 +62,7 @@ def update_jobs(
             for name, outcome in outcomes.items():
                 if outcome is None and (has_time or tries < MIN_TRIES):
                     continue
-                if isinstance(outcome, StoreError) and outcome.locked and has_time:
+                if is_locked(outcome) and has_time:
                     continue
                 results[name] = _keeps_changing(name, timeout) if outcome is None else outcome
                 del remaining[name]
@@ -103,6 +103,11 @@ def write_changes(
             raise response
         outcomes[name] = response or None
     return outcomes
+
+
+def is_locked(outcome: Result | None) -> bool:
+    """Return whether a change failed only because another transaction holds the job."""
+    return isinstance(outcome, StoreError) and outcome.locked
 
 
 def _keeps_changing(name: str, timeout: float) -> StoreError:

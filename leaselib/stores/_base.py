@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast, get_args
 
 from leaselib._config.options import StoredOptionsDict
 from leaselib._config.stored import DEFAULT_RETENTION_S
+from leaselib._config.stored_job import PutArguments, StoredJob
 from leaselib._model import rules
 from leaselib._model.checkpoints import check_checkpoint
 from leaselib._model.enums import FinishStatus, Overlap, Reason
@@ -44,14 +45,18 @@ from leaselib._model.requests import (
     Release,
     Request,
 )
-from leaselib._model.views import AuditEntry, Instance, JobStatus, Run
+from leaselib._model.views import AuditEntry, Instance, JobStatus, Override, Run
+from leaselib._operations import job_search
 from leaselib._operations.cleanup import Cleanup
+from leaselib._operations.creation_clock import CreationClock
+from leaselib._operations.handler_pauses import HandlerPauses, paused_handlers
+from leaselib._operations.job_search import StoredJobState
 from leaselib._operations.local_jobs import LocalJobs
 from leaselib._operations.manual_runs import ManualRuns
-from leaselib._operations.pauses import Pauses
+from leaselib._operations.pauses import Pauses, check_pause_target
 from leaselib._operations.rescheduling import Rescheduling, SchedulePreview
 from leaselib._operations.storage import COUNTED_RUNS, JOBS_PER_QUERY, batched
-from leaselib._operations.stored_jobs import StoredJobs
+from leaselib._operations.stored_jobs import Put, StoredJobs
 from leaselib._process import register_store
 from leaselib._util import clock
 from leaselib._util.clock import from_ms, to_ms
@@ -107,6 +112,7 @@ class Store:
 
     def __init__(self, namespace: str = "default") -> None:
         self.namespace = check_name("namespace", namespace)
+        self._creation_clock = CreationClock()
         self._local_jobs = LocalJobs()
         self._init_process_state()
         register_store(self)
@@ -125,6 +131,8 @@ class Store:
         *,
         kwargs: Mapping[str, Any] | None = None,
         retention: Duration = DEFAULT_RETENTION_S,
+        paused: bool | None = None,
+        replace: bool = True,
         connection: Any = None,
         timeout: float = DEFAULT_TIMEOUT_S,
         **options: Unpack[StoredOptionsDict],
@@ -140,19 +148,85 @@ class Store:
             schedule: An `At`, `Every` or `Cron`.
             kwargs: The handler's keyword arguments: JSON values of at most 16 KiB in total.
             retention: How long the job and its runs are kept after its last slot, in seconds or as a timedelta.
+            paused: True pauses the job in the same step, unless it is paused already. False resumes it. By default an
+                edit leaves a pause as it is.
+            replace: If False, create the job only if there is no stored job of that name.
             connection: On SQLite and PostgreSQL, a connection to the store's database. The change then commits or
                 rolls back with that connection's transaction.
-            timeout: The time limit per round trip, in seconds.
+            timeout: The time limit in seconds for each round trip, and for waiting while others change the job.
             **options: Job options that override the handler's, such as `max_late` and `max_attempts`.
 
         Returns:
-            False if the job already had this definition, in which case nothing changes.
+            Whether anything changed. False if the job already had this definition, or exists and `replace` is False.
 
         Raises:
             ConfigurationError: An argument is invalid, or a job of that name is defined in code.
         """
-        jobs = StoredJobs(self, connection=connection, timeout=timeout)
-        return jobs.put(name, handler, schedule, kwargs, retention, options)
+        put = Put(self, name, handler, schedule, kwargs, retention, paused, replace, **options)
+        return StoredJobs(self, connection=connection, timeout=timeout).put(put)
+
+    def put_jobs(
+        self, jobs: Iterable[PutArguments], *, connection: Any = None, timeout: float = DEFAULT_TIMEOUT_S
+    ) -> int:
+        """Create or edit many stored jobs, in batches. Each job is validated and put as by `put_job`.
+
+        Without a transaction, the batches before an error stay in the store. It is safe to repeat the call.
+
+        Args:
+            jobs: `StoredJob` values, dicts with the arguments of `put_job`, or `(name, handler, schedule)` tuples. A
+                generator is read one batch at a time.
+            connection: As for `put_job`.
+            timeout: As for `put_job`. It applies to each batch.
+
+        Returns:
+            The number of jobs that changed.
+
+        Raises:
+            ConfigurationError: A job is invalid, or its name belongs to a job that is defined in code.
+        """
+        return StoredJobs(self, connection=connection, timeout=timeout).put_many(jobs)
+
+    def get_job(self, name: str, *, connection: Any = None, timeout: float = DEFAULT_TIMEOUT_S) -> StoredJob | None:
+        """Read a stored job.
+
+        Args:
+            name: The job's name.
+            connection: As for `put_job`. Pass it to see the changes of a transaction before its commit.
+            timeout: The time limit in seconds.
+
+        Returns:
+            The job, or None if there is no stored job of that name. A finished job is kept for its `retention`.
+        """
+        return job_search.get_job(self, name, timeout=timeout, connection=connection)
+
+    def find_jobs(
+        self,
+        *,
+        handler: str | None = None,
+        prefix: str | None = None,
+        state: StoredJobState | None = None,
+        due_before: datetime | timedelta | str | None = None,
+        timeout: float = DEFAULT_TIMEOUT_S,
+    ) -> Iterator[StoredJob]:
+        """Iterate over the stored jobs that meet all given conditions, reading them in batches as needed.
+
+        It is safe to edit or delete the jobs while iterating. A malformed job is skipped with a warning.
+
+        Args:
+            handler: The name of the jobs' handler.
+            prefix: The beginning of the jobs' names.
+            state: `waiting`, `running`, `paused`, `finished` (no further slots), or `failed` (the run that ended last
+                did not succeed).
+            due_before: An upper bound for `next_run_time`: an aware datetime, a timedelta from now, or text such as
+                `"2h"`. With `handler`, the jobs come in time order, and later ones are not read.
+            timeout: The time limit per round trip, in seconds.
+
+        Returns:
+            An iterator that yields each job once.
+        """
+        return job_search.find_jobs(
+            self, handler=handler, prefix=prefix, state=state, due_before=due_before, timeout=timeout
+        )
 
     def delete_job(self, name: str, *, connection: Any = None, timeout: float = DEFAULT_TIMEOUT_S) -> bool:
         """Delete a stored job. No new run starts once this method returns. Use `cancel` to stop an unfinished one.
@@ -176,6 +250,8 @@ class Store:
         store,
         job: str | None = None,
         *,
+        handler: str | None = None,
+        connection: Any = None,
         until: datetime | timedelta | str | None = None,
         reason: str = "",
         actor: str | None = None,
@@ -187,6 +263,9 @@ class Store:
 
         Args:
             job: The job's name, or None for all known jobs. Such a bulk pause never shortens an existing pause.
+            handler: Instead of `job`, hold all stored jobs of this handler, including those created later. Instances
+                obey from their next poll on.
+            connection: As for `put_job`. It needs `job` or `handler`.
             until: When the job resumes: an aware datetime, a timedelta, or text such as `"18:00"` or `"2h"`. By default
                 it stays paused until `resume` is called.
             reason: The reason to record in the audit log.
@@ -196,18 +275,26 @@ class Store:
             by: The earlier name of `actor`.
 
         Returns:
-            The names of the paused jobs, including those that have kept a longer pause.
+            The names of the paused jobs, including those that have kept a longer pause. With `handler`, the
+            handler's name instead.
 
         Raises:
             ConfigurationError: The job is unknown, or `until` is not a time in the future.
         """
-        action = Pauses(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
+        check_pause_target(job, handler, connection)
+        actor = by if actor is None else actor
+        if handler is not None:
+            handlers = HandlerPauses(store, actor=actor, reason=reason or why, timeout=timeout, connection=connection)
+            return handlers.pause(handler, until)
+        action = Pauses(store, actor=actor, reason=reason or why, timeout=timeout, connection=connection)
         return action.pause(job, until)
 
     def resume(
         store,
         job: str | None = None,
         *,
+        handler: str | None = None,
+        connection: Any = None,
         bulk_only: bool = False,
         reason: str = "",
         actor: str | None = None,
@@ -219,6 +306,8 @@ class Store:
 
         Args:
             job: The job's name, or None for all paused jobs.
+            handler: Instead of `job`, end the pause of this handler. Jobs that were paused by name stay paused.
+            connection: As for `put_job`. It needs `job` or `handler`.
             bulk_only: End only what a pause of all jobs has added. Jobs that were paused by name keep that pause.
             reason: The reason to record in the audit log.
             actor: Who performs the action. The default is `user@host`.
@@ -227,13 +316,22 @@ class Store:
             by: The earlier name of `actor`.
 
         Returns:
-            The names of the jobs that had been paused.
+            The names of the jobs that had been paused. With `handler`, the handler's name if it had been paused.
 
         Raises:
             ConfigurationError: The job is unknown.
         """
-        action = Pauses(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
+        check_pause_target(job, handler, connection)
+        actor = by if actor is None else actor
+        if handler is not None:
+            handlers = HandlerPauses(store, actor=actor, reason=reason or why, timeout=timeout, connection=connection)
+            return handlers.resume(handler)
+        action = Pauses(store, actor=actor, reason=reason or why, timeout=timeout, connection=connection)
         return action.resume(job, bulk_only=check_bool("bulk_only", bulk_only))
+
+    def paused_handlers(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> dict[str, Override]:
+        """Return the pause of each handler that is paused with `pause(handler=...)`."""
+        return paused_handlers(self, timeout)
 
     def reschedule(
         store,
@@ -288,6 +386,8 @@ class Store:
         by: str | None = None,
     ) -> Run:
         """Ask an instance with a free worker to run a job now, even if the job is paused.
+
+        This is an extra run. A waiting one-off still runs at its own time; use `reschedule(job, "now")` to move it.
 
         Args:
             job: The job's name.
@@ -537,9 +637,7 @@ class Store:
         if isinstance(state, StoreError):
             return True
         record = JobRecord(metadata=state.metadata)
-        if rules.is_listed(record, state.newest is not None, to_ms(self.now(timeout=timeout))):
-            return True
-        return bool(Fleet(self.instances(timeout=timeout)).with_job(state.metadata))
+        return rules.is_listed(record, state.newest is not None, to_ms(self.now(timeout=timeout)))
 
     def instances_with_job(self, job: str, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Instance]:
         """Return the running instances that have a job or, for a stored job, its handler."""
@@ -763,8 +861,8 @@ class Store:
     def _send_in_transaction(self, connection: Any, request: Request[T]) -> T:  # noqa: ARG002
         """Execute a request on the caller's connection, so that it commits or rolls back with their transaction.
 
-        The request is a `Ping`, `GetJobStates`, `UpdateJobMetadata` or `PutEntry`. In autocommit mode it commits at
-        once. Errors of the caller's database driver are raised unchanged.
+        The request is a `Ping`, `GetJobStates`, `UpdateJobMetadata`, `ListEntries` or `PutEntry`. In autocommit mode it
+        commits at once. Errors of the caller's database driver are raised unchanged.
         """
         raise ConfigurationError(
             f"{type(self).__name__} cannot take part in a transaction. Omit connection=, or use PostgresStore or "
@@ -806,6 +904,10 @@ class Store:
     def shards(self, jobs: Sequence[str], timeout: float) -> list[str]:  # noqa: ARG002
         """Return the name of each job's shard, such as a cluster node. The names are empty unless `sharded` is set."""
         return [""] * len(jobs)
+
+    def _location(self) -> object:
+        """Return a value that is equal for stores that were opened separately on the same data."""
+        return repr(self)
 
     def _open_connection(self) -> Connection:
         """Return a new connection. Every store implements this, unless it uses the older per-operation hooks."""

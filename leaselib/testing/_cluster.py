@@ -12,7 +12,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, TypeVar
 
-from leaselib._model.requests import AnyRequest, RawResponse, Request, UpdateJobMetadata
+from leaselib._model.metadata import EntryKind
+from leaselib._model.requests import AnyRequest, PutEntry, RawResponse, Request, UpdateJobMetadata
 from leaselib._runtime.interface import Application
 from leaselib._util.clock import from_ms
 from leaselib.errors import Aborted, StoreError
@@ -28,9 +29,16 @@ T = TypeVar("T")
 class SimulatedStore(MemoryStore):
     """A memory store that accepts any connection in `ctx.confirm()`, `ctx.finish()` and `put_job()`."""
 
-    def __init__(self, clock: VirtualClock, on_job_change: Callable[[str], None], run_due: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        clock: VirtualClock,
+        on_job_change: Callable[[str], None],
+        poll: Callable[[], None],
+        run_due: Callable[[], None],
+    ) -> None:
         super().__init__(clock=clock)
         self._on_job_change = on_job_change
+        self._poll = poll
         self._run_due = run_due
 
     def _wait_for_instances(self, seconds: float) -> None:  # noqa: ARG002
@@ -42,6 +50,8 @@ class SimulatedStore(MemoryStore):
         for request in calls:
             if isinstance(request, UpdateJobMetadata):
                 self._on_job_change(request.job)
+            elif isinstance(request, PutEntry) and request.kind == EntryKind.HANDLER_PAUSES:
+                self._poll()
         return responses
 
     def _send_in_transaction(self, connection: Any, request: Request[T]) -> T:  # noqa: ARG002
@@ -70,7 +80,7 @@ class SimulatedCluster:
         record_event: Callable[[Event], None],
     ) -> None:
         self.clock = clock
-        self.store: MemoryStore = SimulatedStore(clock, self._refresh_job, lambda: self.advance(0))
+        self.store: MemoryStore = SimulatedStore(clock, self._refresh_job, self._poll, lambda: self.advance(0))
         self.fire_triggers = fire_triggers
         self._record_event = record_event
         self._application = application
@@ -107,6 +117,10 @@ class SimulatedCluster:
         self.advance(0)
         for job in jobs:
             job.options = original_options[job.name]
+
+    def _poll(self) -> None:
+        for instance in self.running_instances():
+            instance.poll_stored_jobs()
 
     def _refresh_job(self, name: str) -> None:
         for instance in self.running_instances():

@@ -20,8 +20,7 @@ from leaselib._model import rules
 from leaselib._model.rules import claims, runs
 from leaselib._model.run_input import RunInput
 from leaselib._monitoring import conditions, overdue
-from leaselib._operations import manual_runs
-from leaselib._operations import stored_jobs as put_planning
+from leaselib._operations import manual_runs, put_planning
 from leaselib._util.clock import to_ms
 from tests.simulation.generator import LONG_RUN_SEEDS
 
@@ -277,7 +276,8 @@ def successful_read_ends_a_write_outage(original, probe, now_ms):
 
 @mutant("S36", put_planning, "plan_put", requires=has_clients)
 def edit_of_the_arguments_is_dropped(original, state, definition, *args):
-    is_edit = put_planning._stored_schedule(state.metadata) == definition.schedule
+    old = put_planning._current_definition(state)
+    is_edit = old is not None and old.schedule == definition.schedule
     return None if is_edit else original(state, definition, *args)
 
 

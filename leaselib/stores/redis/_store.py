@@ -73,6 +73,9 @@ class RedisStore(Store):
     def __repr__(self) -> str:
         return f"RedisStore({self._config.masked_url!r}, namespace={self.namespace!r})"
 
+    def _location(self) -> object:
+        return repr(self), self._config.addresses, self._config.master_name, self._config.server_options.get("db")
+
     def shards(self, jobs: Sequence[str], timeout: float) -> list[str]:
         """Find the cluster node that holds each job.
 

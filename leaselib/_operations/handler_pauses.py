@@ -1,0 +1,79 @@
+"""Pause and resume all stored jobs of a handler with one entry, which instances read with each poll."""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta
+
+from leaselib._model import registry
+from leaselib._model.metadata import EntryKind, Pause, handler_pauses
+from leaselib._model.records import optional_time
+from leaselib._model.requests import ListEntries, PutEntry
+from leaselib._model.views import Override
+from leaselib._operations.action import ALL_JOBS, Action
+from leaselib._operations.pause_plans import future_ms
+from leaselib._operations.storage import Storage
+from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.logs import get_logger
+from leaselib._util.validation import check_name, suggest_name
+from leaselib.errors import ConfigurationError
+
+_log = get_logger("leaselib.store")
+
+
+class HandlerPauses(Action):
+    """Pauses and resumes a handler."""
+
+    def pause(self, handler: str, until: datetime | timedelta | str | None) -> list[str]:
+        _check_handler(self._store, handler)
+        now_ms = self._now_ms()
+        until_ms = None if until is None else future_ms(until, now_ms)
+        self._warn_about_instances(handler, now_ms)
+        self._write(handler, "pause", Pause(until_ms, now_ms, self._actor, self._reason))
+        return [handler]
+
+    def resume(self, handler: str) -> list[str]:
+        _check_handler(self._store, handler)
+        now_ms = self._now_ms()
+        pause = handler_pauses(self._send(ListEntries(EntryKind.HANDLER_PAUSES))).get(handler)
+        if pause is None or not pause.is_active(now_ms):
+            return []
+        self._write(handler, "resume", Pause(now_ms, now_ms, self._actor, self._reason))
+        return [handler]
+
+    def _write(self, handler: str, action: str, pause: Pause) -> None:
+        self._send(PutEntry(EntryKind.HANDLER_PAUSES, handler, pause.encode()))
+        until_ms = None if pause.is_resume else pause.until_ms
+        self._audit(self._record(ALL_JOBS, action)._replace(selection=f"handler {handler}", until_ms=until_ms))
+
+    def _warn_about_instances(self, handler: str, now_ms: int) -> None:
+        running = registry.running_instances(self._send(ListEntries(EntryKind.INSTANCES)), now_ms)
+        known = sorted({name for instance in running for name in instance.handlers})
+        if known and handler not in known:
+            _log.warning("No running instance has the paused handler %r. %s", handler, suggest_name(handler, known))
+        for instance in running:
+            if handler in instance.handlers and instance.busy_workers is None:
+                _log.warning(
+                    "Instance %r ignores the pause of handler %r, because it runs an earlier release of leaselib. "
+                    "Upgrade or stop it.",
+                    instance.name,
+                    handler,
+                )
+
+
+def paused_handlers(store: Storage, timeout: float) -> dict[str, Override]:
+    """Return the active pause of each paused handler."""
+    pauses = handler_pauses(store.send_request(ListEntries(EntryKind.HANDLER_PAUSES), timeout))
+    now_ms = to_ms(store.now(timeout=timeout))
+    return {
+        handler: Override(
+            since=from_ms(pause.since_ms), by=pause.actor, why=pause.reason, until=optional_time(pause.until_ms)
+        )
+        for handler, pause in sorted(pauses.items())
+        if pause.is_active(now_ms)
+    }
+
+
+def _check_handler(store: Storage, handler: str) -> None:
+    check_name("handler", handler)
+    if not store.keeps_metadata:
+        raise ConfigurationError(f"{type(store).__name__} does not support stored jobs, so it cannot pause a handler.")

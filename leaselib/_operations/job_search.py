@@ -1,0 +1,203 @@
+"""Read stored jobs back, and find them through the indexes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from datetime import datetime, timedelta
+from itertools import chain, dropwhile, takewhile
+from typing import Any, Literal, NamedTuple, get_args
+
+from leaselib._config.stored_job import StoredJob
+from leaselib._model import registry
+from leaselib._model.metadata import DECODE_ERRORS, EntryKind, Pause, handler_pauses
+from leaselib._model.records import JobState, optional_time
+from leaselib._model.requests import FindJobs, GetJobStates, ListEntries, Ping, Request
+from leaselib._model.rules.limits import MAX_TIME_MS
+from leaselib._operations.storage import JOBS_PER_QUERY, Storage, batched, send_all, walk_index
+from leaselib._util.clock import to_ms
+from leaselib._util.logs import get_logger
+from leaselib._util.timeparse import to_datetime
+from leaselib._util.validation import check_choice, check_name
+from leaselib.errors import ConfigurationError, StoreError
+from leaselib.schedules import Schedule, parse_schedule
+
+StoredJobState = Literal["waiting", "running", "failed", "paused", "finished"]
+
+_log = get_logger("leaselib.store")
+
+
+class _Search(NamedTuple):
+    """The conditions of `find_jobs`."""
+
+    handler: str | None
+    prefix: str
+    state: StoredJobState | None
+    due_before_ms: int | None
+
+
+class _Moment(NamedTuple):
+    """The store's time and the last pause of each handler."""
+
+    now_ms: int
+    handler_pauses: Mapping[str, Pause]
+
+
+def get_job(store: Storage, name: str, *, timeout: float, connection: Any) -> StoredJob | None:
+    """Return a stored job, or None if there is none of that name."""
+    (state,), moment = _read(store, (check_name("job name", name),), timeout, connection)
+    if isinstance(state, StoreError):
+        raise state
+    return _to_stored_job(state, moment) if state.facts.is_stored else None
+
+
+def find_jobs(
+    store: Storage,
+    *,
+    handler: str | None,
+    prefix: str | None,
+    state: StoredJobState | None,
+    due_before: datetime | timedelta | str | None,
+    timeout: float,
+) -> Iterator[StoredJob]:
+    """Validate the conditions now, and return a lazy iterator over the stored jobs that meet them all."""
+    due_before_ms = None
+    if due_before is not None:
+        due_before_ms = to_ms(to_datetime("due_before", due_before, store.now(timeout=timeout)))
+    search = _Search(
+        handler=None if handler is None else check_name("handler", handler),
+        prefix="" if prefix in (None, "") else _check_prefix(prefix),
+        state=None if state is None else check_choice("state", state, get_args(StoredJobState)),
+        due_before_ms=due_before_ms,
+    )
+    return _matching_jobs(store, search, timeout)
+
+
+def _check_prefix(prefix: Any) -> str:
+    if not isinstance(prefix, str):
+        raise ConfigurationError(f"prefix must be a string, got {prefix!r:.100}.")
+    check_name("prefix", prefix.strip() or "-")  # Unlike a name, a prefix may end with a space.
+    return prefix
+
+
+def _matching_jobs(store: Storage, search: _Search, timeout: float) -> Iterator[StoredJob]:
+    for names in batched(_candidates(store, search, timeout), JOBS_PER_QUERY):
+        states, moment = _read(store, names, timeout, None)
+        for name, state in zip(names, states, strict=True):
+            try:
+                job = _match(state, search, moment)
+            except StoreError as error:
+                if error.transient:
+                    raise
+                _log.warning("find_jobs has skipped job %r: %s", name, error)
+                continue
+            if job is not None:
+                yield job
+
+
+def _match(state: JobState | StoreError, search: _Search, moment: _Moment) -> StoredJob | None:
+    """Return the job if it meets the conditions. Raise StoreError if it cannot be read."""
+    if isinstance(state, StoreError):
+        raise state
+    if not state.facts.is_stored or search.handler not in (None, state.facts.handler):
+        return None
+    job = _to_stored_job(state, moment)
+    has_slot = state.facts.due_ms is not None
+    is_in_state = {
+        None: True,
+        "waiting": has_slot and not state.unfinished and not job.paused,
+        "running": bool(state.unfinished),
+        "failed": state.facts.has_failed,
+        "paused": job.paused,
+        "finished": not has_slot and not state.unfinished,
+    }
+    is_due = search.due_before_ms is None or (
+        job.next_run_time is not None and to_ms(job.next_run_time) < search.due_before_ms
+    )
+    return job if is_in_state[search.state] and is_due else None
+
+
+def _candidates(store: Storage, search: _Search, timeout: float) -> Iterator[str]:
+    """Yield each name with the prefix that may meet the other conditions, once."""
+    queries = _narrow_indexes(store, search, timeout)
+    if queries is None:
+        query = FindJobs("all", min_ms=0, min_name=search.prefix)
+        names = (member.job for member in walk_index(store, query, timeout))
+        names_from_prefix = dropwhile(lambda name: name < search.prefix, names)  # A custom store may not seek.
+        yield from takewhile(lambda name: name.startswith(search.prefix), names_from_prefix)
+        return
+    seen: set[str] = set()  # A job that runs meanwhile moves within these indexes and between them.
+    for _, name in chain.from_iterable(walk_index(store, query, timeout) for query in queries):
+        if name.startswith(search.prefix) and name not in seen:
+            seen.add(name)
+            yield name
+
+
+def _narrow_indexes(store: Storage, search: _Search, timeout: float) -> list[FindJobs] | None:
+    """Return index ranges that together contain every match, or None to go through the names."""
+    if search.state == "failed" or search.state == "running":
+        return [FindJobs(search.state)]
+    needs_slot = search.state == "waiting" or search.due_before_ms is not None
+    if search.handler is not None and search.due_before_ms is not None:
+        return [FindJobs("due", search.handler, max_ms=min(search.due_before_ms, MAX_TIME_MS))]
+    if search.prefix:
+        return None
+    if search.state == "finished":
+        return [FindJobs("expires")]
+    if search.state == "paused":
+        _, moment = _read(store, (), timeout, None)
+        held = [name for name, pause in moment.handler_pauses.items() if pause.is_active(moment.now_ms)]
+        waiting = [FindJobs("due", name) for name in held if search.handler in (None, name)]
+        return [FindJobs("paused", min_ms=moment.now_ms + 1), *waiting]
+    if search.handler is not None:
+        others = [] if needs_slot else [FindJobs("paused", min_ms=MAX_TIME_MS), FindJobs("expires")]
+        return [FindJobs("due", search.handler), *others]
+    return [FindJobs("overdue")] if needs_slot else None
+
+
+def _read(
+    store: Storage, names: tuple[str, ...], timeout: float, connection: Any
+) -> tuple[list[JobState | StoreError], _Moment]:
+    reads: list[Request[Any]] = [Ping(), ListEntries(EntryKind.HANDLER_PAUSES)]
+    if names:
+        reads.append(GetJobStates(names))
+    pong, entries, *states = send_all(store, reads, timeout, connection)
+    return list(chain(*states)), _Moment(to_ms(pong.now), handler_pauses(entries))
+
+
+def _to_stored_job(state: JobState, moment: _Moment) -> StoredJob:
+    facts = state.facts
+    try:
+        definition = registry.stored_definition_of(state.metadata)
+        assert definition is not None
+        schedule = parse_schedule(definition.schedule)
+    except DECODE_ERRORS as error:
+        raise StoreError(
+            f"The definition of job {state.job!r} cannot be read. Replace it with put_job. Cause: {error}",
+            job=state.job,
+        ) from None
+    # A handler's pause does not concern its finished jobs.
+    handler_pause = None if facts.due_ms is None else moment.handler_pauses.get(definition.handler)
+    pauses = [pause for pause in (facts.pause, handler_pause) if pause is not None]
+    active = [pause for pause in pauses if pause.is_active(moment.now_ms)]
+    return StoredJob(
+        name=state.job,
+        handler=definition.handler,
+        schedule=schedule,
+        kwargs=definition.kwargs,
+        options=definition.options,
+        paused=bool(active),
+        next_run_time=optional_time(_next_run_ms(schedule, facts.due_ms, pauses, moment.now_ms)),
+        retention=(facts.retention_ms or 0) / 1000,
+        paused_by_handler=bool(active) and active[0] is not facts.pause,
+    )
+
+
+def _next_run_ms(schedule: Schedule, due_ms: int | None, pauses: list[Pause], now_ms: int) -> int | None:
+    """Apply pauses to the due slot. A last slot waits for their end, and other slots are skipped."""
+    for pause in pauses:
+        if due_ms is None or pause.until_ms is None:
+            return None
+        if pause.covers(due_ms):
+            last_slot_ms = pause.until_ms if pause.is_active(now_ms) else due_ms
+            due_ms = schedule.next_ms(pause.until_ms - 1) or last_slot_ms
+    return due_ms

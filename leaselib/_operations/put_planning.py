@@ -1,0 +1,151 @@
+"""Decide how a stored job's record changes when the job is put or deleted. These functions do no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from leaselib._model import registry
+from leaselib._model.metadata import DECODE_ERRORS, REQUEST_KEY_PREFIX, Pause
+from leaselib._model.records import JobState
+from leaselib._model.registry import REGISTRATION_KEY_PREFIX, STORED_DEFINITION_KEY, StoredDefinition
+from leaselib._operations.updates import Change
+from leaselib._util import randomness
+from leaselib.errors import ConfigurationError
+from leaselib.schedules import At, Schedule, parse_schedule, schedule_warnings
+
+JUST_BEGUN_MS = 10_000
+"""A new recurring job still runs its very first slot if that is at most this old."""
+_VERSION_LENGTH = 16
+_OUTCOME_KEYS = ("failed", "lost", "lost_at", "skipped", "changed")
+"""What a new job does not inherit from an earlier job of its name."""
+
+
+def new_version() -> str:
+    """Return a random version for a definition. The store refuses claims that carry any other."""
+    return randomness.SYSTEM.token()[:_VERSION_LENGTH]
+
+
+def plan_put(
+    state: JobState,
+    definition: StoredDefinition,
+    retention_ms: int,
+    version: str,
+    now_ms: int,
+    schedule: Schedule | None = None,
+) -> Change | None:
+    """Return the change that gives a job a definition, or None if it has that definition already.
+
+    A caller that has the definition's `schedule` passes it, so that it is not parsed again.
+    """
+    metadata: Mapping[str, Any] = state.metadata
+    old = _current_definition(state)
+    if old is not None and old.is_same_as(definition) and state.facts.retention_ms == retention_ms:
+        return None
+
+    schedule = schedule or parse_schedule(definition.schedule)
+    max_late_ms = round(definition.options.get("max_late", registry.DEFAULT_MAX_LATE_MS / 1000) * 1000)
+    overdue_after_ms = max_late_ms + registry.OVERDUE_GRACE_MS
+    changes: dict[str, object] = {
+        STORED_DEFINITION_KEY: definition.encode(),
+        "version": version,
+        "handler": definition.handler,
+        "retention": retention_ms,
+        "overdue_after": overdue_after_ms,
+        "removed": None,
+    }
+    if not state.facts.is_stored:
+        inherited = [key for key in metadata if key in _OUTCOME_KEYS or key.startswith(REGISTRATION_KEY_PREFIX)]
+        changes.update(dict.fromkeys(inherited))
+
+    if old is None or old.schedule != definition.schedule:
+        due_ms = shared_due_ms(None if old is None else old.schedule, state.facts.due_ms, schedule, now_ms)
+        if due_ms is None:
+            due_ms = _first_slot_ms(schedule, state, now_ms)
+            changes["overdue_after"] = overdue_after_ms + max(0, now_ms - due_ms)  # Do not count the time before now.
+        changes.update(since=now_ms, due=due_ms, expires=None, schedule=None)
+    elif "expires" in metadata:
+        changes["expires"] = now_ms + retention_ms
+
+    # Without "removed", a delayed copy of the update that created a job would create it again after its deletion.
+    expected = {key: metadata.get(key) for key in ("version", "since", "removed")}
+    if isinstance(schedule, At):
+        expected["due"] = state.facts.due_ms  # A run that starts meanwhile changes which slot the one-off can have.
+    return Change(changes, expected)
+
+
+def plan_paused(state: JobState, paused: bool, actor: str, now_ms: int) -> Change | None:
+    """Return the change that pauses or resumes a job, or None if it is in that state already."""
+    pause = state.facts.pause
+    if paused == (pause is not None and pause.is_active(now_ms)):
+        return None
+    new = Pause(until_ms=None if paused else now_ms, since_ms=now_ms, actor=actor, reason="")
+    return Change({"paused": list(new)}, {"version": state.facts.version, "paused": pause and list(pause)})
+
+
+def plan_delete(state: JobState, now_ms: int) -> Change | None:
+    """Return the change that deletes a stored job, or None if there is no such job."""
+    if not state.facts.is_stored:
+        return None
+    changes = {**registry.removal(state.metadata, now_ms), "paused": None, "schedule": None}
+    for request_id, request in state.facts.run_requests.items():
+        if request.slot_ms is None:  # It would start a later job of the same name.
+            changes[REQUEST_KEY_PREFIX + request_id] = None
+    return Change(changes, expected={"version": state.facts.version})
+
+
+def put_warnings(state: JobState, definition: StoredDefinition, schedule: Schedule) -> list[str]:
+    """Return a message for each likely mistake in a job's new definition."""
+    old = _current_definition(state)
+    if old is not None and old.schedule == definition.schedule:
+        if state.facts.due_ms is not None or old.is_same_as(definition):
+            return []
+        message = (
+            f"The new definition will not run, because the schedule ({definition.schedule}) has no slot left. Give "
+            "the job a new time, or rerun it."
+        )
+        return [message]
+    messages = schedule_warnings(schedule)
+    if isinstance(schedule, At) and state.newest is not None and schedule.slot_ms == state.newest.slot_ms:
+        messages.append(
+            f"The schedule ({definition.schedule}) will not run, because the job has already run for that time. Give "
+            "it the current time, or use another name."
+        )
+    return messages
+
+
+def shared_due_ms(old: str | None, due_ms: int | None, new: Schedule | None, now_ms: int) -> int | None:
+    """Return a new recurring schedule's latest slot if it is waiting to run under the schedule `old` too."""
+    if old is None or due_ms is None or new is None or isinstance(new, At):
+        return None
+    slot_ms = new.latest_ms(now_ms)
+    if slot_ms is None or slot_ms < due_ms:
+        return None
+    try:
+        return slot_ms if parse_schedule(old).latest_ms(slot_ms) == slot_ms else None
+    except ConfigurationError:
+        return None  # The old schedule is a custom one, or malformed.
+
+
+def _current_definition(state: JobState) -> StoredDefinition | None:
+    try:
+        return registry.stored_definition_of(state.metadata)
+    except DECODE_ERRORS:
+        return None  # The new definition replaces the malformed one.
+
+
+def _first_slot_ms(schedule: Schedule, state: JobState, now_ms: int) -> int:
+    """Return the first slot of a new schedule.
+
+    It is in the past only for a one-off, and for a schedule that has just begun, as with `Every(start=now)`.
+    """
+    if isinstance(schedule, At):
+        if state.newest is not None and schedule.slot_ms < state.newest.slot_ms:
+            return state.newest.slot_ms + 1  # The lease rules refuse a slot that a newer run has overtaken.
+        return schedule.slot_ms
+    recent_ms = now_ms - JUST_BEGUN_MS
+    has_just_begun = schedule.latest_ms(recent_ms) is None
+    slot_ms = schedule.next_ms(recent_ms if has_just_begun else now_ms)
+    if slot_ms is None:
+        raise ConfigurationError(f"The schedule ({schedule.describe()}) has no further slots. Check its end.")
+    return slot_ms
