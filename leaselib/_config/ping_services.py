@@ -19,11 +19,13 @@ RUN_ID = "{run_id}"
 """The placeholder for a UUID that identifies the run."""
 
 MAX_SLUG_LENGTH = 100
+SENTRY_SLUG_LENGTH = 50
 
 _CRONITOR_HOST = re.compile(r"(.+\.)?cronitor\.(link|io)\.?")
 _CRONITOR_STATE = re.compile(r"(^|&)state=(run|complete|fail)(&|$)")
 _HEALTHCHECKS_HOST = re.compile(r"hc-ping\.com\.?")
 _SENTRY_PATH = re.compile(r"/api/[0-9]+/cron/[^/]+(/[^/]+)?/?$")
+_LONG_SENTRY_SLUG = re.compile(rf"(/api/[0-9]+/cron/[\w-]{{{SENTRY_SLUG_LENGTH}}})[\w-]+")
 _UPTIME_KUMA_PATH = re.compile(r"/api/push/[^/]+/?$")
 
 
@@ -60,6 +62,11 @@ def slugify(job: str) -> str:
     # What remains of the name may not distinguish it from others. The result also fits Sentry's limit of 50.
     digest = hashlib.sha256(job.encode(errors="surrogatepass")).hexdigest()[:8]
     return f"{slug[:40]}-{digest}".lstrip("-")
+
+
+def as_service_reads(url: str) -> str:
+    """Return the part of a URL that identifies a check. Sentry ignores the end of a long slug."""
+    return _LONG_SENTRY_SLUG.sub(r"\1", url)
 
 
 def _with_slug(url: SplitResult) -> SplitResult:

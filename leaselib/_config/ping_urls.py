@@ -14,7 +14,15 @@ from typing import TYPE_CHECKING
 from urllib.parse import SplitResult, quote, urlsplit
 from uuid import UUID
 
-from leaselib._config.ping_services import JOB, RUN_ID, SLUG, explicit_template, slugify, templates_for
+from leaselib._config.ping_services import (
+    JOB,
+    RUN_ID,
+    SLUG,
+    as_service_reads,
+    explicit_template,
+    slugify,
+    templates_for,
+)
 from leaselib._util.validation import clean_text
 from leaselib.errors import ConfigurationError
 
@@ -43,7 +51,7 @@ class PingURLs:
 
     def check_of(self, job: str) -> str:
         """Return text that is equal for jobs that report to the same check."""
-        return _expand(" ".join(self._templates().values()), job, run_id="")
+        return as_service_reads(_expand(" ".join(self._templates().values()), job, run_id=""))
 
     def of(self, job: str, slot_ms: int) -> dict[str, str]:
         """Return a run's URLs by event name.

@@ -12,8 +12,7 @@ from opentelemetry import trace
 from opentelemetry.context import Context
 
 from leaselib import Aborted, RunContext, __version__
-from leaselib._model.registry import StoredDefinition
-from leaselib._model.run_input import RunInput
+from leaselib.integrations._attempts import stored_handler_name
 
 # The outcome of an aborted attempt, by abort reason. Outcomes are named after the corresponding events.
 _OUTCOME_IF_RAISED: dict[str | None, str] = {"stopping": "interrupted", "refused": "lost", "unreachable": "lost"}
@@ -40,9 +39,8 @@ def span(ctx: RunContext) -> Iterator[None]:
         "leaselib.runner": ctx.runner,
     }
     name = ctx.job
-    definition = RunInput.decode(ctx._handle.record.run_input).definition
-    if definition is not None:
-        name = attributes["leaselib.handler"] = StoredDefinition.decode(definition).handler
+    if (handler := stored_handler_name(ctx)) is not None:
+        name = attributes["leaselib.handler"] = handler
     tracer = trace.get_tracer("leaselib", __version__)
     with tracer.start_as_current_span(
         name, context=Context(), attributes=attributes, record_exception=False, set_status_on_exception=False

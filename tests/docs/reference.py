@@ -24,6 +24,7 @@ API = {
     "leaselib.integrations.django.dashboard": ["dashboard"],
     "leaselib.integrations.prometheus": ["observe", "StoreCollector"],
     "leaselib.integrations.opentelemetry": ["span"],
+    "leaselib.integrations.sentry": ["scope"],
     "leaselib.stores.postgres": ["schema_sql", "grants_sql"],
 }
 CLASSES_WITH_PRIVATE_BASES = {"Store", "Simulation", "FakeContext"}

@@ -98,6 +98,20 @@ def test_names_that_lose_letters_keep_distinct_slugs():
     assert len(set(map(slugify, jobs))) == len(jobs)
 
 
+@pytest.mark.parametrize(
+    ("url", "common_length", "is_shared"),
+    [
+        ("https://sentry.example/api/1/cron/{job}/KEY/", 49, False),
+        ("https://sentry.example/api/1/cron/{job}/KEY/", 50, True),
+        ("https://sentry.example/api/1/cron/live-{job}/KEY/", 45, True),
+        ("https://hc-ping.com/KEY/{job}", 50, False),
+    ],
+)
+def test_slugs_that_sentry_cuts_to_the_same_text_are_one_check(url, common_length, is_shared):
+    urls = ping_urls(url)
+    assert (urls.check_of("x" * common_length + "a") == urls.check_of("x" * common_length + "b")) == is_shared
+
+
 def test_mapping_may_omit_events():
     urls = ping_urls({"success": "https://kuma.example/api/push/1?status=up", "failed": None})
     assert urls is not None

@@ -1,0 +1,69 @@
+"""Sentry error reporting, with one scope per attempt. It needs sentry-sdk 2 or 3.
+
+Pass `around=scope` to the scheduler. The setting is called `LEASELIB_AROUND` in Flask and `AROUND` in Django.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+import sentry_sdk
+from sentry_sdk.scope import add_global_event_processor
+
+from leaselib import Aborted, RunContext
+from leaselib.integrations._attempts import stored_handler_name
+
+if TYPE_CHECKING:
+    from sentry_sdk.types import Event, Hint
+
+__all__ = ["scope"]
+
+_CAPTURED = "_leaselib_captured_for_sentry"
+
+
+@contextmanager
+def scope(ctx: RunContext) -> Iterator[None]:
+    """Give an attempt its own Sentry scope, and report the exception that ends it.
+
+    Tags, breadcrumbs and other data that the handler sets do not reach later jobs. Events are tagged with the job, and
+    their transaction is the job's name or a stored job's handler. `Aborted` is not reported.
+
+    Args:
+        ctx: The attempt's context, which the scheduler supplies.
+    """
+    with sentry_sdk.isolation_scope() as attempt_scope:
+        # The new scopes are copies of the worker thread's, which outlive every attempt.
+        attempt_scope.clear_breadcrumbs()
+        for inherited in (attempt_scope, sentry_sdk.Scope.get_current_scope()):
+            inherited.set_new_propagation_context()
+
+        attempt_scope.set_transaction_name(stored_handler_name(ctx) or ctx.job, source="task")
+        attempt_scope.set_tag("leaselib.job", ctx.job)
+        attempt_scope.set_context(
+            "leaselib",
+            {"slot": ctx.slot.isoformat(), "attempt": ctx.attempt, "reason": ctx.reason, "runner": ctx.runner},
+        )
+        try:
+            yield
+        except Aborted:
+            raise
+        except BaseException as error:
+            sentry_sdk.capture_exception(error)
+            vars(error)[_CAPTURED] = True
+            raise
+
+
+def _drop_logged_copy(event: Event, hint: Hint) -> Event | None:
+    """Drop the event for the `failed` log record of a captured exception.
+
+    sentry-sdk 2 creates events from log records by default, and recognizes a duplicate only within one thread.
+    """
+    record = hint.get("log_record")
+    if record is not None and record.exc_info and record.name == "leaselib.scheduler":
+        return None if hasattr(record.exc_info[1], _CAPTURED) else event
+    return event
+
+
+add_global_event_processor(_drop_logged_copy)
