@@ -91,7 +91,7 @@ class GracefulShutdown:
             return
         self._exiting_pid = os.getpid()
         try:
-            threads.spawn("sigterm", self._stop_and_resend)
+            threads.spawn_without_waiting("sigterm", self._stop_and_resend)
         except RuntimeError:  # No thread can be started, for example during interpreter shutdown.
             self._stop_and_resend()
 

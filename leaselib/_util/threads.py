@@ -5,6 +5,7 @@ All threads are daemons, so the interpreter reaches the exit hook that stops the
 
 from __future__ import annotations
 
+import _thread
 import contextvars
 import threading
 from collections.abc import Callable
@@ -24,6 +25,24 @@ def spawn(name: str, target: Callable[[], object]) -> threading.Thread:
     thread = threading.Thread(target=contextvars.Context().run, args=(target,), name=PREFIX + name, daemon=True)
     thread.start()
     return thread
+
+
+def spawn_without_waiting(name: str, target: Callable[[], object]) -> None:
+    """Start a thread like `spawn`, but do not wait until it runs.
+
+    Use this in a signal handler. Under gevent the handler may run inside the event loop, where waiting is an error.
+
+    Raises:
+        RuntimeError: The system or the interpreter cannot start another thread.
+    """
+
+    def start() -> None:
+        try:
+            spawn(name, target)
+        except RuntimeError:  # The caller has already moved on.
+            target()
+
+    _thread.start_new_thread(start, ())
 
 
 class Unlocked:
