@@ -155,3 +155,21 @@ found = {name: [job for _, job in store.send_request(requests.FindJobs(name, 'se
 assert found == expected, found
 """
     run_old(RELEASE_WITH_INDEXES, code)
+
+
+def test_both_releases_read_each_others_audit_entries(store, run_old):
+    def put(name):
+        store.send_request(requests.PutEntry("acts", name, name, keep=100))
+
+    def names():
+        return [entry.name for entry in store.list_entries("acts", since_ms=1)]
+
+    put("a")
+    code = """
+assert [entry.name for entry in store.list_entries('acts', since_ms=1)] == ['a']
+store.send_request(requests.PutEntry('acts', 'b', 'b', keep=1))
+"""
+    run_old(RELEASE_WITH_INDEXES, code)
+    assert names() == ["a", "b"]
+    put("c")
+    assert names() == ["a", "b", "c"]

@@ -79,14 +79,16 @@ def encode(store_request, *, sharded=False):
     ],
 )
 def test_job_operations(store_request, arguments):
-    assert encode(store_request) == encode(store_request, sharded=True) == (JOB_KEYS, arguments)
+    uses_slots = arguments[0] in ("claim", "delete_expired_job", "purge", "preview_claim", "list_runs", "job_state")
+    keys = JOB_KEYS if uses_slots else (JOB_KEYS[0], JOB_KEYS[0])
+    assert encode(store_request) == encode(store_request, sharded=True) == (keys, arguments)
 
 
 @pytest.mark.parametrize(
     ("store_request", "key", "arguments"),
     [
-        (requests.PutEntry("acts", "name", "text", 1), b"leaselib:a%3Ab:acts", ("put_entry", "name", "text", 1)),
-        (requests.ListEntries("acts", 1), b"leaselib:a%3Ab:acts", ("list_entries", 1)),
+        (requests.PutEntry("scans", "name", "text", 1), b"leaselib:a%3Ab:scans", ("put_entry", "name", "text", 1)),
+        (requests.ListEntries("scans", 1), b"leaselib:a%3Ab:scans", ("list_entries", 1)),
         (requests.ListJobs(), b"leaselib:a%3Ab:jobs", ("list_jobs",)),
         (requests.Ping(True, "my job"), b"leaselib:a%3Ab:epoch", ("ping", True)),
         (requests.ScanExpired(1, ("my job",)), b"leaselib:a%3Ab:leases", ("scan_index", 1)),
@@ -94,6 +96,12 @@ def test_job_operations(store_request, arguments):
 )
 def test_namespace_operations(store_request, key, arguments):
     assert encode(store_request) == ((key, key), arguments)
+
+
+def test_audit_log_has_a_second_key_in_its_hash_slot():
+    key = b"leaselib:a%3Ab:acts"
+    assert encode(requests.ListEntries("acts"))[0] == (key, key + b":times")
+    assert encode(requests.ListEntries("acts"), sharded=True)[0] == (key, key + b":times:{%b}" % key)
 
 
 def test_sharded_ping_goes_to_the_shard_of_its_job():

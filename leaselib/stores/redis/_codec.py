@@ -17,6 +17,7 @@ from leaselib._util.clock import from_ms
 from leaselib.stores._validation import build_claim_response, validate_metadata, validate_record
 from leaselib.stores.redis._keys import EPOCH, JOB_SET, LEASE_INDEX, KeyPair, Keyspace
 
+_SINGLE_KEY_OPERATIONS = {"finish", "heartbeat", "release", "cancel", "update_metadata", "get_run"}
 _MAX_INDEX_SIZE = 2**32  # Lua would round much larger numbers.
 
 # Lua writes large integers, such as a time in the year 9000, in exponent notation.
@@ -57,7 +58,8 @@ def encode_request(request: requests.AnyRequest, keyspace: Keyspace) -> list[Ope
             arguments = ("list_runs", str(max(0, request.limit)))
         case _:
             return _encode_multi_job_request(request, keyspace)
-    return [Operation(keyspace.for_job(request.job), arguments)]
+    keys = keyspace.for_job(request.job)
+    return [Operation(keys.first_only() if arguments[0] in _SINGLE_KEY_OPERATIONS else keys, arguments)]
 
 
 def _encode_multi_job_request(request: requests.AnyRequest, keyspace: Keyspace) -> list[Operation]:
@@ -74,9 +76,9 @@ def _encode_namespace_request(request: requests.AnyRequest, keyspace: Keyspace) 
             return encode_index_read(request, keyspace)
         case requests.PutEntry():
             arguments = ("put_entry", request.name, request.text, request.keep)
-            return Operation(keyspace.for_namespace(request.kind), arguments)
+            return Operation(keyspace.for_entries(request.kind), arguments)
         case requests.ListEntries():
-            return Operation(keyspace.for_namespace(request.kind), ("list_entries", request.since_ms))
+            return Operation(keyspace.for_entries(request.kind), ("list_entries", request.since_ms))
         case requests.ListJobs():
             return Operation(keyspace.for_namespace(JOB_SET), ("list_jobs",))
         case requests.Ping() if keyspace.sharded and request.job:

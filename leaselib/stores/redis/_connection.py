@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain
 from typing import Any
@@ -23,13 +24,15 @@ from leaselib._model.requests import (
     Purge,
     RawResponse,
     ScanExpired,
+    UpdateJobMetadata,
 )
+from leaselib._util import clock
 from leaselib._util.logs import get_logger
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis import _codec
 from leaselib.stores.redis._config import RedisConfig
-from leaselib.stores.redis._errors import DRIVER_ERRORS, malformed_data_error
+from leaselib.stores.redis._errors import DRIVER_ERRORS, is_full_server, malformed_data_error
 from leaselib.stores.redis._executor import Access, Result, ScriptExecutor
 from leaselib.stores.redis._index_client import IndexClient
 from leaselib.stores.redis._index_reader import IndexReader
@@ -39,10 +42,12 @@ from leaselib.stores.redis._keys import KeyPair, Keyspace
 from leaselib.stores.redis._repair import IndexRepair
 from leaselib.stores.redis._router import Router
 from leaselib.stores.redis._scan import ExpiredLeaseScanner
-from leaselib.stores.redis._topology import Node, create_topology
+from leaselib.stores.redis._topology import create_topology
 
-REPLICA_WAIT_SHARE = 0.6
-"""The largest part of the remaining time that is spent waiting for replicas."""
+RECLAIMED_JOBS = 500
+"""How many expired jobs are deleted when a full server has refused a write."""
+RECLAIM_INTERVAL_NS = 5_000_000_000
+"""How long a process waits before it looks again, if a full server had no expired job."""
 
 _TWO_STEP_REQUESTS = (ScanExpired, ListJobs)
 _log = get_logger("leaselib.store")
@@ -56,6 +61,7 @@ class SharedState:
         changed_jobs: The jobs of a sharded store whose changes the indexes have not been told of yet.
         cursors: How far the checks of the indexes have advanced.
         obsolete_runners: The instances of release 0.1 that have been reported.
+        reclaim_after_ns: The boot time before which this process does not look for expired jobs on a full server.
     """
 
     def __init__(self, config: RedisConfig) -> None:
@@ -65,6 +71,7 @@ class SharedState:
         self.changed_jobs = ChangedJobs()
         self.cursors = Cursors()
         self.obsolete_runners: set[str] = set()
+        self.reclaim_after_ns = 0
 
 
 @dataclass(slots=True)
@@ -95,7 +102,11 @@ class RedisConnection:
     def execute(self, requests: Sequence[AnyRequest], timeout: float, /) -> list[RawResponse | StoreError]:
         """Return a response or an error for each request."""
         try:
-            return self._execute(requests, Deadline(timeout))
+            deadline = Deadline(timeout)
+            responses = self._execute(requests, deadline)
+            if not self._read_only and any(map(is_full_server, responses)):
+                self._reclaim_memory(brief_deadline(deadline))
+            return responses
         except DRIVER_ERRORS as error:
             self.close()
             return [self._executor.store_error(error) for _ in requests]
@@ -140,6 +151,19 @@ class RedisConnection:
             for position, found in zip(searches, self._reader.find(list(searches.values()), deadline), strict=True):
                 responses[position] = found
         return responses
+
+    def _reclaim_memory(self, deadline: Deadline) -> None:
+        """Delete expired jobs. Housekeeping cannot, because its election is a write that a full server refuses."""
+        now_ns = clock.SYSTEM.boot_ns()
+        if now_ns < self._shared.reclaim_after_ns:
+            return
+        self._shared.reclaim_after_ns = now_ns + RECLAIM_INTERVAL_NS
+        with suppress(*DRIVER_ERRORS):  # The caller reports that the server is full.
+            (found,) = self._execute([FindJobs("expires", limit=RECLAIMED_JOBS)], deadline)
+            if isinstance(found, StoreError):
+                return
+            if True in self._execute([DeleteExpiredJob(member.job) for member in found.jobs], deadline):
+                self._shared.reclaim_after_ns = 0
 
     def _execute_on_jobs(self, requests: Sequence[AnyRequest], deadline: Deadline) -> list[Any]:
         """Execute every request except those that need the index reader, whose response is None."""
@@ -245,24 +269,12 @@ class RedisConnection:
                 by_node[item.result.node].append(item)
         for node, items in by_node.items():
             try:
-                self._wait_for_replicas(node, deadline)
-            except (*DRIVER_ERRORS, StoreError) as cause:
-                self._router.discard(node)  # It may be an isolated primary that has been replaced.
+                self._executor.wait_for_replicas(node, deadline)
+            except StoreError as cause:
                 for item in items:
                     error = self._executor.store_error(cause, item.job)
                     error.unreplicated = True
                     responses[item.position] = error
-
-    def _wait_for_replicas(self, node: Node, deadline: Deadline) -> None:
-        required = self._config.wait_replicas
-        wait_s = min(self._config.wait_timeout_s, deadline.left() * REPLICA_WAIT_SHARE)
-        confirmed = self._router.wait_for_replicas(node, required, wait_s, deadline)
-        if confirmed < required:
-            raise StoreError(
-                f"{self._config.masked_url}: {confirmed} of {required} replicas confirmed the write within "
-                f"{wait_s:.3g} s. Check the replicas, or lower wait_replicas.",
-                transient=True,
-            )
 
 
 def _find_store_failure(results: Sequence[object]) -> StoreError | None:
@@ -276,7 +288,7 @@ def _is_won_claim(response: object) -> bool:
 
 def _needs_replication(request: AnyRequest, response: object) -> bool:
     """Return whether to wait for replicas. Heartbeats do not wait: losing one only shortens a lease."""
-    if isinstance(request, Finish):
+    if isinstance(request, Finish | UpdateJobMetadata):
         return response is True
     if isinstance(request, Ping):
         return request.write

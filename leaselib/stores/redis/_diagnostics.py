@@ -17,6 +17,7 @@ from leaselib.stores.redis._config import Mode, RedisConfig
 from leaselib.stores.redis._errors import DRIVER_ERRORS, to_store_error
 from leaselib.stores.redis._keys import EPOCH, Keyspace
 from leaselib.stores.redis._node import NodeConnection
+from leaselib.stores.redis._permissions import check_permissions
 from leaselib.stores.redis._topology import HASH_SLOTS, Topology
 
 NEARLY_FULL_RATIO = 0.9
@@ -55,21 +56,25 @@ def diagnose(config: RedisConfig, topology: Topology, timeout: float) -> list[Fi
 def _diagnose_server(config: RedisConfig, topology: Topology, deadline: Deadline) -> list[Finding]:
     with closing(topology.connect(None, deadline)) as connection:
         findings = evaluate_server(_query_info(connection, deadline), config.wait_replicas)
-        return [*findings, *_check_database_isolation(config, connection, deadline)]
+        permissions = check_permissions(config, connection, deadline)
+        return [*findings, permissions, *_check_database_isolation(config, connection, deadline)]
 
 
 def _diagnose_cluster(config: RedisConfig, topology: Topology, deadline: Deadline) -> list[Finding]:
     slot_map = topology.slot_map(deadline)
     nodes = [node for node in dict.fromkeys(slot_map) if node is not None]
     infos: dict[str, ServerInfo | Exception] = {}
+    permissions: dict[str, Finding] = {}
     for index, node in enumerate(nodes):
         share = Deadline(deadline.left() / (len(nodes) - index))
         try:
             with closing(topology.connect(node, share)) as connection:
                 infos[str(node)] = _query_info(connection, share)
+                permissions[str(node)] = check_permissions(config, connection, share)
         except DRIVER_ERRORS as cause:
             infos[str(node)] = cause
     findings = evaluate_cluster(infos, config.wait_replicas)
+    findings += _merge({node: [finding] for node, finding in permissions.items()})
     if unassigned := slot_map.count(None):
         advice = "Jobs in these hash slots cannot start. Assign the slots with redis-cli --cluster fix."
         findings.append(error("hash slots", f"{unassigned} of {HASH_SLOTS} have no node", advice))
@@ -112,21 +117,28 @@ def _check_database_isolation(config: RedisConfig, connection: NodeConnection, d
 
 
 def evaluate_cluster(infos: Mapping[str, ServerInfo | Exception], wait_replicas: int) -> list[Finding]:
+    """Evaluate the settings of all nodes."""
+    by_node = {node: evaluate_server(info, wait_replicas) for node, info in infos.items()}
+    return [*_merge(by_node), *_check_clock_skew(infos)]
+
+
+def _merge(by_node: Mapping[str, list[Finding]]) -> list[Finding]:
     """Merge the findings of all nodes. A problem that affects only some nodes lists their addresses."""
     by_topic: dict[str, dict[Finding, list[str]]] = defaultdict(dict)
-    for node, info in infos.items():
-        for finding in evaluate_server(info, wait_replicas):
+    for node, findings in by_node.items():
+        for finding in findings:
             by_topic[finding.what].setdefault(finding, []).append(node)
     merged = []
     for topic, variants in by_topic.items():
         problems = [finding for finding in variants if finding.level != OK]
         for problem in problems:
             nodes = variants[problem]
-            prefix = "" if len(nodes) == len(infos) else f"{', '.join(nodes)}: "
+            prefix = "" if len(nodes) == len(by_node) else f"{', '.join(nodes)}: "
             merged.append(replace(problem, found=prefix + problem.found))
         if not problems:
-            merged.append(next(iter(variants)) if len(variants) == 1 else ok(topic, f"checked on {len(infos)} nodes"))
-    return [*merged, *_check_clock_skew(infos)]
+            summary = ok(topic, f"checked on {len(by_node)} nodes")
+            merged.append(next(iter(variants)) if len(variants) == 1 else summary)
+    return merged
 
 
 def _check_clock_skew(infos: Mapping[str, ServerInfo | Exception]) -> Iterator[Finding]:

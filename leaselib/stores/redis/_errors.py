@@ -30,6 +30,8 @@ UNSUPPORTED_COMMAND = (
     r"unknown (\w+ )?(sub)?command|unsupported command|not support|command (\S+ )?is not (available|allowed)"
 )
 
+_DENIED = "noperm|no permission|acl failure|executing the script can't"
+
 # The first matching pattern applies. Unknown commands come first, because the server quotes their arguments.
 _PERMANENT_ERRORS = {
     "unknown command .sentinel": (
@@ -54,9 +56,7 @@ _PERMANENT_ERRORS = {
         "rejected the username or password. Check the URL and the server's ACL. "
         "Sentinels use ?sentinel_username= and ?sentinel_password="
     ),
-    "noperm|no permission|acl failure|executing the script can't": (
-        f"denied permission. To grant what leaselib needs, run ACL SETUSER <user> {ACL_RULES}"
-    ),
+    _DENIED: f"denied permission. To grant what leaselib needs, run ACL SETUSER <user> {ACL_RULES}",
     r"\bmoved|crossslot|same slot": "is sharded. Use redis+cluster:// in the URL, even if it has only one endpoint",
     "cluster support disabled": "is not a Redis Cluster. Use redis:// in the URL",
     "db index|in cluster mode|invalid database": "has no such database. Use another database number in the URL",
@@ -68,11 +68,15 @@ _PERMANENT_ERRORS = {
 }
 # Host names and paths are removed before matching, because they may contain words such as "password".
 _LOCATIONS = re.compile(r"\S+:[0-9]+|\S*/\S+|the host name '\S+'")
-_TLS_MISMATCH = re.compile("SSL|Timeout connecting|closed by server|reset by peer|violation of protocol")
-_TLS_ADVICE = (
-    "Use rediss:// for a TLS port and redis:// for a plain port. "
-    "If the server requires a client certificate, add ?ssl_certfile=FILE&ssl_keyfile=FILE."
-)
+_FULL_SERVER = "used memory > 'maxmemory'"
+_TRANSIENT_ADVICE = {
+    "SSL|Timeout connecting|closed by server|reset by peer|violation of protocol": (
+        "Use rediss:// for a TLS port and redis:// for a plain port. "
+        "If the server requires a client certificate, add ?ssl_certfile=FILE&ssl_keyfile=FILE."
+    ),
+    "^TryAgainError": "A hash slot is migrating. If that does not end, run redis-cli --cluster fix.",
+    _FULL_SERVER: "The server is full. Increase maxmemory, or shorten retention and history_size.",
+}
 _MAX_DETAIL_LENGTH = 300
 
 
@@ -88,9 +92,18 @@ def to_store_error(error: Exception, masked_url: str) -> StoreError:
         if re.search(pattern, searchable, re.IGNORECASE):
             return StoreError(f"{masked_url} {advice} ({detail})")
     message = f"{masked_url} is unavailable ({detail})"
-    if _TLS_MISMATCH.search(detail):
-        message += f". {_TLS_ADVICE}"
-    return StoreError(message, transient=True)
+    hints = [advice for pattern, advice in _TRANSIENT_ADVICE.items() if re.search(pattern, detail)]
+    return StoreError(". ".join([message, *hints[:1]]), transient=True)
+
+
+def is_refusal(reply: object) -> bool:
+    """Return whether a server's reply says that the user may not run the command."""
+    return isinstance(reply, redis.ResponseError) and bool(re.search(_DENIED, str(reply), re.IGNORECASE))
+
+
+def is_full_server(response: object) -> bool:
+    """Return whether a response is the error of a server that has reached `maxmemory`."""
+    return isinstance(response, StoreError) and _FULL_SERVER in str(response)
 
 
 def malformed_data_error(detail: str, *, job: str | None, key: str) -> StoreError:

@@ -25,6 +25,8 @@ T = TypeVar("T")
 
 MAX_OPERATIONS_PER_CALL = 100
 """A script blocks the server. This many operations take a few milliseconds."""
+REPLICA_WAIT_SHARE = 0.6
+"""The largest part of the remaining time that is spent waiting for replicas."""
 
 _encode_json = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode
 
@@ -68,13 +70,33 @@ class ScriptExecutor:
         by_position = dict(zip(chain.from_iterable(groups), results, strict=True))
         return [by_position[index] for index in range(len(operations))]
 
+    def wait_for_replicas(self, node: Node, deadline: Deadline) -> None:
+        """Raise StoreError unless `wait_replicas` replicas confirm this connection's writes to a node."""
+        required = self._config.wait_replicas
+        if not required:
+            return
+        wait_s = min(self._config.wait_timeout_s, deadline.left() * REPLICA_WAIT_SHARE)
+        try:
+            confirmed = self._router.wait_for_replicas(node, required, wait_s, deadline)
+            if confirmed < required:
+                raise StoreError(
+                    f"{self._describe(node)}: {confirmed} of {required} replicas confirmed the write within "
+                    f"{wait_s:.3g} s. Check the replicas, or lower wait_replicas.",
+                    transient=True,
+                )
+        except (*DRIVER_ERRORS, StoreError) as cause:
+            self._router.discard(node)  # It may be an isolated primary that has been replaced.
+            raise self.store_error(cause, node=node) from None
+
     def store_error(self, error: Exception, job: str | None = None, node: Node = None) -> StoreError:
         """Translate an error. A shard's failure affects only its jobs, and is transient because it may fail over."""
-        url = self._config.masked_url
-        translated = to_store_error(error, f"Node {node} of {url}" if node else url)
+        translated = to_store_error(error, self._describe(node))
         if self._config.sharded and job is not None:
             return StoreError(str(translated), transient=True, job=job)
         return translated
+
+    def _describe(self, node: Node) -> str:
+        return f"Node {node} of {self._config.masked_url}" if node else self._config.masked_url
 
     def _run_calls(
         self, calls: Sequence[Sequence[Operation]], access: Access, deadline: Deadline

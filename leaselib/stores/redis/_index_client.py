@@ -42,6 +42,16 @@ class IndexClient:
         except (*DRIVER_ERRORS, StoreError) as error:
             return [self._executor.store_error(error)] * len(operations)
 
+    def run_replicated(self, operations: Sequence[Operation], deadline: Deadline) -> list[Result | StoreError]:
+        """Run operations on the indexes, and fail them unless `wait_replicas` replicas confirm them."""
+        results = self.run(operations, deadline)
+        try:
+            for node in {result.node for result in results if isinstance(result, Result)}:
+                self._executor.wait_for_replicas(node, deadline)
+        except StoreError as error:
+            return [error] * len(operations)
+        return results
+
     def inspect(self, jobs: Iterable[str], deadline: Deadline) -> list[Entries | StoreError]:
         """Return the entries that each job should have."""
         results = self.run([self.on_job(job, "inspect_job") for job in jobs], deadline)

@@ -4,7 +4,8 @@ Before a job changes, the indexes already contain something that makes readers i
 at any point:
 
 - A metadata update first *announces* itself with a mark, which readers leave in place until it expires. It is refused
-  if that fails. Afterwards, the writer stores the job's new entries and removes its mark.
+  if that fails, or if too few replicas confirm the mark. Afterwards, the writer stores the job's new entries and
+  removes its mark.
 - A claim or a finish announces nothing, because a job is `watched` while it is due, requested or running. The changed
   jobs are marked later, in bulk, so that readers need not find them among all watched jobs.
 
@@ -146,7 +147,7 @@ class IndexUpkeep:
             return dict.fromkeys(jobs, failure)
         duration_ms = int(deadline.left() * 1000) + ANNOUNCEMENT_MARGIN_MS
         operations = [self._indexes.on_indexes("announce_write", job, token, duration_ms) for job in jobs]
-        results = self._indexes.run(operations, brief_deadline(deadline) if is_urgent else _half(deadline))
+        results = self._indexes.run_replicated(operations, brief_deadline(deadline) if is_urgent else _half(deadline))
         if failure := next((result for result in results if isinstance(result, StoreError)), None):
             self._changed.record_failure(failure)
         return {

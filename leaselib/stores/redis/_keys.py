@@ -8,6 +8,8 @@ from urllib.parse import quote, unquote
 
 from redis.crc import key_slot
 
+from leaselib._model.metadata import EntryKind
+
 EPOCH = "epoch"
 JOB_SET = "jobs"
 LEASE_INDEX = "leases"
@@ -44,7 +46,7 @@ class KeyPair(NamedTuple):
 
     def first_only(self) -> KeyPair:
         """Declare only the first key. Unlike two keys, a single one stays usable throughout a slot migration."""
-        return self._replace(second=self.first)
+        return KeyPair(self.first, self.first, self.hash_slot, self.job)
 
 
 class Keyspace:
@@ -56,9 +58,17 @@ class Keyspace:
         self.for_job = functools.lru_cache(maxsize=_CACHED_JOBS)(self._build_job_keys)
 
     def for_namespace(self, name: str) -> KeyPair:
-        """Return the key of the epoch, the job set, the lease index or a kind of entry."""
+        """Return the key of the epoch, the job set or the lease index."""
         key = f"leaselib:{self._namespace}:{name}".encode()
         return KeyPair(first=key, second=key, hash_slot=self._hash_slot(key), job=None)
+
+    def for_entries(self, kind: str) -> KeyPair:
+        """Return the hash of a kind of entry. The audit log also has a sorted set in the same hash slot."""
+        keys = self.for_namespace(kind)
+        if kind != EntryKind.AUDIT:
+            return keys
+        hash_tag = b":{%b}" % keys.first if self.sharded else b""
+        return keys._replace(second=keys.first + b":times" + hash_tag)
 
     def index_keys(self) -> list[bytes]:
         """Return the job set and the keys of the job indexes. When sharded, a hash tag puts them in one hash slot."""

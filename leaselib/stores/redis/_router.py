@@ -9,6 +9,7 @@ from typing import Any
 
 from redis.exceptions import AskError, MovedError, NoScriptError, TryAgainError
 
+from leaselib._util import clock
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis import _script
 from leaselib.stores.redis._errors import DRIVER_ERRORS
@@ -17,6 +18,12 @@ from leaselib.stores.redis._topology import Node, Topology, announced_address
 
 MAX_SENDS = 5
 """How often a command is sent at most. It is resent only if the server replied that it did not execute it."""
+MIGRATION_WAIT_S = 3.0
+"""How long commands are retried while their hash slot is migrating, but at most half of their time."""
+SHARED_MIGRATION_WAIT_S = 0.2
+"""The same limit while the replies to other commands are waiting."""
+_FIRST_RETRY_DELAY_S = 0.005
+_MAX_RETRY_DELAY_S = 0.2
 
 
 @dataclass(slots=True)
@@ -54,22 +61,10 @@ class Router:
 
     def send(self, commands: Sequence[Command], deadline: Deadline) -> None:
         """Set each command's `reply`. Raise one of `DRIVER_ERRORS` only if the slot map cannot be loaded."""
-        slot_map = self._topology.slot_map(deadline)
-        for command in commands:
-            command.node = slot_map[command.hash_slot]
-        for _ in range(MAX_SENDS):
-            by_node = defaultdict(list)
-            for command in commands:
-                by_node[command.node].append(command)
-            for index, (node, pipeline) in enumerate(by_node.items()):
-                # A frozen node must not use up the time of the remaining nodes.
-                self._send_pipeline(node, pipeline, Deadline(deadline.left() / (len(by_node) - index)))
-            for command in commands:
-                if command.asking and isinstance(command.reply, TryAgainError):
-                    self._run_on_importing_node(command, slot_map[command.hash_slot], deadline)
-            commands = [command for command in commands if self._prepare_resend(command)]
-            if not commands:
-                return
+        self._deliver(commands, deadline)
+        if refused := _to_try_again(commands):
+            wait_s = MIGRATION_WAIT_S if len(refused) == len(commands) else SHARED_MIGRATION_WAIT_S
+            self._retry_during_migration(refused, min(wait_s, deadline.left() / 2), deadline)
 
     def wait_for_replicas(self, node: Node, replicas: int, wait_s: float, deadline: Deadline) -> int:
         """Return how many replicas confirmed the writes made on the current connection to a node."""
@@ -92,6 +87,37 @@ class Router:
         while self._connections:
             _, connection = self._connections.popitem()
             connection.close()
+
+    def _retry_during_migration(self, commands: list[Command], wait_s: float, deadline: Deadline) -> None:
+        """Resend commands that got TRYAGAIN, because only some of their keys are on a node whose slot is moving."""
+        patience = Deadline(wait_s)
+        delay_s = _FIRST_RETRY_DELAY_S
+        while commands and delay_s < patience.left():
+            clock.sleep(delay_s)
+            delay_s = min(2 * delay_s, _MAX_RETRY_DELAY_S)
+            try:
+                self._deliver(commands, deadline)
+            except DRIVER_ERRORS:
+                return  # The slot map is unavailable. The replies so far stand.
+            commands = _to_try_again(commands)
+
+    def _deliver(self, commands: Sequence[Command], deadline: Deadline) -> None:
+        slot_map = self._topology.slot_map(deadline)
+        for command in commands:
+            command.node, command.asking = slot_map[command.hash_slot], False
+        for _ in range(MAX_SENDS):
+            by_node = defaultdict(list)
+            for command in commands:
+                by_node[command.node].append(command)
+            for index, (node, pipeline) in enumerate(by_node.items()):
+                # A frozen node must not use up the time of the remaining nodes.
+                self._send_pipeline(node, pipeline, Deadline(deadline.left() / (len(by_node) - index)))
+            for command in commands:
+                if command.asking and isinstance(command.reply, TryAgainError):
+                    self._run_on_importing_node(command, slot_map[command.hash_slot], deadline)
+            commands = [command for command in commands if self._prepare_resend(command)]
+            if not commands:
+                return
 
     def _connection_to(self, node: Node, deadline: Deadline) -> NodeConnection:
         connection = self._connections.get(node)
@@ -158,6 +184,10 @@ class Router:
         )
         self._send_pipeline(command.node, [fallback], deadline)
         command.reply = fallback.reply
+
+
+def _to_try_again(commands: Sequence[Command]) -> list[Command]:
+    return [command for command in commands if isinstance(command.reply, TryAgainError)]
 
 
 def _pack(command: Command) -> bytes:

@@ -28,7 +28,8 @@ class RedisStore(Store):
             `redis+sentinel://host:port,host:port/master` or `redis+cluster://host:port,host:port`. Use the last form
             for a sharded service with a single endpoint too. `valkey` can replace `redis` in the scheme.
         namespace: Separates applications that share a server. Defaults to `default`.
-        wait_replicas: The number of replicas that must confirm a won claim or a finish. Defaults to 0.
+        wait_replicas: The number of replicas that must confirm a won claim, a finish or a change to a job.
+            Defaults to 0.
         wait_timeout: How long to wait for replicas, in seconds or as a timedelta. Defaults to 1 second.
         max_connections: The limit on concurrent calls of the store's methods. Schedulers use their own connections
             in addition. Defaults to 64.

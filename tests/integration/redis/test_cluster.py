@@ -1,15 +1,18 @@
 """Store operations on Redis Cluster, including slot migration and node failure."""
 
 import itertools
+import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
 import pytest
 import redis
 
-from leaselib import StoreError
+from leaselib import At, StoreError
+from leaselib._model import requests
 from leaselib._model.records import epoch_ms
 from leaselib._util.clock import to_ms
-from leaselib.stores.redis import _index_upkeep
+from leaselib.stores.redis import _index_upkeep, _router
 from tests.support.claims import claim, due, win
 from tests.support.redis_data import (
     EPOCH_KEY,
@@ -133,7 +136,8 @@ def test_clients_agree_on_epochs(cluster, store, connect):
     assert store.ping().epoch == connect(cluster.url()).ping().epoch
 
 
-def test_migrating_job_is_unavailable_only_while_its_keys_are_split(cluster, store):
+def test_migrating_job_is_unavailable_only_while_its_keys_are_split(cluster, store, monkeypatch):
+    monkeypatch.setattr(_router, "MIGRATION_WAIT_S", 0.05)
     run = win(store, due(store))
     hash_slot = cluster.slot(runs_key("job"))
     source = cluster.owner(runs_key("job"))
@@ -145,15 +149,39 @@ def test_migrating_job_is_unavailable_only_while_its_keys_are_split(cluster, sto
         try:
             outcomes.append(claim(store, run.slot, token=run.token).outcome)
         except StoreError as error:
-            outcomes.append("retry" if error.transient and "TRYAGAIN" in str(error).upper() else error)
-        else:
-            assert store.heartbeat("job", run.slot, run.token, 30)
-            assert store.get("job", run.slot) is not None
+            outcomes.append("retry" if error.transient and "--cluster fix" in str(error) else error)
+        assert store.heartbeat("job", run.slot, run.token, 30)
+        assert store.get("job", run.slot) is not None
 
     cluster.move_slot(hash_slot, source, target, resend_claim)
     assert outcomes == ["won", "retry", "won", "won"]
     cluster.move_slot(hash_slot, target, source, lambda: None)
     assert store.finish("job", run.slot, run.token, "success")
+
+
+@pytest.mark.parametrize("moved_key", [JOB_SET_KEY, runs_key("job"), "leaselib:default:acts"])
+@pytest.mark.parametrize("stage", [0, 1])
+def test_requests_are_retried_until_a_migration_ends(cluster, store, monkeypatch, moved_key, stage):
+    def work():
+        store.put_job("job", "send", At(store.now() + timedelta(days=1)))
+        store.pause("job")
+        assert [job for _, job in store.send_request(requests.FindJobs("paused")).jobs] == ["job"]
+        assert store.resume("job") == ["job"]
+
+    def start_work():
+        if next(stages) == stage:
+            futures.append(pool.submit(work))
+            until(lambda: retries or futures[0].done(), "a refusal")
+
+    work()
+    retries, futures, stages = [], [], itertools.count()
+    monkeypatch.setattr(_router.clock, "sleep", lambda seconds: retries.append(time.sleep(seconds)))
+    source = cluster.owner(moved_key)
+    target = cluster.other_node(source)
+    with ThreadPoolExecutor(1) as pool:
+        cluster.move_slot(cluster.slot(moved_key), source, target, start_work)
+    cluster.move_slot(cluster.slot(moved_key), target, source, lambda: None)
+    futures[0].result()
 
 
 def test_new_job_can_start_at_every_stage_of_a_migration(cluster, store):

@@ -10,7 +10,8 @@ from leaselib.cli import main
 from leaselib.stores._finding import ERROR, OK, WARNING
 from leaselib.stores.redis import _diagnostics
 from leaselib.stores.redis._config import parse_config
-from tests.support.redis_data import PUBLISHED_ACL, create_user
+from leaselib.stores.redis._errors import ACL_RULES
+from tests.support.redis_data import create_user, put_due_job
 from tests.support.redis_servers import RedisCluster, RedisServer, replica_of
 
 pytestmark = pytest.mark.system
@@ -132,7 +133,7 @@ def test_advised_permissions_make_settings_readable(server, cluster, connect):
         limited = connect(create_user(deployment))
         finding = finding_for(limited, "server")
         assert finding.level == WARNING
-        create_user(deployment, acl=" ".join([PUBLISHED_ACL, *re.findall(r"\+[a-z|]+", finding.advice)]))
+        create_user(deployment, acl=" ".join([ACL_RULES, *re.findall(r"\+[a-z|]+", finding.advice)]))
         assert problems(limited.diagnose()) == problems(connect(deployment.url()).diagnose())
 
 
@@ -159,6 +160,27 @@ def test_check_reports_missing_write_permission(server, store, capsys):
     assert main(["check", "--json", create_user(server, without=["+set", "+hset", "+zadd"])]) == 1
     worst, *_ = json.loads(capsys.readouterr().out)["findings"]
     assert (worst["level"], worst["what"]) == (ERROR, "writes")
+
+
+def test_each_missing_permission_is_named_and_nothing_is_written(server, store, connect):
+    put_due_job(store, "job")
+    before = server.contents()
+    assert finding_for(connect(create_user(server, acl=ACL_RULES)), "permissions").level == OK
+    for rule in set(ACL_RULES.split()[1:]) - {"+select", "+role", "+asking", "+cluster|slots"}:
+        finding = finding_for(
+            connect(create_user(server, acl=ACL_RULES, without=[rule]), wait_replicas=1), "permissions"
+        )
+        assert finding.advice.endswith(f"~leaselib:* {rule}.")
+        assert finding.level == (WARNING if rule in ("+srem", "+zlexcount", "+zcount", "+scard") else ERROR)
+    assert server.contents() == before
+
+
+def test_older_acl_is_an_error_once_the_cluster_has_stored_jobs(cluster, connect):
+    store = connect(create_user(cluster))
+    finding = finding_for(store, "permissions")
+    assert (finding.level, finding.found) == (WARNING, "denied: SCARD, ZCOUNT, ZRANGEBYLEX, ZLEXCOUNT")
+    put_due_job(store, "job")
+    assert ERROR in [finding.level for finding in store.diagnose() if finding.what == "permissions"]
 
 
 def test_replication_problems_are_detected(server, store, connect):

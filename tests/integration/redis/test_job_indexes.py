@@ -10,6 +10,7 @@ from leaselib._util.clock import to_ms
 from tests.support.claims import due
 from tests.support.redis_data import assert_permanent, count, create_user, find, put_due_job, runs_key, update
 from tests.support.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 
@@ -154,6 +155,20 @@ def test_page_can_start_at_any_name(primary, connect, index_name, has_older_acl)
         expected = [name for name in names if name >= start]
         found = store.send_request(requests.FindJobs(index_name, min_ms=0, min_name=start, offset=1, count_limit=99))
         assert ([job for _, job in found.jobs], found.total) == (expected[1:], len(expected))
+
+
+def test_cost_of_an_audit_entry_does_not_grow_with_the_recent_ones(primary, connect):
+    store = connect(primary.url())
+
+    def cost_after(entry_count):
+        entries = [requests.PutEntry("acts", f"{entry_count}-{n}", "text", keep=100) for n in range(entry_count)]
+        store.send_requests(entries[1:])
+        since_ms = until(
+            lambda: (now_ms := to_ms(store.now())) > store.list_entries("acts")[-1].at_ms and now_ms, "time"
+        )
+        return commands_of(primary, lambda: store.send_requests([entries[0], requests.ListEntries("acts", since_ms)]))
+
+    assert cost_after(150) == cost_after(1000)
 
 
 def test_malformed_job_stays_listed(primary, connect):

@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from leaselib import StoreError
+from leaselib import Every, StoreError
 from leaselib._model.requests import Purge
 from tests.support.claims import assert_transient, claim, due, win
 from tests.support.redis_data import MILLISECOND, current_second, succeeds
@@ -43,6 +43,24 @@ def test_unconfirmed_claim_wins_when_resent_with_a_replica(primary, connect):
     assert_unreplicated(send)
     with replica_of(primary):
         assert until(lambda: succeeds(send), "the replica to confirm").attempt == 1
+
+
+def test_changes_to_a_job_wait_for_the_replica_also_when_retried(primary, connect):
+    waiting = connect(primary.url(), wait_replicas=1, wait_timeout=0.1)
+    put = partial(waiting.put_job, "job", "send", Every(days=1))
+    for change in (put, put, partial(waiting.pause, "job")):
+        assert_unreplicated(change)
+    with replica_of(primary) as replica:
+        until(lambda: succeeds(lambda: not put()), "the replica to confirm")
+        assert waiting.put_job("other", "send", Every(days=1))
+        assert connect(replica.url()).has_job("other")
+
+
+def test_job_is_not_changed_unless_the_index_node_replicates(cluster, connect):
+    waiting = connect(cluster.url(), wait_replicas=1, wait_timeout=0.05)
+    with pytest.raises(StoreError, match=r"not updated.*0 of 1 replicas"):
+        waiting.put_job("job", "send", Every(days=1))
+    assert not waiting.has_job("job")
 
 
 def test_refusals_heartbeats_and_reads_do_not_wait(primary, store, connect):

@@ -12,7 +12,7 @@ from leaselib.cli import main
 from leaselib.stores.redis._errors import to_store_error
 from tests.support.claims import assert_transient, claim, due, win
 from tests.support.ports import free_port
-from tests.support.redis_data import MILLISECOND, current_second, runs_key, slots_key, succeeds
+from tests.support.redis_data import MILLISECOND, current_second, find, runs_key, slots_key, succeeds, update
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
@@ -197,3 +197,20 @@ def test_client_limit_is_a_transient_error(server, store):
     assert_transient(store.ping, "max number of clients|failed")
     admin.config_set("maxclients", "100")
     assert store.ping()
+
+
+@pytest.mark.parametrize("kind", ["primary", "cluster"])
+def test_refused_write_makes_a_full_server_delete_its_expired_jobs(request, connect, kind):
+    deployment = request.getfixturevalue(kind)
+    clients = [server.client() for server in getattr(deployment, "nodes", [deployment])]
+    store = connect(deployment.url())
+    for job, expires_ms in {"expired": 1, "also expired": 2, "kept": 10**13}.items():
+        update(store, job, version="v1", handler="send", since=1, expires=expires_ms)
+    try:
+        for client in clients:
+            client.config_set("maxmemory", "1")
+        assert_transient(store.probe, "The server is full")
+        assert find(store, "all") == ["kept"]
+    finally:
+        for client in clients:
+            client.config_set("maxmemory", "0")

@@ -1,17 +1,53 @@
 -- The namespace's metadata table. Each kind of entry is a hash from name to JSON [time, text].
+--
+-- The audit log has no size limit for recent entries, so it has a second key: a sorted set of its names by time.
+-- Its cost per action therefore does not depend on the number of actions before it. The other kinds declare their
+-- hash twice.
 
 -- This field holds the time of the last write, which makes polling an unchanged hash cheap.
 local LAST_WRITE_FIELD = ''
+-- The time has this suffix while the sorted set is complete. Release 0.2 does not know the set, and writes no suffix.
+local SORTED_SUFFIX = '.0'
 
-local function load_entries(key)
-  local entries = {}
+local function is_sorted(last_write)
+  return last_write and string.sub(last_write, -#SORTED_SUFFIX) == SORTED_SUFFIX
+end
+
+local function all_names(key)
+  local names = {}
   for _, name in ipairs(call('HKEYS', key)) do
-    if name ~= LAST_WRITE_FIELD then
-      local written_at, text = unpack(decode(call('HGET', key, name)))
+    if name ~= LAST_WRITE_FIELD then names[#names + 1] = name end
+  end
+  return names
+end
+
+local function load_entries(key, names)
+  local entries = {}
+  for _, name in ipairs(names) do
+    local stored = call('HGET', key, name)
+    if stored then
+      local written_at, text = unpack(decode(stored))
       entries[#entries + 1] = { name = name, written_at = written_at, text = text }
     end
   end
   return entries
+end
+
+-- Rebuild the sorted set if it may be incomplete. A malformed entry counts as the oldest.
+local function sort_entries(key, times_key)
+  local last_write = call('HGET', key, LAST_WRITE_FIELD)
+  if is_sorted(last_write) then return end
+  call('DEL', times_key)
+  for _, name in ipairs(all_names(key)) do
+    local entries = try(load_entries, key, { name })
+    call('ZADD', times_key, entries and tonumber(entries[1].written_at) or 0, name)
+  end
+  if last_write then call('HSET', key, LAST_WRITE_FIELD, last_write .. SORTED_SUFFIX) end
+end
+
+local function delete_entry(key, times_key, name)
+  call('HDEL', key, name)
+  if times_key then call('ZREM', times_key, name) end
 end
 
 local function newest_first(a, b)
@@ -19,36 +55,55 @@ local function newest_first(a, b)
   return a.text > b.text
 end
 
--- Keep the newest entries, and all that are so recent that an instance may not have read them.
-local function trim_entries(key, keep)
-  local count = #call('HKEYS', key) - 1 -- LAST_WRITE_FIELD is not an entry.
-  if count <= keep then return end
-  local entries = load_entries(key)
+-- Keep the newest of the named entries, and all that are so recent that an instance may not have read them.
+local function trim_entries(key, times_key, names, keep)
+  if #names <= keep then return end
+  local entries = load_entries(key, names)
   table.sort(entries, newest_first)
   for i = keep + 1, #entries do
-    if entries[i].written_at < now - MIN_ENTRY_AGE_MS then call('HDEL', key, entries[i].name) end
+    if entries[i].written_at < now - MIN_ENTRY_AGE_MS then delete_entry(key, times_key, entries[i].name) end
+  end
+end
+
+-- Trim by time alone. Read entries only if several of the same time compete for the last place.
+local function trim_sorted_entries(key, times_key, keep)
+  local last_place = call('ZREVRANGEBYSCORE', times_key, '+inf', '-inf', 'WITHSCORES', 'LIMIT', keep - 1, 1)[2]
+  if not last_place then return end
+  local cutoff = math.min(tonumber(last_place), now - MIN_ENTRY_AGE_MS)
+  for _, name in ipairs(call('ZRANGEBYSCORE', times_key, '-inf', cutoff - 1)) do delete_entry(key, times_key, name) end
+  if cutoff < now - MIN_ENTRY_AGE_MS then
+    trim_entries(key, times_key, call('ZRANGEBYSCORE', times_key, cutoff, '+inf'), keep)
   end
 end
 
 -- Write an entry. Null text only updates its time, and empty text deletes it. Return 1 if it existed.
-function operations.put_entry(key, _, name, text, keep)
+function operations.put_entry(key, second_key, name, text, keep)
+  local times_key = second_key ~= key and second_key
+  if times_key then sort_entries(key, times_key) end
   local previous = call('HGET', key, name)
   if text == null and previous then text = decode(previous)[2] end
   if text == '' then
-    call('HDEL', key, name)
+    delete_entry(key, times_key, name)
   elseif text ~= null then
-    call('HSET', key, name, encode({ now, text }), LAST_WRITE_FIELD, now)
+    if times_key then call('ZADD', times_key, now, name) end
+    call('HSET', key, name, encode({ now, text }), LAST_WRITE_FIELD, times_key and now .. SORTED_SUFFIX or now)
   end
-  if keep > 0 then trim_entries(key, keep) end
+  if keep > 0 and times_key then
+    trim_sorted_entries(key, times_key, keep)
+  elseif keep > 0 then
+    trim_entries(key, nil, all_names(key), keep)
+  end
   return previous and 1 or 0
 end
 
 -- Return [name, time, text] for each entry written at or after `since`.
-function operations.list_entries(key, _, since)
+function operations.list_entries(key, times_key, since)
   local rows = {}
   local last_write = call('HGET', key, LAST_WRITE_FIELD)
   if last_write and tonumber(last_write) >= since then
-    for _, entry in ipairs(load_entries(key)) do
+    local can_seek = since > 0 and is_sorted(last_write)
+    local names = can_seek and call('ZREVRANGEBYSCORE', times_key, '+inf', since) or all_names(key)
+    for _, entry in ipairs(load_entries(key, names)) do
       if entry.written_at >= since then rows[#rows + 1] = { entry.name, entry.written_at, entry.text } end
     end
   end
