@@ -44,6 +44,7 @@ def assert_transient(call: Callable[[], Any], match: str = ".") -> None:
 def assert_read_only(owner: Store, store: Store, match: str) -> None:
     """Assert that `store` reads the same data as `owner`, and that every action fails with a permanent error."""
     run = win(owner, due(owner), "read-only")
+    win(owner, due(owner), "not paused")  # A bulk pause writes nothing if every job is paused already.
     owner.send_request(
         PutEntry("instances", "r", json.dumps({"version": "1", "workers": 1, "since": 0, "jobs": "x"})), 10
     )
