@@ -18,6 +18,11 @@ def is_idle_sqlalchemy_connection(connection: Any) -> bool:
     return callable(getattr(connection, "in_transaction", None)) and not connection.in_transaction()
 
 
+def is_in_sqlalchemy_transaction(connection: Any) -> bool:
+    """Return whether this is a SQLAlchemy connection that has begun a transaction. Its driver may not have done so."""
+    return callable(getattr(connection, "in_transaction", None)) and connection.in_transaction()
+
+
 def autobegin(connection: Any) -> None:
     """Begin a SQLAlchemy connection's transaction, as its own first statement would."""
     if is_idle_sqlalchemy_connection(connection):

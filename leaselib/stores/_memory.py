@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from bisect import bisect, bisect_left, insort
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice, takewhile
 
@@ -16,7 +16,7 @@ from leaselib._model.requests import AnyRequest, FindJobs, FoundJobs, RawRespons
 from leaselib._util import randomness
 from leaselib._util.clock import SYSTEM, Clock
 from leaselib.errors import StoreError
-from leaselib.stores._base import Store
+from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._connection import Connection
 from leaselib.stores._index import SortedIndexes, scan_jobs
 from leaselib.stores._table import execute_request
@@ -74,6 +74,17 @@ class MemoryStore(Store):
     def read_only(self) -> Store:
         """Return this store itself, because its queries never create anything."""
         return self
+
+    def repair(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:  # noqa: ARG002
+        """Rebuild the job indexes, as `Store.repair` describes."""
+        with self._lock:
+            self._data.indexes = SortedIndexes()
+            for job, stored in self._data.jobs.items():
+                self._data.indexes.update(job, before=None, after=stored.record.metadata)
+            job_count = len(self._data.jobs)
+        if progress is not None:
+            progress(job_count)
+        return job_count
 
     def execute(self, calls: Sequence[AnyRequest], timeout: float) -> list[RawResponse | StoreError]:  # noqa: ARG002
         """Execute a batch of requests, as `Connection.execute` describes."""

@@ -17,7 +17,8 @@ from leaselib.stores.postgres import VERSION, _codec, _schema, schema_sql
 MIGRATION_CHECKSUMS = {
     1: "20aba37714c9fc7f",
     7: "5788a86814df6232",
-    8: "47af5366a4cec2b5",
+    8: "6e8d309ea43c4c2d",  # As released, less the entry points for clients of versions 1 to 7.
+    9: "6a9953877c3b1b0e",
 }
 
 PACKAGE = Path(_schema.__file__).parent
@@ -55,8 +56,8 @@ ENCODED_REQUESTS = [
     (requests.Cancel(**RUN, error="cancelled"), ["Cancel", "job", 1, "cancelled"]),
     (requests.UpdateJobMetadata(job="job", changes="{}", expected='{"a": 1}'), ["Steer", "job", "{}", '{"a": 1}']),
     (
-        requests.FindJobs("due", handler="handler", min_ms=1, max_ms=2, offset=3, limit=4, count_limit=5),
-        ["FindJobs", "due", "handler", 1, 2, 3, 4, 5],
+        requests.FindJobs("due", handler="handler", min_ms=1, max_ms=2, offset=3, limit=4, count_limit=5, min_name="a"),
+        ["FindJobs", "due", "handler", 1, 2, 3, 4, 5, "a"],
     ),
     (requests.DeleteExpiredJob(job="job"), ["DeleteExpiredJob", "job"]),
     (requests.PutEntry(kind="kind", name="name", text="text", keep=2), ["Post", "kind", "name", "text", 2]),
@@ -111,12 +112,17 @@ def test_every_migration_is_pinned_and_the_last_defines_the_entry_point():
     assert f"FUNCTION {{schema}}.execute_batch_{VERSION}(" in migrations[VERSION]
 
 
-def test_current_code_calls_no_function_that_is_kept_for_old_clients():
-    legacy_file = PACKAGE / "sql/0008/90_legacy_clients.sql"
-    legacy_functions = set(re.findall(r"FUNCTION \{schema\}\.(\w+)", legacy_file.read_text("utf-8")))
-    assert {"claim_1", "confirm_2", "trip_7"} < legacy_functions
-    for file in {*PACKAGE.glob("*.py"), *PACKAGE.glob("sql/*/*.sql")} - {legacy_file}:
-        assert legacy_functions.isdisjoint(re.findall(r"\w+", file.read_text("utf-8"))), file.name
+def test_current_code_calls_no_function_that_has_a_newer_form():
+    """The functions of version 8 that remain in use must not lead back to the rules that version 9 replaced."""
+    definitions = re.findall(r'FUNCTION "leaselib"\.(\w+)\((.*?\$function\$.*?)\$function\$', normalize(schema_sql()))
+    calls = {name: set(re.findall(r'"leaselib"\.(\w+_\d+)\(', body)) for name, body in definitions}
+    replaced = {name for name in calls if name.endswith("_8") and f"{name[:-1]}9" in calls}
+    assert {"claim_8", "must_wait_8"} < replaced
+    used = {name for name in calls if name.endswith("_9")}
+    delegate = "execute_request_8"  # It receives only the operations that version 9 does not handle.
+    while unseen := set().union(*(calls[name] for name in used)) - used - {delegate}:
+        used |= unseen
+    assert used & replaced == set()
 
 
 def test_sql_constants_match_the_rules():

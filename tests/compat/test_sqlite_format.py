@@ -71,7 +71,6 @@ def test_stored_rows(tmp_path):
         "leaselib_runs_running",
         "leaselib_run_inputs",
         "leaselib_delete_run_input",
-        "leaselib_reindex_pause",
     ]
     other_objects += [f"leaselib_{index}" for index in INDEXES]
     with closing(sqlite3.connect(store.path)) as db:

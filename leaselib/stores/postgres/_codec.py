@@ -71,7 +71,7 @@ def _encode_preview(preview: requests.PreviewClaims) -> list[object]:
 
 def _encode_find_jobs(find: requests.FindJobs) -> list[object]:
     page = [find.offset, find.limit]
-    return ["FindJobs", find.index_name, find.handler, find.min_ms, find.max_ms, *page, find.count_limit]
+    return ["FindJobs", find.index_name, find.handler, find.min_ms, find.max_ms, *page, find.count_limit, find.min_name]
 
 
 _ENCODERS: dict[type, Callable[[Any], list[object]]] = {

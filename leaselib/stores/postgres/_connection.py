@@ -6,6 +6,7 @@ No session state is used, so the connection works through a pooler in transactio
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -24,6 +25,11 @@ SINGLE_LOCK_WAIT_S = 0.5
 
 BATCH_LOCK_WAIT_S = 0.1
 """The same limit for a larger batch, where waiting also delays the other responses."""
+
+SHORT_LOCK_WAIT_S = 0.01
+"""The limit for `LONG_LOCK_MEMORY_S` after a wait has timed out, because the holder is then a long transaction."""
+
+LONG_LOCK_MEMORY_S = 5.0
 
 _MAX_LOCK_WAIT_SHARE = 0.8  # The rest of the timeout is reserved for receiving the response.
 _MIN_LOCK_WAIT_MS = 1
@@ -47,7 +53,7 @@ class PostgresConnection:
         self._read_only = read_only
         self._function = f"{_schema.quote_identifier(config.schema)}.execute_batch_{_schema.VERSION}"
         self._session: Session | None = None
-        self._last_lock_wait_timed_out = False
+        self._short_waits = Deadline(0)
 
     def execute(self, requests: Sequence[AnyRequest], timeout: float) -> list[RawResponse | StoreError]:
         """Return a response or an error for each request."""
@@ -87,22 +93,19 @@ class PostgresConnection:
     def _retry_blocked(self, batch: _Batch, blocked: list[int]) -> None:
         """Resend the requests whose jobs were locked, this time waiting for the locks."""
         if not blocked:
-            self._last_lock_wait_timed_out = False
             return
-        lock_deadline = Deadline(self._lock_wait_limit_s(batch))
-        while blocked:
-            first, *rest = blocked
-            self._send(batch, [first], wait_ms=max(_MIN_LOCK_WAIT_MS, int(lock_deadline.left() * 1000)))
-            # The rest were probably blocked by the same transaction, which has now ended.
-            blocked = self._send(batch, rest) if rest else []
-        self._last_lock_wait_timed_out = lock_deadline.left() * 1000 <= _MIN_LOCK_WAIT_MS
-
-    def _lock_wait_limit_s(self, batch: _Batch) -> float:
-        if self._last_lock_wait_timed_out:
-            # A long transaction holds the lock. Waiting for it in every batch would delay the other jobs.
-            return 0
-        limit_s = SINGLE_LOCK_WAIT_S if len(batch.requests) == 1 else BATCH_LOCK_WAIT_S
-        return min(limit_s, batch.deadline.left() * _MAX_LOCK_WAIT_SHARE)
+        has_met_long_lock = not _has_passed(self._short_waits)
+        lock_deadline = Deadline(SHORT_LOCK_WAIT_S if has_met_long_lock else _lock_wait_limit_s(batch))
+        while blocked and not _has_passed(lock_deadline):
+            first, *blocked = blocked
+            self._send(batch, [first], wait_ms=math.ceil(lock_deadline.left() * 1000))
+            if blocked and not _is_locked(batch.responses[first]):
+                # The rest were probably blocked by the same transaction, which has now ended.
+                blocked = self._send(batch, blocked)
+        if blocked:
+            self._send(batch, blocked, wait_ms=_MIN_LOCK_WAIT_MS)
+        if _has_passed(lock_deadline) and not has_met_long_lock:
+            self._short_waits = Deadline(LONG_LOCK_MEMORY_S)
 
     def _send(self, batch: _Batch, positions: list[int], wait_ms: int = 0) -> list[int]:
         """Send part of a batch and store the responses. Return the positions that should be retried with a wait."""
@@ -150,3 +153,16 @@ class PostgresConnection:
         if self._session is not None and sqlstate == _errors.READ_ONLY_TRANSACTION:
             self._connector.mark_failed(self._session.address)
         self.close()
+
+
+def _is_locked(response: RawResponse | StoreError) -> bool:
+    return isinstance(response, StoreError) and response.locked
+
+
+def _lock_wait_limit_s(batch: _Batch) -> float:
+    limit_s = SINGLE_LOCK_WAIT_S if len(batch.requests) == 1 else BATCH_LOCK_WAIT_S
+    return min(limit_s, batch.deadline.left() * _MAX_LOCK_WAIT_SHARE)
+
+
+def _has_passed(deadline: Deadline) -> bool:
+    return deadline.left() * 1000 <= _MIN_LOCK_WAIT_MS

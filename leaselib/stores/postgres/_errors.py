@@ -43,7 +43,10 @@ _SINGLE_JOB_PREFIXES = (
 )
 _ADVICE = {
     INSUFFICIENT_PRIVILEGE: "Grant the role the privileges printed by `leaselib schema URL --grant ROLE`.",
-    LOCK_NOT_AVAILABLE: "Another transaction holds the lock, possibly a handler's after ctx.confirm() or ctx.finish().",
+    LOCK_NOT_AVAILABLE: (
+        "Another transaction holds the lock and is still open. Commit it sooner. It may have called put_job() or "
+        "delete_job() with connection=, or ctx.confirm() or ctx.finish(). pg_stat_activity lists the open transactions."
+    ),
     READ_ONLY_TRANSACTION: "List every host in the URL so that leaselib can select the one that accepts writes.",
 }
 # libpq does not expose the SQLSTATE of a failed connection attempt, so only the message can be examined. Failures that
@@ -74,8 +77,11 @@ def store_error(error: Exception, display_url: str, job: str | None = None) -> S
     """Translate an error. It is attributed to `job` only if its SQLSTATE suggests that other jobs are unaffected."""
     sqlstate: str = getattr(error, "sqlstate", None) or ""
     affected_job = job if sqlstate.startswith(_SINGLE_JOB_PREFIXES) else None
+    locked = sqlstate == LOCK_NOT_AVAILABLE
 
     single_line = " ".join(str(error).split())
+    if locked and affected_job:
+        single_line = f"Job {affected_job!r} is locked: {single_line}"
     message = f"{display_url}: {single_line:.800}"
     if sqlstate:
         message += f" (SQLSTATE {sqlstate})"
@@ -84,7 +90,7 @@ def store_error(error: Exception, display_url: str, job: str | None = None) -> S
     elif affected_job:
         message += f". Inspect the stored rows of job {affected_job!r}, and repair or delete any that are invalid."
 
-    translated = StoreError(message, transient=_is_transient(sqlstate), job=affected_job)
+    translated = StoreError(message, transient=_is_transient(sqlstate), job=affected_job, locked=locked)
     translated.__cause__ = error
     return translated
 

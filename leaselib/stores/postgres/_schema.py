@@ -5,7 +5,9 @@ order inside `sql/migrate.sql`. Every migration but the first must be repeatable
 
 A released migration must never change, since existing databases would not receive the change. To change the schema,
 increase `VERSION` and add a folder with the changed objects and a function `execute_batch_<VERSION>`. Clients call that
-function, so they detect an outdated schema without an extra query.
+function, so they detect an outdated schema without an extra query. The current form of a function is the one with the
+highest number. Functions of releases before the previous one are neither created nor dropped: an instance that was
+overlooked in a deploy must still be able to finish its runs, which would otherwise start again.
 """
 
 from __future__ import annotations
@@ -16,8 +18,11 @@ from importlib import resources
 
 from leaselib.errors import ConfigurationError
 
-VERSION = 8
+VERSION = 9
 """The schema version that this release requires."""
+
+OLDEST_CLIENT_VERSION = 8
+"""The schema version of the previous release, whose instances may keep running after an upgrade."""
 
 DEFAULT_SCHEMA = "leaselib"
 MIGRATION_LOCK_TIMEOUT_S = 3
@@ -60,6 +65,7 @@ def migration(schema: str) -> str:
     template = (_SQL_FOLDER / "migrate.sql").read_text("utf-8")
     return (
         template.replace("{version}", str(VERSION))
+        .replace("{oldest_client_version}", str(OLDEST_CLIENT_VERSION))
         .replace("{lock_timeout_s}", str(MIGRATION_LOCK_TIMEOUT_S))
         .replace("{migrations}", "\n\n".join(steps))
         .replace("{schema}", quote_identifier(check_schema(schema)))

@@ -11,6 +11,7 @@ from leaselib.errors import ConfigurationError
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._connection import MAX_IDLE_CONNECTIONS, Connection, Deadline
 from leaselib.stores._finding import Finding
+from leaselib.stores._repair import finish_repair
 from leaselib.stores.postgres import _diagnostics
 from leaselib.stores.postgres._schema import DEFAULT_SCHEMA
 
@@ -18,7 +19,7 @@ _driver_error: ImportError | None = None
 try:
     from psycopg import Error
 
-    from leaselib.stores.postgres import _setup, _transactions
+    from leaselib.stores.postgres import _repair, _setup, _transactions
     from leaselib.stores.postgres._config import parse_config
     from leaselib.stores.postgres._connection import PostgresConnection
     from leaselib.stores.postgres._connector import Connector
@@ -127,6 +128,12 @@ class PostgresStore(Store):
             rows = session.query(_diagnostics.SETTINGS_QUERY, deadline)
         findings = _diagnostics.check_server({row[0]: row[1] for row in rows})
         return [*findings, _diagnostics.check_network(self._config.hosts, self._config.sslmode)]
+
+    def repair(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:
+        """Rebuild the job indexes, as `Store.repair` describes."""
+        self.ping(timeout=timeout)  # This reports a missing or outdated schema.
+        with self._temporary_session(Deadline(timeout)) as session:
+            return finish_repair(_repair.repair_indexes(session, self._config, timeout), progress)
 
     def _open_connection(self) -> Connection:
         return PostgresConnection(self._config, self._connector, read_only=self.is_read_only)

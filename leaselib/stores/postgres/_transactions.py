@@ -19,7 +19,7 @@ from leaselib.stores.postgres._errors import INSUFFICIENT_PRIVILEGE, MISSING_OBJ
 
 CONFIRM = "confirm_8"
 FINISH = "finish_in_transaction_8"
-_EXECUTE = "execute_in_transaction_8"
+_EXECUTE = "execute_in_transaction_9"
 
 _CALL = sql.SQL(
     "SELECT {schema}.{function}(%s, {values}), (SELECT epoch FROM {schema}.namespaces WHERE namespace = %s)"

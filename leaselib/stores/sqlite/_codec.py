@@ -67,6 +67,11 @@ def decode_job(fence: Any, floor_ms: Any, ended: Any, metadata_json: Any) -> Job
     return JobRecord(fence, floor_ms, ended, decode_metadata(metadata_json))
 
 
+def decode_name(name: bytes) -> str:
+    """Decode a job's name that was read as bytes. Invalid UTF-8 is escaped."""
+    return name.decode("utf-8", "backslashreplace")
+
+
 def encode_metadata(metadata: JobMetadata, stored: JobMetadata, stored_json: str) -> str:
     """Return the JSON text of a job's metadata, given the text and the value that it replaces."""
     if metadata == stored:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import sqlite3
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from typing import TypeVar
 
 from leaselib._model.requests import READ_REQUESTS, AnyRequest, Ping, RawResponse
 from leaselib.errors import StoreError
-from leaselib.stores.sqlite import _locking
+from leaselib.stores._repair import RepairedJob
+from leaselib.stores.sqlite import _locking, _repair
 from leaselib.stores.sqlite._config import SQLiteConfig
 from leaselib.stores.sqlite._errors import is_full, is_locked, store_error
 from leaselib.stores.sqlite._file import DatabaseFile
@@ -21,6 +23,7 @@ from leaselib.stores.sqlite._table import SQLiteTable
 MAX_WRITE_TRANSACTION_S = 0.025
 """A batch that takes longer is split into several transactions, so that heartbeats can be written in between."""
 
+T = TypeVar("T")
 Responses = list[RawResponse | StoreError]
 
 
@@ -38,40 +41,63 @@ class SQLiteConnection:
         responses: Responses = []
         try:
             if all(is_read(request) for request in requests):
-                return self._transact(requests, deadline_s, write=False)
+                return self._transact(partial(self._execute_requests, requests, None), deadline_s, write=False)
             while remaining := requests[len(responses) :]:
-                write = partial(self._transact, remaining, deadline_s, write=True)
-                responses += self._write_gate.run(write, deadline_s)
+                responses += self._write(
+                    partial(self._execute_requests, remaining, MAX_WRITE_TRANSACTION_S), deadline_s
+                )
         except Exception as error:  # noqa: BLE001 - A Connection returns its errors.
             unanswered = len(requests) - len(responses)
             responses += [store_error(error, self._config.path)] * unanswered
         return responses
+
+    def repair_indexes(self, timeout: float) -> Iterator[list[RepairedJob]]:
+        """Rebuild the namespace's job indexes. Yield the jobs of each transaction."""
+        last_id = 0
+        while True:
+            work = partial(_repair.repair_batch, namespace=self._config.namespace, after_id=last_id)
+            try:
+                jobs, last_id = self._write(work, now_s() + min(timeout, threading.TIMEOUT_MAX))
+            except (sqlite3.Error, OSError) as error:
+                raise store_error(error, self._config.path) from error
+            if not jobs:
+                return
+            yield jobs
 
     def close(self) -> None:
         """Close the file. The next batch opens it again."""
         with self._handle.lock:
             self._handle.close()
 
-    def _transact(self, requests: Sequence[AnyRequest], deadline_s: float, *, write: bool) -> Responses:
-        """Open the file and run one transaction, retrying while the database is locked."""
+    def _write(self, work: Callable[[sqlite3.Connection], T], deadline_s: float) -> T:
+        return self._write_gate.run(partial(self._transact, work, deadline_s, write=True), deadline_s)
+
+    def _transact(self, work: Callable[[sqlite3.Connection], T], deadline_s: float, *, write: bool) -> T:
+        """Open the file and call `work` in one transaction, retrying while the database is locked."""
         started_s = now_s()
         try:
-            return self._try_transaction(requests, write=write, use_advisory_lock=write)
+            return self._try_transaction(work, write=write, use_advisory_lock=write)
         except sqlite3.Error as error:
             if not is_locked(error):
                 raise
         # The advisory lock goes to an arbitrary process. Retries bypass it, which favors the longest waiter.
-        retry = partial(self._try_transaction, requests, write=write, use_advisory_lock=False)
+        retry = partial(self._try_transaction, work, write=write, use_advisory_lock=False)
         return _locking.retry_while_locked(retry, waiting_since_s=started_s, deadline_s=deadline_s)
 
-    def _try_transaction(self, requests: Sequence[AnyRequest], *, write: bool, use_advisory_lock: bool) -> Responses:
+    def _try_transaction(self, work: Callable[[sqlite3.Connection], T], *, write: bool, use_advisory_lock: bool) -> T:
         with self._handle.lock:
             try:
                 file = self._begin(write=write, use_advisory_lock=use_advisory_lock)
-                return self._write(file, requests) if write else self._read(file, requests)
+                started_s = now_s()
+                changes_before = file.db.total_changes
+                result = work(file.db)
+                file.db.execute("COMMIT")
+                if write:
+                    self._end_write(file, now_s() - started_s, has_changes=file.db.total_changes != changes_before)
             except BaseException as error:
                 self._recover(error)
                 raise
+            return result
 
     def _begin(self, *, write: bool, use_advisory_lock: bool) -> DatabaseFile:
         """Begin a transaction. If the file was deleted or replaced, switch to the one that is now at the path."""
@@ -86,24 +112,19 @@ class SQLiteConnection:
             file.remove_side_files()
             self._handle.close()
 
-    def _read(self, file: DatabaseFile, requests: Sequence[AnyRequest]) -> Responses:
-        return self._execute_and_commit(file.db, requests, stop_at_s=None)
-
-    def _write(self, file: DatabaseFile, requests: Sequence[AnyRequest]) -> Responses:
-        started_s = now_s()
-        changes_before = file.db.total_changes
-        responses = self._execute_and_commit(file.db, requests, stop_at_s=started_s + MAX_WRITE_TRANSACTION_S)
-        self._write_gate.record_write(now_s() - started_s)
+    def _end_write(self, file: DatabaseFile, duration_s: float, *, has_changes: bool) -> None:
+        """Let the next writer in, and then make the commit durable."""
+        self._write_gate.record_write(duration_s)
         _locking.release_advisory_lock(file.wal_fd)
-        if self._config.syncs_after_commit and file.db.total_changes != changes_before:
+        if self._config.syncs_after_commit and has_changes:
             assert file.wal_fd is not None
             os.fdatasync(file.wal_fd)
-        return responses
 
-    def _execute_and_commit(
-        self, db: sqlite3.Connection, requests: Sequence[AnyRequest], stop_at_s: float | None
+    def _execute_requests(
+        self, requests: Sequence[AnyRequest], limit_s: float | None, db: sqlite3.Connection
     ) -> Responses:
-        """Execute requests in order until `stop_at_s`, but at least one, and commit."""
+        """Execute requests in order for `limit_s` seconds, but at least one."""
+        stop_at_s = None if limit_s is None else now_s() + limit_s
         cursor = db.cursor()
         table = SQLiteTable(cursor, self._config)
         responses: Responses = []
@@ -116,7 +137,6 @@ class SQLiteConnection:
                 break
         # An error's traceback refers to the cursor, and an unfinished query on it would block later writes.
         cursor.close()
-        db.execute("COMMIT")
         return responses
 
     def _recover(self, error: BaseException) -> None:

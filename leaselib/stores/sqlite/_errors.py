@@ -15,7 +15,6 @@ from leaselib.errors import StoreError
 _LOCKED = ("database is locked", "database table is locked", "locking protocol")
 _FULL = "database or disk is full"
 _TRANSIENT = (
-    *_LOCKED,
     _FULL,
     "disk I/O error",
     "interrupted",
@@ -24,8 +23,11 @@ _TRANSIENT = (
 )
 _NO_ACCESS = ("unable to open", "attempt to write a readonly")
 
-_TRANSIENT_ADVICE = (
-    "The operation can be retried. If the error persists, check for an open transaction or a full or slow disk."
+_TRANSIENT_ADVICE = "The operation can be retried. If the error persists, check for a full or slow disk."
+_LOCK_ADVICE = (
+    "Another connection has an open transaction that writes to the file, and SQLite allows one writer at a time. "
+    "Commit sooner, for example after put_job(connection=...), ctx.confirm() or ctx.finish(), "
+    "or give leaselib its own file."
 )
 _PATH_ADVICE = (
     "Use a file that this user can read and write, in an existing, writable directory. "
@@ -35,6 +37,10 @@ _DAMAGE_ADVICE = (
     "The file was not modified. Check that the path is correct. If the file is damaged, stop all programs that use it "
     "and run PRAGMA integrity_check. Then restore it from a backup, or move it away with its -wal and -shm files."
 )
+
+
+class WriteGateTimeoutError(TimeoutError):
+    """Another thread of this process was still writing, or waiting for the file's lock, at the deadline."""
 
 
 def is_locked(error: BaseException) -> bool:
@@ -54,9 +60,11 @@ def is_malformed_data(error: Exception) -> bool:
     return isinstance(error, TypeError | ValueError | RecursionError)
 
 
-def file_error(path: str, message: str, *, transient: bool = False, job: str | None = None) -> StoreError:
+def file_error(
+    path: str, message: str, *, transient: bool = False, job: str | None = None, locked: bool = False
+) -> StoreError:
     """Build a StoreError that names the database file."""
-    return StoreError(f"SQLite store {path!r}: {message}", transient=transient, job=job)
+    return StoreError(f"SQLite store {path!r}: {message}", transient=transient, job=job, locked=locked)
 
 
 def store_error(error: Exception, path: str) -> StoreError:
@@ -64,14 +72,18 @@ def store_error(error: Exception, path: str) -> StoreError:
     if isinstance(error, StoreError):
         return error
     text = str(error) or type(error).__name__
-    if isinstance(error, sqlite3.Error) and not text.startswith(_NO_ACCESS):
+    locked = is_locked(error) or isinstance(error, WriteGateTimeoutError)
+    if locked:
+        transient = True
+        advice = _LOCK_ADVICE
+    elif isinstance(error, sqlite3.Error) and not text.startswith(_NO_ACCESS):
         transient = text.startswith(_TRANSIENT)
         advice = _TRANSIENT_ADVICE if transient else _DAMAGE_ADVICE
     else:
         # If the path is usable, the cause is temporary, such as a shortage of file descriptors.
         transient = _is_usable_path(path)
         advice = _TRANSIENT_ADVICE if transient else _PATH_ADVICE
-    translated = file_error(path, f"{text}. {advice}", transient=transient)
+    translated = file_error(path, f"{text}. {advice}", transient=transient, locked=locked)
     translated.__cause__ = error
     return translated
 

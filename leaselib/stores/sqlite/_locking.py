@@ -22,7 +22,7 @@ from typing import TypeVar
 import tenacity
 
 from leaselib._util import clock, randomness
-from leaselib.stores.sqlite._errors import is_locked
+from leaselib.stores.sqlite._errors import WriteGateTimeoutError, is_locked
 
 if sys.platform != "win32":
     import fcntl
@@ -59,7 +59,7 @@ class WriteGate:
     def run(self, write: Callable[[], T], deadline_s: float) -> T:
         """Call `write` once no other thread is writing. Raise TimeoutError if the deadline passes first."""
         if not self.lock.acquire(timeout=max(0.0, deadline_s - now_s())):
-            raise TimeoutError("Timed out waiting for other threads of this process to finish writing")
+            raise WriteGateTimeoutError("Timed out waiting for other threads of this process to finish writing")
         try:
             cooldown_s = min(deadline_s, self._cooldown_end_s) - now_s()
             if cooldown_s > 0:

@@ -57,6 +57,14 @@ UPDATE_JOB_AND_DUE_TIME = """
     UPDATE leaselib_jobs SET fence = ?, floor_ms = ?, ended = ?, notes = ?, index_overdue = ?, index_due = ?
     WHERE id = ?
 """
+# The pages follow the row ID. `+namespace` keeps SQLite from reading and sorting the whole namespace for each one.
+LIST_JOB_INDEXES = f"""
+    SELECT id, CAST(name AS BLOB), CAST(notes AS BLOB), handler, {", ".join(INDEX_COLUMNS.values())}
+    FROM leaselib_jobs
+    WHERE id > :after_id AND (:namespace IS NULL OR +namespace = :namespace)
+    ORDER BY id
+    LIMIT :limit
+"""
 DELETE_JOB = "DELETE FROM leaselib_jobs WHERE id = ?"
 
 # A job with some of its runs. If no run matches, there is one row whose run columns are NULL.

@@ -1,18 +1,16 @@
 """Create and upgrade the tables. Times and durations are stored in milliseconds.
 
-Older releases refuse a file with another `VERSION`, so compatible additions leave it unchanged. They ignore new tables
-and new columns of `leaselib_jobs`. They write the other tables by position, so those cannot gain columns.
+Every release refuses a file with another `VERSION`, so compatible additions leave it unchanged. The previous release
+ignores new tables and new columns of `leaselib_jobs`. Do not add columns to the other tables.
 """
 
 from __future__ import annotations
 
 import sqlite3
 
-from leaselib._model.metadata import skip_invalid
 from leaselib._util import randomness
 from leaselib._util.clock import Clock
-from leaselib.stores._validation import decode_metadata
-from leaselib.stores.sqlite import _codec, _pause_trigger, _queries
+from leaselib.stores.sqlite import _codec, _repair
 
 VERSION = 1
 
@@ -72,7 +70,7 @@ _CREATE_METADATA_TABLE = """CREATE TABLE IF NOT EXISTS leaselib_board (
     text TEXT NOT NULL,
     PRIMARY KEY (namespace, kind, name)
 ) WITHOUT ROWID"""
-# These indexes contain a job by default, so that they list the jobs that older releases insert.
+# A job without metadata belongs to these indexes.
 _DEFAULT_INDEXES = ("all", "code")
 
 _RUN_INPUT_OBJECTS = (
@@ -82,7 +80,6 @@ _RUN_INPUT_OBJECTS = (
         text TEXT NOT NULL,
         PRIMARY KEY (job_id, slot_ms)
     ) WITHOUT ROWID""",
-    # A trigger also covers the runs that older releases trim or purge.
     """CREATE TRIGGER IF NOT EXISTS leaselib_delete_run_input AFTER DELETE ON leaselib_runs BEGIN
         DELETE FROM leaselib_run_inputs WHERE job_id = old.job_id AND slot_ms = old.slot_ms;
     END""",
@@ -91,26 +88,27 @@ _RUN_INPUT_OBJECTS = (
 _DELETE_ORPHANED_INPUTS = """DELETE FROM leaselib_run_inputs AS i
     WHERE NOT EXISTS (SELECT 1 FROM leaselib_runs WHERE job_id = i.job_id AND slot_ms = i.slot_ms)"""
 
-_ADDED_OBJECTS = (
+# The previous release has a trigger that repeats a part of `rules.index_times`. It recreates it whenever it needs it.
+_DROP_PAUSE_TRIGGER = "DROP TRIGGER IF EXISTS leaselib_reindex_pause"
+
+_CORE_OBJECTS = {"leaselib_meta", "leaselib_jobs", "leaselib_runs"}
+_ADDED_OBJECTS = {
     "leaselib_board",
-    "leaselib_index_lost",
-    _pause_trigger.NAME,
     "leaselib_run_inputs",
     "leaselib_delete_run_input",
-)
+    *(f"leaselib_{column}" for column in _codec.INDEX_COLUMNS.values()),
+}
 _START_EPOCH = "INSERT OR REPLACE INTO leaselib_meta (only_row, schema_version, epoch) VALUES (1, ?, ?)"
 
 
 def is_initialized(db: _Executor) -> bool:
     """Return whether the core tables and the epoch exist."""
-    has_tables = all(_has_object(db, name) for name in ("leaselib_meta", "leaselib_jobs", "leaselib_runs"))
-    return has_tables and _returns_rows(db, "SELECT 1 FROM leaselib_meta")
+    return _has_objects(db, _CORE_OBJECTS)
 
 
 def is_current(db: _Executor) -> bool:
     """Return whether the file has everything that this release needs."""
-    # After a reset, an older release may have recreated only the core tables.
-    return is_initialized(db) and all(_has_object(db, name) for name in _ADDED_OBJECTS)
+    return _has_objects(db, _CORE_OBJECTS | _ADDED_OBJECTS)
 
 
 def migrate(db: sqlite3.Connection, clock: Clock) -> None:
@@ -130,7 +128,7 @@ def create_missing_objects(db: _Executor, clock: Clock) -> None:
         db.execute(_ADD_JOB_METADATA)
     db.execute(_CREATE_METADATA_TABLE)
     _add_job_indexes(db)
-    db.execute(_pause_trigger.CREATE)
+    db.execute(_DROP_PAUSE_TRIGGER)
     for statement in _RUN_INPUT_OBJECTS:
         db.execute(statement)
     db.execute(_DELETE_ORPHANED_INPUTS)
@@ -151,22 +149,18 @@ def _add_job_indexes(db: _Executor) -> None:
             f"WHERE {_codec.INDEX_CONDITIONS[index_name]}"
         )
     if not has_indexes:
-        _fill_job_indexes(db)
-
-
-def _fill_job_indexes(db: _Executor) -> None:
-    # A malformed job keeps the defaults. Its own requests report it.
-    rows = db.execute("SELECT id, CAST(notes AS BLOB) FROM leaselib_jobs WHERE notes <> '{}'").fetchall()
-    updates = skip_invalid(lambda row: (*_codec.encode_indexes(decode_metadata(row[1].decode())), row[0]), rows)
-    db.executemany(_queries.UPDATE_JOB_INDEXES, updates)
+        _repair.repair_all(db)
 
 
 def _has_job_column(db: _Executor, name: str) -> bool:
     return _returns_rows(db, "SELECT 1 FROM pragma_table_info('leaselib_jobs') WHERE name = ?", name)
 
 
-def _has_object(db: _Executor, name: str) -> bool:
-    return _returns_rows(db, "SELECT 1 FROM sqlite_master WHERE name = ?", name)
+def _has_objects(db: _Executor, names: set[str]) -> bool:
+    """Return whether these objects and the epoch exist."""
+    query = f"SELECT count(*) FROM sqlite_master WHERE name IN ({', '.join('?' for _ in names)})"  # noqa: S608
+    ((found,),) = db.execute(query, tuple(names)).fetchall()
+    return found == len(names) and _returns_rows(db, "SELECT 1 FROM leaselib_meta")
 
 
 def _returns_rows(db: _Executor, query: str, *parameters: str) -> bool:

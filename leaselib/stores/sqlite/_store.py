@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
+from contextlib import closing
 from typing import Any, TypeVar, cast
 
 from leaselib._model import rules
@@ -12,6 +14,7 @@ from leaselib._util.validation import check_bool, check_choice
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._connection import Connection
 from leaselib.stores._finding import Finding
+from leaselib.stores._repair import finish_repair
 from leaselib.stores.sqlite import _diagnostics
 from leaselib.stores.sqlite._config import SYNCHRONOUS_LEVELS, SQLiteConfig, parse_path
 from leaselib.stores.sqlite._connection import SQLiteConnection
@@ -76,6 +79,11 @@ class SQLiteStore(Store):
             StoreError: The file or its directory cannot be accessed.
         """
         return _diagnostics.diagnose(self.path)
+
+    def repair(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:
+        """Rebuild the job indexes, as `Store.repair` describes."""
+        with closing(SQLiteConnection(self._config(), self._write_gate)) as connection:
+            return finish_repair(connection.repair_indexes(timeout), progress)
 
     def _config(self) -> SQLiteConfig:
         return SQLiteConfig(

@@ -120,14 +120,16 @@ class SQLiteTable:
         names = []
         for name, has_runs, _row_id, *columns in self._cursor.execute(_queries.LIST_JOBS, (self._namespace,)):
             if self._is_listed(columns, has_runs):
-                names.append(_decode_name(name))
+                names.append(_codec.decode_name(name))
         return sorted(names)
 
     def find_jobs(self, request: FindJobs) -> FoundJobs:
         parameters = {**request._asdict(), "namespace": self._namespace, "now_ms": self.now_ms}
         rows = self._cursor.execute(_queries.FIND_JOBS[request.index_name], parameters).fetchall()
         (total,) = self._cursor.execute(_queries.COUNT_JOBS[request.index_name], parameters).fetchone()
-        return FoundJobs(jobs=tuple(IndexedJob(time_ms, _decode_name(name)) for time_ms, name in rows), total=total)
+        return FoundJobs(
+            jobs=tuple(IndexedJob(time_ms, _codec.decode_name(name)) for time_ms, name in rows), total=total
+        )
 
     def job_state(self, job: str, counted: int) -> JobState | StoreError:
         try:
@@ -298,7 +300,3 @@ class SQLiteTable:
 
 def _differ_only_in_slots(before: JobMetadata, after: JobMetadata) -> bool:
     return {**before, **_SLOT_KEYS} == {**after, **_SLOT_KEYS}
-
-
-def _decode_name(name: bytes) -> str:
-    return name.decode("utf-8", "backslashreplace")

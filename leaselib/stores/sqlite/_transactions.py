@@ -23,8 +23,16 @@ def join_transaction(connection: Any, config: SQLiteConfig) -> SQLiteTable:
         sqlite3.OperationalError: The write lock is unavailable. The transaction must be rolled back.
     """
     cursor = _open_cursor(connection, config)
-    if not cursor.connection.in_transaction:
-        raise ConfigurationError("The connection has no open transaction. Start one with BEGIN IMMEDIATE.")
+    db = cursor.connection
+    driver_would_begin = not db.in_transaction and not _is_in_autocommit_mode(db)
+    if driver_would_begin and _app_connection.is_in_sqlalchemy_transaction(connection):
+        # SQLAlchemy leaves BEGIN to the driver, which sends it only before the first write.
+        cursor.execute("BEGIN IMMEDIATE")
+    if not db.in_transaction or _app_connection.is_idle_sqlalchemy_connection(connection):
+        raise ConfigurationError(
+            "The connection has no open transaction or is in autocommit mode, so it cannot protect the run. Use "
+            "BEGIN IMMEDIATE in sqlite3 or `with engine.begin() as connection:` in SQLAlchemy."
+        )
     cursor.execute(_queries.TAKE_WRITE_LOCK)
     return SQLiteTable(cursor, config)
 

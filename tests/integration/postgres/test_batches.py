@@ -1,5 +1,6 @@
 """Batches on a healthy server: round trips, row locks and malformed data."""
 
+import re
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -10,7 +11,17 @@ import psycopg
 import pytest
 
 from leaselib import StoreError
-from leaselib._model.requests import Finish, GetJobStates, GetRun, Heartbeat, ListRuns, Ping, Release
+from leaselib._model.requests import (
+    DeleteExpiredJob,
+    Finish,
+    GetJobStates,
+    GetRun,
+    Heartbeat,
+    ListRuns,
+    Ping,
+    Release,
+    UpdateJobMetadata,
+)
 from leaselib._util.clock import to_ms
 from tests.support.postgres_servers import majors, postgres_server
 from tests.support.sql_stores import (
@@ -92,13 +103,30 @@ def test_locked_job_does_not_block_other_jobs(store, connection, app_connection,
         claims = [claim_request(job, slot_ms + number, f"t{number}", overlap="allow") for job in ("a", "z")]
         error, _, *others = connection.execute([request, GetRun("locked", slot_ms), *claims], 5)
         assert [response.outcome for response in others] == ["won", "won"]
-        assert (error.job, error.transient) == ("locked", True)
-        assert "55P03" in str(error)
-    assert sum(waits_ms) < 120, "only the first batch should wait for the lock"
+        assert (error.job, error.transient, error.locked) == ("locked", True, True)
+        assert re.search("Job 'locked' is locked.*55P03.*is still open", str(error))
+    assert sum(wait_ms > 10 for wait_ms in waits_ms) == 1, "only the first batch should wait long for the lock"
 
     app_connection.rollback()
     (response,) = connection.execute([request], 5)
     assert response is True or response.outcome == "won"
+
+
+@pytest.mark.parametrize("kind", ["claim", "update", "delete"])
+def test_batch_waits_for_only_one_of_many_locked_jobs(store, connection, app_connection, kind):
+    slot_ms = to_ms(current_slot(store))
+    jobs = [f"job{number}" for number in range(300)]
+    store.send_requests([UpdateJobMetadata.of(job, {"expires": 1}) for job in (*jobs, "z")], 10)
+    app_connection.execute("UPDATE leaselib.jobs SET kept = 0 WHERE job <> 'z'")
+    make_request = {
+        "claim": lambda job: claim_request(job, slot_ms, job),
+        "update": lambda job: UpdateJobMetadata.of(job, {"due": 1}),
+        "delete": DeleteExpiredJob,
+    }[kind]
+    *errors, free = connection.execute([make_request(job) for job in (*jobs, "z")], 10)
+    assert [(error.job, error.locked) for error in errors] == [(job, True) for job in jobs]
+    assert sum("lock timeout" in str(error) for error in errors) <= 2, "the others should fail without waiting"
+    assert free is True or free.outcome == "won"
 
 
 def test_batches_in_opposite_orders_do_not_deadlock(store):

@@ -19,7 +19,16 @@ from leaselib._model.requests import (
 from leaselib._util.clock import to_ms
 from leaselib.stores.postgres import VERSION
 from leaselib.stores.postgres._codec import encode_batch
-from tests.support.sql_stores import MS, claim_request, current_slot, find_jobs, in_threads, metadata_of, start_run
+from tests.support.sql_stores import (
+    MS,
+    claim_request,
+    current_slot,
+    find_jobs,
+    in_threads,
+    metadata_of,
+    raises_permanent,
+    start_run,
+)
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
@@ -244,3 +253,26 @@ def test_rows_read_do_not_depend_on_the_number_of_jobs(server, store, app_connec
         SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class WHERE relnamespace = 'leaselib'::regnamespace
     """).fetchone()
     assert 20 <= rows_read < 50
+
+
+def test_repair_rebuilds_damaged_indexes_in_batches_and_reports_malformed_jobs(store, admin, monkeypatch):
+    def indexes():
+        return [find_jobs(store, name, handler="send") for name in ("all", "due", "overdue", "lost", "failed")]
+
+    monkeypatch.setattr("leaselib.stores.postgres._repair.REPAIR_BATCH", 2)
+    for due_ms, job in enumerate("abcde"):
+        store.send_request(
+            UpdateJobMetadata.of(job, {"handler": "send", "due": due_ms, "overdue_after": 9, "lost_at": 1})
+        )
+    expected = indexes()
+    admin.execute("DELETE FROM leaselib.job_indexes WHERE index_key IN ('all', 'lost')")
+    admin.execute("UPDATE leaselib.job_indexes SET time_ms = 77 WHERE index_key = 'due:send'")
+    admin.execute("INSERT INTO leaselib.job_indexes VALUES ('default', 'failed', 0, 'a'), ('default', 'all', 0, 'x')")
+    assert indexes() != expected
+    reported = []
+    assert store.repair(progress=reported.append) == 5
+    assert (indexes(), reported[-3:]) == (expected, [2, 4, 5])
+
+    admin.execute("""UPDATE leaselib.jobs SET notes = '{"lost": 1}' WHERE job IN ('b', 'c')""")
+    with raises_permanent("2 of 5 jobs is malformed.*'b'"):
+        store.repair()

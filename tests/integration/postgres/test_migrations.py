@@ -3,17 +3,17 @@
 import json
 import re
 
+import psycopg
 import pytest
 
 from leaselib._model import requests
 from leaselib._util.clock import to_ms
-from leaselib.stores.postgres import VERSION, _schema, _setup, grants_sql
+from leaselib.stores.postgres import VERSION, _codec, _schema, _setup, grants_sql
 from tests.support.postgres_schemas import RELEASED_SCRIPTS, describe_schema, run_released_script
 from tests.support.sql_stores import (
     MS,
     background_load,
     claim_request,
-    current_slot,
     find_jobs,
     raises_permanent,
     raises_transient,
@@ -33,8 +33,9 @@ def call(connection, function, *arguments):
 
 
 def send_legacy(connection, version, *request):
-    """Send one request as a client of schema versions 3 to 7 does."""
-    _epoch, response = json.loads(call(connection, f"trip_{version}", json.dumps([request]), False, 5000))
+    """Send one request as a client of schema version 7 or 8 does."""
+    function = "trip_7" if version == 7 else "execute_batch_8"
+    _epoch, response = json.loads(call(connection, function, json.dumps([request]), False, 5000))
     return response
 
 
@@ -52,8 +53,8 @@ def complete_legacy_run(connection, version, slot_ms):
     return outcome
 
 
-@pytest.mark.parametrize(("client", "installed"), [(1, 1), (2, 2), (2, 7), (7, 7), (2, VERSION), (7, VERSION)])
-def test_old_client_works_before_during_and_after_the_upgrade(server, admin, make_store, client, installed):
+@pytest.mark.parametrize(("client", "installed"), [(2, 2), (7, 7), (8, 8), (8, VERSION)])
+def test_running_old_client_completes_each_run_once_across_the_upgrade(server, admin, make_store, client, installed):
     store = make_store(server.url())
     if installed == VERSION:
         store.create_schema()
@@ -78,7 +79,7 @@ def test_old_client_works_before_during_and_after_the_upgrade(server, admin, mak
     runs = store.runs("job", limit=10**6)
     assert {(run.status, run.attempt) for run in runs} == {("success", 1)}
     assert server.sql("SELECT kept FROM leaselib.jobs") == [(len(runs),)]
-    assert server.sql("SELECT version, serves FROM leaselib.schema_version") == [(VERSION, [*range(1, VERSION + 1)])]
+    assert server.sql("SELECT version, serves FROM leaselib.schema_version") == [(VERSION, [8, VERSION])]
 
 
 @pytest.mark.parametrize("version", RELEASED_SCRIPTS)
@@ -92,51 +93,24 @@ def test_upgraded_schema_equals_a_new_one_except_for_unused_functions(store, adm
     assert all(re.fullmatch(r"function \w+_[1-7]", name) for name in upgraded.keys() - expected.keys())
 
 
-@pytest.mark.parametrize("version", RELEASED_SCRIPTS)
-def test_old_setup_script_does_not_downgrade_the_schema(server, store, admin, version):
+def test_setup_of_an_unsupported_release_asks_for_an_upgrade_and_changes_nothing(store, admin):
     before = describe_schema(admin)
-    run_released_script(admin, version)
-    changed = before.items() - describe_schema(admin).items()
-    assert all(re.fullmatch(r"function \w+_[1-7]", name) for name, _ in changed)
-    assert server.sql("SELECT version FROM leaselib.schema_version") == [(VERSION,)]
+    with pytest.raises(psycopg.errors.FeatureNotSupported, match="Upgrade leaselib"):
+        run_released_script(admin, 7)
+    assert describe_schema(admin) == before
+
+
+def test_previous_release_keeps_its_rules_and_maintains_the_new_index(store, admin):
     slot_ms = to_ms(start_run(store))
-    assert complete_legacy_run(admin, version, slot_ms) == "running"
-    assert complete_legacy_run(admin, version, slot_ms + 1) == "won"
-
-
-def test_old_clients_receive_only_responses_that_they_know(store, admin):
-    slot_ms = to_ms(start_run(store))
-    store.pause("job")
-    store.send_request(requests.Cancel("job", slot_ms, "cancelled"), 5)
-    claim = ("ClaimRequest", "job", slot_ms + 1, "old", *LEGACY_CLAIM_OPTIONS)
-    heartbeat = ("Heartbeat", "job", slot_ms, "t1", 30_000, None)
-    assert send_legacy(admin, 5, *claim)[0] == "superseded"
-    assert send_legacy(admin, 6, *claim, None, None)[0] == "paused"
-    assert send_legacy(admin, 5, *heartbeat) is True
-    assert send_legacy(admin, 6, *heartbeat, True) == "cancelled"
-    run = call(admin, "get_1", "job", slot_ms)
-    assert send_legacy(admin, 3, "Unfinished", ["job"]) == [run]
-    assert send_legacy(admin, 4, "States", ["job"], 1) == [[[run], [slot_ms + 1, "paused", 1], run, {"running": 1}]]
-    assert call(admin, "confirm_2", "job", slot_ms, "t1")
-    assert call(admin, "finish_in_2", "job", slot_ms, "t1", "success")
-
-
-def test_old_clients_receive_runs_without_their_input(server, store, admin):
-    slot_ms = to_ms(current_slot(store))
-    store.send_request(claim_request("job", slot_ms, "t1", run_input='{"rerun_of":1}'))
-    *run, run_input = call(admin, "get_run_8", "job", slot_ms)
-    assert run_input == '{"rerun_of":1}'
-    for version in (6, 7):
-        assert send_legacy(admin, version, "Get", "job", slot_ms) == run
-        assert send_legacy(admin, version, "Runs", "job", 1) == [run]
-        assert send_legacy(admin, version, "Glances", ["job"], 1)[0][::2] == [[run], run]
-        assert send_legacy(admin, version, "ClaimRequest", "job", slot_ms, "old", *LEGACY_CLAIM_OPTIONS)[3] == run
-    assert call(admin, "claim_1", "job", slot_ms, "old", *LEGACY_CLAIM_OPTIONS, 5000)[6] == run
-    assert call(admin, "get_1", "job", slot_ms) == run
-    assert call(admin, "runs_1", "job", 1) == run
-    assert call(admin, "unfinished_1", '["job"]') == run
-    server.sql("UPDATE leaselib.runs SET lease_end_ms = 1")
-    assert [len(expired) for expired in send_legacy(admin, 7, "Look", 0, [])[2]] == [len(run)]
+    assert store.send_request(requests.Finish("job", slot_ms, "t1", "success"))
+    store.send_request(requests.UpdateJobMetadata.of("job", {"version": "v1", "due": slot_ms - 1, "lost_at": 5}))
+    one_off = json.loads(_codec.encode_request(claim_request("job", slot_ms - 1, "t2", version="v1", sets_due=True)))
+    assert send_legacy(admin, 8, *one_off)[0] == "superseded"
+    assert "due" not in store.send_request(requests.GetJobStates(("job",)))[0].metadata, "it would retry for ever"
+    assert send_legacy(admin, 8, "Steer", "job", '{"removed": 1}')
+    assert find_jobs(store, "lost") == {}
+    assert send_legacy(admin, 8, "Steer", "job", '{"removed": null}')
+    assert find_jobs(store, "lost") == {"job": 5}
 
 
 @pytest.mark.parametrize("version", RELEASED_SCRIPTS)
@@ -147,7 +121,7 @@ def test_upgrade_indexes_existing_jobs(server, admin, make_store, version):
     assert find_jobs(make_store(server.url()), "all") == {"job": 0}
 
 
-def test_pauses_of_old_clients_are_indexed(server, admin, make_store):
+def test_upgrade_indexes_existing_pauses(server, admin, make_store):
     def pause(job, value):
         assert send_legacy(admin, 7, "Steer", job, json.dumps({"paused": value}))
 
@@ -158,18 +132,15 @@ def test_pauses_of_old_clients_are_indexed(server, admin, make_store):
     store = make_store(server.url())
     assert find_jobs(store, "paused") == {"before": 5}
     assert list(find_jobs(store, "all")) == ["before", "malformed", "resumed"]
-    pause("after", [6, 1, "", ""])
-    run_released_script(admin, 7)  # This restores the old functions.
-    pause("before", None)
-    assert find_jobs(store, "paused") == {"after": 6}
 
 
-def test_upgrade_keeps_access_for_roles_without_default_privileges(server, admin, role, make_store):
-    run_released_script(admin, 7)
+@pytest.mark.parametrize("version", [7, 8])
+def test_upgrade_keeps_access_for_roles_without_default_privileges(server, admin, role, make_store, version):
+    run_released_script(admin, version)
     server.sql(*(line for line in grants_sql("leaselib", role).splitlines() if line.startswith("GRANT")))
-    slot = current_slot(make_store(server.url()))
-    admin.execute(f"SET ROLE {role}")
-    assert complete_legacy_run(admin, 7, to_ms(slot)) == "won"
+    make_store(server.url()).create_schema()
+    store = make_store(server.url(role))
+    assert store.finish("job", start_run(store), "t1", "success")
 
 
 def test_next_release_applies_only_its_own_migration_and_is_not_undone(server, store, admin, make_store, monkeypatch):
@@ -206,11 +177,11 @@ def test_missing_entry_function_is_restored(store, admin):
     assert describe_schema(admin) == before
 
 
-@pytest.mark.parametrize("version", [2, 7])
+@pytest.mark.parametrize("version", [2, 7, 8])
 def test_upgrade_does_not_wait_for_a_handlers_transaction(server, admin, app_connection, make_store, version):
     run_released_script(admin, version)
     store = make_store(server.url())
-    call(app_connection, "finish_in_2", "job", 0, "token", "success")
+    call(app_connection, "finish_in_2" if version < 8 else "finish_in_transaction_8", "job", 0, "token", "success")
     app_connection.execute("LOCK leaselib.runs IN ROW EXCLUSIVE MODE")
     store.create_schema(timeout=10)
     # Repeating the setup does not wait for a reader such as pg_dump either.

@@ -1,26 +1,15 @@
-"""The cost of the job indexes, and their state after an upgrade and after writes by older releases."""
+"""The cost of the job indexes, and their state after an upgrade."""
 
-import itertools
-import json
 import sqlite3
 from contextlib import closing
 
 import pytest
 
-from leaselib._model import rules
 from leaselib._model.requests import FindJobs, Finish, GetRun, UpdateJobMetadata
 from leaselib._util.clock import to_ms
 from leaselib.stores.sqlite import _codec, _queries, _schema
 from leaselib.stores.sqlite._table import SQLiteTable
-from tests.support.sql_stores import claim_request, current_slot, find_jobs, start_run
-
-PAUSES = [None, [None, 5, "", ""], [5, 5, "", ""], [7, 5, "", '"paused": [null'], [1_800_000_000_000, 5, "", ""]]
-DEFINITIONS = [
-    {},
-    {"due": 6, "overdue_after": 10},
-    {"due": 9, "overdue_after": 10, "version": "v1", "handler": "due"},
-    {"due": 9, "removed": 1},
-]
+from tests.support.sql_stores import claim_request, current_slot, find_jobs, raises_permanent, start_run
 
 
 def create_released_tables(db, *, with_metadata):
@@ -55,17 +44,14 @@ def test_upgrade_indexes_existing_jobs(path, store, with_metadata):
     assert store.ping().epoch == "1-a"
 
 
-@pytest.mark.parametrize("definition", DEFINITIONS, ids=str)
-def test_indexes_follow_a_pause_that_an_older_release_writes(store, db, definition):
-    for before, after in itertools.permutations(PAUSES, 2):
-        store.send_request(UpdateJobMetadata.of("job", {**definition, "paused": before}))
-        metadata = definition if after is None else {**definition, "paused": after}
-        db.execute("UPDATE leaselib_jobs SET notes = ?", (json.dumps(metadata),))
-        found = {name: find_jobs(store, name, handler="due") for name in _codec.INDEX_COLUMNS}
-        assert {name: jobs["job"] for name, jobs in found.items() if jobs} == rules.index_times(metadata)
+def test_lost_index_follows_a_removal_that_the_previous_release_writes(store, db):
+    store.send_request(UpdateJobMetadata.of("job", {"lost_at": 5, "removed": 6}))
+    assert find_jobs(store, "lost") == {}
+    db.execute("UPDATE leaselib_jobs SET index_all = 0")
+    assert find_jobs(store, "lost") == {"job": 5}
 
 
-def test_core_tables_that_an_older_release_recreated_are_upgraded(store, db):
+def test_core_tables_that_were_restored_from_an_older_backup_are_upgraded(store, db):
     slot_ms = to_ms(current_slot(store))
     store.send_request(claim_request("job", slot_ms, "t1", run_input='{"rerun_of":1}'))
     store.close()
@@ -105,3 +91,24 @@ def test_ordinary_run_needs_five_statements(store):
         db.commit()
     assert len(statements) == 5
     assert find_jobs(store, "overdue") == {"job": slot_ms + 1010}
+
+
+def test_repair_rebuilds_damaged_indexes_in_batches_and_reports_malformed_jobs(store, db, monkeypatch):
+    def indexes():
+        return [find_jobs(store, name, handler="send") for name in ("all", "due", "overdue", "lost", "failed")]
+
+    monkeypatch.setattr("leaselib.stores.sqlite._repair.REPAIR_BATCH", 2)
+    for due_ms, job in enumerate("abcde"):
+        store.send_request(
+            UpdateJobMetadata.of(job, {"handler": "send", "due": due_ms, "overdue_after": 9, "lost_at": 1})
+        )
+    expected = indexes()
+    db.execute("UPDATE leaselib_jobs SET index_all = NULL, index_due = 77, index_failed = 0, index_lost = NULL")
+    assert indexes() != expected
+    reported = []
+    assert store.repair(progress=reported.append) == 5
+    assert (indexes(), reported[-3:]) == (expected, [2, 4, 5])
+
+    db.execute("""UPDATE leaselib_jobs SET notes = '{"lost": 1}' WHERE name IN ('b', 'c')""")
+    with raises_permanent("2 of 5 jobs is malformed.*'b'"):
+        store.repair()

@@ -177,12 +177,15 @@ def test_unsuitable_connection_is_rejected(store, db, tmp_path):
 
 @pytest.mark.parametrize("commit", [True, False], ids=["commit", "rollback"])
 @pytest.mark.parametrize("style", ["engine.begin", "session"])
-def test_sqlalchemy_transaction_includes_the_finish(store, engine, run, style, commit):
+@pytest.mark.parametrize("steps", ["write confirm finish", "confirm write finish", "finish write"])
+def test_sqlalchemy_transaction_includes_the_finish(store, engine, run, steps, style, commit):
     def handler(ctx):
         with transaction(engine, style) as connection:
-            connection.exec_driver_sql(INSERT_EFFECT)  # The driver begins its transaction at the first write.
-            ctx.confirm(connection)
-            ctx.finish(connection)
+            for step in steps.split():
+                if step == "write":
+                    connection.exec_driver_sql(INSERT_EFFECT)
+                else:
+                    getattr(ctx, step)(connection)
             if not commit:
                 raise RuntimeError("rolled back")
 
@@ -193,9 +196,11 @@ def test_sqlalchemy_transaction_includes_the_finish(store, engine, run, style, c
 @pytest.mark.parametrize("method", ["confirm", "finish"])
 def test_unsuitable_sqlalchemy_objects_are_rejected(engine, run, method):
     def handler(ctx):
-        with engine.begin() as connection, Session(engine) as session:
-            with pytest.raises(ConfigurationError, match="no open transaction"):
-                getattr(ctx, method)(connection)
+        autocommit_engine = engine.execution_options(isolation_level="AUTOCOMMIT")
+        with engine.connect() as idle, autocommit_engine.begin() as autocommit, Session(engine) as session:
+            for connection in (idle, autocommit):
+                with pytest.raises(ConfigurationError, match="no open transaction or is in autocommit mode"):
+                    getattr(ctx, method)(connection)
             for unsuitable in (session, engine):
                 with pytest.raises(ConfigurationError, match=r"session\.connection\(\)"):
                     getattr(ctx, method)(unsuitable)

@@ -25,9 +25,3 @@ def test_encoded_metadata_decodes_to_the_new_value(separators):
     for stored, metadata in itertools.product(values, repeat=2):
         text = encode_metadata(metadata, stored, json.dumps(stored, separators=separators))
         assert json.loads(text) == metadata
-
-
-def test_new_due_time_keeps_the_separators_that_the_pause_trigger_searches_for():
-    stored = {"keep": 1, "due": 12, "overdue_after": 5}
-    metadata = {**stored, "due": 1300}
-    assert encode_metadata(metadata, stored, json.dumps(stored)) == json.dumps(metadata)

@@ -28,5 +28,6 @@ def test_sqlite_error_is_classified_by_its_message(tmp_path, message, transient,
     cause = sqlite3.OperationalError(message)
     error = store_error(cause, str(path))
     assert (error.transient, error.job, error.__cause__) == (transient, None, cause)
+    assert error.locked == (hint == "open transaction")
     for expected in (hint, message, str(path)):
         assert expected in str(error)

@@ -51,11 +51,11 @@ BEGIN
     END IF;
 
     v_existing_functions := ARRAY(SELECT oid FROM pg_proc WHERE pronamespace = to_regnamespace('{schema}'));
-    -- ping_1 exists in every version, so its privileges show which roles use the schema.
+    -- The privileges of the newest ping function show which roles use the schema.
     SELECT string_agg(CASE acl.grantee WHEN 0 THEN 'PUBLIC' ELSE acl.grantee::regrole::text END, ', ')
     INTO v_authorized_roles
     FROM pg_proc p, aclexplode(p.proacl) AS acl
-    WHERE p.oid = to_regproc('{schema}.ping_1');
+    WHERE p.oid = coalesce(to_regproc('{schema}.ping_8'), to_regproc('{schema}.ping_1'));
 
 {migrations}
 
@@ -71,7 +71,7 @@ BEGIN
     END LOOP;
 
     INSERT INTO {schema}.schema_version (version, serves)
-    VALUES ({version}, ARRAY(SELECT generate_series(1, {version})))
+    VALUES ({version}, ARRAY(SELECT generate_series({oldest_client_version}, {version})))
     ON CONFLICT (one) DO UPDATE SET version = {version}, serves = excluded.serves;
 EXCEPTION WHEN duplicate_table OR duplicate_object OR undefined_column THEN
     RAISE duplicate_object USING MESSAGE = format(

@@ -1,0 +1,43 @@
+"""Rebuild the job indexes of a namespace. Each batch is one transaction."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+
+from leaselib.stores._connection import Deadline
+from leaselib.stores._repair import REPAIR_BATCH, RepairedJob
+from leaselib.stores._validation import validate_metadata
+from leaselib.stores.postgres._config import PostgresConfig
+from leaselib.stores.postgres._schema import quote_identifier
+from leaselib.stores.postgres._session import Session
+
+_BEFORE_FIRST_ENTRY = json.dumps(["", 0, ""])
+
+
+def repair_indexes(session: Session, config: PostgresConfig, timeout_s: float) -> Iterator[list[RepairedJob]]:
+    """Delete the stale entries, then add the missing ones. Yield the jobs of each batch."""
+
+    def call(function: str, after: str) -> str:
+        arguments = f"{session.quote_literal(config.namespace)}, {session.quote_literal(after)}, {REPAIR_BATCH}"
+        sql = (
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; "
+            f"SELECT {quote_identifier(config.schema)}.{function}({arguments})"
+        )
+        return session.query(sql, Deadline(timeout_s))[0][0]
+
+    last_entry = _BEFORE_FIRST_ENTRY
+    while last_entry := call("delete_stale_entries_9", last_entry):
+        yield []
+    last_job = ""
+    while jobs := json.loads(call("add_missing_entries_9", last_job)):
+        yield [_inspect(job, metadata) for job, metadata in jobs]
+        last_job = jobs[-1][0]
+
+
+def _inspect(job: str, metadata: object) -> RepairedJob:
+    try:
+        validate_metadata(metadata)
+    except ValueError as error:
+        return RepairedJob(job, problem=str(error))
+    return RepairedJob(job)

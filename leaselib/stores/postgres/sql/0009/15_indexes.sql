@@ -1,0 +1,100 @@
+-- Version 9 contains only what differs from version 8. Clients of version 8 keep calling the functions of that version.
+
+-- The triggers maintain the new index `lost` for clients of both versions, so this function is replaced in place.
+--
+-- Return the index entries that follow from a job's metadata. An entry without a time is not in its index.
+CREATE OR REPLACE FUNCTION {schema}.index_times_8(p_namespace text, p_job text, p_metadata jsonb)
+RETURNS {schema}.job_indexes[] LANGUAGE plpgsql IMMUTABLE AS $function$
+DECLARE
+    c_max_time_ms CONSTANT bigint := 253402300800000;
+    v_start_ms bigint := {schema}.integer_or_null_8(p_metadata -> 'due');
+    v_paused_until_ms bigint;
+    v_entries {schema}.job_indexes[] := ARRAY[
+        ROW(p_namespace, 'expires', {schema}.integer_or_null_8(p_metadata -> 'expires'), p_job),
+        ROW(p_namespace, 'requested',
+            CASE WHEN p_metadata @? '$.keyvalue() ? (@.key starts with "request:")' THEN 0 END, p_job)
+    ]::{schema}.job_indexes[];
+BEGIN
+    IF p_metadata ? 'removed' THEN
+        RETURN v_entries;
+    END IF;
+
+    IF p_metadata ? 'paused' THEN
+        v_paused_until_ms := {schema}.integer_or_null_8(p_metadata -> 'paused' -> 0);
+        IF v_paused_until_ms IS NULL OR v_paused_until_ms > v_start_ms THEN
+            v_start_ms := v_paused_until_ms;
+        END IF;
+        -- A resume is stored as a pause that ends when it begins.
+        IF p_metadata -> 'paused' -> 0 <> p_metadata -> 'paused' -> 1 THEN
+            v_entries := v_entries
+                || ROW(p_namespace, 'paused', coalesce(v_paused_until_ms, c_max_time_ms), p_job)::{schema}.job_indexes;
+        END IF;
+    END IF;
+
+    RETURN v_entries || ARRAY[
+        ROW(p_namespace, 'all', 0, p_job),
+        ROW(p_namespace, 'code', CASE WHEN NOT p_metadata ? 'version' THEN 0 END, p_job),
+        ROW(p_namespace, 'failed', CASE WHEN p_metadata ? 'failed' THEN 0 END, p_job),
+        ROW(p_namespace, 'lost', {schema}.integer_or_null_8(p_metadata -> 'lost_at'), p_job),
+        ROW(p_namespace, 'due:' || (p_metadata ->> 'handler'),
+            CASE WHEN p_metadata ->> 'handler' IS NOT NULL THEN v_start_ms END, p_job),
+        ROW(p_namespace, 'overdue', v_start_ms + {schema}.integer_or_null_8(p_metadata -> 'overdue_after'), p_job)
+    ]::{schema}.job_indexes[];
+END
+$function$;
+
+-- Return the jobs in the index `running` or, with p_abandoned, in the index `abandoned`.
+CREATE OR REPLACE FUNCTION {schema}.jobs_with_unfinished_runs_9(
+    p_namespace text, p_abandoned boolean, p_now_ms bigint, p_min_name text, p_limit bigint
+) RETURNS text[] LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    RETURN ARRAY(
+        SELECT DISTINCT r.job FROM {schema}.runs r
+        WHERE r.namespace = p_namespace AND r.job >= p_min_name AND r.status = 'running' AND (
+            NOT p_abandoned
+            OR (r.released OR r.lease_end_ms <= p_now_ms) AND (
+                SELECT true FROM {schema}.run_inputs i
+                WHERE i.namespace = r.namespace AND i.job = r.job AND i.slot_ms = r.slot_ms))
+        ORDER BY r.job LIMIT p_limit);
+END
+$function$;
+
+-- Return [[[time_ms, job], ...], the number of matches up to p_count_limit].
+--
+-- With stale statistics, the planner could prefer to read and sort a whole index. The settings rule that out.
+CREATE OR REPLACE FUNCTION {schema}.find_jobs_9(
+    p_namespace text, p_index_name text, p_handler text, p_min_ms bigint, p_min_name text, p_max_ms bigint,
+    p_offset bigint, p_limit bigint, p_count_limit bigint, p_now_ms bigint
+) RETURNS json LANGUAGE plpgsql STABLE SET enable_bitmapscan = off SET enable_sort = off AS $function$
+DECLARE
+    v_index_key CONSTANT text := CASE p_index_name WHEN 'due' THEN 'due:' || p_handler ELSE p_index_name END;
+    v_jobs text[] := '{}';
+BEGIN
+    IF p_index_name IN ('running', 'abandoned') THEN
+        IF 0 BETWEEN p_min_ms AND p_max_ms THEN
+            v_jobs := {schema}.jobs_with_unfinished_runs_9(
+                p_namespace, p_index_name = 'abandoned', p_now_ms, CASE p_min_ms WHEN 0 THEN p_min_name ELSE '' END,
+                greatest(p_offset + p_limit, p_count_limit));
+        END IF;
+        RETURN json_build_array(
+            ARRAY(SELECT json_build_array(0, job) FROM unnest(v_jobs) AS job OFFSET p_offset LIMIT p_limit),
+            least(cardinality(v_jobs), p_count_limit));
+    END IF;
+
+    RETURN json_build_array(
+        ARRAY(
+            SELECT json_build_array(page.time_ms, page.job) FROM (
+                SELECT i.time_ms, i.job FROM {schema}.job_indexes i
+                WHERE i.namespace = p_namespace AND i.index_key = v_index_key
+                    AND (i.time_ms, i.job) >= (p_min_ms, p_min_name) AND i.time_ms <= p_max_ms
+                ORDER BY i.time_ms, i.job OFFSET p_offset LIMIT p_limit
+            ) AS page),
+        (
+            SELECT count(*) FROM (
+                SELECT FROM {schema}.job_indexes i
+                WHERE i.namespace = p_namespace AND i.index_key = v_index_key
+                    AND (i.time_ms, i.job) >= (p_min_ms, p_min_name) AND i.time_ms <= p_max_ms
+                LIMIT p_count_limit
+            ) AS counted));
+END
+$function$;

@@ -1,0 +1,120 @@
+-- The entry point for clients. A request is a JSON array: [operation, arguments...]. See postgres/_codec.py.
+
+-- Execute one request and return its response as JSON text. See claim_9 for p_has_waited and p_nowait.
+CREATE OR REPLACE FUNCTION {schema}.execute_request_9(
+    p_namespace text, request jsonb, p_now_ms bigint, p_has_waited boolean, p_nowait boolean
+) RETURNS text LANGUAGE plpgsql AS $function$
+BEGIN
+    CASE request ->> 0
+    WHEN 'ClaimRequest' THEN
+        RETURN {schema}.claim_9(ROW(
+            p_namespace,
+            request ->> 1,           -- job
+            request -> 2,            -- slot_ms
+            request ->> 3,           -- token
+            request ->> 4,           -- runner
+            request -> 5,            -- lease_ms
+            request -> 6,            -- max_attempts
+            request ->> 7 = 'skip',  -- skip_overlap
+            request -> 8,            -- max_late_ms
+            request -> 9,            -- keep_ms
+            request -> 10,           -- history_size
+            request ->> 11,          -- reason
+            request ->> 12,          -- takeover_of
+            request ->> 13,          -- local_time
+            request ->> 14,          -- schedule
+            request ->> 15 IS NOT DISTINCT FROM 'true',  -- overridden
+            request ->> 16 IS NOT DISTINCT FROM 'true',  -- sets_due
+            request ->> 17,          -- next_slot_ms
+            request ->> 18,          -- version
+            request ->> 19,          -- request_id
+            request ->> 20           -- run_input
+        )::{schema}.claim_request_8, p_has_waited, p_nowait);
+    WHEN 'Finish' THEN
+        RETURN {schema}.finish_8(
+            p_namespace, p_job => request ->> 1, p_slot_ms => (request -> 2)::bigint, p_token => request ->> 3,
+            p_status => request ->> 4, p_error => request ->> 5, p_payload => request ->> 6);
+    WHEN 'FindJobs' THEN
+        RETURN {schema}.find_jobs_9(
+            p_namespace, p_index_name => request ->> 1, p_handler => request ->> 2,
+            p_min_ms => (request -> 3)::bigint, p_max_ms => (request -> 4)::bigint, p_offset => (request -> 5)::bigint,
+            p_limit => (request -> 6)::bigint, p_count_limit => (request -> 7)::bigint, p_min_name => request ->> 8,
+            p_now_ms => p_now_ms);
+    ELSE
+        IF p_nowait AND request ->> 0 IN ('Steer', 'DeleteExpiredJob', 'Purge') THEN
+            PERFORM {schema}.lock_job_or_fail_9(p_namespace, request ->> 1);
+        END IF;
+        RETURN {schema}.execute_request_8(p_namespace, request, p_now_ms, p_has_waited);
+    END CASE;
+END
+$function$;
+
+-- Execute requests, sorted by job, in one transaction. Return [epoch, responses...]. A request that fails is rolled
+-- back alone, and its response is {"sqlstate": ..., "message": ...}.
+--
+-- With p_read_only, a missing namespace is not created.
+--
+-- The client first passes p_wait_ms = 0, so that one locked job cannot delay the others. If a job stays locked for
+-- longer than a typical commit, its request and its later requests fail with lock_not_available, and the rest of the
+-- batch waits for no job. The client then sends those requests again with a positive p_wait_ms, which is how long the
+-- first one waits.
+CREATE OR REPLACE FUNCTION {schema}.execute_batch_9(
+    p_namespace text, p_requests jsonb, p_read_only boolean, p_wait_ms integer
+) RETURNS text LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off
+SET lock_timeout = '5ms'
+AS $function$
+DECLARE
+    v_now_ms CONSTANT bigint := {schema}.now_ms_8();
+    v_epoch text;
+    v_request jsonb;
+    v_job text;
+    v_locked_job text;
+    v_nowait boolean := false;
+    v_response text;
+    v_output text[];
+BEGIN
+    IF pg_is_in_recovery() THEN
+        -- Reads are refused too, because a standby's data may be stale.
+        RAISE read_only_sql_transaction USING MESSAGE = 'This server is a standby';
+    END IF;
+    IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
+        PERFORM set_config('synchronous_commit', 'on', true);
+    END IF;
+    IF current_setting('client_min_messages') NOT IN ('notice', 'warning') THEN
+        -- The client must receive the warning that reports a cancelled wait for a synchronous standby.
+        PERFORM set_config('client_min_messages', 'warning', true);
+    END IF;
+
+    SELECT n.epoch INTO v_epoch FROM {schema}.namespaces n WHERE n.namespace = p_namespace;
+    IF v_epoch IS NULL AND NOT p_read_only THEN
+        v_epoch := {schema}.create_namespace_8(p_namespace);
+    END IF;
+    v_output := ARRAY[to_json(v_epoch)::text];
+
+    FOR v_position IN 0..jsonb_array_length(p_requests) - 1 LOOP
+        BEGIN
+            v_request := p_requests -> v_position;
+            v_job := v_request ->> 1;
+            IF v_job = v_locked_job THEN
+                RAISE lock_not_available USING MESSAGE = 'An earlier request for this job is waiting for a lock';
+            ELSIF p_wait_ms > 0 AND v_position = 0 THEN
+                PERFORM {schema}.wait_for_job_8(p_namespace, v_job, p_wait_ms);
+            END IF;
+            v_response := {schema}.execute_request_9(
+                p_namespace, v_request, v_now_ms, p_has_waited => p_wait_ms > 0, p_nowait => v_nowait);
+        EXCEPTION WHEN OTHERS THEN
+            v_response := json_build_object('sqlstate', SQLSTATE, 'message', SQLERRM);
+            IF SQLSTATE = '55P03' THEN  -- lock_not_available
+                v_locked_job := CASE WHEN p_wait_ms = 0 THEN v_job END;
+                v_nowait := true;
+                PERFORM set_config('lock_timeout', '1ms', true);  -- For the rows of runs and entries.
+            END IF;
+        END;
+        v_output := array_append(v_output, v_response);
+    END LOOP;
+    RETURN '[' || array_to_string(v_output, ',', 'null') || ']';
+END
+$function$;

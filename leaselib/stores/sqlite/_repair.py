@@ -1,0 +1,43 @@
+"""Rebuild the index columns of `leaselib_jobs` from the jobs' metadata."""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import NamedTuple
+
+from leaselib._model.metadata import DECODE_ERRORS
+from leaselib.stores._repair import REPAIR_BATCH, RepairedJob
+from leaselib.stores._validation import decode_metadata
+from leaselib.stores.sqlite import _codec, _queries
+
+
+class RepairedBatch(NamedTuple):
+    """The jobs of one batch, and the row after which the next one starts."""
+
+    jobs: list[RepairedJob]
+    last_id: int
+
+
+def repair_batch(db: sqlite3.Connection | sqlite3.Cursor, namespace: str | None, after_id: int) -> RepairedBatch:
+    """Repair the next jobs of a namespace, or of all if it is None, in the open transaction."""
+    parameters = {"namespace": namespace, "after_id": after_id, "limit": REPAIR_BATCH}
+    rows = db.execute(_queries.LIST_JOB_INDEXES, parameters).fetchall()
+    jobs = []
+    for row_id, name, metadata_json, *stored in rows:
+        job = _codec.decode_name(name)
+        try:
+            expected = _codec.encode_indexes(decode_metadata(metadata_json.decode()))
+        except DECODE_ERRORS as error:
+            jobs.append(RepairedJob(job, problem=str(error)))  # It keeps its entries, so that an operator can find it.
+            continue
+        if tuple(stored) != expected:
+            db.execute(_queries.UPDATE_JOB_INDEXES, (*expected, row_id))
+        jobs.append(RepairedJob(job))
+    return RepairedBatch(jobs, last_id=rows[-1][0] if rows else after_id)
+
+
+def repair_all(db: sqlite3.Connection | sqlite3.Cursor) -> None:
+    """Repair every job of the file in the open transaction. Malformed jobs are left to their own requests."""
+    batch = RepairedBatch([], last_id=0)
+    while (batch := repair_batch(db, None, batch.last_id)).jobs:
+        pass

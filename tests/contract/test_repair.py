@@ -1,0 +1,20 @@
+"""`Store.repair` on a store whose indexes are correct. Each backend's own tests damage them first."""
+
+from typing import get_args
+
+from leaselib._model.enums import IndexName
+
+
+def test_repair_changes_nothing_and_counts_the_jobs_of_its_namespace(driver):
+    def indexes():
+        return {name: driver.index(name, handler="send") for name in get_args(IndexName)}
+
+    driver.win(job="running")
+    driver.update("stored", handler="send", version="v1", due=5, overdue_after=1, lost_at=3, failed=True)
+    driver.update("removed", removed=1, expires=2)
+    driver.connect("other").claim("elsewhere", driver.slot(), "token", "runner")
+    before = indexes()
+    reported = []
+    assert driver.store.read_only().repair(progress=reported.append) == 3
+    assert reported[-1] == 3
+    assert indexes() == before
