@@ -135,6 +135,12 @@ class PostgresStore(Store):
         with self._temporary_session(Deadline(timeout)) as session:
             return finish_repair(_repair.repair_indexes(session, self._config, timeout), progress)
 
+    def _location(self) -> object:
+        """Add the libpq parameters that select a database, which `repr` omits."""
+        return repr(self), [
+            self._config.parameters.get(key) for key in ("host", "hostaddr", "port", "dbname", "service")
+        ]
+
     def _open_connection(self) -> Connection:
         return PostgresConnection(self._config, self._connector, read_only=self.is_read_only)
 
