@@ -127,6 +127,7 @@ class JobView:
         lost_at: When the last of them was given up.
         queued_reruns: The number of reruns that are waiting for their turn.
         handler_paused: The active pause of a waiting stored job's handler.
+        waiting_one_off: Whether the last slot of a stored job has yet to start.
         blocked_on: The instances that do not start the job, because too many of its calls are hung.
     """
 
@@ -162,6 +163,7 @@ class JobView:
     lost_at: datetime | None = None
     queued_reruns: int = 0
     handler_paused: Override | None = None
+    waiting_one_off: bool = False
     blocked_on: tuple[str, ...] = ()
 
     @property

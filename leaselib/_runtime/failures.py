@@ -5,6 +5,7 @@ from __future__ import annotations
 import traceback
 from contextlib import suppress
 from dataclasses import dataclass
+from types import TracebackType
 
 from leaselib._model.diagnostics import shorten
 
@@ -34,13 +35,21 @@ class Failure:
 def capture_failure(error: BaseException) -> Failure:
     """Format an exception for the store and the log."""
     summary = describe_error(error)
+    frames = _from_application(error.__traceback__)
     try:
-        lines = traceback.format_exception(error)
+        lines = traceback.format_exception(type(error), error, frames)
     except Exception:  # noqa: BLE001  The exception's __getattr__ may raise.
-        lines = [*traceback.format_tb(error.__traceback__), summary]
+        lines = [*traceback.format_tb(frames), summary]
     text = shorten("".join(shorten(line, MAX_PART_LENGTH) for line in lines), MAX_LOGGED_TRACEBACK_LENGTH).rstrip()
     text = text.encode(errors="backslashreplace").decode()  # A log file would reject a lone surrogate.
     return Failure(exception=error, summary=summary, traceback=text)
+
+
+def _from_application(frames: TracebackType | None) -> TracebackType | None:
+    """Skip the frames through which leaselib called the application's code."""
+    while frames is not None and str(frames.tb_frame.f_globals.get("__name__")).startswith("leaselib."):
+        frames = frames.tb_next
+    return frames
 
 
 def describe_error(error: BaseException) -> str:

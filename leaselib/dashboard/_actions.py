@@ -6,20 +6,26 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
+from leaselib._model.records import JobState
 from leaselib._model.views import Run
+from leaselib._monitoring.failures import cause_key, failure_groups, failure_of
+from leaselib._monitoring.listing import JobListing
+from leaselib._monitoring.overview import overview
+from leaselib._operations.bulk import BulkActions
+from leaselib._operations.rescheduling import SchedulePreview
+from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
 from leaselib.dashboard._http import parse_int
 from leaselib.errors import StoreError
-from leaselib.schedules import Schedule
-from leaselib.schedules._typed import parse_typed_schedule
-from leaselib.stores import RunRefusedError, Store
+from leaselib.stores import DEFAULT_TIMEOUT_S, RunRefusedError, Store
 
 PAUSE_HOURS = {"": "Until resumed", "1": "1 hour", "8": "8 hours", "24": "1 day", "168": "1 week"}
 """The values and labels of the pause form's duration field."""
 RUN_WAIT_S = 10.0
 """How long "Run now" waits for an instance to start the run. Instances poll for requests several times meanwhile."""
-IMPLIED_ACTIONS = {"rerun": "run", "delete": "purge"}
-"""These actions also need the other one's permission, so that a policy which denies only that one covers them."""
+HANDLER_PREFIX = "handler:"
+"""An action on a handler is authorized for this prefix and the handler's name, in place of a job."""
+RERUN_PERMISSIONS = ("run", "rerun")
 
 
 class ActionRejectedError(Exception):
@@ -28,23 +34,31 @@ class ActionRejectedError(Exception):
 
 @dataclass(frozen=True)
 class Submission:
-    """A submitted form and the user who sent it."""
+    """A submitted form and the user who sent it. `may_act_on` says whether they may do the same to another job."""
 
     job: str
     actor: str
     reason: str
     fields: Mapping[str, str]
+    may_act_on: Callable[[str], bool]
 
 
 @dataclass(frozen=True)
 class Action:
-    """An action's implementation and its texts. If `perform` returns a run, the user is taken to its page."""
+    """An action's implementation and its texts.
+
+    Attributes:
+        perform: Carries out the action. If it returns a run, the user is taken to its page.
+        permissions: What `authorize` must allow. A policy that denies `run` or `purge` thus covers related actions.
+        page: The page that shows the result, unless it is that of the job.
+    """
 
     perform: Callable[[Store, Submission], Run | None]
+    permissions: tuple[str, ...]
     title: str
     button: str
     confirmation: str
-    audit_phrase: str
+    page: str | None = None
 
 
 def _run(store: Store, form: Submission) -> None:
@@ -70,12 +84,62 @@ def _slot(form: Submission) -> datetime:
     return from_ms(slot_ms)
 
 
+def _rerun_lost(store: Store, form: Submission) -> None:
+    _queue_reruns(store, form, Selection(state="lost", names=[form.job], label=f"job {form.job}"))
+
+
+def _rerun_failed(store: Store, form: Submission) -> None:
+    """Rerun the failed jobs that the user may rerun one by one, and that have the form's handler and cause, if any."""
+    handler = form.fields.get("handler") or None
+    key = form.fields.get("cause")
+    shown: set[str] = set()
+    if key:
+        groups = failure_groups(JobListing(store, None, DEFAULT_TIMEOUT_S)).groups
+        shown = {name for group in groups if group.key == key for name in group.jobs}
+
+    def is_selected(state: JobState) -> bool:
+        has_cause = not key or state.job in shown or cause_key(state.facts.handler, failure_of(state).error) == key
+        return has_cause and form.may_act_on(state.job)
+
+    # The audit log is shown without `details` too, so it does not quote the error.
+    label = "with one cause" if key else ""
+    _queue_reruns(store, form, Selection(state="failed", handler=handler, where=is_selected, label=label))
+
+
+def _queue_reruns(store: Store, form: Submission, selection: Selection) -> None:
+    result = BulkActions(store, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S).rerun(selection)
+    problems = [f"{cause} ({count:,})" for cause, count in result.skipped.items()]
+    if result.error_count:
+        problems.append(f"the job could not be read or changed ({result.error_count:,})")
+    if problems:
+        raise ActionRejectedError(f"Reruns queued: {result.runs:,}. Jobs left out: {'; '.join(problems)}.")
+    if not result.matched:
+        raise ActionRejectedError("There is nothing left that you may rerun. Nothing was changed.")
+
+
 def _pause(store: Store, form: Submission) -> None:
+    store.pause(form.job, until=_pause_end(store, form), reason=form.reason, actor=form.actor)
+
+
+def _pause_end(store: Store, form: Submission) -> datetime | None:
     hours = form.fields.get("hours", "")
     if hours not in PAUSE_HOURS:
         raise ActionRejectedError(f"Unknown pause duration {hours!r:.100}. Choose one from the list.")
-    until = store.now() + timedelta(hours=int(hours)) if hours else None
-    store.pause(form.job, until=until, reason=form.reason, actor=form.actor)
+    return store.now() + timedelta(hours=int(hours)) if hours else None
+
+
+def _pause_handler(store: Store, form: Submission) -> None:
+    store.pause(handler=_handler(form), until=_pause_end(store, form), reason=form.reason, actor=form.actor)
+
+
+def _resume_handler(store: Store, form: Submission) -> None:
+    store.resume(handler=_handler(form), reason=form.reason, actor=form.actor)
+
+
+def _handler(form: Submission) -> str:
+    if not form.job.startswith(HANDLER_PREFIX):  # The user was authorized for a job.
+        raise ActionRejectedError("The form does not identify a handler. Reload the page and try again.")
+    return form.job.removeprefix(HANDLER_PREFIX)
 
 
 def _resume(store: Store, form: Submission) -> None:
@@ -83,8 +147,22 @@ def _resume(store: Store, form: Submission) -> None:
 
 
 def _reschedule(store: Store, form: Submission) -> None:
-    schedule = parse_schedule_input(form.fields.get("schedule", ""))
-    store.reschedule(form.job, schedule, reason=form.reason, actor=form.actor)
+    store.reschedule(form.job, _schedule_text(form), reason=form.reason, actor=form.actor)
+
+
+def preview_schedule(store: Store, form: Submission) -> SchedulePreview:
+    """Return what submitting the form for `reschedule` would change."""
+    return store.preview_reschedule(form.job, _schedule_text(form))
+
+
+def _schedule_text(form: Submission) -> str | None:
+    return form.fields.get("schedule", "").strip() or None
+
+
+def _move(store: Store, form: Submission) -> None:
+    if not overview(store, [form.job])[0].waiting_one_off:  # A second click must not run it again.
+        raise ActionRejectedError("This job is no longer a waiting one-off. Nothing was changed.")
+    store.reschedule(form.job, "now", reason=form.reason, actor=form.actor)
 
 
 def _cancel(store: Store, form: Submission) -> None:
@@ -104,67 +182,96 @@ def _delete(store: Store, form: Submission) -> None:
 ACTIONS = {
     "run": Action(
         perform=_run,
+        permissions=("run",),
         title="Run now",
         button="Start run",
         confirmation="Run started.",
-        audit_phrase="ran",
     ),
     "rerun": Action(
         perform=_rerun,
+        permissions=RERUN_PERMISSIONS,
         title="Rerun",
         button="Run again for this scheduled time",
         confirmation="Rerun started.",
-        audit_phrase="reran",
     ),
     "pause": Action(
         perform=_pause,
+        permissions=("pause",),
         title="Pause",
         button="Pause job",
         confirmation="Job paused.",
-        audit_phrase="paused",
     ),
     "resume": Action(
         perform=_resume,
+        permissions=("resume",),
         title="Resume",
         button="Resume job",
         confirmation="Job resumed.",
-        audit_phrase="resumed",
     ),
     "reschedule": Action(
         perform=_reschedule,
+        permissions=("reschedule",),
         title="Change schedule",
         button="Save schedule",
         confirmation="Schedule changed.",
-        audit_phrase="rescheduled",
     ),
     "cancel": Action(
         perform=_cancel,
+        permissions=("cancel",),
         title="Cancel",
         button="Cancel this run",
         confirmation="Cancellation requested.",
-        audit_phrase="cancelled a run of",
     ),
     "purge": Action(
         perform=_purge,
+        permissions=("purge",),
         title="Delete history",
         button="Delete all finished runs",
         confirmation="History deleted.",
-        audit_phrase="deleted the history of",
     ),
     "delete": Action(
         perform=_delete,
+        permissions=("purge", "delete"),
         title="Delete job",
         button="Delete the job and its runs",
         confirmation="Job deleted.",
-        audit_phrase="deleted",
+    ),
+    "move": Action(
+        perform=_move,
+        permissions=("run", "reschedule"),
+        title="Move to now",
+        button="Move the one-off",
+        confirmation="One-off moved to now.",
+    ),
+    "rerun_lost": Action(
+        perform=_rerun_lost,
+        permissions=RERUN_PERMISSIONS,
+        title="Rerun lost slots",
+        button="Queue the reruns",
+        confirmation="Reruns queued.",
+    ),
+    "rerun_failed": Action(
+        perform=_rerun_failed,
+        permissions=RERUN_PERMISSIONS,
+        title="Rerun all",
+        button="Queue the reruns",
+        confirmation="Reruns queued.",
+        page="failures",
+    ),
+    "pause_handler": Action(
+        perform=_pause_handler,
+        permissions=("pause",),
+        title="Pause",
+        button="Pause handler",
+        confirmation="Handler paused.",
+        page="handlers",
+    ),
+    "resume_handler": Action(
+        perform=_resume_handler,
+        permissions=("resume",),
+        title="Resume",
+        button="Resume handler",
+        confirmation="Handler resumed.",
+        page="handlers",
     ),
 }
-
-
-def parse_schedule_input(text: str) -> Schedule | None:
-    """Parse an interval, or a cron expression with an optional time zone. Return None for empty input.
-
-    Raises:
-        ConfigurationError: The text is neither.
-    """
-    return parse_typed_schedule(text) if text.strip() else None

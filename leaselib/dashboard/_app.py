@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from datetime import datetime
+from functools import cache
 from http import HTTPStatus
 from typing import Any, Literal
 
@@ -14,22 +15,28 @@ from leaselib._monitoring.views import JobView
 from leaselib._util import clock
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
-from leaselib.dashboard._actions import ACTIONS, IMPLIED_ACTIONS, ActionRejectedError, Submission
+from leaselib._util.timeparse import parse_time
+from leaselib.dashboard._actions import ACTIONS, ActionRejectedError, Submission, preview_schedule
 from leaselib.dashboard._assets import CONTENT_TYPES, serve_asset
 from leaselib.dashboard._csrf import TokenSigner, is_same_origin
+from leaselib.dashboard._html import Html
 from leaselib.dashboard._http import HttpError, Request, Response, parse_int
-from leaselib.dashboard._queries import Queries, Selection
+from leaselib.dashboard._queries import MAX_PAGES, Queries, Selection, UpcomingSelection
 from leaselib.dashboard._views.audit import audit_page
 from leaselib.dashboard._views.components import job_url, run_url
-from leaselib.dashboard._views.forms import JobForms, confirmation
+from leaselib.dashboard._views.failures import failures_page
+from leaselib.dashboard._views.forms import Forms, JobForms, confirmation
+from leaselib.dashboard._views.handlers import handlers_page
 from leaselib.dashboard._views.instances import instances_page
 from leaselib.dashboard._views.job import History, job_page
 from leaselib.dashboard._views.jobs import jobs_page
 from leaselib.dashboard._views.layout import Page, message_page, render_document
+from leaselib.dashboard._views.preview import preview_page
 from leaselib.dashboard._views.run import run_page
 from leaselib.dashboard._views.store import store_page
+from leaselib.dashboard._views.upcoming import upcoming_page
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.stores import NotInitializedError, RunRefusedError, Store
+from leaselib.stores import ALL_JOBS, NotInitializedError, RunRefusedError, Store
 
 _log = get_logger("leaselib.dashboard")
 
@@ -65,6 +72,9 @@ class Dashboard:
             ("GET", ""): self._show_jobs,
             ("GET", "job"): self._show_job,
             ("GET", "run"): self._show_run,
+            ("GET", "handlers"): self._show_handlers,
+            ("GET", "upcoming"): self._show_upcoming,
+            ("GET", "failures"): self._show_failures,
             ("GET", "instances"): self._show_instances,
             ("GET", "store"): self._show_store,
             ("GET", "audit"): self._show_audit_log,
@@ -116,9 +126,33 @@ class Dashboard:
             raise HttpError(HTTPStatus.BAD_REQUEST, message)
         now = self._queries.now()
         selection = Selection(job_filter, request.query.get("q", "").strip(), _page_number(request))
-        action = request.query.get("done", "")
-        banner = confirmation(action) if action in REMOVING_ACTIONS else None
-        return self._render(jobs_page(self._queries.job_list(selection, now), now, banner), now)
+        listing = self._queries.job_list(selection, now)
+        return self._render(jobs_page(listing, now, _banner(request, REMOVING_ACTIONS), details=self._details), now)
+
+    def _show_handlers(self, request: Request) -> Response:
+        now = self._queries.now()
+        banner = _banner(request, ("pause_handler", "resume_handler"))
+        forms_for = self._form_factory(request)
+        return self._render(handlers_page(self._queries.handlers(), now, forms_for, banner), now)
+
+    def _show_upcoming(self, request: Request) -> Response:
+        now = self._queries.now()
+        query = request.query
+        page_number = min(_page_number(request), MAX_PAGES)
+        selection = UpcomingSelection(query.get("handler", ""), query.get("from", "").strip(), page_number)
+        try:
+            after = parse_time(selection.start, now) if selection.start else None
+            page = self._queries.upcoming(selection, after)
+        except ConfigurationError as error:
+            raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from error
+        return self._render(upcoming_page(selection, page, now), now)
+
+    def _show_failures(self, request: Request) -> Response:
+        now = self._queries.now()
+        report = self._queries.failure_report()
+        forms = self._form_factory(request)(ALL_JOBS)
+        page = failures_page(report, request.query.get("handler", ""), now, forms, details=self._details)
+        return self._render(page, now)
 
     def _show_job(self, request: Request) -> Response:
         now = self._queries.now()
@@ -145,14 +179,26 @@ class Dashboard:
             raise HttpError(HTTPStatus.NOT_FOUND, f"Unknown job {name!r:.200}. {hint}")
         return job
 
+    def _form_factory(self, request: Request) -> Callable[[str], Forms]:
+        """Return a function that creates the forms for a target. Signing reads the store, so tokens are reused."""
+        sign = cache(self._signer.sign)
+
+        def forms_for(target: str) -> Forms:
+            def token_for(action: str) -> str | None:
+                user = self._authorized_user(request, action, target)
+                return None if user is None else sign(user)
+
+            return Forms(target, cache(token_for), request.query.get("done", ""))
+
+        return forms_for
+
     def _forms(self, request: Request, job: JobView) -> JobForms:
-        users = {action: self._authorized_user(request, action, job.name) for action in ACTIONS}
-        tokens = {action: self._signer.sign(user) for action, user in users.items() if user is not None}
-        return JobForms(job=job, tokens=tokens, completed_action=request.query.get("done", ""))
+        forms = self._form_factory(request)(job.name)
+        return JobForms(forms.target, forms.token_for, forms.completed_action, job)
 
     def _show_instances(self, request: Request) -> Response:
         now = self._queries.now()
-        return self._render(instances_page(self._queries.instances(), _page_number(request), now), now)
+        return self._render(instances_page(self._queries.fleet(), _page_number(request), now), now)
 
     def _show_store(self, _request: Request) -> Response:
         report = self._queries.store_report()
@@ -172,31 +218,47 @@ class Dashboard:
         user = self._authorized_user(request, action, job)
         if user is None:
             raise HttpError(HTTPStatus.FORBIDDEN, "You do not have permission for this action. Nothing was changed.")
+        job_to_link = job if ACTIONS[action].page is None else None
         if not self._signer.verify(fields.get("token", ""), user):
-            raise HttpError(HTTPStatus.FORBIDDEN, "The form has expired. Reload the job page and try again.", job)
-        submission = Submission(job=job, actor=user, reason=fields.get("why", ""), fields=fields)
+            raise HttpError(HTTPStatus.FORBIDDEN, "The form has expired. Reload its page and try again.", job_to_link)
+        submission = Submission(
+            job=job,
+            actor=user,
+            reason=fields.get("why", ""),
+            fields=fields,
+            may_act_on=lambda other: self._authorized_user(request, action, other) is not None,
+        )
         try:
+            if action == "reschedule" and "preview" in fields:
+                return self._show_preview(request, submission)
             rerun = ACTIONS[action].perform(self._store, submission)
         except (ActionRejectedError, ConfigurationError, RunRefusedError) as error:
-            raise HttpError(HTTPStatus.CONFLICT, str(error), job) from error
+            raise HttpError(HTTPStatus.CONFLICT, str(error), job_to_link) from error
         return Response(HTTPStatus.SEE_OTHER, headers={"Location": self._url_after(action, job, rerun)})
+
+    def _show_preview(self, request: Request, submission: Submission) -> Response:
+        preview = preview_schedule(self._store, submission)
+        now = self._queries.now()
+        return self._render(preview_page(preview, submission, now, self._form_factory(request)(submission.job)), now)
 
     def _url_after(self, action: str, job: str, rerun: Run | None) -> str:
         """Return the page that shows the result of an action."""
+        if (page := ACTIONS[action].page) is not None:
+            return f"{page}?done={action}"
         if action in REMOVING_ACTIONS and not self._store.has_job(job):
             return f"./?done={action}"
         return f"{job_url(job) if rerun is None else run_url(job, rerun.slot)}&done={action}"
 
     def _authorized_user(self, request: Request, action: str, job: str) -> str | None:
         """Return the user's name if they may perform the action. Any false value from `authorize` denies it."""
-        if action in IMPLIED_ACTIONS and self._authorized_user(request, IMPLIED_ACTIONS[action], job) is None:
-            return None
-        user = self._authorize(request.environ, action, job) if self._authorize else None
-        if not user:
-            return None
-        if not isinstance(user, str):
-            raise ConfigurationError(f"authorize must return the user's name or None, got {user!r:.100}.")
-        return user
+        user = None
+        for permission in ACTIONS[action].permissions:
+            user = self._authorize(request.environ, permission, job) if self._authorize else None
+            if not user:
+                return None
+            if not isinstance(user, str):
+                raise ConfigurationError(f"authorize must return the user's name or None, got {user!r:.100}.")
+        return user or None
 
     def _store_unavailable(self, request: Request, error: StoreError) -> Response:
         is_action = request.method == "POST"
@@ -217,6 +279,12 @@ class Dashboard:
         return Response(status, render_document(page, self._store_label, now).encode("utf-8", "replace"))
 
 
+def _banner(request: Request, actions: Iterable[str]) -> Html | None:
+    """Return the confirmation of the action that redirected here, if it is one of those given."""
+    action = request.query.get("done", "")
+    return confirmation(action) if action in actions else None
+
+
 def _page_number(request: Request) -> int:
     return parse_int(request.query.get("page", "")) or 1
 
@@ -226,7 +294,8 @@ def _require_same_origin(request: Request) -> None:
         return
     _log.warning(
         "Rejected a dashboard action from origin %.200r at host %.200r. If you use a reverse proxy, make it forward "
-        "the original host and port in the Host or X-Forwarded-Host header.",
+        "the original host and port in the Host header. X-Forwarded-Host also works, unless the WSGI server removes it, "
+        "as waitress 3 does without trusted_proxy.",
         request.environ.get("HTTP_ORIGIN"),
         request.environ.get("HTTP_HOST"),
     )

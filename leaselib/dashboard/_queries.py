@@ -12,12 +12,17 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Generic, NamedTuple, TypeVar
 
+from leaselib._model.fleet import Fleet
 from leaselib._model.requests import GetRun
 from leaselib._model.views import AuditEntry, Run
+from leaselib._monitoring.definitions import read_fleet
 from leaselib._monitoring.display import current_runs
+from leaselib._monitoring.failures import failure_groups
+from leaselib._monitoring.handlers import HandlerSummary, handler_summaries
 from leaselib._monitoring.listing import COUNT_LIMIT, JOB_FILTERS, JobCount, JobFilter, JobListing
 from leaselib._monitoring.overview import overview, run_histories
 from leaselib._monitoring.store_clock import ClockReading, measure_s, read_clock
+from leaselib._monitoring.upcoming import UpcomingPage, upcoming_runs
 from leaselib._monitoring.views import JobView
 from leaselib._util import clock
 from leaselib._util.clock import to_ms
@@ -51,6 +56,21 @@ class Selection(NamedTuple):
     page_number: int = 1
 
 
+class UpcomingSelection(NamedTuple):
+    """The part of the upcoming runs that a viewer has asked for. `start` is a time as they typed it."""
+
+    handler: str = ""
+    start: str = ""
+    page_number: int = 1
+
+
+class HandlerList(NamedTuple):
+    """The handlers, and the instances that run their jobs."""
+
+    handlers: list[HandlerSummary]
+    fleet: Fleet
+
+
 @dataclass(frozen=True)
 class JobList:
     """One page of the jobs that match a selection.
@@ -63,6 +83,7 @@ class JobList:
         incomplete: Whether more jobs may match than the pages show.
         jobs: The jobs on this page.
         histories: Their recent runs.
+        fleet: The instances.
     """
 
     selection: Selection
@@ -72,6 +93,7 @@ class JobList:
     incomplete: bool
     jobs: list[JobView]
     histories: dict[str, tuple[Run, ...]]
+    fleet: Fleet
 
 
 @dataclass(frozen=True)
@@ -135,11 +157,25 @@ class Queries:
         self._store = store.read_only()
         self.instances = _CachedQuery(lambda: self._store.instances(timeout=TIMEOUT_S), ttl_ms=1000)
         self._listing = _CachedQuery(self._count_jobs, ttl_ms=0)  # Cached only while it is slow.
+        self.handlers = _CachedQuery(self._list_handlers, ttl_ms=0)
+        self.failure_report = _CachedQuery(lambda: failure_groups(self._new_listing()), ttl_ms=0)
         self._findings = _CachedQuery(lambda: self._store.diagnose(timeout=TIMEOUT_S), ttl_ms=30_000)
         self._histories: dict[str, _CachedHistory] = {}
 
     def now(self) -> datetime:
         return self._store.now(timeout=TIMEOUT_S)
+
+    def fleet(self) -> Fleet:
+        return read_fleet(self._store, self.instances(), TIMEOUT_S)
+
+    def upcoming(self, selection: UpcomingSelection, after: datetime | None) -> UpcomingPage:
+        return upcoming_runs(
+            self._new_listing(),
+            handler=check_name("handler", selection.handler) if selection.handler else None,
+            after_ms=None if after is None else to_ms(after),
+            offset=(selection.page_number - 1) * JOBS_PER_PAGE,
+            limit=JOBS_PER_PAGE,
+        )
 
     def audit_log(self) -> list[AuditEntry]:
         return self._store.audit_log(timeout=TIMEOUT_S)
@@ -154,7 +190,7 @@ class Queries:
         return job if job.versions or job.last or self._store.has_job(name, timeout=TIMEOUT_S) else None
 
     def similar_name(self, name: str) -> str | None:
-        listing = JobListing(self._store, self.instances(), TIMEOUT_S)
+        listing = self._new_listing()
         return closest_name(name, listing.page("all", "", 0, MAX_SUGGESTION_NAMES).names)
 
     def runs(self, job: str, limit: int = HISTORY_RUNS) -> tuple[Run, ...]:
@@ -197,6 +233,7 @@ class Queries:
             incomplete=page.truncated or (page.has_more and page_number == MAX_PAGES),
             jobs=jobs,
             histories=self._sparkline_histories(jobs),
+            fleet=listing.fleet,
         )
 
     def store_report(self) -> StoreReport:
@@ -205,8 +242,15 @@ class Queries:
             latency_ms=latency_s * 1000, clock=read_clock(self._store, TIMEOUT_S), findings=self._findings()
         )
 
+    def _new_listing(self) -> JobListing:
+        return JobListing(self._store, self.instances(), TIMEOUT_S)
+
+    def _list_handlers(self) -> HandlerList:
+        listing = self._new_listing()
+        return HandlerList(handler_summaries(listing), listing.fleet)
+
     def _count_jobs(self) -> tuple[JobListing, dict[JobFilter, JobCount]]:
-        listing = JobListing(self._store, self.instances(), TIMEOUT_S)
+        listing = self._new_listing()
         return listing, {job_filter: listing.count(job_filter) for job_filter in JOB_FILTERS}
 
     def _runs_at(self, job: str, slots: Iterable[datetime]) -> list[Run]:

@@ -7,7 +7,7 @@ from datetime import datetime
 
 from leaselib._model.views import AuditEntry
 from leaselib._util.formatting import format_iso
-from leaselib.dashboard._actions import ACTIONS
+from leaselib.dashboard._actions import HANDLER_PREFIX
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._views.components import (
     Row,
@@ -23,6 +23,17 @@ from leaselib.dashboard._views.layout import Page
 from leaselib.stores import ALL_JOBS
 
 COLUMNS = ("Time", "Actor", "Action", "Reason")
+PHRASES = {
+    "run": "ran",
+    "rerun": "reran",
+    "pause": "paused",
+    "resume": "resumed",
+    "reschedule": "rescheduled",
+    "cancel": "cancelled a run of",
+    "purge": "deleted the history of",
+    "delete": "deleted",
+    "import": "imported",
+}
 
 
 def audit_page(entries: Sequence[AuditEntry], now: datetime) -> Page:
@@ -40,12 +51,20 @@ def _row(entry: AuditEntry, now: datetime) -> Row:
 
 
 def _describe_action(entry: AuditEntry, now: datetime) -> Html:
-    phrase = ACTIONS[entry.action].audit_phrase if entry.action in ACTIONS else entry.action
-    detail = None
+    detail: str | None = None
     if entry.action == "reschedule":
         detail = f": {describe_schedule(entry.schedule)}" if entry.schedule else ": restored the schedule in code"
+        detail += f" (was {describe_schedule(entry.previous)})" if entry.previous else ""
     elif entry.action == "rerun" and entry.slot is not None:
         detail = join(": ", element("a", "view the original run", href=run_url(entry.job, entry.slot)))
     elif entry.until is not None:
         detail = join(", ending ", relative_time(entry.until, now))
-    return join(phrase, " ", "all jobs" if entry.job == ALL_JOBS else job_link(entry.job), detail)
+    return join(PHRASES.get(entry.action, entry.action), " ", _target(entry), detail)
+
+
+def _target(entry: AuditEntry) -> object:
+    if entry.job == ALL_JOBS:
+        return join("jobs (", element("bdi", entry.selection), ")") if entry.selection else "all jobs"
+    if entry.job.startswith(HANDLER_PREFIX) and entry.action in ("pause", "resume"):
+        return join("the handler ", element("bdi", entry.job.removeprefix(HANDLER_PREFIX)))
+    return job_link(entry.job)

@@ -7,7 +7,9 @@ from datetime import datetime
 from typing import NamedTuple
 from urllib.parse import urlencode
 
-from leaselib._model.views import Run
+from leaselib._model.fleet import Fleet
+from leaselib._model.views import Override, Run
+from leaselib._monitoring.conditions import RECENT_LOSS_MS
 from leaselib._monitoring.display import (
     lease_left_s,
     lease_state,
@@ -17,7 +19,7 @@ from leaselib._monitoring.overview import read_schedule
 from leaselib._monitoring.views import JobView
 from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_duration, format_iso
-from leaselib.dashboard._html import Html, element
+from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._views.graphics import badge
 from leaselib.schedules import explain_schedule
 
@@ -42,6 +44,29 @@ def empty_state(message: str) -> Html:
 
 def alert(key: str, *content: object) -> Html:
     return element("p", *content, class_="alert", data_key=key)
+
+
+def note(text: str) -> Html:
+    return element("p", text, class_="muted")
+
+
+def worker_summary(fleet: Fleet) -> str | None:
+    busy, total = fleet.workers
+    return f"{busy:,} of {pluralize(total, 'worker')} busy" if total else None
+
+
+def fleet_alerts(fleet: Fleet, now: datetime) -> list[Html]:
+    """Return the problems that concern all jobs."""
+    messages = fleet.warnings(to_ms(now))
+    busy, total = fleet.workers
+    if busy >= total > 0:
+        messages.append("Every worker is busy, so due jobs have to wait. If this lasts, add workers or instances.")
+    return [alert(message, message) for message in messages]
+
+
+def attribution(override: Override, now: datetime) -> Html:
+    reason = join(": “", element("bdi", override.reason), "”") if override.reason else None
+    return join("by ", element("bdi", override.actor), ", ", relative_time(override.since, now), reason)
 
 
 def text_block(text: str) -> Html:
@@ -104,6 +129,10 @@ def job_link(name: str) -> Html:
     return element("a", element("bdi", name), href=job_url(name))
 
 
+def handler_url(page: str, handler: str) -> str:
+    return f"{page}?{urlencode({'handler': handler}, errors='replace')}"
+
+
 def run_url(job: str, slot: datetime) -> str:
     return f"run?{urlencode({'job': job, 'slot': to_ms(slot)}, errors='replace')}"
 
@@ -151,15 +180,21 @@ def job_badges(job: JobView, now: datetime) -> list[Html]:
         badges.append(badge("failed", "last run failed"))
     if job.overdue_since:
         badges.append(badge("overdue", f"overdue {format_duration((now - job.overdue_since).total_seconds())}"))
+    if job.blocked_since or job.blocked_on:
+        badges.append(badge("warning", "blocked"))
+    if job.lost_at and to_ms(now) - to_ms(job.lost_at) <= RECENT_LOSS_MS and not job.missed:
+        badges.append(badge("warning", pluralize(sum(lost.count for lost in job.lost), "lost slot")))
+    if job.queued_reruns:
+        badges.append(badge("waiting", "rerun queued"))
     if job.paused:
-        badges.append(badge("paused"))
+        badges.append(badge("paused", "paused" if job.has_own_pause else "handler paused"))
     if job.rescheduled:
         badges.append(badge("rescheduled"))
     if job.definitions_differ:
         badges.append(badge("warning", "instances disagree"))
     if job.handler_missing:
         badges.append(badge("warning", "no instance has this handler"))
-    if job.finished and not job.missed:
+    if job.finished and not job.missed and not job.failed:
         badges.append(badge("finished"))
     if job.removed:
         badges.append(badge("stopped", "removed"))
@@ -198,3 +233,10 @@ def success_rate(job: JobView) -> str:
         class_="has-failures" if succeeded < finished else None,
         title=f"{succeeded} of the last {pluralize(finished, 'finished run')}",
     )
+
+
+def overdue_cause(job: JobView, *, details: bool) -> str | None:
+    """Return why the job is overdue. Without `details`, a cause that can name its arguments is not quoted."""
+    if job.overdue_cause and job.unrunnable and not details:
+        return "An instance with this handler cannot run this job."
+    return job.overdue_cause

@@ -1,11 +1,11 @@
-"""The action forms on the pages of a job and its runs.
+"""The action forms.
 
 During a deploy, a form may be submitted to a process of another release, so field names must not change.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from leaselib._model.views import Run
@@ -14,77 +14,104 @@ from leaselib._monitoring.views import JobView
 from leaselib._util.clock import to_ms
 from leaselib.dashboard._actions import ACTIONS, PAUSE_HOURS
 from leaselib.dashboard._html import Html, element
-from leaselib.schedules import Cron
+from leaselib.dashboard._views.components import note
+from leaselib.schedules import At, Cron
 from leaselib.stores import MAX_REASON_LENGTH
 
 SCHEDULE_LABEL = "Schedule, such as “every 5 min” or “0 6 * * 1-5 Europe/Paris”."
+TIME_LABEL = "New time, such as “in 2h” or “tomorrow 09:00 Europe/Paris”."
 RESET_HINT = "Leave empty to use the schedule in code."
+EXTRA_RUN_NOTE = "This is an extra run: the one-off will still run at its time. To run it only once, use “Move to now”."
 
 
 @dataclass(frozen=True)
-class JobForms:
-    """Renders the forms that one user may submit for one job."""
+class Forms:
+    """Renders the forms that one user may submit for one target: a job, a handler or all jobs."""
 
-    job: JobView
-    tokens: Mapping[str, str]  # A CSRF token for each permitted action.
+    target: str
+    token_for: Callable[[str], str | None]  # Returns a CSRF token if the user may perform the action.
     completed_action: str  # The action that redirected to this page, if any.
 
+    def allows(self, name: str) -> bool:
+        return name in ACTIONS and self.token_for(name) is not None
+
     def confirmation(self) -> Html | None:
-        return confirmation(self.completed_action) if self.completed_action in self.tokens else None
+        return confirmation(self.completed_action) if self.allows(self.completed_action) else None
+
+    def form(self, name: str, *fields: Html | None, title: str = "", button: Html | None = None) -> Html | None:
+        """Return a form if the action is permitted. It starts collapsed, so that no single click changes anything."""
+        form = self.bare_form(name, *fields, button=button)
+        if form is None:
+            return None
+        summary = element("summary", title or ACTIONS[name].title)
+        return element("details", summary, form, class_=f"act {name}", name="action", data_key=name)
+
+    def bare_form(self, name: str, *fields: Html | None, reason: str = "", button: Html | None = None) -> Html | None:
+        token = self.token_for(name)
+        if token is None:
+            return None
+        why = element("input", name="why", value=reason or None, maxlength=MAX_REASON_LENGTH, autocomplete="off")
+        return element(
+            "form",
+            hidden("act", name),
+            hidden("job", self.target),
+            hidden("token", token),
+            *fields,
+            _labelled("Reason for the audit log (optional)", why),
+            button or element("button", ACTIONS[name].button),
+            method="post",
+            action="act",
+        )
+
+
+@dataclass(frozen=True)
+class JobForms(Forms):
+    """The forms on the pages of a job and its runs."""
+
+    job: JobView
 
     def toolbar(self) -> Html | None:
         """Return the forms that apply to the whole job."""
-        if self.job.removed:
-            return _toolbar(self._form("purge"))
-        missed = self.job.skipped if self.job.missed else None
-        return _toolbar(
-            self._form("run"),
-            None if missed is None else self._form("rerun", _hidden("slot", to_ms(missed.slot))),
-            self._form("resume") if self.job.paused else self._form("pause", _duration_field()),
-            self._form("reschedule", _schedule_field(self.job)),
-            self._form("purge"),
-            None if self.job.handler is None else self._form("delete"),
+        job = self.job
+        resume = self.form("resume") if job.has_own_pause else None
+        if job.removed:
+            return toolbar(resume, self.form("purge"))
+        missed = job.skipped if job.missed and not job.lost else None
+        preview = element("button", "Preview the next runs", name="preview", value="1")
+        return toolbar(
+            self.form("run", note(EXTRA_RUN_NOTE) if job.waiting_one_off else None),
+            self._move_form() if job.waiting_one_off else None,
+            None if missed is None else self.form("rerun", hidden("slot", to_ms(missed.slot))),
+            self.form("rerun_lost") if job.lost else None,
+            resume if job.has_own_pause else self.form("pause", duration_field()),
+            self.form("reschedule", _schedule_field(job), button=preview),
+            self.form("purge"),
+            None if job.handler is None else self.form("delete"),
         )
 
     def run_toolbar(self, run: Run) -> Html | None:
         """Return the forms that apply to a finished run."""
-        return None if self.job.removed else _toolbar(self._form("rerun", _hidden("slot", to_ms(run.slot))))
+        return None if self.job.removed else toolbar(self.form("rerun", hidden("slot", to_ms(run.slot))))
 
     def cancel_form(self, run: Run) -> Html | None:
-        return self._form("cancel", _hidden("slot", to_ms(run.slot)))
+        return self.form("cancel", hidden("slot", to_ms(run.slot)))
 
-    def _form(self, name: str, *fields: Html) -> Html | None:
-        """Return a form if the action is permitted. It starts collapsed, so that no single click changes anything."""
-        if name not in self.tokens:
-            return None
-        action = ACTIONS[name]
-        reason = element("input", name="why", maxlength=MAX_REASON_LENGTH, autocomplete="off")
-        form = element(
-            "form",
-            _hidden("act", name),
-            _hidden("job", self.job.name),
-            _hidden("token", self.tokens[name]),
-            *fields,
-            _labelled("Reason for the audit log (optional)", reason),
-            element("button", action.button),
-            method="post",
-            action="act",
-        )
-        summary = element("summary", action.title)
-        return element("details", summary, form, class_=f"act {name}", name="action", data_key=name)
+    def _move_form(self) -> Html | None:
+        timing = "when its pause ends" if self.job.paused else "now"
+        return self.form("move", note(f"The one-off runs {timing} instead of at its time."))
 
 
 def confirmation(action: str) -> Html:
     return element("p", ACTIONS[action].confirmation, class_="confirmation", role="status", data_key="confirmation")
 
 
-def _toolbar(*forms: Html | None) -> Html | None:
+def toolbar(*forms: Html | None) -> Html | None:
     if not any(forms):
         return None
     return element("section", *forms, class_="actions", aria_label="Actions", data_key="actions")
 
 
-def _duration_field() -> Html:
+def duration_field() -> Html:
     options = [element("option", label, value=hours) for hours, label in PAUSE_HOURS.items()]
     return _labelled("Duration", element("select", *options, name="hours"))
 
@@ -98,10 +125,11 @@ def _schedule_field(job: JobView) -> Html:
     elif schedule is not None:
         value = schedule.describe()
     control = element("input", name="schedule", value=value, autocomplete="off", spellcheck="false")
-    return _labelled(SCHEDULE_LABEL if job.handler else f"{SCHEDULE_LABEL} {RESET_HINT}", control)
+    label = TIME_LABEL if isinstance(schedule, At) else SCHEDULE_LABEL
+    return _labelled(label if job.handler else f"{label} {RESET_HINT}", control)
 
 
-def _hidden(name: str, value: object) -> Html:
+def hidden(name: str, value: object) -> Html:
     return element("input", type="hidden", name=name, value=value)
 
 

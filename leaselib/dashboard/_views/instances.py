@@ -6,6 +6,7 @@ import math
 from collections.abc import Sequence
 from datetime import datetime
 
+from leaselib._model.fleet import Fleet
 from leaselib._model.views import Instance
 from leaselib._util.formatting import format_iso
 from leaselib.dashboard._html import Html, element, join
@@ -13,11 +14,13 @@ from leaselib.dashboard._views import graphics
 from leaselib.dashboard._views.components import (
     Row,
     empty_state,
+    fleet_alerts,
     heading,
     pager,
     relative_time,
     runner_name,
     table,
+    worker_summary,
 )
 from leaselib.dashboard._views.layout import Page
 
@@ -27,9 +30,9 @@ INSTANCES_PER_PAGE = 50
 MAX_NAMED_HANDLERS = 5
 
 
-def instances_page(instances: Sequence[Instance], page_number: int, now: datetime) -> Page:
+def instances_page(fleet: Fleet, page_number: int, now: datetime) -> Page:
     # The order must not depend on the latest report, or instances would move between pages.
-    ordered = sorted(instances, key=lambda instance: (instance.alive, instance.since, instance.name), reverse=True)
+    ordered = sorted(fleet.instances, key=lambda one: (one.alive, one.since, one.name), reverse=True)
     page_count = max(1, math.ceil(len(ordered) / INSTANCES_PER_PAGE))
     page_number = min(page_number, page_count)
     start = (page_number - 1) * INSTANCES_PER_PAGE
@@ -39,7 +42,8 @@ def instances_page(instances: Sequence[Instance], page_number: int, now: datetim
     else:
         body = empty_state("No instances yet. Instances appear here when a scheduler starts.")
     content = join(
-        heading("Instances", count=f"{sum(instance.alive for instance in instances):,} running"),
+        heading("Instances", count=", ".join(filter(None, [f"{len(fleet.running):,} running", worker_summary(fleet)]))),
+        *fleet_alerts(fleet, now),
         body,
         pager(
             f"Page {page_number:,} of {page_count:,}",
@@ -59,11 +63,20 @@ def _row(instance: Instance, newest: Instance, now: datetime) -> Row:
         graphics.badge("ok", "up") if instance.alive else graphics.badge("stopped", "down"),
         relative_time(instance.since, now),
         relative_time(instance.seen, now),
-        instance.workers,
+        _workers(instance),
         join(f"{instance.job_count:,}", _handlers(instance.handlers), warning),
-        instance.version,
+        join(instance.version, None if instance.supported else element("small", "too old to share this store")),
     ]
     return Row(key=f"{format_iso(instance.since)} {instance.name}", cells=cells)
+
+
+def _workers(instance: Instance) -> Html:
+    busy = instance.busy_workers
+    if not instance.alive or busy is None:
+        return join(instance.workers)
+    label = f"{busy:,} of {instance.workers:,} busy"
+    blocked = element("small", "Hung: ", element("bdi", ", ".join(instance.blocked))) if instance.blocked else None
+    return join(graphics.badge("warning", label) if busy >= instance.workers else label, blocked)
 
 
 def _handlers(names: Sequence[str]) -> Html | None:
@@ -75,12 +88,6 @@ def _handlers(names: Sequence[str]) -> Html | None:
 
 def _definitions_differ(first: Instance, second: Instance) -> bool:
     """Return whether two instances share jobs but define them differently, without reading any job."""
-    if first.report and second.report and (first.report.group or second.report.group):
-        related = (
-            first.report.group in second.report.related_groups or second.report.group in first.report.related_groups
-        )
-        return related and first.report.group != second.report.group
-    if first.jobs is second.jobs:  # Instances of older releases with identical jobs share one mapping.
+    if first.report is None or second.report is None or first.report.group == second.report.group:
         return False
-    shared_jobs = first.jobs.keys() & second.jobs.keys()
-    return any(first.jobs[job] != second.jobs[job] for job in shared_jobs)
+    return first.report.group in second.report.related_groups or second.report.group in first.report.related_groups

@@ -8,20 +8,22 @@ from contextlib import suppress
 from datetime import datetime
 from typing import NamedTuple
 
-from leaselib._model.views import Override, Run
+from leaselib._model.views import Run
 from leaselib._monitoring.display import (
+    SKIP_REASONS,
     lease_left_s,
     lease_state,
     pluralize,
 )
 from leaselib._monitoring.overview import read_schedule
-from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
+from leaselib._monitoring.views import JobDefinition, JobView, LostSlotsView, ProgressView
 from leaselib._util.formatting import format_duration, format_iso
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._queries import SPARKLINE_RUNS
 from leaselib.dashboard._views import graphics
 from leaselib.dashboard._views.components import (
     alert,
+    attribution,
     definition_list,
     describe_schedule,
     empty_state,
@@ -31,6 +33,7 @@ from leaselib.dashboard._views.components import (
     heading,
     job_badges,
     job_url,
+    overdue_cause,
     relative_time,
     run_badge,
     run_link,
@@ -60,7 +63,7 @@ def job_page(job: JobView, history: History, now: datetime, forms: JobForms, *, 
     content = join(
         forms.confirmation(),
         heading(element("bdi", job.name), *job_badges(job, now)),
-        *_alerts(job, details=details),
+        *_alerts(job, now, details=details),
         element("section", *active, aria_label="Active runs", data_key="active") if active else None,
         definition_list(_summary(job, history, now, details=details)),
         forms.toolbar(),
@@ -70,7 +73,7 @@ def job_page(job: JobView, history: History, now: datetime, forms: JobForms, *, 
     return Page(title=job.name, tab="./", content=content)
 
 
-def _alerts(job: JobView, *, details: bool) -> Iterator[Html]:
+def _alerts(job: JobView, now: datetime, *, details: bool) -> Iterator[Html]:
     if job.error:
         yield alert("unreadable", "Cannot read this job's records. ", job.error if details else None)
     if job.definitions_differ:
@@ -79,6 +82,16 @@ def _alerts(job: JobView, *, details: bool) -> Iterator[Html]:
             "Running instances define this job differently; see the definitions below. Unless a deploy is in "
             "progress, make them match, or give unrelated jobs their own names or namespaces.",
         )
+    if job.blocked_since:
+        yield alert(
+            "blocked",
+            "This job is blocked: one run has kept every slot from starting, the first of them ",
+            relative_time(job.blocked_since, now),
+            ". If the run hangs, cancel it or restart its instance, and set max_runtime.",
+        )
+    if job.blocked_on:
+        where = element("bdi", ", ".join(job.blocked_on))
+        yield alert("hung", "This job is blocked on ", where, ", because too many of its calls are hung there.")
     if job.handler_missing:
         handler = element("bdi", job.handler)
         yield alert("handler", "This job cannot run until an instance registers the handler “", handler, "”.")
@@ -132,21 +145,19 @@ def _format_amount(amount: float) -> str:
 
 
 def _summary(job: JobView, history: History, now: datetime, *, details: bool) -> Iterator[tuple[str, object]]:
-    override = join("; set ", _attribution(job.rescheduled, now)) if job.rescheduled else None
+    override = join("; set ", attribution(job.rescheduled, now)) if job.rescheduled else None
     yield "Schedule", join(element("strong", describe_schedule(job.schedule)), override)
     if job.handler is not None:
-        yield "Handler", element("bdi", job.handler)
+        paused = join("; paused ", attribution(job.handler_paused, now)) if job.handler_paused else None
+        yield "Handler", join(element("a", element("bdi", job.handler), href="handlers"), paused)
     if details and job.kwargs:
         yield "Arguments", text_block(json.dumps(job.kwargs, ensure_ascii=False))
-    if job.paused:
+    if job.paused and job.has_own_pause:
         end = join("; resumes ", relative_time(job.paused.until, now)) if job.paused.until else None
-        yield "Paused", join(_attribution(job.paused, now), end)
+        yield "Paused", join(attribution(job.paused, now), end)
     if slots := _upcoming_slots(job):
         yield "Next runs", element("ul", *(element("li", relative_time(slot, now)) for slot in slots), class_="slots")
-    if job.overdue:
-        yield "Overdue", join("The run due ", relative_time(job.overdue, now), " did not start.")
-    if job.missed and job.skipped:
-        yield "Missed", join("The run due ", relative_time(job.skipped.slot, now), " did not start within its limit.")
+    yield from _missing_runs(job, now, details=details)
     if job.expires:
         yield "Kept until", relative_time(job.expires, now)
     if history.failures:
@@ -160,9 +171,21 @@ def _summary(job: JobView, history: History, now: datetime, *, details: bool) ->
         yield "Defined as", _definition(definition, name_instances=job.definitions_differ)
 
 
-def _attribution(override: Override, now: datetime) -> Html:
-    reason = join(": “", element("bdi", override.reason), "”") if override.reason else None
-    return join("by ", element("bdi", override.actor), ", ", relative_time(override.since, now), reason)
+def _missing_runs(job: JobView, now: datetime, *, details: bool) -> Iterator[tuple[str, object]]:
+    if job.overdue:
+        cause = overdue_cause(job, details=details)
+        yield "Overdue", join("The run due ", relative_time(job.overdue, now), " did not start. ", cause)
+    if job.missed and job.skipped:
+        yield "Missed", join("The run due ", relative_time(job.skipped.slot, now), " did not start within its limit.")
+    if job.lost:
+        yield "Lost slots", element("ul", *(_lost_slots(lost, now) for lost in job.lost), class_="lines")
+
+
+def _lost_slots(lost: LostSlotsView, now: datetime) -> Html:
+    slots = relative_time(lost.first, now)
+    if lost.count > 1:
+        slots = join(f"{lost.count:,} slots from ", slots, " to ", relative_time(lost.last, now))
+    return element("li", slots, f": {SKIP_REASONS.get(lost.reason, lost.reason)}")
 
 
 def _upcoming_slots(job: JobView) -> list[datetime]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from urllib.parse import urlencode
 
@@ -18,56 +18,66 @@ from leaselib.dashboard._views.components import (
     empty_state,
     filter_bar,
     filter_link,
+    fleet_alerts,
     heading,
     job_badges,
     job_link,
     live_run,
+    note,
+    overdue_cause,
     pager,
     relative_time,
     run_url,
     runner_name,
     success_rate,
     table,
+    worker_summary,
 )
 from leaselib.dashboard._views.layout import Page
 
 COLUMNS = ("Job", "State", "Next run", "Recent runs", "Success rate", "Runner")
 
-TROUBLE_FILTERS = ("failed", "overdue")
+FILTER_CLASSES = {"failed": "failed", "overdue": "overdue", "lost": "overdue", "blocked": "overdue"}
+"""How each filter that finds trouble is highlighted."""
+FILTER_LABELS = {"lost": "Lost slots", "code": "In code"}
+FILTER_SUBJECTS = {"all": "jobs", "lost": "jobs with recently lost slots", "code": "jobs in code"}
 
 
-def jobs_page(listing: JobList, now: datetime, confirmation: Html | None) -> Page:
+def jobs_page(listing: JobList, now: datetime, confirmation: Html | None, *, details: bool) -> Page:
     selection = listing.selection
-    rows = [_row(job, listing.histories.get(job.name, ()), now) for job in listing.jobs]
+    rows = [_row(job, listing.histories.get(job.name, ()), now, details=details) for job in listing.jobs]
     notice = "Only some of the jobs were examined. Search for a job's full name under All to find it."
     content = join(
         confirmation,
-        heading("Jobs", _search_form(selection)),
+        heading("Jobs", _search_form(selection), count=worker_summary(listing.fleet)),
+        *fleet_alerts(listing.fleet, now),
         filter_bar("Job filters", [_filter_link(listing, job_filter) for job_filter in listing.counts]),
         table("Jobs", COLUMNS, rows, "jobs") if rows else empty_state(_empty_message(selection)),
-        element("p", notice, class_="muted") if listing.incomplete else None,
+        note(notice) if listing.incomplete else None,
         _pagination(listing),
     )
     return Page(title="Jobs", tab="./", content=content)
 
 
 def _empty_message(selection: Selection) -> str:
-    kind = "" if selection.job_filter == "all" else f"{selection.job_filter} "
+    subject = FILTER_SUBJECTS.get(selection.job_filter, f"{selection.job_filter} jobs")
     if selection.page_number > 1:
-        return f"There are no more {kind}jobs."
+        return f"There are no more {subject}."
     if selection.search:
-        return f"No {kind}jobs match your search."
-    return f"No {kind}jobs." if kind else "No jobs yet. Jobs appear here when a scheduler starts."
+        return f"No {subject} match your search."
+    if selection.job_filter == "all":
+        return "No jobs yet. Jobs appear here when a scheduler starts."
+    return f"No {subject}."
 
 
 def _filter_link(listing: JobList, job_filter: JobFilter) -> Html:
     count = listing.counts[job_filter]
     return filter_link(
-        job_filter.capitalize(),
+        FILTER_LABELS.get(job_filter, job_filter.capitalize()),
         count,
         _list_url(Selection(job_filter, listing.selection.search)),
         selected=job_filter == listing.selection.job_filter,
-        css_class=job_filter if job_filter in TROUBLE_FILTERS and count.value else None,
+        css_class=FILTER_CLASSES.get(job_filter) if count.value else None,
     )
 
 
@@ -85,13 +95,14 @@ def _search_form(selection: Selection) -> Html:
     )
 
 
-def _row(job: JobView, history: Sequence[Run], now: datetime) -> Row:
+def _row(job: JobView, history: Sequence[Run], now: datetime, *, details: bool) -> Row:
     running = live_run(job, now)
     latest = running or job.last
     handler = None if job.handler is None else join("; handler ", element("bdi", job.handler))
+    lease = graphics.lease_bar(running, now) if running else None
     cells = [
         join(job_link(job.name), element("small", describe_schedule(job.schedule), handler)),
-        join(*job_badges(job, now), _failure_link(job), graphics.lease_bar(running, now) if running else None),
+        join(*job_badges(job, now), *_trouble(job, details=details), lease),
         _next_run(job, now),
         graphics.sparkline(history, now),
         success_rate(job),
@@ -100,10 +111,13 @@ def _row(job: JobView, history: Sequence[Run], now: datetime) -> Row:
     return Row(key=job.name, cells=cells)
 
 
-def _failure_link(job: JobView) -> Html | None:
-    if not job.failed or job.missed or not job.failures:
-        return None
-    return element("small", element("a", "View the failure", href=run_url(job.name, job.failures[0])))
+def _trouble(job: JobView, *, details: bool) -> Iterator[Html]:
+    if details and job.last_error:
+        yield element("small", element("bdi", job.last_error))
+    if job.failed and job.failures and not job.missed:
+        yield element("small", element("a", "View the failure", href=run_url(job.name, job.failures[0])))
+    if cause := overdue_cause(job, details=details):
+        yield element("small", cause)
 
 
 def _next_run(job: JobView, now: datetime) -> str | None:

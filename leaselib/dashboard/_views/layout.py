@@ -11,7 +11,15 @@ from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._views.components import absolute_time, empty_state, heading, job_url
 from leaselib.dashboard._views.graphics import logo
 
-TABS = {"./": "Jobs", "instances": "Instances", "store": "Store", "audit": "Audit log"}
+TABS = {
+    "./": "Jobs",
+    "handlers": "Handlers",
+    "upcoming": "Upcoming",
+    "failures": "Failures",
+    "instances": "Instances",
+    "store": "Store",
+    "audit": "Audit log",
+}
 
 
 @dataclass(frozen=True)

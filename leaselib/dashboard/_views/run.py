@@ -17,6 +17,7 @@ from leaselib.dashboard._views.components import (
     definition_list,
     heading,
     job_link,
+    note,
     relative_time,
     run_badge,
     run_link,
@@ -48,7 +49,7 @@ def run_page(report: RunReport, now: datetime, forms: JobForms, *, details: bool
             "Attempts",
             table("Attempts", ATTEMPT_COLUMNS, [_attempt_row(attempt, now) for attempt in run.attempts], "attempts"),
         ),
-        *(_output(run, now) if details else [_note("This dashboard hides errors, tracebacks, logs and results.")]),
+        *(_output(run, now) if details else [note("This dashboard hides errors, tracebacks, logs and results.")]),
     )
     return Page(title=f"Run of {run.job}", tab="./", content=content)
 
@@ -102,7 +103,7 @@ def _output(run: Run, now: datetime) -> Iterator[Html]:
         rows = [_log_row(index, entry, now) for index, entry in enumerate(run.logs)]
         yield _section("Logs", table("Logs", LOG_COLUMNS, rows, "logs"))
     elif run.status != "running":
-        yield _section("Logs", _note("No logs were stored. The log_tail option keeps a handler's last log records."))
+        yield _section("Logs", note("No logs were stored. The log_tail option keeps a handler's last log records."))
 
 
 def _log_row(index: int, entry: LogEntry, now: datetime) -> Row:
@@ -113,7 +114,3 @@ def _log_row(index: int, entry: LogEntry, now: datetime) -> Row:
 
 def _section(title: str, content: Html) -> Html:
     return element("section", element("h2", title), content, class_="run-section", data_key=title)
-
-
-def _note(text: str) -> Html:
-    return element("p", text, class_="muted")

@@ -1,0 +1,89 @@
+"""Stored jobs by handler."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import datetime
+
+from leaselib._monitoring.handlers import HandlerSummary
+from leaselib._monitoring.listing import JobCount
+from leaselib._util.formatting import format_duration
+from leaselib.dashboard._actions import HANDLER_PREFIX
+from leaselib.dashboard._html import Html, element, join
+from leaselib.dashboard._queries import HandlerList
+from leaselib.dashboard._views.components import (
+    Row,
+    attribution,
+    empty_state,
+    fleet_alerts,
+    handler_url,
+    heading,
+    note,
+    relative_time,
+    table,
+    worker_summary,
+)
+from leaselib.dashboard._views.forms import Forms, duration_field
+from leaselib.dashboard._views.graphics import badge
+from leaselib.dashboard._views.layout import Page
+
+COLUMNS = ("Handler", "State", "Waiting", "Due now", "Oldest due", "Running", "Failed", "Actions")
+PAUSE_NOTE = "One-offs wait and recurring slots are skipped, also for jobs that are created during the pause."
+
+
+def handlers_page(
+    listing: HandlerList, now: datetime, forms_for: Callable[[str], Forms], confirmation: Html | None
+) -> Page:
+    handlers = listing.handlers
+    forms = [_form(handler, forms_for(HANDLER_PREFIX + handler.name)) for handler in handlers]
+    columns = COLUMNS if any(forms) else COLUMNS[:-1]
+    rows = [
+        Row(key=handler.name, cells=[*_cells(handler, now), form][: len(columns)])
+        for handler, form in zip(handlers, forms, strict=True)
+    ]
+    is_capped = any(count.capped for one in handlers for count in (one.waiting, one.running, one.failed))
+    empty = "No handlers yet. A handler is a function that runs stored jobs."
+    content = join(
+        confirmation,
+        heading("Handlers", count=worker_summary(listing.fleet)),
+        *fleet_alerts(listing.fleet, now),
+        table("Handlers", columns, rows, "handlers") if rows else empty_state(empty),
+        note("Counting stopped early where a figure ends in +, so there may be more.") if is_capped else None,
+    )
+    return Page(title="Handlers", tab="handlers", content=content)
+
+
+def _cells(handler: HandlerSummary, now: datetime) -> list[object]:
+    age = None if handler.oldest_due is None else format_duration((now - handler.oldest_due).total_seconds())
+    return [
+        element("bdi", handler.name),
+        _state(handler, now),
+        _count_link(handler.waiting, handler_url("upcoming", handler.name), f"waiting jobs of {handler.name}"),
+        handler.due,
+        age or "–",
+        handler.running,
+        _count_link(handler.failed, handler_url("failures", handler.name), f"failed jobs of {handler.name}"),
+    ]
+
+
+def _count_link(count: JobCount, url: str, subject: str) -> object:
+    return element("a", count, href=url, aria_label=f"{count} {subject}") if count.value else count
+
+
+def _state(handler: HandlerSummary, now: datetime) -> Html:
+    parts = []
+    if handler.paused:
+        end = join("; resumes ", relative_time(handler.paused.until, now)) if handler.paused.until else None
+        parts += [badge("paused"), element("small", attribution(handler.paused, now), end)]
+    if not handler.instances:
+        parts.append(badge("warning", "no instance has this handler"))
+    if handler.blocked_on:
+        where = element("bdi", ", ".join(handler.blocked_on))
+        parts += [badge("warning", "blocked"), element("small", "Too many calls are hung on ", where)]
+    return join(*parts) if parts else badge("ok", "active")
+
+
+def _form(handler: HandlerSummary, forms: Forms) -> Html | None:
+    if handler.paused:
+        return forms.form("resume_handler")
+    return forms.form("pause_handler", note(PAUSE_NOTE), duration_field())

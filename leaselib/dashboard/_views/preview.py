@@ -1,0 +1,45 @@
+"""The page on which an operator checks a new schedule before saving it."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from leaselib._operations.rescheduling import SchedulePreview
+from leaselib.dashboard._actions import Submission
+from leaselib.dashboard._html import element, join
+from leaselib.dashboard._views.components import (
+    alert,
+    definition_list,
+    describe_schedule,
+    heading,
+    job_link,
+    job_url,
+    relative_time,
+)
+from leaselib.dashboard._views.forms import Forms, hidden
+from leaselib.dashboard._views.layout import Page
+
+
+def preview_page(preview: SchedulePreview, submission: Submission, now: datetime, forms: Forms) -> Page:
+    """Render a change. Its form submits the previewed schedule, so that a time such as `2h` does not move again."""
+    is_reset = not submission.fields.get("schedule", "").strip()
+    slots = [element("li", relative_time(slot, now)) for slot in preview.next_runs]
+    summary = [
+        ("Current", describe_schedule(preview.old)),
+        ("New", element("strong", describe_schedule(preview.new))),
+        ("Next runs", element("ul", *slots, class_="slots") if slots else "unknown"),
+    ]
+    warning = None
+    if preview.was_one_off and not preview.is_one_off:
+        warning = alert("kind", "This job was to run once. After this change it repeats.")
+    elif preview.is_one_off and not preview.was_one_off:
+        warning = alert("kind", "After this change the job runs once and no longer repeats.")
+    form = forms.bare_form("reschedule", hidden("schedule", "" if is_reset else preview.new), reason=submission.reason)
+    content = join(
+        heading(join("Change the schedule of ", job_link(submission.job))),
+        warning,
+        definition_list(summary),
+        element("div", form, class_="act confirm"),
+        element("p", "Nothing has been changed yet. ", element("a", "Back to the job", href=job_url(submission.job))),
+    )
+    return Page(title="Change schedule", tab="./", content=content)

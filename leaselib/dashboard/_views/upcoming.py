@@ -1,0 +1,71 @@
+"""The next run of each job, in time order."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from urllib.parse import urlencode
+
+from leaselib._monitoring.listing import SAMPLE_LIMIT
+from leaselib._monitoring.upcoming import UpcomingPage, UpcomingRun
+from leaselib.dashboard._html import Html, element, join
+from leaselib.dashboard._queries import MAX_PAGES, UpcomingSelection
+from leaselib.dashboard._views.components import (
+    Row,
+    describe_schedule,
+    empty_state,
+    handler_url,
+    heading,
+    job_link,
+    note,
+    pager,
+    relative_time,
+    table,
+)
+from leaselib.dashboard._views.layout import Page
+
+COLUMNS = ("Job", "Next run", "Handler", "Schedule")
+
+
+def upcoming_page(selection: UpcomingSelection, page: UpcomingPage, now: datetime) -> Page:
+    number = selection.page_number
+    title = join("Queue of ", element("bdi", selection.handler)) if selection.handler else "Upcoming runs"
+    rows = [_row(run, now) for run in page.runs]
+    is_last_page = number >= MAX_PAGES
+    content = join(
+        heading(title, _start_form(selection)),
+        table("Upcoming runs", COLUMNS, rows, "upcoming") if rows else empty_state("No runs are scheduled."),
+        None if selection.handler else note("Jobs that are already due are counted under Handlers."),
+        note(f"Only the first {SAMPLE_LIMIT:,} jobs in code were considered.") if page.truncated else None,
+        note("More runs follow. Enter a later start to see them.") if page.has_more and is_last_page else None,
+        pager(
+            f"Page {number:,}",
+            _url(selection._replace(page_number=number - 1)) if number > 1 else None,
+            _url(selection._replace(page_number=number + 1)) if page.has_more and not is_last_page else None,
+        ),
+    )
+    return Page(title="Upcoming runs", tab="upcoming", content=content)
+
+
+def _start_form(selection: UpcomingSelection) -> Html:
+    field = element("input", id="from", name="from", value=selection.start, placeholder="2h, or tomorrow 09:00 UTC")
+    return element(
+        "form",
+        element("label", "From", for_="from"),
+        field,
+        element("button", "Show"),
+        element("input", type="hidden", name="handler", value=selection.handler) if selection.handler else None,
+        method="get",
+        action="upcoming",
+    )
+
+
+def _row(run: UpcomingRun, now: datetime) -> Row:
+    handler = element("span", "in code", class_="muted")
+    if run.handler is not None:
+        handler = element("a", element("bdi", run.handler), href=handler_url("upcoming", run.handler))
+    return Row(run.job, [job_link(run.job), relative_time(run.at, now), handler, describe_schedule(run.schedule)])
+
+
+def _url(selection: UpcomingSelection) -> str:
+    fields = zip(("handler", "from", "page"), selection, UpcomingSelection(), strict=True)
+    return f"upcoming?{urlencode({name: value for name, value, default in fields if value != default})}"
