@@ -60,7 +60,7 @@ class Fleet:
 
     def paused_handlers(self, now_ms: int) -> dict[str, Pause]:
         """Return the active pause of each paused handler."""
-        return {name: pause for name, pause in self.handler_pauses.items() if is_active(pause, now_ms)}
+        return {name: pause for name, pause in self.handler_pauses.items() if pause.is_active(now_ms)}
 
     def with_holder(self, holder: str) -> list[Instance]:
         """Return the instances that a holder stands for."""
@@ -114,11 +114,6 @@ class Fleet:
                     f"jobs: {_names(unaware)}. Stop or upgrade them."
                 )
         return messages
-
-
-def is_active(pause: Pause | None, now_ms: int) -> bool:
-    """Return whether a pause is in force."""
-    return pause is not None and not pause.is_resume and pause.covers(now_ms)
 
 
 def count_workers(instances: list[Instance]) -> WorkerCount:

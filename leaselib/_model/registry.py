@@ -158,6 +158,6 @@ def dropped(metadata: JobMetadata, now_ms: int) -> dict[str, object]:
     end it. The update must therefore expect the pause that it was planned with.
     """
     pause = pause_of(metadata)
-    if "removed" in metadata or (pause is not None and not pause.is_resume and pause.covers(now_ms)):
+    if "removed" in metadata or (pause is not None and pause.is_active(now_ms)):
         return {}
     return {"removed": now_ms, "expires": now_ms + DROPPED_JOB_RETENTION_MS}

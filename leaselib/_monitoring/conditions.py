@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from leaselib._model.fleet import is_active
 from leaselib._model.records import JobState, Record
 from leaselib._model.rules import horizon_ms
 from leaselib._monitoring.definitions import DefinedJob
@@ -122,9 +121,15 @@ def override_changed_ms(job: DefinedJob) -> int:
 
 
 def is_paused(job: DefinedJob, now_ms: int) -> bool:
-    """Return whether a pause of the job is active, or one of its handler while the job has a slot to come."""
-    is_held = is_active(job.handler_pause, now_ms) and job.state.facts.due_ms is not None
-    return is_held or is_active(job.state.facts.pause, now_ms)
+    """Return whether the job's own pause or that of its handler holds it."""
+    pause = job.state.facts.pause
+    return (pause is not None and pause.is_active(now_ms)) or is_held_by_handler(job, now_ms)
+
+
+def is_held_by_handler(job: DefinedJob, now_ms: int) -> bool:
+    """Return whether the job has a slot to come and its handler is paused."""
+    has_slot = job.state.facts.due_ms is not None
+    return has_slot and job.handler_pause is not None and job.handler_pause.is_active(now_ms)
 
 
 def next_slot_ms(job: DefinedJob, now_ms: int) -> int | None:
@@ -135,7 +140,7 @@ def next_slot_ms(job: DefinedJob, now_ms: int) -> int | None:
     for pause in job.pauses:
         if pause.until_ms is None:
             return None
-        if is_active(pause, now_ms):
+        if pause.is_active(now_ms):
             after_ms = max(after_ms, pause.until_ms - 1)  # A slot exactly at the end of the pause runs.
     due_ms = job.state.facts.due_ms
     if is_waiting_one_off(job):

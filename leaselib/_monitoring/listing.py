@@ -177,12 +177,14 @@ class JobListing:
 
     def _needs_verification(self, job_filter: JobFilter) -> bool:
         """Return whether the filter's indexes only supply candidates."""
-        return job_filter in ("overdue", "blocked") or (job_filter == "failed" and self._awaits_registration)
+        return job_filter in ("overdue", "blocked") or self._may_be_unindexed(job_filter)
 
-    @property
-    def _awaits_registration(self) -> bool:
-        """Whether no instance has registered jobs yet, so that failures from the first stored formats are unindexed."""
-        return not any(instance.supported for instance in self.fleet.instances)
+    def _may_be_unindexed(self, job_filter: JobFilter) -> bool:
+        """Return whether only the runs of the jobs in code can be trusted, because no instance has registered them.
+
+        That is the case for data in the first stored formats, and in a custom store that keeps no metadata.
+        """
+        return job_filter in ("failed", "running") and not any(one.supported for one in self.fleet.instances)
 
     def _queries(self, job_filter: JobFilter) -> list[FindJobs]:
         """Return the index ranges that together contain the jobs that pass a filter."""
@@ -194,8 +196,8 @@ class JobListing:
             case "paused":
                 held = [FindJobs("due", handler) for handler in sorted(self.fleet.paused_handlers(self.now_ms))]
                 return [FindJobs("paused", min_ms=self.now_ms + 1), *held]
-            case "failed" if self._awaits_registration:
-                return [FindJobs("code"), FindJobs("failed")]
+            case "failed" | "running" if self._may_be_unindexed(job_filter):
+                return [FindJobs("code"), FindJobs(job_filter)]
             case "lost":
                 return [FindJobs("lost", min_ms=self.now_ms - conditions.RECENT_LOSS_MS)]
             case "blocked":

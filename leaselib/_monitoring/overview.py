@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime, timedelta
 
-from leaselib._model.fleet import is_active
 from leaselib._model.metadata import Progress, RunKey
 from leaselib._model.records import JobState, optional_time
 from leaselib._model.views import Instance, JobStatus, Run
@@ -91,8 +90,7 @@ def _build_view(
 ) -> JobView:
     facts = job.state.facts
     now_ms = to_ms(now)
-    is_held = is_active(job.handler_pause, now_ms) and facts.due_ms is not None
-    handler_paused = pause_view(job.handler_pause) if is_held else None
+    handler_paused = pause_view(job.handler_pause) if conditions.is_held_by_handler(job, now_ms) else None
     missed = conditions.missed_slots(job, now_ms)
     blockage = conditions.blockage(job, now_ms)
     return JobView(

@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 
 from leaselib._model.records import JobState
 from leaselib._model.views import Run
+from leaselib._monitoring.display import pluralize
 from leaselib._monitoring.failures import cause_key, failure_groups, failure_of
 from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.overview import overview
@@ -15,9 +16,12 @@ from leaselib._operations.bulk import BulkActions
 from leaselib._operations.rescheduling import SchedulePreview
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
+from leaselib._util.logs import get_logger
 from leaselib.dashboard._http import parse_int
 from leaselib.errors import StoreError
 from leaselib.stores import DEFAULT_TIMEOUT_S, RunRefusedError, Store
+
+_log = get_logger("leaselib.dashboard")
 
 PAUSE_HOURS = {"": "Until resumed", "1": "1 hour", "8": "8 hours", "24": "1 day", "168": "1 week"}
 """The values and labels of the pause form's duration field."""
@@ -26,6 +30,16 @@ RUN_WAIT_S = 10.0
 HANDLER_PREFIX = "handler:"
 """An action on a handler is authorized for this prefix and the handler's name, in place of a job."""
 RERUN_PERMISSIONS = ("run", "rerun")
+LEFT_OUT = {
+    "queued": "already waiting for a rerun",
+    "running": "running",
+    "waiting": "about to run anyway",
+    "paused": "paused",
+    "removed": "removed",
+    "deleted": "whose failed run has been deleted",
+    "limit": "with more lost slots than can be queued at once",
+}
+"""Why a bulk rerun leaves jobs out."""
 
 
 class ActionRejectedError(Exception):
@@ -48,12 +62,12 @@ class Action:
     """An action's implementation and its texts.
 
     Attributes:
-        perform: Carries out the action. If it returns a run, the user is taken to its page.
+        perform: Carries out the action. The user is taken to the page of a run that it returns, or shown a text.
         permissions: What `authorize` must allow. A policy that denies `run` or `purge` thus covers related actions.
         page: The page that shows the result, unless it is that of the job.
     """
 
-    perform: Callable[[Store, Submission], Run | None]
+    perform: Callable[[Store, Submission], Run | str | None]
     permissions: tuple[str, ...]
     title: str
     button: str
@@ -84,11 +98,11 @@ def _slot(form: Submission) -> datetime:
     return from_ms(slot_ms)
 
 
-def _rerun_lost(store: Store, form: Submission) -> None:
-    _queue_reruns(store, form, Selection(state="lost", names=[form.job], label=f"job {form.job}"))
+def _rerun_lost(store: Store, form: Submission) -> str | None:
+    return _queue_reruns(store, form, Selection(state="lost", names=[form.job], label=f"job {form.job}"))
 
 
-def _rerun_failed(store: Store, form: Submission) -> None:
+def _rerun_failed(store: Store, form: Submission) -> str | None:
     """Rerun the failed jobs that the user may rerun one by one, and that have the form's handler and cause, if any."""
     handler = form.fields.get("handler") or None
     key = form.fields.get("cause")
@@ -103,18 +117,21 @@ def _rerun_failed(store: Store, form: Submission) -> None:
 
     # The audit log is shown without `details` too, so it does not quote the error.
     label = "with one cause" if key else ""
-    _queue_reruns(store, form, Selection(state="failed", handler=handler, where=is_selected, label=label))
+    return _queue_reruns(store, form, Selection(state="failed", handler=handler, where=is_selected, label=label))
 
 
-def _queue_reruns(store: Store, form: Submission, selection: Selection) -> None:
+def _queue_reruns(store: Store, form: Submission, selection: Selection) -> str | None:
+    """Queue the reruns. Return a report if any job was left out."""
     result = BulkActions(store, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S).rerun(selection)
-    problems = [f"{cause} ({count:,})" for cause, count in result.skipped.items()]
-    if result.error_count:
-        problems.append(f"the job could not be read or changed ({result.error_count:,})")
-    if problems:
-        raise ActionRejectedError(f"Reruns queued: {result.runs:,}. Jobs left out: {'; '.join(problems)}.")
-    if not result.matched:
+    left_out = [f"{pluralize(count, 'job')} {LEFT_OUT.get(cause, cause)}" for cause, count in result.skipped.items()]
+    try:
+        result.raise_errors("rerun")
+    except StoreError as error:
+        _log.warning("%s", error)
+        left_out.append("jobs that could not be read or changed, which the server log names")
+    if not result.matched and not left_out:
         raise ActionRejectedError("There is nothing left that you may rerun. Nothing was changed.")
+    return f"Queued {pluralize(result.runs, 'rerun')}. Left out: {'; '.join(left_out)}." if left_out else None
 
 
 def _pause(store: Store, form: Submission) -> None:

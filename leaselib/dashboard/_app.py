@@ -231,10 +231,12 @@ class Dashboard:
         try:
             if action == "reschedule" and "preview" in fields:
                 return self._show_preview(request, submission)
-            rerun = ACTIONS[action].perform(self._store, submission)
+            result = ACTIONS[action].perform(self._store, submission)
         except (ActionRejectedError, ConfigurationError, RunRefusedError) as error:
             raise HttpError(HTTPStatus.CONFLICT, str(error), job_to_link) from error
-        return Response(HTTPStatus.SEE_OTHER, headers={"Location": self._url_after(action, job, rerun)})
+        if isinstance(result, str):
+            return self._render(message_page(ACTIONS[action].title, result, job_to_link))
+        return Response(HTTPStatus.SEE_OTHER, headers={"Location": self._url_after(action, job, result)})
 
     def _show_preview(self, request: Request, submission: Submission) -> Response:
         preview = preview_schedule(self._store, submission)
@@ -294,8 +296,8 @@ def _require_same_origin(request: Request) -> None:
         return
     _log.warning(
         "Rejected a dashboard action from origin %.200r at host %.200r. If you use a reverse proxy, make it forward "
-        "the original host and port in the Host header. X-Forwarded-Host also works, unless the WSGI server removes it, "
-        "as waitress 3 does without trusted_proxy.",
+        "the original host and port in the Host header. X-Forwarded-Host also works, unless the WSGI server removes "
+        "it, as waitress 3 does without trusted_proxy.",
         request.environ.get("HTTP_ORIGIN"),
         request.environ.get("HTTP_HOST"),
     )

@@ -12,6 +12,7 @@ from wsgiref.util import setup_testing_defaults
 from wsgiref.validate import validator
 
 from leaselib import (
+    At,
     MemoryStore,
     StoreError,
 )
@@ -20,6 +21,7 @@ from leaselib._model.requests import PutEntry
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.dashboard._html import VOID_ELEMENTS
 from tests.support.instance_info import register_instance
+from tests.support.job_records import Records
 
 
 class PageParser(HTMLParser):
@@ -113,10 +115,16 @@ class SampleStore(MemoryStore):
             self.finish(job, slot, claim.run.token, status, error)
         return claim.run
 
+    def add_failed_one_off(self, job, error, handler="remind"):
+        records = Records(self)
+        slot = self.add_run(job, "failed", error).slot
+        records.put(job, At(slot), handler)
+        records.update(job, due=None)
+
     def add_instance(self, jobs, name="api-1", *, started_ago=3600):
         register_instance(self, name, jobs, to_ms(self.now()) - started_ago * 1000)
 
     def add_current_instance(self, name="api-1", **fields):
-        """Store the report of an instance that, unlike those of `add_instance`, publishes no job list."""
+        """Store the report of an instance without jobs in code."""
         info = InstanceInfo(name, "0.2.0", workers=4, since_ms=0, group="group", **fields)
         self.send_request(PutEntry(EntryKind.INSTANCES, info.entry_name, info.encode()), 5)

@@ -7,7 +7,6 @@ from datetime import datetime
 
 from leaselib._model.views import AuditEntry
 from leaselib._util.formatting import format_iso
-from leaselib.dashboard._actions import HANDLER_PREFIX
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._views.components import (
     Row,
@@ -65,6 +64,4 @@ def _describe_action(entry: AuditEntry, now: datetime) -> Html:
 def _target(entry: AuditEntry) -> object:
     if entry.job == ALL_JOBS:
         return join("jobs (", element("bdi", entry.selection), ")") if entry.selection else "all jobs"
-    if entry.job.startswith(HANDLER_PREFIX) and entry.action in ("pause", "resume"):
-        return join("the handler ", element("bdi", entry.job.removeprefix(HANDLER_PREFIX)))
     return job_link(entry.job)

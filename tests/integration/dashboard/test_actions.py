@@ -1,12 +1,13 @@
 """Dashboard actions, authorization and CSRF protection."""
 
+import html
 import re
 from datetime import timedelta
 
 import pytest
 
 from leaselib import (
-    ConfigurationError,
+    At,
     Cron,
     Every,
 )
@@ -15,8 +16,9 @@ from leaselib._model.metadata import EntryKind
 from leaselib._model.requests import PutEntry
 from leaselib._util.clock import SystemClock, to_ms
 from leaselib.dashboard import dashboard
-from leaselib.dashboard._actions import ACTIONS, IMPLIED_ACTIONS, RUN_WAIT_S, parse_schedule_input
+from leaselib.dashboard._actions import ACTIONS, RUN_WAIT_S
 from tests.support.dashboard import allow_all, fetch, hidden_fields
+from tests.support.job_records import Records
 from tests.support.waiting import until
 
 
@@ -136,14 +138,25 @@ def test_each_action_is_authorized_separately(store):
 
     app = dashboard(store, authorize=allow_pause)
     assert fetch(app, "/job?name=sync").findall(r'name="act" value="(\w+)"') == ["pause"]
-    assert checked == {(action, "sync") for action in ACTIONS.keys() - IMPLIED_ACTIONS.keys()}
-    for action in ACTIONS.keys() - {"pause"}:
+    assert checked == {(action, "sync") for action in ("run", "pause", "reschedule", "purge")}
+    for action in ACTIONS.keys() - {"pause", "pause_handler"}:
         assert submit(app, load_form(app, "pause", act=action)).status == 403
+    assert "does not identify a handler" in submit(app, load_form(app, "pause", act="pause_handler")).text
     assert store.audit_log() == []
     assert len(store.runs("sync")) == 1
 
 
-@pytest.mark.parametrize(("denied", "action"), [("run", "rerun"), ("purge", "delete")])
+@pytest.mark.parametrize(
+    ("denied", "action"),
+    [
+        ("run", "rerun"),
+        ("purge", "delete"),
+        ("run", "move"),
+        ("reschedule", "move"),
+        ("rerun", "rerun_failed"),
+        ("run", "rerun_lost"),
+    ],
+)
 def test_policy_that_denies_an_action_also_denies_the_one_that_implies_it(app, store, denied, action):
     restricted = dashboard(store, authorize=lambda environ, asked, job: asked != denied and "bob")
     assert submit(restricted, load_form(app, "pause", act=action)).status == 403
@@ -225,7 +238,6 @@ def test_invalid_form_is_rejected(app):
 @pytest.mark.parametrize(
     ("text", "schedule"),
     [
-        ("", None),
         ("every 5 min", Every(minutes=5)),
         ("every 90 minutes", Every(minutes=90)),
         ("every 500 ms", Every(0.5)),
@@ -237,11 +249,62 @@ def test_invalid_form_is_rejected(app):
         ("cron '0 6 * * *' UTC", Cron("0 6 * * *")),
     ],
 )
-def test_valid_schedule_input(text, schedule):
-    assert parse_schedule_input(text) == schedule
+def test_valid_schedule_input(app, store, text, schedule):
+    assert submit(app, load_form(app, "reschedule", schedule=text)).status == 303
+    assert store.status(["sync"])[0].rescheduled.schedule == schedule.describe()
 
 
 @pytest.mark.parametrize("text", ["often", "0 6 * *", "0 6 * * * Mars/Base", "every now and then"])
-def test_invalid_schedule_input(text):
-    with pytest.raises(ConfigurationError):
-        parse_schedule_input(text)
+def test_invalid_schedule_input(app, store, text):
+    for preview in ({}, {"preview": "1"}):
+        assert submit(app, load_form(app, "reschedule", schedule=text, **preview)).status == 409
+    assert store.audit_log() == []
+
+
+def test_empty_schedule_restores_the_one_in_code(app, store):
+    store.add_instance({"sync": "every 1 h"})
+    store.reschedule("sync", "every 2 h")
+    preview = submit(app, load_form(app, "reschedule", schedule=" ", preview="1"))
+    assert "Current every 2 hours New every hour" in preview.text
+    assert submit(app, confirmation_form(preview)).status == 303
+    assert store.status(["sync"])[0].rescheduled is None
+
+
+def confirmation_form(preview):
+    return {name: html.unescape(value) for name, value in preview.findall(r'name="(\w+)" value="([^"]*)"')}
+
+
+@pytest.mark.parametrize(("text", "repeats"), [("2h", False), ("09:00:00", False), ("every 2h", True)])
+def test_schedule_is_previewed_and_then_saved_as_shown(app, store, text, repeats):
+    store.put_job("once", "remind", At("2090-01-01T09:00Z"))
+    preview = submit(app, load_form(app, "reschedule", "once", schedule=text, preview="1", why="asked"))
+    assert ("After this change it repeats" in preview.text) is repeats
+    assert len(preview.findall("<li><time")) == (3 if repeats else 1)
+    assert store.audit_log() == []
+    form = confirmation_form(preview)
+    assert submit(app, form).status == 303
+    assert store.get_job("once").schedule.describe() == form["schedule"]
+    assert re.search(r"rescheduled once : .* \(was once, at 2090-01-01.*\) asked", fetch(app, "/audit").text)
+
+
+def test_time_long_past_is_refused(app, store):
+    store.put_job("once", "remind", At("2090-01-01T09:00Z"))
+    response = submit(app, load_form(app, "reschedule", "once", schedule="2020-01-01 09:00", preview="1"))
+    assert (response.status, "Give a time in the future" in response.text) == (409, True)
+
+
+def test_waiting_one_off_can_be_moved_instead_of_run_twice(app, store):
+    store.put_job("once", "remind", At("2090-01-01T09:00Z"))
+    assert "will still run at its time" in fetch(app, "/job?name=once").text
+    assert "Move to now" not in fetch(app, "/job?name=sync").text
+    form = load_form(app, "move", "once")
+    assert submit(app, form).status == 303
+    assert store.get_job("once").next_run_time <= store.now()
+    Records(store).update("once", due=None)
+    assert submit(app, form).status == 409
+
+
+def test_cancel_affects_only_the_chosen_run(app, store):
+    runs = [store.add_run("sync", "running") for _ in range(3)]
+    assert submit(app, load_form(app, "pause", act="cancel", slot=to_ms(runs[1].slot))).status == 303
+    assert [run.error for run in store.unfinished(["sync"])] == [None, "cancelled by ann", None]

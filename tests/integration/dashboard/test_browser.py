@@ -11,6 +11,7 @@ from leaselib.dashboard._actions import ACTIONS
 from tests.support.browser import DESKTOP, PHONE, expect, launch_browser, open_page, serve_dashboard
 from tests.support.dashboard import allow_all
 from tests.support.instance_info import report_progress
+from tests.support.job_records import Records
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 HOSTILE_MARKUP = "<img src=x onerror=\"document.title='hit'\"><script>document.title='hit'</script>'\" &amp;"
@@ -36,7 +37,7 @@ def url(store):
 
 
 def submit(page, action, *, hours=None, **fields):
-    form = page.locator(f"details.{action}")
+    form = page.locator(f"details.{action}").first
     form.locator("summary").click()
     if hours is not None:
         form.locator("[name=hours]").select_option(hours)
@@ -127,14 +128,15 @@ def test_stored_markup_is_not_executed(page, store):
     run = store.add_run(text, "running", runner=text)
     report_progress(store, text, run.slot, 1, 2, text)
     store.pause(text, reason=text, actor=text)
+    store.put_job("stored", text, Every(days=1))
     with serve_dashboard(store, lambda *_: text) as url:
         page.goto(url)
-        page.get_by_role("link", name="<img").click()
+        page.get_by_role("link", name="<img").first.click()
         expect(page.get_by_role("heading", level=1)).to_have_text(text)
         page.locator("dd a.run-link").click()
         expect(page.locator("pre")).to_have_text(text * 40)
         assert page.locator("main img, main script").count() == 0
-        for route in ("audit", "instances"):
+        for route in ("audit", "instances", "failures", "handlers", "upcoming"):
             page.goto(url + route)
             expect(page.get_by_role("heading", level=1)).to_be_visible()
             assert "hit" not in page.title().split()
@@ -162,6 +164,9 @@ def test_actions_require_permission(page, store):
         page.set_extra_http_headers({"X-User": "ann"})
         page.goto(job_url)
         submit(page, "reschedule", schedule="0 6 * * 1-5 Europe/Paris")
+        expect(page.locator("dd time")).to_have_count(3)
+        page.get_by_role("button", name="Save schedule").click()
+        expect(page.get_by_text("Schedule changed.")).to_be_visible()
         expect(page.get_by_text("from Monday to Friday").first).to_be_visible()
 
         page.get_by_role("button", name="Pause updates").click()  # A refresh as bob would remove ann's forms.
@@ -210,9 +215,17 @@ def test_pages_pass_accessibility_audit_and_fit_viewport(page, store, url, color
     page.emulate_media(color_scheme=color_scheme)
     page.set_viewport_size(viewport)
     store.put_job("digest", "remind", Every(days=1), kwargs={"user": "W" * 200})
-    for route in ("", "job?name=sync", "job?name=digest", "instances", "store", "audit", "nothing"):
+    store.add_failed_one_off("receipt", "W" * 300)
+    store.pause(handler="remind", reason="W" * 100)
+    Records(store).lose("sync", store.now())
+    lists = ("", "handlers", "upcoming", "upcoming?handler=remind", "failures", "instances", "store", "audit")
+    for route in (*lists, "nothing", "job?name=digest", "job?name=sync"):
         page.goto(url + route)
         assert_accessible(page)
+    page.reload()
+    submit(page, "reschedule")
+    page.wait_for_url("**/act")
+    assert_accessible(page)
 
 
 @pytest.mark.parametrize(("color_scheme", "viewport"), [("light", DESKTOP), ("dark", PHONE)])
@@ -279,18 +292,22 @@ def test_time_zone_choice_survives_refresh_and_navigation(browser, store, url):
 
 @pytest.mark.parametrize("action", ACTIONS)
 def test_action_is_refused_once_permission_is_withdrawn(page, store, action):
-    if action == "delete":
-        store.put_job("sync", "remind", Every(days=1))
+    if action in ("delete", "move", "pause_handler", "resume_handler"):
+        store.put_job("sync", "remind", At("2090-01-01T09:00Z"))
     else:
         finished = store.add_run("sync", "failed")
         store.add_run("sync", "running")
+        Records(store).lose("sync", finished.slot)
     if action == "resume":
         store.pause("sync")
+    if action == "resume_handler":
+        store.pause(handler="remind")
     route = f"run?job=sync&slot={to_ms(finished.slot)}" if action == "rerun" else "job?name=sync"
+    route = ACTIONS[action].page or route
     allowed = True
 
     def snapshot():
-        return store.job_states(["sync"], 10), store.audit_log()
+        return store.job_states(["sync"], 10), store.audit_log(), store.paused_handlers()
 
     with serve_dashboard(store, lambda *_: allowed and "ann") as url:
         page.add_init_script(HOLD_REQUESTS)  # A refresh would remove the form.
@@ -321,7 +338,7 @@ def test_job_can_be_paused_by_keyboard(page, store, url):
     page.keyboard.press("Tab")
     expect(page.get_by_role("link", name="Skip to content")).to_be_focused()
     page.keyboard.press("Enter")
-    for _ in range(8):  # The search field, its button and five filters come before the first job.
+    for _ in range(11):  # The search field, its button and eight filters come before the first job.
         page.keyboard.press("Tab")
     expect(page.get_by_role("link", name="sync")).to_be_focused()
     page.keyboard.press("Enter")
@@ -329,3 +346,19 @@ def test_job_can_be_paused_by_keyboard(page, store, url):
     page.locator("details.pause summary").press("Enter")
     page.locator("details.pause button").press("Enter")
     expect(page.get_by_text("Job paused.")).to_be_visible()
+
+
+def test_handler_is_paused_and_its_failures_are_rerun_by_cause(page, store, url):
+    for number in range(5):
+        store.add_failed_one_off(f"mail:{number}", f"SMTPError: timeout after {number} s")
+    store.add_failed_one_off("typo", "ValueError: invalid address")
+    page.goto(f"{url}handlers")
+    submit(page, "pause_handler", hours="1", why="mail server down")
+    expect(page.get_by_role("table")).to_contain_text("mail server down")
+    submit(page, "resume_handler")
+    expect(page.get_by_text("Handler resumed.")).to_be_visible()
+    page.get_by_role("link", name="6 failed jobs of remind").click()
+    row = page.get_by_role("row", name="SMTPError")
+    submit(row, "rerun_failed")
+    expect(row).to_contain_text("5 queued for a rerun")
+    expect(page.get_by_role("row", name="ValueError")).not_to_contain_text("queued for a rerun")

@@ -1,0 +1,163 @@
+"""The pages for many stored jobs, their bulk actions, and the states that lists show at a glance."""
+
+from datetime import timedelta
+
+import pytest
+
+from leaselib import At
+from leaselib._monitoring import listing
+from leaselib.dashboard import dashboard
+from tests.support.dashboard import allow_all, fetch, hidden_fields
+from tests.support.instance_info import report_unsupported_instance
+from tests.support.job_records import HOUR, START, Records
+
+
+@pytest.fixture
+def app(store):
+    return dashboard(store, authorize=allow_all)
+
+
+@pytest.fixture
+def failures(store):
+    for number in range(4):
+        store.add_failed_one_off(f"mail:{number}", f"SMTPError: timeout after {number} s")
+    store.add_failed_one_off("typo", "ValueError: invalid address")
+    store.add_failed_one_off("bill", "SMTPError: timeout after 1 s", handler="bill")
+
+
+def queued(store):
+    return [name for name, state in store.job_states(store.jobs(), 0).items() if state.facts.run_requests]
+
+
+def rerun_forms(app, url="/failures"):
+    """Return the form for all failed jobs, followed by that of each cause."""
+    forms = fetch(app, url).findall(r'<details class="act rerun_failed".*?</form>')
+    return [hidden_fields(form, "rerun_failed") for form in forms]
+
+
+@pytest.mark.usefixtures("failures")
+@pytest.mark.parametrize("url", ["/failures", "/?filter=failed"])
+def test_lists_show_errors_unless_details_are_hidden(store, url):
+    text = fetch(dashboard(store), url).text
+    assert "ValueError: invalid address" in text
+    assert "finished" not in text
+    assert "invalid address" not in fetch(dashboard(store, details=False), url).body
+
+
+@pytest.mark.usefixtures("failures")
+@pytest.mark.parametrize(
+    ("url", "position", "expected"),
+    [
+        ("/failures", 0, ["bill", "mail:0", "mail:1", "mail:2", "mail:3", "typo"]),
+        ("/failures", 1, ["mail:0", "mail:1", "mail:2", "mail:3"]),
+        ("/failures?handler=bill", 0, ["bill"]),
+    ],
+)
+def test_rerun_all_queues_its_jobs_once_with_one_audit_entry(app, store, url, position, expected):
+    form = rerun_forms(app, url)[position]
+    assert fetch(app, "/act", form).headers["Location"] == "failures?done=rerun_failed"
+    assert queued(store) == expected
+    assert "Queued 0 reruns. Left out: " in fetch(app, "/act", form).text
+    assert [(entry.action, entry.actor) for entry in store.audit_log()] == [("rerun", "ann")]
+    assert "ann reran jobs ( failed" in fetch(app, "/audit").text
+
+
+@pytest.mark.usefixtures("failures")
+def test_rerun_of_a_cause_also_covers_the_jobs_that_were_not_examined(app, store, monkeypatch):
+    monkeypatch.setattr(listing, "SAMPLE_LIMIT", 3)
+    assert "Only the first 3 failed jobs were examined" in fetch(app, "/failures").text
+    fetch(app, "/act", rerun_forms(app)[1])
+    assert queued(store) == ["mail:0", "mail:1", "mail:2", "mail:3"]
+
+
+@pytest.mark.usefixtures("failures")
+def test_rerun_all_leaves_out_the_jobs_that_the_user_may_not_rerun(store):
+    app = dashboard(store, authorize=lambda environ, action, job: not job.startswith("mail") and "bob")
+    fetch(app, "/act", rerun_forms(app)[0])
+    assert queued(store) == ["bill", "typo"]
+
+
+def test_handler_is_authorized_under_its_own_name(store):
+    for handler in ("remind", "bill"):
+        store.put_job(handler, handler, At("2090-01-01T09:00Z"))
+    app = dashboard(store, authorize=lambda environ, action, job: job == "handler:remind" and "bob")
+    form = hidden_fields(fetch(app, "/handlers").body, "pause_handler")
+    assert fetch(app, "/act", form | {"job": "handler:bill"}).status == 403
+    assert fetch(app, "/act", form).status == 303
+    assert list(store.paused_handlers()) == ["remind"]
+    assert "handler paused" in fetch(app, "/job?name=remind").text
+    assert "bob paused jobs ( handler remind )" in fetch(app, "/audit").text
+
+
+def test_backlog_and_shortage_of_workers_are_shown():
+    records = Records()
+    records.start("a", handlers=("remind",), busy_workers=4)
+    records.put("due", At(START + HOUR))
+    records.put("later", At(START + 9 * HOUR))
+    records.set_time(1, 10)
+    app = dashboard(records.store)
+    assert "remind active 2 1 10 min 0 0" in fetch(app, "/handlers").text
+    for url in ("/", "/handlers", "/instances"):
+        text = fetch(app, url).text
+        assert "4 of 4 workers busy" in text
+        assert "Every worker is busy" in text
+    for url in ("/", "/job?name=due"):
+        assert "It is waiting for a worker" in fetch(app, url).text
+
+
+def test_cause_that_names_an_argument_is_a_detail():
+    records = Records()
+    records.start("a", handlers=("remind",))
+    records.put("job", At(START))
+    records.update("job", unrunnable=["1", "unexpected argument 'salary'"])
+    records.set_time(1)
+    for url in ("/", "/job?name=job"):
+        assert "salary" in fetch(dashboard(records.store), url).text
+        assert "salary" not in fetch(dashboard(records.store, details=False), url).body
+
+
+def test_blocked_job_is_flagged_in_the_list_and_on_its_page():
+    records = Records()
+    records.start("a")
+    records.register("job", "every 1 s")
+    records.run("job", None, lease=1000)
+    records.set_time(0, 2)
+    app = dashboard(records.store)
+    assert "running blocked" in fetch(app, "/?filter=blocked").text
+    assert "This job is blocked" in fetch(app, "/job?name=job").text
+
+
+def test_lost_slots_are_shown_and_can_be_rerun(app, store):
+    store.add_instance({"report": "every 1 h"})
+    Records(store).lose("report", store.now().replace(minute=0, second=0, microsecond=0), "busy")
+    assert "1 lost slot" in fetch(app, "/?filter=lost").text
+    page = fetch(app, "/job?name=report")
+    assert "no worker was free in time" in page.text
+    assert fetch(app, "/act", hidden_fields(page.body, "rerun_lost")).status == 303
+    assert queued(store) == ["report"]
+
+
+def test_upcoming_runs_are_paged_in_time_order_from_any_start(app, store):
+    for number in range(40):
+        store.put_job(f"job{number}", "remind", At(store.now() + timedelta(hours=40 - number, minutes=30)))
+
+    def numbers(url):
+        return [int(number) for number in fetch(app, url).findall(r'<tr role="row" data-key="job(\d+)"')]
+
+    assert numbers("/upcoming") + numbers("/upcoming?page=2") == list(range(39, -1, -1))
+    assert numbers("/upcoming?from=38h&handler=remind") == [2, 1, 0]
+    assert "Cannot parse 'soon'" in fetch(app, "/upcoming?from=soon").text
+    assert fetch(app, "/upcoming?handler=%00").status == 400
+
+
+def test_jobs_in_code_have_their_own_filter(app, store):
+    for number in range(40):
+        store.put_job(f"a{number}", "remind", At("2090-01-01T09:00Z"))
+    store.add_instance({"report": "every 1 d"})
+    assert fetch(app, "/?filter=code").findall(r'<tr role="row" data-key="(\w+)"') == ["report"]
+
+
+@pytest.mark.parametrize("url", ["/", "/instances"])
+def test_running_instance_of_an_unsupported_release_is_named(app, store, url):
+    report_unsupported_instance(store, "ancient")
+    assert "too old to share this store are running: ancient" in fetch(app, url).text
