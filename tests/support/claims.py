@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from leaselib import ClaimResponse, Run, Store, StoreError
-from leaselib._model.requests import PutEntry
+from leaselib._model.requests import PutEntry, UpdateJobMetadata
 
 tokens = (f"token-{n}" for n in itertools.count())
 
@@ -45,10 +45,10 @@ def assert_read_only(owner: Store, store: Store, match: str) -> None:
     """Assert that `store` reads the same data as `owner`, and that every action fails with a permanent error."""
     run = win(owner, due(owner), "read-only")
     win(owner, due(owner), "not paused")  # A bulk pause writes nothing if every job is paused already.
-    owner.send_request(
-        PutEntry("instances", "r", json.dumps({"version": "1", "workers": 1, "since": 0, "jobs": "x"})), 10
-    )
-    owner.send_request(PutEntry("code", "x", json.dumps({run.job: {"schedule": "every 5 s", "overlap": "allow"}})), 10)
+    report = {"version": "1", "workers": 1, "since": 0, "jobs": "", "group": "g"}
+    owner.send_request(PutEntry("instances", "r", json.dumps(report)))
+    definition = json.dumps({"schedule": "every 5 s", "overlap": "allow"})
+    owner.send_request(UpdateJobMetadata.of(run.job, {"since": 1, "registered:g": [definition, 1, 1]}))
     owner.pause(run.job, reason="maintenance")
     assert store.status() == owner.status() != []
     assert store.audit_log() == owner.audit_log() != []
