@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import signal
 import subprocess
@@ -28,8 +29,8 @@ class ProcessGroup:
             args = [*args, str(extra_fd)]
             options["pass_fds"] = [extra_fd]
         _adopt_orphans()
+        options["preexec_fn"] = _prepare_kill_on_exit()  # This is safe, because the guard has no threads yet.
         self.process = subprocess.Popen(args, start_new_session=True, **options)  # noqa: S603
-        _kill_when_this_process_dies(self.process.pid)
 
     def wait(self, on_exit: Callable[[], None]) -> None:
         """Collect children until none is left. Set the first process's `returncode`, and report each exit."""
@@ -92,16 +93,21 @@ def _adopt_orphans() -> None:
             ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
 
 
-def _kill_when_this_process_dies(group: int) -> None:
-    """On Linux, let the kernel kill the group if the guard is killed, as by `killall -9 python`.
+def _prepare_kill_on_exit() -> Callable[[], None] | None:
+    """On Linux, let the kernel kill the command's group if the guard is killed, as by `killall -9 python`.
 
-    When one end of a pipe is closed, the kernel signals the owner of the other end. Both ends stay open until exit.
+    When one end of a pipe is closed, the kernel signals the owner of the other end. Both ends stay open until the guard
+    exits. The command's process makes its group the owner by calling the returned function before it executes.
     """
-    if sys.platform == "linux":
-        import fcntl
+    if sys.platform != "linux":
+        return None
+    ends = os.pipe()
 
+    def take_ownership() -> None:
         with suppress(OSError):
-            for end in os.pipe():
-                fcntl.fcntl(end, fcntl.F_SETOWN, -group)
+            for end in ends:
+                fcntl.fcntl(end, fcntl.F_SETOWN, -os.getpid())
                 fcntl.fcntl(end, fcntl.F_SETSIG, signal.SIGKILL)
                 fcntl.fcntl(end, fcntl.F_SETFL, os.O_ASYNC)
+
+    return take_ownership

@@ -36,6 +36,7 @@ class ProcessLauncher:
 
     Attributes:
         lock: Guards this object and the scheduler's jobs, so that a starting engine receives each job exactly once.
+        was_stopped: Whether a running engine has ever been stopped.
         runtime_factory: Creates an engine. Tests replace it to pass other `RuntimeSettings`.
     """
 
@@ -54,6 +55,7 @@ class ProcessLauncher:
         self.runtime_factory: Callable[[Store, str, Application], Engine] = Engine
         self.runtime: Engine | None = None
         self.start_pending = False
+        self.was_stopped = False
         self._application = application
         self._runner = runner
         self._handle_sigterm = handle_sigterm
@@ -84,6 +86,7 @@ class ProcessLauncher:
             self.start_pending = False
         if engine is None:
             return self._last_stop_result
+        self.was_stopped = True
         try:
             return engine.stop(timeout_ms)
         finally:

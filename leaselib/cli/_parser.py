@@ -14,6 +14,7 @@ from leaselib.cli._commands import (
     audit,
     cancel,
     check,
+    cron,
     dashboard,
     delete,
     demo,
@@ -29,6 +30,7 @@ from leaselib.cli._commands import (
     schema,
     status,
     watch,
+    worker,
 )
 from leaselib.cli._output import ExitCode
 from leaselib.errors import ConfigurationError
@@ -46,6 +48,8 @@ class Command(Protocol):
 
 COMMANDS: dict[str, Command] = {
     "demo": demo,
+    "worker": worker,
+    "cron": cron,
     "status": status,
     "instances": instances,
     "runs": runs,
@@ -69,7 +73,8 @@ POSITIONALS = ("url", "job", "slot")
 """The positional arguments that commands use, in command-line order."""
 
 EPILOG = """
-Run `leaselib COMMAND --help` for details. Commands never create a missing store and never print passwords.
+Run `leaselib COMMAND --help` for details. Only worker and cron create a missing store. No command prints a
+store's password.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 130 interrupted by Ctrl-C.
 """

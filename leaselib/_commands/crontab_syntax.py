@@ -1,0 +1,162 @@
+"""The syntax of single lines in a crontab file, as in crontab(5).
+
+Errors and warnings never repeat a command or a variable's value, because those may contain passwords.
+"""
+
+from __future__ import annotations
+
+import codecs
+import re
+import shlex
+from typing import NamedTuple
+
+from leaselib.errors import ConfigurationError
+
+_BYTE_ORDER_MARKS = {
+    codecs.BOM_UTF32_LE: "utf-32",
+    codecs.BOM_UTF32_BE: "utf-32",
+    codecs.BOM_UTF16_LE: "utf-16",
+    codecs.BOM_UTF16_BE: "utf-16",
+}
+_INVISIBLE = "\ufeff\u200b\u200e\u200f\u2060\x1a"  # The last marks the end of a DOS file.
+_VARIABLE = re.compile(r"""(?P<quote>["']?)(?P<name>[^\W\d][\w.-]*)(?P=quote)\s*=\s*(?P<value>.*)""")
+_OPTIONS = re.compile(r"#\s*leaselib\s*(?::|\s(?=\w+\s*=))(?P<options>.*)", re.IGNORECASE)
+_DISABLED_JOB = re.compile(r"#[#\s]*(?:@[a-z]+|[\d*][\d*,/-]*(?:\s+[\d*?][\w*,/-]*){2}\s+\S+\s+\S+)\s+\S.*")
+_TIME_FIELD = re.compile(r"[\d*?][\d*,/#-]*|(?:(?:sun|mon|tue|wed|thu|fri|sat)[,-]?)+", re.IGNORECASE)
+_STRAIGHT_QUOTES = str.maketrans("\u201c\u201d\u201e\u2018\u2019", '"""\'\'')
+_EXAMPLE = "as in `0 6 * * * backup.sh`"
+
+
+class Variable(NamedTuple):
+    """A line such as `PATH=/usr/bin`."""
+
+    name: str
+    value: str
+
+
+class Options(NamedTuple):
+    """A comment such as `# leaselib: name=backup`."""
+
+    values: dict[str, str]
+
+
+class DisabledJob(NamedTuple):
+    """A job that is commented out."""
+
+
+class JobLine(NamedTuple):
+    """A schedule and a command. `text` is the command as written, including any `%`."""
+
+    expression: str
+    text: str
+
+
+def split_lines(data: bytes) -> list[str]:
+    """Decode a file, whichever editor saved it. Bytes that are not UTF-8 become lone surrogates."""
+    encoding = next((name for mark, name in _BYTE_ORDER_MARKS.items() if data.startswith(mark)), None)
+    if encoding is None and len(data) >= 2 and data[:2].count(0) == 1:
+        encoding = "utf-16-be" if data[0] == 0 else "utf-16-le"
+    try:
+        text = data.decode(encoding or "utf-8", "surrogateescape")
+    except UnicodeError:
+        raise ConfigurationError(f"The file begins like {encoding}, but is not valid. Save it as UTF-8.") from None
+    # str.splitlines() would also split at characters that editors do not count as line breaks.
+    return [line.strip().strip(_INVISIBLE).strip() for line in re.split(r"\r\r\n|\r\n|\r|\n", text)]
+
+
+def parse_line(line: str) -> Variable | Options | DisabledJob | JobLine | None:
+    """Parse a stripped line. Return None if it is empty or an ordinary comment, or raise ConfigurationError."""
+    options = _OPTIONS.fullmatch(line)
+    if not options and line[:1] in ("", "#"):
+        return DisabledJob() if _DISABLED_JOB.fullmatch(line) else None
+    if re.search("[\0\ud800-\udfff]", line):
+        raise ConfigurationError("This line is not UTF-8 text. Save the file as UTF-8.")
+    if options:
+        return Options(_parse_options(options["options"]))
+    if variable := _VARIABLE.fullmatch(line):
+        return Variable(variable["name"], _unquote(variable["value"]))
+    if re.match(r"export\s", line):
+        raise ConfigurationError("A crontab is not a shell script. Remove `export` and write NAME=value.")
+    return _parse_job(line)
+
+
+def _unquote(value: str) -> str:
+    is_quoted = len(value) >= 2 and value[0] in "\"'" and value[-1] == value[0]
+    return value[1:-1] if is_quoted else value
+
+
+def _parse_options(text: str) -> dict[str, str]:
+    lexer = shlex.shlex(text.translate(_STRAIGHT_QUOTES), posix=True)
+    lexer.whitespace_split = True
+    lexer.whitespace += "\xa0"
+    lexer.commenters = ""
+    try:
+        words = [word.rstrip(",;") for word in lexer]
+    except ValueError:
+        raise ConfigurationError("A quote or backslash in these options is not closed.") from None
+    values: dict[str, str] = {}
+    for word in filter(None, words):
+        key, _, value = word.partition("=")
+        key = key.lower().replace("-", "_")
+        if not key or not value:
+            raise ConfigurationError(
+                "Write each option as key=value without spaces, or put the value in quotes, as in "
+                '`# leaselib: name="nightly backup" max_runtime=2h`.'
+            )
+        if key in values:
+            raise ConfigurationError(f"The option {key!r:.50} is given twice. Remove one.")
+        values[key] = value
+    return values
+
+
+def _parse_job(line: str) -> JobLine:
+    if not re.match(r"[\d*@~]", line):
+        start = re.split(r"(?<=.)[\s:=]", line, maxsplit=1)[0]
+        raise ConfigurationError(
+            f"Expected a job ({_EXAMPLE}), NAME=value or a comment that starts with #, but the line starts with "
+            f"{start!a:.30}."
+        )
+    field_count = 1 if line.startswith("@") else 5
+    words = line.split(maxsplit=field_count)
+    fields, text = words[:field_count], "".join(words[field_count:])
+    if fields[0].lower() == "@reboot":
+        raise ConfigurationError(
+            "@reboot is not supported, because jobs are shared by all machines. Run the command from the machine's "
+            "service manager, or give it a schedule and `# leaselib: run_on_start=true`."
+        )
+    if not split_input(text)[0] or text.startswith("#"):
+        raise ConfigurationError(f"Expected five time fields or a word such as @daily, and then a command, {_EXAMPLE}.")
+    if any("~" in field for field in fields[:-1]):
+        raise ConfigurationError("Random times (~) are not supported, because all machines must agree. Choose a time.")
+    _check_command(text)
+    return JobLine(" ".join(fields), text)
+
+
+def _check_command(text: str) -> None:
+    first_word = text.split(maxsplit=1)[0]
+    if _TIME_FIELD.fullmatch(first_word):
+        raise ConfigurationError(
+            f"The command starts with {first_word!r:.30}, which looks like another time field. A crontab has five "
+            "fields, without seconds or years, and a field contains no spaces."
+        )
+    if first_word in ("root", "www-data", "nobody"):
+        raise ConfigurationError(
+            f"The user column of a system crontab is not supported. Remove {first_word!r}, and run `leaselib cron` as "
+            "that user."
+        )
+    if (len(text) - len(text.rstrip("\\"))) % 2:
+        raise ConfigurationError("A crontab line cannot be continued with a backslash. Put the command on one line.")
+    if _OPTIONS.search(text):
+        raise ConfigurationError("Move the `# leaselib:` comment to a line of its own, above the job.")
+
+
+def split_input(text: str) -> tuple[str, str]:
+    r"""Return a command and its standard input. `%` ends the command or a line of the input, and `\%` is literal."""
+
+    def replace(match: re.Match[str]) -> str:
+        return {"%": "\n", r"\%": "%"}.get(match[0], match[0])
+
+    command, _, input_text = re.sub(r"\\.|%", replace, text).partition("\n")
+    if input_text and not input_text.endswith("\n"):
+        input_text += "\n"
+    return command, input_text

@@ -1,0 +1,139 @@
+"""Run a crontab file.
+
+Start this command with the same file and store on several machines. Each scheduled run starts on one of them, and
+another takes over if that machine fails. It runs until SIGTERM or Ctrl-C, and creates the store if necessary.
+
+A comment above a job sets its name and options, as in `# leaselib: name=backup max_runtime=2h`.
+
+Exit codes: 0 after SIGTERM, Ctrl-C or a successful --check; 2 for an error in the file or a usage error.
+"""
+
+from __future__ import annotations
+
+import argparse
+import logging
+import re
+from collections.abc import Callable
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+from leaselib._commands.crontab import CrontabJob, parse_crontab
+from leaselib._config.options import DEFAULT_LEASE_S, DEFAULT_STOP_TIMEOUT_S
+from leaselib._util import clock
+from leaselib.cli import _arguments
+from leaselib.cli._commands.worker import LOG_FORMAT
+from leaselib.cli._output import ExitCode, print_error, print_lines
+from leaselib.cli._table import Row, format_table
+from leaselib.context import RunContext
+from leaselib.errors import ConfigurationError
+from leaselib.scheduler import Scheduler
+from leaselib.schedules._zones import resolve_zone
+from leaselib.stores import mask_url
+
+MAX_FILE_BYTES = 4 * 1024 * 1024
+MAX_REPORTED_ERRORS = 20
+LOG_TAIL = 100
+MIN_WORKERS = 32
+MAX_WORKERS = 4096
+LISTED_RUNS = 3
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    url_help = f"The store. Optional with --check, or if the environment variable {_arguments.URL_VARIABLE} is set."
+    parser.add_argument("url", metavar="URL", nargs="?", help=url_help)
+    parser.add_argument("file", metavar="FILE", help="The crontab file.")
+    parser.add_argument(
+        "--check", action="store_true", help="List the jobs and their next runs, and exit. The store is not contacted."
+    )
+    parser.add_argument(
+        "--tz", default="local", metavar="ZONE", help="Use this time zone without CRON_TZ (default: this machine's)."
+    )
+    parser.add_argument(
+        "--lease",
+        type=_arguments.seconds,
+        default=DEFAULT_LEASE_S,
+        metavar="SECONDS",
+        help="Take over after this long without a heartbeat (default: %(default)s).",
+    )
+    parser.add_argument(
+        "--stop-timeout",
+        type=_arguments.seconds,
+        default=DEFAULT_STOP_TIMEOUT_S,
+        metavar="SECONDS",
+        help="End running commands within this time after SIGTERM (default: %(default)s).",
+    )
+    parser.add_argument(
+        "--max-workers",
+        type=_arguments.integer,
+        metavar="N",
+        help=f"Run at most N commands at once here (default: the number of jobs, but at least {MIN_WORKERS}).",
+    )
+
+
+def run(args: argparse.Namespace) -> ExitCode:
+    defaults: dict[str, Any] = {"lease": args.lease, "log_tail": LOG_TAIL}
+    crontab = parse_crontab(_read(args.file), _check_zone(args.tz), defaults)
+    for line, message in crontab.warnings:
+        print_error(f"{args.file}, line {line}: warning: {message}")
+    for line, message in islice(crontab.errors, MAX_REPORTED_ERRORS):
+        print_error(f"{args.file}, line {line}: {message}")
+    if len(crontab.errors) > MAX_REPORTED_ERRORS:
+        print_error(f"{args.file} has {len(crontab.errors) - MAX_REPORTED_ERRORS:,} more errors.")
+    if crontab.errors:
+        return ExitCode.USAGE
+    if not crontab.jobs:
+        raise ConfigurationError(f"{args.file} has no jobs. Add a line such as `0 6 * * * backup.sh`.")
+    if args.check:
+        print_lines(format_table(["LINE", "JOB", "SCHEDULE", "TIME ZONE"], [_row(job) for job in crontab.jobs]))
+        return ExitCode.SUCCESS
+    if args.url is None:
+        raise ConfigurationError(
+            f"The store is missing. Put its URL before the file, or set {_arguments.URL_VARIABLE}."
+        )
+
+    max_workers = args.max_workers or min(max(len(crontab.jobs), MIN_WORKERS), MAX_WORKERS)
+    scheduler = Scheduler(args.url, max_workers=max_workers, stop_timeout=args.stop_timeout, **defaults)
+    for job in crontab.jobs:
+        scheduler.add(_handler(job), job.schedule, name=job.name, **job.options)
+    logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)
+    scheduler.run_forever()
+    return ExitCode.SUCCESS
+
+
+def _read(path: str) -> bytes:
+    if "://" in path:
+        raise ConfigurationError("Expected the crontab file last, as in `leaselib cron URL FILE`, but got a URL.")
+    try:
+        with Path(path).open("rb") as file:
+            data = file.read(MAX_FILE_BYTES + 1)
+    except OSError as error:
+        raise ConfigurationError(f"Cannot read {path}: {error.strerror}.") from error
+    if len(data) > MAX_FILE_BYTES:
+        raise ConfigurationError(f"{path} is larger than {MAX_FILE_BYTES:,} bytes. Check that it is a crontab.")
+    return data
+
+
+def _check_zone(name: str) -> str:
+    if name != "local":  # This machine's zone need not have a name if the file sets CRON_TZ.
+        resolve_zone(name)
+    return name
+
+
+def _handler(job: CrontabJob) -> Callable[[RunContext], None]:
+    def run_crontab_command(ctx: RunContext) -> None:
+        ctx.run(**job.run_arguments())
+
+    return run_crontab_command
+
+
+def _row(job: CrontabJob) -> Row:
+    schedule = job.schedule
+    times = []
+    slot_ms = schedule.next_ms(clock.SYSTEM.wall_ms())
+    while slot_ms is not None and len(times) < LISTED_RUNS:
+        times.append(f"{clock.from_ms(slot_ms).astimezone(schedule.tz):%Y-%m-%d %H:%M}")
+        slot_ms = schedule.next_ms(slot_ms)
+    cells = {"LINE": str(job.line), "JOB": job.name, "SCHEDULE": schedule.expression, "TIME ZONE": str(schedule.tz)}
+    command = re.sub(r"\w+://\S+@\S+", lambda match: mask_url(match[0]), job.text)
+    return Row(cells, [f"Command: {command}", f"Next runs: {', '.join(times)}"])

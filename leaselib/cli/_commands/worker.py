@@ -1,0 +1,97 @@
+"""Run a program's scheduler.
+
+Import MODULE from the current directory or the installed packages, and run the Scheduler called NAME until SIGTERM or
+Ctrl-C. NAME may also be a function without arguments that returns a Scheduler.
+
+Exit codes: 0 after SIGTERM or Ctrl-C; 1 if the program raises an exception while it is loaded; 2 for a usage error.
+"""
+
+from __future__ import annotations
+
+import argparse
+import inspect
+import logging
+import sys
+import traceback
+from importlib import import_module
+from pathlib import Path
+from types import ModuleType
+
+from leaselib._util.validation import clean_text
+from leaselib.cli._output import ExitCode, print_error
+from leaselib.errors import ConfigurationError
+from leaselib.scheduler import Scheduler
+
+LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
+DEFAULT_NAME = "scheduler"
+
+
+class _TargetError(ConfigurationError):
+    """The target names no scheduler. Any other exception comes from the program."""
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "target",
+        metavar="MODULE:NAME",
+        help=f"The scheduler, such as myapp.jobs:scheduler. The default NAME is {DEFAULT_NAME}.",
+    )
+    parser.set_defaults(url="")  # The program chooses its store.
+
+
+def run(args: argparse.Namespace) -> ExitCode:
+    module_name, name = _parse_target(args.target)
+    sys.path.insert(0, str(Path.cwd()))
+    try:
+        scheduler = _find_scheduler(_import(module_name), name)
+    except _TargetError:
+        raise
+    except Exception:  # noqa: BLE001
+        traceback.print_exc()
+        print_error(f"Loading {module_name} raised the exception above.")
+        return ExitCode.FAILURE
+    logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)  # This has no effect if the program has done so.
+    if scheduler._process.was_stopped:  # The module itself has called run_forever(), until SIGTERM.
+        print_error(f"Exiting, because {module_name} ran and stopped the scheduler while it was imported.")
+    else:
+        scheduler.run_forever()
+    return ExitCode.SUCCESS
+
+
+def _parse_target(target: str) -> tuple[str, str]:
+    """Return the module and attribute names. A relative file name, as the shell completes it, is accepted too."""
+    module, _, name = clean_text(target).partition(":")
+    module = module.replace("\\", "/").removeprefix("./").removesuffix(".py").replace("/", ".")
+    name = name.removesuffix("()") or DEFAULT_NAME
+    if not all(module.split(".")) or not all(part.isidentifier() for part in name.split(".")):
+        raise ConfigurationError(
+            f"Expected MODULE:NAME, such as myapp.jobs:scheduler, got {target!r:.100}. Run the command in the "
+            "program's directory."
+        )
+    return module, name
+
+
+def _import(name: str) -> ModuleType:
+    try:
+        return import_module(name)
+    except ModuleNotFoundError as error:
+        if not f"{name}.".startswith(f"{error.name}."):
+            raise  # The module exists, but one that it imports does not.
+        raise _TargetError(
+            f"Cannot find the module {name!r} in {Path.cwd()} or among the installed packages. Run the command in the "
+            "program's directory, or set PYTHONPATH."
+        ) from None
+
+
+def _find_scheduler(module: ModuleType, name: str) -> Scheduler:
+    value: object = module
+    for part in name.split("."):
+        value = getattr(value, part, None)
+    if inspect.isroutine(value):
+        value = value()
+    if isinstance(value, Scheduler):
+        return value
+    found = "is not defined" if value is None else f"is a {type(value).__name__}, not a Scheduler"
+    others = [f"{module.__name__}:{key}" for key, other in vars(module).items() if isinstance(other, Scheduler)]
+    advice = f"Use {' or '.join(others)}." if others else "Name a Scheduler, or a function that returns one."
+    raise _TargetError(f"{module.__name__}:{name} {found}. {advice}")

@@ -1,0 +1,75 @@
+"""What `cron` and `worker` print before they run anything."""
+
+import re
+import sys
+from pathlib import Path
+
+import pytest
+
+
+@pytest.fixture(autouse=True)
+def _in_tmp_path(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", sys.path.copy())
+    yield
+    sys.modules.pop("worker_program", None)
+
+
+@pytest.mark.parametrize("url", [[], ["sqlite:///jobs.db"]])
+def test_check_lists_jobs_without_creating_a_store(cli, url):
+    Path("crontab").write_text("MAILTO=me\n# leaselib: name=dump\n30 4 * * * pg_dump postgres://u:secret@h/db\n")
+    result = cli("cron", *url, "crontab", "--check", "--tz", "Asia/Tokyo")
+    assert result.code == 0
+    assert result.row("3").split() == ["3", "dump", "30", "4", "*", "*", "*", "Asia/Tokyo"]
+    assert len(re.findall(r"\d{4}-\d\d-\d\d 04:30", result.out)) == 3
+    assert "secret" not in result.out
+    assert "crontab, line 1: warning: MAILTO" in result.err
+    assert not Path("jobs.db").exists()
+
+
+def test_every_error_has_its_line_and_nothing_runs(cli):
+    Path("crontab").write_text("@daily ok\n61 * * * * a\n\n@reboot b\n" + "?\n" * 25)
+    result = cli("cron", "sqlite:///jobs.db", "crontab", "--tz=UTC")
+    assert (result.code, re.findall(r"line (\d+):", result.err)[:3]) == (2, ["2", "4", "5"])
+    assert "7 more errors" in result.err
+    assert not Path("jobs.db").exists()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["crontab", "--tz=UTC"], "The store is missing"),
+        (["crontab", "redis://:secret@host"], "Expected the crontab file last"),
+        (["--check", "missing"], "Cannot read missing"),
+        (["--check", "."], "Cannot read ."),
+        (["--check", "empty"], "empty has no jobs"),
+        (["--check", "crontab", "--tz=Paris"], "Europe/Paris"),
+    ],
+)
+def test_cron_usage_errors(cli, arguments, message):
+    Path("crontab").write_text("@daily true")
+    Path("empty").write_text("# nothing")
+    result = cli("cron", *arguments)
+    assert result.code == 2
+    assert message in result.err
+    assert "secret" not in result.err
+
+
+@pytest.mark.parametrize("default_url", [None, "sqlite:///other.db"])
+@pytest.mark.parametrize(
+    ("target", "source", "code", "message"),
+    [
+        ("no_such.module:scheduler", "", 2, "Cannot find the module 'no_such.module'"),
+        (":scheduler", "", 2, "Expected MODULE:NAME"),
+        ("/srv/app.py", "", 2, "Expected MODULE:NAME"),
+        ("worker_program", "import leaselib; jobs = leaselib.Scheduler('memory://')", 2, "Use worker_program:jobs."),
+        ("worker_program:app", "app = {}", 2, "is a dict, not a Scheduler"),
+        ("worker_program", "import no_such_dependency", 1, "No module named 'no_such_dependency'"),
+        ("worker_program", "open('no-such-file')", 1, 'worker_program.py", line 1'),
+    ],
+)
+def test_worker_errors(cli, target, source, code, message, default_url):
+    Path("worker_program.py").write_text(source)
+    result = cli("worker", target, default_url=default_url)
+    assert result.code == code
+    assert message in result.err

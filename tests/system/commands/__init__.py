@@ -1,0 +1,1 @@
+"""Commands, functions and crontabs in real processes."""

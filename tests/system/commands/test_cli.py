@@ -1,0 +1,59 @@
+"""`leaselib cron` and `leaselib worker` as processes."""
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from leaselib import SQLiteStore
+from tests.support.waiting import until
+from tests.system.commands.helpers import POSIX_ONLY, ended_run, read
+
+pytestmark = [pytest.mark.system, POSIX_ONLY]
+
+CRONTAB = r"""
+GREETING = " grüß dich "
+HOME={home}
+# leaselib: name=greet catch_up=400d jitter=0
+@yearly echo "$GREETING|$PWD|$SHELL|5\%|é" >> journal; cat >> journal; echo done%one%two
+"""
+PROGRAM = """
+from leaselib import Scheduler
+jobs = Scheduler("sqlite:///jobs.db")
+
+@jobs.every(days=3000, run_on_start=True, jitter=0)
+def work(ctx):
+    open("started", "w").write("yes")
+    ctx.sleep(60)
+"""
+
+
+def test_crontab_runs_once_on_two_machines(start_python, tmp_path):
+    home = tmp_path / "home"
+    home.mkdir()
+    Path("crontab").write_text(CRONTAB.format(home=home), "utf-8")
+    variables = {"SHELL": "/no/such/shell", "LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
+    arguments = ("-m", "leaselib", "cron", "sqlite:///jobs.db", "crontab", "--tz", "UTC")
+    machines = [start_python(*arguments, **variables) for _ in range(2)]
+    with closing(SQLiteStore("jobs.db")) as store:
+        run = ended_run(store, "greet")
+        until(lambda: len(store.instances()) == 2, "both instances have started")
+    for machine in machines:
+        machine.terminate()
+    assert [machine.wait() for machine in machines] == [0, 0]
+    assert (run.status, [entry.message for entry in run.logs]) == ("success", ["greet: done"])
+    assert (home / "journal").read_text("utf-8") == f" grüß dich |{home}|/bin/sh|5%|é\none\ntwo\n"
+
+
+@pytest.mark.parametrize(
+    ("target", "last_line"),
+    [("app:jobs", "jobs.start()"), ("./app.py:create()", "create = lambda: jobs"), ("app:jobs", "jobs.run_forever()")],
+)
+def test_worker_runs_until_sigterm_and_hands_over(start_python, target, last_line):
+    Path("app.py").write_text(PROGRAM + last_line)
+    worker = start_python("-m", "leaselib", "worker", target)
+    until(lambda: read("started"), "the job has started")
+    worker.terminate()
+    assert worker.wait(20) == 0
+    with closing(SQLiteStore("jobs.db")) as store:
+        assert [run.released for run in store.runs("work")] == [True]

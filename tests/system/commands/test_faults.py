@@ -1,0 +1,114 @@
+"""In 100 crashes, freezes and partitions, the commands of two attempts never overlap.
+
+Each command takes a file lock that its child inherits, so the next attempt sees any process that is left.
+"""
+
+import logging
+import multiprocessing
+import os
+import signal
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+
+from leaselib import Scheduler, open_store
+from tests.support.cluster import CLUSTER_STORES
+from tests.support.programs import require_program
+from tests.support.proxy import Proxy
+from tests.support.waiting import until
+from tests.system.commands.helpers import POSIX_ONLY, read
+
+pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timing, POSIX_ONLY]
+
+JOBS = 10
+FAULTS_PER_JOB = 10
+FAULTS = ("kill", "freeze", "partition")
+COMMAND = """
+trap '' TERM
+exec 9> $LEASELIB_JOB.lock
+if flock -n 9; then state=alone; else state=overlap; fi
+sleep 120 &
+echo {instance} $LEASELIB_ATTEMPT $state >> $LEASELIB_JOB.journal
+wait
+"""
+
+
+def serve(url, job, instance, folder):
+    logging.disable()
+    scheduler = Scheduler(url, lease=2, heartbeat=0.4, max_attempts=1000, catch_up=3650 * 86400, jitter=0)
+
+    @scheduler.every(days=3650, name=job)
+    def work(ctx):
+        ctx.run(COMMAND.format(instance=instance), shell=True, cwd=folder)
+
+    scheduler.run_forever()
+
+
+class Instance:
+    """A process that has one job, and reaches the store through a proxy of its own."""
+
+    def __init__(self, url, job, number):
+        address = urlsplit(url)
+        self.proxy = Proxy((address.hostname, address.port))
+        self.arguments = (url.replace(f":{address.port}", f":{self.proxy.port}"), job, number, Path.cwd())
+        self.start()
+
+    def start(self):
+        self.process = multiprocessing.get_context("forkserver").Process(target=serve, args=self.arguments)
+        self.process.start()
+
+    def kill(self):
+        self.process.kill()
+        self.process.join()
+
+    def close(self):
+        self.kill()
+        self.proxy.close()
+
+    def inject(self, fault):
+        """Start a fault, and return the function that ends it."""
+        if fault == "kill":
+            self.kill()
+            return self.start
+        if fault == "freeze":
+            os.kill(self.process.pid, signal.SIGSTOP)
+            return lambda: os.kill(self.process.pid, signal.SIGCONT)
+        self.proxy.hold()
+        return self.proxy.go_on
+
+
+def journal(job):
+    return [line.split() for line in read(f"{job}.journal").split("\n")[:-1]]
+
+
+def break_runner(job, instances, fault):
+    """Inject a fault into the instance that runs the job, until the next attempt's command has started."""
+    before = until(lambda: journal(job), "the first command has started")
+    repair = instances[int(before[-1][0])].inject(fault)
+    until(lambda: len(journal(job)) > len(before), f"the takeover after a {fault}")
+    repair()
+
+
+def run_faults(url, index):
+    job = f"job-{index}"
+    with ExitStack() as stack:
+        instances = [stack.enter_context(closing(Instance(url, job, number))) for number in range(2)]
+        for step in range(FAULTS_PER_JOB):
+            break_runner(job, instances, FAULTS[(index + step) % len(FAULTS)])
+    return journal(job)
+
+
+def test_commands_of_two_attempts_never_overlap(tmp_path):
+    require_program("flock")
+    multiprocessing.set_forkserver_preload([__name__, "leaselib.stores.redis"])  # Saves an import per restart.
+    with CLUSTER_STORES["redis"](tmp_path) as url, closing(open_store(url)) as store, ThreadPoolExecutor(JOBS) as pool:
+        store.ping()
+        journals = list(pool.map(run_faults, [url] * JOBS, range(JOBS)))
+    for lines in journals:
+        attempts = [int(attempt) for _, attempt, _ in lines]
+        assert len(attempts) > FAULTS_PER_JOB
+        assert attempts == sorted(set(attempts))
+        assert {state for _, _, state in lines} == {"alone"}

@@ -1,0 +1,202 @@
+"""The crontab parser: examples from crontab(5), common mistakes, and seeded properties."""
+
+import codecs
+import os
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from leaselib._commands.crontab import parse_crontab
+from leaselib._commands.crontab_syntax import split_input
+
+SAMPLE = """\
+# Jobs für München
+SHELL=/bin/bash
+CRON_TZ = Europe/Paris
+
+# leaselib: name="nightly backup" max_runtime=2h
+30 2 * * mon-fri backup.sh --to "Müller's  disk"
+@daily cd /srv/app && php artisan clean
+"""
+
+
+def parse(text):
+    return parse_crontab(text.encode() if isinstance(text, str) else text, "UTC")
+
+
+def jobs(text):
+    crontab = parse(text)
+    assert crontab.errors == []
+    return crontab.jobs
+
+
+def meaning(text):
+    return [(job.name, job.schedule, job.text, job.variables, job.options) for job in jobs(text)]
+
+
+def test_sample():
+    backup, clean = jobs(SAMPLE)
+    assert (backup.name, backup.line, backup.options) == ("nightly backup", 6, {"max_runtime": "2h"})
+    assert backup.schedule.describe() == "cron '30 2 * * mon-fri' Europe/Paris"
+    assert backup.run_arguments()["args"] == ["/bin/bash", "-c", 'backup.sh --to "Müller\'s  disk"']
+    assert (clean.options, parse(SAMPLE).warnings) == ({}, [])
+
+
+@pytest.mark.parametrize(
+    ("line", "name"),
+    [
+        ("0 6 * * * /usr/bin/backup --all", "backup-4ef3f2b6"),
+        ("0 6 * * * cd /srv && python3 bin/report.py", "report-ef9edf6b"),
+        ("@daily PGPASSWORD=a/secret pg_dump", "pg_dump-c37cf99e"),
+    ],
+)
+def test_default_names_never_change(line, name):
+    assert jobs(line)[0].name == name
+
+
+def test_variables_apply_to_later_lines_only():
+    first, second, third = jobs(
+        "@daily a\nA = ' x '\n'B'=\"\"\nCRON_TZ=Asia/Tokyo\n@daily b\nA=it's = 2\nCRON_TZ=\n@daily c"
+    )
+    assert (first.variables, second.variables["A"], second.variables["B"]) == ({}, " x ", "")
+    assert third.variables["A"] == "it's = 2"
+    assert [str(job.schedule.tz) for job in (first, second, third)] == ["UTC", "Asia/Tokyo", "UTC"]
+
+
+@pytest.mark.skipif(os.name != "posix", reason="Windows has another default shell.")
+def test_commands_start_at_home_in_sh(monkeypatch, tmp_path):
+    monkeypatch.setenv("SHELL", "/bin/zsh")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (job,) = jobs("@daily a")
+    assert (job.run_arguments()["args"][0], job.run_arguments()["cwd"]) == ("/bin/sh", str(tmp_path))
+    monkeypatch.setenv("HOME", "/nonexistent")
+    assert job.run_arguments()["cwd"] is None
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("mail joe%Joe,%%Where are you?%", ("mail joe", "Joe,\n\nWhere are you?\n")),
+        (r"date +\%F", ("date +%F", "")),
+        (r"cat%100\%", ("cat", "100%\n")),
+        (r"find -exec rm {} \; \\%x", (r"find -exec rm {} \; \\", "x\n")),
+    ],
+)
+def test_percent_signs(text, expected):
+    assert split_input(text) == expected
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("@reboot start --password=secret", "@reboot is not supported"),
+        ("@sometimes a", "@hourly"),
+        ("0 6 * * *", "and then a command"),
+        ("0 6 * * * %secret", "and then a command"),
+        ("0 6 * * mysql -psecret", "day of week"),
+        ("0 25 * * * a", "hour"),
+        ("0 0 31 2 * a", "never matches"),
+        ("0 0 6 * * * a", "another time field"),
+        ("0 0 6 * * MON-FRI a", "another time field"),
+        ("0~30 6 * * * a", "Random times"),
+        ("17 * * * * root run-parts", "user column"),
+        ("0 6 * * * a \\", "cannot be continued"),
+        ("0 6 * * * a # leaselib: name=b", "line of its own"),
+        ("export TOKEN=secret", "Remove `export`"),
+        ("TOKEN: secret", "starts with 'TOKEN'"),
+        ("CRON_TZ=Paris", "CRON_TZ='Europe/Paris'"),
+        ("# leaselib: max_runtim=1", "Did you mean 'max_runtime'"),
+        ("# leaselib: around=os.system", "Unknown option"),
+        ("# leaselib: max_runtime=soon", "max_runtime must be"),
+        ("# leaselib: heartbeat=20", "under half of lease"),
+        ("# leaselib: ping=ftp://secret", "not shown"),
+        ("# leaselib: name=a b", "key=value"),
+        ("# leaselib: name='a", "not closed"),
+        ("# leaselib: name=a name=b", "twice"),
+        (f"# leaselib: name={'x' * 201}", "1 to 200 characters"),
+        ("@daily  first", "line 1 is also named"),
+        ("@daily a\0", "not UTF-8"),
+    ],
+)
+def test_error_names_its_line_and_cause(line, message):
+    ((number, text),) = parse(f"@daily first\n{line}\n@daily last").errors
+    assert number == 2
+    assert message in text
+    assert "secret" not in text.replace("may be secret", "")
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("MAILTO=me", "sends no mail"),
+        ("RANDOM_DELAY=5", "jitter"),
+        ("PATH=$PATH:/opt", "not expanded"),
+        ("DAYS=5 # a week", "part of the value"),
+        ("TZ=Asia/Tokyo\n@daily a", "use CRON_TZ"),
+        ("@daily tar cf $(date +%F).tar", r"write \%"),
+        ("@daily echo “hi”", r"\u201c"),
+        ("* 5 * * * a", "every minute"),
+    ],
+)
+def test_warnings(line, message):
+    crontab = parse(line)
+    assert (crontab.errors, len(crontab.warnings)) == ([], 1)
+    assert message in crontab.warnings[0].message
+
+
+def test_options_never_pass_to_the_wrong_job():
+    crontab = parse("# leaselib: name=old\n#0 6 * * * old.sh\n@daily new.sh\n# leaselib: name=last")
+    assert crontab.jobs[0].name.startswith("new-")
+    assert [line for line, _ in crontab.warnings + crontab.errors] == [1, 4]
+
+
+def test_legacy_encoding_is_accepted_only_in_comments():
+    assert [line for line, _ in parse(SAMPLE.encode("cp1252")).errors] == [6]
+
+
+seeded = settings(derandomize=True, max_examples=60)
+schedules = st.sampled_from(["* * * * *", "*/5 1-4 * jan SUN", "0 6 1,15 * 7", "@weekly"])
+commands = st.text("ab /$\"'=#;é🎉", max_size=12).map(lambda text: f"run {text}".strip())
+job_lines = st.builds("{} {}".format, schedules, commands)
+other_lines = st.sampled_from(["", "# note", "A=1", "CRON_TZ=Asia/Tokyo", "SHELL=/bin/bash", "#@daily off"])
+files = st.lists(job_lines | other_lines, unique=True, max_size=8)
+
+
+@seeded
+@given(files, st.data())
+def test_name_does_not_depend_on_other_lines(lines, data):
+    shuffled = data.draw(st.permutations(lines))
+    for job in jobs("\n".join(shuffled)):
+        assert job.name == jobs(shuffled[job.line - 1])[0].name
+        assert f"{job.schedule.expression} {job.text}" == shuffled[job.line - 1]
+
+
+@seeded
+@given(
+    files,
+    st.sampled_from(["\n", "\r\n", "\r", "\r\r\n", "\n\n"]),
+    st.sampled_from(["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"]),
+    st.sampled_from(["", " ", "\t", "\xa0", "\u200b"]),
+    st.sampled_from(["", "\n", "\n\x1a"]),
+)
+def test_meaning_does_not_depend_on_the_editor(lines, newline, encoding, padding, ending):
+    lines = SAMPLE.splitlines() + lines
+    saved = lines[0] + newline + newline.join(padding + line + padding for line in lines[1:]) + ending
+    assert meaning(saved.encode(encoding)) == meaning("\n".join(lines))
+
+
+@seeded
+@given(st.text("a %", min_size=1), st.lists(st.text("b %", min_size=1)))
+def test_escaped_text_survives(command, input_lines):
+    text = "%".join(part.replace("%", r"\%") for part in (command, *input_lines))
+    assert split_input(text) == (command, "".join(f"{line}\n" for line in input_lines))
+
+
+@settings(seeded, max_examples=300)
+@given(st.integers(0, len(SAMPLE)), st.integers(0, 30), st.binary(max_size=6) | st.sampled_from([codecs.BOM_UTF16]))
+def test_damaged_file_gives_jobs_or_errors_with_lines(start, length, inserted):
+    data = SAMPLE.encode()
+    crontab = parse(data[:start] + inserted + data[start + length :])
+    assert all(1 <= line <= 14 and message for line, message in crontab.errors + crontab.warnings)
+    assert all(job.run_arguments()["args"] for job in crontab.jobs)

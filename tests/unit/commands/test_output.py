@@ -1,0 +1,35 @@
+"""Output is logged completely and in bounded memory, however it is split into chunks."""
+
+import logging
+from types import SimpleNamespace
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from leaselib._commands.output import MAX_LINE_LENGTH, OutputLog
+
+
+def logged_messages():
+    """Return a log below the enabled level, and the list that receives its tail."""
+    messages = []
+    owner = SimpleNamespace(add_to_log_tail=lambda line: messages.append(line.message.removeprefix("job: ")))
+    return OutputLog(owner, "job", logging.NOTSET, "utf-8"), messages
+
+
+@settings(derandomize=True)
+@given(st.lists(st.text("aé🎉 %", min_size=1)), st.sampled_from(["\n", "\r\n"]), st.integers(1, 9))
+def test_chunk_boundaries_do_not_matter(lines, newline, size):
+    log, messages = logged_messages()
+    data = newline.join(lines).encode()
+    for start in range(0, len(data), size):
+        log.write(data[start : start + size])
+    log.close()
+    assert messages == lines
+
+
+def test_endless_line_is_logged_as_it_arrives():
+    log, messages = logged_messages()
+    for count in range(1, 20):
+        log.write(b"x" * 4000)
+        assert count * 4000 - sum(map(len, messages)) < MAX_LINE_LENGTH
+    assert max(map(len, messages)) == MAX_LINE_LENGTH
