@@ -188,7 +188,7 @@ def _to_stored_job(state: JobState, moment: _Moment) -> StoredJob:
         paused=bool(active),
         next_run_time=optional_time(_next_run_ms(schedule, facts.due_ms, pauses, moment.now_ms)),
         retention=(facts.retention_ms or 0) / 1000,
-        paused_by_handler=bool(active) and active[0] is not facts.pause,
+        paused_by_handler=bool(active) and facts.pause not in active,
     )
 
 

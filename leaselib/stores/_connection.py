@@ -61,6 +61,7 @@ class ConnectionPool:
     def __init__(self, max_connections: int) -> None:
         self._max_connections = max_connections
         self._permits = threading.Semaphore(max_connections or sys.maxsize)
+        self.max_idle = MAX_IDLE_CONNECTIONS
         self.idle: list[Connection] = []
 
     def execute(
@@ -88,7 +89,7 @@ class ConnectionPool:
                 connection.close()  # An interrupted connection may still have a response pending.
                 raise
             self.idle.append(connection)
-            self.shrink(MAX_IDLE_CONNECTIONS)
+            self.shrink(self.max_idle)
             return responses
         finally:
             self._permits.release()

@@ -102,18 +102,32 @@ def test_fencing_sql_rejects_writes_from_earlier_attempts():
         assert write(fence=5, total=99) == (0, 12)
 
 
-def test_failed_reminder_is_retried_until_it_is_sent(load_example):
+@pytest.mark.parametrize(("failures", "minutes"), [(0, [5]), (2, [5, 6, 8]), (9, [5, 6, 8, 12, 20])])
+def test_failed_reminder_is_retried_until_it_is_sent_or_has_no_tries_left(load_example, failures, minutes):
     tries = []
 
-    def fail_once(label, reminder_id):
-        tries.append(reminder_id)
-        if len(tries) == 1:
+    def send(label, user):
+        tries.append((simulation.now - start) / timedelta(minutes=1))
+        if len(tries) <= failures:
             raise ConnectionError
 
-    example = load_example(pages.example("handlers.md", "add_reminder"), print=fail_once)
+    example = load_example(pages.example("handlers.md", "add_reminder"), print=send)
     with Simulation(example["scheduler"], raise_errors=False) as simulation:
-        example["add_reminder"](simulation.now + timedelta(minutes=5))
-        simulation.advance(minutes=4)
-        assert tries == []
-        simulation.advance(minutes=10)
-    assert tries == [1, 1]
+        start = simulation.now
+        example["add_reminder"](42, start + timedelta(minutes=5))
+        simulation.advance(hours=2)
+    assert tries == minutes
+    assert len(list(simulation.store.find_jobs(state="failed"))) == (failures >= len(minutes))
+
+
+def test_timers_leave_no_jobs_behind(load_example):
+    calls = []
+    example = load_example(pages.example("stored-jobs.md", "call_later"))
+    with Simulation(example["scheduler"], raise_errors=False) as simulation:
+        example["call_later"](timedelta(seconds=5), calls.append, "called")
+        example["call_later"](timedelta(seconds=5), lambda: 1 / 0)
+        example["call_later"](timedelta(minutes=5), calls.append, "missed")
+        simulation.advance(minutes=1)
+        simulation.freeze(timedelta(hours=1))
+        simulation.advance(minutes=1)
+        assert (calls, dict(example["scheduler"].jobs)) == (["called"], {})

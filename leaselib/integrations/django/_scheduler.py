@@ -17,6 +17,7 @@ from leaselib import MemoryStore, Scheduler, Store, open_store
 from leaselib._process import detection
 from leaselib.integrations._hosting import HostedScheduler
 from leaselib.integrations.django._settings import ProjectSettings, read_project_settings
+from leaselib.integrations.django._test_store import TransactionalTestStore
 
 
 def is_testing() -> bool:
@@ -56,11 +57,18 @@ class ProjectScheduler(HostedScheduler):
         if not is_testing() or (self.settings.test_url is None and isinstance(self._process.store, MemoryStore)):
             return
         with self._process.lock:
-            url = self.settings.test_url or _temporary_url()
-            if url != self._url:
-                self._url = url
-                self._process.store = open_store(url)
-                self._process.store.jobs()  # Create the tables. Commands refuse a store that does not exist.
+            path = None if self.settings.test_url else _temporary_path()
+            url = self.settings.test_url or f"sqlite:///{quote(str(path))}"
+            if url == self._url:
+                return
+            joins_transactions = type(self.configured_store)._send_in_transaction is not Store._send_in_transaction
+            store = TransactionalTestStore(path) if path and joins_transactions else open_store(url)
+            if path is None:
+                store._request_pool.max_idle = 0  # An idle connection would keep Django from dropping a test database.
+            store._local_jobs.attach(self)
+            self._url = url
+            self._process.store = store
+            store.jobs()  # Create the tables. Commands refuse a store that does not exist.
 
 
 @contextlib.contextmanager
@@ -70,10 +78,9 @@ def _wait_for_apps() -> Iterator[None]:
     yield
 
 
-def _temporary_url() -> str:
-    """Return a SQLite URL for this process alone, so that parallel tests do not share a store."""
-    path = Path(_temporary_directory().name, f"{os.getpid()}.sqlite3")
-    return f"sqlite:///{quote(str(path))}"
+def _temporary_path() -> Path:
+    """Return a SQLite file for this process alone, so that parallel tests do not share a store."""
+    return Path(_temporary_directory().name, f"{os.getpid()}.sqlite3")
 
 
 @functools.cache

@@ -2,6 +2,7 @@
 
 import contextlib
 import shutil
+from pathlib import Path
 
 import django
 import pytest
@@ -462,6 +463,20 @@ def test_djangos_tests_do_not_write_to_the_real_store(project, command, settings
     with contextlib.closing(open_store(project.url)) as store:
         assert store.audit_log() == []
     assert (project.folder / "test.db").exists() is ("TEST_URL" in settings)
+
+
+@pytest.mark.parametrize("database", ["sqlite", "postgres", "postgres with TEST_URL"])
+def test_djangos_tests_can_put_jobs_in_their_transactions(project, request, database):
+    project.append(SETTINGS_FILE, "LEASELIB.update(URL=None, DATABASE='default')")
+    if database != "sqlite":
+        use_postgres(project, request.getfixturevalue("postgres"))
+    if "TEST_URL" in database:
+        test_url = project.url.removesuffix("/postgres")
+        project.append(SETTINGS_FILE, f"LEASELIB['TEST_URL'] = {test_url + '/test_postgres'!r}")
+    project.write("shop/tests.py", Path(__file__).with_name("django_stored_job_tests.py").read_text())
+    assert "Ran 6 tests" in project.run("manage.py", "test", "--noinput")
+    with contextlib.closing(open_store(project.url)) as store:
+        assert list(store.find_jobs()) == []
 
 
 ATOMIC_DASHBOARD_SCRIPT = """

@@ -2,12 +2,15 @@
 
 import contextlib
 import random
+import sqlite3
 from datetime import datetime, timedelta, timezone
 
 import pytest
 
 from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Scheduler
 from leaselib._model.arguments import MAX_ARGUMENT_BYTES, check_arguments
+from leaselib._model.metadata import EntryKind, InstanceInfo
+from leaselib._model.requests import PutEntry
 from leaselib.testing import Simulation
 
 START = datetime(2030, 1, 1, tzinfo=timezone.utc)
@@ -184,3 +187,127 @@ def test_one_off_for_a_time_that_has_already_run_gets_a_warning(caplog):
         simulation.advance(minutes=1)
     assert len(simulation.store.runs("job")) == 1
     assert "will not run" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("job", "message"),
+    [
+        ("job", "item of type str"),
+        ({"name": "job", "handler": "send"}, "Add 'schedule'"),
+        ({"name": "job", "handler": "send", "schedule": SOON, "connection": None}, "not an argument of a single job"),
+        ({"name": "job", "handler": "send", "schedule": SOON, "kwargs": {"usr": 1}}, "do not match the handler"),
+        ({"name": "job", "handler": "send", "schedule": SOON, "kwargs": [1]}, "kwargs must be a dict"),
+        (("job", "send", START), r"such as At\(when\)"),
+    ],
+)
+def test_put_jobs_validates_each_job(job, message):
+    scheduler = Scheduler("memory://")
+    scheduler.handler("send")(lambda user=None: None)
+    with pytest.raises(ConfigurationError, match=f"index 1 is invalid. No job has been put. .*{message}"):
+        scheduler.put_jobs([("valid", "send", SOON), job])
+    assert scheduler.store.jobs() == []
+
+
+@pytest.mark.parametrize(
+    ("method", "arguments", "message"),
+    [
+        ("find_jobs", {"state": "faild"}, "failed"),
+        ("find_jobs", {"prefix": 5}, "prefix must be a str"),
+        ("find_jobs", {"handler": print}, "handler must be a str"),
+        ("find_jobs", {"due_before": datetime(2030, 1, 1)}, "aware datetime"),
+        ("pause", {"name": "job", "handler": "send"}, "only one"),
+        ("pause", {"handler": ""}, "handler must be a str"),
+        ("resume", {"connection": object()}, "Give a job or a handler"),
+    ],
+)
+def test_invalid_searches_and_pauses_are_refused_at_once(method, arguments, message):
+    with pytest.raises(ConfigurationError, match=message):
+        getattr(Scheduler("memory://"), method)(**arguments)
+
+
+def test_put_jobs_applies_the_schedulers_zone():
+    scheduler = Scheduler("memory://", tz="Asia/Tokyo")
+    scheduler.put_jobs([("job", "send", Cron(hour=12))])
+    assert [job.schedule for job in scheduler.find_jobs()] == [Cron(hour=12, tz="Asia/Tokyo")]
+
+
+def test_job_that_is_created_paused_waits_for_its_resume():
+    scheduler = Scheduler("memory://")
+    scheduler.handler("send")(lambda: None)
+    with Simulation(scheduler, at=START) as simulation:
+        scheduler.put_job("job", "send", At(START), paused=True)
+        simulation.advance(hours=2)
+        assert simulation.store.runs("job") == []
+        scheduler.resume("job")
+        simulation.advance()
+        assert [job.name for job in scheduler.find_jobs(state="finished")] == ["job"]
+
+
+@pytest.mark.parametrize(("func", "warns"), [(lambda user: user, True), (lambda ctx: ctx, False), (lambda _: 0, False)])
+def test_parameter_that_receives_the_context_by_position_gets_one_warning(caplog, func, warns):
+    scheduler = Scheduler("memory://")
+    scheduler.handler("send")(func)
+    with Simulation(scheduler, at=START) as simulation:
+        simulation.store.put_jobs([("first", "send", SOON), ("second", "send", SOON)])
+        simulation.advance(minutes=2)
+    assert [event.name for event in simulation.events].count("success") == 2
+    assert caplog.text.count("parameter 'user' of the handler") == warns
+    assert len(caplog.records) == warns
+
+
+@pytest.mark.parametrize(("schedule", "warns"), [(SOON, True), (Every(hours=1), False)])
+def test_manual_run_of_a_waiting_one_off_says_that_it_will_run_again(caplog, schedule, warns):
+    scheduler = Scheduler("memory://")
+    scheduler.handler("send")(lambda: None)
+    with Simulation(scheduler, at=START):
+        scheduler.put_job("job", "send", schedule)
+        assert scheduler.run_now("job") == "won"
+    assert ("will run again at its scheduled time" in caplog.text) is warns
+
+
+@pytest.mark.parametrize(
+    ("handler", "busy_workers", "message"),
+    [("send", 0, None), ("send", None, "ignores the pause"), ("sned", 0, "Did you mean 'send'")],
+)
+def test_handler_pause_warns_if_it_may_have_no_effect(caplog, handler, busy_workers, message):
+    store = MemoryStore()
+    report = InstanceInfo("api-1", "0.1.0", 4, 0, group="group", handlers=("send",), busy_workers=busy_workers)
+    store.send_request(PutEntry(EntryKind.INSTANCES, report.entry_name, report.encode()))
+    store.pause(handler=handler)
+    assert [message in logged for logged in caplog.messages] == ([] if message is None else [True])
+
+
+@pytest.mark.parametrize("commit", [True, False])
+def test_batches_and_pauses_follow_the_callers_transaction(tmp_path, commit):
+    scheduler = Scheduler(tmp_path / "app.db")
+    scheduler.store.ping()
+    with contextlib.closing(scheduler.store), contextlib.closing(sqlite3.connect(tmp_path / "app.db")) as connection:
+        scheduler.put_jobs([(name, "send", SOON) for name in "ab"], connection=connection)
+        scheduler.pause("a", connection=connection)
+        scheduler.pause("b", connection=connection)
+        scheduler.resume("b", connection=connection)
+        scheduler.pause(handler="other", connection=connection)
+        assert scheduler.get_job("a", connection=connection).paused
+        connection.commit() if commit else connection.rollback()
+        assert {job.name: job.paused for job in scheduler.find_jobs()} == ({"a": True, "b": False} if commit else {})
+        assert (len(scheduler.store.paused_handlers()), len(scheduler.store.audit_log())) == (commit, 4 * commit)
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_same"),
+    [
+        ("memory://", "memory://", False),
+        ("sqlite:///a.db", "sqlite:///a.db", True),
+        ("sqlite:///a.db", "sqlite:///a.db?namespace=other", False),
+        ("redis://cache?db=1", "redis://cache?db=1", True),
+        ("redis://cache?db=1", "redis://cache?db=2", False),
+        ("postgresql:///shop?host=a", "postgresql:///shop?host=a", True),
+        ("postgresql:///shop?host=a", "postgresql:///shop?host=b", False),
+    ],
+)
+def test_replace_reaches_only_schedulers_on_the_same_store(monkeypatch, first, second, is_same):
+    monkeypatch.setattr(Scheduler, "runner", "started")  # No store is contacted.
+    earlier, later = Scheduler(first), Scheduler(second)
+    earlier.add(print, Every(60), name="job on two stores")
+    later.add(print, Every(60), name="job on two stores", replace=True)
+    assert bool(earlier.jobs) is not is_same

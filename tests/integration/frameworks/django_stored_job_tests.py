@@ -1,0 +1,60 @@
+"""The tests of a Django project that puts jobs in its transactions. `test_django.py` copies and runs this file."""
+
+import threading
+from contextlib import suppress
+from datetime import timedelta
+
+from django.db import connection, transaction
+from django.test import TestCase, TransactionTestCase
+from django.utils import timezone
+
+from leaselib import At
+from leaselib.integrations.django import scheduler
+
+
+def put(name, delay=timedelta(hours=1)):
+    return scheduler.put_job(name, "welcome", At(timezone.now() + delay), connection=connection)
+
+
+class Checks:
+    def exists(self, name):
+        return scheduler.get_job(name, connection=connection) is not None
+
+    def test_job_follows_the_transaction(self):
+        with transaction.atomic():
+            assert put("kept")
+            with suppress(ZeroDivisionError), transaction.atomic():
+                put("discarded")
+                raise ZeroDivisionError
+        assert [self.exists("kept"), self.exists("discarded")] == [True, False]
+        scheduler.pause("kept", connection=connection)
+        assert scheduler.get_job("kept", connection=connection).paused
+        assert scheduler.delete_job("kept", connection=connection)
+        assert not self.exists("kept")
+
+
+class RolledBack(Checks, TestCase):
+    def test_first_job_of_a_name(self):
+        assert not self.exists("shared")
+        put("shared")
+
+    test_second_job_of_a_name = test_first_job_of_a_name
+
+    def test_default_store_shows_uncommitted_jobs(self):
+        put("new")
+        is_default_store = scheduler.settings.test_url is None
+        assert [job.name for job in scheduler.find_jobs(prefix="new")] == (["new"] if is_default_store else [])
+
+
+class Committed(Checks, TransactionTestCase):
+    def test_only_a_committed_job_runs(self):
+        ran = threading.Event()
+        scheduler.handler("welcome", jitter=0)(ran.set)
+        with scheduler:
+            with suppress(ZeroDivisionError), transaction.atomic():
+                put("never", timedelta(0))
+                raise ZeroDivisionError
+            with transaction.atomic():
+                put("now", timedelta(0))
+            assert ran.wait(30)
+        assert [len(scheduler.store.runs(name)) for name in ("never", "now")] == [0, 1]
