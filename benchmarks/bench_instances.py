@@ -8,21 +8,21 @@ Real coordinators run on virtual time against a MemoryStore with a 2 ms round tr
 from __future__ import annotations
 
 import argparse
-import heapq
-import itertools
 import random
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
 from leaselib._config.options import job_options
-from leaselib._core import ActiveAttempt, Batch, Coordinator, InstanceState, ScheduledJob, WorkerCapacity
+from leaselib._core import ActiveAttempt, Batch, Channel, InstanceState, ScheduledJob, WorkerCapacity
 from leaselib._model.records import Record
 from leaselib._model.requests import ClaimRequest, PreviewClaims, Request
 from leaselib._util.randomness import RandomSource
 from leaselib.schedules import Every
 from leaselib.stores import MemoryStore
+from leaselib.testing._driver import CoreDriver
+from leaselib.testing._loop import EventLoop
 
 DUE_MS = 1_800_000_000_000
 """All jobs are due at this full hour, and not again before the next."""
@@ -52,37 +52,13 @@ class SeededRandom(RandomSource):
         return f"{self._random.getrandbits(128):032x}"
 
 
-class Clock:
-    """Virtual time."""
-
-    def __init__(self, now_ms: int) -> None:
-        self.now_ms = now_ms
-
-    def boot_ms(self) -> int:
-        return self.now_ms
-
-    wall_ms = boot_ms
-
-
-class World:
-    """The event loop, the store and the request counts."""
+class World(EventLoop):
+    """The time, the store and the request counts."""
 
     def __init__(self) -> None:
-        self.clock = Clock(DUE_MS - EARLY_MS)
-        self.store = MemoryStore(clock=self.clock)
+        super().__init__(DUE_MS - EARLY_MS)
+        self.store = MemoryStore(clock=self)
         self.counts: Counter[str] = Counter()  # Requests by type, plus `batches`, `won` and `previewed`.
-        self._events: list[tuple[int, int, Callable[[], None]]] = []
-        self._tie = itertools.count()
-
-    def at(self, due_ms: int, action: Callable[[], None]) -> None:
-        """Schedule an action."""
-        heapq.heappush(self._events, (due_ms, next(self._tie), action))
-
-    def advance(self, until_ms: int) -> None:
-        """Run all actions that are due before this time."""
-        while self._events[0][0] < until_ms:
-            self.clock.now_ms, _, action = heapq.heappop(self._events)
-            action()
 
     def execute(self, requests: list[Request]) -> list[Any]:
         """Execute and count a batch."""
@@ -97,28 +73,22 @@ class World:
         return responses
 
 
-class Instance:
-    """A coordinator and its `Effects`. Handlers only take time."""
+class Instance(CoreDriver):
+    """An instance whose handlers only take time. It does not scan for overdue jobs, which only one instance does."""
 
     def __init__(self, world: World, number: int, scenario: Scenario) -> None:
+        info = {"version": "benchmark", "workers": scenario.workers, "since": world.now_ms}
+        state = InstanceState(runner=f"instance-{number}", capacity=WorkerCapacity(scenario.workers), info=info)
+        super().__init__(world, state, SeededRandom(number))
         self.world = world
         self.run_ms = round(scenario.run_s * 1000)
-        info = {"version": "benchmark", "workers": scenario.workers, "since": world.clock.now_ms}
-        state = InstanceState(runner=f"instance-{number}", capacity=WorkerCapacity(scenario.workers), info=info)
-        self.coordinator = Coordinator(state, self, SeededRandom(number))
         options = job_options({})
         for job in range(scenario.jobs):
             self.coordinator.add_job(ScheduledJob(f"job{job}", Every(hours=1), options))
-        self._wake_at_ms = 0
-        world.at(world.clock.now_ms + number % 1_000, self.step)
+        self._later(number % 1_000, self.start)
 
-    def start_attempt(self, attempt: ActiveAttempt) -> None:
-        now_ms = self.world.clock.now_ms
-        assert self.coordinator.begin_attempt(attempt, now_ms)
-        self.world.at(now_ms + self.run_ms, partial(self._end_attempt, attempt))
-
-    def start_overdue_scan(self) -> None:
-        """Do nothing: only one instance scans, so the scan does not grow with their number."""
+    def warn(self, message: str) -> None:
+        raise AssertionError(message)
 
     def report_error(self, message: str, error: Exception) -> None:
         raise error
@@ -126,37 +96,15 @@ class Instance:
     def emit(self, name: str, record: Record | None = None, **details: Any) -> None:
         assert name in ("start", "success"), (name, details)
 
-    def _end_attempt(self, attempt: ActiveAttempt) -> None:
-        self.coordinator.end_attempt(attempt, self.world.clock.now_ms)
-        self.step()
+    def _run_handler(self, attempt: ActiveAttempt) -> None:
+        self._later(self.run_ms, partial(self._end, attempt))
 
-    def step(self) -> None:
-        """Send the due batches and schedule the next wake-up."""
-        now_ms = self.world.clock.now_ms
-        coordinator = self.coordinator
-        for channel in (coordinator.main, coordinator.heartbeat):
-            if batch := coordinator.build_batch(channel, now_ms, now_ms):
-                self.world.at(now_ms + LATENCY_MS, partial(self._execute, batch))
-        if coordinator.main.in_flight:
-            return  # Its response triggers the next step.
-        main_due_ms = coordinator.main_due_ms(now_ms)
-        due_ms = max(now_ms + 1, min(main_due_ms, coordinator.heartbeat_due_ms() or main_due_ms))
-        if not now_ms < self._wake_at_ms <= due_ms:
-            self._wake_at_ms = due_ms
-            self.world.at(due_ms, self._wake)
+    def _turn(self, channel: Channel, sent: Batch | None = None, responses: Sequence[Any] = ()) -> None:
+        def arrive(batch: Batch) -> None:
+            self._later(LATENCY_MS, partial(self._turn, channel, batch, self.world.execute(batch.requests)))
 
-    def _wake(self) -> None:
-        if self.world.clock.now_ms == self._wake_at_ms:  # Otherwise this wake-up has been replaced.
-            self.step()
-
-    def _execute(self, batch: Batch) -> None:
-        responses = self.world.execute(batch.requests)
-
-        def deliver() -> None:
-            self.coordinator.handle_responses(batch, responses, self.world.clock.now_ms)
-            self.step()
-
-        self.world.at(self.world.clock.now_ms + LATENCY_MS, deliver)
+        if batch := self._exchange(channel, sent, responses):
+            self._later(LATENCY_MS, partial(arrive, batch))
 
 
 def count(scenario: Scenario) -> Counter[str]:
@@ -164,9 +112,9 @@ def count(scenario: Scenario) -> Counter[str]:
     world = World()
     for number in range(scenario.instances):
         Instance(world, number, scenario)
-    world.advance(DUE_MS + scenario.from_s * 1000)
+    world.advance(EARLY_MS + scenario.from_s * 1000 - 1)
     world.counts.clear()
-    world.advance(DUE_MS + scenario.until_s * 1000)
+    world.advance((scenario.until_s - scenario.from_s) * 1000)
     return world.counts
 
 

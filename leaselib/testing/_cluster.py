@@ -1,4 +1,4 @@
-"""The event loop of a simulation.
+"""The instances, store and listeners of a simulation.
 
 Everything runs in the test's thread. A waiting handler calls `advance` recursively, so other handlers run on top of
 its stack frame and end before it continues.
@@ -21,6 +21,7 @@ from leaselib.events import Event
 from leaselib.stores import MemoryStore
 from leaselib.testing._clock import VirtualClock
 from leaselib.testing._instance import Killed, SimulatedInstance
+from leaselib.testing._loop import EventLoop
 from leaselib.testing._triggers import Point
 
 T = TypeVar("T")
@@ -72,7 +73,7 @@ class SimulatedCluster:
     def __init__(
         self,
         application: Application,
-        clock: VirtualClock,
+        clock: EventLoop,
         *,
         job_names: Collection[str],
         raise_errors: bool,
@@ -102,13 +103,14 @@ class SimulatedCluster:
 
     def add_instance(self, *, catch_up: bool) -> None:
         """Start an instance. Without `catch_up`, it ignores slots up to the present."""
-        instance = SimulatedInstance(self, f"instance-{len(self._instances) + 1}", self._application.max_workers)
+        instance = SimulatedInstance(self, len(self._instances) + 1, self._application.max_workers)
         self._instances.append(instance)
         jobs = [job for job in self._application.create_jobs() if not self._job_names or job.name in self._job_names]
         for job in jobs:
             instance.add_job(job)
         for handler in self._application.handlers.values():
             instance.add_handler(handler)
+        instance.start()
         if catch_up:
             return
         original_options = {job.name: job.options for job in jobs}
@@ -127,6 +129,7 @@ class SimulatedCluster:
             instance.poll_stored_jobs()
             if name in instance.coordinator.jobs or instance.coordinator.instance.handlers:
                 instance.coordinator.refresh_job(name)
+                instance.schedule_turns()
 
     # Launcher
 
@@ -153,16 +156,11 @@ class SimulatedCluster:
 
     def advance(self, duration_ms: int, until: Callable[[], bool] = lambda: False) -> None:
         end_ms = self.clock.now_ms + duration_ms
+        self._schedule_turns()
         while self.clock.now_ms <= end_ms and not until():
-            awake = [instance for instance in self._instances if not (instance.killed or instance.frozen)]
-            if self._deliver_events() or any(instance.step() for instance in awake):
-                self._raise_pending_error()
-                continue
-            due_ms = min((instance.due_ms() for instance in awake), default=None)
-            if due_ms is None or due_ms > end_ms or self.clock.now_ms == end_ms:
-                self.clock.now_ms = end_ms
+            if not (self._deliver_events() or self.clock.step(end_ms)):
                 break
-            self.clock.now_ms = max(due_ms, self.clock.now_ms + 1)
+            self._raise_pending_error()
         self._deliver_events()
         self._raise_pending_error()
 
@@ -175,6 +173,7 @@ class SimulatedCluster:
             return error
         finally:
             self._call_stack.pop()
+            self._schedule_turns()
         return None
 
     def publish(self, instance: SimulatedInstance, event: Event) -> None:
@@ -186,6 +185,12 @@ class SimulatedCluster:
             return
         if self._raise_errors or not isinstance(error, (Exception, SystemExit)):
             self._pending_error = error
+
+    def _schedule_turns(self) -> None:
+        """Let the instances react to what the test, a handler or a listener has done outside the event loop."""
+        for instance in self._instances:
+            if not instance.dead:
+                instance.schedule_turns()
 
     def _deliver_events(self) -> bool:
         """Call the listeners of queued events, and return whether there were any events."""

@@ -1,9 +1,8 @@
-"""One simulated instance: the real core, driven step by step in the test's thread."""
+"""One simulated instance: the real core, whose handlers run in the test's thread."""
 
 from __future__ import annotations
 
 import math
-from collections import deque
 from collections.abc import Callable
 from typing import Any, Protocol
 
@@ -12,9 +11,7 @@ from leaselib._core import (
     ActiveAttempt,
     AttemptState,
     Channel,
-    Coordinator,
     InstanceState,
-    PendingClaim,
     ScheduledJob,
     Timing,
     WorkerCapacity,
@@ -31,8 +28,9 @@ from leaselib._util.randomness import RandomSource
 from leaselib.errors import ConfigurationError
 from leaselib.events import Event
 from leaselib.stores import MemoryStore
-from leaselib.testing._clock import VirtualClock
+from leaselib.testing._driver import CoreDriver
 from leaselib.testing._executor import VirtualExecutor
+from leaselib.testing._loop import EventLoop
 from leaselib.testing._triggers import Point
 
 TIMING = Timing(poll_interval_ms=3_600_000, stored_poll_interval_ms=3_600_000).without_control()
@@ -48,7 +46,7 @@ class Killed(BaseException):
 class Environment(Protocol):
     """What an instance needs from the simulated cluster."""
 
-    clock: VirtualClock
+    clock: EventLoop
     store: MemoryStore
     fire_triggers: Callable[[Point], None]
 
@@ -72,80 +70,57 @@ class NoJitter(RandomSource):
         return low
 
 
-class SimulatedInstance:
-    """A `Runtime` without threads.
+class SimulatedInstance(CoreDriver):
+    """A `Runtime` without threads. The store responds at once, and instances with a lower number act first."""
 
-    Attributes:
-        killed: Whether the instance has crashed.
-        frozen: Whether it is temporarily suspended.
-    """
-
-    def __init__(self, environment: Environment, runner: str, max_workers: int) -> None:
-        self.runner = runner
-        self.killed = False
-        self.frozen = False
-        state = InstanceState(runner=runner, capacity=WorkerCapacity(max_workers), timing=TIMING)
-        self.coordinator = Coordinator(state, self, NoJitter())
+    def __init__(self, environment: Environment, number: int, max_workers: int) -> None:
+        self.runner = f"instance-{number}"
+        self.rank = number
+        state = InstanceState(runner=self.runner, capacity=WorkerCapacity(max_workers), timing=TIMING)
+        super().__init__(environment.clock, state, NoJitter())
         self._environment = environment
         self._store = environment.store
         self._clock = environment.clock
-        self._unstarted: deque[ActiveAttempt] = deque()
 
     @property
     def is_running(self) -> bool:
         """Whether the instance has been neither killed nor stopped."""
-        return not (self.killed or self.stopping)
+        return not (self.dead or self.stopping)
 
-    def step(self) -> bool:
-        """Send one batch or run one handler. Return False if nothing is due."""
-        if self.send_batch(self.coordinator.heartbeat) or self.send_batch(self.coordinator.main):
-            return True
-        if self._unstarted:
-            self._run(self._unstarted.popleft())
-            return True
-        return False
-
-    def due_ms(self) -> int:
-        """Return the time of the next step."""
-        main_ms = self.coordinator.main_due_ms(self._clock.now_ms)
-        heartbeat_ms = self.coordinator.heartbeat_due_ms()
-        return main_ms if heartbeat_ms is None else min(main_ms, heartbeat_ms)
-
-    def send_batch(self, channel: Channel) -> bool:
-        """Execute the requests that are due on a channel, and return whether there were any."""
-        now_ms = self._clock.now_ms
-        batch = self.coordinator.build_batch(channel, now_ms, now_ms)
-        if batch is None:
-            return False
-        responses = self._store.execute(batch.requests, batch.timeout_ms / 1000)
-        self.coordinator.handle_responses(batch, responses, now_ms)
-        return True
+    def flush(self, channel: Channel) -> None:
+        """Execute the requests that are due on a channel."""
+        batch = self._exchange(channel)
+        while batch is not None:
+            batch = self._exchange(channel, batch, self._store.execute(batch.requests, batch.timeout_ms / 1000))
 
     def stop(self) -> None:
         """Stop without waiting. Running handlers see the abort at their next check."""
         self.coordinator.stop(self._clock.now_ms)
-        self._flush_requests()
+        self.flush(self.coordinator.main)
         self.coordinator.abandon()
         self.emit("stopped")
 
-    def _flush_requests(self) -> None:
-        while self.send_batch(self.coordinator.main):
-            pass
+    def _turn(self, channel: Channel) -> None:
+        if channel is self.coordinator.main:  # Renew the leases first, as after a freeze.
+            self.flush(self.coordinator.heartbeat)
+        self.flush(channel)
+        # Whatever is still due cannot be sent now, and must not stop the clock.
+        if self._wakeups.get(channel) == self._clock.now_ms:
+            del self._wakeups[channel]
+            self.schedule_turns(min_delay_ms=1)
 
-    def _run(self, attempt: ActiveAttempt) -> None:
-        error = None
-        if self.coordinator.begin_attempt(attempt, self._clock.now_ms):
-            error = self._environment.call(self, SimulatedExecutor(attempt, self, self._environment).call_handler)
-        if self.killed:
+    def _run_handler(self, attempt: ActiveAttempt) -> None:
+        error = self._environment.call(self, SimulatedExecutor(attempt, self, self._environment).call_handler)
+        if self.dead:
             return
         if error is None:
             if attempt.in_transaction:  # Assume that a handler which returns has committed its ctx.finish().
                 self._store.finish(attempt.job.name, from_ms(attempt.record.slot_ms), attempt.record.token, "success")
-            self.coordinator.end_attempt(attempt, self._clock.now_ms)
+            self._end(attempt)
         else:
             failure = capture_failure(error)
-            self.coordinator.end_attempt(attempt, self._clock.now_ms, failure.summary, failure)
-        self._flush_requests()
+            self._end(attempt, failure.summary, failure)
+        self.flush(self.coordinator.main)
 
     # Runtime
 
@@ -154,17 +129,18 @@ class SimulatedInstance:
         return self.coordinator.stopping
 
     def add_job(self, job: ScheduledJob) -> None:
-        self.coordinator.add_job(job)
+        self.decide(lambda _: self.coordinator.add_job(job))
 
     def remove_job(self, name: str) -> None:
         if name in self.coordinator.jobs:
-            self.coordinator.remove_job(name, self._clock.now_ms)
+            self.decide(lambda now_ms: self.coordinator.remove_job(name, now_ms))
 
     def add_handler(self, handler: StoredHandler) -> None:
         self.coordinator.instance.add_handler(handler)
 
     def poll_stored_jobs(self) -> None:
         self.coordinator.instance.stored_jobs_changed = True
+        self.schedule_turns()
 
     def run_now(self, name: str, forward: Callable[[], bool]) -> str:  # noqa: ARG002
         """Claim a manual run, and return once its handler has ended."""
@@ -176,7 +152,7 @@ class SimulatedInstance:
             # Virtual time has not moved since the last run, so make the core choose a later slot.
             job.last_manual_slot_ms = max(job.last_manual_slot_ms or now_ms, now_ms)
         claim = self.coordinator.run_now(name, now_ms)
-        self._flush_requests()
+        self.flush(self.coordinator.main)
         if claim.outcome == "busy":
             self.coordinator.report_busy(claim)
         self._environment.advance(0)
@@ -190,21 +166,6 @@ class SimulatedInstance:
         return Health(started=True, store_reachable=True, clock_offset=0.0, attempts_running=len(running))
 
     # Effects
-
-    def start_attempt(self, attempt: ActiveAttempt) -> None:
-        self._unstarted.append(attempt)
-
-    def abort_attempt(self, attempt: ActiveAttempt) -> None:
-        """Do nothing: a waiting handler checks for an abort after every step."""
-
-    def manual_claim_resolved(self, claim: PendingClaim) -> None:
-        """Do nothing: `run_now` reads the outcome without waiting."""
-
-    def start_overdue_scan(self) -> None:
-        """Do nothing: simulations do not scan for overdue jobs."""
-
-    def route_stored_job(self, name: str) -> None:
-        """Do nothing: the simulated store has a single shard."""
 
     def warn(self, message: str) -> None:
         _log.warning("%s", message)
@@ -232,12 +193,12 @@ class SimulatedExecutor(VirtualExecutor):
 
     def _reach(self, point: Point) -> None:
         self._environment.fire_triggers(point)
-        if self._instance.killed:
+        if self._instance.dead:
             raise Killed(f"{self._instance.runner} was killed")
 
     def _pass_time(self, seconds: float, until: Callable[[], bool]) -> None:
         def is_interrupted() -> bool:
-            return self.attempt.abort_reason is not None or self._instance.killed or until()
+            return self.attempt.abort_reason is not None or self._instance.dead or until()
 
         # Round up, so that a loop of very short sleeps still advances the clock.
         duration_ms = math.ceil(round(seconds * 1000, 3))
@@ -245,7 +206,7 @@ class SimulatedExecutor(VirtualExecutor):
 
     def _await_heartbeat(self, until: Callable[[], bool]) -> None:
         if not (self._must_stop() or until()):
-            self._instance.send_batch(self._instance.coordinator.heartbeat)
+            self._instance.flush(self._instance.coordinator.heartbeat)
 
     def _lose(self, reason: AbortReason) -> None:
         self._instance.coordinator.lose_attempt(self.attempt, reason, self._clock.boot_ms())

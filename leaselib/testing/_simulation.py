@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from datetime import datetime, timedelta
 
 from leaselib._util.clock import from_ms
@@ -10,9 +11,10 @@ from leaselib.errors import ConfigurationError
 from leaselib.events import Event
 from leaselib.scheduler import Scheduler
 from leaselib.stores import MemoryStore
-from leaselib.testing._clock import DEFAULT_START, VirtualClock, instant_ms
+from leaselib.testing._clock import DEFAULT_START, instant_ms
 from leaselib.testing._cluster import SimulatedCluster
 from leaselib.testing._instance import Killed, SimulatedInstance
+from leaselib.testing._loop import EventLoop
 from leaselib.testing._triggers import Triggers
 
 
@@ -57,7 +59,7 @@ class Simulation(Triggers):
             scheduler._check_job(name)
         self._scheduler = scheduler
         self._initial_instances = check_int("instances", instances, minimum=0, maximum=100)
-        self._clock = VirtualClock(instant_ms("at", at))
+        self._clock = EventLoop(instant_ms("at", at))
         self._cluster = SimulatedCluster(
             scheduler._application,
             self._clock,
@@ -136,7 +138,7 @@ class Simulation(Triggers):
             ConfigurationError: The name is unknown, or one is needed.
         """
         instance = self._find_instance(runner)
-        instance.killed = True
+        instance.kill()
         if instance is self._cluster.calling_instance:
             raise Killed(f"{instance.runner} was killed")
 
@@ -151,11 +153,11 @@ class Simulation(Triggers):
             ConfigurationError: An argument is invalid, or a name is needed.
         """
         instance = self._find_instance(runner)
-        instance.frozen = True
+        instance.frozen_until_ms = sys.maxsize
         try:
             self.advance(duration)
         finally:
-            instance.frozen = False
+            self._clock.thaw(instance)
 
     def _record_event(self, event: Event) -> None:
         self.events.append(event)

@@ -177,6 +177,8 @@ class Member(Instance):
         super().handler_ended(attempt, error)
 
     def decide(self, decision):
-        if not self.dead:
-            super().decide(decision)
-            self.monitor.after_decision()
+        if self.dead:
+            return None
+        result = super().decide(decision)
+        self.monitor.after_decision()
+        return result

@@ -44,6 +44,7 @@ class Clients:
     host = Host(CLIENT)
     dead = False
     frozen_until_ms = 0
+    rank = 0
 
     def __init__(self, cluster):
         self.world = cluster

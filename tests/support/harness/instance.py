@@ -1,11 +1,12 @@
-"""A coordinator, driven by scheduled actions in place of the runtime's threads."""
+"""An instance with scripted handlers, whose batches cross a network that the test controls."""
 
 from dataclasses import dataclass
 
 from leaselib._config.handlers import Handler
 from leaselib._config.options import job_options
 from leaselib._config.stored import StoredHandler
-from leaselib._core import Coordinator, InstanceState, ScheduledJob, Timing, WorkerCapacity
+from leaselib._core import InstanceState, ScheduledJob, Timing, WorkerCapacity
+from leaselib.testing._driver import CoreDriver
 from tests.support.harness.inputs import START_MS
 from tests.support.harness.network import REQUEST_KINDS, SentBatch, SentRequest
 
@@ -28,8 +29,8 @@ class EmittedEvent:
     handler: str | None = None
 
 
-class Instance:
-    """A simulated scheduler process. It implements `Effects` for its coordinator.
+class Instance(CoreDriver):
+    """A simulated scheduler process that records the effects of its coordinator.
 
     Attributes:
         emitted: Pairs of true time and event.
@@ -45,12 +46,8 @@ class Instance:
         state = workers
         if isinstance(workers, int):
             state = InstanceState(name, WorkerCapacity(workers), Timing().without_control())
-        self.coordinator = Coordinator(state, self, self.random, shard)
+        super().__init__(world, state, self.random, shard)
         self.boot_offset_ms = 1_000_000 - START_MS
-        self.wall_offset_ms = 0
-        self.started = False
-        self.dead = False
-        self.frozen_until_ms = 0
         self.emitted = []
         self.manual_outcomes = []
         self.signals = {}
@@ -59,13 +56,8 @@ class Instance:
         self.warnings = []
         self._works = {}  # By token.
         self._ends = {}  # By token, the action that will end the handler.
-        self._wakeups = {}  # By channel, the true time of its next turn.
 
     # Actions
-
-    def start(self):
-        self.started = True
-        self._plan()
 
     def stop(self):
         """Begin a shutdown without waiting for handlers."""
@@ -74,9 +66,6 @@ class Instance:
     def abandon(self):
         """Let the stop timeout pass."""
         self.decide(lambda _: self.coordinator.abandon())
-
-    def kill(self):
-        self.dead = True
 
     def freeze(self, duration_ms):
         """Suspend the process. Its clocks keep running."""
@@ -97,21 +86,7 @@ class Instance:
     def run_now(self, name="job"):
         self.decide(lambda now_ms: self.coordinator.run_now(name, now_ms))
 
-    def decide(self, decision):
-        """Call `decision(now_ms)`, then reschedule the channels of all shards of this process."""
-        decision(self.boot_ms)
-        for shard in self.coordinator.instance.shards:
-            shard.effects._plan()
-
     # Observations
-
-    @property
-    def boot_ms(self):
-        return self.world.now_ms + self.boot_offset_ms
-
-    def true_ms(self, boot_ms):
-        """Convert a time on this machine's boot clock to true time."""
-        return boot_ms - self.boot_offset_ms
 
     def events(self, *names):
         """Return the events with the given names, or all events."""
@@ -139,9 +114,6 @@ class Instance:
 
     # Effects
 
-    def start_attempt(self, attempt):
-        self._later(0, lambda: self._start(attempt))
-
     def abort_attempt(self, attempt):
         token = attempt.record.token
         self.signals.setdefault(token, (self.world.now_ms, attempt.abort_reason))
@@ -155,9 +127,6 @@ class Instance:
 
     def start_overdue_scan(self):
         self.overdue_scans += 1
-
-    def route_stored_job(self, name):
-        self._later(0, lambda: self.decide(lambda _: self.coordinator.refresh_job(name)))
 
     def warn(self, message):
         self.warnings.append(message)
@@ -174,45 +143,9 @@ class Instance:
 
     # Channels
 
-    def _later(self, delay_ms, action):
-        self.world.at(self.world.now_ms + delay_ms, self, action)
-
-    def _plan(self):
-        """Schedule the next turn of each channel."""
-        coordinator = self.coordinator
-        if not self.started:
-            return
-        if not coordinator.main.in_flight and not coordinator.is_drained():
-            due_ms = coordinator.main_due_ms(self.boot_ms)
-            self._wake_in(coordinator.main, self.true_ms(due_ms) - self.world.now_ms)
-        if (due_ms := coordinator.heartbeat_due_ms()) is not None:
-            self._wake_in(coordinator.heartbeat, self.true_ms(due_ms) - self.world.now_ms)
-
-    def _wake_in(self, channel, delay_ms):
-        """Schedule a turn of the channel, unless an earlier one is scheduled."""
-        at_ms = self.world.now_ms + max(0, delay_ms)
-        if channel in self._wakeups and self._wakeups[channel] <= at_ms:
-            return
-        self._wakeups[channel] = at_ms
-
-        def wake():
-            if self._wakeups.get(channel) == at_ms:
-                del self._wakeups[channel]
-                self._turn(channel)
-
-        self.world.at(at_ms, self, wake)
-
     def _turn(self, channel, batch=None, responses=()):
         """Process the responses to the previous batch, if any, and send the next batch."""
-        next_batch = None
-
-        def step(now_ms):
-            nonlocal next_batch
-            if batch is not None:
-                self.coordinator.handle_responses(batch, responses, now_ms)
-            next_batch = self.coordinator.build_batch(channel, now_ms, self.world.now_ms + self.wall_offset_ms)
-
-        self.decide(step)
+        next_batch = self._exchange(channel, batch, responses)
         if next_batch is None:
             return
         requests = [self._describe(request) for request in next_batch.requests]
@@ -244,17 +177,7 @@ class Instance:
 
     # Handlers
 
-    def _start(self, attempt):
-        may_run = False
-
-        def begin(now_ms):
-            nonlocal may_run
-            may_run = self.coordinator.begin_attempt(attempt, now_ms)
-
-        self.decide(begin)
-        if not may_run:
-            self.decide(lambda now_ms: self.coordinator.end_attempt(attempt, now_ms))
-            return
+    def _run_handler(self, attempt):
         work = self.world.work(self, attempt)
         self._works[attempt.record.token] = work
         self._end_handler_in(attempt, work.duration_ms, work.error)
@@ -272,4 +195,4 @@ class Instance:
         self._later(delay_ms, end)
 
     def handler_ended(self, attempt, error):
-        self.decide(lambda now_ms: self.coordinator.end_attempt(attempt, now_ms, error, error))
+        self._end(attempt, error, error)

@@ -1,12 +1,12 @@
-"""The event loop, store and network that simulated instances share."""
+"""The time, store and network that simulated instances share."""
 
-import heapq
 import itertools
 import math
 
 from leaselib._core import InstanceState, WorkerCapacity
 from leaselib._util.clock import from_ms
 from leaselib.stores import MemoryStore
+from leaselib.testing._loop import EventLoop
 from tests.support.harness.inputs import START_MS, SeededRandom, Work
 from tests.support.harness.instance import Instance
 from tests.support.harness.network import DELIVERED, lost_request
@@ -25,7 +25,7 @@ class StoreClock:
         return self._world.store_ms
 
 
-class World:
+class World(EventLoop):
     """A cluster on virtual time.
 
     Attributes:
@@ -37,8 +37,8 @@ class World:
     """
 
     def __init__(self, seed=1):
+        super().__init__(START_MS)
         self.seed = seed
-        self.now_ms = START_MS
         self.store_offset_ms = 0
         self.store = MemoryStore(clock=StoreClock(self))
         self.instances = {}
@@ -46,8 +46,6 @@ class World:
         self.batch_count = 0
         self.delivery = lambda batch: DELIVERED
         self.work = lambda instance, attempt: Work()
-        self._heap = []
-        self._sequence = itertools.count()
 
     @property
     def store_ms(self):
@@ -74,28 +72,6 @@ class World:
     def metadata(self, job="job"):
         """Return a job's stored metadata."""
         return self.store.job_states([job], 0)[job].metadata
-
-    def at(self, at_ms, owner, action):
-        """Schedule an action. If `owner` is an instance, the action waits while it is frozen and dies with it."""
-        heapq.heappush(self._heap, (at_ms, next(self._sequence), owner, action))
-
-    def advance(self, duration_ms):
-        """Advance the time, running every action that becomes due."""
-        end_ms = self.now_ms + duration_ms
-        while self._heap and self._heap[0][0] <= end_ms:
-            at_ms, _, owner, action = heapq.heappop(self._heap)
-            self.now_ms = max(self.now_ms, at_ms)
-            if owner is not None and owner.dead:
-                continue
-            if owner is not None and owner.frozen_until_ms > self.now_ms:
-                self.at(self.thawed_ms(owner), owner, action)
-            else:
-                action()
-        self.now_ms = end_ms
-
-    def thawed_ms(self, owner):
-        """Return when to run an action that became due while its owner was frozen."""
-        return owner.frozen_until_ms
 
     def inject(self, delivery, *kinds, of=None, times=math.inf):
         """Apply a delivery to the next `times` matching batches, and deliver all others normally.

@@ -128,8 +128,10 @@ def test_any_interleaving_of_simultaneous_starts_has_one_run(seed: int) -> None:
             simulation.start()
         instances = simulation._cluster.running_instances()
         for _ in range(100):
-            simulation._clock.now_ms += 1
-            random.choice(instances).step()
+            now_ms = simulation._clock.now_ms = simulation._clock.now_ms + 1
+            core = random.choice(instances).coordinator
+            if batch := core.build_batch(core.main, now_ms, now_ms):
+                core.handle_responses(batch, simulation.store.execute(batch.requests, 1), now_ms)
         simulation.advance(minutes=2)
         assert starts(simulation) == ["manual"]
 

@@ -1,0 +1,149 @@
+"""Drives the real core from an event loop, in place of the runtime's threads."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
+
+from leaselib._core import ActiveAttempt, Batch, Channel, Coordinator, InstanceState
+from leaselib._model.records import Record
+from leaselib._model.requests import RawResponse
+from leaselib._util.randomness import RandomSource
+from leaselib.errors import StoreError
+from leaselib.testing._loop import Action, EventLoop
+
+T = TypeVar("T")
+
+
+class CoreDriver(ABC):
+    """A coordinator and its `Effects`. Subclasses say how batches reach the store and how handlers run.
+
+    Attributes:
+        boot_offset_ms: How far this machine's boot clock is ahead of the loop's time.
+        wall_offset_ms: The same for its wall clock.
+    """
+
+    rank = 0
+
+    def __init__(self, loop: EventLoop, state: InstanceState, random: RandomSource, shard: str = "") -> None:
+        self.coordinator = Coordinator(state, self, random, shard)
+        self.boot_offset_ms = 0
+        self.wall_offset_ms = 0
+        self.started = False
+        self.dead = False
+        self.frozen_until_ms = 0
+        self._loop = loop
+        self._wakeups: dict[Channel, int] = {}
+
+    @property
+    def boot_ms(self) -> int:
+        """The time on this machine's boot clock."""
+        return self._loop.now_ms + self.boot_offset_ms
+
+    def true_ms(self, boot_ms: int) -> int:
+        """Convert a time on this machine's boot clock to the loop's time."""
+        return boot_ms - self.boot_offset_ms
+
+    def start(self) -> None:
+        """Begin to send requests."""
+        self.started = True
+        self.schedule_turns()
+
+    def kill(self) -> None:
+        """Crash, so that nothing more is sent."""
+        self.dead = True
+
+    def decide(self, decision: Callable[[int], T]) -> T:
+        """Call `decision(now_ms)`, then reschedule the channels of all shards of this process."""
+        result = decision(self.boot_ms)
+        for shard in self.coordinator.instance.shards:
+            if isinstance(shard.effects, CoreDriver):
+                shard.effects.schedule_turns()
+        return result
+
+    # Channels
+
+    def schedule_turns(self, min_delay_ms: int = 0) -> None:
+        """Schedule the next turn of each channel."""
+        coordinator = self.coordinator
+        if not self.started:
+            return
+        earliest_ms = self._loop.now_ms + min_delay_ms
+        if not coordinator.main.in_flight and not coordinator.is_drained():
+            self._wake_at(coordinator.main, max(earliest_ms, self.true_ms(coordinator.main_due_ms(self.boot_ms))))
+        if (due_ms := coordinator.heartbeat_due_ms()) is not None:
+            self._wake_at(coordinator.heartbeat, max(earliest_ms, self.true_ms(due_ms)))
+
+    def _wake_at(self, channel: Channel, at_ms: int) -> None:
+        """Schedule a turn of the channel, unless an earlier one is scheduled."""
+        if channel in self._wakeups and self._wakeups[channel] <= at_ms:
+            return
+        self._wakeups[channel] = at_ms
+
+        def wake() -> None:
+            if self._wakeups.get(channel) == at_ms:
+                del self._wakeups[channel]
+                self._turn(channel)
+
+        self._loop.at(at_ms, self, wake)
+
+    def _exchange(
+        self, channel: Channel, sent: Batch | None = None, responses: Sequence[RawResponse | StoreError] = ()
+    ) -> Batch | None:
+        """Process the responses to the batch that was sent, if any, and return the next batch to send."""
+
+        def exchange(now_ms: int) -> Batch | None:
+            if sent is not None:
+                self.coordinator.handle_responses(sent, responses, now_ms)
+            return self.coordinator.build_batch(channel, now_ms, self._loop.now_ms + self.wall_offset_ms)
+
+        return self.decide(exchange)
+
+    @abstractmethod
+    def _turn(self, channel: Channel) -> None:
+        """Send the batch that `_exchange` returns, and pass the responses to it in turn."""
+
+    def _later(self, delay_ms: int, action: Action) -> None:
+        self._loop.at(self._loop.now_ms + delay_ms, self, action)
+
+    # Handlers
+
+    def _start(self, attempt: ActiveAttempt) -> None:
+        if self.decide(lambda now_ms: self.coordinator.begin_attempt(attempt, now_ms)):
+            self._run_handler(attempt)
+        else:
+            self._end(attempt)
+
+    def _end(self, attempt: ActiveAttempt, error: str | None = None, trace: object = None) -> None:
+        self.decide(lambda now_ms: self.coordinator.end_attempt(attempt, now_ms, error, trace))
+
+    @abstractmethod
+    def _run_handler(self, attempt: ActiveAttempt) -> None:
+        """Start the handler, and call `_end` when it has ended."""
+
+    # Effects
+
+    def start_attempt(self, attempt: ActiveAttempt) -> None:
+        self._later(0, lambda: self._start(attempt))
+
+    def route_stored_job(self, name: str) -> None:
+        self._later(0, lambda: self.decide(lambda _: self.coordinator.refresh_job(name)))
+
+    def abort_attempt(self, attempt: ActiveAttempt) -> None:  # noqa: B027
+        """Do nothing: the handler can read `attempt.abort_reason`."""
+
+    def manual_claim_resolved(self, claim: Any) -> None:  # noqa: B027
+        """Do nothing: the caller can read `claim.outcome`."""
+
+    def start_overdue_scan(self) -> None:  # noqa: B027
+        """Do nothing: the scan is not part of the core."""
+
+    @abstractmethod
+    def warn(self, message: str) -> None: ...
+
+    @abstractmethod
+    def report_error(self, message: str, error: Exception) -> None: ...
+
+    @abstractmethod
+    def emit(self, name: str, record: Record | None = None, **details: Any) -> None: ...
