@@ -1,6 +1,7 @@
 """Run real threads on a virtual clock, with seeded delays at every lock operation.
 
 Only one thread runs at a time. When it blocks, the clock jumps to the earliest wake-up time and that thread continues.
+A `Kernel` can be used on its own, for threads that block only through it. For real schedulers, call `install()`.
 The standard library builds RLock, Condition, Event, Semaphore and queues from plain locks, so replacing the lock covers
 all of them. `install()` changes the whole process and cannot be undone; call it before importing the code under test.
 """
@@ -29,6 +30,7 @@ class Task:
 
     def __init__(self, thread, wake_s):
         self.thread = thread
+        self.ident = None
         self.wake_s = wake_s
         self.turn = _thread.allocate_lock()
         self.turn.acquire()
@@ -44,6 +46,27 @@ class Kernel:
         self.current = Task(threading.main_thread(), wake_s=0.0)
         self.tasks = [self.current]
         self._undelayed = set()
+
+    def spawn(self, function, thread=None, delay_s=0.0):
+        """Return a task that calls a function in a new thread after a delay. An exception ends the process."""
+        task = Task(thread, wake_s=self.now_s + delay_s)
+        self.tasks.append(task)
+
+        def run():
+            task.turn.acquire()
+            try:
+                function()
+            except BaseException:
+                abort(traceback.format_exc())
+            self.tasks.remove(task)
+            self.run_next()
+
+        task.ident = _thread.start_new_thread(run, ())
+        return task
+
+    def wake(self, task):
+        """End a task's sleep. It continues once the current thread sleeps."""
+        task.wake_s = self.now_s
 
     def sleep(self, seconds):
         """Run other threads until the time has passed or a lock wakes this one."""
@@ -121,7 +144,7 @@ class Lock:
             raise RuntimeError("release unlocked lock")
         self._locked = False
         for task in self._waiters:
-            task.wake_s = KERNEL.now_s
+            KERNEL.wake(task)
         KERNEL.maybe_delay()
 
     def locked(self):
@@ -150,9 +173,7 @@ class Thread:
         self._finished = threading.Event()
 
     def start(self):
-        task = Task(self, wake_s=KERNEL.now_s)
-        KERNEL.tasks.append(task)
-        self.ident = _thread.start_new_thread(self._run, (task,))
+        self.ident = KERNEL.spawn(self._run, self).ident
         KERNEL.maybe_delay()
 
     def join(self, timeout=None):
@@ -161,15 +182,9 @@ class Thread:
     def is_alive(self):
         return self.ident is not None and not self._finished.is_set()
 
-    def _run(self, task):
-        task.turn.acquire()
-        try:
-            self._target(*self._args)
-        except BaseException:
-            abort(traceback.format_exc())
+    def _run(self):
+        self._target(*self._args)
         self._finished.set()
-        KERNEL.tasks.remove(task)
-        KERNEL.run_next()
 
 
 def _monotonic():

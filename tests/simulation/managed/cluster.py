@@ -19,6 +19,7 @@ from tests.simulation.managed.generator import LONE_JOB, UNHANDLED
 from tests.simulation.member import Member
 from tests.support.harness import StoreClock
 from tests.support.history import JobProfile
+from tests.support.virtual_threads import Kernel
 
 SCAN_INTERVAL_MS = 5_000
 
@@ -82,6 +83,7 @@ class ManagedCluster(Cluster):
     def __init__(self, plan, store_factory):
         super().__init__(plan, store_factory)
         self.clients = Clients(self)
+        self.kernel = Kernel()
         self.tasks = []
         self.scans = []
         self.handler_calls = []

@@ -1,8 +1,9 @@
 """Run blocking code, such as a `Store` method, on virtual time.
 
-Each task has a thread, but only one thread runs at any moment, so the history stays repeatable.
+Each task has a virtual thread. The event loop resumes it and waits until it blocks again, so the history is repeatable.
 """
 
+import math
 import threading
 from random import Random
 
@@ -10,6 +11,8 @@ from leaselib._model.requests import Ping
 from leaselib.stores import MemoryStore
 from tests.simulation.network import Transmission, choose_route
 from tests.support.harness import REQUEST_KINDS, SentBatch, SentRequest
+
+_current = threading.local()
 
 
 class _Killed(BaseException):
@@ -30,13 +33,12 @@ class Task:
         self._cluster = process.world
         self._random = Random(f"{self._cluster.seed}-net-{name}")
         self._function = function
-        self._resumed = threading.Semaphore(0)
-        self._suspended = threading.Semaphore(0)
+        self._name = name
+        self._kernel = self._cluster.kernel
+        self._loop_thread = None
         self._value = None
         self._error = None
-        self._thread = threading.Thread(target=self._run, name=name, daemon=True)
-        self._thread.task = self
-        self._thread.start()
+        self._thread = self._kernel.spawn(self._run, delay_s=math.inf)
         self._cluster.at(self._cluster.now_ms, process, self._resume)
 
     def sleep(self, seconds):
@@ -54,15 +56,15 @@ class Task:
     def close(self):
         if not self.done:
             self._resume(_Killed)
-        self._thread.join()
 
     def _describe(self, body):
         kind = "probe" if isinstance(body, Ping) and body.write else REQUEST_KINDS[type(body)]
-        return SentRequest(self._thread.name, kind, getattr(body, "job", ""), None, self._cluster.now_ms, body)
+        return SentRequest(self._name, kind, getattr(body, "job", ""), None, self._cluster.now_ms, body)
 
     def _run(self):
         try:
-            self._wait()
+            _current.task = self
+            self._take_value()
             self._function(_RemoteStore(self))
         except _Killed:
             pass
@@ -70,23 +72,26 @@ class Task:
             self._error = error
         finally:
             self.done = True
-            self._suspended.release()
+            self._kernel.wake(self._loop_thread)
 
     def _resume(self, value=None):
         self._value = value
-        self._resumed.release()
-        self._suspended.acquire()
+        self._loop_thread = self._kernel.current
+        self._switch_to(self._thread)
         if self._error is not None:
             raise self._error
 
     def _suspend(self):
         if self._value is _Killed:  # A `finally` block is using the store.
             raise _Killed
-        self._suspended.release()
-        return self._wait()
+        self._switch_to(self._loop_thread)
+        return self._take_value()
 
-    def _wait(self):
-        self._resumed.acquire()
+    def _switch_to(self, thread):
+        self._kernel.wake(thread)
+        self._kernel.sleep(math.inf)
+
+    def _take_value(self):
         if self._value is _Killed:
             raise _Killed
         return self._value
@@ -94,7 +99,7 @@ class Task:
 
 def sleep(seconds):
     """Suspend the calling task."""
-    threading.current_thread().task.sleep(seconds)
+    _current.task.sleep(seconds)
 
 
 class _RemoteStore(MemoryStore):
