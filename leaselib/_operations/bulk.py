@@ -18,6 +18,7 @@ from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.pause_plans import future_ms, plan_bulk_pause, plan_resume, plan_selected_pause
 from leaselib._operations.put_planning import plan_delete
 from leaselib._operations.queued_reruns import RerunPlanner
+from leaselib._operations.results import JobErrors
 from leaselib._operations.selection import Selection, hidden_jobs
 from leaselib._operations.storage import JOBS_PER_QUERY, Storage, batched
 from leaselib._operations.updates import Change, Plan, Result, update_jobs, write_changes
@@ -25,8 +26,6 @@ from leaselib._util.logs import get_logger
 from leaselib.errors import ConfigurationError, LeaselibError, StoreError
 
 _log = get_logger("leaselib.store")
-
-MAX_KEPT_ERRORS = 5
 
 Observer = Callable[[str, bool | None], None]
 """Receives each examined job, and whether it was changed. None means that it was not selected or has failed."""
@@ -41,29 +40,21 @@ class BulkResult:
         changed: How many of them were changed.
         runs: The number of queued reruns.
         skipped: For a rerun, how many jobs were left out entirely or in part, by cause.
-        error_count: The number of jobs that could not be read or changed.
-        errors: The first few of their errors.
+        errors: The jobs that could not be read or changed.
     """
 
     matched: int = 0
     changed: int = 0
     runs: int = 0
     skipped: dict[str, int] = field(default_factory=dict)
-    error_count: int = 0
-    errors: list[str] = field(default_factory=list)
-
-    def add_error(self, job: str, error: LeaselibError) -> None:
-        """Count a job that could not be read or changed."""
-        self.error_count += 1
-        if len(self.errors) < MAX_KEPT_ERRORS:
-            self.errors.append(f"{job!r}: {error}")
+    errors: JobErrors = field(default_factory=JobErrors)
 
     def raise_errors(self, action: str) -> None:
         """Raise StoreError if any job could not be read or changed."""
-        if self.error_count:
+        if self.errors.count:
             raise StoreError(
-                f"Cannot {action} {self.error_count:,} of the jobs. The other jobs are done, and it is safe to repeat "
-                f"the action. The first error is for job {self.errors[0]}"
+                f"Cannot {action} {self.errors.count:,} of the jobs. The other jobs are done, and it is safe to repeat "
+                f"the action. {self.errors.messages[0]}"
             )
 
 
@@ -174,7 +165,7 @@ class BulkActions(Action):
                 outcomes |= self._write_unread(outcomes, plan_if_selected)
             for name, outcome in outcomes.items():
                 if isinstance(outcome, LeaselibError):
-                    result.add_error(name, outcome)
+                    result.errors.add(name, outcome)
                 if isinstance(outcome, LeaselibError) or name not in selected:
                     self._observer(name, None)
                     continue

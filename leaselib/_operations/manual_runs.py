@@ -60,7 +60,8 @@ class ManualRuns(Action):
         if due_ms is not None and due_ms > to_ms(run.slot) and is_waiting_one_off(state):
             _log.warning(
                 "Job %r has started, and will run again at its scheduled time, %s. To run a one-off only once, move it "
-                "with reschedule(name, 'now') instead. To cancel the second run, delete the job.",
+                "instead, with `leaselib reschedule JOB --at now` or reschedule(name, 'now'). To cancel the second "
+                "run, delete the job.",
                 job,
                 format_iso(from_ms(due_ms)),
             )

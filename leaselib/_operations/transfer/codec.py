@@ -1,0 +1,243 @@
+"""The lines of an export. Users keep these files, so a field never changes its name or meaning."""
+
+from __future__ import annotations
+
+import json
+from typing import Any, NoReturn, get_args
+
+from leaselib._config.stored import validate_definition
+from leaselib._model.checkpoints import encode_checkpoint
+from leaselib._model.enums import SkipReason
+from leaselib._model.metadata import LastSkip, LostSlots, Pause, ScheduleOverride
+from leaselib._model.registry import StoredDefinition
+from leaselib._operations.transfer.fields import Fields
+from leaselib._operations.transfer.items import End, HandlerItem, Header, JobItem, Line, RunItem, RunStatus, StoredItem
+from leaselib.errors import ConfigurationError
+from leaselib.schedules import parse_schedule
+from leaselib.schedules._instants import format_instant
+
+FORMAT = 1
+
+JsonObject = dict[str, Any]
+
+_DEFINITION_KEYS = ("handler", "schedule", "kwargs", "options")
+_STORED_KEYS = (*_DEFINITION_KEYS, "retention", "since", "due", "finished", "expires")
+_STATE_KEYS = ("pause", "bulk_pause", "own_pause", "override", "runs", "failed", "skipped", "lost", "reruns")
+_PAUSE_KEYS = ("since", "until", "actor", "reason")
+_RUN_KEYS = ("slot", "status", "error", "rerun_of", "checkpoint", "definition")
+_LINE_KEYS = {
+    "header": ("type", "format", "exported"),
+    "handler": ("type", "name", "pause"),
+    "stored-job": ("type", "name", *_STORED_KEYS, *_STATE_KEYS),
+    "code-job": ("type", "name", *_STATE_KEYS, "hidden_until"),
+    "end": ("type",),
+}
+_ALL_KEYS = frozenset(key for keys in _LINE_KEYS.values() for key in keys)
+
+
+def encode_line(line: Line) -> str:
+    """Return one line of ASCII text, which survives any code page, without its line break."""
+    fields: JsonObject = {"type": "end"}
+    if isinstance(line, Header):
+        fields = {"type": "header", "format": FORMAT, "exported": _time(line.exported_ms)}
+    elif isinstance(line, HandlerItem):
+        fields = {"type": "handler", "name": line.name, "pause": _encode_pause(line.pause)}
+    elif isinstance(line, JobItem):
+        fields = _encode_job(line)
+    return json.dumps(fields)
+
+
+def _encode_job(job: JobItem) -> JsonObject:
+    fields: JsonObject = {"type": "code-job" if job.stored is None else "stored-job", "name": job.name}
+    if job.stored is not None:
+        fields |= job.stored.definition._asdict() | _present(
+            retention=job.stored.retention_ms / 1000,
+            since=_time(job.stored.since_ms),
+            due=_time(job.stored.due_ms),
+            finished=job.stored.due_ms is None or None,
+            expires=_time(job.stored.expires_ms),
+        )
+    return fields | _present(
+        pause=job.pause and _encode_pause(job.pause),
+        bulk_pause=job.is_bulk_pause or None,
+        own_pause=job.own_pause and _encode_pause(job.own_pause),
+        override=job.override and _encode_override(job.override),
+        runs=[_encode_run(run) for run in job.runs] or None,
+        failed=job.failed or None,
+        skipped=job.skipped and _encode_skip(job.skipped),
+        lost=[_encode_lost(slots) for slots in job.lost] or None,
+        reruns=[{"slot": _time(slot_ms)} for slot_ms in job.reruns] or None,
+        hidden_until=_time(job.hidden_until_ms),
+    )
+
+
+def _encode_pause(pause: Pause) -> JsonObject:
+    return {
+        "since": _time(pause.since_ms),
+        "until": _time(pause.until_ms),
+        "actor": pause.actor,
+        "reason": pause.reason,
+    }
+
+
+def _encode_override(override: ScheduleOverride) -> JsonObject:
+    return {
+        "schedule": override.schedule,
+        "since": _time(override.since_ms),
+        "actor": override.actor,
+        "reason": override.reason,
+    }
+
+
+def _encode_run(run: RunItem) -> JsonObject:
+    return _present(
+        slot=_time(run.slot_ms),
+        status=run.status,
+        error=run.error,
+        rerun_of=_time(run.rerun_of_ms),
+        checkpoint=None if run.checkpoint is None else json.loads(run.checkpoint),
+        definition=run.definition and run.definition._asdict(),
+    )
+
+
+def _encode_skip(skip: LastSkip) -> JsonObject:
+    return {"slot": _time(skip.slot_ms), "reason": skip.reason, "count": skip.streak}
+
+
+def _encode_lost(slots: LostSlots) -> JsonObject:
+    return {
+        "first": _time(slots.first_ms),
+        "last": _time(slots.last_ms),
+        "reason": slots.reason,
+        "count": slots.slot_count,
+    }
+
+
+def _time(time_ms: int | None) -> str | None:
+    return None if time_ms is None else format_instant(time_ms)
+
+
+def _present(**fields: object) -> JsonObject:
+    return {key: value for key, value in fields.items() if value is not None}
+
+
+def decode_line(text: str) -> Line:
+    """Parse and validate one line, or raise ConfigurationError."""
+    value = _parse_json(text)
+    if isinstance(value, dict) and value.get("type") == "header" and value.get("format") != FORMAT:
+        raise ConfigurationError(
+            f"The file has format {value.get('format')!r:.20}, but this release reads {FORMAT}. Upgrade leaselib."
+        )
+    kind = Fields(value, _ALL_KEYS).choice("type", _LINE_KEYS)
+    fields = Fields(value, _LINE_KEYS[kind])
+    if kind == "header":
+        return Header(fields.time_ms("exported"))
+    if kind == "handler":
+        return HandlerItem(fields.name("name"), _decode_pause(fields, "pause"))
+    if kind == "end":
+        return End()
+    return _decode_job(fields, is_stored=kind == "stored-job")
+
+
+def _parse_json(text: str) -> object:
+    try:
+        return json.loads(text, object_pairs_hook=_unique_keys, parse_constant=_reject_constant)
+    except ConfigurationError:
+        raise
+    except json.JSONDecodeError as error:
+        raise ConfigurationError(
+            f"Invalid JSON at column {error.colno}: {error.msg}. Each line must be one complete JSON object; convert "
+            "an indented file with `jq -c`."
+        ) from None
+    except (ValueError, RecursionError):
+        raise ConfigurationError("The JSON is nested too deeply, or has a number that is too long.") from None
+
+
+def _unique_keys(pairs: list[tuple[str, Any]]) -> JsonObject:
+    values: JsonObject = {}
+    for key, value in pairs:
+        if key in values:
+            raise ConfigurationError(f"The field {key!r:.100} appears twice.")
+        values[key] = value
+    return values
+
+
+def _reject_constant(name: str) -> NoReturn:
+    raise ConfigurationError(f"{name} is not a JSON value.")
+
+
+def _decode_job(fields: Fields, *, is_stored: bool) -> JobItem:
+    return JobItem(
+        name=fields.name("name"),
+        stored=_decode_stored(fields) if is_stored else None,
+        pause=_decode_pause(fields, "pause") if "pause" in fields else None,
+        is_bulk_pause=fields.optional("bulk_pause", bool, False),
+        own_pause=_decode_pause(fields, "own_pause") if "own_pause" in fields else None,
+        override=_decode_override(fields) if "override" in fields else None,
+        runs=tuple(sorted(fields.each("runs", _RUN_KEYS, _decode_run), key=lambda run: run.slot_ms)),
+        failed=fields.optional("failed", bool, False),
+        skipped=_decode_skip(fields) if "skipped" in fields else None,
+        lost=fields.each("lost", ("first", "last", "reason", "count"), _decode_lost),
+        reruns=fields.each("reruns", ("slot",), lambda rerun: rerun.time_ms("slot")),
+        hidden_until_ms=fields.optional_time_ms("hidden_until"),
+    )
+
+
+def _decode_stored(fields: Fields) -> StoredItem:
+    definition = _decode_definition(fields)
+    if ("due" in fields) == fields.optional("finished", bool, False):
+        raise ConfigurationError('A stored job needs either "due" with its next slot, or "finished": true.')
+    if "due" in fields and "expires" in fields:
+        raise ConfigurationError('A job with "due" has not finished, so it cannot have "expires".')
+    return StoredItem(
+        definition=definition,
+        retention_ms=fields.duration_ms("retention"),
+        since_ms=fields.time_ms("since"),
+        due_ms=fields.optional_time_ms("due"),
+        expires_ms=fields.optional_time_ms("expires"),
+    )
+
+
+def _decode_definition(fields: Fields) -> StoredDefinition:
+    schedule = parse_schedule(fields.required("schedule", str))
+    kwargs: JsonObject = fields.optional("kwargs", dict, {})
+    options: JsonObject = fields.optional("options", dict, {})
+    return validate_definition(fields.name("handler"), schedule, kwargs, options)
+
+
+def _decode_pause(parent: Fields, key: str) -> Pause:
+    fields = parent.nested(key, _PAUSE_KEYS)
+    return Pause(fields.optional_time_ms("until"), fields.time_ms("since"), fields.name("actor"), fields.text("reason"))
+
+
+def _decode_override(parent: Fields) -> ScheduleOverride:
+    fields = parent.nested("override", ("schedule", "since", "actor", "reason"))
+    schedule = parse_schedule(fields.required("schedule", str)).describe() if "schedule" in fields else None
+    return ScheduleOverride(schedule, fields.time_ms("since"), fields.name("actor"), fields.text("reason"))
+
+
+def _decode_run(fields: Fields) -> RunItem:
+    return RunItem(
+        slot_ms=fields.time_ms("slot"),
+        status=fields.choice("status", get_args(RunStatus)),
+        error=fields.text("error") or None,
+        rerun_of_ms=fields.optional_time_ms("rerun_of"),
+        checkpoint=_decode_checkpoint(fields.any_value("checkpoint")),
+        definition=_decode_definition(fields.nested("definition", _DEFINITION_KEYS))
+        if "definition" in fields
+        else None,
+    )
+
+
+def _decode_checkpoint(value: object) -> str | None:
+    return None if value is None else encode_checkpoint(value)
+
+
+def _decode_skip(parent: Fields) -> LastSkip:
+    fields = parent.nested("skipped", ("slot", "reason", "count"))
+    return LastSkip(fields.time_ms("slot"), fields.choice("reason", get_args(SkipReason)), fields.count("count"))
+
+
+def _decode_lost(fields: Fields) -> LostSlots:
+    reason = fields.choice("reason", get_args(SkipReason))
+    return LostSlots(fields.time_ms("first"), fields.time_ms("last"), reason, fields.count("count"))

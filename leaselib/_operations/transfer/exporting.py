@@ -1,0 +1,131 @@
+"""Read everything that another store needs in order to continue this store's jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from itertools import chain
+
+from leaselib._model.metadata import DECODE_ERRORS, EntryKind, handler_pauses
+from leaselib._model.records import JobState, Record
+from leaselib._model.registry import StoredDefinition, stored_definition_of
+from leaselib._model.requests import ListEntries, ListRuns
+from leaselib._model.run_input import RunInput
+from leaselib._operations.pause_plans import active_pause, own_pause
+from leaselib._operations.results import JobErrors
+from leaselib._operations.selection import Selection, hidden_jobs
+from leaselib._operations.storage import JOBS_PER_QUERY, Storage, batched
+from leaselib._operations.transfer.items import End, HandlerItem, Header, JobItem, Line, RunItem, StoredItem
+from leaselib._util.clock import to_ms
+from leaselib.errors import StoreError
+
+SEARCHED_RUNS = 20
+"""How many runs of a job in code are searched for its latest scheduled slot, which manual runs may have followed."""
+STILL_RUNNING = "This run was still active in the old store during the export, so its outcome is unknown."
+
+
+@dataclass
+class ExportResult:
+    """What an export has covered so far.
+
+    Attributes:
+        active_runs: The number of runs with a live lease. They are exported as failed, so that they do not run twice.
+        errors: The jobs that could not be read.
+    """
+
+    stored_jobs: int = 0
+    code_jobs: int = 0
+    paused_handlers: int = 0
+    active_runs: int = 0
+    errors: JobErrors = field(default_factory=JobErrors)
+
+
+def export_lines(store: Storage, result: ExportResult, timeout: float) -> Iterator[Line]:
+    """Yield the lines of an export, and count them in `result`. Handler pauses come before the jobs that they hold."""
+    now_ms = to_ms(store.now(timeout=timeout))
+    yield Header(now_ms)
+    pauses = handler_pauses(store.send_request(ListEntries(EntryKind.HANDLER_PAUSES), timeout))
+    for handler, pause in sorted(pauses.items()):
+        result.paused_handlers += pause.is_active(now_ms)
+        yield HandlerItem(handler, pause)
+    for names in batched(chain(Selection().candidates(store, timeout), hidden_jobs(store, timeout)), JOBS_PER_QUERY):
+        states = store.job_states(names, 1, timeout)
+        now_ms = to_ms(store.now(timeout=timeout))
+        for name, state in states.items():
+            try:
+                job = _read_job(store, state, now_ms, timeout)
+            except StoreError as error:
+                if error.job is None:
+                    raise
+                result.errors.add(name, error)
+                continue
+            if job != JobItem(name, hidden_until_ms=job.hidden_until_ms):  # Otherwise there is nothing to move.
+                result.stored_jobs += job.stored is not None
+                result.code_jobs += job.stored is None
+                result.active_runs += sum(run.error == STILL_RUNNING for run in job.runs)
+                yield job
+    yield End()
+
+
+def _read_job(store: Storage, state: JobState | StoreError, now_ms: int, timeout: float) -> JobItem:
+    if isinstance(state, StoreError):
+        raise state
+    records = [record for record in (state.newest, *state.unfinished) if record is not None]
+    if not state.facts.is_stored and state.newest is not None and not _is_scheduled(state.newest):
+        for record in store.send_request(ListRuns(state.job, SEARCHED_RUNS), timeout):
+            records.append(record)
+            if _is_scheduled(record):
+                break
+    try:
+        return _job_item(state, records, now_ms)
+    except DECODE_ERRORS:
+        raise StoreError("The definition is malformed. Replace it with put_job.", job=state.job) from None
+
+
+def _is_scheduled(record: Record) -> bool:
+    return record.reason in ("scheduled", "catch-up")
+
+
+def _job_item(state: JobState, records: list[Record], now_ms: int) -> JobItem:
+    facts = state.facts
+    by_slot = {record.slot_ms: record for record in records}
+    own = own_pause(state.metadata, now_ms)
+    is_bulk_pause = own != active_pause(state.metadata, now_ms)
+    requests = sorted(facts.run_requests.values(), key=lambda request: request.deadline_ms)
+    queued = [request.rerun_of_ms for request in requests if request.is_queued and request.is_pending(now_ms)]
+    return JobItem(
+        name=state.job,
+        stored=_stored_item(state),
+        pause=facts.pause,
+        is_bulk_pause=is_bulk_pause,
+        own_pause=own if is_bulk_pause else None,
+        override=facts.override,
+        runs=tuple(_run_item(by_slot[slot_ms], now_ms) for slot_ms in sorted(by_slot)),
+        failed=facts.has_failed or any(record.live(now_ms) for record in records),
+        skipped=facts.last_skip,
+        lost=tuple(facts.lost),
+        reruns=tuple(slot_ms for slot_ms in queued if slot_ms is not None),
+        hidden_until_ms=state.metadata.get("expires") if facts.is_removed else None,
+    )
+
+
+def _stored_item(state: JobState) -> StoredItem | None:
+    definition = stored_definition_of(state.metadata)
+    if definition is None:
+        return None
+    due_ms = state.facts.due_ms
+    expires_ms = state.metadata.get("expires") if due_ms is None else None
+    return StoredItem(definition, state.metadata["retention"], state.metadata["since"], due_ms, expires_ms)
+
+
+def _run_item(record: Record, now_ms: int) -> RunItem:
+    run_input = RunInput.decode(record.run_input)
+    failed = RunItem(record.slot_ms, "failed", error=record.error, rerun_of_ms=run_input.rerun_of_ms)
+    if record.status == "success":
+        return failed._replace(status="success")
+    if record.live(now_ms):
+        return failed._replace(error=STILL_RUNNING)
+    if record.status != "running" or record.cancel_request is not None:
+        return failed
+    definition = None if run_input.definition is None else StoredDefinition.decode(run_input.definition)
+    return failed._replace(status="unfinished", checkpoint=record.resume_checkpoint, definition=definition)

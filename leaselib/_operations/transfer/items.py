@@ -1,0 +1,86 @@
+"""What an export holds, independently of the file format and of the stores' own formats."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Literal, NamedTuple
+
+from leaselib._model.metadata import LastSkip, LostSlots, Pause, ScheduleOverride
+from leaselib._model.registry import StoredDefinition
+
+RunStatus = Literal["success", "failed", "unfinished"]
+
+
+class RunItem(NamedTuple):
+    """A run that the new store must know, so that it neither repeats nor loses the slot.
+
+    Attributes:
+        checkpoint: For an unfinished run, the JSON text from which its next attempt resumes.
+        definition: For an unfinished run of a stored job, the definition under which it started.
+    """
+
+    slot_ms: int
+    status: RunStatus
+    error: str | None = None
+    rerun_of_ms: int | None = None
+    checkpoint: str | None = None
+    definition: StoredDefinition | None = None
+
+
+class StoredItem(NamedTuple):
+    """The definition of a stored job, and its position in its schedule. `due_ms` is None once it has finished."""
+
+    definition: StoredDefinition
+    retention_ms: int
+    since_ms: int
+    due_ms: int | None
+    expires_ms: int | None = None
+
+
+class JobItem(NamedTuple):
+    """One job.
+
+    Attributes:
+        stored: None for a job that is defined in code.
+        pause: The last pause. One that has ended still keeps its slots from being caught up.
+        is_bulk_pause: Whether `pause` is part of a bulk pause.
+        own_pause: The pause that a bulk pause has replaced.
+        runs: The runs, oldest first.
+        reruns: The original slots of the queued reruns.
+        hidden_until_ms: For a job that is no longer listed, when its history may be deleted.
+    """
+
+    name: str
+    stored: StoredItem | None = None
+    pause: Pause | None = None
+    is_bulk_pause: bool = False
+    own_pause: Pause | None = None
+    override: ScheduleOverride | None = None
+    runs: tuple[RunItem, ...] = ()
+    failed: bool = False
+    skipped: LastSkip | None = None
+    lost: tuple[LostSlots, ...] = ()
+    reruns: tuple[int, ...] = ()
+    hidden_until_ms: int | None = None
+
+
+class HandlerItem(NamedTuple):
+    """The last pause of a handler."""
+
+    name: str
+    pause: Pause
+
+
+class Header(NamedTuple):
+    """The first line of an export."""
+
+    exported_ms: int
+
+
+@dataclass(frozen=True)
+class End:
+    """The last line of an export. A file that has a header but no end was cut off."""
+
+
+Item = JobItem | HandlerItem
+Line = Header | Item | End

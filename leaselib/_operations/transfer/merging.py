@@ -1,0 +1,150 @@
+"""Decide how an exported job changes a store. Nothing that the store has learned since is overwritten.
+
+Each function returns nothing to do for a job that has been imported already.
+"""
+
+from __future__ import annotations
+
+from leaselib._model import registry, rules
+from leaselib._model.metadata import DECODE_ERRORS, short_digest
+from leaselib._model.records import ClaimRequest, JobRecord, JobState, truncate_error
+from leaselib._model.requests import Finish, Release
+from leaselib._model.rules.limits import MAX_TIME_MS
+from leaselib._model.run_input import RunInput
+from leaselib._operations.pause_plans import BULK_KEY
+from leaselib._operations.put_planning import new_version, plan_put
+from leaselib._operations.queued_reruns import queue_changes
+from leaselib._operations.transfer.items import JobItem, RunItem, StoredItem
+from leaselib._operations.updates import Change
+from leaselib._util.clock import from_ms
+from leaselib.errors import ConfigurationError
+from leaselib.schedules import At
+
+RUNNER = "import"
+LEASE_MS = 3_600_000
+"""The lease under which a run is recorded. If the import is interrupted, repeating it within this time ends the run."""
+_KEEP_ALL_RUNS = 10**9
+_GUARDED_KEYS = ("version", "since", "removed", "due", "paused", "schedule", "lost_at")
+
+
+def check_compatible(job: JobItem, state: JobState) -> None:
+    """Raise ConfigurationError if the store has a different job of the same name."""
+    facts = state.facts
+    if job.stored is None:
+        if facts.is_stored:
+            raise ConfigurationError("It is a stored job in this store, but a job in code in the file.")
+    elif not facts.is_stored:
+        if facts.is_defined:
+            raise ConfigurationError("It is a job in code in this store, but a stored job in the file.")
+    elif not _has_definition(state, job.stored.definition):
+        raise ConfigurationError("This store has a different definition of it.")
+
+
+def _has_definition(state: JobState, definition: registry.StoredDefinition) -> bool:
+    try:
+        current = registry.stored_definition_of(state.metadata)
+    except DECODE_ERRORS:
+        return False
+    return current is not None and current.is_same_as(definition)
+
+
+def run_requests(job: JobItem, state: JobState) -> list[tuple[ClaimRequest, Finish | Release]]:
+    """Return the requests that record the runs which the store lacks. The lease rules then refuse those slots.
+
+    The claims are manual ones, which no pause or override refuses. An unfinished run is released for a hand-over.
+    """
+    begun = {run.token for run in state.unfinished if not run.released}
+    return [
+        (_claim(job.name, run, state), _end(job.name, run))
+        for run in job.runs
+        if state.newest is None or state.newest.slot_ms < run.slot_ms or _token(job.name, run) in begun
+    ]
+
+
+def _token(job: str, run: RunItem) -> str:
+    return f"import-{short_digest(f'{run.slot_ms} {job}')}"
+
+
+def _claim(job: str, run: RunItem, state: JobState) -> ClaimRequest:
+    return ClaimRequest(
+        job=job,
+        slot_ms=run.slot_ms,
+        token=_token(job, run),
+        runner=RUNNER,
+        lease_ms=LEASE_MS,
+        max_attempts=1,
+        overlap="allow",
+        max_late_ms=MAX_TIME_MS,
+        keep_ms=0,
+        history_size=_KEEP_ALL_RUNS,
+        reason="manual",
+        takeover_of=None,
+        version=state.facts.version,
+        run_input=RunInput(run.rerun_of_ms, run.definition and run.definition.encode()).encode(),
+    )
+
+
+def _end(job: str, run: RunItem) -> Finish | Release:
+    if run.status == "unfinished":
+        return Release(job, run.slot_ms, _token(job, run), run.checkpoint)
+    return Finish(job, run.slot_ms, _token(job, run), run.status, run.error and truncate_error(run.error))
+
+
+def plan_merge(job: JobItem, state: JobState, now_ms: int) -> Change | None:
+    """Return the change to a job's record, once its runs have been recorded."""
+    check_compatible(job, state)
+    expected = {key: state.metadata.get(key) for key in _GUARDED_KEYS}
+    changes: dict[str, object] = {}
+    if job.stored is not None:
+        changes = _progress(job.stored, state) if state.facts.is_stored else _creation(job.stored, state, now_ms)
+        state = state._replace(metadata=rules.update_metadata(JobRecord(metadata=state.metadata), changes).metadata)
+    changes |= _operator_changes(job, state)
+    if state.newest is None or any(state.newest.slot_ms <= run.slot_ms for run in job.runs):
+        changes |= _history(job, state, now_ms)
+    if job.hidden_until_ms is not None and not state.facts.is_defined and not state.facts.is_removed:
+        changes.update(removed=now_ms, expires=job.hidden_until_ms)
+    return Change(changes, expected) if changes else None
+
+
+def _creation(stored: StoredItem, state: JobState, now_ms: int) -> dict[str, object]:
+    """Put the job, but continue at its due slot instead of starting its schedule anew."""
+    first_slot = At(from_ms(now_ms if stored.due_ms is None else stored.due_ms))
+    put = plan_put(state, stored.definition, stored.retention_ms, new_version(), now_ms, first_slot)
+    assert put is not None
+    return put.changes | {"since": stored.since_ms, "due": stored.due_ms, "expires": stored.expires_ms}
+
+
+def _progress(stored: StoredItem, state: JobState) -> dict[str, object]:
+    """Move a job's due slot past those that the old store has settled since an earlier import."""
+    due_ms = state.facts.due_ms
+    if due_ms is None or (stored.due_ms is not None and stored.due_ms <= due_ms):
+        return {}
+    return {"due": stored.due_ms, "expires": stored.expires_ms}
+
+
+def _operator_changes(job: JobItem, state: JobState) -> dict[str, object]:
+    """Take over the pause and the override, unless the store has newer ones."""
+    changes: dict[str, object] = {}
+    pause = state.facts.pause
+    if job.pause is not None and (pause is None or pause.since_ms < job.pause.since_ms):
+        changes["paused"] = list(job.pause)
+        changes[BULK_KEY] = [job.pause.since_ms, *(job.own_pause or ())] if job.is_bulk_pause else None
+    override = state.facts.override
+    if job.override is not None and (override is None or override.since_ms < job.override.since_ms):
+        changes["schedule"] = list(job.override)
+    return changes
+
+
+def _history(job: JobItem, state: JobState, now_ms: int) -> dict[str, object]:
+    """Take over what an operator may want to rerun, for a job that has not run in this store since."""
+    facts = state.facts
+    pending = {request.rerun_of_ms for request in facts.run_requests.values()}
+    reruns = [slot_ms for slot_ms in job.reruns if slot_ms not in pending]
+    changes = queue_changes(reruns, job.stored and job.stored.expires_ms, now_ms)
+    if job.failed and not facts.has_failed:
+        changes["failed"] = True
+    if job.skipped is not None and facts.last_skip is None:
+        changes["skipped"] = list(job.skipped)
+    if job.lost and not facts.lost and not pending:
+        changes.update(lost=[list(slots) for slots in job.lost], lost_at=job.lost[-1].last_ms)
+    return changes

@@ -1,0 +1,148 @@
+"""Validate a whole export before anything is imported, in memory that does not grow with the file."""
+
+from __future__ import annotations
+
+import codecs
+import hashlib
+import io
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import IO, NamedTuple, cast
+
+from leaselib._operations.transfer.codec import decode_line, encode_line
+from leaselib._operations.transfer.items import End, Header, Item
+from leaselib.errors import ConfigurationError
+
+MAX_LINE_LENGTH = 16 * 1024 * 1024
+MAX_REPORTED_LINES = 10
+_PADDING = " \t\r\n\0\x1a\N{NO-BREAK SPACE}\N{ZERO WIDTH NO-BREAK SPACE}"
+"""What editors and `cat` leave around a line, including byte order marks and the end-of-file mark of DOS."""
+_COMPRESSED = {
+    b"\x1f\x8b": "gzip",
+    b"PK\x03\x04": "zip",
+    b"\x28\xb5\x2f\xfd": "zstd",
+    b"\xfd7zX": "xz",
+    b"BZh": "bzip2",
+}
+
+
+class InvalidExportError(ConfigurationError):
+    """A file cannot be imported. `problems` has one message for each of its first bad lines."""
+
+    def __init__(self, *problems: str) -> None:
+        super().__init__(" ".join(problems))
+        self.problems = problems
+
+
+class CheckedExport(NamedTuple):
+    """The items of a valid file.
+
+    Attributes:
+        digest: Identifies the content, however the file is encoded or formatted.
+    """
+
+    items: Iterator[Item]
+    item_count: int
+    digest: str
+
+
+@contextmanager
+def read_export(source: io.BufferedReader, progress: Callable[[int], None] | None = None) -> Iterator[CheckedExport]:
+    """Validate a file or pipe. Its items wait in an unnamed temporary file, so that the source is read only once.
+
+    Raises:
+        InvalidExportError: The file has a bad line, or is incomplete.
+    """
+    digest = hashlib.sha256()
+    count = 0
+    with tempfile.TemporaryFile() as spool:
+        for line in _checked_lines(source):
+            encoded = f"{encode_line(line)}\n".encode()
+            digest.update(encoded)
+            if not isinstance(line, Header):
+                spool.write(encoded)
+                count += 1
+                if progress is not None:
+                    progress(count)
+        spool.seek(0)
+        yield CheckedExport(_load(spool), count, digest.hexdigest())
+
+
+def _load(spool: IO[bytes]) -> Iterator[Item]:
+    return (cast("Item", decode_line(line.decode())) for line in spool)
+
+
+def _checked_lines(source: io.BufferedReader) -> Iterator[Header | Item]:
+    problems: list[str] = []
+    open_header = None  # The number of the header line whose end has not been seen yet.
+    is_empty = True
+    for number, text in _numbered_lines(source):
+        is_empty = False
+        try:
+            line = decode_line(_check_text(text))
+        except ConfigurationError as error:
+            problems.append(f"Line {number}: {error}")
+            if len(problems) == MAX_REPORTED_LINES or len(text) > MAX_LINE_LENGTH:
+                raise InvalidExportError(*problems, "The later lines were not checked.") from None
+            continue
+        if isinstance(line, End):
+            open_header = None
+            continue
+        if isinstance(line, Header):
+            if open_header is not None:
+                break
+            open_header = number
+        yield line
+    if is_empty:
+        problems.append("The file is empty. Create it with `leaselib export`.")
+    if open_header is not None and not problems:
+        problems.append(
+            f'Line {open_header}: The export that begins here has no line {{"type": "end"}}, so it was cut off. Export '
+            "it again, or delete this line to import the part that is there."
+        )
+    if problems:
+        raise InvalidExportError(*problems)
+
+
+def _check_text(text: str) -> str:
+    if len(text) > MAX_LINE_LENGTH:
+        raise ConfigurationError(f"The line is longer than {MAX_LINE_LENGTH:,} characters. Write one job per line.")
+    if text.startswith("["):
+        raise ConfigurationError("Expected one JSON object per line, got an array. Convert it with `jq -c '.[]'`.")
+    try:
+        text.encode()
+    except UnicodeEncodeError as error:
+        raise ConfigurationError(f"Invalid character at column {error.start + 1}. Save the file as UTF-8.") from None
+    return text
+
+
+def _numbered_lines(source: io.BufferedReader) -> Iterator[tuple[int, str]]:
+    """Yield the lines that are not blank. Invalid UTF-8 becomes surrogates, so that it is reported with its line."""
+    text = io.TextIOWrapper(source, _detect_encoding(source.peek(4)), errors="surrogateescape")
+    number = 0
+    try:
+        while line := text.readline(MAX_LINE_LENGTH + 1):
+            number += 1
+            if len(line) > MAX_LINE_LENGTH or (line := line.strip(_PADDING)):
+                yield number, line
+    except UnicodeError:
+        raise InvalidExportError(
+            f"Line {number + 1} or a later one is not valid {text.encoding.upper()}. Save the file as UTF-8."
+        ) from None
+    finally:
+        text.detach()
+
+
+def _detect_encoding(start: bytes) -> str:
+    """Recognize UTF-16 and UTF-32, which PowerShell and Notepad write, with or without a byte order mark."""
+    for magic, name in _COMPRESSED.items():
+        if start.startswith(magic):
+            raise InvalidExportError(f"The file is compressed with {name}. Unpack it first.")
+    if start.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
+        return "utf-32"
+    if start.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return "utf-16"
+    if start[1:2] == b"\0":
+        return "utf-16-le"
+    return "utf-16-be" if start[:1] == b"\0" else "utf-8"

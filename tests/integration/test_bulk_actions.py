@@ -1,0 +1,171 @@
+"""Bulk reruns, pauses and deletions on every store."""
+
+from datetime import timedelta
+
+import pytest
+
+from leaselib import At, ConfigurationError, Every, StoreError
+from leaselib._model.requests import UpdateJobMetadata
+from leaselib._operations.bulk import BulkActions
+from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS
+from leaselib._operations.selection import Selection
+from leaselib._operations.storage import JOBS_PER_QUERY
+from leaselib._util.clock import from_ms, to_ms
+from tests.support.instance_info import register_instance
+from tests.support.stored_runs import queued_slots, run, run_queued, state_of
+
+pytestmark = pytest.mark.default_stores
+
+FAILED = Selection(state="failed")
+LOST = Selection(state="lost")
+FUTURE = At("2040-01-01T00:00:00Z")
+MINUTE_MS = 60_000
+
+
+def bulk(store, observer=None):
+    return BulkActions(store, actor="ann", reason="incident", timeout=10, observer=observer)
+
+
+def add_failed(store, name, handler="remind", **options):
+    store.put_job(name, handler, At(store.now() - timedelta(hours=1)), **options)
+    return run(store, name, "failed", error="OSError: down")
+
+
+def add_lost(store, name, count):
+    """Add a job that has lost its last slots, and return them."""
+    store.put_job(name, "sync", Every(minutes=1))
+    last_ms = to_ms(store.now()) // MINUTE_MS * MINUTE_MS
+    slots_ms = [last_ms - MINUTE_MS * age for age in reversed(range(count))]
+    lost = {"lost": [[slots_ms[0], last_ms, "missed", count]], "lost_at": last_ms}
+    store.send_request(UpdateJobMetadata.of(name, lost))
+    return slots_ms
+
+
+def paused(store, *jobs):
+    return [status.job for status in store.status(jobs) if status.paused]
+
+
+def test_rerun_queues_each_failure_once(store, clock):
+    slot_ms = add_failed(store, "remind:1")
+    add_failed(store, "remind:2")
+    add_failed(store, "report:1", "report")
+    store.put_job("remind:3", "remind", FUTURE)
+
+    selection = Selection(state="failed", handler="remind")
+    result = bulk(store).rerun(selection)
+    assert (result.matched, result.changed, result.runs) == (2, 2, 2)
+    assert (queued_slots(store, "remind:1"), queued_slots(store, "report:1")) == ([slot_ms], [])
+
+    run_queued(store, "remind:2")
+    again = bulk(store).rerun(selection)
+    assert (again.changed, again.skipped) == (0, {"queued": 1})
+    (entry,) = store.audit_log()
+    assert (entry.action, entry.job, entry.selection, entry.actor) == ("rerun", "*", "failed, handler remind", "ann")
+
+    clock.advance(1)
+    run_queued(store, "remind:1", "failed")
+    assert bulk(store).rerun(selection).runs == 1
+    assert queued_slots(store, "remind:1") == [slot_ms]
+
+
+def test_rerun_leaves_out_jobs_that_must_not_start(store):
+    for name in ("paused", "running", "waiting"):
+        add_failed(store, name)
+    store.pause("paused")
+    run(store, "running", "running", slot_ms=to_ms(store.now()), reason="manual", sets_due=False)
+    store.put_job("waiting", "remind", FUTURE)
+    result = bulk(store).rerun(FAILED)
+    assert (result.runs, result.skipped) == (0, {"paused": 1, "running": 1, "waiting": 1})
+
+
+def test_rerun_covers_a_missed_one_off_and_keeps_it_from_expiring(store):
+    now_ms = to_ms(store.now())
+    store.put_job("late", "remind", At(from_ms(now_ms - MINUTE_MS)), retention=1)
+    missed = {"due": None, "failed": True, "skipped": [now_ms - MINUTE_MS, "missed", 1], "expires": now_ms + 1000}
+    lost = {"lost": [[now_ms - MINUTE_MS, now_ms - MINUTE_MS, "missed", 1]], "lost_at": now_ms}
+    store.send_request(UpdateJobMetadata.of("late", missed | lost))
+    assert (bulk(store).rerun(FAILED).runs, bulk(store).rerun(LOST).runs) == (1, 0)
+    assert queued_slots(store, "late") == [now_ms - MINUTE_MS]
+    assert state_of(store, "late").metadata["expires"] > now_ms + 86_400_000
+
+
+def test_interrupted_rerun_can_be_repeated(store):
+    names = [f"remind:{number:03}" for number in range(JOBS_PER_QUERY + 2)]
+    for name in names:
+        add_failed(store, name)
+
+    def interrupt(job, changed):
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        bulk(store, interrupt).rerun(FAILED)
+    assert len(store.audit_log()) == 1
+    assert bulk(store).rerun(FAILED).runs == 2
+    assert {len(queued_slots(store, name)) for name in names} == {1}
+
+
+def test_lost_slots_are_queued_oldest_first_up_to_a_limit(store):
+    few = add_lost(store, "few", 3)
+    many = add_lost(store, "many", MAX_QUEUED_RERUNS + 2)
+    result = bulk(store).rerun(LOST)
+    assert (result.runs, result.skipped) == (3 + MAX_QUEUED_RERUNS, {"limit": 1})
+    assert (queued_slots(store, "few"), queued_slots(store, "many")) == (few, many[2:])
+    assert not {"lost", "lost_at"} & state_of(store, "few").metadata.keys()
+    assert state_of(store, "many").facts.lost == [(many[0], many[1], "missed", 2)]
+    assert bulk(store).rerun(LOST).runs == 0
+
+
+def test_prefix_is_plain_text(store):
+    names = ["a", "a%", "a%1", "a%é", "a&", "a_1", "A%1", "b"]
+    for name in names:
+        store.put_job(name, "remind", FUTURE)
+    assert bulk(store).pause(Selection(prefix="a%")).changed == 3
+    assert paused(store, *names) == ["a%", "a%1", "a%é"]
+    with pytest.raises(ConfigurationError, match="prefix must be"):
+        Selection(prefix="")
+
+
+@pytest.mark.parametrize("all_first", [True, False])
+def test_pause_by_prefix_outlives_a_pause_of_all_jobs(store, clock, all_first):
+    for name in ("a:1", "b:1"):
+        store.put_job(name, "remind", FUTURE)
+    steps = [store.pause, lambda: bulk(store).pause(Selection(prefix="a:"), "1h")]
+    for step in steps if all_first else reversed(steps):
+        step()
+        clock.advance(1)
+    store.resume(bulk_only=True)
+    assert paused(store, "a:1", "b:1") == ["a:1"]
+    assert bulk(store).resume(Selection(prefix="a:")).changed == 1
+
+
+@pytest.mark.parametrize("selection", [Selection(), Selection(prefix="in")])
+def test_pause_and_resume_cover_hidden_jobs_but_not_deleted_ones(store, selection):
+    now_ms = to_ms(store.now())
+    register_instance(store, "api-1", {"invoices": "every 1 h"}, now_ms)
+    store.send_request(UpdateJobMetadata.of("invoices", {"removed": now_ms, "expires": now_ms + 10**9}))
+    store.put_job("invite", "remind", FUTURE)
+    store.delete_job("invite")
+    bulk(store).pause(selection)
+    assert paused(store, "invoices", "invite") == ["invoices"]
+    bulk(store).resume(selection)
+    assert paused(store, "invoices") == []
+
+
+def test_deletion_covers_only_selected_stored_jobs(store):
+    register_instance(store, "api-1", {"remind:code": "every 1 h"}, to_ms(store.now()))
+    store.put_jobs((f"remind:{number}", "remind", FUTURE) for number in range(2 * JOBS_PER_QUERY + 1))
+    add_failed(store, "remind:failed")
+    store.put_job("report", "report", FUTURE)
+    selection = Selection(prefix="remind:")
+    assert bulk(store).count_deletable(selection) == bulk(store).delete(selection).changed == 2 * JOBS_PER_QUERY + 2
+    assert bulk(store).delete(selection).changed == 0
+    assert store.jobs() == ["remind:code", "report"]
+    assert [entry.action for entry in store.audit_log()] == ["delete"]
+
+
+def test_single_rerun_refuses_a_slot_that_is_queued(store):
+    add_failed(store, "remind:1")
+    register_instance(store, "api-1", {}, 0, handlers=["remind"])
+    bulk(store).rerun(FAILED)
+    with pytest.raises(StoreError, match="already queued"):
+        store.rerun("remind:1", wait=0)

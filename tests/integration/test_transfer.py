@@ -1,0 +1,198 @@
+"""Export and import between all pairs of stores."""
+
+import io
+from datetime import timedelta
+
+import pytest
+
+from leaselib import At, Cron, Every, MemoryStore
+from leaselib._model.requests import DeleteExpiredJob, UpdateJobMetadata
+from leaselib._operations.bulk import BulkActions
+from leaselib._operations.selection import Selection
+from leaselib._operations.storage import JOBS_PER_QUERY
+from leaselib._operations.transfer.codec import encode_line
+from leaselib._operations.transfer.exporting import STILL_RUNNING, ExportResult, export_lines
+from leaselib._operations.transfer.importing import Importer
+from leaselib._operations.transfer.reading import read_export
+from leaselib._util.clock import from_ms, to_ms
+from tests.support.instance_info import register_instance
+from tests.support.store_registry import DEFAULT_STORES, STORES, ManualClock, chosen_stores
+from tests.support.stored_runs import claim, queued_slots, run, state_of
+
+FUTURE = At("2040-01-01T00:00:00Z")
+HOUR_MS = 3_600_000
+
+
+def export(store):
+    return "".join(f"{encode_line(line)}\n" for line in export_lines(store, ExportResult(), 10))
+
+
+def load(store, text, **options):
+    with read_export(io.BufferedReader(io.BytesIO(text.encode()))) as checked:
+        return Importer(store, actor="ann", reason="", timeout=10).run(checked, **options)
+
+
+def jobs_in(text):
+    return text.splitlines()[1:]
+
+
+def fill(store, past_ms):
+    """Add a job in each state. All their runs are at `past_ms`, or shortly after."""
+    past = At(from_ms(past_ms))
+    store.put_job("waiting é", "remind", FUTURE, kwargs={"z": 1, "a": {"y": [None, "\n😀"], "b": 1.5}}, max_late=5)
+    store.put_job("cron", "digest", Cron("0 6 * * *", "Europe/Paris"), retention=60)
+    for name in ("due", "done", "failed", "queued", "handed-over", "active", "paused"):
+        store.put_job(name, "remind", past)
+    run(store, "done")
+    run(store, "queued", "failed", error="OSError: down")
+    BulkActions(store, actor="ann", reason="", timeout=10).rerun(Selection(state="failed"))
+    run(store, "failed", "failed", error="ValueError: no such user")
+    run(store, "handed-over", "released", checkpoint='{"row":7}')
+    run(store, "active", "running")
+    store.pause("paused", reason="complaint")
+    store.pause(handler="digest", until=FUTURE.when)
+    lost = {"lost": [[past_ms, past_ms, "busy", 1]], "lost_at": past_ms}
+    store.send_request(UpdateJobMetadata.of("cron", lost))
+
+    register_instance(store, "api-1", {"sync": "every 1 h", "slow": "every 1 h", "dropped": "every 1 h"}, past_ms)
+    run(store, "sync", slot_ms=past_ms)
+    run(store, "sync", slot_ms=past_ms + 5, reason="manual", sets_due=False)
+    store.reschedule("slow", Every(hours=6))
+    store.pause("dropped")
+    store.send_request(UpdateJobMetadata.of("dropped", {"removed": past_ms, "expires": FUTURE.slot_ms}))
+
+
+@pytest.fixture(
+    params=[pytest.param(name, marks=[pytest.mark.system] * STORES[name].server) for name in DEFAULT_STORES]
+)
+def target(request, tmp_path):
+    if request.param not in chosen_stores(request.config.getoption("--stores")):
+        pytest.skip("This store is not selected.")
+    (tmp_path / "target").mkdir()
+    with STORES[request.param].factory(tmp_path / "target") as under_test:
+        yield under_test.connect("target")
+
+
+def test_jobs_continue_in_the_other_store(store, target):
+    past_ms = (to_ms(min(store.now(), target.now())) // HOUR_MS - 1) * HOUR_MS
+    fill(store, past_ms)
+    text = export(store)
+    result = load(target, text)
+    assert (result.imported, result.conflicts.messages, result.errors.messages) == (13, [], [])
+
+    assert list(target.find_jobs()) == list(store.find_jobs())
+    assert list(target.get_job("waiting é").kwargs) == ["z", "a"]
+    assert target.paused_handlers() == store.paused_handlers()
+    for name in ("paused", "slow", "dropped"):
+        (old,), (new,) = store.status([name]), target.status([name])
+        assert (new.paused, new.rescheduled) == (old.paused, old.rescheduled) != (None, None)
+    assert "dropped" not in target.jobs()
+    assert queued_slots(target, "queued") == [past_ms]
+    assert state_of(target, "cron").facts.lost == [(past_ms, past_ms, "busy", 1)]
+    assert [job.name for job in target.find_jobs(state="failed")] == ["active", "failed", "queued"]
+    assert [target.runs(name)[0].error for name in ("failed", "active")] == ["ValueError: no such user", STILL_RUNNING]
+
+    imported = jobs_in(export(target))
+    assert load(target, text, force=True).imported == 0
+    assert jobs_in(export(target)) == imported
+
+    for name in ("done", "failed", "active", "sync"):
+        assert claim(target, name, past_ms, overlap="allow").outcome == "finished"
+    assert claim(target, "paused").outcome == "paused"
+    assert claim(target, "due").outcome == "won"
+    resumed = claim(target, "handed-over", past_ms)
+    assert (resumed.outcome, resumed.run.reason, resumed.run.checkpoint) == ("won", "hand-over", {"row": 7})
+    assert resumed.record.run_input == state_of(store, "handed-over").newest.run_input
+
+
+@pytest.fixture
+def clock():
+    return ManualClock()
+
+
+@pytest.fixture
+def old(clock):
+    return MemoryStore(clock=clock)
+
+
+@pytest.fixture
+def new(clock):
+    return MemoryStore(clock=clock)
+
+
+def test_second_import_does_not_bring_back_jobs_that_ran_and_expired(old, new):
+    old.put_job("remind:1", "remind", At(old.now()), retention=0)
+    text = export(old)
+    load(new, text)
+    run(new, "remind:1")
+    assert new.send_request(DeleteExpiredJob("remind:1"))
+    result = load(new, text.replace("\n", "\r\n"))
+    assert (result.imported, result.earlier, new.jobs(), len(new.audit_log())) == (0, 1, [], 1)
+
+
+def test_interrupted_import_continues(old, new):
+    old.put_jobs((f"remind:{number:03}", "remind", FUTURE) for number in range(JOBS_PER_QUERY + 5))
+    text = export(old)
+
+    def interrupt(done):
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        load(new, text, progress=interrupt)
+    new.delete_job("remind:000")
+    assert load(new, text).imported == 5
+    assert new.jobs() == old.jobs()[1:]
+
+
+def test_later_export_keeps_what_has_happened_in_the_new_store(old, new, clock):
+    fill(old, to_ms(old.now()) - HOUR_MS)
+    load(new, export(old))
+    clock.advance(1)
+    run(new, "due")
+    new.resume("paused")
+    new.resume(handler="digest")
+    new.reschedule("slow", Every(hours=2))
+    new.reschedule("waiting é", "2h")
+    before = jobs_in(export(new))
+    result = load(new, export(old))
+    assert (result.imported, result.conflicts.count) == (0, 1)
+    assert jobs_in(export(new)) == before
+
+
+def test_later_export_settles_slots_that_have_run_in_the_old_store(old, new, clock):
+    old.put_job("once", "remind", At(old.now() + timedelta(seconds=30)))
+    old.put_job("often", "sync", Every(minutes=1, start=old.now() + timedelta(seconds=30)))
+    load(new, export(old))
+    clock.advance(30)
+    run(old, "once")
+    run(old, "often")
+    assert load(new, export(old)).imported == 2
+    assert list(new.find_jobs()) == list(old.find_jobs())
+
+
+def test_bulk_pause_can_be_ended_after_the_move(old, new, clock):
+    old.put_jobs((name, "remind", FUTURE) for name in "ab")
+    old.pause("a", until="1h")
+    clock.advance(1)
+    old.pause()
+    load(new, export(old))
+    assert new.resume(bulk_only=True) == ["a", "b"]
+    assert [job.paused for job in new.find_jobs()] == [True, False]
+
+
+def test_job_of_another_kind_is_reported_and_left_alone(old, new):
+    old.put_job("a", "remind", FUTURE)
+    register_instance(old, "api-1", {"b": "every 1 h"}, 0)
+    old.pause("b")
+    register_instance(new, "api-1", {"a": "every 1 h"}, 0)
+    new.put_job("b", "remind", FUTURE)
+    assert load(new, export(old)).conflicts.count == 2
+    assert (new.get_job("a"), new.get_job("b").paused) == (None, False)
+
+
+def test_malformed_job_does_not_stop_an_export(old):
+    old.put_jobs((name, "remind", FUTURE) for name in "ab")
+    old.send_request(UpdateJobMetadata.of("a", {"stored": "{"}))
+    result = ExportResult()
+    assert [getattr(line, "name", None) for line in export_lines(old, result, 10)] == [None, "b", None]
+    assert "'a'" in result.errors.messages[0]

@@ -1,0 +1,184 @@
+"""The lines and files that `leaselib import` accepts."""
+
+import gzip
+import io
+import json
+import tracemalloc
+
+import pytest
+from hypothesis import given, seed
+from hypothesis import strategies as st
+
+from leaselib import ConfigurationError
+from leaselib._model.metadata import LastSkip, LostSlots, Pause, ScheduleOverride
+from leaselib._model.registry import StoredDefinition
+from leaselib._operations.transfer.codec import decode_line, encode_line
+from leaselib._operations.transfer.items import HandlerItem, JobItem, RunItem, StoredItem
+from leaselib._operations.transfer.reading import MAX_REPORTED_LINES, InvalidExportError, read_export
+
+JOB = {
+    "type": "stored-job",
+    "name": "remind:é",
+    "handler": "remind",
+    "schedule": "at 2040-01-01T09:00:00Z",
+    "kwargs": {"password": "hunter2"},
+    "options": {"max_late": 5.0},
+    "retention": 60.0,
+    "since": "2026-01-01T00:00:00Z",
+    "due": "2040-01-01T09:00:00Z",
+}
+HEADER = '{"type": "header", "format": 1, "exported": "2026-01-01T00:00:00Z"}'
+END = '{"type": "end"}'
+FILE = f"{HEADER}\n{json.dumps(JOB, ensure_ascii=False)}\n{END}\n"
+
+times = st.integers(0, 250_000_000_000_000)
+names = st.text(st.characters(categories=["L", "N", "P", "S"]), min_size=1, max_size=10)
+texts = st.text(st.characters(exclude_characters="\0", codec="utf-8"), max_size=10)
+scalars = st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text()
+values = st.recursive(scalars, lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner), max_leaves=4)
+schedules = st.sampled_from(["every 5 min", "at 2040-01-01T09:00:00.250Z", "cron '0 6 * * *' Europe/Paris"])
+options = st.sampled_from([{}, {"max_late": 0.5, "overlap": "allow"}, {"max_attempts": 1}])
+definitions = st.builds(StoredDefinition, names, schedules, st.dictionaries(st.text(), values, max_size=2), options)
+pauses = st.builds(Pause, st.none() | times, times, names, texts)
+counts = st.integers(1, 1000)
+retentions = st.integers(0, 10**12)
+runs = st.builds(
+    RunItem,
+    times,
+    st.sampled_from(["success", "failed", "unfinished"]),
+    error=st.none() | names,
+    rerun_of_ms=st.none() | times,
+    checkpoint=st.sampled_from([None, "0", '{"row":7}']),
+    definition=st.none() | definitions,
+)
+jobs = st.builds(
+    JobItem,
+    names,
+    stored=st.none()
+    | st.builds(StoredItem, definitions, retentions, times, times, st.none())
+    | st.builds(StoredItem, definitions, retentions, times, st.none(), times),
+    pause=st.none() | pauses,
+    is_bulk_pause=st.booleans(),
+    own_pause=st.none() | pauses,
+    override=st.none() | st.builds(ScheduleOverride, st.none() | schedules, times, names, texts),
+    runs=st.tuples() | st.tuples(runs),
+    failed=st.booleans(),
+    skipped=st.none() | st.builds(LastSkip, times, st.just("overlap"), counts),
+    lost=st.tuples() | st.tuples(st.builds(LostSlots, times, times, st.just("busy"), counts)),
+    reruns=st.lists(times, max_size=2).map(tuple),
+    hidden_until_ms=st.none(),
+)
+
+
+def read(data):
+    with read_export(io.BufferedReader(io.BytesIO(data))) as export:
+        return list(export.items), export.digest
+
+
+def containers(value):
+    if isinstance(value, dict | list) and value:
+        yield value
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from containers(item)
+
+
+@seed(1)
+@given(jobs | st.builds(HandlerItem, names, pauses))
+def test_item_survives_a_round_trip(item):
+    line = encode_line(item)
+    assert line.isascii()
+    assert line.isprintable()
+    assert decode_line(line) == item
+
+
+@seed(2)
+@given(jobs, values, st.data())
+def test_any_changed_value_is_refused_or_can_be_written_again(job, value, data):
+    document = json.loads(encode_line(job))
+    container = data.draw(st.sampled_from(list(containers(document))))
+    container[data.draw(st.sampled_from(list(container) if isinstance(container, dict) else [0]))] = value
+    try:
+        item = decode_line(json.dumps(document))
+    except ConfigurationError:
+        return
+    assert decode_line(encode_line(item)) == item
+
+
+@seed(3)
+@given(st.integers(0, len(FILE)), st.integers(0, 5), st.binary(max_size=5), st.sampled_from(["utf-8", "utf-16"]))
+def test_damaged_file_is_refused_or_has_its_job(position, removed, inserted, encoding):
+    data = FILE.encode(encoding)
+    try:
+        items, _ = read(data[:position] + inserted + data[position + removed :])
+    except InvalidExportError:
+        return
+    assert len(items) == 1
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("ending", ["\n", "\r\n", "\r", " \t\n\n"])
+def test_file_means_the_same_however_it_is_saved(encoding, ending):
+    assert read(FILE.replace("\n", ending).rstrip().encode(encoding)) == read(FILE.encode())
+
+
+def test_files_can_be_joined_and_filtered():
+    assert len(read(FILE.encode("utf-8-sig") * 2)[0]) == 2
+    assert read(json.dumps(JOB).encode())[0] == read(FILE.encode())[0]
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ({"kwarg": {}}, "Unknown field 'kwarg'. Did you mean 'kwargs'?"),
+        ({"handler": None}, "The field 'handler' is missing."),
+        ({"name": 7}, "name must be a string, got an integer."),
+        ({"due": "2040-01-01 09:00"}, "due must be a time with an offset"),
+        ({"due": None}, 'needs either "due"'),
+        ({"schedule": "cron '0 6 * * *' Mars/Base"}, "Mars/Base"),
+        ({"options": {"lease": -1}}, "lease"),
+        ({"kwargs": {"password": "hunter2", "x": float("nan")}}, "NaN is not a JSON value."),
+        ({"pause": {"since": "2026-01-01T00:00:00Z"}}, "The field 'pause.actor' is missing."),
+        ({"type": "header", "format": 2}, "Upgrade leaselib."),
+    ],
+)
+def test_bad_line_is_reported_with_its_number(changes, message):
+    with pytest.raises(InvalidExportError) as raised:
+        read(f"{FILE}\n{json.dumps(JOB | changes)}".encode())
+    (problem,) = raised.value.problems
+    assert problem.startswith("Line 5: ")
+    assert message in problem
+    assert "hunter2" not in problem
+
+
+@pytest.mark.parametrize(
+    ("data", "message"),
+    [
+        (b" \n", "is empty"),
+        (FILE.encode("cp1252"), "Line 2: Invalid character .* UTF-8"),
+        (FILE.replace(END, "").encode(), "Line 1: .* cut off"),
+        ((FILE.replace(END, "") + FILE).encode(), "Line 1: .* cut off"),
+        (gzip.compress(FILE.encode()), "compressed with gzip"),
+        (json.dumps(JOB, indent=2).encode(), "Line 1: .*jq -c"),
+        (json.dumps([JOB]).encode(), "Line 1: .*got an array"),
+        (b'{"type": "end", "type": "end"}', "appears twice"),
+        (b'{"a":' * 100_000, "Line 1: "),
+        (b"x\n" * 1000, f"Line {MAX_REPORTED_LINES}: [^:]*:[^:]*not checked"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_bad_file_is_refused_with_its_cause(data, message):
+    with pytest.raises(InvalidExportError, match=message):
+        read(data)
+
+
+def test_memory_does_not_grow_with_the_file():
+    line = json.dumps(JOB | {"kwargs": {"text": "x" * 10_000}}).encode() + b"\n"
+    source = io.BufferedReader(io.BytesIO(line * 200))
+    read(line)
+    tracemalloc.start()
+    try:
+        with read_export(source) as export:
+            assert sum(1 for _ in export.items) == 200
+        assert tracemalloc.get_traced_memory()[1] < 50 * len(line)
+    finally:
+        tracemalloc.stop()
