@@ -18,6 +18,9 @@ STATE_FILTERS = {
     "overdue": "that are overdue",
     "running": "with an unfinished run",
     "paused": "that are paused",
+    "lost": "with a slot that nobody ran, in the last 7 days",
+    "blocked": "whose slots a long run holds up",
+    "code": "that are defined in code",
 }
 
 
@@ -79,6 +82,7 @@ def add_slot(parser: ArgumentParser, default: str) -> None:
 def add_job_selection(parser: ArgumentParser) -> None:
     """Add the arguments that `read_selection` evaluates."""
     add_job_filter(parser)
+    add_selectors(parser)
     states = parser.add_mutually_exclusive_group()
     for state, description in STATE_FILTERS.items():
         states.add_argument(
@@ -98,6 +102,20 @@ def add_job_filter(parser: ArgumentParser) -> None:
     )
 
 
+def add_handler(parser: ArgumentParser) -> None:
+    parser.add_argument("--handler", metavar="NAME", help="Select the stored jobs of this handler.")
+
+
+def add_selectors(parser: ArgumentParser) -> None:
+    """Add the arguments that `read_selectors` evaluates."""
+    add_handler(parser)
+    parser.add_argument("--prefix", metavar="TEXT", help="Select the jobs whose names begin with this text.")
+
+
+def add_yes(parser: ArgumentParser) -> None:
+    parser.add_argument("-y", "--yes", action="store_true", help="Do not ask for confirmation.")
+
+
 def add_audit_fields(parser: ArgumentParser) -> None:
     parser.add_argument("--reason", "--why", metavar="TEXT", default="", help="Record this reason in the audit log.")
     parser.add_argument(
@@ -105,9 +123,9 @@ def add_audit_fields(parser: ArgumentParser) -> None:
     )
 
 
-def add_limit(parser: ArgumentParser) -> None:
+def add_limit(parser: ArgumentParser, default: int = 20) -> None:
     parser.add_argument(
-        "--limit", type=integer, default=20, metavar="N", help="Show at most N rows (default: %(default)s)."
+        "--limit", type=integer, default=default, metavar="N", help="Show at most N rows (default: %(default)s)."
     )
 
 

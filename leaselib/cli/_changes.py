@@ -14,7 +14,11 @@ from leaselib.cli._store import Snapshot
 from leaselib.errors import StoreError
 from leaselib.stores import Store
 
-CLEARED_MESSAGES = {Condition.PAUSED: "resumed", Condition.RESCHEDULED: "restored the schedule defined in code"}
+CLEARED_MESSAGES = {
+    Condition.PAUSED: "resumed",
+    Condition.HANDLER_PAUSED: "handler resumed",
+    Condition.RESCHEDULED: "restored the schedule defined in code",
+}
 HISTORY_LIMITS = (5, 100)
 """How many runs to fetch to cover the gap between two polls. The first limit is usually enough."""
 
@@ -60,6 +64,8 @@ def _condition_changes(old: JobView | None, new: JobView, now: datetime) -> Iter
     for condition, text in after.items():
         if condition is Condition.NO_INSTANCE and new.handler is None:
             continue  # Reported once for the instance instead of once per job.
+        if condition in (Condition.FAILED, Condition.OVERDUE_CAUSE):
+            continue  # These only explain a change that has a line of its own.
         still_overdue = condition is Condition.OVERDUE and condition in before
         if text != before.get(condition) and not still_overdue:
             yield text

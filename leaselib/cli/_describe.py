@@ -8,8 +8,17 @@ from contextlib import suppress
 from datetime import datetime
 from enum import Enum, auto
 
-from leaselib._model.views import Override, Run
-from leaselib._monitoring.display import age_s, format_run_duration, format_skip, format_state, lease_state
+from leaselib._model.fleet import count_workers
+from leaselib._model.views import Instance, Override, Run
+from leaselib._monitoring.display import (
+    age_s,
+    format_lost,
+    format_run_duration,
+    format_skip,
+    format_state,
+    lease_state,
+    pluralize,
+)
 from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
 from leaselib._util.formatting import format_duration, format_time
 
@@ -22,29 +31,55 @@ class Condition(Enum):
     """A state of a job that gets a line of its own below the job's row."""
 
     STORED = auto()
+    FAILED = auto()
+    QUEUED = auto()
     OVERDUE = auto()
+    OVERDUE_CAUSE = auto()
     BLOCKED = auto()
     PAUSED = auto()
     RESCHEDULED = auto()
     DEFINITIONS_DIFFER = auto()
     NO_INSTANCE = auto()
+    HANDLER_PAUSED = auto()
+    HUNG = auto()
+    UNRUNNABLE = auto()
+    LOST = auto()
     SKIPPED = auto()
 
 
 def describe_conditions(job: JobView, now: datetime) -> dict[Condition, str]:
     """Describe each condition that applies to the job."""
+    stored = {} if job.handler is None else {Condition.STORED: _describe_stored(job)}
+    return stored | _describe_problems(job, now) | _describe_settings(job, now) | _describe_skips(job, now)
+
+
+def _describe_problems(job: JobView, now: datetime) -> dict[Condition, str]:
     lines = {}
-    active = [definition for definition in job.versions if definition.alive]
-    if job.handler is not None:
-        lines[Condition.STORED] = _describe_stored(job)
+    if job.last_error:
+        lines[Condition.FAILED] = f"error: {job.last_error}"
+    if job.queued_reruns:
+        lines[Condition.QUEUED] = f"{pluralize(job.queued_reruns, 'rerun')} queued"
     if job.overdue_since:
         last_run = f"last run: {format_time(job.last.slot, now)}" if job.last else "no runs recorded"
         lines[Condition.OVERDUE] = f"overdue since slot {format_time(job.overdue_since, now)}; {last_run}"
+    if job.overdue_cause:
+        lines[Condition.OVERDUE_CAUSE] = job.overdue_cause
     if job.blocked_since:
         lines[Condition.BLOCKED] = f"blocked by an unfinished run since slot {format_time(job.blocked_since, now)}"
-    if job.paused:
-        until = f" until {format_time(job.paused.until, now)}" if job.paused.until else ""
-        lines[Condition.PAUSED] = f"paused{until} {_attribution(job.paused, now)}"
+    if job.blocked_on:
+        lines[Condition.HUNG] = f"blocked by hung calls on {abbreviate_names(job.blocked_on)}"
+    if job.unrunnable and job.unrunnable not in (job.overdue_cause or ""):
+        lines[Condition.UNRUNNABLE] = f"an instance cannot run it: {job.unrunnable}"
+    return lines
+
+
+def _describe_settings(job: JobView, now: datetime) -> dict[Condition, str]:
+    lines = {}
+    active = [definition for definition in job.versions if definition.alive]
+    if job.paused and job.has_own_pause:
+        lines[Condition.PAUSED] = describe_pause(job.paused, now)
+    if job.handler_paused:
+        lines[Condition.HANDLER_PAUSED] = f"handler {describe_pause(job.handler_paused, now)}"
     if job.rescheduled:
         lines[Condition.RESCHEDULED] = f"rescheduled to {job.rescheduled.schedule} {_attribution(job.rescheduled, now)}"
     if len(active) > 1:
@@ -58,9 +93,31 @@ def describe_conditions(job: JobView, now: datetime) -> dict[Condition, str]:
     elif job.handler is None and job.versions and not active:
         last_seen = max(definition.until for definition in job.versions)
         lines[Condition.NO_INSTANCE] = f"no running instance has this job; last seen {format_time(last_seen, now)}"
-    if job.skipped:
+    return lines
+
+
+def _describe_skips(job: JobView, now: datetime) -> dict[Condition, str]:
+    lines = {}
+    if job.lost:
+        earlier = sum(lost.count for lost in job.lost[1:])
+        lines[Condition.LOST] = format_lost(job.lost[0], now) + (f"; and {earlier:,} earlier" if earlier else "")
+    if job.skipped and not any(lost.first <= job.skipped.slot <= lost.last for lost in job.lost):
         lines[Condition.SKIPPED] = format_skip(job.skipped, now)
     return lines
+
+
+def describe_pause(pause: Override, now: datetime) -> str:
+    until = f" until {format_time(pause.until, now)}" if pause.until else ""
+    return f"paused{until} {_attribution(pause, now)}"
+
+
+def describe_workers(running: list[Instance]) -> str:
+    """Count the running instances and their workers. The previous release does not report busy workers."""
+    busy, total = count_workers(running)
+    instances = pluralize(len(running), "instance")
+    if all(instance.busy_workers is None for instance in running):
+        return instances
+    return f"{instances}, {busy:,} of {pluralize(total, 'worker')} busy"
 
 
 def _attribution(override: Override, now: datetime) -> str:
@@ -72,7 +129,8 @@ def _describe_stored(job: JobView) -> str:
     arguments = json.dumps(job.kwargs, ensure_ascii=False)
     if len(arguments) > MAX_ARGUMENTS_LENGTH:
         arguments = f"{arguments[:MAX_ARGUMENTS_LENGTH]}… (see --json)"
-    return f"stored job{' (finished)' if job.finished else ''}: handler {job.handler}, arguments {arguments}"
+    finished = " (finished)" if job.finished and not job.failed else ""
+    return f"stored job{finished}: handler {job.handler}, arguments {arguments}"
 
 
 def _describe_definition(definition: JobDefinition, *, with_function: bool) -> str:
@@ -84,7 +142,7 @@ def _describe_definition(definition: JobDefinition, *, with_function: bool) -> s
 def abbreviate_names(names: Sequence[str]) -> str:
     """Return the first name and the number of others, such as `api-1 + 2`."""
     if len(names) > 1:
-        return f"{names[0]} + {len(names) - 1}"
+        return f"{names[0]} + {len(names) - 1:,}"
     return names[0] if names else "-"
 
 

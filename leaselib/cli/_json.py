@@ -7,7 +7,8 @@ from typing import Any
 
 from leaselib._model.views import Attempt, AuditEntry, Instance, Override, Run, Skip
 from leaselib._monitoring.display import age_s, lease_left_s, lease_state
-from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
+from leaselib._monitoring.handlers import HandlerSummary
+from leaselib._monitoring.views import JobDefinition, JobView, LostSlotsView, ProgressView
 from leaselib._util.clock import to_ms
 from leaselib.cli._store import Snapshot
 from leaselib.stores import Store, mask_url
@@ -43,6 +44,9 @@ def encode_snapshot(snapshot: Snapshot, *, tokens: bool = False, limit: int | No
         "job_counts_capped": [state for state, count in snapshot.counts.items() if count.capped],
         "more_jobs": snapshot.has_more or snapshot.search_incomplete,
         "more_instances": len(omitted),
+        "lost_slots": snapshot.lost_slots.value,
+        "paused_handlers": snapshot.paused_handlers,
+        "warnings": snapshot.warnings,
     }
 
 
@@ -72,6 +76,28 @@ def _encode_job(job: JobView, now: datetime, *, tokens: bool) -> JsonObject:
         "kwargs": job.kwargs,
         "handler_missing": job.handler_missing,
         "finished": job.finished,
+        "last_error": job.last_error,
+        "overdue_cause": job.overdue_cause,
+        "lost": [encode_lost(lost) for lost in job.lost],
+        "queued_reruns": job.queued_reruns,
+        "handler_paused": _encode_override(job.handler_paused),
+    }
+
+
+def encode_lost(lost: LostSlotsView) -> JsonObject:
+    return {"first": lost.first, "last": lost.last, "reason": lost.reason, "count": lost.count}
+
+
+def encode_handler(summary: HandlerSummary) -> JsonObject:
+    counts = {"waiting": summary.waiting, "due": summary.due, "running": summary.running, "failed": summary.failed}
+    return {
+        "handler": summary.name,
+        **{name: count.value for name, count in counts.items()},
+        "counts_capped": [name for name, count in counts.items() if count.capped],
+        "oldest_due": summary.oldest_due,
+        "paused": _encode_override(summary.paused),
+        "instances": summary.instances,
+        "blocked_on": summary.blocked_on,
     }
 
 
@@ -171,6 +197,8 @@ def encode_instance(instance: Instance) -> JsonObject:
         "jobs": instance.job_count,
         "handlers": instance.handlers,
         "stopped": instance.stopped,
+        "busy_workers": instance.busy_workers,
+        "blocked": instance.blocked,
     }
 
 
@@ -184,4 +212,6 @@ def encode_audit_entry(entry: AuditEntry) -> JsonObject:
         "slot": entry.slot,
         "until": entry.until,
         "schedule": entry.schedule,
+        "previous": entry.previous,
+        "selection": entry.selection,
     }

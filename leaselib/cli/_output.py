@@ -11,7 +11,7 @@ import os
 import shutil
 import sys
 import unicodedata
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from enum import Enum, IntEnum
 
@@ -20,7 +20,6 @@ from leaselib._util.formatting import escape, format_iso
 Redraw = Callable[[list[str]], None]
 """A function that replaces the lines of a live display."""
 
-MAX_LISTED_JOBS = 100
 ZERO_WIDTH_CATEGORIES = ("Mn", "Me", "Cf")
 """The Unicode categories of combining marks and format characters."""
 
@@ -63,14 +62,6 @@ def print_text(text: str, color: Color | None = None, indent: int = 4) -> None:
     print_lines(colorize(line, color) for line in wrap(text, indent))
 
 
-def print_job_actions(verb: str, jobs: Sequence[str], suffix: str = "") -> None:
-    """Print a line such as `Paused sync.` for each of the first jobs, and the number of the others."""
-    for job in jobs[:MAX_LISTED_JOBS]:
-        print_text(f"{verb} {job}{suffix}.")
-    if len(jobs) > MAX_LISTED_JOBS:
-        print_text(f"{verb} {len(jobs) - MAX_LISTED_JOBS:,} more. Use --json to list all jobs.")
-
-
 def print_lines(lines: Iterable[str]) -> None:
     """Print lines that are already escaped."""
     print("\n".join(lines), flush=True)
@@ -78,6 +69,11 @@ def print_lines(lines: Iterable[str]) -> None:
 
 def print_error(text: str) -> None:
     print(f"leaselib: {escape(text)}", file=sys.stderr, flush=True)
+
+
+def print_warnings(messages: Iterable[str]) -> None:
+    for message in messages:
+        print_error(f"Warning: {message}")
 
 
 def print_json(value: object) -> None:

@@ -18,6 +18,10 @@ from leaselib.cli._commands import (
     dashboard,
     delete,
     demo,
+    export,
+    failures,
+    handlers,
+    import_,
     instances,
     pause,
     purge,
@@ -29,6 +33,7 @@ from leaselib.cli._commands import (
     runs,
     schema,
     status,
+    upcoming,
     watch,
     worker,
 )
@@ -51,6 +56,9 @@ COMMANDS: dict[str, Command] = {
     "worker": worker,
     "cron": cron,
     "status": status,
+    "handlers": handlers,
+    "upcoming": upcoming,
+    "failures": failures,
     "instances": instances,
     "runs": runs,
     "watch": watch,
@@ -66,6 +74,8 @@ COMMANDS: dict[str, Command] = {
     "repair": repair,
     "purge": purge,
     "delete": delete,
+    "export": export,
+    "import": import_,
     "schema": schema,
 }
 ALIASES = {"audit": ["log"]}

@@ -7,10 +7,11 @@ from datetime import datetime
 from leaselib._model.records import epoch_ms
 from leaselib._model.views import Run
 from leaselib._monitoring.display import current_runs, pluralize
+from leaselib._monitoring.listing import JobFilter
 from leaselib._monitoring.views import JobView, ProgressView
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
-from leaselib.cli._describe import abbreviate_names, describe_conditions, describe_progress, run_cells
+from leaselib.cli._describe import abbreviate_names, describe_conditions, describe_progress, describe_workers, run_cells
 from leaselib.cli._output import Color, colorize, wrap
 from leaselib.cli._store import Snapshot
 from leaselib.cli._table import DETAIL_INDENT, Row, format_table
@@ -19,6 +20,7 @@ from leaselib.stores import mask_url
 COLUMNS = ("JOB", "SLOT", "STATE", "TOKEN", "ATTEMPT", "RUNNER", "AGE", "NEXT", "RUNS", "INSTANCES", "SCHEDULE")
 OPTIONAL_COLUMNS = ("SCHEDULE", "INSTANCES", "ATTEMPT", "SLOT", "RUNS", "RUNNER", "AGE", "NEXT")
 LABEL_WIDTH = 9
+ALWAYS_COUNTED: tuple[JobFilter, ...] = ("failed", "overdue", "running", "paused")
 
 
 def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
@@ -32,15 +34,32 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
         "store": f"{mask_url(url)}  namespace {namespace}",
         "clock": f"{clock.now:%Y-%m-%d %H:%M:%SZ}, {clock.describe_offset()}",
         "created": created,
-        "online": pluralize(len(running), "instance"),
-        "jobs": ", ".join(
-            f"{count} {'total' if state == 'all' else state}" for state, count in snapshot.counts.items()
-        ),
+        "online": describe_workers(running),
+        "jobs": _format_job_counts(snapshot),
     }
+    if snapshot.lost_slots.value:
+        slots = f"{snapshot.lost_slots} {'slot' if snapshot.lost_slots.value == 1 else 'slots'}"
+        fields["lost"] = f"{slots} that nobody ran; see `leaselib status --lost` and `leaselib rerun --lost`"
+    if snapshot.paused_handlers:
+        fields["paused"] = f"handlers {', '.join(snapshot.paused_handlers):.500}"
     lines = []
     for label, value in fields.items():
         lines.extend(wrap(label.ljust(LABEL_WIDTH) + value, LABEL_WIDTH))
+    for warning in snapshot.warnings:
+        lines.extend(colorize(line, Color.YELLOW) for line in wrap("warning".ljust(LABEL_WIDTH) + warning, LABEL_WIDTH))
     return [*lines, ""]
+
+
+def _format_job_counts(snapshot: Snapshot) -> str:
+    counts = snapshot.counts
+    parts = [f"{counts['all']} total", *(f"{counts[state]} {state}" for state in ALWAYS_COUNTED)]
+    if counts["blocked"].value:
+        parts.append(f"{counts['blocked']} blocked")
+    if counts["lost"].value:
+        parts.append(f"{counts['lost']} with lost slots")
+    if counts["code"] != counts["all"]:
+        parts.append(f"{counts['code']} in code")
+    return ", ".join(parts)
 
 
 def format_jobs(snapshot: Snapshot, *, tokens: bool = False) -> list[str]:
@@ -67,7 +86,7 @@ def _job_rows(job: JobView, now: datetime) -> list[Row]:
     """Return one row per current run. The first row also describes the job itself."""
     rows = [_run_row(run, job.progress.get(slot), now) for slot, run in current_runs(job).items()]
     if not rows:
-        rows = [Row({"JOB": job.name, "STATE": "unreadable" if job.error else "no runs"})]
+        rows = [Row({"JOB": job.name, "STATE": "unreadable" if job.error else "missed" if job.missed else "no runs"})]
     instances = [name for definition in job.versions for name in definition.running_instances]
     rows[0].cells |= {
         "NEXT": _format_next(job, now),

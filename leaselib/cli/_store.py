@@ -12,8 +12,11 @@ from leaselib._monitoring.listing import JOB_FILTERS, JobCount, JobFilter, JobLi
 from leaselib._monitoring.overview import overview
 from leaselib._monitoring.store_clock import ClockReading, read_clock
 from leaselib._monitoring.views import JobView
+from leaselib._operations.selection import Selection
 from leaselib._util.validation import check_name
 from leaselib.cli._arguments import DEFAULT_JOB_LIMIT, DEFAULT_JSON_JOB_LIMIT
+from leaselib.cli._bulk import read_selectors
+from leaselib.cli._pages import first_page, selected_page
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import MemoryStore, NotInitializedError, SQLiteStore, Store, mask_url, open_store, suggest_job
 
@@ -26,6 +29,8 @@ class Snapshot(NamedTuple):
         counts: The number of jobs in each state, regardless of the selection.
         has_more: Whether the limit has cut off the selection.
         search_incomplete: Whether the search gave up before it had examined every job.
+        lost_slots: The number of lost slots of the jobs that have lost one recently.
+        warnings: The problems that instances of earlier releases cause.
     """
 
     clock: ClockReading
@@ -34,6 +39,9 @@ class Snapshot(NamedTuple):
     counts: dict[JobFilter, JobCount]
     has_more: bool = False
     search_incomplete: bool = False
+    lost_slots: JobCount = JobCount(0)
+    paused_handlers: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
 
     @property
     def errors(self) -> list[str]:
@@ -41,13 +49,18 @@ class Snapshot(NamedTuple):
         return [job.error for job in self.jobs if job.error is not None]
 
 
+def open_shared_store(url: str) -> Store:
+    """Open a store that other processes can use too."""
+    store = open_store(url)
+    if isinstance(store, MemoryStore):
+        raise ConfigurationError("A memory:// store is private to its process. Use the URL of a shared store.")
+    return store
+
+
 @contextmanager
 def open_existing_store(args: argparse.Namespace) -> Iterator[Store]:
     """Open the store at `args.url` without creating a file, schema or namespace. Existing jobs can still be changed."""
-    store = open_store(args.url)
-    if isinstance(store, MemoryStore):
-        raise ConfigurationError("A memory:// store is private to its process. Use the URL of a shared store.")
-    with closing(store.read_only()) as view:
+    with closing(open_shared_store(args.url).read_only()) as view:
         if isinstance(view, SQLiteStore):
             _reject_mistyped_path(view, args.timeout)
         yield view
@@ -65,7 +78,7 @@ def _reject_mistyped_path(store: Store, timeout: float) -> None:
 def read_selection(store: Store, args: argparse.Namespace) -> Snapshot:
     """Read the jobs that the arguments of `add_job_selection` ask for."""
     limit = args.limit or (DEFAULT_JSON_JOB_LIMIT if args.json else DEFAULT_JOB_LIMIT)
-    return read_snapshot(store, args.timeout, args.job, state=args.state, limit=limit)
+    return read_snapshot(store, args.timeout, args.job, state=args.state, limit=limit, selection=read_selectors(args))
 
 
 def read_snapshot(
@@ -75,14 +88,30 @@ def read_snapshot(
     *,
     state: JobFilter = "all",
     limit: int = DEFAULT_JOB_LIMIT,
+    selection: Selection | None = None,
 ) -> Snapshot:
     instances = store.instances(timeout=timeout)  # Read these first, so that connecting does not skew the clock offset.
     listing = JobListing(store, instances, timeout)
-    page = select_jobs(store, listing, job_filter, state, limit, timeout)
+    if selection is None:
+        page = select_jobs(store, listing, job_filter, state, limit, timeout)
+    else:
+        page = selected_page(listing, selection, state, limit)
     counts = {name: listing.count(name) for name in JOB_FILTERS}
     clock = read_clock(store, timeout)
     jobs = overview(store, page.names, instances, clock.now, timeout=timeout)
-    return Snapshot(clock, jobs, instances, counts, has_more=page.has_more, search_incomplete=page.truncated)
+    losers, has_more_losers = listing.sample("lost") if counts["lost"].value else ([], False)
+    lost_slots = sum(lost.slot_count for job in losers for lost in job.state.facts.lost)
+    return Snapshot(
+        clock=clock,
+        jobs=jobs,
+        instances=instances,
+        counts=counts,
+        has_more=page.has_more,
+        search_incomplete=page.truncated,
+        lost_slots=JobCount(lost_slots, has_more_losers),
+        paused_handlers=tuple(sorted(listing.fleet.paused_handlers(listing.now_ms))),
+        warnings=tuple(listing.fleet.warnings(listing.now_ms)),
+    )
 
 
 def require_job(store: Store, name: str, timeout: float) -> JobStatus:
@@ -105,10 +134,9 @@ def select_jobs(
 ) -> JobPage:
     """Return the exact match, or else the jobs whose names contain the filter. Raise StoreError if no name matches."""
     if job_filter is None:
-        return listing.page(state, "", 0, limit)
+        return first_page(listing, state, limit)
     if _is_job(store, job_filter, timeout):
-        is_selected = state == "all" or _is_in_state(overview(store, [job_filter], timeout=timeout)[0], state)
-        return JobPage([job_filter] if is_selected else [], has_more=False)
+        return JobPage([job_filter] if listing.matches(job_filter, state) else [], has_more=False)
     page = listing.page(state, job_filter, 0, limit)
     if not page.names and not page.truncated and state == "all":
         raise _unknown_job(store, job_filter, timeout)
@@ -121,10 +149,6 @@ def _is_job(store: Store, name: str, timeout: float) -> bool:
     except ConfigurationError:
         return False
     return store.has_job(name, timeout=timeout)
-
-
-def _is_in_state(job: JobView, state: JobFilter) -> bool:
-    return bool({"failed": job.failed, "overdue": job.overdue, "running": job.unfinished, "paused": job.paused}[state])
 
 
 def _unknown_job(store: Store, name: str, timeout: float) -> StoreError:

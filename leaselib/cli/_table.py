@@ -12,7 +12,7 @@ from leaselib.cli._output import Color, colorize, display_width, truncate, wrap
 
 SEPARATOR = "  "
 DETAIL_INDENT = 4
-FREE_TEXT_COLUMNS = ("JOB", "RUNNER", "ERROR", "RESULT", "ACTOR", "ACTION", "REASON", "INSTANCE", "SCHEDULE")
+FREE_TEXT_COLUMNS = ("JOB", "HANDLER", "RUNNER", "ERROR", "RESULT", "ACTOR", "ACTION", "REASON", "INSTANCE", "SCHEDULE")
 """The columns that are truncated first on a narrow terminal."""
 MIN_FREE_TEXT_WIDTH = 8
 RIGHT_TO_LEFT_CLASSES = ("R", "AL", "AN")
@@ -20,7 +20,7 @@ STATE_COLORS = {
     "running": Color.CYAN,
     **dict.fromkeys(["success", "ok", "up"], Color.GREEN),
     **dict.fromkeys(["interrupted", "expired", "released", "warning", "stopped", "down"], Color.YELLOW),
-    **dict.fromkeys(["failed", "unreadable", "error", "killed"], Color.RED),
+    **dict.fromkeys(["failed", "missed", "unreadable", "error", "killed"], Color.RED),
 }
 """The color of a cell in the STATE column, by its first word."""
 

@@ -1,5 +1,6 @@
 """Sample data and result objects for command-line tests."""
 
+import io
 import itertools
 import json
 import sqlite3
@@ -33,6 +34,13 @@ AWKWARD_NAMES = [
 
 def assert_no_control_characters(text):
     assert not set(text) & set("\x1b\x07\x9b\u202e"), text
+
+
+class TerminalInput(io.StringIO):
+    """Standard input on which a person answers questions."""
+
+    def isatty(self):
+        return True
 
 
 class CommandResult(NamedTuple):

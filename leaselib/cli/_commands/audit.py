@@ -1,8 +1,8 @@
 """Show the audit log, newest first.
 
-The audit log records who paused, resumed, ran, reran, cancelled, rescheduled, purged or deleted a job. The store keeps
-the last 100 entries. An action on all jobs is one entry, for the job `*`. For a job's results and errors,
-use `leaselib runs`.
+The audit log records who paused, resumed, ran, reran, cancelled, rescheduled, purged, deleted or imported a job. The
+store keeps the last 100 entries. A bulk action is one entry, for the job `*` with its selection. For a job's results
+and errors, use `leaselib runs`.
 
 Exit codes: 0 on success; 1 if the store is unavailable.
 """
@@ -45,11 +45,11 @@ def _row(entry: AuditEntry, now: datetime) -> Row:
     cells = {
         "TIME": format_time(entry.at, now),
         "ACTOR": entry.actor,
-        "JOB": entry.job,
+        "JOB": f"{entry.job} ({entry.selection})" if entry.selection else entry.job,
         "ACTION": _describe_action(entry, now),
         "REASON": entry.reason,
     }
-    return Row(cells)
+    return Row(cells, [f"previous schedule: {entry.previous}"] if entry.previous else [])
 
 
 def _describe_action(entry: AuditEntry, now: datetime) -> str:

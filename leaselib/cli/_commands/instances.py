@@ -2,6 +2,7 @@
 
 An instance is a started scheduler. Each one reports to the store every 30 seconds; SEEN is the age of its last report.
 Running instances are listed first. An instance that crashed is shown as `up` until 90 seconds after its last report.
+BUSY is how many of its WORKERS were in use at that report.
 
 Exit codes: 0 on success; 1 if the store is unavailable or the job is unknown.
 """
@@ -14,14 +15,15 @@ from datetime import datetime
 from leaselib._model.records import JobState
 from leaselib._model.views import Instance
 from leaselib._monitoring.listing import JobListing
+from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_duration, format_time
 from leaselib.cli import _arguments, _json
-from leaselib.cli._output import ExitCode, print_error, print_json, print_lines, print_text
+from leaselib.cli._output import ExitCode, print_error, print_json, print_lines, print_text, print_warnings
 from leaselib.cli._store import open_existing_store, select_jobs
 from leaselib.cli._table import Row, format_table
 from leaselib.stores import Store
 
-COLUMNS = ("INSTANCE", "STATE", "VERSION", "WORKERS", "JOBS", "STARTED", "SEEN")
+COLUMNS = ("INSTANCE", "STATE", "VERSION", "BUSY", "WORKERS", "JOBS", "STARTED", "SEEN")
 MAX_MATCHED_JOBS = 1_000
 
 
@@ -34,10 +36,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store:
-        instances = store.instances(timeout=args.timeout)
-        now = store.now(timeout=args.timeout)
+        listing = JobListing(store, None, args.timeout)
+        instances = list(listing.fleet.instances)
+        now = from_ms(listing.now_ms)
         if args.job is not None:
-            instances = _with_matching_job(store, instances, args)
+            instances = _with_matching_job(store, listing, args)
     instances.sort(key=lambda instance: not instance.alive)
     shown = instances[: args.limit]
     if args.json:
@@ -49,11 +52,11 @@ def run(args: argparse.Namespace) -> ExitCode:
         print_lines(format_table(COLUMNS, [_row(instance, now) for instance in shown]))
         if len(shown) < len(instances):
             print_text(f"{len(instances) - len(shown)} more not shown. Increase --limit to see all.")
+    print_warnings(listing.fleet.warnings(listing.now_ms))
     return ExitCode.SUCCESS
 
 
-def _with_matching_job(store: Store, instances: list[Instance], args: argparse.Namespace) -> list[Instance]:
-    listing = JobListing(store, instances, args.timeout)
+def _with_matching_job(store: Store, listing: JobListing, args: argparse.Namespace) -> list[Instance]:
     page = select_jobs(store, listing, args.job, "all", MAX_MATCHED_JOBS, args.timeout)
     if page.has_more or page.truncated:
         print_error(f"Only the first {len(page.names)} matching jobs were considered. Give a more exact name.")
@@ -61,7 +64,7 @@ def _with_matching_job(store: Store, instances: list[Instance], args: argparse.N
     for state in store.job_states(page.names, 0, args.timeout).values():
         metadata = state.metadata if isinstance(state, JobState) else {}
         matches.update(id(instance) for instance in listing.fleet.with_job(metadata))
-    return [instance for instance in instances if id(instance) in matches]
+    return [instance for instance in listing.fleet.instances if id(instance) in matches]
 
 
 def _row(instance: Instance, now: datetime) -> Row:
@@ -69,9 +72,15 @@ def _row(instance: Instance, now: datetime) -> Row:
         "INSTANCE": instance.name,
         "STATE": "up" if instance.alive else "down",
         "VERSION": instance.version,
+        "BUSY": str(instance.busy_workers) if instance.alive and instance.busy_workers is not None else "-",
         "WORKERS": str(instance.workers),
         "JOBS": str(instance.job_count),
         "STARTED": format_time(instance.since, now),
         "SEEN": f"{format_duration((now - instance.seen).total_seconds())} ago",
     }
-    return Row(cells, [f"handlers: {', '.join(instance.handlers):.500}"] if instance.handlers else [])
+    row = Row(cells)
+    if instance.handlers:
+        row.details.append(f"handlers: {', '.join(instance.handlers):.500}")
+    if instance.alive and instance.blocked:
+        row.details.append(f"blocked by hung calls: {', '.join(instance.blocked):.500}")
+    return row

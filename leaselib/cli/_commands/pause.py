@@ -1,7 +1,10 @@
-"""Pause a job, or all jobs.
+"""Pause a job, a handler, or many jobs.
 
-No instance starts scheduled runs of a paused job, and slots that fall within the pause are not caught up later.
-Active runs continue, and `leaselib run` can still start the job. A pause of all jobs never shortens an existing pause.
+No instance starts scheduled runs of a paused job, and slots that fall within the pause are not caught up later. A
+one-off waits until the pause ends. Active runs continue, and `leaselib run` can still start the job.
+
+--handler holds all of a handler's jobs, including those that are created later, within a few seconds. With --prefix, or
+without a selection, the command pauses the jobs that exist now, and never shortens an existing pause.
 
 Exit codes: 0 on success; 1 if the store is unavailable or read-only, or the job is unknown.
 """
@@ -11,17 +14,20 @@ from __future__ import annotations
 import argparse
 from datetime import datetime
 
-from leaselib._model.views import Override
+from leaselib._operations.selection import Selection
 from leaselib._util.formatting import format_time
 from leaselib._util.timeparse import parse_time
 from leaselib.cli import _arguments
-from leaselib.cli._output import MAX_LISTED_JOBS, ExitCode, print_job_actions, print_json, print_text
+from leaselib.cli._bulk import JobNames, bulk_actions, describe_no_match, read_selectors, report_errors
+from leaselib.cli._output import ExitCode, print_json, print_text
 from leaselib.cli._store import open_existing_store, require_job
+from leaselib.stores import Store
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     _arguments.add_store(parser)
     _arguments.add_job_or_all(parser)
+    _arguments.add_selectors(parser)
     parser.add_argument(
         "--until",
         metavar="WHEN",
@@ -32,24 +38,38 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> ExitCode:
+    selection = read_selectors(args)
     with open_existing_store(args) as store:
         if args.job is not None:
             require_job(store, args.job, args.timeout)
         now = store.now(timeout=args.timeout)
         until = None if args.until is None else parse_time(args.until, now)
-        jobs = store.pause(args.job, until=until, reason=args.reason, actor=args.actor, timeout=args.timeout)
-        statuses = store.status(jobs[:MAX_LISTED_JOBS], timeout=args.timeout) if until else []
-    if args.json:
-        print_json({"paused": jobs, "until": until})
-    elif not jobs:
-        print_text("No jobs found.")
-    else:
         end = f" until {until.astimezone():%Y-%m-%d %H:%M:%S %Z} ({format_time(until, now)})" if until else ""
-        kept = {status.job for status in statuses if until and status.paused and _outlasts(status.paused, until)}
-        print_job_actions("Paused", [job for job in jobs if job not in kept], end)
-        print_job_actions("Kept the longer pause of", sorted(kept))
+        if args.job is None and (args.handler is None or args.prefix is not None):
+            return _pause_many(store, args, selection or Selection(), until, end)
+        store.pause(
+            args.job, handler=args.handler, until=until, reason=args.reason, actor=args.actor, timeout=args.timeout
+        )
+    if args.json and args.handler is None:
+        print_json({"paused": [args.job], "until": until})
+    elif args.json:
+        print_json({"paused": [], "until": until, "handler": args.handler})
+    else:
+        print_text(f"Paused {args.job or f'the handler {args.handler}'}{end}.")
     return ExitCode.SUCCESS
 
 
-def _outlasts(pause: Override, until: datetime) -> bool:
-    return pause.until is None or pause.until > until
+def _pause_many(
+    store: Store, args: argparse.Namespace, selection: Selection, until: datetime | None, end: str
+) -> ExitCode:
+    names = JobNames(keep_all=args.json)
+    with bulk_actions(store, args, names.observe) as bulk:
+        result = bulk.pause(selection, until)
+    if args.json:
+        print_json({"paused": sorted(names.changed + names.unchanged), "until": until})
+    elif not result.matched:
+        print_text(describe_no_match(selection))
+    else:
+        names.print_changed("Paused", result, end)
+        names.print_unchanged("Kept the longer pause of" if until else "Kept the pause of", result)
+    return report_errors(result.errors)

@@ -15,7 +15,6 @@ declined.
 from __future__ import annotations
 
 import argparse
-import sys
 from collections.abc import Sequence
 from datetime import datetime
 
@@ -25,6 +24,7 @@ from leaselib._monitoring.display import (
     pluralize,
 )
 from leaselib.cli import _arguments
+from leaselib.cli._interaction import confirm, is_interactive
 from leaselib.cli._output import ExitCode, print_error, print_json, print_text
 from leaselib.cli._store import open_existing_store, require_job_or_runs
 from leaselib.errors import StoreError
@@ -34,7 +34,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     _arguments.add_store(parser)
     _arguments.add_job(parser)
     parser.add_argument("--force", action="store_true", help="Also delete unfinished runs, including active ones.")
-    parser.add_argument("-y", "--yes", action="store_true", help="Do not ask for confirmation.")
+    _arguments.add_yes(parser)
     _arguments.add_audit_fields(parser)
     _arguments.add_json(parser)
 
@@ -45,7 +45,7 @@ def run(args: argparse.Namespace) -> ExitCode:
         unfinished = [] if isinstance(state, StoreError) else [record.to_run() for record in state.unfinished]
         if not isinstance(state, StoreError) and not state.metadata:  # An unlisted job can be purged again.
             require_job_or_runs(store, args.job, args.timeout)
-        must_confirm = args.force and unfinished and not args.yes and sys.stdin.isatty()
+        must_confirm = args.force and unfinished and not args.yes and is_interactive()
         if must_confirm and not _confirm(unfinished, store.now(timeout=args.timeout)):
             print_error("Nothing was deleted.")
             return ExitCode.FAILURE
@@ -65,6 +65,4 @@ def run(args: argparse.Namespace) -> ExitCode:
 
 def _confirm(unfinished: Sequence[Run], now: datetime) -> bool:
     live = [run for run in unfinished if lease_state(run, now) == "live"]
-    question = f"Delete {pluralize(len(unfinished), 'unfinished run')} ({len(live)} with a live lease)? [y/N] "
-    print(question, end="", file=sys.stderr, flush=True)
-    return sys.stdin.readline().strip().lower() in ("y", "yes")
+    return confirm(f"Delete {pluralize(len(unfinished), 'unfinished run')} ({len(live)} with a live lease)?")

@@ -1,19 +1,25 @@
-"""Override a job's schedule.
+"""Override a job's schedule, or move a one-off.
 
-The override applies to all instances, including those that start later, until you remove it with --reset. Changing the
-schedule does not start a run. For a stored job, the command edits the schedule in its definition.
+The override applies to all instances, including those that start later, until you remove it with --reset. For a stored
+job, the command edits the schedule in its definition. Only `--at now` starts a run.
 
-Exit codes: 0 on success; 1 if the store is unavailable or read-only, or the job is unknown.
+The command shows the old schedule and the next runs. On a terminal, it asks before it makes a one-off repeat or makes a
+recurring job run only once.
+
+Exit codes: 0 on success; 1 if the store is unavailable or read-only, the job is unknown or you declined.
 """
 
 from __future__ import annotations
 
 import argparse
+from datetime import datetime
 
-from leaselib._monitoring.overview import overview, read_schedule
+from leaselib._operations.rescheduling import Rescheduling, SchedulePreview
+from leaselib._operations.schedule_input import parse_moment
 from leaselib._util.formatting import format_time
 from leaselib.cli import _arguments
-from leaselib.cli._output import ExitCode, print_json, print_text
+from leaselib.cli._interaction import confirm, is_interactive
+from leaselib.cli._output import ExitCode, print_error, print_json, print_text
 from leaselib.cli._store import open_existing_store, require_job
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron, Schedule
@@ -29,41 +35,76 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--every", metavar="INTERVAL", help="Run at an interval such as 5min, aligned to the Unix epoch."
     )
     schedule.add_argument("--cron", metavar="EXPRESSION", help="Run on a cron schedule such as '0 6 * * *'.")
+    schedule.add_argument(
+        "--at",
+        metavar="WHEN",
+        help="Run once: at a local time ('2026-12-24 08:00', 9am), after a duration (2h), or now.",
+    )
     schedule.add_argument("--reset", "--back", action="store_true", help="Restore the schedule defined in code.")
     parser.add_argument(
-        "--tz", metavar="ZONE", help="Use a time zone such as Europe/Paris for --cron (default: the job's, or UTC)."
+        "--tz",
+        metavar="ZONE",
+        help="Use a time zone such as Europe/Paris for --cron (default: the job's, or UTC) or for a time in --at.",
     )
+    parser.add_argument("--dry-run", action="store_true", help="Show the next runs without changing the schedule.")
+    _arguments.add_yes(parser)
     _arguments.add_audit_fields(parser)
     _arguments.add_json(parser)
 
 
 def run(args: argparse.Namespace) -> ExitCode:
-    schedule = _parse_schedule(args)
+    schedule = _parse_recurring(args)
     with open_existing_store(args) as store:
         require_job(store, args.job, args.timeout)
-        store.reschedule(args.job, schedule, reason=args.reason, actor=args.actor, timeout=args.timeout)
         now = store.now(timeout=args.timeout)
-        if schedule is not None:  # The store may have added the job's time zone.
-            (job,) = overview(store, [args.job], now=now, timeout=args.timeout)
-            schedule = read_schedule(job.schedule) or schedule
-    description = None if schedule is None else schedule.describe()
-    next_slot = None if schedule is None else schedule.next(now)
+        if args.at is not None:
+            schedule = parse_moment(f"{args.at} {args.tz}" if args.tz else args.at, now)
+        rescheduling = Rescheduling(store, actor=args.actor, reason=args.reason, timeout=args.timeout)
+        preview = rescheduling.preview(args.job, schedule)
+        if not args.dry_run:
+            if _must_confirm(preview, args) and not confirm(_question(args.job, preview, now)):
+                print_error("Nothing was changed.")
+                return ExitCode.FAILURE
+            preview = rescheduling.reschedule(args.job, schedule)
     if args.json:
-        print_json({"job": args.job, "schedule": description, "next": next_slot})
-    elif schedule is None:
-        print_text(f"Job {args.job} now uses the schedule defined in code.")
-    elif next_slot is None:
-        print_text(f"Rescheduled {args.job} to {description}, which has no further slots.")
+        next_runs = () if args.reset else preview.next_runs
+        fields = {"job": args.job, "schedule": None if args.reset else preview.new, "next": next(iter(next_runs), None)}
+        print_json(fields | {"previous": preview.old, "next_runs": preview.next_runs})
+        return ExitCode.SUCCESS
+    if args.dry_run:
+        summary = f"Would reschedule {args.job} to {preview.new or 'the schedule defined in code'}."
+    elif args.reset:
+        summary = f"Job {args.job} now uses the schedule defined in code."
     else:
-        print_text(f"Rescheduled {args.job} to {description}. Next run: {format_time(next_slot, now)}.")
+        summary = f"Rescheduled {args.job} to {preview.new}."
+    print_text(summary if preview.new is None else f"{summary} {_describe_runs(preview, now)}")
+    if preview.old is not None:
+        print_text(f"Previous schedule: {preview.old}.")
     return ExitCode.SUCCESS
 
 
-def _parse_schedule(args: argparse.Namespace) -> Schedule | None:
+def _parse_recurring(args: argparse.Namespace) -> Schedule | None:
     if args.cron is not None:
         return Cron(args.cron, args.tz or DEFAULT_ZONE)
-    if args.tz:
-        raise ConfigurationError("--tz requires --cron.")
-    if args.reset:
-        return None
-    return parse_interval(args.every)
+    if args.tz and args.at is None:
+        raise ConfigurationError("--tz requires --cron or --at.")
+    return None if args.every is None else parse_interval(args.every)
+
+
+def _must_confirm(preview: SchedulePreview, args: argparse.Namespace) -> bool:
+    return preview.was_one_off != preview.is_one_off and not args.reset and not args.yes and is_interactive()
+
+
+def _question(job: str, preview: SchedulePreview, now: datetime) -> str:
+    effect = "run once and then stop repeating" if preview.is_one_off else "repeat instead of running once"
+    return f"Job {job} would {effect}. {_describe_runs(preview, now)} Continue?"
+
+
+def _describe_runs(preview: SchedulePreview, now: datetime) -> str:
+    if not preview.next_runs:
+        return "The schedule has no further slots."
+    first, *later = preview.next_runs
+    text = f"Next run: {format_time(first, now)} ({first.astimezone():%a %Y-%m-%d %H:%M %Z})"
+    if later:
+        return f"{text}, then {' and '.join(format_time(slot, now) for slot in later)}."
+    return f"{text}, and none after that."

@@ -1,4 +1,6 @@
-"""Resume a paused job, or all paused jobs.
+"""Resume a paused job, a handler, or many jobs.
+
+A handler's pause and the pauses of its jobs are independent: only --handler on its own ends the pause of a handler.
 
 Exit codes: 0 on success, even if nothing was paused; 1 if the store is unavailable or read-only, or the job is unknown.
 """
@@ -7,34 +9,77 @@ from __future__ import annotations
 
 import argparse
 
+from leaselib._operations.selection import Selection
 from leaselib.cli import _arguments
-from leaselib.cli._output import ExitCode, print_job_actions, print_json, print_text
+from leaselib.cli._bulk import JobNames, bulk_actions, describe_no_match, read_selectors, report_errors
+from leaselib.cli._output import ExitCode, print_json, print_text, print_warnings
 from leaselib.cli._store import open_existing_store, require_job
+from leaselib.errors import ConfigurationError
+from leaselib.stores import Store
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     _arguments.add_store(parser)
     _arguments.add_job_or_all(parser)
+    _arguments.add_selectors(parser)
     parser.add_argument(
-        "--bulk-only", action="store_true", help="End only a pause of all jobs. Jobs paused by name stay paused."
+        "--bulk-only",
+        action="store_true",
+        help="End only a pause of all jobs. Jobs paused by name or prefix stay paused.",
     )
     _arguments.add_audit_fields(parser)
     _arguments.add_json(parser)
 
 
 def run(args: argparse.Namespace) -> ExitCode:
+    selection = read_selectors(args)
     with open_existing_store(args) as store:
-        if args.job is not None:
-            require_job(store, args.job, args.timeout)
-        jobs = store.resume(
-            args.job, bulk_only=args.bulk_only, reason=args.reason, actor=args.actor, timeout=args.timeout
-        )
+        if args.handler is not None and args.prefix is None:
+            return _resume_handler(store, args)
+        code = _resume_many(store, args, selection or Selection()) if args.job is None else _resume_job(store, args)
+        held = set(store.paused_handlers(timeout=args.timeout))
+        if held and args.job is not None:
+            job = store.get_job(args.job, timeout=args.timeout)
+            held &= {job.handler} if job else set()
+    print_warnings(f"The handler {name!r} is still paused. Resume it with --handler." for name in sorted(held))
+    return code
+
+
+def _resume_job(store: Store, args: argparse.Namespace) -> ExitCode:
+    require_job(store, args.job, args.timeout)
+    jobs = store.resume(args.job, bulk_only=args.bulk_only, reason=args.reason, actor=args.actor, timeout=args.timeout)
     if args.json:
         print_json({"resumed": jobs})
-    elif not jobs and args.bulk_only:
-        print_text("No bulk pause is in effect.")
-    elif not jobs:
-        print_text("No jobs are paused." if args.job is None else f"Job {args.job} is not paused.")
+    elif jobs:
+        print_text(f"Resumed {args.job}.")
     else:
-        print_job_actions("Resumed", jobs)
+        print_text("No bulk pause is in effect." if args.bulk_only else f"Job {args.job} is not paused.")
     return ExitCode.SUCCESS
+
+
+def _resume_handler(store: Store, args: argparse.Namespace) -> ExitCode:
+    if args.bulk_only:
+        raise ConfigurationError("--bulk-only does not apply to the pause of a handler. Leave it out.")
+    was_paused = bool(store.resume(handler=args.handler, reason=args.reason, actor=args.actor, timeout=args.timeout))
+    if args.json:
+        print_json({"resumed": [], "handler": args.handler if was_paused else None})
+    elif was_paused:
+        print_text(f"Resumed the handler {args.handler}.")
+    else:
+        print_text(f"The handler {args.handler} is not paused. To resume single jobs of it, add --prefix.")
+    return ExitCode.SUCCESS
+
+
+def _resume_many(store: Store, args: argparse.Namespace, selection: Selection) -> ExitCode:
+    names = JobNames(keep_all=args.json)
+    with bulk_actions(store, args, names.observe) as bulk:
+        result = bulk.resume(selection, bulk_only=args.bulk_only)
+    if args.json:
+        print_json({"resumed": sorted(names.changed)})
+    elif result.changed:
+        names.print_changed("Resumed", result)
+    elif args.bulk_only:
+        print_text("No bulk pause is in effect.")
+    else:
+        print_text(describe_no_match(selection, "paused jobs") if selection.describe() else "No jobs are paused.")
+    return report_errors(result.errors)

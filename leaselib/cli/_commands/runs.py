@@ -1,7 +1,7 @@
 """Show a job's run history, newest first, or one run in full.
 
 Each row describes a run's latest attempt. SLOT is the time at which the run was due, and DELAY is the time from the
-slot to the start of the attempt. The most recently skipped slot, if any, follows the table.
+slot to the start of the attempt. The most recently skipped slot and the lost slots follow the table.
 
 With SLOT or --attempts, the command also shows attempts, the traceback and logs. `expired` marks an attempt whose
 instance crashed or froze, and `handed-over` marks one whose instance shut down and released the run.
@@ -18,7 +18,8 @@ from datetime import datetime
 
 from leaselib._model.records import JobState
 from leaselib._model.views import Run
-from leaselib._monitoring.display import format_skip
+from leaselib._monitoring.display import format_lost, format_skip
+from leaselib._monitoring.overview import overview
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_iso
 from leaselib._util.timeparse import parse_time
@@ -54,17 +55,22 @@ def run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store:
         skipped = require_job_or_runs(store, args.job, args.timeout).skipped
         now = store.now(timeout=args.timeout)
+        lost = overview(store, [args.job], now=now, timeout=args.timeout)[0].lost
         runs, reruns = _read_runs(store, args, now)
     if args.json:
         encoded = [_json.encode_run_detail(run, reruns[run.slot], now, tokens=args.tokens) for run in runs]
-        print_json({"job": args.job, "now": now, "skipped": _json.encode_skip(skipped), "runs": encoded})
+        fields = {"job": args.job, "now": now, "skipped": _json.encode_skip(skipped), "runs": encoded}
+        print_json(fields | {"lost": [_json.encode_lost(slots) for slots in lost]})
         return ExitCode.SUCCESS
     if runs:
         print_lines(_format_runs(runs, reruns, now, tokens=args.tokens, full=args.attempts or args.slot is not None))
     else:
         print_text("No failed runs recorded." if args.failed else "No runs recorded.")
-    if skipped is not None and args.slot is None:
-        print_text(format_skip(skipped, now))
+    if args.slot is None:
+        if skipped is not None and not any(slots.first <= skipped.slot <= slots.last for slots in lost):
+            print_text(format_skip(skipped, now))
+        for slots in lost:
+            print_text(format_lost(slots, now))
     return ExitCode.SUCCESS
 
 

@@ -9,12 +9,7 @@ from leaselib._model.checkpoints import encode_payload
 from leaselib._model.requests import Finish
 from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_iso, format_time
-from tests.support.cli import AWKWARD_NAMES
-
-
-class TerminalInput(io.StringIO):
-    def isatty(self):
-        return True
+from tests.support.cli import AWKWARD_NAMES, TerminalInput
 
 
 def test_runs_are_newest_first_and_limited(cli, db):

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib import SQLiteStore
+from leaselib import At, SQLiteStore
 from leaselib._util.clock import to_ms
 from leaselib.cli import main
 from tests.support.instance_info import register_instance
@@ -17,13 +17,14 @@ RUN = (
 )
 STATUS = (
     "store namespace reachable now clock_offset clock_offset_error epoch malformed jobs instances "
-    "job_counts job_counts_capped more_jobs more_instances"
+    "job_counts job_counts_capped more_jobs more_instances lost_slots paused_handlers warnings"
 )
 JOB = (
     "job schedule next overdue overdue_since versions last unfinished counts skipped paused rescheduled error counted "
-    "failed blocked_since definitions_differ handler kwargs handler_missing finished"
+    "failed blocked_since definitions_differ handler kwargs handler_missing finished "
+    "last_error overdue_cause lost queued_reruns handler_paused"
 )
-INSTANCE = "name version workers since seen alive jobs handlers stopped"
+INSTANCE = "name version workers since seen alive jobs handlers stopped busy_workers blocked"
 OVERRIDE = "since by why until schedule"
 
 # For each command line: the keys of the object at each path. A path continues with the first item of a list.
@@ -44,16 +45,24 @@ SNAPSHOTS = {
     "watch --count 1": {"": STATUS, "jobs": JOB},
     "instances": {"": "now instances more_instances", "instances": INSTANCE},
     "runs sync --tokens": {
-        "": "job now skipped runs",
+        "": "job now skipped runs lost",
         "runs": f"{RUN} token traceback logs reruns",
         "skipped": "slot reason count",
     },
     "runs unknown": {"": "error"},
-    "log": {"": "now acts", "acts": "at by verb job why slot until schedule"},
+    "log": {"": "now acts", "acts": "at by verb job why slot until schedule previous selection"},
     "pause": {"": "paused until"},
     "resume": {"": "resumed"},
     "cancel sync": {"": "cancelled", "cancelled": RUN},
-    "reschedule sync --every 1h": {"": "job schedule next"},
+    "reschedule sync --every 1h": {"": "job schedule next previous next_runs"},
+    "handlers": {
+        "": "now handlers",
+        "handlers": "handler waiting due running failed counts_capped oldest_due paused instances blocked_on",
+    },
+    "upcoming": {"": "now runs more_runs", "runs": "at job handler schedule"},
+    "failures": {"": "now groups more_groups more_jobs"},
+    "rerun --failed": {"": "matched jobs queued skipped errors"},
+    "delete --prefix to --yes": {"": "matched deleted"},
     "purge sync": {"": "job removed unfinished"},
     "check": {"": "store namespace troubles findings", "findings": "level what found advice"},
 }
@@ -67,6 +76,7 @@ def url(tmp_path):
         register_instance(store, "api-1", {"sync": "every 5 min"}, to_ms(now))
         store.claim("sync", now - timedelta(seconds=1), "first", "api-1")
         assert store.claim("sync", now, "second", "api-1").outcome == "overlap"
+        store.put_job("todo", "remind", At(now + timedelta(days=1)))
         store.pause("sync")
         store.reschedule("sync", "every 7 min")
     return f"sqlite:///{tmp_path}/jobs.db"

@@ -161,10 +161,10 @@ def test_instances_lists_running_ones_first(cli, db):
     db.add_instance(HOSTILE_TEXT, JOBS)
     output = cli("instances", db.url).out
     assert_no_control_characters(output)
-    assert [line.split()[1:5] for line in output.splitlines()] == [
-        ["STATE", "VERSION", "WORKERS", "JOBS"],
-        ["up", "0.1.0", "4", "1"],
-        ["down", "0.1.0", "4", "1"],
+    assert [line.split()[1:6] for line in output.splitlines()] == [
+        ["STATE", "VERSION", "BUSY", "WORKERS", "JOBS"],
+        ["up", "0.1.0", "-", "4", "1"],
+        ["down", "0.1.0", "-", "4", "1"],
     ]
     assert "1 more not shown" in cli("instances", db.url, "--limit", "1").out
     (instance,) = cli("instances", db.url, "old", "--json").json()["instances"]

@@ -1,0 +1,93 @@
+"""Export jobs as JSON Lines, for `leaselib import`.
+
+The export holds stored jobs with their next slots, pauses, schedule overrides, lost slots, queued reruns and each
+job's latest run. It does not hold older runs or the audit log. It includes the jobs' arguments, so protect it like the
+store. To switch stores, stop the instances first: what they run after the export would run again.
+
+Exit codes: 0 on success; 1 if the store is unavailable, the file cannot be written, or a job cannot be read.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import IO
+
+from leaselib._monitoring.display import pluralize
+from leaselib._operations.transfer.codec import encode_line
+from leaselib._operations.transfer.exporting import ExportResult, export_lines
+from leaselib.cli import _arguments
+from leaselib.cli._bulk import report_errors
+from leaselib.cli._interaction import Progress
+from leaselib.cli._output import ExitCode, print_error, print_warnings
+from leaselib.cli._store import open_existing_store
+from leaselib.errors import ConfigurationError
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    _arguments.add_store(parser)
+    parser.add_argument(
+        "-o",
+        "--output",
+        metavar="FILE",
+        default="-",
+        help="Write to this file, which only you can read, once the export is complete (default: standard output).",
+    )
+
+
+def run(args: argparse.Namespace) -> ExitCode:
+    result = ExportResult()
+    with open_existing_store(args) as store:
+        running = sum(instance.alive for instance in store.instances(timeout=args.timeout))
+        with _open_output(args.output) as output, Progress() as progress:
+            for line in export_lines(store, result, args.timeout):
+                output.write(f"{encode_line(line)}\n")
+                progress.show(f"Exported {result.stored_jobs + result.code_jobs:,} jobs")
+    print_error(
+        f"Exported {pluralize(result.stored_jobs, 'stored job')}, the state of {pluralize(result.code_jobs, 'job')} in "
+        f"code, and {pluralize(result.paused_handlers, 'handler pause')}."
+    )
+    warnings = []
+    if running:
+        warnings.append(
+            f"This store has {pluralize(running, 'running instance')}. Slots that run here from now on would run "
+            "again after an import. To switch stores, stop all instances and export again."
+        )
+    if result.active_runs:
+        warnings.append(
+            f"{pluralize(result.active_runs, 'run')} still held a lease, and will be imported as failed. Export again "
+            "once `leaselib status --running` shows no run in the state running."
+        )
+    print_warnings(warnings)
+    return report_errors(result.errors)
+
+
+@contextmanager
+def _open_output(name: str) -> Iterator[IO[str]]:
+    """Open the destination. A failed export does not replace an earlier file."""
+    if name == "-":
+        yield sys.stdout
+        return
+    path = Path(name).expanduser()
+    is_special = path.exists() and not path.is_file()  # A pipe or a device must not be replaced.
+    target = path.resolve()
+    try:
+        descriptor, temporary = (os.open(path, os.O_WRONLY), "") if is_special else tempfile.mkstemp(dir=target.parent)
+    except OSError as error:
+        raise ConfigurationError(f"Cannot write {name!r:.200}: {error.strerror}.") from None
+    try:
+        with os.fdopen(descriptor, "w", encoding="ascii") as output:
+            yield output
+            if not is_special:
+                output.flush()
+                os.fsync(descriptor)
+        if not is_special:
+            Path(temporary).replace(target)
+    finally:
+        with suppress(OSError):
+            os.unlink(temporary)  # noqa: PTH108  Path("") would be the working directory.

@@ -1,0 +1,75 @@
+"""Group the failed jobs by the cause of their last failure.
+
+Errors that differ only in numbers, addresses or quoted values form one group. QUEUED counts the jobs that wait for a
+rerun. To rerun a group, pass its error or a part of it to `leaselib rerun --error`.
+
+Exit codes: 0 on success, even if jobs have failed; 1 if the store is unavailable.
+"""
+
+from __future__ import annotations
+
+import argparse
+from datetime import datetime
+
+from leaselib._monitoring.failures import FailureGroup, failure_groups
+from leaselib._monitoring.listing import JobListing
+from leaselib._util.clock import from_ms
+from leaselib._util.formatting import format_time
+from leaselib.cli import _arguments
+from leaselib.cli._describe import abbreviate_names
+from leaselib.cli._output import ExitCode, print_json, print_lines, print_text
+from leaselib.cli._store import open_existing_store
+from leaselib.cli._table import Row, format_table
+
+COLUMNS = ("FAILED", "QUEUED", "HANDLER", "LATEST", "JOB")
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    _arguments.add_store(parser)
+    _arguments.add_handler(parser)
+    _arguments.add_limit(parser)
+    _arguments.add_json(parser)
+
+
+def run(args: argparse.Namespace) -> ExitCode:
+    with open_existing_store(args) as store:
+        listing = JobListing(store, None, args.timeout)
+        report = failure_groups(listing, handler=args.handler)
+        total = listing.count("failed") if report.capped else report.examined
+    now = from_ms(listing.now_ms)
+    shown = report.groups[: args.limit]
+    omitted = len(report.groups) - len(shown)
+    if args.json:
+        groups = [_encode(group) for group in shown]
+        print_json({"now": now, "groups": groups, "more_groups": omitted, "more_jobs": report.capped})
+        return ExitCode.SUCCESS
+    if shown:
+        print_lines(format_table(COLUMNS, [_row(group, now) for group in shown]))
+    else:
+        print_text("No failed jobs found.")
+    if omitted:
+        print_text(f"{omitted:,} more not shown. Increase --limit to see all.")
+    if report.capped:
+        print_text(f"This covers the first {report.examined:,} of {total} failed jobs. `leaselib rerun` covers all.")
+    return ExitCode.SUCCESS
+
+
+def _encode(group: FailureGroup) -> dict[str, object]:
+    return {
+        "handler": group.handler,
+        "error": group.error,
+        "jobs": group.jobs,
+        "latest": group.latest,
+        "queued": group.queued,
+    }
+
+
+def _row(group: FailureGroup, now: datetime) -> Row:
+    cells = {
+        "FAILED": f"{len(group.jobs):,}",
+        "QUEUED": f"{group.queued:,}",
+        "HANDLER": group.handler or "-",
+        "LATEST": format_time(group.latest, now),
+        "JOB": abbreviate_names(group.jobs),
+    }
+    return Row(cells, [group.error])

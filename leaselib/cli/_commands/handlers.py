@@ -1,0 +1,68 @@
+"""Summarize stored jobs by handler.
+
+WAITING counts the jobs with a slot to come, and DUE those among them whose time has come. OLDEST is how long the first
+of these has waited: if it grows, the handler has too few workers. A count that ends in + has stopped early, so that the
+command is fast on any store. Use `leaselib status --handler NAME` to list a handler's jobs.
+
+Exit codes: 0 on success; 1 if the store is unavailable.
+"""
+
+from __future__ import annotations
+
+import argparse
+from datetime import datetime
+
+from leaselib._monitoring.handlers import HandlerSummary, handler_summaries
+from leaselib._monitoring.listing import JobListing
+from leaselib._util.clock import from_ms
+from leaselib._util.formatting import format_duration
+from leaselib.cli import _arguments, _json
+from leaselib.cli._describe import abbreviate_names, describe_pause, describe_workers
+from leaselib.cli._output import ExitCode, print_json, print_lines, print_text, print_warnings
+from leaselib.cli._store import open_existing_store
+from leaselib.cli._table import Row, format_table
+
+COLUMNS = ("HANDLER", "WAITING", "DUE", "OLDEST", "RUNNING", "FAILED", "INSTANCES")
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    _arguments.add_store(parser)
+    _arguments.add_json(parser)
+
+
+def run(args: argparse.Namespace) -> ExitCode:
+    with open_existing_store(args) as store:
+        listing = JobListing(store, None, args.timeout)
+        summaries = handler_summaries(listing)
+    now = from_ms(listing.now_ms)
+    if args.json:
+        print_json({"now": now, "handlers": [_json.encode_handler(summary) for summary in summaries]})
+    elif not summaries:
+        print_text("No handlers found.")
+    else:
+        print_lines(format_table(COLUMNS, [_row(summary, now) for summary in summaries]))
+        print_text(f"Online: {describe_workers(listing.fleet.running)}.")
+    print_warnings(listing.fleet.warnings(listing.now_ms))
+    return ExitCode.SUCCESS
+
+
+def _row(summary: HandlerSummary, now: datetime) -> Row:
+    row = Row(
+        {
+            "HANDLER": summary.name,
+            "WAITING": str(summary.waiting),
+            "DUE": str(summary.due),
+            "RUNNING": str(summary.running),
+            "FAILED": str(summary.failed),
+            "INSTANCES": str(summary.instances),
+        }
+    )
+    if summary.oldest_due is not None:
+        row.cells["OLDEST"] = format_duration((now - summary.oldest_due).total_seconds())
+    if summary.paused is not None:
+        row.details.append(describe_pause(summary.paused, now))
+    if summary.blocked_on:
+        row.details.append(f"blocked by hung calls on {abbreviate_names(summary.blocked_on)}")
+    if not summary.instances:
+        row.details.append("no running instance has this handler")
+    return row

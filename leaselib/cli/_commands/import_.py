@@ -1,0 +1,87 @@
+"""Import a file that `leaselib export` has written.
+
+The whole file is checked before anything is written. The store is created if it does not exist. A job that the store
+has already keeps its definition, and any newer pause or override. The store remembers each file, so that a second
+import changes nothing and an interrupted one continues where it stopped.
+
+Exit codes: 0 on success; 1 if the store is unavailable or read-only, or a job was left out; 2 if the file is invalid.
+"""
+
+from __future__ import annotations
+
+import argparse
+import io
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+
+from leaselib._operations.transfer.importing import Importer, ImportResult
+from leaselib._operations.transfer.reading import InvalidExportError, read_export
+from leaselib.cli import _arguments
+from leaselib.cli._bulk import report_errors
+from leaselib.cli._interaction import Progress
+from leaselib.cli._output import ExitCode, print_error, print_json, print_text
+from leaselib.cli._store import open_shared_store
+from leaselib.errors import ConfigurationError
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    _arguments.add_store(parser)
+    parser.add_argument("file", metavar="FILE", help="The export, or - for standard input.")
+    parser.add_argument("--dry-run", action="store_true", help="Only check the file.")
+    parser.add_argument(
+        "--force",
+        action="store_true",
+        help="Import a file again. Jobs that were deleted or have expired since are created again, and may run again.",
+    )
+    _arguments.add_audit_fields(parser)
+    _arguments.add_json(parser)
+
+
+def run(args: argparse.Namespace) -> ExitCode:
+    with closing(open_shared_store(args.url)) as store, _open_input(args.file) as source, ExitStack() as stack:
+        importer = Importer(store, actor=args.actor, reason=args.reason, timeout=args.timeout)
+        try:
+            with Progress() as progress:
+                export = stack.enter_context(read_export(source, lambda done: progress.show(f"Checked {done:,} jobs")))
+        except InvalidExportError as error:
+            for problem in error.problems:
+                print_error(problem)
+            raise ConfigurationError("Nothing was imported.") from None
+        total = export.item_count
+        result = ImportResult()
+        if not args.dry_run:
+            with Progress() as progress:
+                result = importer.run(
+                    export, force=args.force, progress=lambda done: progress.show(f"Imported {done:,} of {total:,}")
+                )
+    _print_result(result, total, args)
+    return max(report_errors(result.conflicts), report_errors(result.errors))
+
+
+def _print_result(result: ImportResult, total: int, args: argparse.Namespace) -> None:
+    left_out = result.conflicts.count + result.errors.count
+    if args.json:
+        unchanged = result.unchanged + result.earlier
+        print_json({"total": total, "imported": result.imported, "unchanged": unchanged, "left_out": left_out})
+    elif args.dry_run:
+        print_text(f"The file is valid. Jobs and handler pauses in it: {total:,}.")
+    elif total and result.earlier == total:
+        print_text("This file has been imported already, so nothing was changed. See --force.")
+    else:
+        print_text(f"Imported {result.imported:,} of {total:,} jobs and handler pauses.")
+        if result.unchanged or result.earlier:
+            print_text(f"The store already had {result.unchanged + result.earlier:,}.")
+        if left_out:
+            print_text(f"Left out {left_out:,}:")
+
+
+@contextmanager
+def _open_input(name: str) -> Iterator[io.BufferedReader]:
+    try:
+        source = open(sys.stdin.fileno(), "rb", closefd=False) if name == "-" else Path(name).expanduser().open("rb")  # noqa: SIM115
+    except OSError as error:
+        raise ConfigurationError(f"Cannot read {name!r:.200}: {error.strerror}.") from None
+    with source:
+        yield source

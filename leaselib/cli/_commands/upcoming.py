@@ -1,0 +1,69 @@
+"""List the next run of each job, in time order.
+
+Runs that a pause holds are left out. With --handler, the command lists that handler's whole queue instead, including
+the jobs that are already due.
+
+Exit codes: 0 on success; 1 if the store is unavailable.
+"""
+
+from __future__ import annotations
+
+import argparse
+from datetime import datetime
+
+from leaselib._monitoring.listing import JobListing
+from leaselib._monitoring.upcoming import UpcomingRun, upcoming_runs
+from leaselib._util.clock import from_ms
+from leaselib._util.formatting import format_duration, format_time
+from leaselib._util.timeparse import parse_time
+from leaselib._util.validation import check_name
+from leaselib.cli import _arguments
+from leaselib.cli._output import ExitCode, print_json, print_lines, print_text
+from leaselib.cli._store import open_existing_store
+from leaselib.cli._table import Row, format_table
+
+COLUMNS = ("TIME", "IN", "JOB", "HANDLER", "SCHEDULE")
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    _arguments.add_store(parser)
+    _arguments.add_handler(parser)
+    parser.add_argument("--until", metavar="WHEN", help="Stop at a local time (18:00) or after a duration (1h).")
+    _arguments.add_limit(parser, default=_arguments.DEFAULT_JOB_LIMIT)
+    _arguments.add_json(parser)
+
+
+def run(args: argparse.Namespace) -> ExitCode:
+    handler = None if args.handler is None else check_name("handler", args.handler)
+    with open_existing_store(args) as store:
+        listing = JobListing(store, None, args.timeout)
+        now = from_ms(listing.now_ms)
+        until = None if args.until is None else parse_time(args.until, now)
+        page = upcoming_runs(listing, handler=handler, limit=args.limit + 1)
+    runs = [run for run in page.runs if until is None or run.at <= until]
+    shown = runs[: args.limit]
+    if args.json:
+        encoded = [{"at": run.at, "job": run.job, "handler": run.handler, "schedule": run.schedule} for run in shown]
+        print_json({"now": now, "runs": encoded, "more_runs": len(runs) > len(shown) or page.truncated})
+        return ExitCode.SUCCESS
+    if shown:
+        print_lines(format_table(COLUMNS, [_row(run, now) for run in shown], optional=["SCHEDULE"]))
+    else:
+        print_text("No upcoming runs found.")
+    if len(runs) > len(shown):
+        print_text(f"Showing the first {len(shown):,}. Increase --limit to see more.")
+    if page.truncated:
+        print_text("There are too many jobs in code to consider them all.")
+    return ExitCode.SUCCESS
+
+
+def _row(run: UpcomingRun, now: datetime) -> Row:
+    wait_s = (run.at - now).total_seconds()
+    cells = {
+        "TIME": format_time(run.at, now),
+        "IN": format_duration(wait_s) if wait_s >= 0 else f"due for {format_duration(-wait_s)}",
+        "JOB": run.job,
+        "HANDLER": run.handler or "-",
+        "SCHEDULE": run.schedule or "-",
+    }
+    return Row(cells)

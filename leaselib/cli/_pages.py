@@ -1,0 +1,50 @@
+"""Choose the jobs that `status` and `watch` list, at a cost that does not depend on the number of jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+
+from leaselib._model.requests import FindJobs
+from leaselib._monitoring.listing import JobFilter, JobListing, JobPage
+from leaselib._operations.selection import Selection
+
+MAX_EXAMINED_JOBS = 5_000
+"""How many jobs beyond the limit are read to find those of a handler, since most indexes do not separate them."""
+
+
+def first_page(listing: JobListing, state: JobFilter, limit: int) -> JobPage:
+    """Return the first jobs in a state. Stored jobs do not push those in code off the list of all jobs."""
+    page = listing.page(state, "", 0, limit)
+    if state != "all" or not page.has_more:
+        return page
+    in_code = listing.page("code", "", 0, limit).names
+    return page._replace(names=list(dict.fromkeys([*in_code, *page.names]))[:limit])
+
+
+def selected_page(listing: JobListing, selection: Selection, state: JobFilter, limit: int) -> JobPage:
+    """Return the first jobs of a selection that are in a state."""
+    budget = limit + MAX_EXAMINED_JOBS
+    is_truncated = False
+    if state != "all":
+        page = listing.page(state, selection.prefix or "", 0, budget)
+        candidates, is_truncated = iter(page.names), page.has_more or page.truncated
+    elif selection.handler is not None and selection.prefix is None:
+        candidates = _handler_candidates(listing, selection.handler, budget)
+    else:
+        candidates = selection.candidates(listing.store, listing.timeout)
+    examined = islice(candidates, budget)
+    if selection.handler is None:  # This also lists the jobs that cannot be read.
+        matches = filter(selection.matches_name, examined)
+    else:
+        matches = (job.state.job for job in listing.read(examined) if selection.matches(job.state))
+    names = list(islice(matches, limit + 1))
+    if len(names) > limit:
+        return JobPage(names[:limit], has_more=True)
+    return JobPage(names, has_more=False, truncated=is_truncated or next(candidates, None) is not None)
+
+
+def _handler_candidates(listing: JobListing, handler: str, budget: int) -> Iterator[str]:
+    """Yield the running jobs, the handler's waiting jobs in time order, and then the failed and all other jobs."""
+    queries = [FindJobs("running"), FindJobs("due", handler), FindJobs("failed"), FindJobs("all")]
+    return listing.candidates(queries, budget + 1)
