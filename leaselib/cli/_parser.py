@@ -83,8 +83,8 @@ POSITIONALS = ("url", "job", "slot")
 """The positional arguments that commands use, in command-line order."""
 
 EPILOG = """
-Run `leaselib COMMAND --help` for details. Only worker and cron create a missing store. No command prints a
-store's password.
+Run `leaselib COMMAND --help` for details. Only worker, cron and import create a missing store. No command
+prints a store's password.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 130 interrupted by Ctrl-C.
 """
