@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Collection
 from dataclasses import dataclass
 from datetime import datetime
 
@@ -44,20 +45,24 @@ class HandlerSummary:
     blocked_on: tuple[str, ...]
 
 
-def handler_summaries(listing: JobListing, *, count_limit: int | None = None) -> list[HandlerSummary]:
+def handler_summaries(
+    listing: JobListing, *, count_limit: int | None = None, also: Collection[str] = ()
+) -> list[HandlerSummary]:
     """Return a summary of each handler that has an instance, a pause or jobs, sorted by name.
 
     Args:
         listing: The store and its instances.
         count_limit: Where each count of waiting or due jobs stops. By default, the handlers of a large store share
             `COUNT_LIMIT`.
+        also: Further handlers to include in any case.
     """
     fleet = listing.fleet
     running, more_running = listing.sample("running")
     running_counts = Counter(job.handler for job in running)
     failed_counts, more_failed = _count_by_handler(listing, FindJobs("failed"), SAMPLE_LIMIT)
     pauses = fleet.paused_handlers(listing.now_ms)
-    names = sorted(name for name in {*known_handlers(listing), *running_counts, *failed_counts} if name is not None)
+    certain = {name for name in (*pauses, *running_counts, *failed_counts, *also) if name is not None}
+    names = sorted(certain | known_handlers(listing))
     limit = count_limit or _shared_count_limit(listing, len(names))
     counting = FindJobs("due", limit=1, count_limit=limit + 1)
     all_waiting = listing.store.send_requests([counting._replace(handler=name) for name in names], listing.timeout)
@@ -67,7 +72,7 @@ def handler_summaries(listing: JobListing, *, count_limit: int | None = None) ->
     summaries = []
     for name, waiting, due in zip(names, all_waiting, all_due, strict=True):
         instances = [instance for instance in fleet.with_handler(name) if instance.alive]
-        if instances or waiting.total or name in pauses or running_counts[name] or failed_counts[name]:
+        if instances or waiting.total or name in certain:
             summary = HandlerSummary(
                 name=name,
                 waiting=_capped(waiting, limit),

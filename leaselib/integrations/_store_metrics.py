@@ -12,13 +12,15 @@ from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.overview import overview, run_histories
 from leaselib._monitoring.views import JobView
 from leaselib._util.clock import from_ms
-from leaselib.integrations._handler_metrics import HANDLER_GAUGES, handler_gauges
+from leaselib.integrations._handler_metrics import HANDLER_GAUGES, LOSS_WINDOW_MS, handler_gauges
 from leaselib.schedules import parse_schedule
 
 STORE_GAUGES = {
     "leaselib_store_up": "1 if the store could be read, otherwise 0.",
     "leaselib_store_read_seconds": "Time taken to read these metrics from the store.",
     "leaselib_instances": "Number of live instances.",
+    "leaselib_cluster_workers": "Workers of all live instances.",
+    "leaselib_cluster_busy_workers": "Workers that were in use when their instances last reported.",
 }
 JOB_GAUGES = {
     "leaselib_job_last_success_timestamp_seconds": "Time of the last successful run on any instance.",
@@ -26,6 +28,7 @@ JOB_GAUGES = {
     "leaselib_job_overdue": "1 if the latest scheduled run is overdue, otherwise 0.",
     "leaselib_job_failed": "1 if the run that ended last did not succeed, otherwise 0.",
     "leaselib_job_blocked": "1 if a long run keeps the job's slots from starting, otherwise 0.",
+    "leaselib_job_lost_slots": "The job's lost slots, if it lost one within the last hour, otherwise 0.",
     "leaselib_job_paused": "1 if the job is paused, otherwise 0.",
     "leaselib_job_unfinished_runs": "Runs that are running or waiting for a takeover.",
     **HANDLER_GAUGES,
@@ -49,6 +52,8 @@ def read_samples(store: Store, timeout_s: float) -> Iterator[Sample]:
     listing = JobListing(store, None, timeout_s)
     fleet = listing.fleet
     yield Sample(name="leaselib_instances", value=len(fleet.running))
+    yield Sample(name="leaselib_cluster_workers", value=fleet.workers.total)
+    yield Sample(name="leaselib_cluster_busy_workers", value=fleet.workers.busy)
 
     names = set(store.indexed_jobs(FindJobs("code"), timeout=timeout_s))
     views = overview(store, sorted(names), fleet.instances, from_ms(listing.now_ms), timeout=timeout_s)
@@ -57,11 +62,17 @@ def read_samples(store: Store, timeout_s: float) -> Iterator[Sample]:
     for job in jobs:
         for name, value in _job_gauges(job, successes.get(job.name)):
             yield Sample(name=name, value=value, job=job.name)
-    yield from map(Sample._make, handler_gauges(store, listing, timeout_s))
+        yield Sample(name="leaselib_job_lost_slots", value=_recently_lost_slots(job, listing.now_ms), job=job.name)
+    yield from map(Sample._make, handler_gauges(listing))
 
 
 def _is_current(job: JobView) -> bool:
     return not job.removed and job.handler is None and bool(job.versions or job.last or job.paused)
+
+
+def _recently_lost_slots(job: JobView, now_ms: int) -> int:
+    is_recent = job.lost_at is not None and job.lost_at >= from_ms(now_ms - LOSS_WINDOW_MS)
+    return sum(slots.count for slots in job.lost) if is_recent else 0
 
 
 def _job_gauges(job: JobView, last_success: Run | None) -> Iterator[tuple[str, float]]:

@@ -39,7 +39,7 @@ def observe(scheduler: Scheduler, registry: CollectorRegistry = REGISTRY, *, rea
 
 
 class _HealthCollector(Collector):
-    """Whether an instance is stalled, and the number and total duration of its calls to the store."""
+    """Whether an instance is stalled, its workers, and the number and total duration of its calls to the store."""
 
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
@@ -48,6 +48,12 @@ class _HealthCollector(Collector):
         health = self._scheduler.health()
         yield GaugeMetricFamily(
             "leaselib_scheduler_stalled", "1 if this instance's scheduler is stalled, otherwise 0.", health.stalled
+        )
+        yield GaugeMetricFamily("leaselib_workers", "This instance's max_workers.", self._scheduler.max_workers)
+        yield GaugeMetricFamily(
+            "leaselib_busy_workers",
+            "This instance's workers that are running a handler.",
+            health.attempts_running - health.handlers_hung,
         )
         yield SummaryMetricFamily(
             "leaselib_store_call_seconds",

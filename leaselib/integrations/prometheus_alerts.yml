@@ -1,5 +1,8 @@
 # Prometheus alerting rules. Add this file to `rule_files`.
 # The `job` label is the scrape target. The `job_name` label is the leaselib job, or the handler of stored jobs.
+#
+# increase() misses a counter whose first value is 1, so the rules also look for counters that differ from their value
+# of 15 minutes ago or had none. They read that value with last_over_time(), which passes over a failed scrape.
 groups:
   - name: leaselib
     rules:
@@ -17,13 +20,16 @@ groups:
           description: "A successful run was expected {{ $value | humanizeDuration }} ago. Check recent runs with `leaselib runs URL JOB`."
 
       - alert: LeaselibRunFailed
-        # increase() misses a counter whose first value is 1, which the `unless` clause covers. The gauges cover
-        # a failure whose instance exited before the next scrape, and a stored job that was missed.
+        # The gauges cover a failure whose instance exited before the next scrape, and a stored job that was missed.
         expr: |
           group by (job, job_name) (
             increase(leaselib_runs_total{status!="success"}[15m]) > 0
-            or (leaselib_runs_total{status!="success"} > 0 unless leaselib_runs_total{status!="success"} offset 15m)
-            or leaselib_job_failed == 1
+            or (
+              leaselib_runs_total{status!="success"} > 0
+              unless leaselib_runs_total{status!="success"}
+                == last_over_time(leaselib_runs_total{status!="success"}[1h] offset 15m)
+            )
+            or last_over_time(leaselib_job_failed[3m]) == 1
             or leaselib_handler_failed_jobs > min_over_time(leaselib_handler_failed_jobs[15m])
           )
         labels:
@@ -36,7 +42,11 @@ groups:
         expr: |
           group by (job, job_name) (
             increase(leaselib_runs_exhausted_total[15m]) > 0
-            or (leaselib_runs_exhausted_total > 0 unless leaselib_runs_exhausted_total offset 15m)
+            or (
+              leaselib_runs_exhausted_total > 0
+              unless leaselib_runs_exhausted_total
+                == last_over_time(leaselib_runs_exhausted_total[1h] offset 15m)
+            )
           )
         labels:
           severity: critical
@@ -52,6 +62,32 @@ groups:
         annotations:
           summary: "{{ $labels.job_name }} is overdue"
           description: "No instance started a run that was due. Check `leaselib status URL`."
+
+      - alert: LeaselibSlotsLost
+        expr: |
+          max by (job, job_name) (
+            last_over_time(leaselib_job_lost_slots[3m]) > 0 or last_over_time(leaselib_handler_lost_slots[3m]) > 0
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: "Slots of {{ $labels.job_name }} were due but never ran"
+          description: "See the slots and the reason with `leaselib status URL --lost`, and rerun them if they are needed."
+
+      - alert: LeaselibBacklogGrowing
+        # A batch that is being worked off does not alert, unless it stays above 10,000 jobs, where counting stops.
+        expr: |
+          max by (job, job_name) (last_over_time(leaselib_handler_oldest_due_age_seconds[3m])) > 300
+          and on (job, job_name) (
+            deriv(leaselib_handler_due_jobs[10m]) > 0 or last_over_time(leaselib_handler_due_jobs[3m]) >= 10000
+          )
+          unless on (job, job_name) last_over_time(leaselib_handler_paused[3m]) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The jobs of {{ $labels.job_name }} become due faster than they are run"
+          description: "The oldest has waited {{ $value | humanizeDuration }}. Add workers or instances, or check the handler's max_workers."
 
       - alert: LeaselibHandlerMissing
         expr: group by (job, job_name) (leaselib_handler_overdue_jobs > 0 and leaselib_handler_instances == 0)
@@ -102,13 +138,13 @@ groups:
           description: "No jobs run until an instance starts. If instances are running, Prometheus cannot scrape them."
 
       - alert: LeaselibTakeovers
-        # increase() misses a takeover before an instance's first scrape. The `or` clause covers that case.
         expr: |
           sum by (job, job_name) (
             increase(leaselib_run_starts_total{reason="takeover"}[15m]) > 0
             or (
               leaselib_run_starts_total{reason="takeover"} > 0
-              unless leaselib_run_starts_total{reason="takeover"} offset 15m
+              unless leaselib_run_starts_total{reason="takeover"}
+                == last_over_time(leaselib_run_starts_total{reason="takeover"}[1h] offset 15m)
             )
           )
         labels:

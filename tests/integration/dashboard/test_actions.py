@@ -2,9 +2,14 @@
 
 import html
 import re
+import threading
+from contextlib import closing
 from datetime import timedelta
+from http.client import HTTPConnection
+from urllib.parse import urlencode
 
 import pytest
+import waitress
 
 from leaselib import (
     At,
@@ -308,3 +313,32 @@ def test_cancel_affects_only_the_chosen_run(app, store):
     runs = [store.add_run("sync", "running") for _ in range(3)]
     assert submit(app, load_form(app, "pause", act="cancel", slot=to_ms(runs[1].slot))).status == 303
     assert [run.error for run in store.unfinished(["sync"])] == [None, "cancelled by ann", None]
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("options", "headers", "status"),
+    [
+        ({}, {"Host": "ops.example:81"}, 303),
+        ({}, {"X-Forwarded-Host": "ops.example:81"}, 403),
+        (
+            {"trusted_proxy": "127.0.0.1", "trusted_proxy_headers": "x-forwarded-host"},
+            {"X-Forwarded-Host": "ops.example:81"},
+            303,
+        ),
+    ],
+)
+def test_proxy_advice_holds_under_waitress(app, caplog, options, headers, status):
+    server = waitress.create_server(app, host="127.0.0.1", port=0, threads=1, **options)
+    thread = threading.Thread(target=server.run)
+    thread.start()
+    try:
+        with closing(HTTPConnection("127.0.0.1", server.effective_port, timeout=10)) as connection:
+            sent = {"Origin": "http://ops.example:81", "Content-Type": "application/x-www-form-urlencoded", **headers}
+            connection.request("POST", "/act", urlencode(load_form(app, "pause")), sent)
+            assert connection.getresponse().status == status
+    finally:
+        server.task_dispatcher.shutdown()
+        server.trigger.pull_trigger(lambda: server.asyncore.close_all(server._map))
+        thread.join()
+    assert ("trusted_proxy" in caplog.text) is (status == 403)

@@ -147,3 +147,52 @@ tests:
         eval_time: 3m
         exp_samples: [{ labels: "{}", value: 1 }]
       - { expr: ALERTS, eval_time: 6m, exp_samples: [] }
+
+  - name: failed scrapes do not make old counts look new
+    interval: 1m
+    input_series:
+      - { series: 'leaselib_runs_total{job="shop", job_name="sync", status="failed"}', values: &gaps "1x40 stale 1x4 stale _x10 1x40" }
+      - { series: 'leaselib_runs_exhausted_total{job="shop", job_name="sync"}', values: *gaps }
+      - { series: 'leaselib_run_starts_total{job="shop", job_name="sync", reason="takeover"}', values: *gaps }
+      - { series: 'leaselib_store_up{job="shop"}', values: "1x100" }
+    promql_expr_test:
+      - { expr: 'max_over_time(ALERTS[70m])', eval_time: 90m, exp_samples: [] }
+
+  - name: a count that changes during a long gap in the scrapes alerts
+    interval: 1m
+    input_series:
+      - { series: 'leaselib_runs_exhausted_total{job="shop", job_name="sync"}', values: "1x30 stale _x20 2x10" }
+    promql_expr_test:
+      - { expr: *exhausted, eval_time: 53m, exp_samples: [{ labels: "{}", value: 1 }] }
+
+  - name: lost slots alert, also through a failed scrape, until they are rerun
+    interval: 1m
+    input_series:
+      - { series: 'leaselib_job_lost_slots{job="shop", job_name="sync"}', values: &losses "0x5 2x3 stale 2x3 0x10" }
+      - { series: 'leaselib_handler_lost_slots{job="shop", job_name="digest"}', values: *losses }
+    promql_expr_test:
+      - { expr: &lost 'count(ALERTS{alertname="LeaselibSlotsLost", alertstate="firing"})', eval_time: 5m, exp_samples: [] }
+      - { expr: *lost, eval_time: 10m, exp_samples: [{ labels: "{}", value: 2 }] }
+      - { expr: *lost, eval_time: 16m, exp_samples: [] }
+
+  - name: a growing or uncountable backlog alerts, but not one that shrinks, is paused or is fresh
+    interval: 1m
+    input_series:
+      - { series: 'leaselib_handler_due_jobs{job="shop", job_name="growing"}', values: "0+50x12 stale 700+50x26" }
+      - { series: 'leaselib_handler_oldest_due_age_seconds{job="shop", job_name="growing"}', values: "0+30x12 stale 420+30x26" }
+      - { series: 'leaselib_handler_due_jobs{job="shop", job_name="huge"}', values: "10000x40" }
+      - { series: 'leaselib_handler_oldest_due_age_seconds{job="shop", job_name="huge"}', values: "0+60x40" }
+      - { series: 'leaselib_handler_due_jobs{job="shop", job_name="batch"}', values: "0x9 3000-100x30" }
+      - { series: 'leaselib_handler_oldest_due_age_seconds{job="shop", job_name="batch"}', values: "0x9 0+60x30" }
+      - { series: 'leaselib_handler_due_jobs{job="shop", job_name="paused"}', values: "0+50x40" }
+      - { series: 'leaselib_handler_oldest_due_age_seconds{job="shop", job_name="paused"}', values: "0+60x40" }
+      - { series: 'leaselib_handler_paused{job="shop", job_name="paused"}', values: "1x40" }
+      - { series: 'leaselib_handler_due_jobs{job="shop", job_name="fresh"}', values: "0+1x40" }
+      - { series: 'leaselib_handler_oldest_due_age_seconds{job="shop", job_name="fresh"}', values: "2x40" }
+    promql_expr_test:
+      - expr: count by (job_name) (max_over_time(ALERTS{alertname="LeaselibBacklogGrowing", alertstate="firing"}[40m]))
+        eval_time: 40m
+        exp_samples: [{ labels: '{job_name="growing"}', value: 1 }, { labels: '{job_name="huge"}', value: 1 }]
+      - expr: count(ALERTS{alertname="LeaselibBacklogGrowing", alertstate="firing", job_name="growing"})
+        eval_time: 22m
+        exp_samples: [{ labels: "{}", value: 1 }]

@@ -241,7 +241,7 @@ def test_failed_overdue_and_blocked_jobs_set_their_gauges():
 
 
 def test_stored_jobs_are_counted_by_handler_from_a_bounded_sample(monkeypatch):
-    monkeypatch.setattr("leaselib.integrations._handler_metrics.SAMPLE_SIZE", 10)
+    monkeypatch.setattr("leaselib._monitoring.listing.OVERDUE_COUNT_LIMIT", 10)
     records = Records()
     records.start("a", handlers=("remind",))
     records.put("orphan", At(START + HOUR / 2), handler="gone")
@@ -253,6 +253,42 @@ def test_stored_jobs_are_counted_by_handler_from_a_bounded_sample(monkeypatch):
     for handler, expected in {"remind": [1, 30, 9], "gone": [0, 1, 1]}.items():
         gauges = ("instances", "due_jobs", "overdue_jobs")
         assert [metrics[f"leaselib_handler_{gauge} {handler}"] for gauge in gauges] == expected
+
+
+def test_backlog_workers_and_recent_losses_are_exported():
+    records = Records()
+    records.start("a", handlers=("remind",), busy_workers=3)
+    records.register("report")
+    records.put("due", At(START + HOUR))
+    records.put("later", At(START + 9 * HOUR))
+    records.pause_handler("remind")
+    records.set_time(1, 10)
+    for job in ("report", "due", "later"):
+        records.lose(job, START)
+    expected = {
+        "leaselib_cluster_workers": 4,
+        "leaselib_cluster_busy_workers": 3,
+        "leaselib_job_lost_slots report": 1,
+        "leaselib_handler_lost_slots remind": 2,
+        "leaselib_handler_waiting_jobs remind": 2,
+        "leaselib_handler_oldest_due_age_seconds remind": 600,
+        "leaselib_handler_paused remind": 1,
+        "leaselib_handler_overdue_jobs remind": 0,
+    }
+    assert expected.items() <= scrape_store(records.store).items()
+    records.set_time(2, 11)
+    metrics = scrape_store(records.store)
+    assert metrics["leaselib_job_lost_slots report"] == metrics["leaselib_handler_lost_slots remind"] == 0
+
+
+def test_instance_exports_its_busy_workers(registry):
+    scheduler = Scheduler(MemoryStore(), max_workers=3)
+    scheduler.every(days=9000, name="import", catch_up=0)(lambda ctx: ctx.sleep(60))
+    observe(scheduler, registry, read_store=False)
+    assert (scrape(registry)["leaselib_busy_workers"], scrape(registry)["leaselib_workers"]) == (0, 3)
+    with scheduler:
+        scheduler.run_now("import")
+        until(lambda: scrape(registry)["leaselib_busy_workers"] == 1, "the worker is counted")
 
 
 def test_series_follow_added_and_removed_jobs_but_outlast_a_recent_failure(scheduler, registry, monkeypatch):

@@ -46,6 +46,12 @@ def test_traceback_has_the_chained_cause_and_no_local_variables():
     assert run.logs == ()
 
 
+def test_traceback_begins_with_the_handler():
+    assert run_once(fail_with_cause).traceback.count('File "') == 3
+    first_frame = run_once(lambda: 1 / 0).traceback.splitlines()[1]
+    assert __file__ in first_frame
+
+
 def fail_with_long_chain():
     cause = KeyError("first cause")
     for number in range(100):
