@@ -713,6 +713,11 @@ class Scheduler:
         return None if runtime is None else runtime.runner
 
     @property
+    def max_workers(self) -> int:
+        """The most handlers that run at once on this instance."""
+        return self._application.max_workers
+
+    @property
     def store(self) -> Store:
         """The store that holds the leases."""
         return self._launcher.store

@@ -180,11 +180,10 @@ class JobListing:
         return job_filter in ("overdue", "blocked") or self._may_be_unindexed(job_filter)
 
     def _may_be_unindexed(self, job_filter: JobFilter) -> bool:
-        """Return whether only the runs of the jobs in code can be trusted, because no instance has registered them.
-
-        That is the case for data in the first stored formats, and in a custom store that keeps no metadata.
-        """
-        return job_filter in ("failed", "running") and not any(one.supported for one in self.fleet.instances)
+        """Return whether the filter's index can lack jobs in code, so that they have to be read."""
+        if job_filter == "failed":  # In the first stored formats, a failure is indexed only once its job is registered.
+            return not any(instance.supported for instance in self.fleet.instances)
+        return job_filter == "running" and not self.store.keeps_metadata
 
     def _queries(self, job_filter: JobFilter) -> list[FindJobs]:
         """Return the index ranges that together contain the jobs that pass a filter."""

@@ -18,7 +18,7 @@ from leaselib._model.requests import MAX_AUDIT_ENTRIES, FindJobs, GetJobStates, 
 from leaselib._operations.storage import Storage, send_all, walk_index
 from leaselib._util import randomness
 from leaselib._util.clock import to_ms
-from leaselib._util.validation import MAX_NAME_LENGTH, check_name, suggest_name
+from leaselib._util.validation import MAX_NAME_LENGTH, check_name, closest_name, suggest_name
 from leaselib.errors import ConfigurationError, StoreError
 
 T = TypeVar("T")
@@ -53,6 +53,9 @@ def suggest_job(store: Storage, job: str, timeout: float) -> str:
     )
     names = {member.job for member in (*in_code.jobs, *listed.jobs)}
     names.update(islice(store._local_jobs.names(), MAX_SUGGESTION_CANDIDATES))
+    is_partial = len(listed.jobs) == MAX_SUGGESTION_CANDIDATES
+    if is_partial and closest_name(job, names - {job}) is None:  # A list of the choices would miscount them.
+        return "Search for it with `leaselib status URL TEXT`."
     return suggest_name(job, sorted(names - {job}))
 
 

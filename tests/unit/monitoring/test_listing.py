@@ -5,7 +5,7 @@ from unittest import mock
 
 import pytest
 
-from leaselib import At, overview
+from leaselib import At, ConfigurationError, overview
 from leaselib._model.metadata import EntryKind
 from leaselib._model.requests import GetJobStates, ListEntries, ListJobs
 from leaselib._monitoring import listing
@@ -145,3 +145,11 @@ def test_malformed_stored_definition_affects_only_its_job(records):
     records.set_time(2)
     assert [bool(view.error) for view in overview(records.store)] == [True, False]
     assert list(records.scan()) == ["good 1:00:00"]
+
+
+def test_unknown_job_in_a_large_store_is_not_answered_with_a_partial_count(records, monkeypatch):
+    monkeypatch.setattr("leaselib._operations.action.MAX_SUGGESTION_CANDIDATES", 20)
+    for number in range(30):
+        records.register(f"job{number}")
+    with pytest.raises(ConfigurationError, match="Search for it"):
+        records.store.pause("unheard-of")

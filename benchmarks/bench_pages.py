@@ -1,0 +1,115 @@
+"""Compare the cost of dashboard pages, metrics and the overdue scan with few and with many waiting jobs.
+
+    python benchmarks/bench_pages.py [--small 10000] [--large 1000000] [sqlite] [redis] [postgres]
+
+Four handlers share the jobs: two whose jobs are due tomorrow, one that is an hour behind, and one that is behind and
+paused. Measurements alternate between the two stores, so that both see the same machine load.
+"""
+
+from __future__ import annotations
+
+import argparse
+import statistics
+import sys
+import time
+from collections.abc import Callable
+from contextlib import closing
+from datetime import timedelta
+from functools import partial
+from wsgiref.util import setup_testing_defaults
+
+from common import store_url, versions
+
+from leaselib import At, Store, open_store
+from leaselib._config.stored import validate_definition
+from leaselib._model.metadata import EntryKind, InstanceInfo
+from leaselib._model.records import JobState
+from leaselib._model.requests import PutEntry, UpdateJobMetadata
+from leaselib._monitoring.overdue import find_overdue
+from leaselib._operations.stored_jobs import plan_put
+from leaselib._util.clock import to_ms
+from leaselib.dashboard import dashboard
+from leaselib.integrations._store_metrics import read_samples
+
+DUE_IN_HOURS = {"digest": 24, "remind": 25, "behind": -1, "paused": -2}
+PAGES = (
+    "/",
+    "/?filter=overdue",
+    "/?filter=paused",
+    "/?filter=code",
+    "/handlers",
+    "/upcoming",
+    "/upcoming?handler=behind",
+    "/failures",
+    "/job?name=remind:7",
+)
+BATCH = 1_000
+SAMPLES = 9
+
+
+def fill(store: Store, count: int) -> None:
+    """Write the records that `put_job` would have written three hours ago, and the report of a busy instance."""
+    now = store.now()
+    for handler, hours in DUE_IN_HOURS.items():
+        definition = validate_definition(handler, At(now + timedelta(hours=hours)), {"user": 42}, {})
+        change = plan_put(JobState(""), definition, 86_400_000, "0123456789abcdef", to_ms(now - timedelta(hours=3)))
+        assert change is not None
+        template = UpdateJobMetadata.of("", change.changes)
+        numbers = range(count // len(DUE_IN_HOURS))
+        for start in range(0, len(numbers), BATCH):
+            store.send_requests([template._replace(job=f"{handler}:{n}") for n in numbers[start : start + BATCH]], 60)
+            print(f"\rCreated {start:,} of {len(numbers):,} jobs of {handler}\033[K", end="", file=sys.stderr)
+    print("\r\033[K", end="", file=sys.stderr)
+    report = InstanceInfo("worker", "1", 8, to_ms(now - timedelta(hours=3)), group="group", busy_workers=8)
+    report = report._replace(handlers=tuple(DUE_IN_HOURS), interval_ms=3_600_000)
+    store.send_request(PutEntry(EntryKind.INSTANCES, report.entry_name, report.encode()))
+    store.pause(handler="paused")
+
+
+def load_page(url: str, store: Store) -> None:
+    """Render a page with a new dashboard, which has nothing cached."""
+    path, _, query = url.partition("?")
+    environ = {"PATH_INFO": path, "QUERY_STRING": query}
+    setup_testing_defaults(environ)
+    statuses = []
+    dashboard(store)(environ, lambda status, _: statuses.append(status))
+    assert statuses == ["200 OK"], statuses
+
+
+def time_ms(operation: Callable[[Store], object], store: Store) -> float:
+    started_s = time.perf_counter()
+    operation(store)
+    return (time.perf_counter() - started_s) * 1000
+
+
+def compare(kind: str, small: int, large: int) -> None:
+    operations: dict[str, Callable[[Store], object]] = {url: partial(load_page, url) for url in PAGES}
+    operations["metrics"] = lambda store: list(read_samples(store, 10))
+    operations["overdue scan"] = lambda store: list(find_overdue(store, lambda: True))
+    with (
+        store_url(kind) as small_url,
+        store_url(kind) as large_url,
+        closing(open_store(small_url)) as small_store,
+        closing(open_store(large_url)) as large_store,
+    ):
+        print(versions({kind: small_url}), flush=True)
+        fill(small_store, small)
+        fill(large_store, large)
+        for name, operation in operations.items():
+            samples = [(time_ms(operation, small_store), time_ms(operation, large_store)) for _ in range(SAMPLES)]
+            few_ms, many_ms = map(statistics.median, zip(*samples, strict=True))
+            print(f"{name:26} {few_ms:7.1f} ms {many_ms:7.1f} ms  x{many_ms / few_ms:.2f}", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("stores", nargs="*", default=["sqlite", "redis", "postgres"])
+    parser.add_argument("--small", type=int, default=10_000)
+    parser.add_argument("--large", type=int, default=1_000_000)
+    options = parser.parse_args()
+    for kind in options.stores:
+        compare(kind, options.small, options.large)
+
+
+if __name__ == "__main__":
+    main()
