@@ -94,6 +94,7 @@ STORED_ENTRY_POINTS = {
     "copy": stored(copy),
 }
 ENTRY_POINTS = CODE_ENTRY_POINTS | HANDLER_ENTRY_POINTS | STORED_ENTRY_POINTS
+QUICK_ENTRY_POINTS = ("add", "handler", "put_job", "put_jobs with a dict")
 
 
 class Trial:
@@ -250,7 +251,10 @@ def ping(trial, monkeypatch):
 
 
 @pytest.mark.parametrize("option", JobOptionsDict.__annotations__)
-@pytest.mark.parametrize("entry_point", ENTRY_POINTS)
+@pytest.mark.parametrize(
+    "entry_point",
+    [pytest.param(name, marks=() if name in QUICK_ENTRY_POINTS else pytest.mark.long) for name in ENTRY_POINTS],
+)
 def test_option_has_its_effect_or_is_refused(monkeypatch, entry_point, option):
     """A new option needs a function of its name in this module that returns whether its effect occurred."""
 
