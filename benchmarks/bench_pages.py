@@ -26,7 +26,7 @@ from leaselib._model.metadata import EntryKind, InstanceInfo
 from leaselib._model.records import JobState
 from leaselib._model.requests import PutEntry, UpdateJobMetadata
 from leaselib._monitoring.overdue import find_overdue
-from leaselib._operations.stored_jobs import plan_put
+from leaselib._operations.put_planning import plan_put
 from leaselib._util.clock import to_ms
 from leaselib.dashboard import dashboard
 from leaselib.integrations._store_metrics import read_samples

@@ -24,12 +24,8 @@ from typing import NamedTuple
 
 from common import store_url, versions
 
-from leaselib import At, RunContext, Scheduler, Store, open_store
-from leaselib._config.stored import validate_definition
-from leaselib._model.records import JobState
-from leaselib._model.requests import FindJobs, UpdateJobMetadata
-from leaselib._operations.stored_jobs import plan_put
-from leaselib._util.clock import to_ms
+from leaselib import At, RunContext, Scheduler, Store, StoredJob, open_store
+from leaselib._model.requests import FindJobs
 
 PROCESSES = multiprocessing.get_context("spawn")
 FILL_BATCH = 1_000
@@ -48,15 +44,12 @@ class Costs(NamedTuple):
 
 
 def fill(store: Store, numbers: range, prefix: str, delay: timedelta) -> None:
-    """Create one-offs in batches. The records are those that `put_job` writes."""
-    now = store.now()
-    definition = validate_definition("work", At(now + delay), {"user": 42}, {})
-    change = plan_put(JobState(""), definition, 86_400_000, "0123456789abcdef", to_ms(now))
-    assert change is not None
-    template = UpdateJobMetadata.of("", change.changes)
+    """Create one-offs that are due after a delay."""
+    schedule = At(store.now() + delay)
     for start in range(0, len(numbers), FILL_BATCH):
         batch = numbers[start : start + FILL_BATCH]
-        store.send_requests([template._replace(job=f"{prefix}:{number}") for number in batch], 60)
+        jobs = (StoredJob(f"{prefix}:{number}", "work", schedule, {"user": 42}, retention=86_400) for number in batch)
+        store.put_jobs(jobs, timeout=60)
         print(f"\rCreated {batch[-1] + 1:,} of {numbers.stop:,} jobs", end="", file=sys.stderr, flush=True)
     print("\r\033[K", end="", file=sys.stderr)
 

@@ -11,7 +11,8 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from leaselib._config.handlers import is_defined_anew, qualified_name, unbound_handler
-from leaselib._config.jobs import Job, ValidatedJob, validate_job
+from leaselib._config.jobs import Job as Job  # noqa: PLC0414  It is public here.
+from leaselib._config.jobs import ValidatedJob, validate_job
 from leaselib._config.options import (
     DEFAULT_STOP_TIMEOUT_S,
     RELOAD_STOP_TIMEOUT_S,
