@@ -6,6 +6,9 @@ The lease rules run on the server as one Lua script (`lua/`). A batch of request
     _executor     groups the operations into script calls (`_script`)
     _router       sends each call to its node (`_topology`, `_node`) and follows redirects
 
+The script keeps the job indexes too. `_index_reader` checks the entries that may be wrong, `_index_upkeep` maintains
+those of a sharded store, and `_repair` rebuilds them.
+
 redis-py is not imported until a store is created.
 """
 

@@ -14,16 +14,18 @@ SOURCE_FILES = (
     "job_record.lua",
     "index_entries.lua",
     "index_write.lua",
+    "epoch.lua",
+    "job_update.lua",
+    "batch.lua",
+    "early_exit.lua",  # A batch of updates, such as that of `put_job`, ends here.
     "claim_load.lua",
     "claim_decide.lua",
     "claim_apply.lua",
     "attempts.lua",
-    "epoch.lua",
-    "batch.lua",  # A batch of claims, heartbeats and completions ends here.
+    "early_exit.lua",  # A batch of claims, heartbeats and completions ends here.
     "index_marks.lua",
     "index_read.lua",
     "index_repair.lua",
-    "job_update.lua",
     "queries.lua",
     "purge.lua",
     "entries.lua",

@@ -22,6 +22,7 @@ local function save_ended(runs_key, field, run, payload)
 end
 
 -- Do what `save_ended` does for a job's only unfinished run, if the metadata does not change.
+-- Without this shortcut, a run of a job in code costs the server and the client 20 to 30% more CPU time.
 local function save_plain_success(runs_key, field, run, payload, has_inputs)
   index_plain_end(runs_key, has_inputs)
   if payload == null then

@@ -22,6 +22,3 @@ local function is_batch_defined()
   end
   return true
 end
-
--- The server defines the script's functions anew in every call. Most batches do not need those of the remaining files.
-if is_batch_defined() then return execute_batch() end

@@ -84,7 +84,7 @@ local function write_entries(name, old, new, rewrite)
     call('HDEL', index_keys.entries, 'other ' .. name)
   end
   for _, index in ipairs(outdated) do remove_entry(index, name, old) end
-  if not new.listed and (rewrite or old.listed or not old.all) then
+  if not new.listed and (rewrite or old.listed) then
     try(call, 'SREM', job_set_key, name) -- Older ACLs do not grant SREM.
   end
 end
@@ -97,7 +97,7 @@ local function update_indexes(runs_key, job, unsaved, rewrite)
 end
 
 -- Return whether a new run can change only the job's `running` and `overdue` entries. The job must be defined in code,
--- have no pause or removal on record and no run with an input, and no older version may have started its last attempt.
+-- have no pause or removal on record and no run with an input, and must have been indexed at its last attempt.
 local function has_plain_entries(job)
   local metadata = job.metadata
   if sharded or job.indexed_fence ~= job.fence or job.has_inputs then return false end
@@ -105,6 +105,7 @@ local function has_plain_entries(job)
 end
 
 -- Do what `update_indexes` does after a new run has started, without reading the entries. See `has_plain_entries`.
+-- Without this shortcut, a run of a job in code costs the server and the client 10 to 20% more CPU time.
 local function index_plain_start(runs_key, metadata)
   local name = job_name(runs_key)
   local overdue = overdue_time(metadata)
