@@ -129,7 +129,7 @@ def _handler(job: CrontabJob) -> Callable[[RunContext], None]:
 
 def _row(job: CrontabJob) -> Row:
     schedule = job.schedule
-    times = []
+    times: list[str] = []
     slot_ms = schedule.next_ms(clock.SYSTEM.wall_ms())
     while slot_ms is not None and len(times) < LISTED_RUNS:
         times.append(f"{clock.from_ms(slot_ms).astimezone(schedule.tz):%Y-%m-%d %H:%M}")
