@@ -7,8 +7,8 @@ import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import IO, Any, NamedTuple, Protocol
@@ -46,7 +46,13 @@ class Limits(NamedTuple):
 
 
 class CommandOwner(Protocol):
-    """The attempt on whose behalf a command runs."""
+    """The attempt on whose behalf a command runs.
+
+    Attributes:
+        running_commands: An event for each running command, which is set when the command is gone.
+    """
+
+    running_commands: list[threading.Event]
 
     def command_limits(self) -> Limits:
         """Return the current limits. Any thread may call this."""
@@ -75,7 +81,7 @@ def supervise(
         CommandError: The guard died.
     """
     orders = _Orders(owner, timeout_ms)
-    with _start_guard() as guard:
+    with _registered(owner), _start_guard() as guard:
         assert guard.stdin is not None
         sender = None
         try:
@@ -89,6 +95,17 @@ def supervise(
     if ending.cause != "exited" and owner.command_limits().grace_ms is not None:
         raise owner.aborted_error()
     return ending
+
+
+@contextmanager
+def _registered(owner: CommandOwner) -> Iterator[None]:
+    gone = threading.Event()
+    owner.running_commands.append(gone)
+    try:
+        yield
+    finally:
+        owner.running_commands.remove(gone)
+        gone.set()
 
 
 class _Orders:

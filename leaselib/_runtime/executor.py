@@ -67,6 +67,8 @@ class Executor(ABC):
     def __init__(self, attempt: ActiveAttempt, store: HandlerStore, clock: Clock) -> None:
         self.attempt = attempt
         self.thread = threading.current_thread()
+        self.running_commands: list[threading.Event] = []
+        self._handler_ended = False
         self._store = store
         self._clock = clock
         self._abort_raised = False
@@ -201,11 +203,19 @@ class Executor(ABC):
     def command_limits(self) -> Limits:
         attempt = self.attempt
         deadline_ms = attempt.deadline_ms
-        grace_ms = None
-        if self._must_stop():
+        grace_ms: int | None = None
+        if self._handler_ended:
+            grace_ms = 0
+        elif self._must_stop():
             holds_run = attempt.abort_reason in ("stopping", "timeout", "cancelled") and not attempt.lost
             grace_ms = self._command_grace_ms() if holds_run else 0
         return Limits(deadline_ms if attempt.is_expired(deadline_ms) else None, grace_ms)
+
+    def _end_commands(self) -> None:
+        """Kill the commands that other threads of an ended handler still run, before the run is given up."""
+        self._handler_ended = True
+        for gone in self.running_commands.copy():
+            gone.wait()
 
     def _command_grace_ms(self) -> int:
         return min(COMMAND_GRACE_MS, self.record.lease_ms // 2)  # After a whole lease the handler counts as hung.

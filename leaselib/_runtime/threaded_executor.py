@@ -42,6 +42,7 @@ class ThreadedExecutor(Executor):
             if failure is None:
                 fork.exit_child(0, None)
             fork.exit_child(exit_status(failure.exception), failure.traceback)
+        self._end_commands()
         if failure is not None:
             release_frames(failure.exception)
             wait_for_pending_stop(failure.exception, marker, self._must_stop)

@@ -5,13 +5,14 @@ import shlex
 import signal
 import sqlite3
 import sys
+import threading
 import time
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 import pytest
 
-from leaselib import SQLiteStore
+from leaselib import Aborted, SQLiteStore
 from tests.support.cluster import has_exited
 from tests.support.programs import require_program
 from tests.support.waiting import until
@@ -100,6 +101,21 @@ def test_stop_hands_over_within_its_timeout(start_job, command):
     assert scheduler.stop(2)
     assert existing(pids) == []
     assert [run.released for run in scheduler.store.runs("work")] == [True]
+
+
+def test_hand_over_waits_for_a_command_of_another_thread(start_job):
+    def run_command(ctx):
+        with suppress(Aborted):
+            ctx.run(STUBBORN, shell=True)
+
+    def handler(ctx):
+        threading.Thread(target=run_command, args=[ctx]).start()
+        ctx.sleep(60)
+
+    scheduler = start_job(handler)
+    pids = started_pids()
+    assert scheduler.stop()
+    assert existing(pids) == []
 
 
 @pytest.mark.timing
