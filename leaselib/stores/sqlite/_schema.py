@@ -85,8 +85,9 @@ _RUN_INPUT_OBJECTS = (
     END""",
 )
 # If the runs were dropped, their inputs would be attached to unrelated new runs.
-_DELETE_ORPHANED_INPUTS = """DELETE FROM leaselib_run_inputs AS i
-    WHERE NOT EXISTS (SELECT 1 FROM leaselib_runs WHERE job_id = i.job_id AND slot_ms = i.slot_ms)"""
+_DELETE_ORPHANED_INPUTS = """DELETE FROM leaselib_run_inputs WHERE NOT EXISTS (
+    SELECT 1 FROM leaselib_runs WHERE job_id = leaselib_run_inputs.job_id AND slot_ms = leaselib_run_inputs.slot_ms
+)"""
 
 # The previous release has a trigger that repeats a part of `rules.index_times`. It recreates it whenever it needs it.
 _DROP_PAUSE_TRIGGER = "DROP TRIGGER IF EXISTS leaselib_reindex_pause"
@@ -153,15 +154,11 @@ def _add_job_indexes(db: _Executor) -> None:
 
 
 def _has_job_column(db: _Executor, name: str) -> bool:
-    return _returns_rows(db, "SELECT 1 FROM pragma_table_info('leaselib_jobs') WHERE name = ?", name)
+    return any(column == name for _, column, *_ in db.execute("PRAGMA table_info(leaselib_jobs)").fetchall())
 
 
 def _has_objects(db: _Executor, names: set[str]) -> bool:
     """Return whether these objects and the epoch exist."""
     query = f"SELECT count(*) FROM sqlite_master WHERE name IN ({', '.join('?' for _ in names)})"  # noqa: S608
     ((found,),) = db.execute(query, tuple(names)).fetchall()
-    return found == len(names) and _returns_rows(db, "SELECT 1 FROM leaselib_meta")
-
-
-def _returns_rows(db: _Executor, query: str, *parameters: str) -> bool:
-    return bool(db.execute(query, parameters).fetchall())
+    return found == len(names) and bool(db.execute("SELECT 1 FROM leaselib_meta").fetchall())
