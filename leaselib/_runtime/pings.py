@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 from leaselib._config.ping_services import slugify
 from leaselib._config.ping_urls import PingURLs
-from leaselib._runtime.ping_backlog import Ping, PingBacklog
+from leaselib._runtime.ping_backlog import CheckIn, PingBacklog
 from leaselib._runtime.ping_request import PingError, RateLimitError, TransientPingError, send_ping
 from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
 from leaselib._util import clock, threads
@@ -47,7 +47,7 @@ class Pings:
         for url_event, url in urls.of(job, slot_ms).items():
             sender = self._sender_for(url)
             if url_event == event:
-                sender.put(Ping(job=job, slot_ms=slot_ms, event=event, url=url, templates=urls))
+                sender.put(CheckIn(job=job, slot_ms=slot_ms, event=event, url=url, templates=urls))
             else:
                 # The run may end during interpreter shutdown, when threads can no longer be started.
                 sender.start()
@@ -82,7 +82,7 @@ class HostSender:
         self._closed = False
         self._abandoned = False
 
-    def put(self, ping: Ping) -> None:
+    def put(self, ping: CheckIn) -> None:
         """Queue a ping without blocking."""
         with self._changed:
             self._backlog.add(ping, clock.SYSTEM.boot_ms())
@@ -124,7 +124,7 @@ class HostSender:
                 if self._backlog.overflowed:
                     self._reporter.overflowed()
 
-    def _next_ping(self) -> Ping | None:
+    def _next_ping(self) -> CheckIn | None:
         """Wait until a ping is due. Return None when the thread should exit."""
         with self._changed:
             while self._backlog or not self._closed:
@@ -136,7 +136,7 @@ class HostSender:
             self._changed.notify_all()
             return None
 
-    def _deliver(self, ping: Ping) -> None:
+    def _deliver(self, ping: CheckIn) -> None:
         try:
             send_ping(ping.url, self._settings.ping_timeout_s)
         except PingError as error:
@@ -144,7 +144,7 @@ class HostSender:
         else:
             self._reporter.delivered(ping)
 
-    def _handle_failure(self, ping: Ping, error: PingError) -> None:
+    def _handle_failure(self, ping: CheckIn, error: PingError) -> None:
         delay_s = _retry_delay_s(error, ping.retries, self._settings.ping_retry_delays_s)
         if delay_s is None or self._abandoned:
             self._reporter.failed(ping, str(error))
@@ -174,12 +174,12 @@ class _Reporter:
         self._warnings: set[str] = set()
         self._job_by_check: dict[str, str] = {}
 
-    def delivered(self, ping: Ping) -> None:
+    def delivered(self, ping: CheckIn) -> None:
         if ping.job in self._failing_jobs:
             self._failing_jobs.remove(ping.job)
             _log.info("Pings for job %r are reaching %s again.", ping.job, self._host)
 
-    def failed(self, ping: Ping, cause: str) -> None:
+    def failed(self, ping: CheckIn, cause: str) -> None:
         if ping.job not in self._failing_jobs:
             self._failing_jobs.add(ping.job)
             _log.warning(
@@ -190,7 +190,7 @@ class _Reporter:
                 cause,
             )
 
-    def skipped(self, ping: Ping) -> None:
+    def skipped(self, ping: CheckIn) -> None:
         self._warn_once(
             f"Pings for job {ping.job!r} are rate limited by {self._host}, so some runs are not reported. "
             "The latest run and the latest failure are still sent."
@@ -199,7 +199,7 @@ class _Reporter:
     def overflowed(self) -> None:
         self._warn_once(f"{self._host} is too slow; the oldest queued pings are being dropped.")
 
-    def check_slug(self, ping: Ping) -> None:
+    def check_slug(self, ping: CheckIn) -> None:
         """Warn if different job names lead to one check, where the pings of one job hide the silence of the other."""
         if ping.templates.uses_slug and (other := self._job_by_check.setdefault(ping.check, ping.job)) != ping.job:
             slug = slugify(ping.job)

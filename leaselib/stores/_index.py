@@ -8,7 +8,7 @@ from typing import Protocol
 
 from leaselib._model import rules
 from leaselib._model.enums import IndexName
-from leaselib._model.metadata import JobMetadata
+from leaselib._model.metadata import EntryKind, JobMetadata
 from leaselib._model.records import JobState
 from leaselib._model.requests import FindJobs, FoundJobs, IndexedJob
 from leaselib.errors import StoreError
@@ -28,6 +28,9 @@ class ScannableTable(Protocol):
     def job_state(self, job: str, counted: int, /) -> JobState | StoreError:
         """See `Table.job_state`."""
 
+    def list_entries(self, kind: str, since_ms: int, /) -> Sequence[tuple[str, int, str]]:
+        """See `Table.list_entries`."""
+
 
 def scan_jobs(table: ScannableTable, request: FindJobs, jobs: Iterable[str] | None = None) -> FoundJobs:
     """Answer a request by reading jobs one by one.
@@ -35,13 +38,15 @@ def scan_jobs(table: ScannableTable, request: FindJobs, jobs: Iterable[str] | No
     Args:
         table: The open transaction.
         request: The request to answer.
-        jobs: The candidates. The default is `table.list_jobs()`.
+        jobs: The candidates. The default is every job, including those that `table.list_jobs()` hides.
 
     Returns:
         The value that `Table.find_jobs` must return.
     """
+    if jobs is None:
+        jobs = {*table.list_jobs(), *(job for job, _, _ in table.list_entries(EntryKind.UNLISTED_JOBS, 0))}
     members = []
-    for job in table.list_jobs() if jobs is None else jobs:
+    for job in jobs:
         state = table.job_state(job, 0)
         if isinstance(state, StoreError):
             state = JobState(job)  # A malformed job stays listed, so that an operator can find it.

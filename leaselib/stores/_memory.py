@@ -107,6 +107,8 @@ class _MemoryConnection:
 class MemoryTable:
     """The `Table` implementation for dictionaries. The caller holds the lock that protects them."""
 
+    has_indexes = True
+
     def __init__(self, data: MemoryData, now_ms: int, epoch: str) -> None:
         self._jobs = data.jobs
         self._entries = data.entries

@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 from leaselib._model import requests, rules
 from leaselib._model.enums import StartedOutcome
+from leaselib._model.metadata import EntryKind
 from leaselib._model.records import ClaimRequest, JobRecord, JobState, Pong, Record
 from leaselib._model.requests import AnyRequest, RawResponse
 from leaselib._util.clock import from_ms
@@ -47,7 +48,10 @@ class Table(Protocol):
         """Return the sorted names of the jobs for which `rules.is_listed` holds."""
 
     def find_jobs(self, request: requests.FindJobs, /) -> requests.FoundJobs:
-        """Read a range of a job index. A table without indexes can return `scan_jobs(self, request)`."""
+        """Read a range of a job index. A table without indexes can return `scan_jobs(self, request)`.
+
+        A table with its own indexes should set `has_indexes = True`, which saves the entries that `scan_jobs` needs.
+        """
 
     def job_state(self, job: str, counted: int, /) -> JobState | StoreError:
         """Summarize a job and its newest `counted` runs, or return an error if its data is malformed."""
@@ -186,7 +190,9 @@ def _update_metadata(table: Table, request: requests.UpdateJobMetadata) -> bool:
     job = table.load_job(request.job)
     if request.expected is not None and not rules.has_expected_values(job, json.loads(request.expected)):
         return False
-    table.put_job(request.job, rules.update_metadata(job, json.loads(request.changes)))
+    updated = rules.update_metadata(job, json.loads(request.changes))
+    table.put_job(request.job, updated)
+    _track_unlisted(table, request.job, updated)
     return True
 
 
@@ -199,6 +205,7 @@ def _delete_expired_job(table: Table, job: str) -> bool:
         return False
     table.delete_runs(job, slots)
     table.delete_job(job)
+    _track_unlisted(table, job, None)
     return True
 
 
@@ -210,6 +217,16 @@ def _purge(table: Table, request: requests.Purge) -> int:
     table.delete_runs(request.job, slots)
     if job is None:
         table.delete_job(request.job)
+        _track_unlisted(table, request.job, None)
     elif slots:
         table.put_job(request.job, job)
+        _track_unlisted(table, request.job, job)
     return len(slots)
+
+
+def _track_unlisted(table: Table, job: str, record: JobRecord | None) -> None:
+    """Keep an entry for each job that `list_jobs` may hide, so that `scan_jobs` finds it. None means deleted."""
+    if getattr(table, "has_indexes", False):
+        return
+    may_be_hidden = record is not None and not rules.is_listed(record, has_runs=False, now_ms=rules.MAX_TIME_MS)
+    table.put_entry(EntryKind.UNLISTED_JOBS, job, "1" if may_be_hidden else "", 0)

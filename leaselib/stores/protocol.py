@@ -1,4 +1,4 @@
-"""Everything needed to write a custom store.
+"""The interface for custom stores. The manual's page "Custom stores" explains it.
 
 Subclass `Store` and implement `_open_connection` to return a `Connection`. The simplest connection opens a transaction,
 wraps it in a `Table`, and passes each request to `execute_request`, which applies the lease rules::
@@ -14,8 +14,8 @@ wraps it in a `Table`, and passes each request to `execute_request`, which appli
 
         def close(self): ...
 
-A connection can also execute the requests on its server. The `parse_response` method of each request declares the value
-that the connection must return for it. A store receives `PreviewClaims` only if it sets `can_preview_claims`.
+Such a store needs only the first group of names in `__all__`. The others serve a connection that executes the requests
+on its server. The `parse_response` method of each request declares the value that the connection must return for it.
 """
 
 from leaselib._model import rules
@@ -55,12 +55,26 @@ from leaselib.stores._table import Table, execute_request
 from leaselib.stores._validation import validate_metadata, validate_record
 
 __all__ = [
+    "ClaimSnapshot",
+    "Connection",
+    "JobRecord",
+    "JobState",
+    "PastAttempt",
+    "Record",
+    "Store",
+    "StoreError",
+    "Table",
+    "execute_request",
+    "rules",
+    "scan_jobs",
+    "validate_metadata",
+    "validate_record",
+]
+__all__ += [
     "AnyRequest",
     "Cancel",
     "ClaimRequest",
     "ClaimResponse",
-    "ClaimSnapshot",
-    "Connection",
     "Deadline",
     "DeleteExpiredJob",
     "Entry",
@@ -73,30 +87,18 @@ __all__ = [
     "Heartbeat",
     "IndexedJob",
     "JobMetadata",
-    "JobRecord",
-    "JobState",
     "ListEntries",
     "ListJobs",
     "ListRuns",
     "NotInitializedError",
-    "PastAttempt",
     "Ping",
     "Pong",
     "PreviewClaims",
     "Purge",
     "PutEntry",
     "RawResponse",
-    "Record",
     "Release",
     "Request",
     "ScanExpired",
-    "Store",
-    "StoreError",
-    "Table",
     "UpdateJobMetadata",
-    "execute_request",
-    "rules",
-    "scan_jobs",
-    "validate_metadata",
-    "validate_record",
 ]

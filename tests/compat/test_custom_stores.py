@@ -179,6 +179,14 @@ def test_filters_and_the_overdue_scan_work_on_a_custom_store(store_class):
     assert list(find_overdue(store, lambda: True)) == []
 
 
+def test_deleted_job_is_found_for_clean_up_on_a_table_with_the_earlier_names():
+    store = LineStore()
+    store.put_job("job", "send", Every(hours=1))
+    store.delete_job("job")
+    assert store.jobs() == []
+    assert [found.job for found in store.send_request(protocol.FindJobs("expires")).jobs] == ["job"]
+
+
 def test_hook_store_reports_that_it_cannot_pause():
     store = HookStore()
     win(store, due(store))

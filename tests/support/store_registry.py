@@ -8,6 +8,7 @@ compare with the `now` of a response, or with readings taken before and after th
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
@@ -103,6 +104,16 @@ def memory(folder: Path) -> Iterator[StoreUnderTest]:
 
 
 @contextmanager
+def custom(folder: Path) -> Iterator[StoreUnderTest]:
+    """Provide a custom store without indexes, with one object per namespace."""
+    from tests.support.dict_store import DictStore
+
+    clock = ManualClock()
+    connect = functools.cache(lambda namespace: DictStore(namespace, clock))
+    yield StoreUnderTest(connect("default"), clock, connect)
+
+
+@contextmanager
 def sqlite(folder: Path) -> Iterator[StoreUnderTest]:
     """Provide a SQLiteStore. It does not flush every commit, because no test cuts the power."""
     from leaselib.stores.sqlite import SQLiteStore
@@ -141,6 +152,7 @@ def _on_redis(name: str, folder: str = "") -> StoreKind:
 STORES: dict[str, StoreKind] = {
     "memory": StoreKind(memory),
     "sqlite": StoreKind(sqlite),
+    "custom": StoreKind(custom, folder="contract"),
     "redis": _on_redis("redis"),
     "valkey": _on_redis("valkey"),
     "redis-cluster": _on_redis("redis-cluster"),
@@ -149,7 +161,7 @@ STORES: dict[str, StoreKind] = {
     "postgres": StoreKind(postgres, server=True),
 }
 
-DEFAULT_STORES = ("memory", "sqlite", "redis", "postgres")
+DEFAULT_STORES = ("memory", "sqlite", "custom", "redis", "postgres")
 
 
 at_session_end = ExitStack()

@@ -72,20 +72,6 @@ def decode_name(name: bytes) -> str:
     return name.decode("utf-8", "backslashreplace")
 
 
-def encode_metadata(metadata: JobMetadata, stored: JobMetadata, stored_json: str) -> str:
-    """Return the JSON text of a job's metadata, given the text and the value that it replaces."""
-    if metadata == stored:
-        return stored_json
-    # Most claims change only the due time. Replacing it is much cheaper than encoding the job's definitions again.
-    due_ms = metadata.get("due")
-    if type(due_ms) is int and "due" in stored and metadata == {**stored, "due": due_ms}:
-        old_member = f'"due": {stored["due"]}'
-        # Another program may have formatted the text differently, or nested a second "due" key in it.
-        if old_member in stored_json and stored_json.count('"due"') == 1:
-            return stored_json.replace(old_member, f'"due": {due_ms}')
-    return json.dumps(metadata)
-
-
 def encode_indexes(metadata: JobMetadata) -> tuple[object, ...]:
     """Return the values of the column `handler` and of INDEX_COLUMNS."""
     times = {**rules.index_times(metadata), "lost": metadata.get("lost_at")}

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from leaselib.stores._finding import Finding, error, ok, warning
 from leaselib.stores.sqlite import _filesystem
-from leaselib.stores.sqlite._errors import store_error
+from leaselib.stores.sqlite._errors import require_supported_library, store_error
 
 MIB = 2**20
 MIN_FREE_BYTES = 100 * MIB
@@ -19,6 +19,7 @@ MIN_FREE_BYTES = 100 * MIB
 
 def diagnose(path: str) -> list[Finding]:
     """Run all checks. Raise StoreError if the file or its directory cannot be accessed."""
+    require_supported_library(path)
     file = Path(os.path.realpath(path))
     try:
         return [

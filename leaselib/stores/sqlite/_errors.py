@@ -12,6 +12,9 @@ from pathlib import Path
 
 from leaselib.errors import StoreError
 
+OLDEST_LIBRARY = (3, 15, 0)
+"""The first version of SQLite with row values."""
+
 _LOCKED = ("database is locked", "database table is locked", "locking protocol")
 _FULL = "database or disk is full"
 _TRANSIENT = (
@@ -65,6 +68,17 @@ def file_error(
 ) -> StoreError:
     """Build a StoreError that names the database file."""
     return StoreError(f"SQLite store {path!r}: {message}", transient=transient, job=job, locked=locked)
+
+
+def require_supported_library(path: str) -> None:
+    """Raise StoreError if the SQLite library is too old. Its own errors would suggest a damaged file."""
+    if sqlite3.sqlite_version_info < OLDEST_LIBRARY:
+        found, oldest = (".".join(map(str, version)) for version in (sqlite3.sqlite_version_info, OLDEST_LIBRARY))
+        raise file_error(
+            path,
+            f"This Python uses SQLite {found}, but leaselib needs {oldest} or newer. The file was not modified. "
+            "Upgrade the system's SQLite library, or use a Python build that includes a newer one.",
+        )
 
 
 def store_error(error: Exception, path: str) -> StoreError:

@@ -12,6 +12,7 @@ from leaselib.stores import _app_connection
 from leaselib.stores.sqlite import _queries, _schema
 from leaselib.stores.sqlite._config import SQLiteConfig
 from leaselib.stores.sqlite._connection import is_read
+from leaselib.stores.sqlite._errors import require_supported_library
 from leaselib.stores.sqlite._table import SQLiteTable
 
 
@@ -83,6 +84,7 @@ def _is_in_autocommit_mode(db: sqlite3.Connection) -> bool:
 
 
 def _open_cursor(connection: Any, config: SQLiteConfig) -> sqlite3.Cursor:
+    require_supported_library(config.path)
     cursor = _unwrap(connection).cursor()
     cursor.row_factory = None  # Return tuples regardless of the caller's row factory.
     paths = {name: path for _, name, path in cursor.execute("PRAGMA database_list")}

@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing
 import pytest
 import sqlalchemy
 
-from leaselib import ConfigurationError
+from leaselib import ConfigurationError, StoreError
 from leaselib._model.requests import GetJobStates, ListEntries, Ping, PutEntry, UpdateJobMetadata
 from tests.support.orm import transaction, update_jobs_with_django
 from tests.support.sql_stores import find_jobs, metadata_of
@@ -109,3 +109,12 @@ def test_second_transaction_waits_for_the_first(store, connect, begin):
 def test_connection_to_another_file_is_rejected(store):
     with closing(sqlite3.connect(":memory:")) as connection, pytest.raises(ConfigurationError, match="uses the file"):
         store._send_in_transaction(connection, CREATE)
+
+
+def test_old_library_is_named_as_the_cause_by_every_entry_point(path, store, monkeypatch):
+    monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 7, 17))
+    with closing(sqlite3.connect(path)) as connection:
+        for call in (store.ping, store.diagnose, lambda: store.delete_job("job", connection=connection)):
+            with pytest.raises(StoreError, match=r"uses SQLite 3\.7\.17, but leaselib needs 3\.15\.0") as caught:
+                call()
+            assert not caught.value.transient

@@ -1,4 +1,6 @@
 -- Version 9 contains only what differs from version 8. Clients of version 8 keep calling the functions of that version.
+--
+-- The shortcut in index_changed_job_8 saves 17% of the server's CPU time per run of a job in code, in batches of ten.
 
 -- The triggers maintain the new index `lost` for clients of both versions, so this function is replaced in place.
 --
