@@ -1,12 +1,15 @@
-"""Instances of earlier releases work beside the current version during a rolling upgrade and a rollback."""
+"""The previous release works beside the current code in a rolling upgrade and a rollback. Earlier ones do no harm."""
 
+import subprocess
 import sys
+from contextlib import contextmanager
 
 import pytest
 
-from leaselib import Every
+from leaselib import At, Every
 from tests.support.cluster import Cluster, assert_started_once, due_in, wall_ms
-from tests.support.releases import FIRST_RELEASE, PREVIOUS_RELEASE, extract_release
+from tests.support.programs import PROJECT_ROOT
+from tests.support.releases import FIRST_RELEASE, PREVIOUS_RELEASE, SECOND_RELEASE, extract_release
 from tests.system.chaos.runner import STORES, dedicated_store
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(180)]
@@ -24,6 +27,17 @@ assert leaselib.__file__.startswith(os.getcwd()), leaselib.__file__
 from tests.support import instance_program
 instance_program.main()
 """
+STORED_JOBS_PROGRAM = """
+import sys
+from datetime import datetime, timedelta, timezone
+from leaselib import At, Scheduler
+
+scheduler = Scheduler(sys.argv[1], poll=0.2)
+scheduler.handler("note")(lambda ctx: sys.stdout.write(ctx.job + "\\n"))
+with scheduler:
+    for line in sys.stdin:
+        scheduler.put_job(line.strip(), "note", At(datetime.now(timezone.utc) + timedelta(seconds=0.5)))
+"""
 
 
 class Deployment:
@@ -31,11 +45,11 @@ class Deployment:
 
     def __init__(self, cluster, old_root):
         self.cluster = cluster
-        self._old_root = old_root
+        self.old_root = old_root
 
     def start_old(self, *jobs):
         config = self.cluster.make_config(list(jobs), {"lease": LEASE_S}, then="forever")
-        instance = self.cluster.run([sys.executable, "-c", OLD_PROGRAM, str(self._old_root)], config, {})
+        instance = self.cluster.run([sys.executable, "-c", OLD_PROGRAM, str(self.old_root)], config, {})
         self.cluster.wait("up", TIMEOUT_S, pid=instance.pid)
         return instance
 
@@ -52,9 +66,9 @@ class Deployment:
         return third["slot"]
 
 
-@pytest.fixture(params=[FIRST_RELEASE, PREVIOUS_RELEASE])
-def release(request):
-    return request.param
+@pytest.fixture
+def release():
+    return PREVIOUS_RELEASE
 
 
 @pytest.fixture(params=STORES)
@@ -74,11 +88,9 @@ def deployment(release, backend, tmp_path):
             cluster.close(check_invariants=False)
 
 
-def test_operator_actions_survive_an_upgrade_and_a_rollback(deployment, release, backend):
+def test_operator_actions_survive_an_upgrade_and_a_rollback(deployment):
     cluster = deployment.cluster
     store = cluster.store
-    # The first release has no pause. Only PostgreSQL, which runs the rules on the server, can enforce one on it.
-    old_obeys_pause = release != FIRST_RELEASE or backend == "postgres"
     old = deployment.start_old(TICK, LONG)
     deployment.wait_for_ticks(old)
     new = deployment.start_new(TICK, LONG)
@@ -88,9 +100,8 @@ def test_operator_actions_survive_an_upgrade_and_a_rollback(deployment, release,
     paused_ms = wall_ms() + 1_000
     (cancelled,) = store.cancel("long")
     deployment.wait_for_ticks(new, "event", reason="paused")
-    deployment.wait_for_ticks(old, "event", event="skip" if old_obeys_pause else "success")
-    starts = cluster.facts("start", job="tick", slot=lambda slot_ms: slot_ms > paused_ms)
-    assert {start["pid"] for start in starts} == (set() if old_obeys_pause else {old.pid})
+    deployment.wait_for_ticks(old, "event", event="skip")
+    assert not cluster.facts("start", job="tick", slot=lambda slot_ms: slot_ms > paused_ms)
 
     old.terminate()
     old.wait_exit(TIMEOUT_S)
@@ -117,3 +128,63 @@ def test_run_is_handed_over_to_the_new_version_and_back(deployment):
         start = cluster.wait("start", TIMEOUT_S, pid=successor.pid)
         assert (start["slot"], start["attempt"], start["reason"]) == (first["slot"], attempt, "hand-over")
         runner = successor
+
+
+def test_each_stored_job_runs_once_across_an_upgrade_and_a_rollback(deployment):
+    cluster = deployment.cluster
+    created = []
+    started = []
+
+    @contextmanager
+    def instance(root):
+        command = [sys.executable, "-c", STORED_JOBS_PROGRAM, cluster.url]  # It imports from its working directory.
+        with subprocess.Popen(command, cwd=root, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+            yield process
+            started.extend(process.communicate(timeout=TIMEOUT_S)[0].split())
+        assert process.returncode == 0
+
+    def create_and_await(*processes):
+        jobs = [f"job-{len(created) + number}" for number in range(20)]
+        created.extend(jobs)
+        for number, job in enumerate(jobs):
+            print(job, file=processes[number % len(processes)].stdin, flush=True)
+        cluster.until(lambda: all(cluster.store.runs(job) for job in jobs), "the jobs have started", TIMEOUT_S)
+        cluster.until(lambda: not cluster.store.unfinished(jobs), "the jobs have ended", TIMEOUT_S)
+
+    with instance(PROJECT_ROOT) as new:
+        with instance(deployment.old_root) as old:
+            create_and_await(old, new)
+        create_and_await(new)
+    cluster.store.put_job("left-waiting", "note", At(cluster.store.now()))
+    with instance(deployment.old_root) as old:
+        create_and_await(old)
+    assert sorted(started) == sorted([*created, "left-waiting"])
+
+
+@pytest.mark.parametrize("release", [FIRST_RELEASE, SECOND_RELEASE])
+def test_overlooked_instance_of_an_unsupported_release_starts_no_run_twice(deployment):
+    cluster = deployment.cluster
+    held = {**LONG, "seconds": LEASE_S + 3, "every_ms": due_in(0.5)}
+    old = deployment.start_old(TICK, held)
+    start = cluster.wait("start", TIMEOUT_S, job="long")
+    new = deployment.start_new(TICK, held)  # This upgrades the store while the old instance has a run.
+    cluster.wait("event", TIMEOUT_S, job="long", event="success", pid=old.pid)
+    old.terminate()
+    old.wait_exit(TIMEOUT_S)
+    deployment.wait_for_ticks(new)
+    assert cluster.facts("start", job="long") == [start]
+    assert_started_once(cluster.facts(job="tick"))
+
+
+@pytest.mark.parametrize("release", [FIRST_RELEASE, SECOND_RELEASE])
+@pytest.mark.parametrize("backend", ["postgres"])
+def test_unsupported_release_refuses_a_new_schema_and_asks_for_an_upgrade(deployment):
+    deployment.cluster.store.ping()
+    command = [
+        sys.executable,
+        "-c",
+        "import leaselib, sys; leaselib.open_store(sys.argv[1]).ping()",
+        deployment.cluster.url,
+    ]
+    result = subprocess.run(command, cwd=deployment.old_root, capture_output=True, text=True, check=False)
+    assert "Upgrade leaselib" in result.stderr

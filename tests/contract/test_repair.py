@@ -2,6 +2,9 @@
 
 from typing import get_args
 
+import pytest
+
+from leaselib import ConfigurationError, Store
 from leaselib._model.enums import IndexName
 
 
@@ -14,7 +17,11 @@ def test_repair_changes_nothing_and_counts_the_jobs_of_its_namespace(driver):
     driver.update("removed", removed=1, expires=2)
     driver.connect("other").claim("elsewhere", driver.slot(), "token", "runner")
     before = indexes()
-    reported = []
-    assert driver.store.read_only().repair(progress=reported.append) == 3
-    assert reported[-1] == 3
+    if type(driver.store).repair is Store.repair:  # A custom store need not implement it.
+        with pytest.raises(ConfigurationError, match="does not implement repair"):
+            driver.store.repair()
+    else:
+        reported = []
+        assert driver.store.read_only().repair(progress=reported.append) == 3
+        assert reported[-1] == 3
     assert indexes() == before

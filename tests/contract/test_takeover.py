@@ -11,7 +11,9 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, Every, Scheduler, open_store
+from leaselib._util.clock import SYSTEM
 from tests.support.claims import due, win
+from tests.support.dict_store import DictStore
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.timing
@@ -30,6 +32,8 @@ def store(sut, store_name, tmp_path):
     if store_name in local_urls:
         with closing(open_store(local_urls[store_name])) as local_store:
             yield local_store
+    elif store_name == "custom":
+        yield DictStore("default", SYSTEM)
     else:
         yield sut.store
 

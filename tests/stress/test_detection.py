@@ -7,7 +7,7 @@ import pytest
 from tests.stress.checks import check_report, run_scenario
 from tests.stress.scenarios import make_scenario
 from tests.support.programs import PROJECT_ROOT
-from tests.support.releases import PREVIOUS_RELEASE, extract_release
+from tests.support.releases import SECOND_RELEASE, extract_release
 from tests.support.reverted_fixes import DEFECTS, replace_once
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(600)]
@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(600)]
     ],
 )
 def test_defect_of_the_previous_release_is_detected(workload, invariant, new_store, effort, tmp_path):
-    assert_detected(workload, invariant, new_store, effort, extract_release(PREVIOUS_RELEASE, tmp_path))
+    assert_detected(workload, invariant, new_store, effort, extract_release(SECOND_RELEASE, tmp_path))
 
 
 @pytest.mark.parametrize(

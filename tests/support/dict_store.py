@@ -1,5 +1,6 @@
 """A custom store as the manual describes it: public imports only, and `scan_jobs` in place of indexes."""
 
+import secrets
 import threading
 from collections import Counter, defaultdict
 
@@ -9,7 +10,7 @@ from leaselib.stores.protocol import ClaimSnapshot, JobRecord, JobState, Store, 
 class DictStore(Store):
     def __init__(self, namespace, clock):
         super().__init__(namespace)
-        self._connection = DictConnection(DictTable(epoch=f"{clock.wall_ms()}-{id(self):x}"), clock)
+        self._connection = DictConnection(DictTable(epoch=f"{clock.wall_ms()}-{secrets.token_hex(16)}"), clock)
 
     def _open_connection(self):
         return self._connection

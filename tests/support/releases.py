@@ -10,7 +10,9 @@ import pytest
 from tests.support.programs import PROJECT_ROOT, require_program
 
 FIRST_RELEASE = "e676e59"
-PREVIOUS_RELEASE = "a793046"
+SECOND_RELEASE = "a793046"
+PREVIOUS_RELEASE = "0cf6be3"
+"""The only release whose instances may share a store with those of the current code."""
 
 
 def extract_release(commit: str, folder: Path) -> Path:

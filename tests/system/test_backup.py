@@ -6,12 +6,14 @@ import sqlite3
 import subprocess
 import threading
 from contextlib import closing, contextmanager
+from functools import partial
 
 import pytest
 
-from leaselib import At, Scheduler
+from leaselib import At, Scheduler, open_store
 from leaselib.cli import main
 from tests.docs import pages
+from tests.support.postgres_schemas import run_released_script
 from tests.support.postgres_servers import postgres_server
 from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
@@ -34,11 +36,23 @@ def postgres_store(folder):
     with postgres_server() as server:
         server.sql("CREATE DATABASE shop")
 
-        def run(tool):
-            (command,) = [span for span in pages.code_spans(pages.read("stores.md")) if span.startswith(tool)]
-            server.run(tool, "-h", "127.0.0.1", "-p", str(server.port), "-U", "postgres", *shlex.split(command)[1:])
+        yield (
+            server.url(database="shop"),
+            partial(run_from_manual, server, "pg_dump"),
+            partial(restore_postgres, server),
+        )
 
-        yield server.url(database="shop"), lambda: run("pg_dump"), lambda: run("pg_restore")
+
+def run_from_manual(server, *tools):
+    """Run the manual's commands for these tools in order."""
+    for command in pages.code_spans(pages.read("stores.md")):
+        if command.startswith(tools):
+            tool, *arguments = shlex.split(command)
+            server.run(tool, "-h", "127.0.0.1", "-p", str(server.port), "-U", "postgres", *arguments)
+
+
+def restore_postgres(server):
+    run_from_manual(server, "psql ", "pg_restore ")
 
 
 @contextmanager
@@ -98,3 +112,17 @@ def test_completed_runs_do_not_start_again_after_a_restore(cluster_store, tmp_pa
             until(lambda: "running" not in statuses(scheduler.store), "the restored runs to end")
             assert statuses(scheduler.store) == ["failed"] * 2
     assert sorted(starts) == ["in code", "stored"]
+
+
+def test_postgres_backups_from_before_an_upgrade_are_restored():
+    with postgres_server() as server, closing(open_store(server.url(database="shop"))) as store:
+        server.sql("CREATE DATABASE shop")
+        for version in (7, 8):
+            with server.admin("shop") as admin:
+                admin.execute("DROP SCHEMA IF EXISTS leaselib CASCADE")
+                run_released_script(admin, version)
+                admin.execute("""INSERT INTO leaselib.jobs VALUES ('default', 'before', 0, NULL, 0, '{"since": 1}')""")
+            run_from_manual(server, "pg_dump")
+            store.put_job("after", "work", At(store.now()))
+            restore_postgres(server)
+            assert store.jobs() == ["before"]

@@ -1,4 +1,4 @@
-"""Streaming replication: failover, and claims that wait for a synchronous standby."""
+"""Replication: failover, claims that wait for a synchronous standby, and the manual's steps for logical replication."""
 
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -9,6 +9,8 @@ import pytest
 
 from leaselib import Every, Scheduler, StoreError
 from leaselib.stores.postgres import schema_sql
+from tests.docs import pages
+from tests.support.postgres_schemas import run_released_script
 from tests.support.postgres_servers import postgres_server
 from tests.support.sql_stores import (
     MS,
@@ -128,3 +130,42 @@ def test_cancelled_wait_for_the_standby_is_an_error(primary, standby, make_store
         with raises_transient("synchronous standby was cancelled"):
             heartbeat.result()
     assert store.heartbeat("job", slot, "t1", 30)
+
+
+@pytest.mark.parametrize("has_stopped", [False, True], ids=["prepared", "stopped"])
+@pytest.mark.parametrize(("installed", "filled_table"), [(None, "schema_version"), (7, "job_indexes"), (8, None)])
+def test_logical_replication_continues_after_the_manuals_steps(make_store, installed, filled_table, has_stopped):
+    def follow_manual(containing):
+        (statement,) = [span for span in pages.code_spans(pages.read("postgresql.md")) if containing in span]
+        subscriber.sql(statement)
+
+    def is_replicated(table):
+        query = f"SELECT t::text FROM {table} t ORDER BY 1"
+        return publisher.sql(query) == subscriber.sql(query) != []
+
+    options = {"wal_level": "logical", "wal_retrieve_retry_interval": "100"}
+    with postgres_server(options=options) as publisher, postgres_server(options=options) as subscriber:
+        for server in (publisher, subscriber):
+            server.sql("CREATE TABLE orders (id integer PRIMARY KEY)")
+            if installed:
+                with server.admin() as admin:
+                    run_released_script(admin, installed)
+        if installed:
+            subscriber.sql("TRUNCATE leaselib.schema_version")
+            publisher.sql("INSERT INTO leaselib.jobs (namespace, job, fence, kept) VALUES ('default', 'old', 0, 0)")
+        publisher.sql("CREATE PUBLICATION everything FOR ALL TABLES")
+        subscriber.sql(f"CREATE SUBSCRIPTION everything CONNECTION '{publisher.url()}' PUBLICATION everything")
+        until(lambda: not subscriber.sql("SELECT 1 FROM pg_subscription_rel WHERE srsubstate <> 'r'"))
+
+        store = make_store(publisher.url())
+        if has_stopped:
+            start_run(store, "early")
+        if filled_table:  # The upgrade from version 8 adds no table, so it needs no steps.
+            subscriber.sql(schema_sql())
+            follow_manual(f"TRUNCATE leaselib.{filled_table}")
+        start_run(store)
+        if filled_table:
+            follow_manual("REFRESH PUBLICATION")
+        publisher.sql("INSERT INTO orders VALUES (1)")
+        tables = ("orders", "leaselib.jobs", "leaselib.runs", "leaselib.job_indexes", "leaselib.schema_version")
+        until(lambda: all(map(is_replicated, tables)), "the subscriber to catch up")
