@@ -15,8 +15,7 @@ from leaselib.errors import ConfigurationError, LeaselibError, StoreError
 
 MIN_TRIES = 3
 """How often a conflicting change is tried even if the tries take longer than the timeout."""
-BACKOFF_STEP_S = 0.002
-MAX_BACKOFF_S = 0.05
+MAX_BACKOFF_MS = 1_000
 
 
 class Change(NamedTuple):
@@ -54,11 +53,11 @@ def update_jobs(
         give_up_ms = clock.SYSTEM.boot_ms() + timeout_s(timeout) * 1000
         tries = 0
         while remaining:
-            if tries > 1:  # Spread out the clients that compete for a job.
-                clock.sleep(randomness.SYSTEM.uniform(0, min(tries * BACKOFF_STEP_S, MAX_BACKOFF_S)))
+            started_ms = clock.SYSTEM.boot_ms()
             outcomes = _try_once(store, remaining, timeout, connection)
             tries += 1
-            has_time = clock.SYSTEM.boot_ms() < give_up_ms
+            now_ms = clock.SYSTEM.boot_ms()
+            has_time = now_ms < give_up_ms
             for name, outcome in outcomes.items():
                 if outcome is None and (has_time or tries < MIN_TRIES):
                     continue
@@ -66,7 +65,15 @@ def update_jobs(
                     continue
                 results[name] = _keeps_changing(name, timeout) if outcome is None else outcome
                 del remaining[name]
+            if remaining and tries > 1:
+                _back_off(tries, now_ms - started_ms, give_up_ms - now_ms)
     return results
+
+
+def _back_off(tries: int, try_ms: int, left_ms: float) -> None:
+    """Spread out the clients that compete for a job. Those that are close to their timeout get their turn first."""
+    limit_ms = min(max(1, try_ms) * 2**tries, left_ms / 10, MAX_BACKOFF_MS)
+    clock.sleep(randomness.SYSTEM.uniform(0, max(0, limit_ms) / 1000))
 
 
 def _try_once(store: Storage, plans: Mapping[str, Plan], timeout: float, connection: Any) -> dict[str, Result | None]:
