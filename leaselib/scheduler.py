@@ -846,7 +846,6 @@ class Scheduler:
     def _use_launcher(self, launcher: Launcher | None) -> None:
         """Run jobs through another launcher, such as a simulation's. None restores the default."""
         self._launcher = launcher or self._process
-        self._launcher.store._local_jobs.attach(self)
 
 
 def _is_same_store(first: Store, second: Store) -> bool:

@@ -70,6 +70,7 @@ class Simulation(Triggers):
         )
         self.events: list[Event] = []
         self.store: MemoryStore = self._cluster.store
+        self.store._local_jobs.attach(scheduler)
 
     def __enter__(self) -> Simulation:
         if self._scheduler.runner is not None:
