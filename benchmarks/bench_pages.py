@@ -1,21 +1,24 @@
-"""Compare the cost of dashboard pages, metrics and the overdue scan with few and with many waiting jobs.
+"""Compare the cost of dashboard pages, commands, calls on one job and monitoring with few and many waiting jobs.
 
     python benchmarks/bench_pages.py [--small 10000] [--large 1000000] [sqlite] [redis] [postgres]
 
 Four handlers share the jobs: two whose jobs are due tomorrow, one that is an hour behind, and one that is behind and
-paused. Measurements alternate between the two stores, so that both see the same machine load.
+paused. Measurements alternate between the two stores, so that both see the same machine load. Commands run in this
+process, so that Python's start does not hide their cost. The script fails if any cost more than doubles.
 """
 
 from __future__ import annotations
 
 import argparse
+import io
 import statistics
 import sys
 import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, redirect_stdout
 from datetime import timedelta
 from functools import partial
+from itertools import islice
 from wsgiref.util import setup_testing_defaults
 
 from common import store_url, versions
@@ -28,6 +31,7 @@ from leaselib._model.requests import PutEntry, UpdateJobMetadata
 from leaselib._monitoring.overdue import find_overdue
 from leaselib._operations.put_planning import plan_put
 from leaselib._util.clock import to_ms
+from leaselib.cli import main as run_cli
 from leaselib.dashboard import dashboard
 from leaselib.integrations._store_metrics import read_samples
 
@@ -42,7 +46,39 @@ PAGES = (
     "/upcoming?handler=behind",
     "/failures",
     "/job?name=remind:7",
+    "/instances",
+    "/audit",
 )
+COMMANDS = (
+    "status",
+    "status --failed",
+    "status --overdue",
+    "status --code",
+    "status --handler remind",
+    "status --handler unknown",
+    "status --prefix remind:1",
+    "status remind:7",
+    "handlers",
+    "upcoming",
+    "failures",
+    "instances",
+    "audit",
+    "runs remind:7",
+    "pause remind:8; resume remind:8",
+    "pause --prefix remind:one; resume --prefix remind:one",
+    "pause --handler digest; resume --handler digest",
+    "reschedule remind:9 --at 26h",
+    "rerun --failed",
+)
+CALLS: dict[str, Callable[[Store], object]] = {
+    "get_job": lambda store: store.get_job("remind:7"),
+    "put_job, delete_job": lambda store: (store.put_job("new", "remind", At(store.now())), store.delete_job("new")),
+    "pause, resume": lambda store: (store.pause("remind:8"), store.resume("remind:8")),
+    "reschedule": lambda store: store.reschedule("remind:9", "27h"),
+    "first of find_jobs(handler=)": lambda store: list(islice(store.find_jobs(handler="remind"), 10)),
+    "first of find_jobs(prefix=)": lambda store: list(islice(store.find_jobs(prefix="remind:1"), 10)),
+}
+MAX_RATIO = 2
 BATCH = 1_000
 SAMPLES = 9
 
@@ -64,6 +100,7 @@ def fill(store: Store, count: int) -> None:
     report = report._replace(handlers=tuple(DUE_IN_HOURS), interval_ms=3_600_000)
     store.send_request(PutEntry(EntryKind.INSTANCES, report.entry_name, report.encode()))
     store.pause(handler="paused")
+    store.put_job("remind:one", "remind", At(now + timedelta(days=1)))
 
 
 def load_page(url: str, store: Store) -> None:
@@ -76,13 +113,21 @@ def load_page(url: str, store: Store) -> None:
     assert statuses == ["200 OK"], statuses
 
 
+def run_commands(script: str, urls: dict[Store, str], store: Store) -> None:
+    for command in script.split(";"):
+        with redirect_stdout(io.StringIO()):
+            assert run_cli(command.split(), default_url=urls[store]) == 0, command
+
+
 def time_ms(operation: Callable[[Store], object], store: Store) -> float:
     started_s = time.perf_counter()
     operation(store)
     return (time.perf_counter() - started_s) * 1000
 
 
-def compare(kind: str, small: int, large: int) -> None:
+def compare(kind: str, small: int, large: int) -> list[str]:
+    """Print the costs, and return the operations whose cost has grown too much."""
+    too_slow = []
     operations: dict[str, Callable[[Store], object]] = {url: partial(load_page, url) for url in PAGES}
     operations["metrics"] = lambda store: list(read_samples(store, 10))
     operations["overdue scan"] = lambda store: list(find_overdue(store, lambda: True))
@@ -93,12 +138,17 @@ def compare(kind: str, small: int, large: int) -> None:
         closing(open_store(large_url)) as large_store,
     ):
         print(versions({kind: small_url}), flush=True)
+        urls = {small_store: small_url, large_store: large_url}
+        operations |= {f"leaselib {script}": partial(run_commands, script, urls) for script in COMMANDS} | CALLS
         fill(small_store, small)
         fill(large_store, large)
         for name, operation in operations.items():
             samples = [(time_ms(operation, small_store), time_ms(operation, large_store)) for _ in range(SAMPLES)]
             few_ms, many_ms = map(statistics.median, zip(*samples, strict=True))
-            print(f"{name:26} {few_ms:7.1f} ms {many_ms:7.1f} ms  x{many_ms / few_ms:.2f}", flush=True)
+            print(f"{name:62} {few_ms:7.1f} ms {many_ms:7.1f} ms  x{many_ms / few_ms:.2f}", flush=True)
+            if many_ms > MAX_RATIO * few_ms:
+                too_slow.append(f"{name} on {kind}")
+    return too_slow
 
 
 def main() -> None:
@@ -107,8 +157,8 @@ def main() -> None:
     parser.add_argument("--small", type=int, default=10_000)
     parser.add_argument("--large", type=int, default=1_000_000)
     options = parser.parse_args()
-    for kind in options.stores:
-        compare(kind, options.small, options.large)
+    if too_slow := [name for kind in options.stores for name in compare(kind, options.small, options.large)]:
+        sys.exit(f"These cost more than {MAX_RATIO} times as much: {', '.join(too_slow)}.")
 
 
 if __name__ == "__main__":

@@ -18,6 +18,7 @@ MAX_LINE_LENGTH = 16 * 1024 * 1024
 MAX_REPORTED_LINES = 10
 _PADDING = " \t\r\n\0\x1a\N{NO-BREAK SPACE}\N{ZERO WIDTH NO-BREAK SPACE}"
 """What editors and `cat` leave around a line, including byte order marks and the end-of-file mark of DOS."""
+_COMMENTS = ("#", "//", "```")
 _COMPRESSED = {
     b"\x1f\x8b": "gzip",
     b"PK\x03\x04": "zip",
@@ -118,14 +119,16 @@ def _check_text(text: str) -> str:
 
 
 def _numbered_lines(source: io.BufferedReader) -> Iterator[tuple[int, str]]:
-    """Yield the lines that are not blank. Invalid UTF-8 becomes surrogates, so that it is reported with its line."""
+    """Yield the lines that have content. Invalid UTF-8 becomes surrogates, so that it is reported with its line."""
     text = io.TextIOWrapper(source, _detect_encoding(source.peek(4)), errors="surrogateescape")
     number = 0
     try:
         while line := text.readline(MAX_LINE_LENGTH + 1):
             number += 1
-            if len(line) > MAX_LINE_LENGTH or (line := line.strip(_PADDING)):
+            if len(line) > MAX_LINE_LENGTH:
                 yield number, line
+            elif (content := line.strip(_PADDING)) and not content.startswith(_COMMENTS):
+                yield number, content
     except UnicodeError:
         raise InvalidExportError(
             f"Line {number + 1} or a later one is not valid {text.encoding.upper()}. Save the file as UTF-8."

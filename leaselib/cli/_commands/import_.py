@@ -46,9 +46,9 @@ def run(args: argparse.Namespace) -> ExitCode:
             with Progress() as progress:
                 export = stack.enter_context(read_export(source, lambda done: progress.show(f"Checked {done:,} jobs")))
         except InvalidExportError as error:
-            for problem in error.problems:
-                print_error(problem)
-            raise ConfigurationError("Nothing was imported.") from None
+            for message in ("The file is invalid, so nothing was imported.", *error.problems):
+                print_error(message)
+            return ExitCode.USAGE
         total = export.item_count
         result = ImportResult()
         if not args.dry_run:

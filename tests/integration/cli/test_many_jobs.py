@@ -202,7 +202,7 @@ def test_bad_file_creates_no_store(cli, url, tmp_path):
     path.write_text(cli("export", url).out.replace('"report:b"', "report:b"))
     result = cli("import", f"sqlite:///{tmp_path}/new.db", str(path))
     assert result.code == 2
-    assert re.fullmatch(r"leaselib: Line 7: Invalid JSON.*\nleaselib: Nothing was imported.\n", result.err)
+    assert re.fullmatch(r"leaselib: .* nothing was imported.\nleaselib: Line 7: Invalid JSON.*\n", result.err)
     assert not (tmp_path / "new.db").exists()
     assert "Cannot read" in cli("import", url, str(tmp_path / "missing")).err
 

@@ -116,7 +116,7 @@ def test_damaged_file_is_refused_or_has_its_job(position, removed, inserted, enc
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
-@pytest.mark.parametrize("ending", ["\n", "\r\n", "\r", " \t\n\n"])
+@pytest.mark.parametrize("ending", ["\n", "\r\n", "\r", " \t\n\n# A comment\n"])
 def test_file_means_the_same_however_it_is_saved(encoding, ending):
     assert read(FILE.replace("\n", ending).rstrip().encode(encoding)) == read(FILE.encode())
 
