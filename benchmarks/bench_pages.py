@@ -15,7 +15,7 @@ import statistics
 import sys
 import time
 from collections.abc import Callable
-from contextlib import closing, redirect_stdout
+from contextlib import closing, redirect_stderr, redirect_stdout
 from datetime import timedelta
 from functools import partial
 from itertools import islice
@@ -115,7 +115,7 @@ def load_page(url: str, store: Store) -> None:
 
 def run_commands(script: str, urls: dict[Store, str], store: Store) -> None:
     for command in script.split(";"):
-        with redirect_stdout(io.StringIO()):
+        with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):
             assert run_cli(command.split(), default_url=urls[store]) == 0, command
 
 
