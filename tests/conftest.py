@@ -9,6 +9,7 @@ from hypothesis import HealthCheck, settings
 pytest.register_assert_rewrite("tests.support")
 
 from tests.support import store_registry  # noqa: E402
+from tests.support.deliberate_bug import install_deliberate_bug  # noqa: E402
 
 pytest_plugins = [
     "tests.support.leak_check",
@@ -45,6 +46,7 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     store_registry.chosen_stores(config.getoption("--stores"))  # Report an unknown name once, not once per file.
     restore_default_signals()
+    install_deliberate_bug()
 
 
 def restore_default_signals():

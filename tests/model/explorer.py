@@ -104,6 +104,8 @@ class Walk:
 
     def report(self) -> Report:
         """Run the walk and check all decisions against the invariants."""
+        if self.seed % 4 == 1:
+            self._build_history()
         if self._is_stored:
             self._put_job()
             self._request_run()
@@ -115,6 +117,29 @@ class Walk:
             )[0]
             action()
         return check(self.store.entries)
+
+    def _build_history(self) -> None:
+        """Begin with ended runs that are old enough to be trimmed. Random requests rarely leave several of those."""
+        for number in range(4):
+            self._now_ms += GAP_MS
+            request = ClaimRequest(
+                job=JOB,
+                slot_ms=self._now_ms,
+                token=f"old{number}",
+                runner="r0",
+                lease_ms=LEASES_MS[0],
+                max_attempts=1,
+                overlap="skip",
+                max_late_ms=0,
+                keep_ms=0,
+                history_size=100,
+                reason="scheduled",
+                takeover_of=None,
+            )
+            self.store.claim(request, self._now_ms)
+            status: Literal["success", "failed"] = self.rng.choice(("success", "success", "failed"))
+            self.store.finish(JOB, self._now_ms, request.token, status, None, self._now_ms)
+        self._now_ms += 15 * GAP_MS
 
     def _send_claim(self) -> None:
         rng = self.rng
@@ -138,7 +163,7 @@ class Walk:
             overlap=overlap,
             max_late_ms=max_late_ms,
             keep_ms=max(max_late_ms, rng.choice((0, 0, 60_000))),
-            history_size=rng.choice((0, 1, 100)),
+            history_size=rng.choice((0, 1, 2, 100)),
             reason=rng.choice(("scheduled", "scheduled", "catch-up")),
             takeover_of=takeover_of,
             local=self._local(slot_ms),

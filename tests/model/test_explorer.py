@@ -1,14 +1,11 @@
-"""The lease rules satisfy the invariants on random walks, and the invariants detect injected bugs."""
+"""The lease rules satisfy the invariants on random walks."""
 
 from __future__ import annotations
 
 from collections import Counter
 
-import pytest
-
 from leaselib._model.records import ClaimResponse
 from tests.model.explorer import Walk
-from tests.model.wrong_rules import MUTANTS, Mutant
 
 WALKS = 1_500
 
@@ -47,14 +44,3 @@ def test_walks_reach_every_outcome() -> None:
     expected += ["paused", "rescheduled", "expire True", "expire False"]
     expected += [f"{op} {response}" for op in ("heartbeat", "finish", "release", "purge") for response in (True, False)]
     assert [name for name in expected if reached[name] < 10] == []
-
-
-@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
-def test_injected_bug_violates_its_invariant(mutant: Mutant) -> None:
-    for seed in range(mutant.walks):
-        with pytest.MonkeyPatch.context() as patch:
-            mutant.patch(patch)
-            caught = Walk(seed).report().ids() & mutant.caught_by
-        if caught and not Walk(seed).report().violations:  # The same walk must pass without the bug.
-            return
-    pytest.fail(f"{mutant.walks} walks with {mutant.name} broke none of {sorted(mutant.caught_by)}")

@@ -14,6 +14,7 @@ from itertools import pairwise
 
 from tests.stress.scenarios import HEARTBEAT_S, LEASE_S, make_scenario
 from tests.support import virtual_threads
+from tests.support.deliberate_bug import install_deliberate_bug
 from tests.support.virtual_stores import REAL_TIMEOUT_S, SharedStore
 from tests.support.virtual_threads import KERNEL
 
@@ -172,6 +173,7 @@ def _periods_without_lease(run):
 
 def main(workload, seed, *store_arguments):
     virtual_threads.install(seed)
+    install_deliberate_bug()
     cluster = Cluster(make_scenario(workload, seed), *store_arguments)
     print(json.dumps(cluster.run()))
 

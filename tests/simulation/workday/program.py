@@ -20,6 +20,7 @@ from random import Random
 
 from tests.simulation.workday.plan import CODE, HEARTBEAT_MS, LEASE_MS, make_plan
 from tests.support import virtual_threads
+from tests.support.deliberate_bug import install_deliberate_bug
 from tests.support.virtual_stores import REAL_TIMEOUT_S, SharedStore
 from tests.support.virtual_threads import KERNEL, START_S
 
@@ -385,6 +386,7 @@ def run_day(plan, store_arguments):
 
 def main(seed, action_indexes, *store_arguments):
     virtual_threads.install(seed)
+    install_deliberate_bug()
     KERNEL.delay_probability = 0  # The network's delays are enough, and switching threads is slow.
     journal = run_day(make_plan(int(seed)).keeping(json.loads(action_indexes)), store_arguments)
     print(json.dumps(journal))

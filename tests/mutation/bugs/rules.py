@@ -1,10 +1,10 @@
-"""Deliberate bugs in the lease rules, used to prove that the invariant checks detect them."""
+"""Deliberate bugs in the lease rules."""
 
 from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -12,32 +12,11 @@ import pytest
 from leaselib._model import rules
 from leaselib._model.records import Record
 from leaselib._model.rules import claims, jobs, limits, runs
+from tests.mutation.detectors import Simulated, Walks
+from tests.mutation.plans import has_cancelled_long_runs, has_fault, has_local_times, has_restarts
+from tests.mutation.table import bug, wrapper
 
 RULE_MODULES = (rules, claims, jobs, limits, runs)
-Patch = Callable[[pytest.MonkeyPatch], None]
-
-
-@dataclass(frozen=True)
-class Mutant:
-    """A bug that one of the `caught_by` invariants must detect within `walks` random walks."""
-
-    name: str
-    caught_by: frozenset[str]
-    patch: Patch
-    walks: int = 400
-
-
-MUTANTS: list[Mutant] = []
-
-
-def mutant(*caught_by: str, walks: int = 400) -> Callable[[Patch], Patch]:
-    """Register a function that injects a bug."""
-
-    def add(patch: Patch) -> Patch:
-        MUTANTS.append(Mutant(patch.__name__, frozenset(caught_by), patch, walks))
-        return patch
-
-    return add
 
 
 def _replace(patch: pytest.MonkeyPatch, name: str, value: object) -> None:
@@ -59,7 +38,7 @@ def _any_token(run: Record | None, token: str) -> str:
     return token if run is None else run.token
 
 
-@mutant("S14")
+@bug(Walks("S14"))
 def no_same_token_rule(patch: pytest.MonkeyPatch) -> None:
     """Treat a resent claim like another instance's claim."""
     _wrap(
@@ -69,9 +48,8 @@ def no_same_token_rule(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@mutant("S5")
+@bug(Walks("S5"))
 def won_again_after_a_release(patch: pytest.MonkeyPatch) -> None:
-
     def existing(original: Any, snapshot: Any, run: Record, request: Any, *rest: Any) -> Any:
         if run.token == request.token:
             run = run._replace(released=False)
@@ -80,24 +58,23 @@ def won_again_after_a_release(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "decide_existing_run", existing)
 
 
-@mutant("S1")
+@bug(Walks("S1"))
 def no_overlap_check(patch: pytest.MonkeyPatch) -> None:
     _replace(patch, "find_live_run", lambda running, now_ms: None)
 
 
-@mutant("S1")
+@bug(Walks("S1"))
 def overlap_forgets_runs_near_their_lease_end(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "find_live_run", lambda original, running, now_ms: original(running, now_ms + 1000))
 
 
-@mutant("S1")
+@bug(Walks("S1"))
 def dead_runs_are_left_running(patch: pytest.MonkeyPatch) -> None:
     _replace(patch, "supersedes", lambda *_: False)
 
 
-@mutant("S3")
+@bug(Walks("S3"))
 def takeover_while_the_lease_is_live(patch: pytest.MonkeyPatch) -> None:
-
     def existing(original: Any, snapshot: Any, run: Record, request: Any, now_ms: int) -> Any:
         if request.takeover_of == run.attempt and run.token != request.token:
             run = run._replace(lease_end_ms=min(run.lease_end_ms, now_ms))
@@ -106,19 +83,19 @@ def takeover_while_the_lease_is_live(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "decide_existing_run", existing)
 
 
-@mutant("S7", walks=2_000)
+@bug(Walks("S7", walks=2_000))
 def no_superseded(patch: pytest.MonkeyPatch) -> None:
     """Allow slots to start out of order."""
     _replace(patch, "newer_run_started", lambda *_: False)
 
 
-@mutant("S8", walks=2_000)
+@bug(Walks("S8", walks=2_000))
 def dead_runs_are_left_running_and_may_be_taken_over(patch: pytest.MonkeyPatch) -> None:
     _replace(patch, "supersedes", lambda *_: False)
     _replace(patch, "newer_run_started", lambda *_: False)
 
 
-@mutant("S10")
+@bug(Walks("S10"))
 def no_max_attempts(patch: pytest.MonkeyPatch) -> None:
     _wrap(
         patch,
@@ -129,7 +106,7 @@ def no_max_attempts(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@mutant("S10")
+@bug(Walks("S10"))
 def one_attempt_too_many(patch: pytest.MonkeyPatch) -> None:
     _wrap(
         patch,
@@ -140,9 +117,8 @@ def one_attempt_too_many(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@mutant("S10", walks=2_000)
+@bug(Walks("S10", walks=2_000))
 def a_release_counts_twice(patch: pytest.MonkeyPatch) -> None:
-
     def release(original: Any, run: Record | None, *rest: Any) -> Any:
         accepted, record = original(run, *rest)
         return accepted, None if record is None else record._replace(handovers=record.handovers + 1)
@@ -150,37 +126,36 @@ def a_release_counts_twice(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "release", release)
 
 
-@mutant("S9", walks=2_000)
+@bug(Walks("S9", walks=2_000))
 def no_floor(patch: pytest.MonkeyPatch) -> None:
     """Ignore the trim watermark."""
     _replace(patch, "may_have_run", lambda *_: False)
 
 
-@mutant("S9", walks=2_000)
+@bug(Walks("S9", walks=2_000))
 def purge_forgets_its_floor(patch: pytest.MonkeyPatch) -> None:
     _replace(patch, "purge", lambda job, *_: job._replace(ended=0))
 
 
-@mutant("S11")
+@bug(Walks("S11"))
 def no_lateness(patch: pytest.MonkeyPatch) -> None:
     """Accept claims however late they are."""
     _replace(patch, "LATE_TOLERANCE_MS", 10**9)
 
 
-@mutant("S11", walks=2_000)
+@bug(Walks("S11", walks=2_000))
 def a_millisecond_too_late(patch: pytest.MonkeyPatch) -> None:
     _replace(patch, "LATE_TOLERANCE_MS", rules.LATE_TOLERANCE_MS + 1)
 
 
-@mutant("S12")
+@bug(Walks("S12"))
 def no_early(patch: pytest.MonkeyPatch) -> None:
     """Accept claims for slots that are not due."""
     _replace(patch, "EARLY_MS", 10**9)
 
 
-@mutant("S13")
+@bug(Walks("S13"))
 def live_runs_are_interrupted(patch: pytest.MonkeyPatch) -> None:
-
     _wrap(
         patch,
         "supersedes",
@@ -188,7 +163,7 @@ def live_runs_are_interrupted(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@mutant("S13")
+@bug(Walks("S13"))
 def interrupted_with_an_attempt_left(patch: pytest.MonkeyPatch) -> None:
     _wrap(
         patch,
@@ -199,7 +174,7 @@ def interrupted_with_an_attempt_left(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@mutant("S20")
+@bug(Walks("S20"))
 def fence_is_the_clock(patch: pytest.MonkeyPatch) -> None:
     _wrap(
         patch,
@@ -208,18 +183,17 @@ def fence_is_the_clock(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@mutant("S20", walks=2_000)
+@bug(Walks("S20", walks=2_000))
 def purge_forgets_the_fence(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "purge", lambda original, *args: original(*args) and original(*args)._replace(fence=0))
 
 
-@mutant("S21")
+@bug(Walks("S21"))
 def checkpoint_is_lost_at_a_takeover(patch: pytest.MonkeyPatch) -> None:
-
     _wrap(patch, "start_attempt", lambda original, *arguments: original(*arguments)._replace(checkpoint=None))
 
 
-@mutant("S2")
+@bug(Walks("S2"))
 def attempts_are_not_numbered_on(patch: pytest.MonkeyPatch) -> None:
     """Reuse the attempt number after a hand-over."""
 
@@ -231,7 +205,7 @@ def attempts_are_not_numbered_on(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "start_attempt", start)
 
 
-@mutant("S28")
+@bug(Walks("S28"))
 def response_belongs_to_another_claim(patch: pytest.MonkeyPatch) -> None:
     """Respond with the runner's token instead of the claimant's."""
 
@@ -245,13 +219,13 @@ def response_belongs_to_another_claim(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "decide_claim", claim)
 
 
-@mutant("S22")
+@bug(Walks("S22"))
 def trims_too_young(patch: pytest.MonkeyPatch) -> None:
     """Trim runs that a late claim can still request."""
     _replace(patch, "trim_before_ms", lambda request, now_ms: now_ms)
 
 
-@mutant("S22", walks=2_000)
+@bug(Walks("S22", walks=2_000))
 def trims_one_too_many(patch: pytest.MonkeyPatch) -> None:
     _wrap(
         patch,
@@ -260,24 +234,23 @@ def trims_one_too_many(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@mutant("S4")
+@bug(Walks("S4"))
 def heartbeat_ignores_the_token(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "heartbeat", lambda original, run, token, *rest: original(run, _any_token(run, token), *rest))
 
 
-@mutant("S5", "S4")
+@bug(Walks("S5", "S4"))
 def heartbeat_ignores_the_release(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "heartbeat", lambda original, run, *rest: original(run and run._replace(released=False), *rest))
 
 
-@mutant("S6")
+@bug(Walks("S6"))
 def heartbeat_revives_an_ended_run(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "heartbeat", lambda original, run, *rest: original(run and run._replace(status="running"), *rest))
 
 
-@mutant("S21")
+@bug(Walks("S21"))
 def heartbeat_drops_the_checkpoint(patch: pytest.MonkeyPatch) -> None:
-
     def heartbeat(original: Any, run: Any, token: str, lease_ms: int, checkpoint: str | None, now_ms: int) -> Any:
         record = original(run, token, lease_ms, checkpoint, now_ms)
         return record and record._replace(checkpoint=checkpoint)
@@ -285,35 +258,34 @@ def heartbeat_drops_the_checkpoint(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "heartbeat", heartbeat)
 
 
-@mutant("S4")
+@bug(Walks("S4"))
 def finish_ignores_the_token(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "finish", lambda original, run, token, *rest: original(run, _any_token(run, token), *rest))
 
 
-@mutant("S4")
+@bug(Walks("S4"))
 def finish_ignores_the_release(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "finish", lambda original, run, *rest: original(run and run._replace(released=False), *rest))
 
 
-@mutant("S6")
+@bug(Walks("S6"))
 def the_last_finish_counts(patch: pytest.MonkeyPatch) -> None:
     """Let a second finish overwrite the outcome."""
     _wrap(patch, "finish", lambda original, run, *rest: original(run and run._replace(status="running"), *rest))
 
 
-@mutant("S4")
+@bug(Walks("S4"))
 def release_ignores_the_token(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "release", lambda original, run, token, *rest: original(run, _any_token(run, token), *rest))
 
 
-@mutant("S4")
+@bug(Walks("S4"))
 def a_repeated_release_counts_again(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "release", lambda original, run, *rest: original(run and run._replace(released=False), *rest))
 
 
-@mutant("S24")
+@bug(Walks("S24"))
 def a_heartbeat_is_written_to_another_job(patch: pytest.MonkeyPatch) -> None:
-
     def heartbeat(original: Any, *arguments: Any) -> Any:
         record = original(*arguments)
         return record and record._replace(job=record.job + "*")
@@ -321,7 +293,7 @@ def a_heartbeat_is_written_to_another_job(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "heartbeat", heartbeat)
 
 
-@mutant("S36")
+@bug(Walks("S36"))
 def version_is_not_checked(patch: pytest.MonkeyPatch) -> None:
     _wrap(
         patch,
@@ -332,16 +304,15 @@ def version_is_not_checked(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@mutant("S36")
+@bug(Walks("S36"))
 def takeover_replaces_the_input(patch: pytest.MonkeyPatch) -> None:
-
     def start(original: Any, snapshot: Any, request: Any, now_ms: int) -> Any:
         return original(snapshot, request, now_ms)._replace(run_input=request.run_input)
 
     _wrap(patch, "start_attempt", start)
 
 
-@mutant("S35", walks=2_000)
+@bug(Walks("S35", walks=2_000))
 def run_request_is_not_consumed(patch: pytest.MonkeyPatch) -> None:
     _wrap(
         patch,
@@ -350,7 +321,7 @@ def run_request_is_not_consumed(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@mutant("S37", walks=2_000)
+@bug(Walks("S37", walks=2_000))
 def manual_run_supersedes_a_dead_run(patch: pytest.MonkeyPatch) -> None:
     _wrap(
         patch,
@@ -359,7 +330,7 @@ def manual_run_supersedes_a_dead_run(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@mutant("S39", walks=2_000)
+@bug(Walks("S39", walks=2_000))
 def one_off_supersedes_a_dead_run(patch: pytest.MonkeyPatch) -> None:
     _wrap(
         patch,
@@ -368,16 +339,71 @@ def one_off_supersedes_a_dead_run(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@mutant("S38")
+@bug(Walks("S38"))
 def one_off_does_not_wait(patch: pytest.MonkeyPatch) -> None:
     _replace(patch, "must_wait", lambda *_: False)
 
 
-@mutant("S22", walks=2_000)
+@bug(Walks("S22", walks=2_000))
 def successes_evict_failures(patch: pytest.MonkeyPatch) -> None:
     _replace(patch, "kept_failures", lambda *_: [])
 
 
-@mutant("S22", walks=2_000)
+@bug(Walks("S22", walks=2_000))
 def job_expires_with_an_unfinished_run(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "has_expired", lambda original, job, unfinished, now_ms: original(job, (), now_ms))
+
+
+@wrapper("_model.rules.claims:find_live_run", Simulated("S1"))
+def overlap_is_not_checked(original, *args):
+    return None
+
+
+@wrapper("_model.rules:decide_claim", Simulated("L1"))
+def live_run_is_reported_as_finished(original, *args):
+    decision = original(*args)
+    if decision.response.outcome != "running":
+        return decision
+    return decision._replace(response=replace(decision.response, outcome="finished"))
+
+
+@wrapper("_model.rules.claims:repeats_local_time", Simulated("S30", has_local_times))
+def local_time_is_not_checked(original, *args):
+    return False
+
+
+@wrapper("_model.rules.claims:record_skip", Simulated("S31", has_restarts))
+def refused_slots_are_forgotten(original, job, *args, **kwargs):
+    return job
+
+
+@wrapper("_model.rules.claims:may_have_run", Simulated("L16", has_fault("store-step")))
+def future_trim_watermark_blocks_the_job(original, job, slot_ms, now_ms):
+    return job.floor_ms is not None and slot_ms <= job.floor_ms
+
+
+@wrapper("_model.rules.runs:end_run", Simulated("S27"))
+def end_time_is_not_stored(original, *args, **kwargs):
+    return original(*args, **kwargs)._replace(ended_ms=None)
+
+
+@wrapper("_model.rules.claims:blocked_by_operator", Simulated("S32", has_fault("pause")))
+def pause_is_ignored(original, *args):
+    outcome = original(*args)
+    return None if outcome == "paused" else outcome
+
+
+@wrapper("_model.rules.claims:blocked_by_operator", Simulated("S33", has_fault("reschedule")))
+def schedule_override_is_ignored(original, *args):
+    outcome = original(*args)
+    return None if outcome == "rescheduled" else outcome
+
+
+@wrapper("_model.rules.claims:blocked_by_operator", Simulated("L1", has_fault("pause")))
+def pause_never_ends(original, job, *args):
+    return "paused" if "paused" in job.metadata else original(job, *args)
+
+
+@wrapper("_model.rules.claims:decide_existing_run", Simulated("S34", has_cancelled_long_runs))
+def cancelled_run_is_taken_over(original, snapshot, run, *args):
+    return original(snapshot, run._replace(error=None), *args)

@@ -1,0 +1,35 @@
+"""Deliberate bugs in the threads and in the handling of processes and file locks."""
+
+import time
+
+from tests.mutation import process_scenarios
+from tests.mutation.detectors import Scenario, Stress
+from tests.mutation.table import bug, edit, wrapper
+from tests.support.cluster import SLACK_S
+
+edit(
+    "worker_exits_despite_a_wake_up",
+    "_runtime.worker_pool:WorkerPool._wait_for_task",
+    "self._idle_workers -= 1\n",
+    "self._idle_workers -= 1\n            if timed_out: return False\n",
+    Stress("L1", "idle"),
+    Stress("L1", "short-timeouts"),
+)
+
+
+@wrapper("_runtime.engine:Engine.stop", Scenario("L7", process_scenarios.stop_one_instance))
+def stop_is_slow(original, engine, *args):
+    if not engine.stopping:
+        time.sleep(SLACK_S + 3)
+    return original(engine, *args)
+
+
+@wrapper("_runtime.launcher:ProcessLauncher._runner_name", Scenario("S26", process_scenarios.stop_two_instances))
+def processes_share_a_runner_name(original, launcher):
+    return "host"
+
+
+@bug(Scenario("L13", process_scenarios.wait_for_file_lock))
+def locked_file_is_retried_slowly(patch):
+    patch.setattr("leaselib.stores.sqlite._locking.MIN_RETRY_DELAY_S", 2)
+    patch.setattr("leaselib.stores.sqlite._locking.MAX_RETRY_DELAY_S", 4)

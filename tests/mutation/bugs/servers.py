@@ -1,0 +1,87 @@
+"""Deliberate bugs in the Lua and SQL code, which mutmut cannot mutate."""
+
+from tests.mutation.detectors import FailingTest, SimulatedOnStore, Stress
+from tests.mutation.table import bug, edit, edit_source
+
+edit(
+    "lua_heartbeat_ignores_the_token",
+    "lua",
+    "run.token ~= token or not is_held(run)",
+    "not is_held(run)",
+    FailingTest("contract/test_heartbeat_finish_release.py", "redis"),
+)
+edit(
+    "lua_takes_over_a_live_lease",
+    "lua",
+    "if is_live(run) then return 'running', run end",
+    "",
+    FailingTest("contract/test_claim.py", "redis"),
+)
+edit(
+    "lua_allows_one_attempt_too_many",
+    "lua",
+    ">= request.max_attempts",
+    "> request.max_attempts",
+    FailingTest("contract/test_attempts.py", "redis"),
+)
+edit(
+    "lua_ignores_overlaps",
+    "lua",
+    "find_blocking_run(snapshot.running, request)",
+    "nil",
+    FailingTest("contract/test_overlap.py", "redis"),
+)
+edit(
+    "lua_ignores_the_version_of_a_stored_job",
+    "lua",
+    "if request.version ~= metadata.version then return 'rescheduled' end",
+    "",
+    FailingTest("contract/test_job_record.py", "redis"),
+)
+edit(
+    "sql_renews_and_finishes_a_released_run",
+    "sql",
+    "r.token = p_token AND r.status = 'running' AND NOT r.released",
+    "r.token = p_token AND r.status = 'running'",
+    FailingTest("contract/test_heartbeat_finish_release.py", "postgres"),
+)
+edit(
+    "sql_ignores_the_token",
+    "sql",
+    "r.token = p_token",
+    "true",
+    FailingTest("contract/test_heartbeat_finish_release.py", "postgres"),
+)
+edit(
+    "sql_counts_hand_overs_as_attempts",
+    "sql",
+    "run.attempt - run.handovers >=",
+    "run.attempt >=",
+    FailingTest("contract/test_attempts.py", "postgres"),
+)
+edit(
+    "sql_ignores_the_version",
+    "sql",
+    "WHEN request.version IS DISTINCT FROM p_metadata ->> 'version' THEN 'rescheduled'",
+    "",
+    FailingTest("contract/test_job_record.py", "postgres"),
+)
+edit(
+    "sql_accepts_late_claims",
+    "sql",
+    "c_late_tolerance_ms THEN 'late'",
+    "c_late_tolerance_ms THEN 'start_run'",
+    FailingTest("contract/test_slot_window.py", "postgres"),
+)
+
+
+@bug(Stress("L2", "restarts", "redis"), SimulatedOnStore("L2", "redis"))
+def lua_lease_index_is_incomplete(patch):
+    """Index a run only when it is released."""
+    edit_source(patch, "lua", "if run.status == 'running' then index_run(runs_key, field, run) end", "")
+    edit_source(
+        patch,
+        "lua",
+        "  index_run(runs_key, field, run)\n",
+        "  if run.released then index_run(runs_key, field, run) end\n",
+    )
