@@ -13,6 +13,7 @@ from tests.support.deliberate_bug import install_deliberate_bug  # noqa: E402
 
 pytest_plugins = [
     "tests.support.leak_check",
+    "tests.support.missing_servers",
     "tests.support.skip_summary",
     "tests.support.store_registry",
     "tests.support.virtual_programs",

@@ -1,5 +1,6 @@
 """How the test suite finds servers, and what it reports when one is missing."""
 
+import functools
 import gc
 import os
 import subprocess
@@ -9,7 +10,7 @@ from unittest import mock
 import docker
 import pytest
 
-from tests.support import programs
+from tests.support import missing_servers, postgres_servers, programs, redis_servers
 from tests.support.containers import container_port, docker_is_running
 from tests.support.skip_summary import NO_SKIPS_VARIABLE
 
@@ -72,3 +73,30 @@ def test_skips_are_summarized_once_and_can_fail_the_run(tmp_path, no_skips, exit
     result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)
     assert result.stdout.count("2 x chromium was not found") == 1
     assert result.returncode == exit_code
+
+
+FAKE_INSTALLER = """
+import pathlib, sys
+program = pathlib.Path(sys.argv[1], "bin", "redis-server")
+program.parent.mkdir(parents=True)
+if "postgresql" in sys.argv[2]:
+    sys.exit("the network is unreachable")
+program.write_text("#!/bin/sh\\necho Redis server v=8.0.0")
+program.chmod(0o755)
+"""
+
+
+@pytest.mark.system
+def test_missing_servers_are_installed_and_a_failure_leaves_nothing(empty_machine, monkeypatch, capsys):
+    monkeypatch.setattr(missing_servers, "INSTALL_COMMAND", [sys.executable, "-c", FAKE_INSTALLER])
+    monkeypatch.setattr(postgres_servers, "DEBIAN_ROOT", empty_machine)
+    for module, name in ((redis_servers, "programs"), (postgres_servers, "all_binaries")):
+        monkeypatch.setattr(module, name, functools.cache(getattr(module, name).__wrapped__))
+    for _ in range(2):  # The installer would fail if its folder existed.
+        missing_servers.install_missing_servers()
+        (message,) = capsys.readouterr().out.splitlines()
+        assert message == "Cannot install postgresql 18.*, so its tests will be skipped: the network is unreachable"
+    assert redis_servers.need_program().version == "8.0.0"
+    assert not (programs.servers_folder() / "postgres-newest").exists()
+    with pytest.raises(pytest.skip.Exception, match="postgres was not found"):
+        postgres_servers.need_binaries()

@@ -1,6 +1,5 @@
 """The simulation's invariants and guarantees hold on every real store."""
 
-
 import pytest
 
 from tests.simulation.generator import LONG_RUN_SEEDS, make_plan

@@ -1,6 +1,5 @@
 """The stress tests detect the known defects of an earlier release. `pytest -rP` shows the detection rates."""
 
-
 import pytest
 
 from tests.stress.checks import check_report, run_scenario

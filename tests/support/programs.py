@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import stat
 from pathlib import Path
 from typing import NoReturn
 
@@ -9,10 +10,12 @@ import pytest
 
 PROJECT_ROOT = Path(__file__).resolve().parents[2]
 SERVERS_VARIABLE = "LEASELIB_TEST_SERVERS"
+ROOT_SERVERS_FOLDER = Path("/var/cache/leaselib-test-servers")
+"""For root, PostgreSQL runs as another user, who cannot reach a checkout in a private folder."""
 SYSTEM_FOLDERS = ["/usr/sbin", "/usr/local/sbin"]
 """Folders that hold servers on Debian but are not on an ordinary user's PATH."""
 
-_FROM_CONDA_FORGE = "pip install py-rattler && python -m tests.support.conda_forge"
+_FROM_CONDA_FORGE = "python -m tests.support.conda_forge"
 INSTALL_HINTS = {
     "redis-server": f"apt-get install redis-server, or {_FROM_CONDA_FORGE}",
     "valkey-server": f"{_FROM_CONDA_FORGE} --all",
@@ -26,7 +29,12 @@ INSTALL_HINTS = {
 
 def servers_folder() -> Path:
     """Return the folder that holds one conda-forge environment per server."""
-    return Path(os.environ.get(SERVERS_VARIABLE) or PROJECT_ROOT / ".servers").resolve()
+    if chosen := os.environ.get(SERVERS_VARIABLE):
+        return Path(chosen).resolve()
+    is_root = os.name == "posix" and os.getuid() == 0
+    if is_root and not all(folder.stat().st_mode & stat.S_IXOTH for folder in (PROJECT_ROOT, *PROJECT_ROOT.parents)):
+        return ROOT_SERVERS_FOLDER
+    return PROJECT_ROOT / ".servers"
 
 
 def find_programs(name: str) -> list[Path]:
