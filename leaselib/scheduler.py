@@ -296,7 +296,7 @@ class Scheduler:
             self._jobs[name] = validated
             self._snapshot = None
             if runtime := self._launcher.runtime:
-                runtime.add_job(_to_scheduled_job(validated, previous))
+                runtime.add_job(_to_scheduled_job(validated))
         self._log_warnings(validated)
         return func
 
@@ -860,7 +860,7 @@ def _given(**arguments: Any) -> dict[str, Any]:
     return {name: value for name, value in arguments.items() if value is not None}
 
 
-def _to_scheduled_job(validated: ValidatedJob, replaced: ValidatedJob | None = None) -> ScheduledJob:
+def _to_scheduled_job(validated: ValidatedJob) -> ScheduledJob:
     job, options, handler = validated
     return ScheduledJob(
         name=job.name,
@@ -868,5 +868,4 @@ def _to_scheduled_job(validated: ValidatedJob, replaced: ValidatedJob | None = N
         options=options,
         handler=handler,
         function=qualified_name(job.func),
-        replaces_schedule=replaced is not None and replaced.job.schedule.describe() != job.schedule.describe(),
     )

@@ -70,6 +70,7 @@ class JobOptions:
     """A job's validated options. A `jitter_ms` of None selects the default, which depends on the schedule.
 
     Attributes:
+        max_wait_ms: How long a slot may wait for a worker, or None if it may wait until the next slot is due.
         margin_ms: How long before the end of its lease a runner aborts the handler if it could not renew.
         call_timeout_ms: The timeout of a claim, finish or release. It leaves time for retries within one lease.
         beat_timeout_ms: The timeout of a heartbeat. A stalled heartbeat does not delay the next one.
@@ -82,6 +83,7 @@ class JobOptions:
     jitter_ms: int | None
     catch_up_ms: int
     max_late_ms: int
+    max_wait_ms: int | None
     history_size: int
     log_tail: int
     max_runtime_ms: int | None
@@ -197,14 +199,20 @@ def job_options(given: Mapping[str, Any], caller: Callable[..., Any] | None = No
         )
     jitter = given.get("jitter")
     max_runtime = given.get("max_runtime")
+    catch_up_ms = duration_ms("catch_up", given.get("catch_up", 300), min_ms=0)
+    max_late_ms = duration_ms("max_late", given.get("max_late", 60), min_ms=0)
+    max_wait_ms = max_late_ms if "max_late" in given else None
+    if "catch_up" in given:
+        max_wait_ms = max(max_late_ms, catch_up_ms)
     return JobOptions(
         lease_ms=lease_ms,
         heartbeat_ms=heartbeat_ms,
         max_attempts=check_int("max_attempts", given.get("max_attempts", 3), minimum=1),
         overlap=check_choice("overlap", given.get("overlap", "skip"), ("skip", "allow")),
         jitter_ms=None if jitter is None else duration_ms("jitter", jitter, min_ms=0),
-        catch_up_ms=duration_ms("catch_up", given.get("catch_up", 300), min_ms=0),
-        max_late_ms=duration_ms("max_late", given.get("max_late", 60), min_ms=0),
+        catch_up_ms=catch_up_ms,
+        max_late_ms=max_late_ms,
+        max_wait_ms=max_wait_ms,
         history_size=check_int("history_size", given.get("history_size", 100), minimum=0),
         log_tail=check_int("log_tail", given.get("log_tail", 0), minimum=0, maximum=MAX_LOG_TAIL),
         max_runtime_ms=None if max_runtime is None else duration_ms("max_runtime", max_runtime, min_ms=1),

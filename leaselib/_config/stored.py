@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from leaselib._config.handlers import Handler
 from leaselib._config.options import Around, JobOptions, StoredOptionsDict, job_options
 from leaselib._model.arguments import check_arguments
-from leaselib._model.metadata import DECODE_ERRORS
 from leaselib._model.registry import StoredDefinition
 from leaselib._util.foreign_options import unknown_option
 from leaselib._util.validation import check_name
@@ -83,16 +82,6 @@ class StoredHandler:
         if is_one_off and limits == {"max_late"}:
             inherited["catch_up"] = 0  # The default would extend the limit that was asked for.
         return RunnableDefinition(schedule, job_options({**inherited, **own}), is_one_off and not limits)
-
-
-def bind_handler(handlers: Mapping[str, StoredHandler], definition_text: str) -> BoundHandler | None:
-    """Return the call for an encoded definition, or None if it is malformed or its handler is not registered."""
-    try:
-        definition = StoredDefinition.decode(definition_text)
-    except DECODE_ERRORS:
-        return None
-    handler = handlers.get(definition.handler)
-    return None if handler is None else handler.bind(definition)
 
 
 def validate_definition(

@@ -1,43 +1,40 @@
 """The scheduling decisions of one instance, without I/O, clocks or threads.
 
-The threaded runtime and the simulations drive the same objects. A slot becomes a finished run in four steps:
+The threaded runtime and the simulations drive the same objects. Three decisions each have one owner:
 
-1. `Timetable` finds that the slot is due and queues a `PendingClaim`.
-2. `Coordinator.build_batch` reserves a worker and batches the claim with all other queued requests.
-3. The caller sends the batch and passes the result to `Coordinator.handle_responses`. A won claim becomes an
+| decision | owner |
+| --- | --- |
+| Which slot is due? | `planner` |
+| Who gets the next worker? | `dispatcher` |
+| What became of a slot that no claim decided? | `jobs.record` |
+
+A slot becomes a finished run in five steps:
+
+1. `jobs.loading` reads the job's record, and `jobs.planning` turns the planner's result into a `SlotClaim`. While the
+   job keeps up with its schedule, each claim is simply followed by that for the next slot.
+2. The claim waits in the timetable until its slot and its jitter have passed, and then in the dispatcher.
+3. `Coordinator.build_batch` takes a claim for each free worker and batches them with all other queued requests.
+4. The caller sends the batch and passes the result to `Coordinator.handle_responses`. A won claim becomes an
    `ActiveAttempt`, which reaches a worker through `Effects.start_attempt`.
-4. `Coordinator.end_attempt` queues the handler's outcome. The batch that carries it also carries the next claim.
+5. `Coordinator.end_attempt` queues the handler's outcome. The batch that carries it also carries the next claim.
 
-Each module imports only from the modules listed above it:
+Each module imports only from those listed above it:
 
 | module | responsibility |
 | --- | --- |
 | `timing` | internal intervals and timeouts |
-| `capacity` | worker reservations |
-| `state` | job, claim and attempt data |
+| `state` | what all jobs, claims and attempts consist of |
+| `planner`, `dispatcher` | see above |
+| `attendance` | whether a late slot was missed or is only waiting |
 | `ports` | the effects that the caller implements |
-| `outbox` | queued requests and claims |
-| `store_health` | outages, backoff, data loss and the store's clock |
+| `io` | queued requests, timers, outages and the store's clock |
 | `shard` | the state that the components below share |
-| `recurring` | base class for periodic requests |
-| `timetable` | due and missed slots |
+| `polls` | the base class of an instance's periodic requests |
 | `clock_sync` | reactions to clock steps and data loss |
-| `leases` | lease renewal, deadlines and hung handlers |
-| `attempts` | start and completion of attempts |
-| `takeover` | the expired-lease scan |
-| `stored_jobs` | loading and unloading stored jobs |
-| `stored_rewind` | finding stored jobs again after the store's clock was set back |
-| `stored_poll` | finding the stored jobs to load |
-| `registration` | how a job's record must change to show this instance's definition |
-| `registrar` | reading and updating those records |
-| `run_requests` | claims for run requests |
-| `manual_runs` | the slot and precedence of a manual claim |
-| `recovery` | loading a job's stored state |
-| `contention` | avoiding claims that would lose to other instances |
-| `claim_outcomes` | responses to claims |
-| `claims` | which claims are sent, and when |
-| `startup` | runs for `run_on_start` |
-| `control` | operator actions, presence and the overdue scan election |
+| `attempts` | starting and completing attempts, and renewing their leases |
+| `claims` | one type each for slots, takeovers and manual runs; sending them; previews |
+| `jobs` | one type each for jobs in code and stored jobs; finding, loading, planning and recording them |
+| `fleet` | presence, registration, operator actions and the overdue scan election |
 | `coordinator` | building batches and routing responses |
 
 Times are in milliseconds. `now_ms`, `sent_ms` and due times are on the machine's boot clock. `store_ms`, slots and the
@@ -46,24 +43,32 @@ times in a `Record` are on the store's clock. The caller must hold the instance'
 
 from __future__ import annotations
 
-from leaselib._core.capacity import WorkerCapacity
+from leaselib._core.claims.manual import RunNowClaim
 from leaselib._core.coordinator import Coordinator
-from leaselib._core.outbox import Batch, Channel
+from leaselib._core.io.outbox import Batch, Channel
+from leaselib._core.io.store_health import StoreHealth
+from leaselib._core.jobs.code_jobs import CodeJob
 from leaselib._core.ports import Effects
 from leaselib._core.shard import InstanceState
-from leaselib._core.state import ActiveAttempt, AttemptState, PendingClaim, ScheduledJob, TransactionState
-from leaselib._core.store_health import StoreHealth
+from leaselib._core.state.attempt import ActiveAttempt, AttemptState, TransactionState
+from leaselib._core.state.capacity import WorkerCapacity
+from leaselib._core.state.job import Claim, LoadedJob
 from leaselib._core.timing import Timing
+
+ScheduledJob = CodeJob
 
 __all__ = [
     "ActiveAttempt",
     "AttemptState",
     "Batch",
     "Channel",
+    "Claim",
+    "CodeJob",
     "Coordinator",
     "Effects",
     "InstanceState",
-    "PendingClaim",
+    "LoadedJob",
+    "RunNowClaim",
     "ScheduledJob",
     "StoreHealth",
     "Timing",

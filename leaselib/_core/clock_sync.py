@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from leaselib._core.outbox import PendingRequest
-from leaselib._core.shard import Shard
-from leaselib._core.state import ErrorScope, ScheduledJob
-from leaselib._core.store_health import CLOCK_STEP_MS
-from leaselib._core.timetable import Timetable
+from collections.abc import Collection
+
+from leaselib._core.io.outbox import PendingRequest
+from leaselib._core.io.store_clock import CLOCK_STEP_MS
+from leaselib._core.shard import ShardState
+from leaselib._core.state.job import ErrorScope, LoadedJob
 from leaselib._model.records import Pong
 from leaselib._model.requests import Ping
 from leaselib._util.clock import to_ms
@@ -21,15 +22,14 @@ MIN_REWIND_MS = 10_000
 class ClockSync:
     """Samples the store's clock and epoch from responses, and sends a probe when no response supplies them."""
 
-    def __init__(self, shard: Shard, timetable: Timetable) -> None:
+    def __init__(self, shard: ShardState) -> None:
         self._shard = shard
-        self._timetable = timetable
         self._clock = shard.health.clock
         self._interval_ms = shard.timing.max_clock_sync_interval_ms
         self._wall_offset_ms: int | None = None
         self.probe_needed = True
 
-    def job_added(self, job: ScheduledJob) -> None:
+    def job_added(self, job: LoadedJob) -> None:
         """Contact the store twice per lease, so that every outage long enough to expire a lease is noticed."""
         needed_ms = max(self._shard.timing.min_clock_sync_interval_ms, job.options.lease_ms // 2)
         self._interval_ms = min(self._interval_ms, needed_ms)
@@ -61,24 +61,42 @@ class ClockSync:
         epoch_applies = job is not None or not shard.is_one_of_many
         if epoch_applies and shard.health.detect_reset(epoch, job, store_ms):
             lost_jobs = shard.jobs if job is None else [job]
-            shard.mark_stale(lost_jobs)  # Pauses and overrides were lost too.
+            self._replan(lost_jobs, now_ms)  # Pauses and overrides were lost too.
             shard.mark_unregistered(lost_jobs)
-            shard.instance.report_outdated = True
+            shard.instance.on_report_changed()
 
         batch_was_sampled = self._clock.last_sample_ms == now_ms
         if batch_was_sampled and abs(store_ms - shard.store_ms(now_ms)) <= CLOCK_STEP_MS:
             return
         step_ms = self._clock.add_sample(sent_ms, now_ms, store_ms)
+        shard.instance.attendance.note_contact(shard.store_ms(now_ms))
         if step_ms < 0:
-            shard.instance.clock_was_set_back |= step_ms < -MIN_REWIND_MS
-            shard.mark_stale(shard.jobs)  # Existing leases now end too late; recovery has them shortened.
-            self._timetable.rewind(now_ms)
+            self._rewind(now_ms)
+        if step_ms < -MIN_REWIND_MS:
+            shard.instance.on_clock_set_back(store_ms)
+
+    def _rewind(self, now_ms: int) -> None:
+        """Plan all jobs again. Earlier slots may now be ahead, and existing leases end too late."""
+        shard = self._shard
+        shard.awake_since_ms = min(shard.awake_since_ms, shard.store_ms(now_ms))
+        for job in shard.jobs.values():
+            job.rewind(shard.store_ms(now_ms))
+        self._replan(shard.jobs, now_ms)
+
+    def _replan(self, names: Collection[str], now_ms: int) -> None:
+        """Plan jobs again. A claim that has been sent may have won, so it stays."""
+        shard = self._shard
+        shard.mark_stale(names)
+        for name in names:
+            job = shard.jobs.get(name)
+            if job is not None and (job.next_claim is None or job.next_claim.token is None):
+                shard.replan(job, now_ms)
 
 
 class Probe(PendingRequest[Pong]):
     """Requests the store's clock and epoch. During an outage it also writes, because a full disk is still readable."""
 
-    def __init__(self, shard: Shard, clock_sync: ClockSync, *, write: bool) -> None:
+    def __init__(self, shard: ShardState, clock_sync: ClockSync, *, write: bool) -> None:
         self._shard = shard
         self._clock_sync = clock_sync
         self._write = write

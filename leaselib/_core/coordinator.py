@@ -5,30 +5,39 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from leaselib._core.attempts import AttemptLifecycle
-from leaselib._core.claim_outcomes import ClaimOutcomes
-from leaselib._core.claims import Claims, SentClaim
+from leaselib._core.attempts.leases import BLOCKED, LeaseKeeper
+from leaselib._core.attempts.lifecycle import AttemptLifecycle
+from leaselib._core.claims import manual
+from leaselib._core.claims.expired_scan import ExpiredLeaseScan
+from leaselib._core.claims.manual import RunNowClaim
+from leaselib._core.claims.sender import ClaimSender, SentClaim
+from leaselib._core.claims.startup import StartupRuns
+from leaselib._core.claims.takeover import Takeovers
 from leaselib._core.clock_sync import ClockSync, Probe
-from leaselib._core.contention import Contention
-from leaselib._core.control import control_requests
-from leaselib._core.leases import BLOCKED, LeaseKeeper
-from leaselib._core.outbox import Batch, Channel, PendingRequest
+from leaselib._core.fleet.actions import ActionPoller
+from leaselib._core.fleet.election import OverdueScanElection
+from leaselib._core.fleet.presence import Presence
+from leaselib._core.fleet.registrar import Registrar
+from leaselib._core.io.outbox import Batch, Channel, PendingRequest
+from leaselib._core.io.recurring import RecurringRequest
+from leaselib._core.jobs.code_jobs import CodeJob, Predecessors
+from leaselib._core.jobs.loading import JobLoader
+from leaselib._core.jobs.planning import Planning
+from leaselib._core.jobs.request_poll import RunRequestPoll
+from leaselib._core.jobs.stored_jobs import HANDLER_PREFIX
+from leaselib._core.jobs.stored_poll import StoredJobPoll
 from leaselib._core.ports import Effects
-from leaselib._core.recovery import Recovery
-from leaselib._core.recurring import RecurringRequest
-from leaselib._core.registrar import Registrar
-from leaselib._core.shard import MAX_HUNG_HANDLERS, InstanceState, Shard
-from leaselib._core.startup import StartupRuns
-from leaselib._core.state import HANDLER_PREFIX, ActiveAttempt, PendingClaim, ScheduledJob
-from leaselib._core.stored_jobs import StoredJobLoader
-from leaselib._core.stored_poll import StoredJobPoll
-from leaselib._core.takeover import ExpiredLeaseScan, Takeovers
-from leaselib._core.timetable import Timetable
+from leaselib._core.shard import InstanceState, ShardState
+from leaselib._core.state.attempt import ActiveAttempt
+from leaselib._core.state.job import LoadedJob
 from leaselib._core.timing import earliest
 from leaselib._model.enums import AbortReason
 from leaselib._model.requests import RawResponse
 from leaselib._util.randomness import RandomSource
 from leaselib.errors import StoreError
+
+STALL_MS = 3_000
+"""A shorter stall or outage does not count as the cause of a lost slot."""
 
 
 class Coordinator:
@@ -45,7 +54,7 @@ class Coordinator:
     """
 
     def __init__(self, instance: InstanceState, effects: Effects, random: RandomSource, shard: str = "") -> None:
-        state = Shard(shard, instance, effects, random)
+        state = ShardState(shard, instance, effects, random)
         self.instance = instance
         self.shard_name = shard
         self.jobs = state.jobs
@@ -55,36 +64,38 @@ class Coordinator:
         self.heartbeat = state.health.heartbeat
 
         self._shard = state
-        self._timetable = Timetable(state)
-        self._clock_sync = ClockSync(state, self._timetable)
+        self._clock_sync = ClockSync(state)
         self._takeovers = Takeovers(state)
         self._leases = LeaseKeeper(state)
         self._lifecycle = AttemptLifecycle(state, self._leases, on_unfinished=self._takeovers.watch_own_run)
-        stored = StoredJobLoader(state, self._timetable, attach=self._attach, detach=self._detach_job)
-        self._stored_jobs = stored
-        self._recovery = Recovery(state, self._timetable, self._takeovers, stored)
+        self._claims = ClaimSender(state, self._clock_sync, self._lifecycle, self._takeovers)
+        self._loader = JobLoader(state, Planning(state, self._takeovers), attach=self._attach)
         self._registrar = Registrar(state)
-        self._contention = Contention(state, self._timetable, self._takeovers, stored)
-        outcomes = ClaimOutcomes(
-            state, self._timetable, self._clock_sync, self._lifecycle, self._takeovers, stored, self._contention
-        )
-        self._claims = Claims(state, self._timetable, outcomes)
         self._startup = StartupRuns(state)
-        self._recurring: list[RecurringRequest[Any]] = [ExpiredLeaseScan(state, self._takeovers, self._clock_sync)]
+        self._expired_scan = ExpiredLeaseScan(state, self._takeovers, self._clock_sync)
+        self._predecessors = Predecessors()
+        self._last_tick_ms: int | None = None  # On the store's clock.
         if not instance.shards:
-            self._recurring += [*control_requests(state, self._clock_sync), StoredJobPoll(state)]
+            instance.polls = _create_polls(instance, self._clock_sync)
         instance.shards.append(state)
+        instance.dispatcher.lanes.append(state.lane)
 
     def detach(self) -> None:
         """Remove a coordinator that was never used from its instance."""
         self.instance.shards.remove(self._shard)
+        self.instance.dispatcher.lanes.remove(self._shard.lane)
+
+    def _recurring(self) -> list[RecurringRequest[Any]]:
+        """Return the periodic requests that this shard sends."""
+        return [self._expired_scan, *self.instance.polls] if self.instance.host is self._shard else [self._expired_scan]
 
     # Jobs
 
-    def add_job(self, job: ScheduledJob) -> None:
+    def add_job(self, job: CodeJob) -> None:
         """Register a job. Its first slot is planned once its stored state has been loaded."""
         if job.name in self._shard.stored_jobs:
-            self._detach_job(self.jobs[job.name], self.main.last_response_ms or 0)
+            self._shard.detach(self.jobs[job.name], self.main.last_response_ms or 0)
+        self._predecessors.hand_down(job)
         self._attach(job)
         self._startup.job_added(job)
         self._shard.new_jobs.add(job)
@@ -93,51 +104,47 @@ class Coordinator:
 
     def remove_job(self, name: str, now_ms: int) -> None:
         """Stop claiming a job. Its running attempts continue."""
-        self._shard.stop_awaiting_registration(self.jobs[name])
-        self._detach_job(self.jobs[name], now_ms)
+        job = self.jobs[name]
+        if isinstance(job, CodeJob):
+            self._predecessors.remember(job, now_ms)
+        self._shard.stop_awaiting_registration(job)
+        self._shard.detach(job, now_ms)
         self._shard.stale_jobs.pop(name, None)
         self._definition_changed(name)
 
     def _definition_changed(self, name: str) -> None:
-        self.instance.report_outdated = True
+        self.instance.on_report_changed()
         self._shard.mark_unregistered([name])
 
-    def _attach(self, job: ScheduledJob) -> None:
+    def _attach(self, job: LoadedJob) -> None:
         self.jobs[job.name] = job
-        if job.stored is not None:
+        if not job.is_permanent:
             self._shard.stored_jobs[job.name] = job
         for attempt in self.attempts.values():
             if attempt.job.name == job.name:
                 # A removed job of this name is still running. Report a store error once for both.
                 job.store_errors = attempt.job.store_errors
         self._clock_sync.job_added(job)
-        for request in self._recurring:
+        for request in (self._expired_scan, *self.instance.polls):
             request.job_added(job)
-
-    def _detach_job(self, job: ScheduledJob, now_ms: int) -> None:
-        del self.jobs[job.name]
-        self._shard.stored_jobs.pop(job.name, None)
-        job.removed = True
-        job.store_errors.intersection_update(self.attempts)
-        self._takeovers.forget_job(job, now_ms)
-        self._timetable.remove(job, now_ms)
 
     def refresh_job(self, name: str) -> None:
         """Reload a job's stored state."""
+        self.instance.unrouted.discard(name)
         self._shard.mark_stale([name])
 
-    def run_now(self, name: str, now_ms: int) -> PendingClaim:
+    def run_now(self, name: str, now_ms: int) -> RunNowClaim:
         """Claim a manual run. The result appears in the claim's `outcome`, and is `busy` if no worker is free."""
-        return self._claims.run_now(self.jobs[name], now_ms)
+        return manual.run_now(self._shard, self.jobs[name], now_ms)
 
-    def report_busy(self, claim: PendingClaim) -> None:
+    def report_busy(self, claim: RunNowClaim) -> None:
         """Emit the skip for a manual run that neither this instance nor another could start."""
         self._shard.emit_skip(claim, "busy", BLOCKED if self.instance.is_blocked(claim.job) else None)
 
     def blocked_jobs(self) -> list[str]:
         """Return the jobs, or `handler:<name>` for stored ones, that have too many hung handlers to be claimed."""
-        blocked = [key for key, count in self.instance.hung_handlers.items() if count >= MAX_HUNG_HANDLERS]
         is_first_shard = self._shard is self.instance.shards[0]
+        blocked = self.instance.blocked()
         return [key for key in blocked if key in self.jobs or (is_first_shard and key.startswith(HANDLER_PREFIX))]
 
     def backups_held(self) -> int:
@@ -166,10 +173,9 @@ class Coordinator:
 
     def main_due_ms(self, now_ms: int) -> int:
         """Return when to call `build_batch` for the main channel."""
-        if self._has_work_for_main():
+        if self._has_work_for_main(now_ms):
             return self.main.next_send_ms(now_ms)
-        outbox = self._shard.outbox
-        times_ms = [self._timetable.due_ms(now_ms), outbox.claim_timers.due_ms(), outbox.delayed.due_ms()]
+        times_ms = [self._claims.due_ms(now_ms), self._loader.due_ms(now_ms), self._shard.outbox.delayed.due_ms()]
         if self.main.is_down:
             times_ms.append(self.main.retry_at_ms)
         elif not self.main.is_healthy:
@@ -177,17 +183,17 @@ class Coordinator:
         elif self.jobs or self.instance.handlers or self._shard.unregistered_jobs:
             times_ms.append(self._registrar.due_ms(now_ms))
             times_ms += [self._clock_sync.due_ms(now_ms), self._startup.due_ms(now_ms)]
-            times_ms += [request.due_ms(now_ms) for request in self._recurring]
+            times_ms += [request.due_ms(now_ms) for request in self._recurring()]
         poll_ms = now_ms + self._shard.timing.poll_interval_ms
         due_ms = earliest(*times_ms)
         return poll_ms if due_ms is None else max(now_ms, min(due_ms, poll_ms))
 
-    def _has_work_for_main(self) -> bool:
-        if self.main.queue or self._shard.stale_jobs or self.health.clock.offset_ms is None:
+    def _has_work_for_main(self, now_ms: int) -> bool:
+        if self.main.queue or self.health.clock.offset_ms is None:
             return True
         if self.heartbeat.queue and self._main_carries_heartbeats():
             return True
-        return self._claims.can_send()
+        return self._claims.can_send(now_ms)
 
     def _main_carries_heartbeats(self) -> bool:
         """Return whether only the main connection works, as after a password change or at a connection limit."""
@@ -195,7 +201,7 @@ class Coordinator:
 
     def _recovery_end_ms(self, now_ms: int) -> int:
         """Return when a recovering main channel counts as healthy if no claim has tested it by then."""
-        deferred_until_ms = self._claims.deferred_until_ms
+        deferred_until_ms = self._shard.deferred_until_ms
         return now_ms if deferred_until_ms is None else deferred_until_ms
 
     def heartbeat_due_ms(self) -> int | None:
@@ -232,21 +238,32 @@ class Coordinator:
         if not batch.requests:
             return None
         channel.in_flight = True
+        channel.sent_ms = now_ms
         return batch
 
     def _tick(self, now_ms: int, wall_ms: int) -> None:
         self._clock_sync.tick(now_ms, wall_ms)
         if self.health.clock.offset_ms is None:
             return
-        self._timetable.tick(now_ms)
+        self._detect_stall(now_ms)
+        self._predecessors.forget_old(now_ms)
         self._shard.outbox.tick(now_ms)
         self._claims.tick(now_ms)
-        for request in self._recurring:
+        for request in self._recurring():
             request.tick(now_ms)
         self._startup.tick(now_ms)
-        self._recovery.tick(now_ms)
+        self._loader.tick(now_ms)
         self._registrar.tick(now_ms)
-        self._stored_jobs.tick(now_ms)
+
+    def _detect_stall(self, now_ms: int) -> None:
+        """Note when this shard is held up by something other than a lack of workers."""
+        store_ms = self._shard.store_ms(now_ms)
+        longest_gap_ms = self._shard.timing.poll_interval_ms + STALL_MS
+        was_stalled = self._last_tick_ms is None or store_ms - self._last_tick_ms > longest_gap_ms
+        is_cut_off = self.main.is_down and now_ms - (self.health.failing_since_ms or now_ms) > STALL_MS
+        if was_stalled or is_cut_off:
+            self._shard.awake_since_ms = store_ms
+        self._last_tick_ms = store_ms
 
     def _add_queued(self, batch: Batch, channel: Channel) -> None:
         for pending in channel.take_queue():
@@ -257,12 +274,7 @@ class Coordinator:
 
     def _add_claims(self, batch: Batch, now_ms: int) -> None:
         if self.main.is_healthy:
-            self._contention.shuffle_if_losing()
-            claim_count = 0
-            while self._claims.add_next(batch, now_ms):
-                claim_count += 1
-            if claim_count:
-                self._contention.add_preview(batch, claim_count)
+            self._claims.add_all(batch, now_ms)
         elif not batch.requests:
             # After an outage the first claim is sent alone, because a full disk may accept everything but claims.
             added = self._claims.add_next(batch, now_ms)
@@ -276,12 +288,16 @@ class Coordinator:
         outage = _find_outage(batch, responses, sharded=self._shard.is_one_of_many)
         if outage is None:
             self.health.record_response(channel, now_ms)
+            if self.health.clock.offset_ms is not None:
+                self.instance.attendance.note_contact(self._shard.store_ms(now_ms))
         else:
             # A runner retries at least once per heartbeat, so that it is back before backups may claim its runs.
             heartbeats_ms = [attempt.job.options.heartbeat_ms for attempt in self.attempts.values()]
             self.health.record_failure(channel, outage, now_ms, max_backoff_ms=min(heartbeats_ms, default=None))
 
         for pending, request, response in zip(batch.pending, batch.requests, responses, strict=True):
+            if pending.purpose is not None:
+                self.instance.shards[0].health.record_poll(pending.purpose, _error_of(response))
             try:
                 if isinstance(response, StoreError):
                     pending.on_error(response, now_ms)
@@ -318,14 +334,12 @@ class Coordinator:
 
     def stop(self, now_ms: int) -> None:
         """Stop claiming, signal all handlers to stop, and retry all outstanding requests at once."""
-        self._timetable.stop(now_ms)
-        for job in self.jobs.values():
-            self._takeovers.forget_job(job, now_ms)
-        self._claims.fail_manual_claims(StoreError("The scheduler was stopped before the run was claimed."), now_ms)
+        self._claims.stop(now_ms)
+        self._shard.reload_timers.pop_all()
         self._shard.outbox.drain()
         self.main.skip_backoff(now_ms)
         self._startup.stop(now_ms)
-        for request in self._recurring:
+        for request in self._recurring():
             request.stop()
         for attempt in list(self.attempts.values()):
             self._leases.abort(attempt, "stopping")
@@ -341,6 +355,20 @@ class Coordinator:
             return False
         gave_up = not self._leases.renewing and not self.main.is_healthy
         return gave_up or not self.main.queue
+
+
+def _create_polls(instance: InstanceState, clock_sync: ClockSync) -> list[RecurringRequest[Any]]:
+    """Create the periodic requests that the timing settings enable."""
+    timing = instance.timing
+    polls: list[RecurringRequest[Any]] = []
+    if timing.action_poll_interval_ms is not None:
+        requests = RunRequestPoll(instance, timing.action_poll_interval_ms)
+        polls += [ActionPoller(instance, timing.action_poll_interval_ms, clock_sync, requests.bring_forward), requests]
+    if timing.presence_interval_ms is not None:
+        polls.append(Presence(instance, timing.presence_interval_ms))
+    if timing.overdue_scan_interval_ms is not None:
+        polls.append(OverdueScanElection(instance, timing.overdue_scan_interval_ms))
+    return [*polls, StoredJobPoll(instance)]
 
 
 def _contains_claim(batch: Batch) -> bool:

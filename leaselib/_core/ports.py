@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Protocol
 
-from leaselib._core.state import ActiveAttempt, PendingClaim
+from leaselib._core.state.attempt import ActiveAttempt
+from leaselib._core.state.job import Claim
 from leaselib._model.enums import EventReason
 from leaselib._model.records import Record
 
@@ -18,8 +19,8 @@ class Effects(Protocol):
     def abort_attempt(self, attempt: ActiveAttempt) -> None:
         """Signal the handler to stop for the reason in `attempt.abort_reason`."""
 
-    def manual_claim_resolved(self, claim: PendingClaim) -> None:
-        """Wake the caller that waits for `claim.outcome`."""
+    def manual_claim_resolved(self, claim: Claim) -> None:
+        """Wake the caller that waits for the outcome of `Coordinator.run_now`."""
 
     def start_overdue_scan(self) -> None:
         """Scan for overdue jobs in the background."""

@@ -7,25 +7,35 @@ whose name is empty.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from leaselib._config.stored import StoredHandler, bind_handler
-from leaselib._core.capacity import WorkerCapacity
-from leaselib._core.outbox import Outbox
+from leaselib._config.stored import StoredHandler
+from leaselib._core.attendance import Attendance
+from leaselib._core.dispatcher import Dispatcher, Lane
+from leaselib._core.io.outbox import AbandonedClaim, Outbox, PendingRequest
+from leaselib._core.io.recurring import RecurringRequest
+from leaselib._core.io.store_health import StoreHealth
+from leaselib._core.io.timers import Backoffs, TimerQueue
 from leaselib._core.ports import Effects
-from leaselib._core.state import HANDLER_PREFIX, ActiveAttempt, PendingClaim, ScheduledJob
-from leaselib._core.store_health import StoreHealth
+from leaselib._core.state.attempt import ActiveAttempt
+from leaselib._core.state.capacity import WorkerCapacity
+from leaselib._core.state.job import Claim, LoadedJob
 from leaselib._core.timing import Timing
 from leaselib._model.enums import SkipReason
-from leaselib._model.metadata import PRESENCE_INTERVAL_MS, InstanceInfo
+from leaselib._model.metadata import PRESENCE_INTERVAL_MS, InstanceInfo, Pause
 from leaselib._model.records import Record
-from leaselib._model.run_input import RunInput
 from leaselib._util.randomness import RandomSource
 
 MAX_HUNG_HANDLERS = 3
 """An instance stops claiming a job while this many of the job's handlers are hung."""
+SLOW_BATCH_MS = 250
+"""Nothing waits for a shard whose batch has been in flight for longer than this."""
+
+
+def _nobody_listens(*_: object) -> None:
+    """Do nothing, because the instance has no shard yet or the feature is turned off."""
 
 
 @dataclass(slots=True, eq=False)
@@ -39,36 +49,72 @@ class InstanceState:
     """What the instance publishes about itself: `version` and `since`."""
     can_preview_claims: bool = True
     """Whether the store executes `PreviewClaims`."""
-    shards: list[Shard] = field(default_factory=list)
+    keeps_metadata: bool = True
+    """Whether the store has job records and a metadata table."""
+
+    dispatcher: Dispatcher = field(init=False)
+    attendance: Attendance = field(default_factory=Attendance)
+    shards: list[ShardState] = field(default_factory=list)
     handlers: dict[str, StoredHandler] = field(default_factory=dict)
     """The handlers for stored jobs, by name."""
+    handler_pauses: dict[str, Pause] = field(default_factory=dict)
+    """The last pause of each handler, as of the latest poll."""
+    set_aside: Backoffs = field(init=False)
+    """The stored jobs that are due but cannot be loaded for now."""
+    unrouted: set[str] = field(default_factory=set)
+    """The stored jobs whose shards are being looked up."""
     group: str | None = None
     """The digest of the jobs that the instance had when it first reported its presence."""
     related_groups: set[str] = field(default_factory=set)
     announced: bool = False
     """Whether the store has a presence report of this instance."""
-    report_outdated: bool = False
-    stored_jobs_changed: bool = False
-    """Whether this process has changed a stored job since the last poll."""
-    clock_was_set_back: bool = False
-    """Whether the store's clock was set back by so much since the last poll that stored jobs must be revisited."""
-    stored_runs_settled: bool = False
-    """Whether a claim for a stored job has succeeded on any instance since the last pass over the due jobs."""
     hung_handlers: Counter[str] = field(default_factory=Counter)
-    """The number of hung handlers, by `ScheduledJob.hang_key`."""
+    """The number of hung handlers, by `LoadedJob.hang_key`."""
     last_claim_late_s: float | None = None
     """The time between the most recently claimed slot and the store's decision."""
     zone_mismatch_reported: bool = False
 
-    def is_blocked(self, job: ScheduledJob) -> bool:
+    polls: list[RecurringRequest[Any]] = field(default_factory=list)
+    """The periodic requests of the instance as a whole. `host` sends them."""
+    # The polls connect themselves to these.
+    on_report_changed: Callable[[], None] = _nobody_listens
+    on_stored_jobs_changed: Callable[[], None] = _nobody_listens
+    on_clock_set_back: Callable[[int], None] = _nobody_listens
+
+    def __post_init__(self) -> None:
+        self.dispatcher = Dispatcher(self.capacity)
+        self.set_aside = Backoffs(self.timing.min_job_retry_ms, self.timing.max_job_retry_ms)
+
+    @property
+    def host(self) -> ShardState:
+        """The first shard that is working, or else the first one."""
+        for shard in self.shards:
+            if not shard.health.main.is_down and shard.health.clock.offset_ms is not None:
+                return shard
+        return self.shards[0]
+
+    def send(self, request: PendingRequest[Any]) -> None:
+        """Queue a request that belongs to no particular shard."""
+        self.host.outbox.send(request)
+
+    def is_blocked(self, job: LoadedJob) -> bool:
         """Return whether a job has too many hung handlers to be claimed."""
-        return self.hung_handlers.get(job.hang_key, 0) >= MAX_HUNG_HANDLERS
+        return bool(self.hung_handlers) and self.hung_handlers[job.hang_key] >= MAX_HUNG_HANDLERS
 
-    def is_handler_blocked(self, handler: str) -> bool:
-        """Return whether `is_blocked` applies to all stored jobs of a handler."""
-        return self.hung_handlers.get(HANDLER_PREFIX + handler, 0) >= MAX_HUNG_HANDLERS
+    def blocked(self) -> list[str]:
+        """Return the hang keys of the blocked jobs."""
+        return [key for key, count in self.hung_handlers.items() if count >= MAX_HUNG_HANDLERS]
 
-    def find_job(self, name: str) -> ScheduledJob | None:
+    def count_hung(self, job: LoadedJob, change: int) -> None:
+        """Record that one of a job's handlers has hung or has returned."""
+        was_blocked = self.is_blocked(job)
+        self.hung_handlers[job.hang_key] += change
+        if self.hung_handlers[job.hang_key] == 0:
+            del self.hung_handlers[job.hang_key]
+        if self.is_blocked(job) != was_blocked:
+            self.on_report_changed()
+
+    def find_job(self, name: str) -> LoadedJob | None:
         """Return a job of any shard."""
         for shard in self.shards:
             if name in shard.jobs:
@@ -78,13 +124,10 @@ class InstanceState:
     def add_handler(self, handler: StoredHandler) -> None:
         """Start looking for the stored jobs of a handler."""
         self.handlers[handler.name] = handler
-        self.report_outdated = True
-        self.stored_jobs_changed = True
-
-    def can_run(self, record: Record) -> bool:
-        """Return whether this instance has the handler with which a run of a stored job was started."""
-        definition = RunInput.decode(record.run_input).definition
-        return definition is None or bind_handler(self.handlers, definition) is not None
+        self.dispatcher.set_limit(handler.name, handler.max_workers)
+        self.set_aside.clear()  # The new function may accept their arguments.
+        self.on_report_changed()
+        self.on_stored_jobs_changed()
 
     def report(self, *, stopped: bool = False) -> InstanceInfo:
         """Return the instance's presence report."""
@@ -100,21 +143,33 @@ class InstanceState:
             handlers=tuple(sorted(self.handlers)),
             interval_ms=self.timing.presence_interval_ms or PRESENCE_INTERVAL_MS,
             registering=any(shard.new_jobs for shard in self.shards),
+            busy_workers=self.capacity.reserved,
+            blocked=tuple(sorted(self.blocked())),
+            attended_since_ms=self.attendance.report(self.handlers),
         )
 
 
-class Shard:
-    """The jobs, attempts and queues that an instance has for one shard.
+class ShardState:
+    """The jobs, claims and attempts that an instance has for one shard.
+
+    A claim is in one place at a time: in the timetable, on a timer, in the dispatcher or in flight.
 
     Attributes:
         jobs: The jobs in code and the loaded stored jobs, by name.
         stored_jobs: The loaded stored jobs, by name.
         attempts: The attempts that are not closed, by token.
+        live_runs: By job name, the slots that were last seen running elsewhere.
+        timetable: The claims whose slots or jitter are still ahead, on the store's clock.
+        claim_timers: The claims that become ready later. An entry is void if the claim's `due_ms` has changed since.
         stale_jobs: An ordered set of the names of jobs whose stored state must be loaded.
+        is_loading: Whether a query for stale jobs is queued or in flight.
+        reload_timers: The jobs that become stale later.
         unregistered_jobs: An ordered set of the names of jobs in code whose records may not show this instance's
             definition, or may still show it after a removal.
         new_jobs: The jobs in code that await their first registration. The presence report says whether there are
             any, so that the overdue scan does not mistake them for jobs that a deploy has dropped.
+        awake_since_ms: The store time at which the latest stall or outage ended.
+        deferred_until_ms: When the last slot that was deferred after an outage becomes ready.
     """
 
     def __init__(self, name: str, instance: InstanceState, effects: Effects, random: RandomSource) -> None:
@@ -125,12 +180,20 @@ class Shard:
         self.random = random
         self.health = StoreHealth(effects, random, self.timing)
         self.outbox = Outbox(self.health.main, self.timing)
-        self.jobs: dict[str, ScheduledJob] = {}
+        self.lane = Lane(self.is_responsive)
+        self.jobs: dict[str, LoadedJob] = {}
+        self.stored_jobs: dict[str, LoadedJob] = {}
         self.attempts: dict[str, ActiveAttempt] = {}
-        self.stored_jobs: dict[str, ScheduledJob] = {}
+        self.live_runs: dict[str, set[int]] = {}
+        self.timetable: TimerQueue[Claim] = TimerQueue()
+        self.claim_timers: TimerQueue[Claim] = TimerQueue()
         self.stale_jobs: dict[str, None] = {}
+        self.is_loading = False
+        self.reload_timers: TimerQueue[str] = TimerQueue()
         self.unregistered_jobs: dict[str, None] = {}
-        self.new_jobs: set[ScheduledJob] = set()
+        self.new_jobs: set[LoadedJob] = set()
+        self.awake_since_ms = 0
+        self.deferred_until_ms: int | None = None
 
     @property
     def is_one_of_many(self) -> bool:
@@ -142,25 +205,46 @@ class Shard:
         """Whether the instance is stopping."""
         return self.outbox.draining
 
+    def is_responsive(self, now_ms: int) -> bool:
+        """Return whether the shard can be expected to send another batch soon."""
+        main = self.health.main
+        return main.is_healthy and not (main.in_flight and now_ms - main.sent_ms > SLOW_BATCH_MS)
+
     def store_ms(self, now_ms: int) -> int:
         """Return the store's time. The result is meaningful only after the store's first response."""
         return now_ms + (self.health.clock.offset_ms or 0)
+
+    def backup_delay_ms(self, heartbeat_ms: int) -> int:
+        """Return a random time between one and two heartbeats, within which a healthy runner renews its lease."""
+        return max(1, round(self.random.uniform(heartbeat_ms, 2 * heartbeat_ms)))
+
+    def jittered_ms(self, interval_ms: int) -> int:
+        """Vary an interval by up to 25%, so that instances do not act in lockstep."""
+        return round(self.random.uniform(0.75, 1.25) * interval_ms)
+
+    # Jobs
 
     def mark_stale(self, job_names: Iterable[str]) -> None:
         """Request that the stored state of these jobs be loaded."""
         self.stale_jobs.update(dict.fromkeys(job_names))
 
-    def mark_unregistered(self, job_names: Iterable[str]) -> None:
-        """Request that the records of these jobs be compared with this instance's definitions."""
-        if self.timing.presence_interval_ms is not None:
-            self.unregistered_jobs.update(dict.fromkeys(name for name in job_names if name not in self.stored_jobs))
+    def replan(self, job: LoadedJob, now_ms: int) -> None:
+        """Drop the claim for a job's next slot, and plan the job again from its stored state."""
+        self.withdraw_slot(job, now_ms)
+        job.needs_plan = True
+        self.stale_jobs[job.name] = None
 
-    def stop_awaiting_registration(self, job: ScheduledJob | None) -> None:
-        """Record that a job has been registered or removed, or that it cannot be registered."""
-        if job in self.new_jobs:
-            self.new_jobs.remove(job)
-            if not self.new_jobs:
-                self.instance.report_outdated = True
+    def suspend(self, job: LoadedJob, error: Exception, now_ms: int) -> None:
+        """Report an exception that concerns one job, and plan the job again after a growing delay."""
+        self.withdraw_slot(job, now_ms)
+        job.needs_plan = True
+        delay_ms = self.timing.min_job_retry_ms if job.retry_delay_ms is None else 2 * job.retry_delay_ms
+        job.retry_delay_ms = min(delay_ms, self.timing.max_job_retry_ms)
+        # A periodic refresh can fail while a retry is planned. Keep a single retry per job.
+        self.reload_timers.discard_if(lambda name: name == job.name)
+        self.reload_timers.push(job.name, now_ms + job.retry_delay_ms)
+        message = f"Cannot schedule job {job.name!r}; check its schedule. Retrying in {job.retry_delay_ms / 1000:g} s."
+        self.effects.report_error(message, error)
 
     def load_job(self, name: str) -> None:
         """Request the state of a job of any shard. A job that this instance does not have may be a stored one."""
@@ -171,9 +255,41 @@ class Shard:
         if not self.instance.handlers or self.stopping:
             return
         if self.is_one_of_many:
+            self.instance.unrouted.add(name)
             self.effects.route_stored_job(name)
         else:
             self.mark_stale([name])
+
+    def detach(self, job: LoadedJob, now_ms: int) -> None:
+        """Stop claiming a job and forget it. Its running attempts continue."""
+        del self.jobs[job.name]
+        self.stored_jobs.pop(job.name, None)
+        job.removed = True
+        job.store_errors.intersection_update(self.attempts)
+        self.withdraw_all(job, now_ms)
+        if len(self.timetable) > 2 * len(self.jobs):
+            # A withdrawn claim would keep its job and handler in memory until its slot is due.
+            self.timetable.discard_if(lambda claim: claim.withdrawn)
+
+    def unload_if_idle(self, job: LoadedJob, now_ms: int) -> None:
+        """Forget a stored job that has nothing to claim soon."""
+        if job.is_permanent or job.removed or job.needs_plan or job.takeovers or job.run_requests:
+            return
+        claim = job.next_claim
+        if claim is None or claim.slot_ms > self.store_ms(now_ms) + self.timing.stored_lookahead_ms:
+            self.detach(job, now_ms)
+
+    def mark_unregistered(self, job_names: Iterable[str]) -> None:
+        """Request that the records of these jobs be compared with this instance's definitions."""
+        if self.timing.presence_interval_ms is not None:
+            self.unregistered_jobs.update(dict.fromkeys(name for name in job_names if name not in self.stored_jobs))
+
+    def stop_awaiting_registration(self, job: LoadedJob | None) -> None:
+        """Record that a job has been registered or removed, or that it cannot be registered."""
+        if job in self.new_jobs:
+            self.new_jobs.remove(job)
+            if not self.new_jobs:
+                self.instance.on_report_changed()
 
     def is_runner_of(self, record: Record) -> bool:
         """Return whether a run is executing on this instance, which therefore must not take it over.
@@ -185,20 +301,60 @@ class Shard:
             return False
         return not attempt.hung or record.cancel_request is None
 
-    def backup_delay_ms(self, heartbeat_ms: int) -> int:
-        """Return a random time between one and two heartbeats, within which a healthy runner renews its lease."""
-        return max(1, round(self.random.uniform(heartbeat_ms, 2 * heartbeat_ms)))
+    # Claims
 
-    def jittered_ms(self, interval_ms: int) -> int:
-        """Vary an interval by up to 25%, so that instances do not act in lockstep."""
-        return round(self.random.uniform(0.75, 1.25) * interval_ms)
+    def make_ready(self, claim: Claim) -> None:
+        """Let a claim wait for a worker."""
+        claim.due_ms = None
+        self.instance.dispatcher.add(self.lane, claim)
 
-    def claim_after_backup_delay(self, claim: PendingClaim, now_ms: int) -> None:
+    def claim_at(self, claim: Claim, due_ms: int) -> None:
+        """Set or replace a claim's timer."""
+        claim.due_ms = due_ms
+        self.claim_timers.push(claim, due_ms)
+
+    def claim_after_backup_delay(self, claim: Claim, now_ms: int) -> None:
         """Make a claim ready in one to two heartbeats."""
-        self.outbox.claim_at(claim, now_ms + self.backup_delay_ms(claim.job.options.heartbeat_ms))
+        self.claim_at(claim, now_ms + self.backup_delay_ms(claim.run_job.options.heartbeat_ms))
 
-    def emit_skip(self, claim: PendingClaim, reason: SkipReason, error: str | None = None, count: int = 1) -> None:
-        """Report that a slot will not run on this instance."""
+    def withdraw(self, claim: Claim, now_ms: int) -> None:
+        """Give up a claim, and release its run if the claim may have won."""
+        claim.withdrawn = True
+        self.instance.dispatcher.discard(self.lane, claim)
+        if claim.unconfirmed and claim.token is not None:
+            claim.unconfirmed = False
+            self.outbox.send(AbandonedClaim(self.outbox, claim, claim.token, now_ms))
+
+    def withdraw_slot(self, job: LoadedJob, now_ms: int) -> None:
+        """Give up the claim for a job's next slot."""
+        if job.next_claim is not None:
+            self.withdraw(job.next_claim, now_ms)
+            job.next_claim = None
+
+    def withdraw_all(self, job: LoadedJob, now_ms: int) -> None:
+        """Give up all claims for a job."""
+        self.withdraw_slot(job, now_ms)
+        for claim in (*job.takeovers.values(), *job.run_requests.values()):
+            self.withdraw(claim, now_ms)
+        job.takeovers.clear()
+        job.run_requests.clear()
+        self.live_runs.pop(job.name, None)
+
+    def deferral_end_ms(self, job: LoadedJob, now_ms: int, *, is_new_run: bool) -> int | None:
+        """Return until when a claim must wait for runners to renew their leases, or None if it need not wait.
+
+        A long outage expires the leases of healthy runners, and any claim would take over or supersede their runs.
+        A new run need not wait once the store has confirmed that its job has no runner.
+        """
+        recovered_ms = self.health.recovered_ms
+        if recovered_ms is None or not self.health.leases_in_doubt(job.options, now_ms):
+            return None
+        if is_new_run and job.seen_idle_ms is not None and job.seen_idle_ms >= recovered_ms:
+            return None
+        return recovered_ms + self.backup_delay_ms(job.options.heartbeat_ms)
+
+    def emit_skip(self, claim: Claim, reason: SkipReason, error: str | None = None) -> None:
+        """Report that a claim was refused."""
         self.effects.emit(
-            "skip", **claim.job.event_fields(), slot_ms=claim.slot_ms, reason=reason, error=error, count=count
+            "skip", **claim.job.event_fields(), slot_ms=claim.slot_ms, reason=reason, error=error, count=1
         )

@@ -12,7 +12,9 @@ class Timing:
     """Internal durations in milliseconds. Tests shorten them to make rare coincidences frequent."""
 
     poll_interval_ms: int = 1_000
-    """How often to check for a wall clock step, and for slots that have waited too long for a worker."""
+    """How often to check for a wall clock step, and for a stall of the process."""
+    expiry_check_interval_ms: int = 1_000
+    """How often to check for slots that have waited too long for a worker."""
 
     request_timeout_ms: int = 5_000
     """Timeout of a request that has none from a job's options."""
@@ -38,6 +40,7 @@ class Timing:
     min_job_retry_ms: int = 1_000
     """First delay before restarting a job whose schedule raised an exception."""
     max_job_retry_ms: int = 30_000
+    """The longest backoff of a job that cannot be planned, loaded or claimed."""
 
     action_poll_interval_ms: int | None = 3_000
     """How often to read operator actions. None disables polling."""
@@ -45,7 +48,7 @@ class Timing:
     """How often the instance registers itself in the store. None disables registration."""
     presence_debounce_ms: int = 500
     """Delay between a job change and its registration, so that jobs added together are published together."""
-    busy_registration_interval_ms: int = 1_000
+    busy_registration_interval_ms: int = 300
     """How often a group of jobs is registered while claims are waiting to be sent."""
     stored_poll_interval_ms: int = 1_000
     """How often an instance with handlers looks for stored jobs that are due soon."""
@@ -60,8 +63,6 @@ class Timing:
     """Overlap of action polls. It covers actions that were committed later than their timestamp."""
     overdue_scan_max_delay_ms: int = 5_000
     """An election that is delayed by more than this means that the process was suspended."""
-    catch_up_cutoff_ms: int = 1_000
-    """A missed slot is dropped if the next slot is due this soon, because its run would block that slot."""
     deferred_claim_slack_ms: int = 1_000
     """Extra lateness allowed for a claim that was deferred after an outage."""
 

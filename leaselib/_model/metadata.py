@@ -140,6 +140,10 @@ class LastSkip(NamedTuple):
     streak: int
 
 
+LOST_REASONS = ("busy", "missed", "late")
+"""The reasons for a skip that nobody intended."""
+
+
 class LostSlots(NamedTuple):
     """Consecutive slots that were due but never started, for the reason `busy`, `missed` or `late`."""
 

@@ -27,9 +27,10 @@ from leaselib._config.stored import StoredHandler
 from leaselib._core import (
     ActiveAttempt,
     AttemptState,
+    Claim,
     Coordinator,
     InstanceState,
-    PendingClaim,
+    RunNowClaim,
     ScheduledJob,
     StoreHealth,
     Timing,
@@ -100,6 +101,7 @@ class Engine:
             timing=_choose_timing(settings.timing, store, application),
             info={"version": __version__, "since": clock.SYSTEM.wall_ms()},
             can_preview_claims=store.can_preview_claims,
+            keeps_metadata=store.keeps_metadata,
         )
         with self.lock:
             if store.sharded:
@@ -153,7 +155,7 @@ class Engine:
 
     def poll_stored_jobs(self) -> None:
         with self.lock:
-            self._instance.stored_jobs_changed = True
+            self._instance.on_stored_jobs_changed()
             self._wake_threads()
 
     def _assign(self, name: str, job: ScheduledJob | None, shard_name: str) -> None:
@@ -207,7 +209,7 @@ class Engine:
             raise ConfigurationError(f"Job {name!r:.200} was removed before its run could be claimed.")
         return coordinator
 
-    def _claim_manual_run(self, coordinator: Coordinator, name: str, deadline_ms: int) -> PendingClaim:
+    def _claim_manual_run(self, coordinator: Coordinator, name: str, deadline_ms: int) -> RunNowClaim:
         claim = coordinator.run_now(name, clock.SYSTEM.boot_ms())
         self._wake_threads()
         self._group.wait_for(lambda: claim.outcome is not None, deadline_ms)
@@ -225,7 +227,7 @@ class Engine:
     def abort_attempt(self, attempt: ActiveAttempt) -> None:
         self._workers.wake_handler(attempt)
 
-    def manual_claim_resolved(self, claim: PendingClaim) -> None:  # noqa: ARG002
+    def manual_claim_resolved(self, claim: Claim) -> None:  # noqa: ARG002
         self._group.changed.notify_all()
 
     def route_stored_job(self, name: str) -> None:

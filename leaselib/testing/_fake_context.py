@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Any, get_args
 
 from leaselib._config.options import job_options
-from leaselib._core import ActiveAttempt, AttemptState, ScheduledJob
+from leaselib._core import ActiveAttempt, AttemptState, LoadedJob, ScheduledJob
 from leaselib._model.checkpoints import encode_checkpoint, encode_payload, encode_result
 from leaselib._model.enums import AbortReason
 from leaselib._model.records import Record
@@ -80,7 +80,7 @@ class FakeContext(Triggers, RunContext):
         self._attempt.abort_reason = check_choice("reason", reason, get_args(AbortReason))
 
 
-def _running_attempt(job: ScheduledJob, slot_ms: int, number: int, resume: Any) -> ActiveAttempt:
+def _running_attempt(job: LoadedJob, slot_ms: int, number: int, resume: Any) -> ActiveAttempt:
     record = Record(
         job=job.name,
         slot_ms=slot_ms,

@@ -139,7 +139,7 @@ class SimulatedInstance(CoreDriver):
         self.coordinator.instance.add_handler(handler)
 
     def poll_stored_jobs(self) -> None:
-        self.coordinator.instance.stored_jobs_changed = True
+        self.coordinator.instance.on_stored_jobs_changed()
         self.schedule_turns()
 
     def run_now(self, name: str, forward: Callable[[], bool]) -> str:  # noqa: ARG002

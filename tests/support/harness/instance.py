@@ -74,10 +74,12 @@ class Instance(CoreDriver):
     def add(self, job):
         self.decide(lambda _: self.coordinator.add_job(ScheduledJob(*job)))
 
-    def add_handler(self, name="send", **options):
+    def add_handler(self, name="send", function=lambda **kwargs: None, max_workers=None, **options):
         """Register a handler for stored jobs."""
         defaults = {"jitter": 0}
-        handler = StoredHandler(name, Handler(print), defaults, options, job_options({**defaults, **options}))
+        handler = StoredHandler(
+            name, Handler(function), defaults, options, job_options({**defaults, **options}), max_workers
+        )
         self.decide(lambda _: self.coordinator.instance.add_handler(handler))
 
     def remove(self, name="job"):
@@ -122,7 +124,7 @@ class Instance(CoreDriver):
 
     def manual_claim_resolved(self, claim):
         self.manual_outcomes.append(claim.outcome)
-        if claim.outcome == "busy" and not claim.has_fixed_slot:
+        if claim.outcome == "busy":
             self.coordinator.report_busy(claim)  # The runtime does so if no other instance starts the run.
 
     def start_overdue_scan(self):

@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib._core import AttemptState
-from leaselib._core.leases import CONTINUING, HUNG
+from leaselib._core.attempts.leases import CONTINUING, HUNG
 from leaselib._model.metadata import EntryKind, Progress, RunKey
 from tests.support.core_scenarios import (
     DEADLINE_MS,

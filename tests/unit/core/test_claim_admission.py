@@ -2,9 +2,9 @@
 
 import pytest
 
-from leaselib._core import PendingClaim
-from leaselib._core.claims import NEXT_SLOT_DUE
 from leaselib._core.shard import MAX_HUNG_HANDLERS
+from leaselib._model.metadata import RunRequest
+from leaselib._model.requests import UpdateJobMetadata
 from tests.support.core_scenarios import (
     HEARTBEAT_MS,
     MINUTE_MS,
@@ -31,13 +31,14 @@ def test_instance_does_not_take_over_until_one_of_its_hung_handlers_returns():
 
 def test_catch_up_is_skipped_if_the_next_slot_is_about_to_start():
     world = World()
-    world.advance(MINUTE_MS - 500)
+    first = world.instance(spec(), name="first")
+    world.advance(1_000)
+    first.kill()
+    world.advance(2 * MINUTE_MS - 1_500)
     a = world.instance(spec())
     world.advance(1_000)
-    assert [(event.slot_ms, event.reason, event.error) for event in a.events("skip")] == [
-        (START_MS, "missed", NEXT_SLOT_DUE)
-    ]
-    assert [event.slot_ms for event in a.events("start")] == [SLOT_MS]
+    assert [(event.slot_ms, event.reason) for event in a.events("skip")] == [(SLOT_MS, "missed")]
+    assert [event.slot_ms for event in a.events("start")] == [SLOT_MS + MINUTE_MS]
 
 
 def test_slot_from_before_the_loss_of_one_jobs_data_is_not_claimed():
@@ -48,7 +49,6 @@ def test_slot_from_before_the_loss_of_one_jobs_data_is_not_claimed():
     a.start()
     world.advance(10)
     assert [request.job for request in world.sent("claim")] == ["other"]
-    assert [(event.job, event.reason) for event in a.events("skip")] == [("job", "missed")]
 
 
 def test_claim_names_its_schedule_and_only_a_scheduled_slot_has_a_local_time():
@@ -74,10 +74,9 @@ def test_run_request_that_waited_for_a_worker_starts_only_if_it_is_still_wanted(
     world.advance(0)
     world.work = lambda instance, attempt: Work()
     a.add(spec(every=86_400, catch_up=0))
-    request = PendingClaim(
-        job=a.coordinator.jobs["job"], slot_ms=START_MS, reason="manual", request_deadline_ms=START_MS + patience_ms
-    )
-    a.decide(lambda now_ms: a.coordinator._shard.outbox.ready_claims.append(request))
+    request = RunRequest(START_MS + patience_ms).to_json()
+    world.store.send_request(UpdateJobMetadata.of("job", {"request:id": request}))
+    world.advance(1)
     if is_removed:
         a.remove()
     world.advance(10_000)

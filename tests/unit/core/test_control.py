@@ -3,8 +3,8 @@
 import pytest
 
 from leaselib._core import InstanceState, Timing, WorkerCapacity
-from leaselib._model.metadata import ActionRecord, EntryKind
-from leaselib._model.requests import PutEntry
+from leaselib._model.metadata import RunRequest
+from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import (
@@ -24,8 +24,8 @@ POLLING = Timing(presence_interval_ms=None, overdue_scan_interval_ms=None)
 
 def request_run(world, job="job", deadline_ms=None):
     """Store an operator's run request without waiting for the run."""
-    action = ActionRecord(job=job, action="run", actor="ann", slot_ms=world.now_ms, deadline_ms=deadline_ms)
-    world.store.send_request(PutEntry(kind=EntryKind.AUDIT, name=str(world.now_ms), text=action.encode()), 1)
+    request = RunRequest(deadline_ms or world.now_ms + 30_000).to_json()
+    world.store.send_request(UpdateJobMetadata.of(job, {f"request:{world.now_ms}": request}))
 
 
 def polling_instance(world: World, name: str = "a", **options: object) -> Instance:
@@ -64,7 +64,7 @@ def test_run_request_received_after_stop_is_ignored() -> None:
     claims = len(world.sent("claim"))
     world.advance(30_000)
     assert len(world.sent("claim")) == claims
-    assert world.store.get("job", from_ms(slot_ms)) is None
+    assert "manual" not in {run.reason for run in world.store.runs("job")}
 
 
 def test_schedule_reset_is_applied_even_if_the_first_poll_failed() -> None:

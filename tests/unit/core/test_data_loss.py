@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._core.claim_outcomes import PREDATES_RESET
+from leaselib._core.claims.sender import PREDATES_RESET
 from tests.support.core_scenarios import LEASE_MS, SLOT_MS
 from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
 
@@ -74,11 +74,10 @@ def test_epoch_change_of_one_job_affects_only_that_job(own: str | None, lost: li
     health = World().instance().coordinator.health
     for job in (None, "a", "b"):
         health.detect_reset("900000-aa", job, 1_000_000)
-        assert not health.predates_reset("a", 0)
+        assert health.reset_ms("a") is None
     for later_ms in (10, 20):
         health.detect_reset("950000-bb", own, 1_000_000 + later_ms)
-    assert [job for job in "abc" if health.predates_reset(job, 949_999)] == lost
-    assert [job for job in "abc" if health.predates_reset(job, 950_000)] == []
+    assert [health.reset_ms(job) for job in "abc"] == [950_000 if job in lost else None for job in "abc"]
 
 
 def test_reset_time_follows_a_clock_that_is_set_back():
@@ -86,4 +85,4 @@ def test_reset_time_follows_a_clock_that_is_set_back():
     health.detect_reset("900000-aa", None, 1_000_000)
     health.detect_reset("5000000-bb", None, 5_000_000)
     health.detect_reset("5000000-bb", None, 1_400_000)
-    assert (health.predates_reset("job", 1_399_999), health.predates_reset("job", 1_400_000)) == (True, False)
+    assert health.reset_ms("job") == 1_400_000

@@ -4,7 +4,7 @@ import collections
 
 import pytest
 
-from leaselib._core.leases import BLOCKED
+from leaselib._core.attempts.leases import BLOCKED
 from tests.support.core_scenarios import END_EVENTS, HEARTBEAT_MS, LEASE_MS, heartbeat_times, running_attempt
 from tests.support.harness import START_MS, Work, World, spec
 
@@ -80,9 +80,10 @@ def test_job_is_blocked_while_three_of_its_handlers_are_hung():
     assert a.manual_outcomes == ["busy"]
     assert {(event.reason, event.error) for event in a.events("skip")} == {("busy", BLOCKED)}
 
+    world.work = lambda instance, attempt: Work()
     world.advance(31_000)  # The first handler returns.
     assert a.coordinator.blocked_jobs() == []
-    assert world.run(START_MS + 420_000).status == "running"
+    assert [world.run(START_MS + slot_ms).status for slot_ms in (360_000, 420_000)] == ["success", "success"]
 
 
 def test_handler_keeps_its_lease_during_a_long_shutdown():

@@ -61,12 +61,12 @@ def test_malformed_record_skips_only_the_slots_of_its_job():
         world, StoreError("malformed", job="bad"), lambda request: request.kind == "claim" and request.job == "bad"
     )
     a = world.instance(spec("bad", catch_up=0), spec("good", catch_up=0))
-    world.advance(125_000)
+    world.advance(185_000)
     assert {event.job for event in a.events("success")} == {"good"}
     (reported,) = a.events("store_error", "store_ok")
     assert (reported.job, reported.reason, reported.slot_ms) == ("bad", "malformed", START_MS + 60_000)
-    skipped = [(event.job, event.reason, event.slot_ms, event.error) for event in a.events("skip")]
-    assert skipped == [("bad", "missed", START_MS + n * 60_000, "malformed") for n in (1, 2)]
+    skipped = [(event.job, event.reason, event.slot_ms) for event in a.events("skip")]
+    assert skipped == [("bad", "missed", START_MS + n * 60_000) for n in (1, 2)]
     assert (a.coordinator.health.failing_since_ms, a.free_workers) == (None, 4)
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._core.leases import STALLED
+from leaselib._core.attempts.leases import STALLED
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import (

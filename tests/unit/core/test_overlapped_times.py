@@ -2,8 +2,7 @@
 
 import pytest
 
-from leaselib._core import ScheduledJob
-from leaselib._core.takeover import overlapped_times
+from leaselib._core.planner import overlapped_times
 from leaselib._model.records import PastAttempt, Record
 from tests.support.harness import spec
 
@@ -42,8 +41,8 @@ FIRST_ATTEMPT = PastAttempt(number=1, runner="a", started_ms=2_000, ended_ms=32_
     ],
 )
 def test_run_blocks_slots_while_it_is_known_to_be_alive(run, store_ms, first_ms, last_ms):
-    assert overlapped_times(ScheduledJob(*spec()), run, store_ms) == range(first_ms, last_ms + 1)
+    assert overlapped_times(spec().options, run, store_ms) == range(first_ms, last_ms + 1)
 
 
 def test_run_blocks_nothing_if_overlaps_are_allowed():
-    assert not overlapped_times(ScheduledJob(*spec(overlap="allow")), RUN, 60_000)
+    assert not overlapped_times(spec(overlap="allow").options, RUN, 60_000)

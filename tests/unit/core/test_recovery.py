@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._core.recovery import MAX_JOBS_PER_QUERY
+from leaselib._core.jobs.loading import MAX_JOBS_PER_QUERY
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import LEASE_MS, create_dead_run
@@ -157,10 +157,7 @@ def test_catch_up_at_startup_yields_to_an_imminent_slot(before_ms: int, jitter: 
     world.advance(60_000 - before_ms)
     a = world.instance(spec(jitter=jitter))
     world.advance(10_000)
-    assert [(event.name, event.slot_ms) for event in a.events("start", "skip")] == [
-        ("skip", START_MS),
-        ("start", START_MS + 60_000),
-    ]
+    assert [(event.name, event.slot_ms) for event in a.events("start", "skip")] == [("start", START_MS + 60_000)]
 
 
 @pytest.mark.parametrize("how", ["paused", "cut off"])

@@ -2,7 +2,7 @@
 
 import dataclasses
 
-from leaselib._core.claim_outcomes import ZONE_MISMATCH
+from leaselib._core.claims.slots import ZONE_MISMATCH
 from leaselib._model.records import ClaimResponse
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import (

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._core.registrar import MAX_JOBS_PER_ROUND, MAX_WARNINGS
+from leaselib._core.fleet.registrar import MAX_JOBS_PER_ROUND, MAX_WARNINGS
 from leaselib._model import registry
 from leaselib._model.metadata import EntryKind, ScheduleOverride
 from leaselib._model.requests import UpdateJobMetadata
@@ -42,9 +42,9 @@ def test_restart_with_the_same_jobs_writes_nothing():
     assert world.sent("update_metadata", "b") == []
 
 
-@pytest.mark.parametrize(("interval_s", "expected_span_ms"), [(0.5, range(1_900, 2_200)), (HOUR_S, range(200))])
+@pytest.mark.parametrize(("interval_s", "expected_span_ms"), [(0.5, range(550, 800)), (HOUR_S, range(200))])
 def test_registration_yields_to_waiting_claims_but_completes(interval_s, expected_span_ms):
-    """Three rounds are a second apart if frequent jobs keep claims waiting, and follow each other at once otherwise."""
+    """Three rounds are spaced out if frequent jobs keep claims waiting, and follow each other at once otherwise."""
     world = World()
     world.delivery = lambda batch: Delivery(out_ms=10, back_ms=10)
     names = [f"job-{number}" for number in range(3 * MAX_JOBS_PER_ROUND)]
@@ -92,15 +92,15 @@ def test_first_report_says_that_jobs_await_registration():
 def test_new_job_is_reported_while_it_waits_behind_registered_jobs():
     world = World()
     world.work = lambda instance, attempt: Work(10 * MINUTE_MS)
-    jobs = [spec(f"job-{number}", every=HOUR_S, catch_up=0) for number in range(6 * MAX_JOBS_PER_ROUND)]
+    jobs = [spec(f"job-{number}", every=HOUR_S, catch_up=0) for number in range(8 * MAX_JOBS_PER_ROUND)]
     a = world.polling_instance(*jobs, spec("busy", every=0.1), spec("waiting", every=0.1), workers=1)
     world.advance(10_000)
     assert not reports_registering(world)
-    # Start the periodic check of all records. Waiting claims slow it down to one round a second.
+    # Start the periodic check of all records. Waiting claims slow it down.
     (shard,) = a.coordinator.instance.shards
     shard.mark_unregistered(shard.jobs)
     a.add(spec("new", every=HOUR_S, catch_up=0))
-    world.advance(2_000)
+    world.advance(1_500)
     assert not schedules(world, "new")
     assert reports_registering(world)
     world.advance(10_000)

@@ -3,12 +3,11 @@
 import pytest
 
 from leaselib._core import ScheduledJob
-from leaselib._core.registration import (
+from leaselib._core.fleet.registration import (
     Membership,
     find_disagreement,
     plan_registration,
     plan_removal,
-    schedule_changed_ms,
 )
 from leaselib._model import registry
 from leaselib._model.metadata import InstanceInfo
@@ -77,23 +76,22 @@ def test_new_options_keep_the_due_time(record):
     record.register(job(60, max_late=5), B, now_ms=START_MS + 600_000)
     assert (record.metadata["since"], record.metadata["due"]) == (START_MS, START_MS + 60_000)
     assert record.metadata["overdue_after"] == 5_000 + registry.OVERDUE_GRACE_MS
-    assert schedule_changed_ms(job(60), record.state, START_MS + 700_000) is None
+    assert record.state.facts.changed_ms is None
 
 
 @pytest.mark.parametrize(("defined_ms", "changed_ms"), [(None, START_MS + 9_000), (START_MS + 4_000, START_MS + 4_000)])
 def test_new_schedule_applies_from_when_the_job_was_first_loaded(record, defined_ms, changed_ms):
     record.register(job(60))
     rescheduled = job(120)
-    rescheduled.defined_ms = defined_ms
-    assert schedule_changed_ms(rescheduled, record.state, START_MS + 1_000) == START_MS + 1_000
+    rescheduled.changed_ms = defined_ms
     record.register(rescheduled, B, now_ms=START_MS + 9_000)
-    assert schedule_changed_ms(job(120), record.state, START_MS + 600_000) == changed_ms
+    assert record.state.facts.changed_ms == changed_ms
 
 
 def test_slots_before_a_removal_were_not_due(record):
     record.register(job())
     record.store.send_request(record.plan_removal(now_ms=START_MS + 5_000))
-    assert schedule_changed_ms(job(), record.state, START_MS + 600_000) == START_MS + 5_000
+    assert record.state.facts.changed_ms == START_MS + 5_000
 
 
 def test_job_that_is_registered_again_is_no_longer_waiting_to_be_deleted(record):

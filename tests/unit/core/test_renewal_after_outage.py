@@ -192,7 +192,7 @@ def test_outage_length_counts_from_the_last_response():
 def test_deferred_slot_runs_even_after_max_late(heartbeat: float):
     world = World()
     world.work = lambda instance, attempt: Work(600_000 if instance.name == "a" else 10)
-    job = spec(max_late=1, catch_up=0, heartbeat=heartbeat)
+    job = spec(max_late=1, catch_up=0, heartbeat=heartbeat, max_attempts=1)
     a, b = (world.instance(job, name=name, share=0.99) for name in "ab")
     world.advance(10)
     a.run_now()

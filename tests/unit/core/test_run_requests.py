@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._core.run_requests import RETRY_MS
+from leaselib._core.claims.slots import RETRY_MS
 from leaselib._model.metadata import RunRequest, run_requests_of
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms

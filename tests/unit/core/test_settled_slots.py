@@ -2,7 +2,8 @@
 
 import pytest
 
-from leaselib._core.recovery import settled_until_ms
+from leaselib._core.planner import settled_until_ms
+from leaselib._model.job_facts import JobFacts
 from leaselib._model.rules import EARLY_MS, MIN_TIME_MS
 
 NOW_MS = 1_000_000
@@ -16,11 +17,11 @@ NOW_MS = 1_000_000
         pytest.param({"skipped": [500, "late", 1]}, MIN_TIME_MS, id="late slot"),
         pytest.param({"skipped": [NOW_MS + EARLY_MS, "overlap", 1]}, NOW_MS + EARLY_MS, id="overlap at the horizon"),
         pytest.param({"skipped": [NOW_MS + EARLY_MS + 1, "overlap", 1]}, MIN_TIME_MS, id="overlap in the future"),
-        pytest.param({"paused": [None, 100, "ann", ""]}, NOW_MS - 1, id="indefinite pause"),
+        pytest.param({"paused": [None, 100, "ann", ""]}, NOW_MS, id="indefinite pause"),
         pytest.param({"paused": [500, 100, "ann", ""]}, 499, id="pause that has ended"),
         pytest.param({"schedule": ["every 1 h", 500, "ann", ""]}, 499, id="schedule change"),
         pytest.param({"skipped": [700, "overlap", 1], "paused": [500, 100, "ann", ""]}, 700, id="latest of several"),
     ],
 )
 def test_slots_are_settled_up_to_the_last_deliberate_skip(metadata, settled_ms):
-    assert settled_until_ms(metadata, NOW_MS) == settled_ms
+    assert settled_until_ms(JobFacts(metadata), NOW_MS) == settled_ms

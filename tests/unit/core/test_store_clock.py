@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._core.store_health import StoreClock
+from leaselib._core.io.store_clock import StoreClock
 
 
 def test_time_is_unknown_before_the_first_sample():

@@ -5,8 +5,8 @@ import collections
 import pytest
 
 from leaselib import At, Every
-from leaselib._core import stored_poll, stored_rewind
-from leaselib._core.leases import BLOCKED
+from leaselib._core.attempts.leases import BLOCKED
+from leaselib._core.jobs import due_scan, stored_poll, stored_rewind
 from leaselib._model.metadata import RunRequest
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
@@ -249,19 +249,19 @@ def test_backlog_runs_once_each_with_bounded_memory():
     world = Cluster(work_ms=10)
     instances = [world.worker(name, workers=8) for name in "ab"]
     world.inject(Delivery(out_ms=1, back_ms=1))
-    count = 3 * stored_poll.MAX_WAITING_JOBS
+    count = 3 * due_scan.MAX_WAITING_JOBS
     for number in range(count):
         world.put(At(from_ms(START_MS)), name=f"job-{number}")
     for _ in range(40):
         world.advance(200)
-        assert len(instances[0].coordinator.jobs) <= stored_poll.MAX_WAITING_JOBS + stored_poll.PAGE_SIZE
+        assert len(instances[0].coordinator.jobs) <= due_scan.MAX_WAITING_JOBS + due_scan.PAGE_SIZE
     assert collections.Counter(collections.Counter(start[1] for start in world.starts).values()) == {1: count}
 
 
 def test_unreadable_jobs_are_reported_and_hide_no_others():
     world = Cluster()
     a = world.worker()
-    for number in range(stored_poll.PAGE_SIZE + 1):
+    for number in range(due_scan.PAGE_SIZE + 1):
         world.put(At(from_ms(START_MS)), name=f"broken-{number}")
         world.store.send_request(UpdateJobMetadata.of(f"broken-{number}", {"stored": "[]"}))
     world.put(At(from_ms(START_MS + 1)))
@@ -402,7 +402,7 @@ def block_handler(world, instance):
 
 @pytest.mark.parametrize("loaded_before", [False, True])
 def test_backlog_of_a_blocked_handler_does_not_keep_other_handlers_from_running(monkeypatch, loaded_before):
-    monkeypatch.setattr(stored_poll, "MAX_WAITING_JOBS", 5)
+    monkeypatch.setattr(due_scan, "MAX_WAITING_JOBS", 5)
     world = World()
     a = world.polling_instance(workers=1)
     a.add_handler("other")
@@ -432,8 +432,8 @@ def test_slots_missed_by_a_blocked_handler_are_reported_once_it_recovers():
 
 
 def test_polling_slows_down_while_a_backlog_waits_for_workers(monkeypatch):
-    monkeypatch.setattr(stored_poll, "PAGE_SIZE", 5)
-    monkeypatch.setattr(stored_poll, "MAX_WAITING_JOBS", 10)
+    monkeypatch.setattr(due_scan, "PAGE_SIZE", 5)
+    monkeypatch.setattr(due_scan, "MAX_WAITING_JOBS", 10)
     world = Cluster(work_ms=HOUR_MS)
     world.worker(workers=1)
     for number in range(50):

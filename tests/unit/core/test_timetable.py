@@ -116,7 +116,7 @@ def test_missed_slot_count_is_capped():
     world.advance(500)
     world.store_offset_ms = 10 * 86_400_000
     world.advance(5_000)
-    assert [(event.reason, event.count) for event in a.events("skip")] == [("late", 1), ("missed", 999)]
+    assert [(event.reason, event.count) for event in a.events("skip")] == [("missed", 1_000)]
 
 
 def test_claim_refused_as_early_is_repeated_when_due():
@@ -183,7 +183,7 @@ def test_removed_jobs_do_not_accumulate_in_the_timetable():
         a.add(spec(f"job{number}", every=86_400, catch_up=0))
         world.advance(1)
         a.remove(f"job{number}")
-    assert len(a.coordinator._timetable._slots) <= 2
+    assert len(a.coordinator._shard.timetable) <= 2
     world.advance(60_000)
     assert [event.job for event in a.events("success")] == ["job"]
 

@@ -1,0 +1,227 @@
+"""Renews the leases of this instance's attempts, and aborts the handlers that must stop."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from leaselib._core.io.outbox import PendingRequest
+from leaselib._core.shard import MAX_HUNG_HANDLERS, ShardState
+from leaselib._core.state.attempt import ActiveAttempt, AttemptState, TransactionState
+from leaselib._core.timing import earliest, is_due
+from leaselib._model.enums import AbortReason, EventReason
+from leaselib._model.metadata import EntryKind, RunKey
+from leaselib._model.requests import Heartbeat, HeartbeatResponse, PutEntry
+from leaselib.errors import StoreError
+
+CONTINUING = "No heartbeat reached the store in time. The handler keeps running because on_store_loss='continue'."
+STALLED = (
+    "This process stalled and could not renew the lease in time. It was suspended or overloaded, or a call held the "
+    "GIL. Use a longer lease if such pauses are expected."
+)
+HUNG = "The handler ignored the request to stop for a whole lease. Call ctx.check() regularly and set I/O timeouts."
+BLOCKED = (
+    f"{MAX_HUNG_HANDLERS} handlers of this job are hung. This instance will not claim the job until one of them "
+    "returns or the process restarts."
+)
+
+
+class LeaseKeeper:
+    """Queues heartbeats, and enforces local deadlines, `max_runtime` and cancellations.
+
+    Attributes:
+        renewing: False once `stop()` has given up waiting for handlers.
+    """
+
+    def __init__(self, shard: ShardState) -> None:
+        self._shard = shard
+        self.renewing = True
+
+    def due_ms(self) -> int | None:
+        """Return when `tick` must be called."""
+        return earliest(*[attempt.due_ms() for attempt in self._shard.attempts.values()])
+
+    def tick(self, now_ms: int) -> None:
+        """Check every attempt. A linear pass is enough, as there are about as many attempts as workers."""
+        for attempt in self._shard.attempts.values():
+            self._detect_stall(attempt, now_ms)
+            if is_due(attempt.deadline_check_ms, now_ms):
+                self._enforce_deadline(attempt, now_ms)
+            if is_due(attempt.grace_end_ms, now_ms):
+                self._mark_hung(attempt)
+            if is_due(attempt.timeout_ms, now_ms):
+                attempt.timeout_ms = None
+                self.abort_with_grace(attempt, "timeout", now_ms)
+            # Heartbeats that are nearly due are sent early, so that they share a batch.
+            if is_due(attempt.heartbeat_due_ms, now_ms + attempt.job.options.heartbeat_ms // 8):
+                self._queue_heartbeat(attempt)
+
+    def _detect_stall(self, attempt: ActiveAttempt, now_ms: int) -> None:
+        """Blame the process if it attends to an attempt late although no heartbeat has failed."""
+        if not attempt.heartbeat_failed and is_due(attempt.due_ms(), now_ms - attempt.job.options.margin_ms):
+            attempt.stalled = True
+
+    def _enforce_deadline(self, attempt: ActiveAttempt, now_ms: int) -> None:
+        attempt.deadline_check_ms = None
+        if attempt.job.options.on_store_loss == "abort":
+            self.lose(attempt, "unreachable", now_ms)
+        else:
+            message = STALLED if attempt.stalled else CONTINUING
+            self.emit("store_error", attempt, reason="unreachable", error=message)
+
+    def _queue_heartbeat(self, attempt: ActiveAttempt) -> None:
+        queue = self._shard.health.heartbeat.queue
+        attempt.heartbeat_due_ms = None
+        queue.append(PendingHeartbeat(self._shard, self, attempt))
+        if attempt.progress is not attempt.published_progress:
+            attempt.published_progress = attempt.progress
+            queue.append(ProgressUpdate(attempt))
+
+    def _mark_hung(self, attempt: ActiveAttempt) -> None:
+        """Give up the lease and the worker of a handler that does not stop. Python cannot kill its thread."""
+        instance = self._shard.instance
+        attempt.hung = True
+        attempt.grace_end_ms = None
+        attempt.timeout_ms = None
+        attempt.deadline_check_ms = None
+        instance.count_hung(attempt.job, +1)
+        if attempt.reservation is not None:
+            attempt.reservation.release()
+        message = f"{HUNG} {BLOCKED}" if instance.is_blocked(attempt.job) else HUNG
+        self.report_lost(attempt, "timeout" if attempt.cancel_message is None else "cancelled", message)
+
+    def abort(self, attempt: ActiveAttempt, reason: AbortReason) -> None:
+        """Signal the handler to stop. The first reason is kept."""
+        if attempt.abort_reason is None:
+            attempt.abort_reason = reason
+            self._shard.effects.abort_attempt(attempt)
+
+    def abort_with_grace(self, attempt: ActiveAttempt, reason: AbortReason, now_ms: int) -> None:
+        """Signal the handler to stop, and give it one lease to do so before it counts as hung."""
+        self.abort(attempt, reason)
+        if attempt.state is AttemptState.RUNNING and attempt.grace_end_ms is None and not attempt.hung:
+            attempt.grace_end_ms = now_ms + attempt.record.lease_ms
+
+    def lose(self, attempt: ActiveAttempt, reason: AbortReason, now_ms: int) -> None:
+        """Abort an attempt because another attempt holds the run, or soon may."""
+        self._detect_stall(attempt, now_ms)
+        self.abort(attempt, reason)
+        stalled = attempt.stalled and reason == "unreachable"
+        self.report_lost(attempt, reason, STALLED if stalled else attempt.error)
+
+    def report_lost(self, attempt: ActiveAttempt, reason: AbortReason | None, error: str | None) -> None:
+        """Emit `lost`, at most once per attempt."""
+        if not attempt.lost:
+            attempt.lost = True
+            attempt.deadline_check_ms = None
+            self.emit("lost", attempt, reason=reason, error=error)
+
+    def emit(self, name: str, attempt: ActiveAttempt, *, reason: EventReason | None = None, **details: Any) -> None:
+        """Emit an event about an attempt."""
+        if not attempt.silent:
+            duration_ms = attempt.duration_ms if attempt.state is AttemptState.COMPLETING else None
+            self._shard.effects.emit(name, attempt.record, reason=reason, duration_ms=duration_ms, **details)
+
+
+def heartbeat_request(attempt: ActiveAttempt) -> Heartbeat:
+    """Return a request that renews the attempt's lease and saves its latest checkpoint."""
+    record = attempt.record
+    return Heartbeat(
+        job=record.job,
+        slot_ms=record.slot_ms,
+        token=record.token,
+        lease_ms=record.lease_ms,
+        checkpoint=attempt.unsaved_checkpoint(),
+    )
+
+
+class PendingHeartbeat(PendingRequest[HeartbeatResponse]):
+    """One renewal of a lease."""
+
+    def __init__(self, shard: ShardState, leases: LeaseKeeper, attempt: ActiveAttempt) -> None:
+        self.timeout_ms = attempt.job.options.beat_timeout_ms
+        self._shard = shard
+        self._leases = leases
+        self._attempt = attempt
+        self._checkpoint_serial = 0
+        self._written_transaction: int | None = None
+
+    def build(self, now_ms: int) -> Heartbeat | None:
+        attempt = self._attempt
+        if attempt.state is AttemptState.CLOSED or attempt.hung or not self._leases.renewing:
+            return None
+        self._checkpoint_serial = attempt.checkpoint_serial
+        if attempt.transaction is TransactionState.WRITTEN:
+            self._written_transaction = attempt.transaction_serial
+        attempt.heartbeat_requested = False
+        return heartbeat_request(attempt)
+
+    def on_response(self, response: HeartbeatResponse, sent_ms: int, now_ms: int) -> None:
+        attempt = self._attempt
+        if response.cancel_request is not None and attempt.cancel_message is None:
+            attempt.cancel_message = response.cancel_request
+            self._leases.abort_with_grace(attempt, "cancelled", now_ms)
+        if attempt.state is not AttemptState.COMPLETING:  # A finish can keep failing while heartbeats work.
+            self._shard.health.clear_job_error(attempt.job, attempt.record.token)
+        if response.renewed:
+            self._on_renewed(sent_ms, now_ms)
+        else:
+            self._on_refused(now_ms)
+
+    def _on_renewed(self, sent_ms: int, now_ms: int) -> None:
+        attempt = self._attempt
+        attempt.renew(sent_ms)
+        attempt.saved_serial = max(attempt.saved_serial, self._checkpoint_serial)
+        if attempt.heartbeat_requested:
+            attempt.heartbeat_due_ms = now_ms
+        if self._written_transaction == attempt.transaction_serial:
+            # The run is still open after the latest ctx.finish returned, so that transaction was rolled back.
+            attempt.transaction = TransactionState.NONE
+
+    def _on_refused(self, now_ms: int) -> None:
+        attempt = self._attempt
+        if attempt.in_transaction:
+            # Before the deadline no takeover is possible, so the transaction has committed. After the deadline the
+            # cause is unknown: the handler must stop, and the completion request finds out.
+            attempt.transaction = TransactionState.UNRENEWABLE
+            attempt.deadline_check_ms = None
+            if now_ms >= attempt.deadline_ms:
+                self._leases.abort(attempt, "refused")
+        elif attempt.state in (AttemptState.WON, AttemptState.RUNNING):
+            self._leases.lose(attempt, "refused", now_ms)
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        attempt = self._attempt
+        if attempt.state is AttemptState.CLOSED:
+            return
+        attempt.heartbeat_failed = True
+        if not attempt.lost:
+            attempt.stalled = False
+        if error.job is None:
+            attempt.heartbeat_due_ms = now_ms  # The channel's backoff spaces the retries.
+            return
+        # Only this run is affected, for example because its record is locked.
+        self._shard.health.record_job_error(attempt.job, attempt.record.token, error, attempt.record.slot_ms)
+        delay_ms = max(self._shard.timing.min_heartbeat_retry_ms, attempt.job.options.heartbeat_ms // 4)
+        attempt.heartbeat_due_ms = now_ms + delay_ms
+
+
+class ProgressUpdate(PendingRequest[bool]):
+    """Publishes a handler's progress, or deletes the entry once the handler has ended."""
+
+    uses_metadata_table = True
+
+    def __init__(self, attempt: ActiveAttempt) -> None:
+        self.timeout_ms = attempt.job.options.beat_timeout_ms
+        self._attempt = attempt
+
+    def build(self, now_ms: int) -> PutEntry:
+        attempt = self._attempt
+        key = RunKey(job=attempt.record.job, slot_ms=attempt.record.slot_ms)
+        progress = attempt.progress if attempt.state is AttemptState.RUNNING else None
+        return PutEntry(kind=EntryKind.PROGRESS, name=key.encode(), text="" if progress is None else progress.encode())
+
+    def on_response(self, response: bool, sent_ms: int, now_ms: int) -> None:
+        """Ignore the response."""
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        """Do not retry: the next update replaces this one."""

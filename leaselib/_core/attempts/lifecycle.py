@@ -1,0 +1,253 @@
+"""Starts attempts, and records how they ended."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum, auto
+from typing import Literal
+
+from leaselib._core.attempts.leases import LeaseKeeper, ProgressUpdate, heartbeat_request
+from leaselib._core.io.outbox import PendingRequest, Query
+from leaselib._core.shard import ShardState
+from leaselib._core.state.attempt import ActiveAttempt, AttemptState, TransactionState
+from leaselib._core.state.job import Claim, LoadedJob
+from leaselib._model.checkpoints import encode_payload
+from leaselib._model.enums import EventReason
+from leaselib._model.records import Record, truncate_error
+from leaselib._model.requests import AnyRequest, Finish, GetRun, HeartbeatResponse, Release
+from leaselib.errors import StoreError
+
+NOT_COMMITTED = (
+    "The transaction passed to ctx.finish(connection) was not committed, so nothing was recorded. "
+    "Commit it before the handler returns."
+)
+NOT_STARTED = "The handler could not be started. The run can be taken over when its lease expires."
+
+
+class Completion(Enum):
+    """What happens to a run when an attempt ends."""
+
+    SUCCESS = auto()
+    FAILURE = auto()
+    HAND_OVER = auto()  # Release the lease. The attempt does not count against max_attempts.
+    EXPIRE = auto()  # Let the lease run out, as after a crash. The attempt counts against max_attempts.
+
+
+def choose_completion(attempt: ActiveAttempt, *, ran: bool) -> tuple[Completion, str | None]:
+    """Return how an attempt ends, and its error text. `ran` says whether the handler was called."""
+    if attempt.cancel_message is not None:
+        # The failure of a hung run is recorded and reported by the claim that finds its lease expired.
+        completion = Completion.EXPIRE if attempt.hung else Completion.FAILURE
+        return completion, attempt.cancel_message
+    if ran and attempt.error is None:
+        if attempt.in_transaction:
+            # The store refuses this failure if the handler's transaction did commit.
+            return Completion.FAILURE, NOT_COMMITTED
+        return Completion.SUCCESS, None
+    if attempt.abort_reason == "stopping" and not attempt.hung:
+        return Completion.HAND_OVER, attempt.error
+    if attempt.abort_reason in ("stopping", "unreachable") or attempt.error is None:
+        return Completion.EXPIRE, attempt.error
+    return Completion.FAILURE, attempt.error
+
+
+class AttemptLifecycle:
+    """Moves attempts through the states of `AttemptState`.
+
+    `on_unfinished(attempt, now_ms)` is called when an attempt closes without having finished its run.
+    """
+
+    def __init__(
+        self, shard: ShardState, leases: LeaseKeeper, on_unfinished: Callable[[ActiveAttempt, int], None]
+    ) -> None:
+        self._shard = shard
+        self._leases = leases
+        self._on_unfinished = on_unfinished
+
+    def create(self, claim: Claim, job: LoadedJob, record: Record, sent_ms: int, now_ms: int) -> ActiveAttempt:
+        """Create the attempt for a won claim, and transfer the claim's worker to it."""
+        attempt = ActiveAttempt(
+            job=job,
+            record=record,
+            shard=self._shard.name,
+            won_ms=now_ms,
+            reservation=claim.reservation,
+            bound_handler=job.bound_handler(),
+        )
+        claim.reservation = None
+        attempt.renew(sent_ms)
+        self._shard.attempts[record.token] = attempt
+        return attempt
+
+    def begin(self, attempt: ActiveAttempt, now_ms: int) -> bool:
+        """Mark the attempt as running, or return False if its handler must not be called."""
+        if attempt.abort_reason is None and now_ms >= attempt.deadline_ms:
+            self._leases.lose(attempt, "unreachable", now_ms)
+        if attempt.abort_reason is not None:
+            return False
+        attempt.state = AttemptState.RUNNING
+        attempt.started_ms = now_ms
+        attempt.deadline_check_ms = attempt.deadline_ms
+        if attempt.job.options.max_runtime_ms is not None:
+            attempt.timeout_ms = now_ms + attempt.job.options.max_runtime_ms
+        self._leases.emit("start", attempt, reason=attempt.record.reason)
+        return True
+
+    def end(self, attempt: ActiveAttempt, now_ms: int, error: str | None = None, trace: object = None) -> None:
+        """Free the worker and queue the outcome of a handler that returned, raised or never started."""
+        ran = attempt.state is AttemptState.RUNNING
+        self._free_worker(attempt)
+        attempt.state = AttemptState.COMPLETING
+        attempt.deadline_check_ms = None
+        attempt.timeout_ms = None
+        attempt.grace_end_ms = None
+        attempt.duration_ms = now_ms - attempt.started_ms if ran else 0
+        attempt.error = None if error is None else truncate_error(error)
+        attempt.trace = trace
+        if attempt.abort_reason == "refused" and attempt.lost:
+            self.close(attempt, now_ms, run_finished=False)
+            return
+
+        completion, attempt.error = choose_completion(attempt, ran=ran)
+        if attempt.published_progress is not None:
+            self._shard.outbox.send(ProgressUpdate(attempt))
+        if completion is Completion.EXPIRE:
+            self._leases.report_lost(attempt, attempt.abort_reason, attempt.error or NOT_STARTED)
+            if attempt.unsaved_checkpoint() is None and not attempt.in_transaction:
+                self.close(attempt, now_ms, run_finished=False)
+                return
+        self._shard.outbox.send(CompletionRequest(self._shard, self._leases, self, attempt, completion))
+
+    def _free_worker(self, attempt: ActiveAttempt) -> None:
+        if attempt.reservation is not None:
+            attempt.reservation.release()
+        if attempt.hung:
+            self._shard.instance.count_hung(attempt.job, -1)
+
+    def close(self, attempt: ActiveAttempt, now_ms: int, *, run_finished: bool) -> None:
+        """Forget an attempt that has nothing left to send."""
+        attempt.state = AttemptState.CLOSED
+        self._shard.attempts.pop(attempt.record.token, None)
+        self._shard.health.clear_job_error(attempt.job, attempt.record.token)
+        if not run_finished:
+            self._on_unfinished(attempt, now_ms)
+
+    def report_hand_over(self, attempt: ActiveAttempt) -> None:
+        """Emit the event for an attempt whose lease was released."""
+        self._leases.emit("interrupted", attempt, reason=attempt.abort_reason, handed_over=True)
+
+    def abandon_completions(self) -> None:
+        """Report as lost, and forget, every attempt whose outcome the store has not acknowledged."""
+        for token, attempt in list(self._shard.attempts.items()):
+            if attempt.state is AttemptState.COMPLETING:
+                if attempt.released:
+                    self.report_hand_over(attempt)
+                else:
+                    self._leases.report_lost(attempt, "unreachable", attempt.error)
+                attempt.state = AttemptState.CLOSED
+                del self._shard.attempts[token]
+
+
+class CompletionRequest(PendingRequest[bool | HeartbeatResponse]):
+    """The last request of an attempt. The token fences it, so it is safe to resend even after the lease has expired."""
+
+    def __init__(
+        self,
+        shard: ShardState,
+        leases: LeaseKeeper,
+        lifecycle: AttemptLifecycle,
+        attempt: ActiveAttempt,
+        completion: Completion,
+    ) -> None:
+        self.timeout_ms = attempt.job.options.call_timeout_ms
+        self._shard = shard
+        self._leases = leases
+        self._lifecycle = lifecycle
+        self._attempt = attempt
+        self._completion = completion
+        self._resent = False
+
+    def build(self, now_ms: int) -> AnyRequest | None:
+        attempt = self._attempt
+        if attempt.state is AttemptState.CLOSED:
+            return None
+        if self._completion is Completion.SUCCESS:
+            return self._finish_request("success", None)
+        if self._completion is Completion.FAILURE:
+            return self._finish_request("failed", attempt.error)
+        if self._completion is Completion.EXPIRE:
+            # A final heartbeat saves the checkpoint, and is refused if the handler's transaction committed.
+            return heartbeat_request(attempt)
+        record = attempt.record
+        return Release(
+            job=record.job, slot_ms=record.slot_ms, token=record.token, checkpoint=attempt.unsaved_checkpoint()
+        )
+
+    def _finish_request(self, status: Literal["success", "failed"], error: str | None) -> Finish:
+        attempt = self._attempt
+        record = attempt.record
+        traceback = None if attempt.trace is None else str(attempt.trace)
+        payload = encode_payload(
+            progress=attempt.progress, result=attempt.result, traceback=traceback, logs=attempt.logs
+        )
+        return Finish(
+            job=record.job, slot_ms=record.slot_ms, token=record.token, status=status, error=error, payload=payload
+        )
+
+    def on_response(self, response: bool | HeartbeatResponse, sent_ms: int, now_ms: int) -> None:
+        attempt = self._attempt
+        if attempt.state is AttemptState.CLOSED:
+            return
+        accepted = response.renewed if isinstance(response, HeartbeatResponse) else response
+        if not accepted and attempt.in_transaction and self._completion is not Completion.SUCCESS:
+            self._check_for_commit()
+            return
+
+        run_finished = accepted and self._completion in (Completion.SUCCESS, Completion.FAILURE)
+        if run_finished:
+            self._emit_result()
+        elif self._completion is Completion.HAND_OVER and (accepted or self._resent):
+            # A resend is refused if an earlier send was accepted and a backup has taken over since.
+            request = GetRun(attempt.record.job, attempt.record.slot_ms)
+            attempt.released = True
+            self._shard.outbox.send(
+                Query(request, self._on_released, lambda _, now_ms: self._on_released(None, now_ms))
+            )
+            return
+        elif not accepted:
+            self._leases.lose(attempt, "refused", now_ms)
+        self._lifecycle.close(attempt, now_ms, run_finished=run_finished)
+
+    def _on_released(self, run: Record | None, now_ms: int) -> None:
+        """Report a release. If the run was cancelled since the last heartbeat, the store has failed it instead."""
+        attempt = self._attempt
+        if attempt.state is AttemptState.CLOSED:
+            return
+        if run is not None and run.token == attempt.record.token and run.status == "failed":
+            self._leases.emit("failed", attempt, reason="cancelled", error=run.error)
+            self._lifecycle.close(attempt, now_ms, run_finished=True)
+        else:
+            self._lifecycle.report_hand_over(attempt)
+            self._lifecycle.close(attempt, now_ms, run_finished=False)
+
+    def _check_for_commit(self) -> None:
+        """Send a success, which the store accepts as a duplicate if the handler's transaction committed."""
+        self._completion = Completion.SUCCESS
+        self._attempt.transaction = TransactionState.NONE
+        if self._attempt.error == NOT_COMMITTED:
+            self._attempt.error = None
+        self._shard.outbox.send(self)
+
+    def _emit_result(self) -> None:
+        attempt = self._attempt
+        failed = self._completion is Completion.FAILURE
+        reason: EventReason | None = "cancelled" if failed and attempt.cancel_message is not None else None
+        name = "failed" if failed else "success"
+        self._leases.emit(name, attempt, reason=reason, error=attempt.error, trace=attempt.trace)
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        attempt = self._attempt
+        self._resent = True
+        if error.job is not None:
+            self._shard.health.record_job_error(attempt.job, attempt.record.token, error, attempt.record.slot_ms)
+        self._shard.outbox.retry(self, error, now_ms)

@@ -1,0 +1,76 @@
+"""Tells downtime from a backlog: since when has some instance been there to run a job?
+
+A slot that is an hour late has been missed if nobody was there, but is still waiting if all workers were busy. Each
+instance publishes since when it has attended each source, and a new instance continues where its predecessors were.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from leaselib._core.state.capacity import CODE_SOURCE
+from leaselib._model import registry
+from leaselib._model.metadata import Entry, InstanceInfo, skip_invalid
+from leaselib._model.records import JobState
+
+DOWNTIME_MS = 300_000
+"""A shorter interruption loses no slot under the default `catch_up`, the only one with which attendance matters."""
+
+
+class Attendance:
+    """What one instance knows about attendance. All times are on the store's clock."""
+
+    def __init__(self) -> None:
+        self._is_known = False
+        self._since_ms = 0
+        self._last_contact_ms: int | None = None
+        self._others: list[InstanceInfo] = []
+        self._watching_since_ms: dict[str, int] = {}
+
+    def note_contact(self, store_ms: int) -> None:
+        """Record that this process is running and that the store responds."""
+        if self._last_contact_ms is None or abs(store_ms - self._last_contact_ms) >= DOWNTIME_MS:
+            self._since_ms = store_ms
+            self._others = []
+            self._is_known = False
+        self._last_contact_ms = store_ms
+
+    def needs_reports(self, store_ms: int) -> bool:
+        """Return whether to read the other instances' reports, because this one is new or has been away."""
+        return not self._is_known or store_ms - (self._last_contact_ms or 0) >= DOWNTIME_MS
+
+    def learn(self, entries: Iterable[Entry], own_key: str, store_ms: int) -> None:
+        """Remember the presence reports of the instances that are running, or were until recently."""
+        reports = skip_invalid(lambda entry: (InstanceInfo.decode(entry), entry.at_ms), entries)
+        self._others = [
+            report
+            for report, seen_ms in reports
+            if report.key != own_key and (store_ms - seen_ms < DOWNTIME_MS or report.is_alive(seen_ms, store_ms))
+        ]
+        self._is_known = True
+
+    def watching_since_ms(self, source: str, store_ms: int) -> int:
+        """Return since when this instance has had a source. The first call starts the count."""
+        since_ms = self._watching_since_ms[source] = min(self._watching_since_ms.get(source, store_ms), store_ms)
+        return since_ms
+
+    def of_handler(self, handler: str, store_ms: int) -> int:
+        """Return since when a handler's jobs have been attended."""
+        return self._earliest(self.watching_since_ms(handler, store_ms), handler, self._others)
+
+    def of_code_job(self, state: JobState, watching_since_ms: int) -> int:
+        """Return since when a job in code has been attended."""
+        registrations = registry.registrations_of(state.metadata) if self._others else {}
+        holders = (other for other in self._others if registry.registration_of(other, registrations))
+        return self._earliest(watching_since_ms, CODE_SOURCE, holders)
+
+    def _earliest(self, watching_since_ms: int, source: str, others: Iterable[InstanceInfo]) -> int:
+        own_ms = max(self._since_ms, watching_since_ms)
+        return min([own_ms, *(other.attended_since_ms.get(source, own_ms) for other in others)])
+
+    def report(self, handlers: Iterable[str]) -> Mapping[str, int]:
+        """Return what this instance publishes."""
+        store_ms = self._last_contact_ms
+        if store_ms is None:
+            return {}
+        return {CODE_SOURCE: self._since_ms} | {handler: self.of_handler(handler, store_ms) for handler in handlers}

@@ -1,0 +1,1 @@
+"""The kinds of claim, and how claims are sent."""

@@ -1,0 +1,81 @@
+"""Finds the runs whose runner has died or handed them over.
+
+An instance is a backup for every run of its jobs, including runs that it has never heard of. Every one to two
+heartbeats, a single scan asks the store for all expired or released leases of those jobs.
+"""
+
+from __future__ import annotations
+
+from leaselib._core.claims.takeover import Takeovers
+from leaselib._core.clock_sync import ClockSync
+from leaselib._core.io.recurring import RecurringRequest
+from leaselib._core.planner import overlapped_times
+from leaselib._core.shard import ShardState
+from leaselib._core.state.job import LoadedJob
+from leaselib._model.requests import ExpiredRuns, ScanExpired
+from leaselib.errors import StoreError
+
+
+class ExpiredLeaseScan(RecurringRequest[ExpiredRuns]):
+    """The periodic query for dead runs. It names every job, because some stores have no index across jobs."""
+
+    purpose = "look for runs to take over"
+
+    def __init__(self, shard: ShardState, takeovers: Takeovers, clock_sync: ClockSync) -> None:
+        super().__init__(shard.outbox.send)
+        self._shard = shard
+        self._takeovers = takeovers
+        self._clock_sync = clock_sync
+        self._heartbeat_ms = shard.timing.max_clock_sync_interval_ms  # Lowered to the shortest heartbeat of any job.
+        self._last_scan_ms: int | None = None  # On the store's clock.
+        self._started_late = False
+
+    def job_added(self, job: LoadedJob) -> None:
+        super().job_added(job)
+        if job.options.heartbeat_ms < self._heartbeat_ms:
+            self._heartbeat_ms = job.options.heartbeat_ms
+            self._due_ms = None
+
+    def next_delay_ms(self) -> int:
+        return self._shard.backup_delay_ms(self._heartbeat_ms)
+
+    def start_round(self, late_ms: int, now_ms: int) -> None:
+        self._started_late = late_ms > self._heartbeat_ms
+        super().start_round(late_ms, now_ms)
+
+    def tick(self, now_ms: int) -> None:
+        if self._last_scan_ms is None:
+            self._last_scan_ms = self._shard.store_ms(now_ms)  # Loading finds the leases that expired earlier.
+        super().tick(now_ms)
+
+    def build(self, now_ms: int) -> ScanExpired | None:
+        shard = self._shard
+        if shard.stopping or not shard.jobs:
+            self._last_scan_ms = None
+            self.schedule_next(now_ms)
+            return None
+        since_ms = shard.store_ms(now_ms)
+        if self._last_scan_ms is not None:
+            since_ms = min(since_ms, self._last_scan_ms)
+        return ScanExpired(since_ms=since_ms - shard.timing.scan_lookback_ms, jobs=tuple(shard.jobs))
+
+    def on_response(self, response: ExpiredRuns, sent_ms: int, now_ms: int) -> None:
+        self._clock_sync.observe(response.now_ms, response.epoch, sent_ms, now_ms)
+        self._last_scan_ms = response.now_ms
+        self._takeovers.update_live_runs(response.running, response.idle)
+        self.schedule_next(now_ms)
+        # If this process was suspended, runners on the same machine were too. Let them renew first.
+        was_suspended = self._started_late or now_ms - sent_ms > self._heartbeat_ms
+        for record in response.expired:
+            job = self._shard.jobs.get(record.job)
+            if job is None:
+                continue
+            delay_ms = self._shard.backup_delay_ms(job.options.heartbeat_ms) if was_suspended else 0
+            self._takeovers.watch(job, record, now_ms, due_ms=now_ms + delay_ms)
+            slot = job.next_claim
+            overlapped_ms = overlapped_times(job.options, record, response.now_ms)
+            if slot is not None and slot.token is None and slot.slot_ms in overlapped_ms:
+                self._shard.replan(job, now_ms)  # Claiming the slot now would supersede the run.
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        self._shard.outbox.retry(self, error, now_ms)

@@ -1,0 +1,171 @@
+"""The claims for manual runs: from `run_now` in this process, and from the run requests in a job's record.
+
+A manual run has the current time as its slot, so it would supersede a due slot. That slot therefore goes first.
+"""
+
+from __future__ import annotations
+
+import abc
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from leaselib._core.claims.slots import RETRY_MS, SlotClaim, describe_overlap
+from leaselib._core.shard import ShardState
+from leaselib._core.state.job import Claim, LoadedJob, Urgency
+from leaselib._model.metadata import RunRequest
+from leaselib._model.records import ClaimRequest, ClaimResponse
+from leaselib.errors import StoreError
+
+SLOT_IS_DUE = "A scheduled run is about to start."
+MAX_MANUAL_LEAD_MS = 500
+"""Manual runs that are requested in the same millisecond get consecutive slots, which may be ahead of the clock.
+
+A lead of this size or more means that the clock was set back.
+"""
+_RETRIED_OUTCOMES = ("overlap", "running", "finished", "superseded", "early", "late", "busy")
+
+
+@dataclass(slots=True, eq=False)
+class ManualClaim(Claim):
+    """A claim that is sent once for each slot that it chooses, and then has a result."""
+
+    shard: ShardState
+    has_yielded: bool = field(default=False, init=False)
+    """Whether the claim has already let a due slot go first."""
+
+    @abc.abstractmethod
+    def resolve(self, outcome: str | StoreError, now_ms: int) -> None:
+        """Act on the store's outcome, on an error, or on a local `busy` or `overlap`."""
+
+    def choose_slot(self, store_ms: int) -> int:
+        """Return the current time, or the millisecond after the job's previous manual slot."""
+        previous_ms = self.job.last_manual_slot_ms
+        if previous_ms is not None and 0 <= previous_ms - store_ms < MAX_MANUAL_LEAD_MS:
+            return previous_ms + 1
+        return store_ms
+
+    def yield_to_slot(self, now_ms: int) -> None:
+        """Give way to a due slot for good."""
+        self.resolve("overlap", now_ms)
+
+    def admit(self, now_ms: int) -> bool:
+        shard = self.shard
+        job = self.job
+        self.slot_ms = self.choose_slot(shard.store_ms(now_ms))
+        is_deferred = shard.deferral_end_ms(job, now_ms, is_new_run=True) is not None
+        if is_deferred or job.is_loading or shard.instance.is_blocked(job):
+            self.resolve("busy", now_ms)
+            return False
+        slot = job.next_claim
+        if isinstance(slot, SlotClaim) and slot.precedes_manual_run(self.slot_ms):
+            self._follow(slot, now_ms)
+            return False
+        job.last_manual_slot_ms = self.slot_ms
+        return True
+
+    def _follow(self, slot: SlotClaim, now_ms: int) -> None:
+        """Pass this claim's worker to a slot that is waiting, and follow it in the same batch if another is free."""
+        self.release_worker()
+        may_follow = not self.has_yielded and slot.token is None and slot.send_now(now_ms)
+        self.has_yielded = True
+        if not (may_follow and self.shard.instance.dispatcher.grant(self.shard.lane, self)):
+            self.yield_to_slot(now_ms)
+
+    def on_response(self, response: ClaimResponse, now_ms: int) -> None:
+        self.resolve(response.outcome, now_ms)
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        self.resolve(error, now_ms)
+        self.shard.withdraw(self, now_ms)
+
+    def on_outage(self, error: StoreError, now_ms: int) -> None:
+        self.release_worker()
+        self.on_error(error, now_ms)
+
+
+@dataclass(slots=True, eq=False)
+class RunNowClaim(ManualClaim):
+    """The claim of a caller in this process, who waits for `outcome`."""
+
+    outcome: str | StoreError | None = field(default=None, init=False)
+
+    @property
+    def is_sendable(self) -> bool:
+        return not self.job.is_loading  # Only then is the job's due slot known.
+
+    def build_request(self, new_token: Callable[[], str], now_ms: int) -> ClaimRequest:
+        fields = self.job.claim_fields(is_new_run=True)
+        runner = self.shard.instance.runner
+        return self._request(new_token, runner, self.job.options.max_late_ms, takeover_of=None, **fields)
+
+    def yield_to_slot(self, now_ms: int) -> None:
+        self.shard.emit_skip(self, "overlap", SLOT_IS_DUE)
+        self.resolve("overlap", now_ms)
+
+    def on_response(self, response: ClaimResponse, now_ms: int) -> None:
+        if response.outcome in ("overlap", "superseded", "late") and not self.shard.stopping:
+            self.shard.emit_skip(self, response.outcome, describe_overlap(response))
+        self.resolve(response.outcome, now_ms)
+
+    def resolve(self, outcome: str | StoreError, now_ms: int) -> None:
+        self.outcome = outcome
+        self.shard.effects.manual_claim_resolved(self)
+
+
+def run_now(shard: ShardState, job: LoadedJob, now_ms: int) -> RunNowClaim:
+    """Queue a manual claim. It gets its worker here, so that the caller never waits for a handler."""
+    claim = RunNowClaim(job, shard.store_ms(now_ms), "manual", Urgency.AWAITED, shard)
+    if shard.health.main.is_down:
+        claim.resolve(StoreError(str(shard.health.error), transient=True), now_ms)
+    elif shard.stopping or not shard.instance.dispatcher.grant(shard.lane, claim):
+        claim.resolve("busy", now_ms)
+    return claim
+
+
+@dataclass(slots=True, eq=False)
+class RequestedClaim(ManualClaim):
+    """The claim that consumes a run request. It is repeated with a new slot while the request is pending."""
+
+    request_id: str
+    run_request: RunRequest
+
+    def expire(self, store_ms: int, now_ms: int) -> bool:
+        if store_ms <= self.run_request.deadline_ms:
+            return False
+        self.shard.withdraw(self, now_ms)
+        self.job.run_requests.pop(self.request_id, None)
+        return True
+
+    def admit(self, now_ms: int) -> bool:
+        return not self.expire(self.shard.store_ms(now_ms), now_ms) and ManualClaim.admit(self, now_ms)
+
+    def build_request(self, new_token: Callable[[], str], now_ms: int) -> ClaimRequest:
+        return self._request(
+            new_token,
+            self.shard.instance.runner,
+            self.job.options.max_late_ms,
+            takeover_of=None,
+            request_id=self.request_id,
+            **self.job.claim_fields(is_new_run=True, rerun_of_ms=self.run_request.rerun_of_ms),
+        )
+
+    def resolve(self, outcome: str | StoreError, now_ms: int) -> None:
+        """Try again, or forget the request. If it is still pending, the next poll finds it again."""
+        shard = self.shard
+        if outcome in _RETRIED_OUTCOMES and not self.withdrawn and not shard.stopping:
+            self.token = None
+            self.has_yielded = False
+            is_awaited = self.urgency is Urgency.AWAITED
+            shard.claim_at(self, now_ms + (RETRY_MS if is_awaited else self.job.options.heartbeat_ms))
+            return
+        self.job.run_requests.pop(self.request_id, None)
+        if outcome == "rescheduled" or (outcome == "won" and self.run_request.is_queued):
+            shard.mark_stale([self.job.name])  # Loading the job deletes a queued request that has been consumed.
+
+
+def queue_request(shard: ShardState, job: LoadedJob, request_id: str, request: RunRequest, now_ms: int) -> None:
+    """Queue the claim for a pending run request."""
+    urgency = Urgency.IN_TURN if request.is_queued else Urgency.AWAITED
+    claim = RequestedClaim(job, shard.store_ms(now_ms), "manual", urgency, shard, request_id, request)
+    job.run_requests[request_id] = claim
+    shard.make_ready(claim)

@@ -1,0 +1,82 @@
+"""Saves the claims that would lose to other instances.
+
+When many slots are due together, an instance that loses a claim does two things. It shuffles its ready claims, so that
+instances stop competing for the same slots. And each batch of claims also asks which of the next slots have been
+started, so that their claims can be dropped. No claim waits for that response, and an instance that loses no claims
+does neither.
+
+Dropping a claim does not affect takeovers, because the expired-lease scan covers runs that an instance never claimed.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from leaselib._core.claims.slots import SlotClaim
+from leaselib._core.claims.takeover import Takeovers
+from leaselib._core.io.outbox import Batch, Query
+from leaselib._core.shard import ShardState
+from leaselib._model.enums import StartedOutcome
+from leaselib._model.requests import PreviewClaims
+
+MAX_PREVIEWED_CLAIMS = 500
+BATCHES_AHEAD = 2
+"""A preview is sized to leave about this many batches of claims that can still win."""
+
+
+class Contention:
+    """Tracks how many slots other instances have started, and previews claims accordingly."""
+
+    def __init__(self, shard: ShardState, takeovers: Takeovers) -> None:
+        self._shard = shard
+        self._takeovers = takeovers
+        # The slots that were claimed or previewed since the last batch of claims.
+        self._open_slots = 0
+        self._taken_slots = 0
+
+    def observe(self, outcome: str | None) -> None:
+        """Count the response to a claim for a slot, or to its preview."""
+        if outcome in ("running", "finished"):
+            self._taken_slots += 1
+        else:
+            self._open_slots += 1
+
+    def shuffle_if_losing(self) -> None:
+        """Shuffle the ready claims, once per burst."""
+        shard = self._shard
+        if self._taken_slots:
+            shard.instance.dispatcher.shuffle(shard.lane, partial(shard.random.uniform, 0, 1))
+
+    def add_preview(self, batch: Batch, claim_count: int) -> None:
+        """Add a preview of the next claims to a batch that has `claim_count` claims."""
+        taken, still_open = self._taken_slots, self._open_slots
+        self._taken_slots = self._open_slots = 0
+        if not taken or not self._shard.instance.can_preview_claims:
+            return
+        limit = BATCHES_AHEAD * claim_count * (taken + still_open + 1) // (still_open + 1)
+        if claims := self._next_claims(min(limit, MAX_PREVIEWED_CLAIMS), batch.sent_ms):
+            request = PreviewClaims(tuple((claim.job.name, claim.slot_ms) for claim in claims))
+            batch.add(Query(request, partial(self._on_preview, claims)))
+
+    def _next_claims(self, limit: int, now_ms: int) -> list[SlotClaim]:
+        """Return the claims for due slots that will be sent next: those that wait for a worker, then for jitter."""
+        shard = self._shard
+        claims = shard.instance.dispatcher.upcoming(shard.lane, limit)
+        claims += shard.timetable.peek(limit - len(claims), lambda claim: claim.withdrawn)
+        store_ms = shard.store_ms(now_ms)
+        return [
+            claim for claim in claims if isinstance(claim, SlotClaim) and claim.can_drop and claim.slot_ms <= store_ms
+        ]
+
+    def _on_preview(self, claims: list[SlotClaim], outcomes: list[StartedOutcome | None], now_ms: int) -> None:
+        for claim, outcome in zip(claims, outcomes, strict=True):
+            self.observe(outcome)
+            if outcome is not None and claim.can_drop:
+                self._drop(claim, outcome, now_ms)
+
+    def _drop(self, claim: SlotClaim, outcome: StartedOutcome, now_ms: int) -> None:
+        """Move on as if the claim had been refused."""
+        if outcome == "running":
+            self._takeovers.remember_live_run(claim.job, claim.slot_ms)
+        claim.advance(now_ms)
+        self._shard.unload_if_idle(claim.job, now_ms)

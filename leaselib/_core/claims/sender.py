@@ -1,0 +1,233 @@
+"""Sends the claims that the dispatcher chooses, and handles what all kinds of claim have in common."""
+
+from __future__ import annotations
+
+from leaselib._core.attempts.lifecycle import AttemptLifecycle
+from leaselib._core.claims.previews import Contention
+from leaselib._core.claims.slots import SlotClaim
+from leaselib._core.claims.takeover import Takeovers
+from leaselib._core.clock_sync import ClockSync
+from leaselib._core.io.outbox import Batch, PendingRequest
+from leaselib._core.shard import ShardState
+from leaselib._core.state.job import Claim, LoadedJob
+from leaselib._core.timing import earliest
+from leaselib._model.records import ClaimRequest, ClaimResponse, Record
+from leaselib.errors import StoreError
+
+PREDATES_RESET = "Not run: the slot was due before the store lost its data, so it may already have run."
+
+
+class ClaimSender:
+    """Moves one shard's claims from their timers to the dispatcher and on to the store."""
+
+    def __init__(
+        self, shard: ShardState, clock_sync: ClockSync, attempts: AttemptLifecycle, takeovers: Takeovers
+    ) -> None:
+        self._shard = shard
+        self._dispatcher = shard.instance.dispatcher
+        self._clock_sync = clock_sync
+        self._attempts = attempts
+        self._takeovers = takeovers
+        self._contention = Contention(shard, takeovers)
+        self._expiry_check_ms = 0
+
+    def can_send(self, now_ms: int) -> bool:
+        """Return whether a claim is ready and can have a worker."""
+        return self._dispatcher.has_next(self._shard.lane, now_ms)
+
+    def due_ms(self, now_ms: int) -> int | None:
+        """Return when `tick` must be called."""
+        shard = self._shard
+        slot_due_ms = shard.timetable.due_ms()
+        if slot_due_ms is not None:
+            slot_due_ms += now_ms - shard.store_ms(now_ms)
+        return earliest(slot_due_ms, shard.claim_timers.due_ms())
+
+    def tick(self, now_ms: int) -> None:
+        """Make the due claims ready, and give up those that have waited too long."""
+        shard = self._shard
+        store_ms = shard.store_ms(now_ms)
+        while (claim := shard.timetable.pop_due(store_ms)) is not None:
+            if not claim.withdrawn and not claim.expire(store_ms, now_ms):
+                claim.job.has_waited = True
+                shard.make_ready(claim)
+        while (claim := shard.claim_timers.pop_due(now_ms)) is not None:
+            if claim.withdrawn or claim.due_ms is None or claim.due_ms > now_ms:
+                continue
+            if claim.on_timer(now_ms - claim.due_ms, now_ms):
+                shard.make_ready(claim)
+        if shard.lane.queues:
+            self._dispatcher.note_shortages(shard.lane, now_ms)
+            if now_ms >= self._expiry_check_ms and not self.can_send(now_ms):
+                self._expiry_check_ms = now_ms + shard.timing.expiry_check_interval_ms
+                for claim in self._dispatcher.waiting(shard.lane):
+                    if claim.reservation is None:
+                        claim.expire(store_ms, now_ms)
+
+    def add_all(self, batch: Batch, now_ms: int) -> None:
+        """Add a claim for each worker that this shard can have."""
+        self._contention.shuffle_if_losing()
+        claim_count = 0
+        while self.add_next(batch, now_ms):
+            claim_count += 1
+        if claim_count:
+            self._dispatcher.note_shortages(self._shard.lane, now_ms)
+            self._contention.add_preview(batch, claim_count)
+
+    def add_next(self, batch: Batch, now_ms: int) -> bool:
+        """Add one claim to the batch. Return False if none can be sent."""
+        shard = self._shard
+        while (claim := self._dispatcher.take(shard.lane, now_ms)) is not None:
+            try:
+                if not claim.withdrawn and claim.admit(now_ms):
+                    batch.add(SentClaim(self, claim, claim.build_request(shard.random.token, now_ms)))
+                    return True
+            except Exception as error:
+                shard.suspend(claim.job, error, now_ms)
+            if claim not in shard.lane.granted:
+                claim.release_worker()
+        return False
+
+    def on_outage(self, error: StoreError, now_ms: int) -> None:
+        """Fail the manual claims. If only this shard is down, report that for each job that is kept waiting."""
+        shard = self._shard
+        waiting = self._dispatcher.waiting(shard.lane)
+        shard.lane.granted.clear()
+        for claim in waiting:
+            claim.on_outage(error, now_ms)
+            if claim.reservation is not None and not claim.withdrawn:
+                shard.make_ready(claim)  # It must not keep a worker from the other shards.
+            claim.release_worker()
+            if error.job is not None and not claim.withdrawn and claim.job.is_permanent:
+                shard.health.record_job_error(claim.job, claim.error_scope, error, claim.slot_ms)
+
+    def stop(self, now_ms: int) -> None:
+        """Give up all claims."""
+        shard = self._shard
+        for job in shard.jobs.values():
+            shard.withdraw_all(job, now_ms)
+        self.on_outage(StoreError("The scheduler was stopped before the run was claimed."), now_ms)
+        shard.timetable.pop_all()
+        shard.claim_timers.pop_all()
+
+    # Responses
+
+    def on_response(self, claim: Claim, response: ClaimResponse, sent_ms: int, now_ms: int) -> None:
+        """Handle the store's decision."""
+        shard = self._shard
+        job = claim.job
+        claim.unconfirmed = False
+        if response.job_epoch and job.is_permanent:  # A stored job's definition is lost along with its runs.
+            self._clock_sync.observe(response.now_ms, response.job_epoch, sent_ms, now_ms, job.name)
+        else:
+            self._clock_sync.observe(response.now_ms, response.epoch, sent_ms, now_ms)
+        shard.health.clear_job_error(job, claim.error_scope)
+        for slot_ms in response.interrupted:
+            self._takeovers.forget_run(job, slot_ms)
+            shard.effects.emit("interrupted", **job.event_fields(), slot_ms=slot_ms, reason="superseded")
+
+        if response.outcome == "won" and response.record is not None:
+            self._on_won(claim, response.record, sent_ms, now_ms)
+        else:
+            claim.release_worker()
+            if not claim.withdrawn and not shard.stopping:
+                self._on_refused(claim, response, now_ms)
+        if isinstance(claim, SlotClaim):
+            self._contention.observe(response.outcome)
+        claim.on_response(response, now_ms)
+        shard.unload_if_idle(job, now_ms)
+
+    def _on_won(self, claim: Claim, record: Record, sent_ms: int, now_ms: int) -> None:
+        shard = self._shard
+        job = claim.run_job.for_run(record)
+        is_unwanted = claim.withdrawn or shard.stopping or job is None
+        self._takeovers.forget_run(claim.job, claim.slot_ms)
+        attempt = self._attempts.create(claim, job or claim.job, record, sent_ms, now_ms)
+        reset_ms = shard.health.reset_ms(record.job)
+        is_new_slot = record.attempt == 1 and record.reason != "manual" and claim.job.is_permanent
+        if is_new_slot and reset_ms is not None and record.slot_ms < reset_ms:
+            # Record a failure. After a release, another instance would start the run.
+            shard.emit_skip(claim, "missed", PREDATES_RESET)
+            attempt.silent = True
+            self._attempts.end(attempt, now_ms, PREDATES_RESET)
+        elif record.cancel_request is not None:
+            # An earlier send of this claim won, and the run was cancelled before this resend.
+            attempt.cancel_message = record.cancel_request
+            self._attempts.end(attempt, now_ms)
+        elif is_unwanted:
+            # As with an `AbandonedClaim`, no handler starts, so the release cannot add a start.
+            attempt.abort_reason = "stopping"
+            self._attempts.end(attempt, now_ms)
+        else:
+            shard.effects.start_attempt(attempt)
+
+    def _on_refused(self, claim: Claim, response: ClaimResponse, now_ms: int) -> None:
+        """Become a backup for any unfinished run that the refusal describes."""
+        job = claim.job
+        outcome = response.outcome
+        record = response.record
+        if outcome in ("running", "gone") and record is not None:
+            self._takeovers.watch(job, record, now_ms, refused_claim=claim)
+        elif outcome == "overlap" and record is not None and record.live(response.now_ms):
+            self._takeovers.watch(job, record, now_ms)
+        elif outcome != "early":
+            self._takeovers.forget_run(job, claim.slot_ms)
+            if outcome in ("overlap", "repeated") and record is not None:
+                # The record is an earlier, unfinished run. This slot does not replace it, so it must continue.
+                self._takeovers.watch(job, record, now_ms, due_ms=now_ms)
+            elif outcome == "finished":
+                self._takeovers.drop_superseded(job, claim.slot_ms)
+            elif outcome == "interrupted" and record is not None:
+                self._report_closed_run(job, record)
+
+    def _report_closed_run(self, job: LoadedJob, record: Record) -> None:
+        """Report a dead run that the claim closed instead of taking it over."""
+        if record.status == "failed":
+            self._shard.effects.emit("failed", record, reason="cancelled", error=record.error)
+            return
+        self._shard.effects.emit(
+            "interrupted",
+            **(job.for_run(record) or job).event_fields(),
+            slot_ms=record.slot_ms,
+            attempt=record.attempt,
+            reason="max_attempts" if record.error == "max_attempts" else "superseded",
+        )
+
+    def on_error(self, claim: Claim, error: StoreError, now_ms: int) -> None:
+        """Let a failed claim be resent with the same token, or withdraw it if it is no longer wanted."""
+        shard = self._shard
+        claim.release_worker()
+        claim.unconfirmed = True
+        if claim.withdrawn or shard.stopping:
+            claim.on_outage(error, now_ms)
+            shard.withdraw(claim, now_ms)
+        else:
+            claim.on_error(error, now_ms)
+
+    def on_exception(self, claim: Claim, error: Exception, now_ms: int) -> None:
+        """Recover from an exception in the handling of a claim's response."""
+        if claim.token in self._shard.attempts:
+            # The run was won. A resend would win it again and start it twice.
+            self._shard.suspend(claim.job, error, now_ms)
+            return
+        message = f"Cannot process the response to a claim: {type(error).__name__}."
+        self.on_error(claim, StoreError(message, transient=True, job=claim.job.name), now_ms)
+
+
+class SentClaim(PendingRequest[ClaimResponse]):
+    """One send of a claim."""
+
+    def __init__(self, sender: ClaimSender, claim: Claim, request: ClaimRequest) -> None:
+        self.timeout_ms = claim.run_job.options.call_timeout_ms
+        self._sender = sender
+        self.claim = claim
+        self._request = request
+
+    def build(self, now_ms: int) -> ClaimRequest:
+        return self._request
+
+    def on_response(self, response: ClaimResponse, sent_ms: int, now_ms: int) -> None:
+        self._sender.on_response(self.claim, response, sent_ms, now_ms)
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        self._sender.on_error(self.claim, error, now_ms)

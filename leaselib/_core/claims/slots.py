@@ -1,0 +1,194 @@
+"""The claim for a job's next slot.
+
+A job has one such claim at a time. After the store's response it moves on to the following slot. Whenever that is not
+possible, as when the claim has become late, the job is planned again. So no claim ever skips a slot by itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from leaselib._core.planner import Start, on_time
+from leaselib._core.shard import ShardState
+from leaselib._core.state.job import Claim, LoadedJob, Urgency
+from leaselib._model import rules
+from leaselib._model.records import ClaimRequest, ClaimResponse
+from leaselib._util.clock import from_ms
+from leaselib.errors import StoreError
+
+NOMINAL_GAP_MS = 10_000
+"""The gap between slots from which jitter is derived when no following slot applies."""
+RETRY_MS = 250
+"""The delay before a claim is repeated while another run of its job is in the way and runs have been requested."""
+ZONE_MISMATCH = (
+    "The job already ran for this local time at a different instant, because instances have different time zone data. "
+    "Update the system's data or the tzdata package on all machines; `leaselib check` shows the version in use."
+)
+
+
+def queue_slot(
+    shard: ShardState, job: LoadedJob, start: Start, jitter_from_ms: int | None, urgency: Urgency = Urgency.IN_TURN
+) -> None:
+    """Make a slot the job's next one. Its jitter counts from `jitter_from_ms`, and None means no jitter."""
+    due_ms = start.slot_ms
+    if jitter_from_ms is not None:
+        gap_ms = NOMINAL_GAP_MS if start.following_ms is None else start.following_ms - start.slot_ms
+        due_ms = max(due_ms, jitter_from_ms)
+        if max_jitter_ms := job.options.jitter(gap_ms):
+            due_ms += round(shard.random.uniform(0, max_jitter_ms))
+    job.next_claim = SlotClaim(job, start.slot_ms, start.reason, urgency, shard, start)
+    shard.timetable.push(job.next_claim, due_ms)
+
+
+@dataclass(slots=True, eq=False)
+class SlotClaim(Claim):
+    """The claim for a scheduled slot."""
+
+    shard: ShardState
+    start: Start
+    slack_ms: int = field(default=0, init=False)
+    """How much later the claim may be sent, because it was deferred after an outage."""
+    retry_delay_ms: int = field(default=0, init=False)
+
+    @property
+    def can_drop(self) -> bool:
+        """Whether a refusal would only move the job on. A claim that was sent before may have started the run."""
+        job = self.job
+        return self is job.next_claim and self.token is None and not job.takeovers and not job.store_errors
+
+    def expire(self, store_ms: int, now_ms: int) -> bool:
+        if store_ms <= min(self.start.expires_ms + self.slack_ms, self.start.cutoff_ms):
+            return False
+        self.shard.replan(self.job, now_ms)
+        return True
+
+    def precedes_manual_run(self, slot_ms: int) -> bool:
+        """Return whether a manual run of that slot would supersede this one if it were sent now."""
+        job = self.job
+        if job.options.overlap != "skip" or self.slot_ms > slot_ms:
+            return False
+        if not job.protects_slot(self.slot_ms):
+            return False
+        # A claim that is already in this batch is decided before the manual one, so it is safe.
+        # A one-off is the exception: if it is refused, it stays due and could still be overtaken.
+        is_in_this_batch = self.token is not None and not self.unconfirmed
+        return not is_in_this_batch or job.keeps_slot_due(self.start.following_ms)
+
+    def send_now(self, now_ms: int) -> bool:
+        """Give the slot a worker without waiting out its jitter. Return False if none is free."""
+        claim = SlotClaim(self.job, self.slot_ms, self.reason, self.urgency, self.shard, self.start)
+        if not self.shard.instance.dispatcher.grant(self.shard.lane, claim):
+            return False
+        self.shard.withdraw(self, now_ms)
+        self.job.next_claim = claim
+        return True
+
+    def admit(self, now_ms: int) -> bool:
+        shard = self.shard
+        job = self.job
+        if self.expire(shard.store_ms(now_ms), now_ms):
+            return False
+        if not self.unconfirmed and shard.instance.is_blocked(job):
+            shard.claim_after_backup_delay(self, now_ms)
+            return False
+        due_ms = shard.deferral_end_ms(job, now_ms, is_new_run=True)
+        if due_ms is None or due_ms <= now_ms:
+            return True
+        shard.mark_stale([job.name])  # The job's state may show that there is no runner to wait for.
+        shard.deferred_until_ms = max(due_ms, shard.deferred_until_ms or due_ms)
+        self.slack_ms = 2 * job.options.heartbeat_ms + shard.timing.deferred_claim_slack_ms
+        shard.claim_at(self, due_ms)
+        return False
+
+    def build_request(self, new_token: Callable[[], str], now_ms: int) -> ClaimRequest:
+        job = self.job
+        options = job.options
+        max_late_ms = self.slack_ms + (options.catch_up_ms if self.reason == "catch-up" else options.max_late_ms)
+        age_ms = self.shard.store_ms(now_ms) - self.slot_ms
+        if age_ms > max_late_ms:
+            # The slot has waited here. The store must still refuse a claim that is delayed on its way.
+            max_late_ms = age_ms + options.max_late_ms
+        return self._request(
+            new_token,
+            self.shard.instance.runner,
+            max_late_ms,
+            takeover_of=None,
+            local=job.schedule.local(self.slot_ms),
+            sets_due=True,
+            next_slot_ms=self.start.following_ms,
+            **job.claim_fields(is_new_run=True),
+        )
+
+    def on_response(self, response: ClaimResponse, now_ms: int) -> None:
+        shard = self.shard
+        job = self.job
+        outcome = response.outcome
+        if self is not job.next_claim:
+            return
+        if self.reason != "catch-up":
+            shard.instance.last_claim_late_s = (response.now_ms - self.slot_ms) / 1000
+        stays_due = job.keeps_slot_due(self.start.following_ms)
+        if stays_due and outcome == "overlap":
+            # Stay ahead of requested runs. Their slots are later, so they would overtake this one.
+            self.token = None
+            shard.claim_at(self, now_ms + (RETRY_MS if job.run_requests else job.options.beat_timeout_ms // 5))
+        elif outcome in ("early", "late", "rescheduled") or (stays_due and outcome in ("paused", "superseded")):
+            was_in_time = response.now_ms <= self.start.expires_ms
+            if outcome == "superseded" or (outcome == "late" and was_in_time):
+                job.refused_slot_ms = self.slot_ms
+            job.on_claim_outdated(self.slot_ms, outcome)
+            shard.replan(job, now_ms)
+        else:
+            self._report_refusal(response)
+            self.advance(now_ms)
+
+    def _report_refusal(self, response: ClaimResponse) -> None:
+        shard = self.shard
+        if response.outcome == "overlap":
+            shard.emit_skip(self, "overlap", describe_overlap(response))
+        elif response.outcome == "repeated":
+            shard.emit_skip(self, "repeated", None if shard.instance.zone_mismatch_reported else ZONE_MISMATCH)
+            shard.instance.zone_mismatch_reported = True
+        elif response.outcome in ("superseded", "paused"):
+            shard.emit_skip(self, response.outcome)
+
+    def advance(self, now_ms: int) -> None:
+        """Move on from a slot that has a run or a recorded reason."""
+        shard = self.shard
+        job = self.job
+        shard.withdraw_slot(job, now_ms)
+        if self.slot_ms > rules.horizon_ms(shard.store_ms(now_ms)):  # The store's clock was set back.
+            shard.replan(job, now_ms)
+            return
+        job.open_from_ms = max(self.slot_ms + 1, job.open_from_ms or 0)
+        job.has_waited = False
+        try:
+            start = on_time(job.schedule, job.options, self.start.following_ms)
+        except Exception as error:
+            shard.suspend(job, error, now_ms)
+            return
+        job.retry_delay_ms = None
+        if start is not None:
+            queue_slot(shard, job, start, jitter_from_ms=start.slot_ms)
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        shard = self.shard
+        if error.job is None:
+            shard.make_ready(self)
+            return
+        shard.health.record_job_error(self.job, self.error_scope, error, self.slot_ms)
+        shortest_ms = shard.backup_delay_ms(self.job.options.heartbeat_ms) // 4
+        # The delay doubles, but leaves time for further tries before the slot is too late.
+        remaining_ms = min(self.start.expires_ms, self.start.cutoff_ms) - shard.store_ms(now_ms)
+        wanted_ms = 2 * self.retry_delay_ms if error.transient else shard.timing.max_job_retry_ms
+        self.retry_delay_ms = max(shortest_ms, min(wanted_ms, remaining_ms // 2, shard.timing.max_job_retry_ms))
+        shard.claim_at(self, now_ms + self.retry_delay_ms)
+
+
+def describe_overlap(response: ClaimResponse) -> str | None:
+    """Return the explanation for a claim that was refused because of a live run."""
+    run = response.record
+    if run is None or not run.live(response.now_ms):
+        return None
+    return f"The run of {from_ms(run.slot_ms).isoformat()} is still running (attempt {run.attempt} on {run.runner})."

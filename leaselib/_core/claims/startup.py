@@ -1,0 +1,266 @@
+"""Runs the jobs with `run_on_start` once for all instances that start together.
+
+1. The first instance writes its start time to the job's metadata, with a conditional update. That time is the slot of
+   the startup run, and instances that start within the next minute adopt it.
+2. They all claim the same slot, so the store starts it once, however short the run is. Any of them can run it.
+3. The run yields to everything else. It is claimed as a manual run once no slot is about to start and no live run is
+   in the way. If the store reports a dead run instead, that run is taken over. The startup run is dropped if another
+   attempt of the job starts first.
+
+The first instance removes the slot when it stops, so a restart counts as a new start.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from leaselib._core.claims.manual import ManualClaim
+from leaselib._core.claims.slots import NOMINAL_GAP_MS
+from leaselib._core.io.outbox import PendingRequest
+from leaselib._core.planner import CATCH_UP_CUTOFF_MS, latest_slot_ms
+from leaselib._core.shard import ShardState
+from leaselib._core.state.job import LoadedJob, Urgency
+from leaselib._core.timing import earliest, is_due
+from leaselib._model import rules
+from leaselib._model.enums import SkipReason
+from leaselib._model.records import ClaimRequest, JobState
+from leaselib._model.requests import GetJobStates, UpdateJobMetadata
+from leaselib.errors import StoreError
+
+TOGETHER_MS = 60_000
+"""Instances that start within this time of the first one share its startup run."""
+RECHECK_MS = 1_000
+"""How long a job's state counts as current. A claim that finds no worker in this time expires and is reconsidered."""
+MAX_JOBS_PER_CHECK = 500
+_FINAL_OUTCOMES = ("won", "running", "finished", "interrupted", "superseded", "late")
+
+
+@dataclass(slots=True, eq=False)
+class StartupClaim(ManualClaim):
+    """The claim for the slot on which the instances have agreed. It is valid until `deadline_ms`."""
+
+    deadline_ms: int
+    outcome: str | StoreError | None = field(default=None, init=False)
+
+    def choose_slot(self, store_ms: int) -> int:
+        return self.slot_ms
+
+    def expire(self, store_ms: int, now_ms: int) -> bool:
+        if store_ms > self.deadline_ms or self.job.removed:
+            self.shard.withdraw(self, now_ms)
+        return self.withdrawn
+
+    def admit(self, now_ms: int) -> bool:
+        return not self.expire(self.shard.store_ms(now_ms), now_ms) and ManualClaim.admit(self, now_ms)
+
+    def build_request(self, new_token: Callable[[], str], now_ms: int) -> ClaimRequest:
+        max_late_ms = max(self.job.options.max_late_ms, self.deadline_ms - self.slot_ms)
+        fields = self.job.claim_fields(is_new_run=True)
+        return self._request(new_token, self.shard.instance.runner, max_late_ms, takeover_of=None, **fields)
+
+    def resolve(self, outcome: str | StoreError, now_ms: int) -> None:
+        self.outcome = outcome
+
+
+@dataclass(slots=True, eq=False)
+class StartupRun:
+    """A startup run that no instance is known to have started.
+
+    Attributes:
+        since_ms: The store time at which this instance started with the job.
+        check_ms: When to read the job's state. None while a request is pending.
+        slot_ms: The slot, once the instances have agreed on it.
+        claim: The latest claim.
+    """
+
+    job: LoadedJob
+    since_ms: int
+    check_ms: int | None
+    slot_ms: int | None = None
+    claim: StartupClaim | None = None
+
+
+class StartupRuns:
+    """Agrees on the slots of startup runs, and queues their claims."""
+
+    def __init__(self, shard: ShardState) -> None:
+        self._shard = shard
+        self._added: list[LoadedJob] = []
+        self._waiting: dict[LoadedJob, StartupRun] = {}
+        self._proposed_slots: dict[str, int] = {}
+        self._next_check_ms = 0
+
+    def job_added(self, job: LoadedJob) -> None:
+        """Plan a startup run if the job asks for one."""
+        if job.options.run_on_start:
+            self._added.append(job)
+
+    def due_ms(self, now_ms: int) -> int | None:
+        """Return when `tick` must be called."""
+        if self._added:
+            return now_ms
+        due_ms = earliest(*(run.check_ms for run in self._waiting.values()))
+        return None if due_ms is None else max(due_ms, self._next_check_ms)
+
+    def tick(self, now_ms: int) -> None:
+        """Read the state of the jobs that need a slot, and of as many others as could start soon."""
+        shard = self._shard
+        for job in self._added:
+            self._waiting[job] = StartupRun(job=job, since_ms=shard.store_ms(now_ms), check_ms=now_ms)
+        self._added.clear()
+        if not self._waiting or now_ms < self._next_check_ms:
+            return
+        due = []
+        for run in list(self._waiting.values()):
+            outcome = None if run.claim is None else run.claim.outcome
+            if run.job.removed or outcome in _FINAL_OUTCOMES:
+                del self._waiting[run.job]
+            elif run.claim is not None and isinstance(outcome, StoreError):
+                run.claim = None
+                self.on_error(run, outcome, now_ms)
+            elif is_due(run.check_ms, now_ms):
+                due.append(run)
+        with_slot = [run for run in due if run.slot_ms is not None][: shard.instance.capacity.size]
+        if with_slot and not shard.instance.capacity.free:
+            self._next_check_ms = now_ms + RECHECK_MS  # Their claims wait for their turn until they expire.
+        if runs := [*with_slot, *(run for run in due if run.slot_ms is None)][:MAX_JOBS_PER_CHECK]:
+            for run in runs:
+                run.check_ms = None
+            shard.outbox.send(StartupCheck(self, runs))
+
+    def stop(self, now_ms: int) -> None:
+        """Drop the waiting runs, and withdraw the slots that other instances could still adopt."""
+        self._added.clear()
+        self._waiting.clear()
+        for name, slot_ms in self._proposed_slots.items():
+            if self._shard.store_ms(now_ms) - slot_ms <= TOGETHER_MS:
+                self._shard.outbox.send(Withdrawal(name, slot_ms))
+        self._proposed_slots.clear()
+
+    def is_waiting(self, run: StartupRun) -> bool:
+        """Return whether a run is still wanted."""
+        return run.job in self._waiting and not run.job.removed
+
+    def apply(self, run: StartupRun, state: JobState, now_ms: int) -> None:
+        """Decide on a run's next step, given its job's stored state."""
+        store_ms = self._shard.store_ms(now_ms)
+        stored_ms = state.metadata.get("startup")
+        if type(stored_ms) is not int:
+            stored_ms = None
+        run.since_ms = min(run.since_ms, store_ms)  # The store's clock may have been set back.
+        run.slot_ms = agreed_slot_ms(run, stored_ms, store_ms)
+        if run.slot_ms is None:
+            self._proposed_slots[run.job.name] = run.since_ms
+            expected = {"startup": stored_ms} if stored_ms == state.metadata.get("startup") else None
+            self._shard.outbox.send(Proposal(self, run, expected))
+            return
+
+        run.check_ms = now_ms + RECHECK_MS + 1  # By then, a claim that is still queued has expired.
+        since_ms = min(run.since_ms, run.slot_ms)
+        pause = state.facts.pause
+        if any(record and record.started_ms >= since_ms for record in (state.newest, *state.unfinished)):
+            del self._waiting[run.job]
+        elif pause is not None and pause.covers(store_ms):  # The store lets manual runs through a pause.
+            self._skip(run, "paused")
+        elif not self._must_yield(run.job, state, store_ms):
+            run.claim = StartupClaim(
+                run.job, run.slot_ms, "manual", Urgency.IN_TURN, self._shard, store_ms + RECHECK_MS
+            )
+            self._shard.make_ready(run.claim)
+
+    def _must_yield(self, job: LoadedJob, state: JobState, store_ms: int) -> bool:
+        """Return whether a run that started now could overlap or supersede another run or a slot."""
+        if job.needs_plan or self._shard.instance.is_blocked(job):
+            return True
+        if job.options.overlap == "skip" and any(run.live(store_ms) for run in state.unfinished):
+            return True
+        if any(run.slot_ms in job.takeovers and not run.live(store_ms) for run in state.unfinished):
+            return True
+        if job.next_claim is not None and job.next_claim.slot_ms < store_ms + CATCH_UP_CUTOFF_MS:
+            return True
+        # This instance may have started just after a slot that another one is about to claim.
+        latest_ms = latest_slot_ms(job.schedule, store_ms)
+        if latest_ms is None or (state.newest is not None and state.newest.slot_ms >= latest_ms):
+            return False
+        gap_ms = NOMINAL_GAP_MS if job.next_claim is None else job.next_claim.slot_ms - latest_ms
+        return 0 < store_ms - latest_ms <= job.options.jitter(gap_ms) + RECHECK_MS
+
+    def on_error(self, run: StartupRun, error: StoreError, now_ms: int) -> None:
+        """Retry after a transient error or an outage. Otherwise report the run as missed."""
+        if error.transient or self._shard.health.main.is_down:
+            run.check_ms = now_ms + RECHECK_MS
+        elif self.is_waiting(run):
+            self._skip(run, "missed", str(error))
+
+    def _skip(self, run: StartupRun, reason: SkipReason, error: str | None = None) -> None:
+        del self._waiting[run.job]
+        slot_ms = run.since_ms if run.slot_ms is None else run.slot_ms
+        self._shard.effects.emit("skip", job=run.job.name, slot_ms=slot_ms, reason=reason, error=error, count=1)
+
+
+def agreed_slot_ms(run: StartupRun, stored_ms: int | None, store_ms: int) -> int | None:
+    """Return the slot in the job's metadata if it is recent, or else the one agreed earlier, if any."""
+    for slot_ms in (stored_ms, run.slot_ms):
+        if slot_ms is not None and run.since_ms - TOGETHER_MS <= slot_ms <= rules.horizon_ms(store_ms):
+            return slot_ms
+    return None
+
+
+class StartupCheck(PendingRequest[list[JobState | StoreError]]):
+    """Reads the state of jobs whose startup runs are waiting."""
+
+    def __init__(self, startup: StartupRuns, runs: list[StartupRun]) -> None:
+        self._startup = startup
+        self._runs = runs
+
+    def build(self, now_ms: int) -> GetJobStates | None:
+        self._runs = [run for run in self._runs if self._startup.is_waiting(run)]
+        return GetJobStates(jobs=tuple(run.job.name for run in self._runs), counted=1) if self._runs else None
+
+    def on_response(self, response: list[JobState | StoreError], sent_ms: int, now_ms: int) -> None:
+        for run, state in zip(self._runs, response, strict=True):
+            if isinstance(state, StoreError):
+                self._startup.on_error(run, state, now_ms)
+            elif self._startup.is_waiting(run):
+                self._startup.apply(run, state, now_ms)
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        for run in self._runs:
+            self._startup.on_error(run, error, now_ms)
+
+
+class Proposal(PendingRequest[bool]):
+    """Stores this instance's start time as the slot, unless another instance has just stored its own."""
+
+    def __init__(self, startup: StartupRuns, run: StartupRun, expected: dict[str, int | None] | None) -> None:
+        self._startup = startup
+        self._run = run
+        self._request = UpdateJobMetadata.of(run.job.name, {"startup": run.since_ms}, expected)
+
+    def build(self, now_ms: int) -> UpdateJobMetadata | None:
+        return self._request if self._startup.is_waiting(self._run) else None
+
+    def on_response(self, response: bool, sent_ms: int, now_ms: int) -> None:
+        if response:
+            self._run.slot_ms = self._run.since_ms
+        self._run.check_ms = now_ms
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        self._startup.on_error(self._run, error, now_ms)
+
+
+class Withdrawal(PendingRequest[bool]):
+    """Removes a slot that this instance stored. It is not retried, because the slot soon becomes too old anyway."""
+
+    def __init__(self, job: str, slot_ms: int) -> None:
+        self._request = UpdateJobMetadata.of(job, {"startup": None}, {"startup": slot_ms})
+
+    def build(self, now_ms: int) -> UpdateJobMetadata:
+        return self._request
+
+    def on_response(self, response: bool, sent_ms: int, now_ms: int) -> None:
+        """Ignore the response."""
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        """Ignore the error."""

@@ -1,0 +1,202 @@
+"""The claims for the next attempt of a run, and the runs for which this instance is a backup."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import ClassVar
+
+from leaselib._core.shard import ShardState
+from leaselib._core.state.attempt import ActiveAttempt
+from leaselib._core.state.job import Claim, ErrorScope, LoadedJob, Urgency
+from leaselib._model.records import ClaimRequest, ClaimResponse, Record
+from leaselib.errors import StoreError
+
+MAX_LIVE_RUNS_PER_JOB = 100
+
+
+@dataclass(slots=True, eq=False)
+class TakeoverClaim(Claim):
+    """The claim for the attempt that follows attempt number `takeover_of`."""
+
+    error_scope: ClassVar[ErrorScope] = ErrorScope.TAKEOVER
+
+    shard: ShardState
+    takeover_of: int
+    original_job: LoadedJob
+    """The job as it was defined when the run started. An edit changes neither the run's handler nor its options."""
+    was_deferred: bool = field(default=False, init=False)
+    """Whether the claim has already been delayed to let the runner renew its lease first."""
+
+    @property
+    def run_job(self) -> LoadedJob:
+        return self.original_job
+
+    def follow(self, record: Record) -> None:
+        """Aim at the run's latest attempt. A token is valid for one attempt only, so it may have to be discarded."""
+        if self.token == record.token:
+            # The claim won but its response was lost. A resend wins again, unless the lease was released.
+            is_outdated = record.released
+        else:
+            is_outdated = self.takeover_of != record.attempt
+        if is_outdated:
+            self.takeover_of = record.attempt
+            self.token = None
+            self.unconfirmed = False
+            self.was_deferred = False
+
+    def on_timer(self, late_ms: int, now_ms: int) -> bool:
+        was_suspended = late_ms > self.run_job.options.heartbeat_ms
+        if was_suspended and not self.was_deferred:
+            # The runner may have been suspended together with this process. Let it renew first.
+            self.was_deferred = True
+            self.shard.claim_after_backup_delay(self, now_ms)
+            return False
+        return True
+
+    def admit(self, now_ms: int) -> bool:
+        shard = self.shard
+        if shard.instance.is_blocked(self.run_job):
+            shard.claim_after_backup_delay(self, now_ms)
+            return False
+        due_ms = shard.deferral_end_ms(self.run_job, now_ms, is_new_run=False)
+        if due_ms is None or due_ms <= now_ms:
+            return True
+        self.was_deferred = True
+        shard.claim_at(self, due_ms)
+        return False
+
+    def build_request(self, new_token: Callable[[], str], now_ms: int) -> ClaimRequest:
+        runner = self.shard.instance.runner
+        fields = self.job.claim_fields(is_new_run=False)
+        return self._request(
+            new_token, runner, self.run_job.options.max_late_ms, takeover_of=self.takeover_of, **fields
+        )
+
+    def on_response(self, response: ClaimResponse, now_ms: int) -> None:
+        if response.outcome == "overlap" and not self.withdrawn:
+            self.shard.claim_after_backup_delay(self, now_ms)
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        shard = self.shard
+        if error.job is None:
+            shard.claim_after_backup_delay(self, now_ms)
+        elif error.transient:
+            shard.health.record_job_error(self.job, self.error_scope, error, self.slot_ms)
+            shard.claim_at(self, now_ms + shard.backup_delay_ms(self.run_job.options.heartbeat_ms) // 4)
+        else:
+            # The claim is not retried, so only the claim for a later slot can clear this error.
+            shard.health.record_job_error(self.job, ErrorScope.CLAIM, error, self.slot_ms)
+            _drop(shard, self.job, self.slot_ms)
+
+
+def _drop(shard: ShardState, job: LoadedJob, slot_ms: int) -> None:
+    """Drop the takeover claim for a run, if there is one."""
+    claim = job.takeovers.pop(slot_ms, None)
+    if claim is not None:
+        claim.withdrawn = True
+        shard.instance.dispatcher.discard(shard.lane, claim)
+        if not job.takeovers:
+            shard.health.clear_job_error(job, ErrorScope.TAKEOVER)
+
+
+class Takeovers:
+    """Maintains each job's takeover claims.
+
+    Attributes:
+        live_runs: By job name, the slots that were last seen running elsewhere. They serve only `backups_held`.
+    """
+
+    def __init__(self, shard: ShardState) -> None:
+        self._shard = shard
+        self.live_runs = shard.live_runs
+        self._running_in_store = 0
+
+    def backups_held(self) -> int:
+        """Estimate how many runs of this instance's jobs are running elsewhere."""
+        seen = sum(len(slots) for slots in self.live_runs.values())
+        running_elsewhere = max(0, self._running_in_store - len(self._shard.attempts))
+        return min(seen, running_elsewhere)
+
+    def update_live_runs(self, running: int, idle_jobs: Iterable[str]) -> None:
+        """Forget the runs that a scan shows to have ended."""
+        self._running_in_store = running
+        if running == 0:
+            self.live_runs.clear()
+        for name in idle_jobs:
+            self.live_runs.pop(name, None)
+
+    def watch(
+        self,
+        job: LoadedJob,
+        record: Record,
+        now_ms: int,
+        *,
+        due_ms: int | None = None,
+        refused_claim: Claim | None = None,
+    ) -> None:
+        """Act as a backup for an unfinished run.
+
+        Args:
+            job: The run's job.
+            record: The run as last seen.
+            now_ms: The current time.
+            due_ms: When to claim the run. By default a dead run is claimed in one to two heartbeats, and a live run
+                is left to the scan.
+            refused_claim: The claim whose response contained the record, if any.
+        """
+        shard = self._shard
+        if shard.is_runner_of(record) or job.removed or shard.stopping or (original := job.for_run(record)) is None:
+            return
+        planned = job.takeovers.get(record.slot_ms)
+        if record.live(shard.store_ms(now_ms)):
+            self.remember_live_run(job, record.slot_ms)
+            if due_ms is None:
+                if planned is not None and not planned.unconfirmed:
+                    _drop(self._shard, job, record.slot_ms)
+                return
+        if due_ms is None:
+            due_ms = now_ms + shard.backup_delay_ms(original.options.heartbeat_ms)
+
+        if not isinstance(planned, TakeoverClaim):
+            claim = TakeoverClaim(job, record.slot_ms, "takeover", Urgency.TAKEOVER, shard, record.attempt, original)
+            job.takeovers[record.slot_ms] = claim
+            shard.claim_at(claim, due_ms)
+            return
+        planned.follow(record)
+        # Any other claim without a timer is ready or in flight, and must not be queued twice.
+        if planned is refused_claim or (planned.due_ms is not None and due_ms < planned.due_ms):
+            shard.claim_at(planned, due_ms)
+
+    def watch_own_run(self, attempt: ActiveAttempt, now_ms: int) -> None:
+        """Become a backup for a run that this instance has left unfinished."""
+        job = self._shard.jobs.get(attempt.job.name, attempt.job)  # The job may have been replaced meanwhile.
+        due_ms = now_ms + self._shard.backup_delay_ms(attempt.job.options.heartbeat_ms)
+        self.watch(job, attempt.record, now_ms, due_ms=due_ms)
+
+    def remember_live_run(self, job: LoadedJob, slot_ms: int) -> None:
+        """Record that another instance is running a slot."""
+        slots = self.live_runs.setdefault(job.name, set())
+        if job.options.overlap == "skip":
+            slots.clear()
+        slots.add(slot_ms)
+        if len(slots) > MAX_LIVE_RUNS_PER_JOB:
+            slots.remove(min(slots))
+        self.drop_superseded(job, slot_ms)
+
+    def drop_superseded(self, job: LoadedJob, started_slot_ms: int) -> None:
+        """Drop the takeovers of older runs. Under `overlap="skip"`, the start of a run has ended all of them."""
+        if job.options.overlap != "skip":
+            return
+        for slot_ms, claim in list(job.takeovers.items()):
+            if slot_ms < started_slot_ms and not claim.unconfirmed:
+                _drop(self._shard, job, slot_ms)
+
+    def forget_run(self, job: LoadedJob, slot_ms: int) -> None:
+        """Stop watching a run that has ended, or that this instance has won."""
+        _drop(self._shard, job, slot_ms)
+        slots = self.live_runs.get(job.name)
+        if slots is not None:
+            slots.discard(slot_ms)
+            if not slots:
+                del self.live_runs[job.name]

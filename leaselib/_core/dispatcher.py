@@ -1,0 +1,221 @@
+"""Decides which claim gets the next free worker.
+
+A takeover goes first, and then a manual run for which a caller is waiting. Otherwise the worker goes to the source
+with the fewest workers, and sources take turns on a tie. Within a source, the oldest slot goes first.
+
+Only claims that could be sent now are kept here. All others wait on a timer, where they use up nobody's share.
+"""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+from collections import Counter, deque
+from collections.abc import Callable
+
+from leaselib._core.state.capacity import Reservation, Source, WorkerCapacity
+from leaselib._core.state.job import Claim
+
+SAME_AGE_MS = 1_000
+"""Slots within this time count as equally old, where a strict order would make shards or instances collide."""
+SHORTAGE_MEMORY_MS = 10_000
+"""How long after a claim last waited for a worker its source still counts as short of workers."""
+
+_Entry = tuple[int, int, float, int, Claim]  # Urgency, age, a random number, the ticket and the claim.
+_Rank = tuple[int, int, int, int]
+
+
+class _Queue:
+    """The ready claims of one source on one shard. The heap also has outdated entries, whose tickets do not match."""
+
+    def __init__(self, source: Source) -> None:
+        self.source = source
+        self.heap: list[_Entry] = []
+        self.size = 0
+        self.kinds: Counter[type[Claim]] = Counter()
+
+    def first(self) -> Claim:
+        while self.heap[0][4].ticket != self.heap[0][3]:
+            heapq.heappop(self.heap)
+        return self.heap[0][4]
+
+    def claims(self) -> list[Claim]:
+        return [claim for *_, ticket, claim in self.heap if claim.ticket == ticket]
+
+    def rank(self) -> _Rank:
+        claim = self.first()
+        return claim.urgency, self.source.running, self.source.last_turn, claim.slot_ms // SAME_AGE_MS
+
+
+class Lane:
+    """The claims that one shard can send.
+
+    Attributes:
+        is_responsive: Returns whether the shard could send a claim soon. Other shards wait for it only then.
+        granted: The claims that already have a worker, in order.
+        queues: The other claims, by the name of their source. No queue is empty.
+        draw: While the order is shuffled, returns a random number.
+    """
+
+    def __init__(self, is_responsive: Callable[[int], bool]) -> None:
+        self.is_responsive = is_responsive
+        self.granted: deque[Claim] = deque()
+        self.queues: dict[str, _Queue] = {}
+        self.draw: Callable[[], float] | None = None
+
+
+class Dispatcher:
+    """Owns an instance's ready claims and worker reservations."""
+
+    def __init__(self, capacity: WorkerCapacity) -> None:
+        self.lanes: list[Lane] = []
+        self._capacity = capacity
+        self._sources: dict[str, Source] = {}
+        self._serials = itertools.count(1)
+
+    def set_limit(self, source: str, max_workers: int | None) -> None:
+        """Limit the workers of a source."""
+        self._source(source).limit = max_workers or self._capacity.size
+
+    def _source(self, name: str) -> Source:
+        if name not in self._sources:
+            self._sources[name] = Source(limit=self._capacity.size)
+        return self._sources[name]
+
+    # Adding and removing claims
+
+    def add(self, lane: Lane, claim: Claim) -> None:
+        """Let a claim wait for a worker."""
+        self.discard(lane, claim)
+        name = claim.run_job.source
+        queue = lane.queues.get(name)
+        if queue is None:
+            queue = lane.queues[name] = _Queue(self._source(name))
+        claim.ticket = next(self._serials)
+        heapq.heappush(queue.heap, _entry(lane, claim, claim.ticket))
+        queue.size += 1
+        queue.kinds[type(claim)] += 1
+
+    def discard(self, lane: Lane, claim: Claim) -> None:
+        """Remove a claim if it is waiting for a worker."""
+        if claim.ticket is None:
+            return
+        claim.ticket = None
+        name = claim.run_job.source
+        queue = lane.queues[name]
+        queue.size -= 1
+        queue.kinds[type(claim)] -= 1
+        if queue.size == 0:
+            del lane.queues[name]
+            if not lane.queues:
+                lane.draw = None
+        elif len(queue.heap) > 2 * queue.size + 100:
+            self._reorder(lane, queue)
+
+    def grant(self, lane: Lane, claim: Claim) -> bool:
+        """Give a claim a worker now, ahead of the waiting claims. Return False if its source cannot have one."""
+        source = self._source(claim.run_job.source)
+        if not self._has_worker_for(source):
+            return False
+        self.discard(lane, claim)
+        self._reserve(claim, source)
+        lane.granted.append(claim)
+        return True
+
+    def shuffle(self, lane: Lane, draw: Callable[[], float]) -> None:
+        """Order claims of about the same age randomly until none waits, so that instances claim different slots."""
+        if lane.draw is None and lane.queues:
+            lane.draw = draw
+            for queue in lane.queues.values():
+                self._reorder(lane, queue)
+
+    def _reorder(self, lane: Lane, queue: _Queue) -> None:
+        queue.heap = sorted(_entry(lane, claim, ticket) for *_, ticket, claim in queue.heap if claim.ticket == ticket)
+
+    # Assigning workers
+
+    def has_next(self, lane: Lane, now_ms: int) -> bool:
+        """Return whether `take` would return a claim."""
+        return _first_granted(lane) is not None or self._next_queue(lane, now_ms) is not None
+
+    def take(self, lane: Lane, now_ms: int) -> Claim | None:
+        """Return the shard's next claim with a worker reserved, unless no worker is free or it is another shard's."""
+        if (claim := _first_granted(lane)) is not None:
+            lane.granted.remove(claim)
+        elif (queue := self._next_queue(lane, now_ms)) is not None:
+            claim = queue.first()
+            self.discard(lane, claim)
+            self._reserve(claim, queue.source)
+        return claim
+
+    def _next_queue(self, lane: Lane, now_ms: int) -> _Queue | None:
+        if not lane.queues or not self._capacity.free:
+            return None
+        queue = self._best_queue(lane)
+        if queue is None:
+            return None
+        rivals = 0
+        for other in self.lanes:
+            if other is not lane and other.queues and other.is_responsive(now_ms):
+                rival = self._best_queue(other)
+                rivals += rival is not None and rival.rank() < queue.rank()
+        available = min(self._capacity.free, queue.source.limit - queue.source.running)
+        return queue if rivals < available else None
+
+    def _best_queue(self, lane: Lane) -> _Queue | None:
+        queues = [queue for queue in lane.queues.values() if queue.source.running < queue.source.limit]
+        return queues[0] if len(queues) == 1 else min(queues, key=_Queue.rank, default=None)
+
+    def _has_worker_for(self, source: Source) -> bool:
+        return self._capacity.free > 0 and source.running < source.limit
+
+    def _reserve(self, claim: Claim, source: Source) -> None:
+        claim.reservation = Reservation(self._capacity, source)
+        source.last_turn = next(self._serials)
+
+    # Inspection
+
+    def waiting(self, lane: Lane) -> list[Claim]:
+        """Return all of a shard's unsent claims."""
+        return [*lane.granted, *(claim for queue in lane.queues.values() for claim in queue.claims())]
+
+    def upcoming(self, lane: Lane, limit: int) -> list[Claim]:
+        """Return about `limit` claims that are likely to be sent next."""
+        claims = []
+        for queue in lane.queues.values():
+            entries = []
+            for _ in range(min(queue.size, 1 + limit // len(lane.queues))):
+                claims.append(queue.first())
+                entries.append(heapq.heappop(queue.heap))
+            for entry in entries:
+                heapq.heappush(queue.heap, entry)
+        return claims[:limit]
+
+    def count(self, source: str, kind: type[Claim], now_ms: int) -> int:
+        """Return how many claims of a source and a kind wait on shards that could send them."""
+        lanes = (lane for lane in self.lanes if source in lane.queues and lane.is_responsive(now_ms))
+        return sum(lane.queues[source].kinds[kind] for lane in lanes)
+
+    def note_shortages(self, lane: Lane, now_ms: int) -> None:
+        """Remember which sources have claims that must wait for a worker."""
+        for queue in lane.queues.values():
+            if not self._has_worker_for(queue.source):
+                queue.source.short_ms = now_ms
+
+    def is_short(self, source: str, now_ms: int) -> bool:
+        """Return whether claims of a source have recently had to wait for a worker."""
+        short_ms = self._source(source).short_ms
+        return short_ms is not None and now_ms - short_ms <= SHORTAGE_MEMORY_MS
+
+
+def _entry(lane: Lane, claim: Claim, ticket: int) -> _Entry:
+    if lane.draw is None:
+        return claim.urgency, claim.slot_ms, 0, ticket, claim
+    return claim.urgency, claim.slot_ms // SAME_AGE_MS, lane.draw(), ticket, claim
+
+
+def _first_granted(lane: Lane) -> Claim | None:
+    for claim in lane.granted:
+        if claim.is_sendable:
+            return claim
+    return None

@@ -1,0 +1,78 @@
+"""Polls the audit log for operator actions.
+
+The store itself enforces pauses and schedule overrides when it decides a claim. Polling only lets instances learn of
+them sooner.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from leaselib._core.clock_sync import ClockSync
+from leaselib._core.polls import InstancePoll
+from leaselib._core.shard import InstanceState, ShardState
+from leaselib._model.metadata import DECODE_ERRORS, ActionRecord, Entry, EntryKind
+from leaselib._model.requests import ListEntries
+
+
+class ActionPoller(InstancePoll[list[Entry]]):
+    """Applies each recent action once. `on_round` lets another poll share each round trip."""
+
+    purpose = "read operator actions"
+
+    def __init__(
+        self, instance: InstanceState, interval_ms: int, clock_sync: ClockSync, on_round: Callable[[], None]
+    ) -> None:
+        super().__init__(instance, interval_ms)
+        self._clock_sync = clock_sync
+        self._on_round = on_round
+        self._read_until_ms: int | None = None  # On the store's clock.
+        self._applied: set[str] = set()
+
+    def first_delay_ms(self) -> int:
+        return 0
+
+    def start_round(self, late_ms: int, now_ms: int) -> None:
+        if self._shard.health.clock.is_older_than(self._interval_ms // 2, now_ms):
+            self._clock_sync.send_probe()  # It shares the batch, and so costs no round trip.
+        self._on_round()
+        super().start_round(late_ms, now_ms)
+
+    def build(self, now_ms: int) -> ListEntries | None:
+        if self._shard.stopping:
+            return None
+        since_ms = self._shard.store_ms(now_ms)
+        if self._read_until_ms is not None:
+            since_ms = min(since_ms, self._read_until_ms)
+        return ListEntries(kind=EntryKind.AUDIT, since_ms=since_ms - self._shard.timing.action_lookback_ms)
+
+    def on_response(self, response: list[Entry], sent_ms: int, now_ms: int) -> None:
+        if self._shard.stopping:
+            return
+        applied = self._applied
+        self._applied = {entry.name for entry in response}
+        self._read_until_ms = max([self._shard.store_ms(sent_ms), *(entry.at_ms for entry in response)])
+        for entry in response:
+            self._apply(entry, now_ms, is_new=entry.name not in applied)
+        self.schedule_next(now_ms)
+
+    def _apply(self, entry: Entry, now_ms: int, *, is_new: bool) -> None:
+        try:
+            action = ActionRecord.decode(entry.text)
+        except DECODE_ERRORS:
+            return  # Other programs and other versions can write to the table too.
+        if action.action in ("run", "rerun") and action.job:
+            self._shard.load_job(action.job)  # The request follows its entry, so one look is not enough.
+        elif is_new:
+            for shard in self._instance.shards:
+                if action.action == "cancel":
+                    _fetch_cancellation(shard, action, now_ms)
+                elif action.job in shard.jobs:
+                    shard.mark_stale([action.job])
+
+
+def _fetch_cancellation(shard: ShardState, action: ActionRecord, now_ms: int) -> None:
+    """Send the run's next heartbeat now. Its response carries the cancellation."""
+    for attempt in shard.attempts.values():
+        if attempt.record.job == action.job and attempt.record.slot_ms == action.slot_ms:
+            attempt.request_heartbeat(now_ms)

@@ -1,0 +1,37 @@
+"""Elects the instance that scans for overdue jobs."""
+
+from __future__ import annotations
+
+from leaselib._core.polls import InstancePoll
+from leaselib._model.metadata import EntryKind
+from leaselib._model.requests import PutEntry
+
+
+class OverdueScanElection(InstancePoll[bool]):
+    """Elects one instance per interval to scan for overdue jobs: the first that writes the interval's entry.
+
+    An instance does not scan right after its start, a suspension or an outage, because its jobs catch up first.
+    """
+
+    purpose = "take part in the scan for overdue jobs"
+
+    def first_delay_ms(self) -> int:
+        return self._shard.jittered_ms(min(self._interval_ms, self._shard.timing.first_overdue_scan_ms))
+
+    def start_round(self, late_ms: int, now_ms: int) -> None:
+        if late_ms > self._shard.timing.overdue_scan_max_delay_ms:
+            self.schedule_next(now_ms)
+        else:
+            super().start_round(late_ms, now_ms)
+
+    def build(self, now_ms: int) -> PutEntry | None:
+        if self._shard.stopping:
+            return None
+        interval_number = self._shard.store_ms(now_ms) // self._interval_ms
+        return PutEntry(kind=EntryKind.SCAN_ELECTION, name=str(interval_number), text="-", keep=1)
+
+    def on_response(self, response: bool, sent_ms: int, now_ms: int) -> None:
+        self.schedule_next(now_ms)
+        entry_existed = response
+        if not entry_existed and not self._shard.health.recovered_within(self._interval_ms, now_ms):
+            self._shard.effects.start_overdue_scan()

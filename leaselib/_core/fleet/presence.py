@@ -1,0 +1,75 @@
+"""Publishes an instance's presence report."""
+
+from __future__ import annotations
+
+import json
+
+from leaselib._core.jobs.code_jobs import CodeJob
+from leaselib._core.polls import InstancePoll
+from leaselib._core.shard import InstanceState
+from leaselib._core.timing import is_due
+from leaselib._model.metadata import EntryKind, short_digest
+from leaselib._model.requests import PutEntry
+
+MAX_INSTANCE_ENTRIES = 1_000
+LOAD_CHECKS_PER_REPORT = 6
+"""How often between two reports an instance checks whether it has run out of workers or recovered."""
+
+
+class Presence(InstancePoll[bool]):
+    """Publishes that this instance is alive, and has its jobs registered whenever their records may be incomplete."""
+
+    purpose = "report this instance's presence"
+
+    def __init__(self, instance: InstanceState, interval_ms: int) -> None:
+        super().__init__(instance, interval_ms)
+        instance.on_report_changed = lambda: self.bring_forward(instance.timing.presence_debounce_ms)
+        self._reported_full = False
+        self._load_check_due_ms = 0
+        self._last_report_ms = 0
+        self._registration_due_ms: int | None = None
+
+    def first_delay_ms(self) -> int:
+        return self._shard.timing.presence_debounce_ms
+
+    def tick(self, now_ms: int) -> None:
+        if now_ms >= self._load_check_due_ms:
+            self._load_check_due_ms = now_ms + self._interval_ms // LOAD_CHECKS_PER_REPORT
+            if self._is_full() != self._reported_full:
+                self.bring_forward()
+        super().tick(now_ms)
+
+    def _is_full(self) -> bool:
+        """Return whether claims are waiting because all workers are busy."""
+        return not self._instance.capacity.free and any(shard.lane.queues for shard in self._instance.shards)
+
+    def stop(self) -> None:
+        """Publish that the instance has shut down cleanly."""
+        self._shard.outbox.send(self)
+
+    def build(self, now_ms: int) -> PutEntry:
+        instance = self._instance
+        if instance.group is None:
+            instance.group = self._form_group()
+        self._wanted_within_ms = None
+        self._reported_full = self._is_full()
+        report = instance.report(stopped=self._shard.stopping)
+        return PutEntry(EntryKind.INSTANCES, report.entry_name, report.encode(), keep=MAX_INSTANCE_ENTRIES)
+
+    def _form_group(self) -> str:
+        jobs = [job for shard in self._instance.shards for job in shard.jobs.values() if isinstance(job, CodeJob)]
+        for job in jobs:
+            job.in_group = True
+        return short_digest(json.dumps(sorted((job.name, job.definition_text) for job in jobs)))
+
+    def on_response(self, response: bool, sent_ms: int, now_ms: int) -> None:
+        self.schedule_next(now_ms)
+        self._instance.announced = True
+        # Other instances drop the registrations of an instance that seems to be dead, or that they have not seen yet.
+        seemed_dead = not response or now_ms - self._last_report_ms > 2 * self._interval_ms
+        self._last_report_ms = sent_ms
+        if seemed_dead or is_due(self._registration_due_ms, now_ms):
+            delay_ms = self._interval_ms // 2 if seemed_dead else self._shard.timing.job_refresh_interval_ms
+            self._registration_due_ms = now_ms + delay_ms
+            for shard in self._instance.shards:
+                shard.mark_unregistered(shard.jobs)

@@ -1,0 +1,146 @@
+"""Keeps the records of an instance's jobs in line with its definitions.
+
+A round handles one group of jobs in three steps: read their records, read which instances are running, and send the
+conditional updates. An instance reports its presence before it registers a job, so in this order every holder that is
+alive is seen to be alive.
+"""
+
+from __future__ import annotations
+
+import itertools
+from functools import partial
+
+from leaselib._core.fleet.registration import Membership, find_disagreement, plan_registration, plan_removal
+from leaselib._core.io.outbox import Query
+from leaselib._core.jobs.code_jobs import CodeJob
+from leaselib._core.shard import ShardState
+from leaselib._model import registry
+from leaselib._model.metadata import Entry, EntryKind
+from leaselib._model.records import JobState
+from leaselib._model.requests import GetJobStates, ListEntries, UpdateJobMetadata
+from leaselib.errors import StoreError
+
+MAX_JOBS_PER_ROUND = 500
+MAX_RELATED_GROUPS = 20
+MAX_WARNINGS = 20
+"""A deploy that changes thousands of jobs must not flood the log."""
+
+
+class Registrar:
+    """Works through `ShardState.unregistered_jobs`."""
+
+    def __init__(self, shard: ShardState) -> None:
+        self._shard = shard
+        self._instance = shard.instance
+        self._names: list[str] = []  # The jobs of the round in progress.
+        self._next_round_ms = 0
+        self._next_busy_round_ms = 0
+        self._warning_count = 0
+
+    def due_ms(self, now_ms: int) -> int | None:
+        """Return when `tick` must be called. A round delays waiting claims, so rounds are rarer while any wait."""
+        shard = self._shard
+        if self._names or not shard.unregistered_jobs or not self._instance.announced or shard.stopping:
+            return None
+        if shard.lane.queues:
+            return max(now_ms, self._next_round_ms, self._next_busy_round_ms)
+        return max(now_ms, self._next_round_ms)
+
+    def tick(self, now_ms: int) -> None:
+        """Start a round if one is due."""
+        if self.due_ms(now_ms) != now_ms:
+            return
+        self._next_busy_round_ms = now_ms + self._shard.timing.busy_registration_interval_ms
+        waiting = self._shard.unregistered_jobs
+        self._names = list(itertools.islice(waiting, MAX_JOBS_PER_ROUND))
+        for name in self._names:
+            del waiting[name]
+        self._shard.outbox.send(Query(GetJobStates(tuple(self._names), counted=1), self._on_states, self._on_error))
+
+    def _on_states(self, states: list[JobState | StoreError], now_ms: int) -> None:
+        readable = []
+        for name, state in zip(self._names, states, strict=True):
+            if not isinstance(state, StoreError):
+                readable.append(state)
+            elif state.transient:
+                self._retry([name], now_ms)
+            else:  # Loading reports this error.
+                self._shard.stop_awaiting_registration(self._shard.jobs.get(name))
+        on_instances = partial(self._on_instances, readable)
+        request = ListEntries(EntryKind.INSTANCES)
+        self._shard.outbox.send(Query(request, on_instances, self._on_error, uses_metadata_table=True))
+
+    def _on_instances(self, states: list[JobState], entries: list[Entry], now_ms: int) -> None:
+        self._names = []
+        own = self._instance.report()
+        store_ms = self._shard.store_ms(now_ms)
+        others = [other for other in registry.running_instances(entries, store_ms) if other.key != own.key]
+        members = Membership(own, others, store_ms)
+        for state in states:
+            loaded = self._shard.jobs.get(state.job)
+            job = loaded if isinstance(loaded, CodeJob) else None
+            if job is None:
+                update = plan_removal(state, members)
+            else:
+                update = self._plan_registration(job, state, members)
+            if update is not None:
+                on_error = partial(self._on_update_error, state.job, job)
+                on_updated = partial(self._on_updated, state.job, job)
+                # A sharded store also updates its indexes, which share a shard with the metadata table.
+                self._shard.outbox.send(Query(update, on_updated, on_error, uses_metadata_table=True))
+
+    def _plan_registration(self, job: CodeJob, state: JobState, members: Membership) -> UpdateJobMetadata | None:
+        if state.facts.is_stored:
+            self._warn(
+                f"Job {job.name!r} does not run, because a stored job has the same name. Rename the job, or call "
+                f"store.delete_job({job.name!r})."
+            )
+            self._shard.stop_awaiting_registration(job)
+            return None
+        if not job.disagreement_reported and (warning := find_disagreement(job, state, members)):
+            job.disagreement_reported = True
+            self._warn(warning)
+        self._remember_related_groups(state, members)
+        update = plan_registration(job, state, members)
+        if update is None:
+            self._mark_registered(job)
+        return update
+
+    def _mark_registered(self, job: CodeJob) -> None:
+        job.registered = True
+        self._shard.stop_awaiting_registration(job)
+
+    def _remember_related_groups(self, state: JobState, members: Membership) -> None:
+        related = self._instance.related_groups
+        own_holders = {members.own.group, members.own.key}
+        for holder in registry.registrations_of(state.metadata).keys() - own_holders - related:
+            if len(related) < MAX_RELATED_GROUPS:
+                related.add(holder)
+                self._instance.on_report_changed()
+
+    def _warn(self, message: str) -> None:
+        self._warning_count += 1
+        if self._warning_count < MAX_WARNINGS:
+            self._shard.effects.warn(message)
+        elif self._warning_count == MAX_WARNINGS:
+            self._shard.effects.warn(f"{message} Further warnings of this kind are omitted; see `leaselib status`.")
+
+    def _on_updated(self, name: str, job: CodeJob | None, updated: bool, now_ms: int) -> None:
+        if not updated:
+            self._shard.mark_unregistered([name])  # Another instance has changed the record, so read it again.
+        elif job is not None:
+            self._mark_registered(job)
+
+    def _on_update_error(self, name: str, job: CodeJob | None, error: StoreError, now_ms: int) -> None:
+        if error.transient or error.job is None:
+            self._retry([name], now_ms)
+        else:
+            self._shard.stop_awaiting_registration(job)
+
+    def _on_error(self, error: StoreError, now_ms: int) -> None:
+        self._retry(self._names, now_ms)
+        self._names = []
+
+    def _retry(self, names: list[str], now_ms: int) -> None:
+        self._shard.mark_unregistered(names)
+        self._next_round_ms = now_ms + self._shard.timing.request_retry_ms

@@ -1,0 +1,1 @@
+"""Queued requests, timers, and what an instance knows about its store."""

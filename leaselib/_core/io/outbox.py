@@ -1,0 +1,202 @@
+"""Requests that are waiting to be sent to the store."""
+
+from __future__ import annotations
+
+import abc
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any, Generic, TypeVar, cast
+
+from leaselib._core.io.timers import TimerQueue
+from leaselib._core.state.job import Claim
+from leaselib._core.timing import Timing
+from leaselib._model.requests import AnyRequest, Release, Request
+from leaselib.errors import StoreError
+
+T = TypeVar("T")
+
+MAX_QUEUED_PER_BATCH = 1_000
+"""A larger batch might not finish within its timeout, and would then fail again each time it is resent."""
+
+
+class PendingRequest(abc.ABC, Generic[T]):
+    """A request that is built at the moment of sending, and that handles its own response of type T."""
+
+    uses_metadata_table = False
+    """A sharded store keeps that table on one shard, so a failure says nothing about the shard of the jobs."""
+
+    purpose: str | None = None
+    """What a periodic request does, as in "Cannot <purpose>". Its failures are logged in these words."""
+
+    timeout_ms: int | None = None
+    """How long a batch with this request may take. None selects the default."""
+
+    @abc.abstractmethod
+    def build(self, now_ms: int) -> AnyRequest | None:
+        """Return the request to send, or None if it is no longer needed."""
+
+    @abc.abstractmethod
+    def on_response(self, response: T, sent_ms: int, now_ms: int) -> None:
+        """Handle the store's response."""
+
+    @abc.abstractmethod
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        """Handle a failure. The store may have executed the request nevertheless."""
+
+
+class Query(PendingRequest[T]):
+    """A request that is sent once. The callbacks receive the response or the error, and the current time."""
+
+    def __init__(
+        self,
+        request: Request[T],
+        on_response: Callable[[T, int], None],
+        on_error: Callable[[StoreError, int], None] | None = None,
+        *,
+        uses_metadata_table: bool = False,
+        purpose: str | None = None,
+    ) -> None:
+        self.purpose = purpose
+        self.uses_metadata_table = uses_metadata_table
+        self._request = request
+        self._on_response = on_response
+        self._on_error = on_error
+
+    def build(self, now_ms: int) -> AnyRequest | None:
+        return cast("AnyRequest", self._request)
+
+    def on_response(self, response: T, sent_ms: int, now_ms: int) -> None:
+        self._on_response(response, now_ms)
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        if self._on_error is not None:
+            self._on_error(error, now_ms)
+
+
+@dataclass(slots=True, eq=False)
+class Channel:
+    """The queue and the backoff state of one store connection. It has at most one batch in flight.
+
+    A channel is healthy, down or recovering. It is recovering once a probe has succeeded, until a real request does.
+    """
+
+    name: str
+    queue: list[PendingRequest[Any]] = field(default_factory=list)
+    in_flight: bool = False
+    sent_ms: int = 0
+    """When the latest batch was sent."""
+    retry_at_ms: int | None = None
+    """When to probe the store again. Set while the channel is down."""
+    backoff_ms: int | None = None
+    """Set while the channel is down or recovering."""
+    last_response_ms: int | None = None
+
+    @property
+    def is_down(self) -> bool:
+        """Whether the last batch failed as a whole."""
+        return self.retry_at_ms is not None
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether the channel is neither down nor recovering."""
+        return self.backoff_ms is None
+
+    def next_send_ms(self, now_ms: int) -> int:
+        """Return the earliest time at which the backoff allows a batch."""
+        return now_ms if self.retry_at_ms is None else max(now_ms, self.retry_at_ms)
+
+    def skip_backoff(self, now_ms: int) -> None:
+        """Allow the next retry immediately."""
+        if self.retry_at_ms is not None:
+            self.retry_at_ms = min(self.retry_at_ms, now_ms)
+
+    def take_queue(self) -> list[PendingRequest[Any]]:
+        """Remove and return the queued requests for one batch."""
+        queued = self.queue[:MAX_QUEUED_PER_BATCH]
+        del self.queue[:MAX_QUEUED_PER_BATCH]
+        return queued
+
+
+@dataclass(slots=True, eq=False)
+class Batch:
+    """The requests of one round trip. `pending[i]` handles the response to `requests[i]`."""
+
+    channel: Channel
+    sent_ms: int
+    timing: Timing
+    requests: list[AnyRequest] = field(default_factory=list)
+    pending: list[PendingRequest[Any]] = field(default_factory=list)
+
+    @property
+    def timeout_ms(self) -> int:
+        """The shortest timeout of any request in the batch."""
+        default_ms = self.timing.request_timeout_ms
+        shortest_ms = min([pending.timeout_ms or default_ms for pending in self.pending])
+        return min(shortest_ms, self.timing.max_batch_timeout_ms)
+
+    def add(self, pending: PendingRequest[Any]) -> None:
+        """Build the request and append it, unless it is no longer needed."""
+        request = pending.build(self.sent_ms)
+        if request is not None:
+            self.requests.append(request)
+            self.pending.append(pending)
+
+
+class Outbox:
+    """The requests that wait for the main channel.
+
+    Attributes:
+        delayed: The requests that are sent later.
+        draining: Whether the instance is stopping.
+    """
+
+    def __init__(self, channel: Channel, timing: Timing) -> None:
+        self._channel = channel
+        self._timing = timing
+        self.delayed: TimerQueue[PendingRequest[Any]] = TimerQueue()
+        self.draining = False
+
+    def send(self, pending: PendingRequest[Any]) -> None:
+        """Queue a request for the next batch."""
+        self._channel.queue.append(pending)
+
+    def retry(self, pending: PendingRequest[Any], error: StoreError, now_ms: int) -> None:
+        """Resend a failed request. The channel backs off after an outage, but an error of one job needs a delay."""
+        if error.job is None:
+            self.send(pending)
+        else:
+            self.delayed.push(pending, now_ms + self._timing.request_retry_ms)
+
+    def tick(self, now_ms: int) -> None:
+        """Queue the delayed requests that are due."""
+        while (pending := self.delayed.pop_due(now_ms)) is not None:
+            self.send(pending)
+
+    def drain(self) -> None:
+        """Queue the delayed requests at once. These include outcomes that await a retry."""
+        self.draining = True
+        self._channel.queue.extend(self.delayed.pop_all())
+
+
+class AbandonedClaim(PendingRequest[bool]):
+    """Releases a withdrawn claim that may have won. It is resent until the lease must have expired.
+
+    No handler ran under the claim, and the claim is not repeated, so the release cannot add a start beyond
+    `max_attempts`. Without it, a job with `max_attempts=1` would lose a run that never started.
+    """
+
+    def __init__(self, outbox: Outbox, claim: Claim, token: str, now_ms: int) -> None:
+        options = claim.run_job.options
+        self._outbox = outbox
+        self._request = Release(job=claim.job.name, slot_ms=claim.slot_ms, token=token)
+        self._expires_ms = now_ms + options.lease_ms + options.call_timeout_ms
+
+    def build(self, now_ms: int) -> Release | None:
+        return self._request if now_ms < self._expires_ms else None
+
+    def on_response(self, response: bool, sent_ms: int, now_ms: int) -> None:
+        """Ignore the response: a refusal only means that the claim did not win."""
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        if not self._outbox.draining:
+            self._outbox.retry(self, error, now_ms)

@@ -1,0 +1,156 @@
+"""What an instance knows about its store, or one shard of it: availability, clock and data loss."""
+
+from __future__ import annotations
+
+from leaselib._config.options import JobOptions
+from leaselib._core.io.outbox import Channel
+from leaselib._core.io.store_clock import StoreClock
+from leaselib._core.ports import Effects
+from leaselib._core.state.job import ErrorScope, LoadedJob
+from leaselib._core.timing import Timing
+from leaselib._model.enums import StoreErrorReason
+from leaselib._model.records import epoch_ms
+from leaselib._util.randomness import RandomSource
+from leaselib.errors import StoreError
+
+
+class StoreHealth:
+    """Tracks store failures, and emits one `store_error` and one `store_ok` for each.
+
+    Attributes:
+        main: The channel for claims, outcomes and queries.
+        heartbeat: The channel for heartbeats, which must not wait behind other requests.
+        failing_since_ms: When the current outage began.
+        outage_reported: Whether it was reported for the whole store. The outage of a shard is reported by its jobs.
+        error: The latest error of the current outage.
+        recovered_ms: When the main channel last came back.
+    """
+
+    def __init__(self, effects: Effects, random: RandomSource, timing: Timing) -> None:
+        self._effects = effects
+        self._random = random
+        self._timing = timing
+        self.main = Channel("main")
+        self.heartbeat = Channel("heartbeat")
+        self.clock = StoreClock()
+        self.failing_since_ms: int | None = None
+        self.outage_reported = False
+        self.error: str | None = None
+        self.recovered_ms: int | None = None
+        # The last response before the latest outage, and the time from there to the recovery. Both are None if the
+        # store was already down when the instance started.
+        self._silent_since_ms: int | None = None
+        self._silence_ms: int | None = None
+        # Both are keyed by job name on a sharded store, and by None otherwise.
+        self._epochs: dict[str | None, str] = {}
+        self._reset_at_ms: dict[str | None, int] = {}
+        self._failing_polls: set[str] = set()
+
+    def record_failure(
+        self, channel: Channel, error: StoreError, now_ms: int, max_backoff_ms: int | None = None
+    ) -> None:
+        """Mark a channel as down after a whole batch failed. `max_backoff_ms` lowers the usual backoff limit."""
+        self.error = str(error)
+        if self.failing_since_ms is None:
+            self.failing_since_ms = now_ms
+        if not self.outage_reported and error.job is None:
+            self.outage_reported = True
+            self._effects.emit("store_error", reason=_reason_of(error, "permanent"), error=self.error)
+        if channel is self.main and not channel.is_down and not self._is_relapse(now_ms):
+            self._silent_since_ms = channel.last_response_ms
+
+        timing = self._timing
+        backoff_ms = timing.min_backoff_ms if channel.backoff_ms is None else 2 * channel.backoff_ms
+        channel.backoff_ms = min(backoff_ms, timing.max_backoff_ms)
+        if max_backoff_ms is not None:
+            channel.backoff_ms = min(channel.backoff_ms, max_backoff_ms)
+        delay_ms = channel.backoff_ms if error.transient else timing.permanent_backoff_ms
+        channel.retry_at_ms = now_ms + max(1, round(delay_ms * self._random.uniform(0.5, 1.0)))
+
+    def _is_relapse(self, now_ms: int) -> bool:
+        window_ms = self._timing.relapse_window_ms
+        was_long = self._silence_ms is None or self._silence_ms > window_ms
+        return was_long and self.recovered_within(window_ms, now_ms)
+
+    def record_response(self, channel: Channel, now_ms: int) -> None:
+        """Record that a batch got through. A channel that was down is now recovering."""
+        if channel.is_down and channel is self.main:
+            self.recovered_ms = now_ms
+            self._silence_ms = None if self._silent_since_ms is None else now_ms - self._silent_since_ms
+            self.heartbeat.skip_backoff(now_ms)  # Renew leases before backups can claim them.
+        channel.retry_at_ms = None
+        channel.last_response_ms = now_ms
+
+    def record_healthy(self, channel: Channel) -> None:
+        """Mark a channel as fully working. The outage ends when both channels are."""
+        channel.backoff_ms = None
+        channel.retry_at_ms = None
+        if self.main.is_healthy and self.heartbeat.is_healthy:
+            self.failing_since_ms = None
+            self.error = None
+            if self.outage_reported:
+                self.outage_reported = False
+                self._effects.emit("store_ok")
+
+    def recovered_within(self, duration_ms: int, now_ms: int) -> bool:
+        """Return whether an outage ended less than the given time ago."""
+        return self.recovered_ms is not None and now_ms - self.recovered_ms < duration_ms
+
+    def outage_lasted(self, duration_ms: int) -> bool:
+        """Return whether the latest outage lasted at least this long."""
+        return self.recovered_ms is not None and (self._silence_ms is None or self._silence_ms >= duration_ms)
+
+    def leases_in_doubt(self, options: JobOptions, now_ms: int) -> bool:
+        """Return whether an outage has just ended that may have expired the leases of healthy runners."""
+        if not self.recovered_within(2 * options.heartbeat_ms, now_ms):
+            return False
+        return self._silence_ms is None or self._silence_ms + options.heartbeat_ms >= options.lease_ms
+
+    def record_job_error(
+        self, job: LoadedJob, scope: ErrorScope | str, error: StoreError, slot_ms: int | None = None
+    ) -> None:
+        """Record an error that affects one job. Only the job's first error is emitted."""
+        if not job.store_errors:
+            reason = _reason_of(error, "malformed")
+            self._effects.emit("store_error", **job.event_fields(), slot_ms=slot_ms, reason=reason, error=str(error))
+        job.store_errors.add(scope)
+
+    def clear_job_error(self, job: LoadedJob, scope: ErrorScope | str) -> None:
+        """Clear one of a job's errors, and emit `store_ok` if it was the last."""
+        if job.store_errors:
+            job.store_errors.discard(scope)
+            if not job.store_errors:
+                self._effects.emit("store_ok", **job.event_fields())
+
+    def record_poll(self, purpose: str, error: StoreError | None) -> None:
+        """Warn once when a periodic request starts to fail. An outage of the whole store has its own event."""
+        if error is None:
+            self._failing_polls.discard(purpose)
+        elif purpose not in self._failing_polls and not self.outage_reported:
+            self._failing_polls.add(purpose)
+            self._effects.warn(f"Cannot {purpose}. Retrying. {error}")
+
+    def detect_reset(self, epoch: str, job: str | None, store_ms: int) -> bool:
+        """Return whether the epoch of the store, or of one job, has changed. A change means that data was lost."""
+        if job in self._reset_at_ms:
+            # A reset can lie in the future only if the store's clock has been set back.
+            self._reset_at_ms[job] = min(self._reset_at_ms[job], store_ms)
+        if not epoch or epoch == self._epochs.setdefault(job, epoch):
+            return False
+        self._epochs[job] = epoch
+        self._reset_at_ms[job] = min(epoch_ms(epoch), store_ms)
+        subject = "The store was" if job is None else "This job's records were"
+        error = f"{subject} emptied, replaced or restored. Earlier slots will not run."
+        self._effects.emit("store_error", job=job, reason="reset", error=error)
+        return True
+
+    def reset_ms(self, job: str) -> int | None:
+        """Return when a job's data was last lost. Earlier slots may have run without leaving a record."""
+        resets = self._reset_at_ms
+        return max((resets[key] for key in (None, job) if key in resets), default=None) if resets else None
+
+
+def _reason_of(error: StoreError, if_permanent: StoreErrorReason) -> StoreErrorReason:
+    if error.locked:
+        return "locked"
+    return "unreachable" if error.transient else if_permanent

@@ -1,0 +1,1 @@
+"""Finding and loading jobs, and applying what the planner decides for them."""

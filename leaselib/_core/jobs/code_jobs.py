@@ -1,0 +1,296 @@
+"""Jobs that a program defines in code."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, ClassVar, NamedTuple
+
+from leaselib._core.jobs.planned_job import PlannedJob
+from leaselib._core.planner import (
+    Account,
+    Plan,
+    Start,
+    late_slot_ms,
+    latest_slot_ms,
+    next_slot_ms,
+    settled_until_ms,
+)
+from leaselib._core.shard import ShardState
+from leaselib._core.state.capacity import CODE_SOURCE
+from leaselib._core.state.job import LoadedJob
+from leaselib._core.timing import earliest
+from leaselib._model import registry, rules
+from leaselib._model.metadata import ScheduleOverride
+from leaselib._model.records import JobState, Record
+from leaselib._model.run_input import RunInput
+from leaselib.errors import ConfigurationError
+from leaselib.schedules import At, Schedule, parse_schedule
+
+REPLACEMENT_WINDOW_MS = 10_000
+"""A job that is added this soon after one of its name was removed is a replacement."""
+
+
+class Predecessor(NamedTuple):
+    """What a job that has just been removed passes on to a new job of its name."""
+
+    schedule: Schedule
+    watching_since_ms: int | None
+    open_from_ms: int | None
+
+
+class _UnreadableSchedule(Schedule):
+    """Stands in for an override that this instance cannot parse. It has no slots."""
+
+    def next_ms(self, after_ms: int) -> None:
+        return None
+
+    def latest_ms(self, at_ms: int) -> None:
+        return None
+
+    def count_ms(self, first_ms: int, last_ms: int, limit: int) -> int:
+        return 0
+
+    def describe(self) -> str:
+        return "unreadable"
+
+
+@dataclass(slots=True, eq=False)
+class CodeJob(PlannedJob):
+    """A job that is registered with a scheduler."""
+
+    is_permanent: ClassVar[bool] = True
+
+    function: str | None = None
+    """The qualified name of the handler, by which instances recognize different jobs that share a name."""
+
+    code_schedule: Schedule = field(init=False)
+    """The schedule that the program registered."""
+    schedule_text: str = field(init=False)
+    """The text by which the store identifies the schedule in force."""
+    definition: dict[str, Any] = field(init=False)
+    """The description that is published for monitoring."""
+    definition_text: str = field(init=False)
+
+    in_group: bool = field(default=False, init=False)
+    """Whether the instance had the job when it first reported its presence."""
+    registered: bool = field(default=False, init=False)
+    disagreement_reported: bool = field(default=False, init=False)
+
+    changed_ms: int | None = field(default=None, init=False)
+    """When the schedule replaced a different one, or the job was removed. Earlier slots were not due."""
+    previous_schedules: list[Schedule] = field(default_factory=list, init=False)
+    """The schedules that it replaced. A slot that it shares with one of them was due after all."""
+    _is_loaded: bool = field(default=False, init=False)
+    _watching_since_ms: int | None = field(default=None, init=False)
+    _first_latest_ms: int | None = field(default=None, init=False)
+    """The latest slot when the job was first loaded, until a claim for it has been decided."""
+    _has_run: bool = field(default=False, init=False)
+
+    def __post_init__(self) -> None:
+        self.code_schedule = self.schedule
+        self.schedule_text = self.schedule.describe()
+        self.definition = {"schedule": self.schedule_text, **self.options.unusual()}
+        if self.function is not None:
+            self.definition["function"] = self.function
+        self.definition_text = json.dumps(self.definition, sort_keys=True, separators=(",", ":"))
+
+    @property
+    def source(self) -> str:
+        return CODE_SOURCE
+
+    @property
+    def hang_key(self) -> str:
+        return self.name
+
+    def event_fields(self) -> dict[str, Any]:
+        return {"job": self.name}
+
+    def claim_fields(self, *, is_new_run: bool, rerun_of_ms: int | None = None) -> dict[str, Any]:
+        fields = {"schedule": self.schedule_text, "overridden": self.schedule is not self.code_schedule}
+        return fields if rerun_of_ms is None else {**fields, "run_input": RunInput(rerun_of_ms).encode()}
+
+    def for_run(self, record: Record) -> LoadedJob | None:
+        was_stored = RunInput.decode(record.run_input).definition is not None
+        return None if was_stored else self
+
+    def bound_handler(self) -> None:
+        return None
+
+    def keeps_slot_due(self, following_ms: int | None) -> bool:
+        return False
+
+    def protects_slot(self, slot_ms: int) -> bool:
+        return self._has_run or slot_ms != self._first_latest_ms  # Otherwise the slot precedes the job itself.
+
+    def on_claim_outdated(self, slot_ms: int, outcome: str) -> None:
+        if outcome == "rescheduled":  # The slot belongs to no schedule in force, so nothing is owed for it.
+            self.open_from_ms = slot_ms + 1
+            self._first_latest_ms = None
+
+    def rewind(self, store_ms: int) -> None:
+        if self._is_loaded:
+            self.open_from_ms = store_ms + 1
+            self._watching_since_ms = earliest(self._watching_since_ms, store_ms)
+            self.changed_ms = None if self.changed_ms is None else min(self.changed_ms, store_ms)
+            self._first_latest_ms = None
+
+    # Replacement
+
+    def as_predecessor(self) -> Predecessor:
+        """Return what a replacement of this job needs."""
+        return Predecessor(self.code_schedule, self._watching_since_ms, self.open_from_ms)
+
+    def succeed(self, predecessor: Predecessor) -> None:
+        """Continue where a job of the same name was, so that a replacement loses no due slot."""
+        self._watching_since_ms = predecessor.watching_since_ms
+        self.open_from_ms = predecessor.open_from_ms
+        if predecessor.schedule.describe() != self.schedule_text:
+            self.previous_schedules = [predecessor.schedule]
+
+    def first_open_slot_ms(self, store_ms: int) -> int | None:
+        """Return the due time with which to register a new schedule."""
+        return next_slot_ms(self.schedule, store_ms if self.open_from_ms is None else self.open_from_ms - 1)
+
+    # Planning
+
+    def update(self, shard: ShardState, state: JobState, now_ms: int) -> None:
+        self._has_run = state.facts.has_run
+        self._apply_override(shard, state.facts.override, now_ms)
+        if not self._is_loaded:
+            self._on_first_load(state, shard.store_ms(now_ms))
+
+    def _on_first_load(self, state: JobState, store_ms: int) -> None:
+        self._find_schedule_change(state, store_ms)
+        self._watching_since_ms = earliest(self._watching_since_ms, store_ms)
+        self.open_from_ms = earliest(self.open_from_ms, store_ms + 1)
+        latest_ms = self._first_latest_ms = latest_slot_ms(self.schedule, store_ms)
+        if latest_ms is not None and isinstance(self.schedule, At):
+            # A one-off for the present is owed to its caller, although no record says so yet.
+            self.changed_ms = None
+            if store_ms - latest_ms < self.options.catch_up_ms:
+                self.open_from_ms = latest_ms
+        elif latest_ms is not None and self.changed_ms is not None and self._was_due_before(latest_ms, state):
+            self.changed_ms = min(self.changed_ms, latest_ms)
+        self._is_loaded = True
+
+    def _was_due_before(self, slot_ms: int, state: JobState) -> bool:
+        """Return whether a slot was due even without the schedule change."""
+        return slot_ms == state.facts.due_ms or any(_has_slot(one, slot_ms) for one in self.previous_schedules)
+
+    def _find_schedule_change(self, state: JobState, store_ms: int) -> None:
+        if self.schedule is not self.code_schedule:
+            return
+        registrations = registry.registrations_of(state.metadata).values()
+        texts = {other.fields()["schedule"] for other in registrations if other.definition is not None}
+        is_replacement = bool(self.previous_schedules) or (bool(texts) and self.schedule_text not in texts)
+        for text in sorted(texts - {self.schedule_text}):
+            with suppress(ConfigurationError):  # A custom schedule.
+                self.previous_schedules.append(parse_schedule(text))
+        changed_ms = store_ms if is_replacement else state.facts.changed_ms
+        self.changed_ms = None if changed_ms is None else min(changed_ms, store_ms)
+
+    def _apply_override(self, shard: ShardState, override: ScheduleOverride | None, now_ms: int) -> None:
+        """Switch to the schedule that an operator has set, or back to the one defined in code."""
+        text = None if override is None else override.schedule
+        if text == self.schedule_text or (text is None and self.schedule is self.code_schedule):
+            return
+        actor = None if override is None else override.actor
+        code_text = self.definition["schedule"]
+        self.schedule_text = text or code_text
+        try:
+            self.schedule = self.code_schedule if text is None else parse_schedule(text)
+        except ConfigurationError as error:
+            self.schedule = _UnreadableSchedule()
+            change = f"This instance cannot read the schedule set by {actor}, so it does not run the job. {error}"
+        else:
+            cause = f"changed by {actor}" if actor else "the override is no longer in the store"
+            change = f"The schedule is now {self.schedule_text} ({cause})."
+        shard.effects.emit("rescheduled", job=self.name, error=f"{change} The schedule defined in code is {code_text}.")
+        if self._is_loaded:
+            shard.withdraw_slot(self, now_ms)
+            self.needs_plan = True
+            self.open_from_ms = shard.store_ms(now_ms) + 1 if override is None else override.since_ms
+            self._first_latest_ms = None
+
+    def account(self, shard: ShardState, state: JobState, store_ms: int) -> Account:
+        settled_ms = settled_until_ms(state.facts, store_ms)
+        if self.changed_ms is not None:
+            settled_ms = max(settled_ms, self.changed_ms - 1)
+        horizon_ms = rules.horizon_ms(store_ms)
+        decided = [slot_ms for slot_ms in _decided_slots(state) if slot_ms <= horizon_ms]
+        optional_ms = self._first_latest_ms
+        if optional_ms is not None and (optional_ms <= settled_ms or optional_ms in decided):
+            optional_ms = None
+        return Account(
+            owed_ms=next_slot_ms(self.schedule, max(self._owed_from_ms(state, store_ms) - 1, settled_ms, *decided)),
+            settled_ms=settled_ms,
+            unfinished=state.unfinished,
+            optional_ms=optional_ms if optional_ms == latest_slot_ms(self.schedule, store_ms) else None,
+            late_ms=late_slot_ms(state.facts),
+            refused_ms=self.refused_slot_ms,
+            not_before_ms=shard.health.reset_ms(self.name),
+        )
+
+    def _owed_from_ms(self, state: JobState, store_ms: int) -> int:
+        """Return the time from which slots are owed, unless the record shows that they have been decided.
+
+        The record's due time can belong to another schedule during a deploy, so it only extends this instance's view.
+        """
+        open_from_ms = store_ms + 1 if self.open_from_ms is None else min(self.open_from_ms, store_ms + 1)
+        due_ms = state.facts.due_ms
+        if due_ms is None or not _has_slot(self.schedule, due_ms):
+            return open_from_ms
+        hides_other_runs = state.newest is not None and state.newest.reason == "manual"
+        return min(due_ms, store_ms + 1 if hides_other_runs else open_from_ms)
+
+    def watching_since_ms(self, shard: ShardState, store_ms: int) -> int:
+        return store_ms if self._watching_since_ms is None else self._watching_since_ms
+
+    def attended_since_ms(self, shard: ShardState, state: JobState, store_ms: int) -> int:
+        return shard.instance.attendance.of_code_job(state, self.watching_since_ms(shard, store_ms))
+
+    def due_changes(self, state: JobState, plan: Plan, store_ms: int) -> dict[str, object]:
+        return {"due": None if plan.start is None else plan.start.slot_ms} if plan.skipped else {}
+
+    def jitter_from_ms(self, start: Start, store_ms: int) -> int:
+        return store_ms  # Instances that start or wake together must not all claim at once.
+
+
+class Predecessors:
+    """The jobs that have just been removed."""
+
+    def __init__(self) -> None:
+        self._removed: dict[str, tuple[int, Predecessor]] = {}  # Oldest first.
+
+    def remember(self, job: CodeJob, now_ms: int) -> None:
+        """Record the removal of a job."""
+        self._removed[job.name] = (now_ms, job.as_predecessor())
+
+    def hand_down(self, job: CodeJob) -> None:
+        """Let a new job continue where a removed job of its name was."""
+        if (entry := self._removed.pop(job.name, None)) is not None:
+            job.succeed(entry[1])
+
+    def forget_old(self, now_ms: int) -> None:
+        """Forget the jobs that have not been replaced in time."""
+        while self._removed:
+            name, (removed_ms, _) = next(iter(self._removed.items()))
+            if now_ms - removed_ms < REPLACEMENT_WINDOW_MS:
+                return
+            del self._removed[name]
+
+
+def _has_slot(schedule: Schedule, time_ms: int) -> bool:
+    return latest_slot_ms(schedule, time_ms) == time_ms
+
+
+def _decided_slots(state: JobState) -> list[int]:
+    """Return the scheduled slots that a job's state shows to have a run or a recorded reason."""
+    facts = state.facts
+    slots_ms = [run.slot_ms for run in (state.newest, *state.unfinished) if run is not None and run.reason != "manual"]
+    slots_ms += [lost.last_ms for lost in facts.lost]
+    if (skip := facts.last_skip) is not None and skip.reason != "late":
+        slots_ms.append(skip.slot_ms)
+    return slots_ms

@@ -1,0 +1,141 @@
+"""Reads one handler's `due` index, and loads about as many jobs as this instance can start soon."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import NamedTuple
+
+from leaselib._core.claims.slots import SlotClaim
+from leaselib._core.io.outbox import Query
+from leaselib._core.shard import InstanceState
+from leaselib._model import rules
+from leaselib._model.requests import FindJobs, FoundJobs, IndexedJob
+from leaselib.errors import StoreError
+
+PAGE_SIZE = 500
+MIN_WAITING_PER_WORKER = 8
+MAX_WAITING_JOBS = 1_000
+"""The most due jobs of a handler that are kept waiting for a worker, however fast they start."""
+MAX_EARLY_JOBS = 5_000
+"""No jobs are loaded ahead of their time while this many are loaded."""
+RESCAN_INTERVAL_MS = 5_000
+"""How often the jobs that cannot start are looked at again. In between, a scan begins after them."""
+
+
+class Cursor(NamedTuple):
+    """A position in an index: a time, and the number of entries at that time that precede the position."""
+
+    min_ms: int = rules.MIN_TIME_MS
+    offset: int = 0
+
+    def after(self, entries: tuple[IndexedJob, ...]) -> Cursor:
+        """Return the position after entries that begin at this one."""
+        last_ms = entries[-1].time_ms
+        ties = sum(entry.time_ms == last_ms for entry in entries)
+        return Cursor(last_ms, ties + (self.offset if last_ms == self.min_ms else 0))
+
+
+class DueScan:
+    """Scans from the oldest due job until enough are loaded. One page is outstanding at a time.
+
+    Attributes:
+        has_more: Whether the last scan ended because enough jobs were loaded.
+    """
+
+    def __init__(self, instance: InstanceState, handler: str) -> None:
+        self._instance = instance
+        self._handler = handler
+        self.has_more = False
+        self._in_progress = False
+        self._start = Cursor()
+        self._rescan_due_ms = 0
+        # The entries that were loaded in this round. They are not loaded again, even if nothing came of it.
+        self._loaded: set[IndexedJob] = set()
+        self._loaded_in_last_round = 0
+
+    def start_round(self, now_ms: int) -> None:
+        """Scan as part of a periodic poll."""
+        self._loaded_in_last_round = len(self._loaded)
+        self._loaded = set()
+        if now_ms >= self._rescan_due_ms and not self._in_progress:
+            self._start = Cursor()
+            self._rescan_due_ms = now_ms + RESCAN_INTERVAL_MS
+        self.scan(now_ms)
+
+    def needs_more(self, now_ms: int) -> bool:
+        """Return whether a backlog should be scanned before the next round, because half of the jobs have started."""
+        return self.has_more and not self._in_progress and 2 * self._room(now_ms) >= self._budget()
+
+    def scan(self, now_ms: int) -> None:
+        """Begin a scan, unless one is in progress."""
+        if not self._in_progress:
+            room = self._room(now_ms)
+            self.has_more = room <= 0
+            if room > 0:
+                self._read_page(self._start, room, now_ms)
+
+    def _budget(self) -> int:
+        """Return how many jobs may wait for a worker: about as many as were needed in the last round."""
+        needed = max(self._loaded_in_last_round, len(self._loaded))
+        return min(max(needed, MIN_WAITING_PER_WORKER * self._instance.capacity.size), MAX_WAITING_JOBS)
+
+    def _room(self, now_ms: int) -> int:
+        return self._budget() - self._instance.dispatcher.count(self._handler, SlotClaim, now_ms)
+
+    def _read_page(self, cursor: Cursor, room: int, now_ms: int) -> None:
+        shard = self._instance.host
+        self._in_progress = True
+        until_ms = shard.store_ms(now_ms) + shard.timing.stored_lookahead_ms
+        request = FindJobs("due", self._handler, cursor.min_ms, until_ms, cursor.offset, PAGE_SIZE)
+        on_page = partial(self._on_page, cursor, room)
+        purpose = f"look for due jobs of handler {self._handler!r}"
+        shard.outbox.send(Query(request, on_page, self._on_error, uses_metadata_table=True, purpose=purpose))
+
+    def _on_page(self, cursor: Cursor, room: int, found: FoundJobs, now_ms: int) -> None:
+        instance = self._instance
+        shard = instance.host
+        self._in_progress = False
+        store_ms = shard.store_ms(now_ms)
+        early_room = MAX_EARLY_JOBS - sum(len(other.stored_jobs) + len(other.stale_jobs) for other in instance.shards)
+        is_all_stuck = True
+        for entry in found.jobs:
+            if self._is_stuck(entry, now_ms):
+                continue
+            is_all_stuck = False
+            if entry in self._loaded or self._is_planned(entry):
+                continue
+            is_due = entry.time_ms <= store_ms
+            if (room if is_due else early_room) <= 0:
+                self.has_more = is_due
+                return
+            room -= is_due
+            early_room -= 1
+            self._loaded.add(entry)
+            shard.load_job(entry.job)
+        if len(found.jobs) == PAGE_SIZE and not shard.stopping:
+            following = cursor.after(found.jobs)
+            if is_all_stuck and cursor == self._start:
+                self._start = following
+            self._read_page(following, room, now_ms)
+
+    def _is_stuck(self, entry: IndexedJob, now_ms: int) -> bool:
+        """Return whether a job cannot start for now, and has a retry planned."""
+        instance = self._instance
+        if instance.set_aside.holds(entry.job, now_ms):
+            return True
+        for shard in instance.shards:
+            if (job := shard.jobs.get(entry.job)) is not None:
+                claim = job.next_claim
+                is_on_timer = claim is not None and claim.due_ms is not None and claim.slot_ms <= entry.time_ms
+                return job.is_permanent or is_on_timer or shard.health.main.is_down
+        return False
+
+    def _is_planned(self, entry: IndexedJob) -> bool:
+        job = self._instance.find_job(entry.job)
+        if job is None:
+            return False
+        return job.needs_plan or (job.next_claim is not None and job.next_claim.slot_ms <= entry.time_ms)
+
+    def _on_error(self, error: StoreError, now_ms: int) -> None:
+        self._in_progress = False
+        self.has_more = False

@@ -1,0 +1,204 @@
+"""Loads the stored state of jobs: before a job is planned, whenever its state may have changed, and periodically.
+
+One query is outstanding at a time, so the first batch after an outage does not depend on how long the outage lasted.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from leaselib._core.io.outbox import PendingRequest, Query
+from leaselib._core.jobs.planned_job import PlannedJob
+from leaselib._core.jobs.planning import Planning
+from leaselib._core.jobs.stored_jobs import LoadedStoredJob, build_job, job_of_run
+from leaselib._core.shard import ShardState
+from leaselib._core.state.job import ErrorScope, LoadedJob
+from leaselib._model.metadata import Entry, EntryKind, Unrunnable
+from leaselib._model.records import JobState, truncate_error
+from leaselib._model.registry import STORED_DEFINITION_KEY
+from leaselib._model.requests import GetJobStates, ListEntries, UpdateJobMetadata
+from leaselib.errors import ConfigurationError, StoreError
+
+MAX_JOBS_PER_QUERY = 500
+MAX_REPORTED_JOBS = 100
+
+
+class JobLoader(PendingRequest[list[JobState | StoreError]]):
+    """Works through `ShardState.stale_jobs`. Each job of a query can fail on its own.
+
+    Args:
+        attach: Adds a stored job to the shard.
+    """
+
+    def __init__(self, shard: ShardState, planning: Planning, attach: Callable[[LoadedJob], None]) -> None:
+        self._shard = shard
+        self._instance = shard.instance
+        self._planning = planning
+        self._attach = attach
+        self._names: list[str] = []
+        self._reported: set[str] = set()
+        self._refresh_due_ms: int | None = None
+        self._sweep_due_ms = 0
+
+    def due_ms(self, now_ms: int) -> int | None:
+        """Return when `tick` must be called."""
+        shard = self._shard
+        if shard.stale_jobs and not shard.is_loading:
+            return shard.health.main.next_send_ms(now_ms)
+        return shard.reload_timers.due_ms()
+
+    def tick(self, now_ms: int) -> None:
+        """Queue a query for the next group of stale jobs, and unload the stored jobs that have become idle."""
+        shard = self._shard
+        while (name := shard.reload_timers.pop_due(now_ms)) is not None:
+            shard.mark_stale([name])
+        if self._refresh_due_ms is None or now_ms >= self._refresh_due_ms:
+            self._refresh_all(now_ms)
+        if shard.stored_jobs and now_ms >= self._sweep_due_ms:
+            self._sweep_due_ms = now_ms + shard.timing.stored_poll_interval_ms
+            for job in list(shard.stored_jobs.values()):
+                shard.unload_if_idle(job, now_ms)
+        if shard.is_one_of_many and shard.health.main.is_down:
+            self._set_aside_unloaded(now_ms)
+        if shard.stale_jobs and not shard.is_loading:
+            self._start_query(now_ms)
+
+    def _refresh_all(self, now_ms: int) -> None:
+        shard = self._shard
+        timing = shard.timing
+        interval_ms = timing.shard_job_refresh_interval_ms if shard.is_one_of_many else timing.job_refresh_interval_ms
+        self._refresh_due_ms = now_ms + shard.jittered_ms(interval_ms)
+        # A job whose query failed already has a retry planned.
+        shard.mark_stale(job.name for job in shard.jobs.values() if ErrorScope.LOADING not in job.store_errors)
+
+    def _start_query(self, now_ms: int) -> None:
+        shard = self._shard
+        self._names = list(itertools.islice(shard.stale_jobs, MAX_JOBS_PER_QUERY))
+        for name in self._names:
+            del shard.stale_jobs[name]
+        shard.is_loading = True
+        if (
+            self._instance.attendance.needs_reports(shard.store_ms(now_ms))
+            and shard.timing.presence_interval_ms is not None
+        ):
+            shard.outbox.send(Query(ListEntries(EntryKind.INSTANCES), self._on_instances, uses_metadata_table=True))
+        shard.outbox.send(self)
+
+    def _on_instances(self, entries: list[Entry], now_ms: int) -> None:
+        self._instance.attendance.learn(entries, self._instance.report().key, self._shard.store_ms(now_ms))
+
+    def build(self, now_ms: int) -> GetJobStates | None:
+        shard = self._shard
+        if not self._instance.handlers:  # Otherwise any name may be that of a stored job.
+            self._names = [name for name in self._names if name in shard.jobs]
+        if shard.stopping or not self._names:
+            shard.is_loading = False
+            return None
+        return GetJobStates(jobs=tuple(self._names), counted=1)
+
+    def on_response(self, response: list[JobState | StoreError], sent_ms: int, now_ms: int) -> None:
+        shard = self._shard
+        if not shard.stopping:
+            for name, state in zip(self._names, response, strict=True):
+                if isinstance(state, StoreError):
+                    self._on_job_error(name, state, now_ms)
+                else:
+                    self._on_state(state, now_ms)
+        shard.is_loading = False
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        shard = self._shard
+        shard.is_loading = False
+        for name in self._names:
+            if error.job is None:
+                shard.mark_stale([name])
+            else:
+                shard.reload_timers.push(name, now_ms + shard.timing.request_retry_ms)
+
+    def _on_state(self, state: JobState, now_ms: int) -> None:
+        if not self._planning.confirm(state):
+            return
+        job = self._shard.jobs.get(state.job)
+        if job is None or isinstance(job, LoadedStoredJob):
+            job = self._load_stored(job, state, now_ms)
+        if isinstance(job, PlannedJob):
+            self._shard.health.clear_job_error(job, ErrorScope.LOADING)
+            self._planning.apply(job, state, now_ms)
+
+    def _on_job_error(self, name: str, error: StoreError, now_ms: int) -> None:
+        shard = self._shard
+        job = shard.jobs.get(name)
+        if job is None:
+            self._set_aside(name, f"cannot be loaded: {error}", now_ms)
+        elif error.transient and shard.health.main.is_down:
+            shard.mark_stale([name])
+        else:
+            shard.health.record_job_error(job, ErrorScope.LOADING, error)
+            delay_ms = shard.timing.permanent_backoff_ms
+            if error.transient:
+                delay_ms = shard.backup_delay_ms(job.options.heartbeat_ms)
+            shard.reload_timers.push(name, now_ms + delay_ms)
+
+    # Stored jobs
+
+    def _load_stored(self, loaded: LoadedStoredJob | None, state: JobState, now_ms: int) -> LoadedStoredJob | None:
+        """Return the loaded job for a stored state, or None if this instance has nothing to do for it."""
+        if loaded is not None:
+            is_current = loaded.version is not None and loaded.version == state.facts.version
+            if is_current or (loaded.next_claim is not None and loaded.next_claim.token is not None):
+                return loaded  # The response to a claim that has been sent will be newer than this state.
+        job = self._build_current(state, now_ms) or self._build_for_takeover(state)
+        if loaded is not None:
+            if job is not None and (job.definition, job.version) == (loaded.definition, loaded.version):
+                return loaded
+            self._shard.detach(loaded, now_ms)
+        if job is not None:
+            # A job that is edited more often than its jitter lasts would otherwise never start.
+            job.has_waited = loaded is not None and loaded.has_waited
+            self._attach(job)
+        return job
+
+    def _build_current(self, state: JobState, now_ms: int) -> LoadedStoredJob | None:
+        facts = state.facts
+        handlers = self._instance.handlers
+        if facts.version is None or facts.handler not in handlers:
+            return None
+        metadata: Mapping[str, Any] = state.metadata
+        try:
+            job = build_job(handlers, state.job, metadata.get(STORED_DEFINITION_KEY, ""), facts.version)
+        except ConfigurationError as error:
+            self._report_unrunnable(state, facts.version, truncate_error(str(error)), now_ms)
+            return None
+        self._instance.set_aside.discard(state.job)
+        return job
+
+    def _build_for_takeover(self, state: JobState) -> LoadedStoredJob | None:
+        """Return a job that can only continue an unfinished run, which may outlive a deletion or an edit."""
+        jobs = (job_of_run(self._instance.handlers, record) for record in reversed(state.unfinished))
+        return next((job for job in jobs if job is not None), None)
+
+    def _report_unrunnable(self, state: JobState, version: str, cause: str, now_ms: int) -> None:
+        """Leave a job to other instances, and note the cause in case it becomes overdue."""
+        advice = "It waits for an instance that can run it. If there is none, replace it with put_job or delete it."
+        self._set_aside(state.job, f"cannot run on this instance: {cause} {advice}", now_ms)
+        if state.facts.unrunnable_cause is None:
+            changes = {"unrunnable": list(Unrunnable(version, cause))}
+            update = UpdateJobMetadata.of(state.job, changes, {"version": version})
+            self._shard.outbox.send(Query(update, lambda updated, now_ms: None, uses_metadata_table=True))
+
+    def _set_aside(self, name: str, problem: str, now_ms: int) -> None:
+        """Leave a stored job alone for a while, and warn once about each of the first such jobs."""
+        self._instance.set_aside.add(name, now_ms)
+        if name not in self._reported and len(self._reported) < MAX_REPORTED_JOBS:
+            self._reported.add(name)
+            more = " Further warnings of this kind are omitted." if len(self._reported) == MAX_REPORTED_JOBS else ""
+            self._shard.effects.warn(f"Stored job {name!r} {problem}{more}")
+
+    def _set_aside_unloaded(self, now_ms: int) -> None:
+        """Set aside the stored jobs that wait to be loaded from a failed shard, while other shards keep working."""
+        shard = self._shard
+        for name in [name for name in shard.stale_jobs if name not in shard.jobs]:
+            del shard.stale_jobs[name]
+            self._instance.set_aside.add(name, now_ms)

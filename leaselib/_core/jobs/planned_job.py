@@ -1,0 +1,45 @@
+"""What loading needs from each kind of job in order to plan it."""
+
+from __future__ import annotations
+
+import abc
+from dataclasses import dataclass
+
+from leaselib._core.planner import Account, Plan, Start
+from leaselib._core.shard import ShardState
+from leaselib._core.state.job import LoadedJob
+from leaselib._model.records import JobState
+
+
+@dataclass(slots=True, eq=False)
+class PlannedJob(LoadedJob):
+    """A job that can turn its stored state into the planner's inputs."""
+
+    @abc.abstractmethod
+    def update(self, shard: ShardState, state: JobState, now_ms: int) -> None:
+        """Take in the job's stored state. Set `needs_plan` if the claim for its next slot may be outdated."""
+
+    @abc.abstractmethod
+    def account(self, shard: ShardState, state: JobState, store_ms: int) -> Account:
+        """Return what the job's record says about its slots."""
+
+    @abc.abstractmethod
+    def watching_since_ms(self, shard: ShardState, store_ms: int) -> int:
+        """Return since when this instance has been able to run the job."""
+
+    @abc.abstractmethod
+    def attended_since_ms(self, shard: ShardState, state: JobState, store_ms: int) -> int:
+        """Return since when some instance has been able to run it without downtime."""
+
+    @abc.abstractmethod
+    def due_changes(self, state: JobState, plan: Plan, store_ms: int) -> dict[str, object]:
+        """Return the changes to the job's due time that must be stored before the plan is carried out."""
+
+    @abc.abstractmethod
+    def jitter_from_ms(self, start: Start, store_ms: int) -> int:
+        """Return the time from which the jitter of a newly planned slot counts."""
+
+    @property
+    def takes_requests(self) -> bool:
+        """Whether the job can start new runs."""
+        return True

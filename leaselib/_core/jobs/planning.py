@@ -1,0 +1,167 @@
+"""Asks the planner about a job whose state has just been loaded, and turns the plan into claims."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from leaselib._core import planner
+from leaselib._core.attendance import DOWNTIME_MS
+from leaselib._core.claims.manual import RequestedClaim, queue_request
+from leaselib._core.claims.slots import NOMINAL_GAP_MS, queue_slot
+from leaselib._core.claims.takeover import Takeovers
+from leaselib._core.io.outbox import Query
+from leaselib._core.io.store_clock import CLOCK_STEP_MS
+from leaselib._core.jobs.planned_job import PlannedJob
+from leaselib._core.jobs.record import Recorder
+from leaselib._core.planner import Plan, Situation
+from leaselib._core.shard import ShardState
+from leaselib._core.state.job import Urgency
+from leaselib._model.metadata import REQUEST_KEY_PREFIX
+from leaselib._model.records import JobState, Record
+from leaselib._model.requests import UpdateJobMetadata
+
+MAX_QUEUED_REQUESTS = 500
+"""No more queued run requests of a source are taken on while this many wait for a worker."""
+
+
+class Planning:
+    """Plans the jobs of one shard."""
+
+    def __init__(self, shard: ShardState, takeovers: Takeovers) -> None:
+        self._shard = shard
+        self._takeovers = takeovers
+        self._recorder = Recorder(shard)
+
+    def confirm(self, state: JobState) -> bool:
+        """Settle an earlier update of a job's record. Return False if one is pending, which outdates the state."""
+        self._recorder.confirm(state)
+        return state.job not in self._recorder.writing
+
+    def apply(self, job: PlannedJob, state: JobState, now_ms: int) -> None:
+        """Bring a job's claims in line with its stored state."""
+        shard = self._shard
+        try:
+            job.update(shard, state, now_ms)
+            if job.needs_plan or state.unfinished:
+                self._plan(job, state, now_ms)
+            if job.takes_requests:
+                self._queue_requests(job, state, now_ms)
+        except Exception as error:
+            shard.suspend(job, error, now_ms)
+        self._detect_idle(job, state, now_ms)
+        shard.unload_if_idle(job, now_ms)
+
+    def _plan(self, job: PlannedJob, state: JobState, now_ms: int) -> None:
+        shard = self._shard
+        store_ms = shard.store_ms(now_ms)
+        account = job.account(shard, state, store_ms)
+        plan = planner.plan(job.schedule, job.options, account, self._situation(job, state, now_ms))
+        self._watch_runs(job, state, plan, now_ms)
+        if not job.needs_plan:
+            return
+        changes = job.due_changes(state, plan, store_ms)
+        proceed = partial(self._carry_out, job, plan, account.owed_ms)
+        if changes:
+            shard.withdraw_slot(job, now_ms)
+            self._recorder.write(job, state, changes, plan.skipped, proceed, now_ms)
+        else:
+            proceed(now_ms)
+
+    def _situation(self, job: PlannedJob, state: JobState, now_ms: int) -> Situation:
+        shard = self._shard
+        store_ms = shard.store_ms(now_ms)
+        watching_since_ms = job.watching_since_ms(shard, store_ms)
+        attended_since_ms = job.attended_since_ms(shard, state, store_ms)
+        if shard.is_one_of_many and shard.health.outage_lasted(DOWNTIME_MS):
+            attended_since_ms = max(attended_since_ms, shard.store_ms(shard.health.recovered_ms or now_ms))
+        is_busy = shard.instance.dispatcher.is_short(job.source, now_ms) or shard.instance.is_blocked(job)
+        busy_since_ms = max(watching_since_ms + 1, shard.awake_since_ms) if is_busy else None
+        return Situation(store_ms, watching_since_ms, attended_since_ms, busy_since_ms)
+
+    def _carry_out(self, job: PlannedJob, plan: Plan, owed_ms: int | None, now_ms: int) -> None:
+        shard = self._shard
+        if job.removed or shard.stopping:
+            shard.mark_stale([] if shard.stopping else [job.name])  # A job that has replaced it still needs a plan.
+            return
+        store_ms = shard.store_ms(now_ms)
+        start = plan.start
+        job.needs_plan = False
+        if plan.skipped:
+            job.open_from_ms = plan.skipped[-1].last_ms + 1
+        elif owed_ms is not None:
+            job.open_from_ms = min(owed_ms, store_ms + 1)
+        held = job.next_claim
+        if start is None or held is None or held.slot_ms != start.slot_ms or plan.replaces_run:
+            shard.withdraw_slot(job, now_ms)
+            if start is not None:
+                has_waited = job.has_waited and start.slot_ms <= store_ms
+                jitter_from_ms = None if has_waited else job.jitter_from_ms(start, store_ms)
+                queue_slot(
+                    shard, job, start, jitter_from_ms, Urgency.TAKEOVER if plan.replaces_run else Urgency.IN_TURN
+                )
+        if plan.review_ms is not None:
+            job.needs_plan = True
+            job.is_under_review = True
+            shard.reload_timers.push(job.name, now_ms + plan.review_ms - store_ms)
+        else:
+            job.is_under_review = False
+        shard.unload_if_idle(job, now_ms)
+
+    def _watch_runs(self, job: PlannedJob, state: JobState, plan: Plan, now_ms: int) -> None:
+        """Take over the dead runs in the plan, and be a backup for the live ones."""
+        shard = self._shard
+        store_ms = shard.store_ms(now_ms)
+        claimed_ms = None if job.next_claim is None else job.next_claim.slot_ms
+        for record in state.unfinished:
+            if record.slot_ms in job.takeovers or record.slot_ms == claimed_ms:
+                continue  # The response to the planned claim will describe this run.
+            original = job.for_run(record)
+            if original is None:
+                continue
+            if record in plan.takeovers:
+                self._takeovers.watch(job, record, now_ms, due_ms=now_ms + self._dead_run_delay_ms(job, now_ms))
+            elif record.live(store_ms) and job.is_permanent:
+                self._takeovers.watch(job, record, now_ms, due_ms=now_ms + self._live_run_delay_ms(job, record, now_ms))
+            elif record.live(store_ms):
+                for poll in shard.instance.polls:  # The poll for stored jobs finds the run if its runner dies.
+                    poll.job_added(original)
+
+    def _live_run_delay_ms(self, job: PlannedJob, record: Record, now_ms: int) -> int:
+        """Return a delay that ends within one heartbeat after the run's lease."""
+        remaining_ms = record.lease_end_ms - self._shard.store_ms(now_ms)
+        if remaining_ms > record.lease_ms + CLOCK_STEP_MS:
+            remaining_ms = 0  # The store's clock was set back. A claim makes the store shorten the lease.
+        heartbeat_ms = job.options.heartbeat_ms
+        return remaining_ms + self._shard.backup_delay_ms(heartbeat_ms) - heartbeat_ms
+
+    def _dead_run_delay_ms(self, job: PlannedJob, now_ms: int) -> int:
+        shard = self._shard
+        if not job.is_permanent:
+            return 0  # The poll has its own jitter, and has used up part of the takeover bound.
+        if shard.health.leases_in_doubt(job.options, now_ms):
+            return shard.backup_delay_ms(job.options.heartbeat_ms)
+        return round(shard.random.uniform(0, job.options.jitter(NOMINAL_GAP_MS)))
+
+    def _queue_requests(self, job: PlannedJob, state: JobState, now_ms: int) -> None:
+        """Queue a claim for each pending request that has none yet, and delete the consumed queued requests."""
+        shard = self._shard
+        store_ms = shard.store_ms(now_ms)
+        requests = sorted(state.facts.run_requests.items(), key=lambda item: item[1].deadline_ms)
+        for request_id, request in requests:
+            if request.is_queued and request.slot_ms is not None:
+                key = REQUEST_KEY_PREFIX + request_id
+                update = UpdateJobMetadata.of(job.name, {key: None}, {key: request.to_json()})
+                shard.outbox.send(Query(update, lambda updated, now_ms: None, uses_metadata_table=True))
+            elif request.is_pending(store_ms) and request_id not in job.run_requests:
+                waiting = shard.instance.dispatcher.count(job.source, RequestedClaim, now_ms)
+                if not request.is_queued or waiting < MAX_QUEUED_REQUESTS:
+                    queue_request(shard, job, request_id, request, now_ms)
+
+    def _detect_idle(self, job: PlannedJob, state: JobState, now_ms: int) -> None:
+        """If no runner has a lease to renew, end the wait of a slot that was deferred after an outage."""
+        claim = job.next_claim
+        own_token = None if claim is None else claim.token
+        if all(record.released or record.token == own_token for record in state.unfinished):
+            job.seen_idle_ms = now_ms
+            if claim is not None and claim.due_ms is not None and claim.due_ms > now_ms:
+                self._shard.claim_at(claim, now_ms)

@@ -1,0 +1,134 @@
+"""Writes the slots that the planner has given up to the job's record, and reports them.
+
+The update is conditional on the state from which the plan was made. So it fails if another instance has started or
+recorded a slot meanwhile, and each slot is reported by only one instance. The job claims nothing until the update has
+succeeded. If its response is lost, the next load finds the update's token in the record and reports the slots then.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, NamedTuple
+
+from leaselib._core.attempts.leases import BLOCKED
+from leaselib._core.claims.sender import PREDATES_RESET
+from leaselib._core.io.outbox import Query
+from leaselib._core.planner import Skipped
+from leaselib._core.shard import ShardState
+from leaselib._core.state.job import ErrorScope, LoadedJob
+from leaselib._model.metadata import LOST_REASONS
+from leaselib._model.records import JobState
+from leaselib._model.requests import UpdateJobMetadata
+from leaselib.errors import StoreError
+
+MAX_LOST_ENTRIES = 20
+RECORDER_KEY = "recorder"
+"""The token of the latest update that recorded skipped slots."""
+OVERLAPPED = "An earlier run was still running when this slot was due."
+_TOKEN_LENGTH = 16
+
+
+class _Report(NamedTuple):
+    token: str
+    job: LoadedJob
+    skipped: tuple[Skipped, ...]
+
+
+def skip_changes(state: JobState, skipped: tuple[Skipped, ...], store_ms: int) -> dict[str, object]:
+    """Return the metadata changes that record skipped slots."""
+    facts = state.facts
+    streak = sum(span.slot_count for span in skipped)
+    previous = facts.last_skip
+    if previous is not None and (state.newest is None or state.newest.slot_ms < previous.slot_ms):
+        is_counted_twice = previous.slot_ms >= skipped[0].first_ms  # The store has refused it as late.
+        streak += previous.streak - is_counted_twice
+    changes: dict[str, object] = {"skipped": [skipped[-1].last_ms, skipped[-1].reason, streak]}
+    if lost := [span for span in skipped if span.reason in LOST_REASONS]:
+        entries = [list(entry) for entry in (*facts.lost, *lost)]
+        changes.update(lost=entries[-MAX_LOST_ENTRIES:], lost_at=store_ms)
+    return changes
+
+
+class Recorder:
+    """Sends one shard's updates of skipped slots and due times.
+
+    Attributes:
+        writing: The names of the jobs whose updates are queued or in flight.
+    """
+
+    def __init__(self, shard: ShardState) -> None:
+        self._shard = shard
+        self.writing: set[str] = set()
+        self._unconfirmed: dict[str, _Report] = {}
+
+    def write(
+        self,
+        job: LoadedJob,
+        state: JobState,
+        changes: dict[str, object],
+        skipped: tuple[Skipped, ...],
+        proceed: Callable[[int], None],
+        now_ms: int,
+    ) -> None:
+        """Store the changes and the skipped slots, and then call `proceed`. Otherwise load the job again."""
+        shard = self._shard
+        report = _Report(shard.random.token()[-_TOKEN_LENGTH:], job, skipped)
+        if not shard.instance.keeps_metadata:
+            self._report(report)
+            proceed(now_ms)
+            return
+        if skipped:
+            changes = {**changes, **skip_changes(state, skipped, shard.store_ms(now_ms)), RECORDER_KEY: report.token}
+        metadata: Mapping[str, Any] = state.metadata
+        expected = {key: metadata.get(key) for key in ("version", "due", "skipped")}
+        self.writing.add(job.name)
+        on_response = partial(self._on_response, report, proceed)
+        # A sharded store also updates its indexes, which share a shard with the metadata table.
+        request = UpdateJobMetadata.of(job.name, changes, expected)
+        shard.outbox.send(Query(request, on_response, partial(self._on_error, report), uses_metadata_table=True))
+
+    def _on_response(self, report: _Report, proceed: Callable[[int], None], updated: bool, now_ms: int) -> None:
+        self.writing.discard(report.job.name)
+        if updated:
+            self._unconfirmed.pop(report.job.name, None)
+            self._report(report)
+            proceed(now_ms)
+        else:
+            self._shard.mark_stale([report.job.name])
+
+    def _on_error(self, report: _Report, error: StoreError, now_ms: int) -> None:
+        shard = self._shard
+        job = report.job
+        self.writing.discard(job.name)
+        self._unconfirmed[job.name] = report
+        if error.job is not None:
+            shard.health.record_job_error(job, ErrorScope.CLAIM, error)
+        delay_ms = shard.timing.request_retry_ms if error.transient else shard.timing.permanent_backoff_ms
+        shard.reload_timers.push(job.name, now_ms + (0 if shard.health.main.is_down else delay_ms))
+
+    def confirm(self, state: JobState) -> None:
+        """Report the slots of an update that was applied although it seemed to fail."""
+        if self._unconfirmed and (report := self._unconfirmed.pop(state.job, None)) is not None:
+            metadata: Mapping[str, Any] = state.metadata
+            if metadata.get(RECORDER_KEY) == report.token:
+                self._report(report)
+
+    def _report(self, report: _Report) -> None:
+        for span in report.skipped:
+            self._shard.effects.emit(
+                "skip",
+                **report.job.event_fields(),
+                slot_ms=span.first_ms,
+                reason=span.reason,
+                error=self._explain(report.job, span),
+                count=span.slot_count,
+            )
+
+    def _explain(self, job: LoadedJob, span: Skipped) -> str | None:
+        reset_ms = self._shard.health.reset_ms(job.name)
+        if reset_ms is not None and span.first_ms < reset_ms and job.is_permanent:
+            return PREDATES_RESET
+        if span.reason == "overlap":
+            return OVERLAPPED
+        return BLOCKED if self._shard.instance.is_blocked(job) else None

@@ -1,0 +1,40 @@
+"""Polls for the jobs that have run requests."""
+
+from __future__ import annotations
+
+from leaselib._core.polls import InstancePoll
+from leaselib._core.shard import InstanceState
+from leaselib._model.requests import FindJobs, FoundJobs
+
+PAGE_SIZE = 500
+IDLE_PAGE_DELAY_MS = 500
+"""The delay between the pages of a long queue of requests while workers are free."""
+
+
+class RunRequestPoll(InstancePoll[FoundJobs]):
+    """Loads one page of those jobs per round. A caller that waits also announces its request in the audit log."""
+
+    purpose = "look for run requests"
+
+    def __init__(self, instance: InstanceState, interval_ms: int) -> None:
+        super().__init__(instance, interval_ms)
+        self._offset = 0
+        self._is_long_queue = False
+
+    def next_delay_ms(self) -> int:
+        """Return the longest delay. Rounds normally start with those of the action poll, to share its round trip."""
+        is_hungry = self._is_long_queue and self._instance.capacity.free
+        return IDLE_PAGE_DELAY_MS if is_hungry else 2 * self._interval_ms
+
+    def build(self, now_ms: int) -> FindJobs | None:
+        return None if self._shard.stopping else FindJobs("requested", offset=self._offset, limit=PAGE_SIZE)
+
+    def on_response(self, response: FoundJobs, sent_ms: int, now_ms: int) -> None:
+        is_full = len(response.jobs) == PAGE_SIZE
+        self._is_long_queue = is_full or self._offset > 0
+        self._offset = self._offset + PAGE_SIZE if is_full else 0
+        self.schedule_next(now_ms)
+        for _, name in response.jobs:
+            job = self._instance.find_job(name)
+            if job is None or not (job.run_requests and self._is_long_queue):
+                self._shard.load_job(name)

@@ -1,0 +1,54 @@
+"""Revisits the waiting stored jobs after the store's clock was set back.
+
+Runs that started while the clock was ahead have moved their jobs' due slots into the future, where no poll finds them.
+Loading such a job corrects its due slot. The indexes cannot tell it from other waiting jobs, so all of them are loaded,
+one page per poll.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from leaselib._core.io.outbox import Query
+from leaselib._core.shard import InstanceState
+from leaselib._model.requests import FindJobs, FoundJobs, IndexedJob
+
+PAGE_SIZE = 200
+
+
+class StoredJobRewind:
+    """A pass over the `due` index of each handler."""
+
+    def __init__(self, instance: InstanceState) -> None:
+        self._instance = instance
+        self._queries: list[FindJobs] = []  # The next page for each handler that is not finished.
+        self._loaded: tuple[IndexedJob, ...] = ()
+
+    def begin(self, store_ms: int) -> None:
+        """Begin a pass over all jobs that are not due yet."""
+        self._queries = [FindJobs("due", name, min_ms=store_ms, limit=PAGE_SIZE) for name in self._instance.handlers]
+        self._loaded = ()
+
+    def step(self) -> None:
+        """Request the next page of the pass in progress."""
+        if self._queries:
+            query = self._queries[0]
+            self._instance.host.outbox.send(Query(query, partial(self._on_page, query), uses_metadata_table=True))
+
+    def _on_page(self, query: FindJobs, found: FoundJobs, now_ms: int) -> None:
+        if self._queries[:1] != [query]:
+            return
+        # Corrected jobs leave the page and others move up, so a page is finished only once it stays the same.
+        new_jobs = [job for job in found.jobs if job not in self._loaded]
+        self._loaded = found.jobs
+        for _, name in new_jobs:
+            self._instance.host.load_job(name)
+        if new_jobs:
+            return
+        if len(found.jobs) < PAGE_SIZE:
+            del self._queries[0]
+            return
+        last_ms = found.jobs[-1].time_ms
+        earlier_ties = query.offset if last_ms == query.min_ms else 0
+        ties = sum(job.time_ms == last_ms for job in found.jobs)
+        self._queries[0] = query._replace(min_ms=last_ms, offset=earlier_ties + ties)

@@ -1,0 +1,328 @@
+"""Decides which slot of a job is claimed next, which slots are given up, and which dead runs are taken over.
+
+`plan` is pure, and serves every kind of job and every situation: a start, a stall, an outage, busy workers and an
+edit. While a job keeps up with its schedule, it simply moves from one slot to the next with `on_time`.
+
+1. The first slot that is owed runs if it is at most `max_late` old and became due while this instance had the job.
+2. Otherwise only the latest slot can run. After downtime it must be younger than `catch_up`. If it has only been
+   waiting for a worker, it may wait for `max_wait_ms`, and by default until the next slot is due.
+3. Every owed slot before the one that runs gets a reason.
+
+All times are on the store's clock.
+"""
+
+from __future__ import annotations
+
+import itertools
+import operator
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from leaselib._config.options import JobOptions
+from leaselib._model import rules
+from leaselib._model.enums import Reason, SkipReason
+from leaselib._model.job_facts import JobFacts
+from leaselib._model.metadata import Pause
+from leaselib._model.records import Record
+from leaselib.schedules import Schedule
+
+MAX_SKIP_COUNT = 1_000
+"""Slots are counted up to this limit, so that a clock step of years costs no more than one of minutes."""
+CATCH_UP_CUTOFF_MS = 1_000
+"""A missed slot is not caught up if the next slot is due this soon, because its run would block that slot."""
+REVIEW_INTERVAL_MS = 60_000
+"""A late slot that is still waiting is planned again this often, because downtime or another instance may intervene."""
+
+
+class Account(NamedTuple):
+    """What a job's record says about its slots.
+
+    Attributes:
+        owed_ms: The first slot that has neither a run nor a recorded reason. It may be in the future.
+        settled_ms: The time up to which slots were skipped on purpose. Such slots replace no dead run.
+        unfinished: The job's unfinished runs, oldest first.
+        optional_ms: A past slot that may be caught up although it is not owed, because it precedes the job itself.
+        late_ms: A slot for which the store has refused a claim as too late.
+        refused_ms: A slot that the store will never let start.
+        not_before_ms: When the store lost the job's data. Earlier slots may have run, so they must not start.
+        keeps_last_slot: Whether the last slot waits for the job's other runs, as that of a stored job does.
+        runs_however_late: Whether it also has no limit on its lateness.
+    """
+
+    owed_ms: int | None
+    settled_ms: int = rules.MIN_TIME_MS
+    unfinished: tuple[Record, ...] = ()
+    optional_ms: int | None = None
+    late_ms: int | None = None
+    refused_ms: int | None = None
+    not_before_ms: int | None = None
+    keeps_last_slot: bool = False
+    runs_however_late: bool = False
+
+
+class Situation(NamedTuple):
+    """What this instance knows about the time in which slots became due.
+
+    Attributes:
+        watching_since_ms: Since when this instance has had the job or its handler.
+        attended_since_ms: Since when some instance has had it without downtime.
+        busy_since_ms: If the job is short of workers, since when nothing else has held it up.
+    """
+
+    now_ms: int
+    watching_since_ms: int
+    attended_since_ms: int
+    busy_since_ms: int | None = None
+
+
+class Start(NamedTuple):
+    """A slot to claim.
+
+    Attributes:
+        following_ms: The slot after it, or None if it is the last.
+        expires_ms: The time after which the claim needs a new plan. A deferral after an outage extends it.
+        cutoff_ms: The time after which it needs one in any case.
+    """
+
+    slot_ms: int
+    reason: Reason
+    following_ms: int | None
+    expires_ms: int
+    cutoff_ms: int = rules.MAX_TIME_MS
+
+
+class Skipped(NamedTuple):
+    """Consecutive slots that will not run."""
+
+    first_ms: int
+    last_ms: int
+    reason: SkipReason
+    slot_count: int
+
+
+class Plan(NamedTuple):
+    """What to do for a job. The skipped slots are recorded before the claim is sent.
+
+    Attributes:
+        takeovers: The dead runs to take over.
+        replaces_run: Whether `start` takes the place of a dead run, and so is as urgent as a takeover.
+        review_ms: When to plan again, if a slot is left to the instances that were running before this one.
+    """
+
+    start: Start | None
+    skipped: tuple[Skipped, ...] = ()
+    takeovers: tuple[Record, ...] = ()
+    replaces_run: bool = False
+    review_ms: int | None = None
+
+
+def plan(schedule: Schedule, options: JobOptions, account: Account, situation: Situation) -> Plan:
+    """Plan a job. A schedule is user code, so this can raise any exception."""
+    result = _Planner(schedule, options, account, situation)
+    slots = result.plan_slots()
+    return result.plan_takeovers(slots) if account.unfinished else slots
+
+
+def on_time(schedule: Schedule, options: JobOptions, slot_ms: int | None) -> Start | None:
+    """Return the start of a slot that is not late."""
+    if slot_ms is None:
+        return None
+    return Start(slot_ms, "scheduled", next_slot_ms(schedule, slot_ms), slot_ms + options.max_late_ms)
+
+
+class _Planner:
+    """The inputs of one call to `plan`."""
+
+    def __init__(self, schedule: Schedule, options: JobOptions, account: Account, situation: Situation) -> None:
+        self._schedule = schedule
+        self._options = options
+        self._account = account
+        self._situation = situation
+        self._now_ms = situation.now_ms
+        self._overlapped = [overlapped_times(options, run, situation.now_ms) for run in account.unfinished]
+
+    def plan_slots(self) -> Plan:
+        owed_ms = self._account.owed_ms
+        optional_ms = self._account.optional_ms
+        if owed_ms is None or owed_ms > self._now_ms:
+            start = None if optional_ms is None else self._late_start(optional_ms, self._situation.watching_since_ms)
+            return Plan(start or on_time(self._schedule, self._options, owed_ms))
+        if self._is_on_time(owed_ms):
+            return Plan(on_time(self._schedule, self._options, owed_ms))
+
+        latest_ms = max(owed_ms, latest_slot_ms(self._schedule, self._now_ms) or owed_ms)
+        if self._is_on_time(latest_ms):
+            start = on_time(self._schedule, self._options, latest_ms)
+        else:
+            start = self._late_start(latest_ms, self._situation.attended_since_ms)
+        if start is not None:
+            return Plan(start, self._skip(owed_ms, latest_ms - 1))
+
+        following_ms = next_slot_ms(self._schedule, max(latest_ms, self._now_ms))
+        if owed_ms == latest_ms and self._is_left_to_others(owed_ms):
+            return Plan(None, review_ms=min(owed_ms + self._options.max_late_ms + 1, following_ms or rules.MAX_TIME_MS))
+        return Plan(on_time(self._schedule, self._options, following_ms), self._skip(owed_ms, latest_ms))
+
+    def _is_recent(self, slot_ms: int) -> bool:
+        return self._now_ms - slot_ms <= self._options.max_late_ms and self._can_start(slot_ms)
+
+    def _is_on_time(self, slot_ms: int) -> bool:
+        return slot_ms > self._situation.watching_since_ms and self._is_recent(slot_ms)
+
+    def _is_left_to_others(self, slot_ms: int) -> bool:
+        """Return whether a slot that this instance does not catch up is still on time for an older instance."""
+        return slot_ms <= self._situation.watching_since_ms and self._is_recent(slot_ms)
+
+    def _can_start(self, slot_ms: int) -> bool:
+        account = self._account
+        if slot_ms == account.refused_ms or (account.not_before_ms is not None and slot_ms < account.not_before_ms):
+            return False
+        return not self._was_overlapped(slot_ms)
+
+    def _was_overlapped(self, slot_ms: int) -> bool:
+        return any(slot_ms in times for times in self._overlapped) and not self._is_one_off(slot_ms)
+
+    def _is_one_off(self, slot_ms: int) -> bool:
+        return self._account.keeps_last_slot and next_slot_ms(self._schedule, slot_ms) is None
+
+    def _is_busy(self, slot_ms: int) -> bool:
+        busy_since_ms = self._situation.busy_since_ms
+        return busy_since_ms is not None and slot_ms >= busy_since_ms
+
+    def _late_start(self, slot_ms: int, attended_since_ms: int) -> Start | None:
+        """Return the start of a slot that is not on time, or None if it is too late."""
+        if not self._can_start(slot_ms):
+            return None
+        options = self._options
+        review_ms = self._now_ms + REVIEW_INTERVAL_MS
+        if self._account.runs_however_late:
+            return Start(slot_ms, "scheduled", None, review_ms)
+
+        is_busy = self._is_busy(slot_ms)
+        end_ms = slot_ms + options.catch_up_ms - 1
+        if options.max_wait_ms is None and attended_since_ms <= end_ms:
+            end_ms = rules.MAX_TIME_MS  # Downtime has not made the slot too late, so only the next slot can.
+        elif options.max_wait_ms is not None and is_busy:
+            end_ms = slot_ms + options.max_wait_ms
+
+        following_ms = next_slot_ms(self._schedule, slot_ms)
+        cutoff_ms = rules.MAX_TIME_MS
+        if following_ms is not None:
+            cutoff_ms = following_ms - (1 if is_busy else min(CATCH_UP_CUTOFF_MS, (following_ms - slot_ms) // 2))
+        if self._now_ms > min(end_ms, cutoff_ms):
+            return None
+        return Start(slot_ms, "catch-up", following_ms, min(end_ms, review_ms), cutoff_ms)
+
+    def _skip(self, first_ms: int, last_ms: int) -> tuple[Skipped, ...]:
+        """Give a reason to the slot `first_ms` and to those that follow it up to `last_ms`."""
+        skipped: list[Skipped] = []
+        for from_ms, until_ms in self._spans(first_ms, last_ms):
+            slot_ms = first_ms if from_ms == first_ms else next_slot_ms(self._schedule, from_ms - 1)
+            if slot_ms is None or slot_ms > until_ms:
+                continue
+            end_ms = max(slot_ms, latest_slot_ms(self._schedule, until_ms) or slot_ms)
+            count = max(1, self._schedule.count_ms(slot_ms, end_ms, MAX_SKIP_COUNT))
+            reason = self._reason(slot_ms)
+            if skipped and skipped[-1].reason == reason:
+                earlier = skipped.pop()
+                slot_ms = earlier.first_ms
+                count = min(MAX_SKIP_COUNT, count + earlier.slot_count)
+            skipped.append(Skipped(slot_ms, end_ms, reason, count))
+        return tuple(skipped)
+
+    def _spans(self, first_ms: int, last_ms: int) -> Iterator[tuple[int, int]]:
+        """Split a period into parts in which all slots have the same reason."""
+        account = self._account
+        changes = [self._situation.busy_since_ms, account.not_before_ms]
+        changes += [bound for times in self._overlapped if times for bound in (times.start, times.stop)]
+        for slot_ms in (account.late_ms, account.refused_ms):
+            if slot_ms is not None:
+                changes += [slot_ms, slot_ms + 1]
+        inner = {time_ms for time_ms in changes if time_ms is not None and first_ms < time_ms <= last_ms}
+        for from_ms, before_ms in itertools.pairwise([first_ms, *sorted(inner), last_ms + 1]):
+            yield from_ms, before_ms - 1
+
+    def _reason(self, slot_ms: int) -> SkipReason:
+        account = self._account
+        if self._is_one_off(slot_ms) or (account.not_before_ms is not None and slot_ms < account.not_before_ms):
+            return "missed"
+        if self._was_overlapped(slot_ms):
+            return "overlap"
+        if slot_ms in (account.late_ms, account.refused_ms):
+            return "late"
+        return "busy" if self._is_busy(slot_ms) else "missed"
+
+    def plan_takeovers(self, slots: Plan) -> Plan:
+        """Add the dead runs to a plan. The newest is taken over, unless a newer slot is due in its place."""
+        horizon_ms = rules.horizon_ms(self._now_ms)
+        runs = [run for run in self._account.unfinished if run.slot_ms <= horizon_ms]
+        start = slots.start
+        if start is not None and self._is_one_off(start.slot_ms):
+            # The store keeps a one-off waiting until every earlier run has ended.
+            return slots._replace(takeovers=tuple(run for run in runs if not run.live(self._now_ms)))
+        if not runs or runs[-1].live(self._now_ms):
+            return slots
+        latest_ms = latest_slot_ms(self._schedule, self._now_ms)
+        is_newer = latest_ms is not None and latest_ms > max(runs[-1].slot_ms, self._account.settled_ms)
+        if latest_ms is not None and is_newer and not self._was_overlapped(latest_ms):
+            return slots._replace(replaces_run=start is not None and start.slot_ms <= self._now_ms)
+        return slots._replace(takeovers=(runs[-1],))
+
+
+def overlapped_times(options: JobOptions, run: Record, now_ms: int) -> range:
+    """Return the times at which a slot would have been refused because it overlapped this run.
+
+    An instance without a free worker does not claim such a slot, so the store has no record of a refusal. Claiming the
+    slot after the runner has gone would supersede the run and discard its checkpoint.
+    """
+    if options.overlap != "skip":
+        return range(0)
+    started_ms = run.past[0].started_ms if run.past else run.started_ms
+    if run.live(now_ms):
+        last_alive_ms = now_ms
+    elif run.released:
+        last_alive_ms = run.lease_end_ms
+    else:
+        last_alive_ms = run.lease_end_ms - run.lease_ms  # The last heartbeat.
+    return range(max(started_ms, run.slot_ms) + 1, last_alive_ms + 1)
+
+
+def settled_until_ms(facts: JobFacts, now_ms: int) -> int:
+    """Return the time up to which slots were skipped on purpose: by an overlap, a pause or a schedule override."""
+    limits_ms = [paused_until_ms(facts.pause, now_ms)]
+    skip = facts.last_skip
+    # A skip in the future is void, because the store's clock has been set back since.
+    if skip is not None and skip.reason == "overlap" and skip.slot_ms <= rules.horizon_ms(now_ms):
+        limits_ms.append(skip.slot_ms)
+    if (override := facts.override) is not None:
+        limits_ms.append(min(override.since_ms - 1, now_ms))
+    return max(limits_ms)
+
+
+def paused_until_ms(pause: Pause | None, now_ms: int) -> int:
+    """Return the last time up to now that a pause has covered."""
+    if pause is None:
+        return rules.MIN_TIME_MS
+    return now_ms if pause.until_ms is None else min(pause.until_ms - 1, now_ms)
+
+
+def late_slot_ms(facts: JobFacts) -> int | None:
+    """Return the last skipped slot if the store refused it as too late. Such a slot is still owed."""
+    skip = facts.last_skip
+    return skip.slot_ms if skip is not None and skip.reason == "late" else None
+
+
+def next_slot_ms(schedule: Schedule, after_ms: int) -> int | None:
+    """Return the next slot. Reject a result that would corrupt the timetable or repeat a slot forever."""
+    slot_ms = schedule.next_ms(after_ms)
+    if slot_ms is None:
+        return None
+    if slot_ms <= after_ms:
+        raise ValueError(f"Schedule.next_ms({after_ms}) must return a later time, got {slot_ms}.")
+    return operator.index(slot_ms)
+
+
+def latest_slot_ms(schedule: Schedule, at_ms: int) -> int | None:
+    """Return the last slot at or before a time. Reject a result that is not an integer."""
+    slot_ms = schedule.latest_ms(at_ms)
+    return None if slot_ms is None else operator.index(slot_ms)

@@ -1,0 +1,32 @@
+"""The base class of the periodic requests that an instance sends once, however many shards it has."""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+from leaselib._core.io.recurring import RecurringRequest
+from leaselib._core.shard import InstanceState, ShardState
+from leaselib.errors import StoreError
+
+T = TypeVar("T")
+
+
+class InstancePoll(RecurringRequest[T]):
+    """A request to the metadata table or the indexes. It is not retried, because the next round replaces it."""
+
+    uses_metadata_table = True
+
+    def __init__(self, instance: InstanceState, interval_ms: int) -> None:
+        super().__init__(instance.send)
+        self._instance = instance
+        self._interval_ms = interval_ms
+
+    @property
+    def _shard(self) -> ShardState:
+        return self._instance.host
+
+    def next_delay_ms(self) -> int:
+        return self._shard.jittered_ms(self._interval_ms)
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        self.schedule_next(now_ms)

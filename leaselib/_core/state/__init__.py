@@ -1,0 +1,1 @@
+"""What an instance remembers about its jobs, claims, attempts and workers."""

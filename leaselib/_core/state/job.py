@@ -1,0 +1,208 @@
+"""What all kinds of job and all kinds of claim have in common. `jobs` and `claims` define the kinds."""
+
+from __future__ import annotations
+
+import abc
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from enum import Enum, IntEnum, auto
+from typing import Any, ClassVar
+
+from leaselib._config.options import JobOptions
+from leaselib._config.stored import BoundHandler
+from leaselib._core.state.capacity import Reservation
+from leaselib._model.enums import Reason
+from leaselib._model.records import ClaimRequest, ClaimResponse, Record
+from leaselib.errors import StoreError
+from leaselib.schedules import Schedule
+
+
+class ErrorScope(Enum):
+    """The kind of request that is failing for one job while the store as a whole works."""
+
+    CLAIM = auto()
+    TAKEOVER = auto()
+    LOADING = auto()
+    SHARD = auto()  # The job reports the outage of its shard on behalf of all jobs there.
+
+
+@dataclass(slots=True, eq=False)
+class LoadedJob(abc.ABC):
+    """A job that this instance has in memory, and the claims that it intends to make for it."""
+
+    is_permanent: ClassVar[bool]
+    """Whether the job stays loaded while it has nothing to claim."""
+
+    name: str
+    schedule: Schedule
+    """The schedule in force, which an operator may have overridden."""
+    options: JobOptions
+    handler: Any = None
+    """Opaque to the core."""
+
+    needs_plan: bool = field(default=True, init=False)
+    """Whether the job's next slot is unknown until its stored state has been loaded."""
+    is_under_review: bool = field(default=False, init=False)
+    """Whether the planner has left the job's due slot to other instances for now."""
+    removed: bool = field(default=False, init=False)
+    next_claim: Claim | None = field(default=None, init=False)
+    """The claim for the next slot, until the store has responded to it."""
+    open_from_ms: int | None = field(default=None, init=False)
+    """The store time before which all slots are known to have a run or a recorded reason."""
+    refused_slot_ms: int | None = field(default=None, init=False)
+    """A slot that the store will never let start, although it has left the slot due."""
+    has_waited: bool = field(default=False, init=False)
+    """Whether the slot that is being planned again has already waited out its jitter."""
+    takeovers: dict[int, Claim] = field(default_factory=dict, init=False)
+    """Planned takeover claims, by slot."""
+    run_requests: dict[str, Claim] = field(default_factory=dict, init=False)
+    """The claims for pending run requests, by request ID."""
+    seen_idle_ms: int | None = field(default=None, init=False)
+    """When the store last reported that no other runner holds a run of this job."""
+    last_manual_slot_ms: int | None = field(default=None, init=False)
+    store_errors: set[ErrorScope | str] = field(default_factory=set, init=False)
+    """What is failing for this job: kinds of request, and the tokens of attempts."""
+    retry_delay_ms: int | None = field(default=None, init=False)
+    """The current backoff, while the job cannot be planned."""
+
+    @property
+    def is_loading(self) -> bool:
+        """Whether the job's next slot will be known shortly."""
+        is_held_up = self.is_under_review or self.retry_delay_ms is not None or bool(self.store_errors)
+        return self.needs_plan and not is_held_up and not self.removed
+
+    @property
+    @abc.abstractmethod
+    def source(self) -> str:
+        """The name of the job's `Source`."""
+
+    @property
+    @abc.abstractmethod
+    def hang_key(self) -> str:
+        """The name under which hung handlers are counted."""
+
+    @abc.abstractmethod
+    def event_fields(self) -> dict[str, Any]:
+        """Return the fields that identify the job in an event."""
+
+    @abc.abstractmethod
+    def claim_fields(self, *, is_new_run: bool, rerun_of_ms: int | None = None) -> dict[str, Any]:
+        """Return the fields by which a `ClaimRequest` names the job's definition."""
+
+    @abc.abstractmethod
+    def for_run(self, record: Record) -> LoadedJob | None:
+        """Return the job as it was defined when a run started, or None if this instance cannot continue the run."""
+
+    @abc.abstractmethod
+    def bound_handler(self) -> BoundHandler | None:
+        """Return the call to make in place of `handler`, if any."""
+
+    @abc.abstractmethod
+    def keeps_slot_due(self, following_ms: int | None) -> bool:
+        """Return whether a refused slot stays due, given the slot that follows it."""
+
+    @abc.abstractmethod
+    def protects_slot(self, slot_ms: int) -> bool:
+        """Return whether a manual run must wait for this due slot."""
+
+    @abc.abstractmethod
+    def on_claim_outdated(self, slot_ms: int, outcome: str) -> None:
+        """Learn from a refusal after which the job is planned again."""
+
+    @abc.abstractmethod
+    def rewind(self, store_ms: int) -> None:
+        """Forget the times that are in the future now that the store's clock has been set back."""
+
+
+class Urgency(IntEnum):
+    """The order in which claims get a free worker."""
+
+    TAKEOVER = 0  # The lease rules bound its delay.
+    AWAITED = 1  # A caller is waiting.
+    IN_TURN = 2
+
+
+@dataclass(slots=True, eq=False)
+class Claim(abc.ABC):
+    """A run that this instance intends to start or to take over."""
+
+    error_scope: ClassVar[ErrorScope] = ErrorScope.CLAIM
+
+    job: LoadedJob
+    slot_ms: int
+    reason: Reason
+    urgency: Urgency
+
+    token: str | None = field(default=None, init=False)
+    """Drawn for the first send and reused for resends, so that a claim whose response was lost wins again."""
+    unconfirmed: bool = field(default=False, init=False)
+    """Whether a send failed, in which case the claim may have won without this instance knowing."""
+    withdrawn: bool = field(default=False, init=False)
+    """Whether the claim is obsolete. Timers drop such claims when they reach them."""
+    due_ms: int | None = field(default=None, init=False)
+    """When the claim's timer expires, if it has one."""
+    ticket: int | None = field(default=None, init=False)
+    """Its serial number in the dispatcher, while it waits for a worker."""
+    reservation: Reservation | None = field(default=None, init=False)
+
+    @property
+    def run_job(self) -> LoadedJob:
+        """The job whose handler and options apply to the run."""
+        return self.job
+
+    @property
+    def is_sendable(self) -> bool:
+        """Whether a claim that already has a worker can be sent."""
+        return True
+
+    def release_worker(self) -> None:
+        """Free the reserved worker, if there is one."""
+        if self.reservation is not None:
+            self.reservation.release()
+            self.reservation = None
+
+    def on_timer(self, late_ms: int, now_ms: int) -> bool:
+        """Return whether the claim becomes ready now that its timer has expired."""
+        return True
+
+    def expire(self, store_ms: int, now_ms: int) -> bool:
+        """Give the claim up if it is too late to send it, and return whether it was."""
+        return False
+
+    @abc.abstractmethod
+    def admit(self, now_ms: int) -> bool:
+        """Return whether to send the claim now that it has a worker. If not, it has postponed or ended itself."""
+
+    @abc.abstractmethod
+    def build_request(self, new_token: Callable[[], str], now_ms: int) -> ClaimRequest:
+        """Return the request for one send."""
+
+    @abc.abstractmethod
+    def on_response(self, response: ClaimResponse, now_ms: int) -> None:
+        """Decide what follows the store's response. The sender has already started or watched any run in it."""
+
+    @abc.abstractmethod
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        """Decide what follows a failed send."""
+
+    def on_outage(self, error: StoreError, now_ms: int) -> None:  # noqa: B027
+        """React to an outage or a shutdown that finds the claim unsent. By default the claim keeps waiting."""
+
+    def _request(self, new_token: Callable[[], str], runner: str, max_late_ms: int, **fields: Any) -> ClaimRequest:
+        options = self.run_job.options
+        if self.token is None:
+            self.token = new_token()
+        return ClaimRequest(
+            job=self.job.name,
+            slot_ms=self.slot_ms,
+            token=self.token,
+            runner=runner,
+            lease_ms=options.lease_ms,
+            max_attempts=options.max_attempts,
+            overlap=options.overlap,
+            max_late_ms=max_late_ms,
+            keep_ms=options.keep_ms,
+            history_size=options.kept_runs,
+            reason=self.reason,
+            **fields,
+        )
