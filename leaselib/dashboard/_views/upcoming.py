@@ -47,7 +47,7 @@ def upcoming_page(selection: UpcomingSelection, page: UpcomingPage, now: datetim
 
 
 def _start_form(selection: UpcomingSelection) -> Html:
-    field = element("input", id="from", name="from", value=selection.start, placeholder="2h, or tomorrow 09:00 UTC")
+    field = element("input", id="from", name="from", value=selection.start, placeholder="2h or 18:00Z")
     return element(
         "form",
         element("label", "From", for_="from"),

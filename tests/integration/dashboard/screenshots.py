@@ -10,6 +10,7 @@ import tempfile
 from contextlib import ExitStack, closing
 
 from leaselib import (
+    At,
     Cron,
     Every,
     Scheduler,
@@ -22,7 +23,7 @@ from tests.support.waiting import until
 
 RUNNERS = ("api-1", "api-2", "worker-1")
 IMAGES = PROJECT_ROOT / "leaselib" / "docs" / "images"
-ROUTES = {"jobs": "", "job": "job?name=import+catalog"}
+ROUTES = {"jobs": "?filter=code", "job": "job?name=import+catalog", "failures": "failures"}
 FILE_COUNT = 30
 
 
@@ -48,6 +49,13 @@ def send_invoices():
     raise KeyError("amount")
 
 
+def send_receipt(order):
+    if order % 10 == 0:
+        raise ValueError(f"order {order} has no email address")
+    if order % 3 == 0:
+        raise TimeoutError(f"the mail server did not respond within {order % 7 + 10} s")
+
+
 def run_instance(url, runner):
     import_catalog.__module__ = "shop.jobs"  # The job's page shows the function's name.
     scheduler = Scheduler(url, runner=runner, lease=8, heartbeat=1)
@@ -58,6 +66,7 @@ def run_instance(url, runner):
     scheduler.add(simulated_work(1, 2), Cron("0 6 * * mon-fri", "Europe/Paris"), name="daily report")
     scheduler.add(simulated_work(0.1, 0.2), Cron("*/15 * * * *"), name="expire sessions")
     scheduler.add(send_invoices, Cron("0 2 * * *"), name="send invoices", run_on_start=True)
+    scheduler.handler("receipt")(send_receipt)
     scheduler.run_forever()
 
 
@@ -73,6 +82,8 @@ def wait_for_import(store, *, attempt, files):
 
 
 def stage_takeover(store, processes):
+    for order in range(4100, 4200):
+        store.put_job(f"receipt:{order}", "receipt", At(store.now()), kwargs={"order": order})
     until(lambda: len(store.runs("send mail")) > 24, "enough history for a chart", 120)
     store.pause("expire sessions", reason="database migration", actor="ann")
     store.reschedule("sync stock", Every(seconds=6), reason="reduce load during the sale", actor="bob")
