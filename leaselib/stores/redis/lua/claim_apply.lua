@@ -60,7 +60,7 @@ end
 -- Return whether an instance of release 0.1 has just started the run or is still running it.
 local function has_obsolete_runner(run, snapshot, request, decision)
   if not run or run.fence <= (decision.fields.indexed or snapshot.job.indexed_fence or 0) then return false end
-  return is_live(run) or (run == snapshot.run and request.reason == 'scheduled')
+  return run.lease_end > now and (is_held(run) or request.reason == 'scheduled')
 end
 
 -- Return [outcome, job epoch, interrupted slots, row or null, has obsolete runner]. For an ordinary first attempt,
