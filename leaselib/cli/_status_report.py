@@ -11,7 +11,14 @@ from leaselib._monitoring.listing import JobFilter
 from leaselib._monitoring.views import JobView, ProgressView
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
-from leaselib.cli._describe import abbreviate_names, describe_conditions, describe_progress, describe_workers, run_cells
+from leaselib.cli._describe import (
+    Condition,
+    abbreviate_names,
+    describe_conditions,
+    describe_progress,
+    describe_workers,
+    run_cells,
+)
 from leaselib.cli._output import Color, colorize, wrap
 from leaselib.cli._store import Snapshot
 from leaselib.cli._table import DETAIL_INDENT, Row, format_table
@@ -67,7 +74,8 @@ def format_jobs(snapshot: Snapshot, *, tokens: bool = False) -> list[str]:
     if not snapshot.jobs:
         return ["No jobs found.", *_format_omissions(snapshot)]
     columns = [column for column in COLUMNS if tokens or column != "TOKEN"]
-    rows = [row for job in snapshot.jobs for row in _job_rows(job, snapshot.clock.now)]
+    shown_causes: set[str] = set()
+    rows = [row for job in snapshot.jobs for row in _job_rows(job, snapshot.clock.now, shown_causes)]
     lines = format_table(columns, rows, OPTIONAL_COLUMNS)
     for error in dict.fromkeys(snapshot.errors):
         lines.extend(colorize(line, Color.RED) for line in wrap(error, DETAIL_INDENT))
@@ -82,11 +90,11 @@ def _format_omissions(snapshot: Snapshot) -> list[str]:
     return []
 
 
-def _job_rows(job: JobView, now: datetime) -> list[Row]:
+def _job_rows(job: JobView, now: datetime, shown_causes: set[str]) -> list[Row]:
     """Return one row per current run. The first row also describes the job itself."""
     rows = [_run_row(run, job.progress.get(slot), now) for slot, run in current_runs(job).items()]
     if not rows:
-        rows = [Row({"JOB": job.name, "STATE": "unreadable" if job.error else "missed" if job.missed else "no runs"})]
+        rows = [Row({"JOB": job.name, "STATE": _state_without_runs(job)})]
     instances = [name for definition in job.versions for name in definition.running_instances]
     rows[0].cells |= {
         "NEXT": _format_next(job, now),
@@ -94,8 +102,21 @@ def _job_rows(job: JobView, now: datetime) -> list[Row]:
         "INSTANCES": abbreviate_names(instances),
         "SCHEDULE": job.schedule or "-",
     }
-    rows[0].details.extend(describe_conditions(job, now).values())
+    conditions = describe_conditions(job, now)
+    if job.overdue_cause is not None:  # A backlog has the same long cause for every job.
+        if job.overdue_cause in shown_causes or Condition.NO_INSTANCE in conditions:
+            del conditions[Condition.OVERDUE_CAUSE]
+        shown_causes.add(job.overdue_cause)
+    rows[0].details.extend(conditions.values())
     return rows
+
+
+def _state_without_runs(job: JobView) -> str:
+    if job.error:
+        return "unreadable"
+    if job.missed:
+        return "missed"
+    return "waiting" if job.handler is not None and not job.finished else "no runs"
 
 
 def _run_row(run: Run, progress: ProgressView | None, now: datetime) -> Row:

@@ -27,7 +27,7 @@ from leaselib._util.formatting import format_time
 from leaselib.cli import _arguments
 from leaselib.cli._bulk import bulk_actions, describe_no_match, read_selectors, report_errors
 from leaselib.cli._follow import add_follow_arguments, follow_run
-from leaselib.cli._output import ExitCode, print_json, print_text
+from leaselib.cli._output import ExitCode, print_json, print_text, print_warnings
 from leaselib.cli._store import open_existing_store, require_job
 from leaselib.errors import ConfigurationError
 
@@ -75,6 +75,8 @@ def run(args: argparse.Namespace) -> ExitCode:
             with bulk_actions(store, args) as bulk:
                 result = bulk.rerun(selection)
             _print_result(result, selection, as_json=args.json)
+            if result.runs and not any(instance.alive for instance in store.instances(timeout=args.timeout)):
+                print_warnings(["No instance is running. The reruns wait until one starts."])
             return report_errors(result.errors)
         started = store.rerun(
             args.job, args.slot, wait=args.wait, reason=args.reason, actor=args.actor, timeout=args.timeout

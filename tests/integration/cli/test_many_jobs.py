@@ -76,6 +76,21 @@ def test_status_says_when_its_search_for_a_handler_gave_up(cli, url, monkeypatch
     assert "too many jobs to search" in cli("status", url, "--handler", "other", "--limit", "1").out
 
 
+def test_status_explains_a_backlog_once(cli, db, url):
+    with db.clock.frozen(ago=3600):
+        db.store.put_jobs((f"late:{number}", "mail", At(db.store.now())) for number in range(3))
+    cause = cli("status", url, "late:0", "--json").json()["jobs"][0]["overdue_cause"]
+    result = cli("status", url, "--prefix", "late:")
+    assert (result.out.count("overdue since"), result.out.count(cause)) == (3, 1)
+    assert result.row("late:0").split()[2] == "waiting"
+
+
+def test_queued_reruns_without_an_instance_get_a_warning(cli, db):
+    db.store.put_job("mail:1", "mail", At(db.store.now()))
+    run(db.store, "mail:1", "failed")
+    assert "No instance is running" in cli("rerun", db.url, "--failed").err
+
+
 def test_handlers_shows_the_backlog_and_pauses(cli, url):
     cli("pause", url, "--handler", "report", "--reason", "audit")
     result = cli("handlers", url)
