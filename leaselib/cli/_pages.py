@@ -34,6 +34,7 @@ def selected_page(listing: JobListing, selection: Selection, state: JobFilter, l
     else:
         candidates = selection.candidates(listing.store, listing.timeout)
     examined = islice(candidates, budget)
+    matches: Iterator[str]
     if selection.handler is None:  # This also lists the jobs that cannot be read.
         matches = filter(selection.matches_name, examined)
     else:
