@@ -3,8 +3,8 @@
 from dataclasses import replace
 from functools import partial
 
-from leaselib._model.metadata import ActionRecord, EntryKind
-from leaselib._model.requests import PutEntry
+from leaselib._model.metadata import REQUEST_KEY_PREFIX, ActionRecord, EntryKind, RunRequest
+from leaselib._model.requests import PutEntry, UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib.schedules import Every
 from tests.simulation.plan import CLIENT, OPERATOR_ACTIONS, RUNNER, SPLIT, WINDOW_FAULTS
@@ -12,6 +12,7 @@ from tests.simulation.split_brain import OldPrimary
 from tests.support.harness import START_MS
 
 ACTOR = "ann"
+REQUEST_WAIT_MS = 10_000
 
 
 class FaultInjector:
@@ -142,8 +143,10 @@ class FaultInjector:
         """Write the request that `Store.run_now` writes, without waiting for the run in real time."""
         cluster = self._cluster
         cluster.requested_runs[job] += 1
-        action = ActionRecord(job=job, action="run", actor=ACTOR, slot_ms=cluster.store_ms)
         name = f"request-{cluster.requested_runs.total()}"
+        request = RunRequest(deadline_ms=cluster.store_ms + REQUEST_WAIT_MS)
+        cluster.store.send_request(UpdateJobMetadata.of(job, {REQUEST_KEY_PREFIX + name: request.to_json()}), 1)
+        action = ActionRecord(job=job, action="run", actor=ACTOR)
         cluster.store.send_request(PutEntry(kind=EntryKind.AUDIT, name=name, text=action.encode()), 1)
 
     def _undo_actions(self):

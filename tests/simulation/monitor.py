@@ -62,7 +62,7 @@ class Monitor:
             self._report("S23", "more claims and handlers than workers")
         jobs = frozenset()
         if self._member.capacity.free > 0 and self._coordinator.main.backoff_ms is None:
-            in_code = {name for name, job in self._coordinator.jobs.items() if job.stored is None}
+            in_code = {name for name, job in self._coordinator.jobs.items() if job.is_permanent}
             jobs = in_code.union(self._coordinator.instance.handlers).difference(self._coordinator.blocked_jobs())
         if jobs != self._claimable[-1][1]:
             self._claimable.append((self._cluster.now_ms, jobs))
@@ -84,7 +84,7 @@ class Monitor:
         if claim.reason == "catch-up" and claim.token not in self._catch_up_tokens:
             self._catch_up_tokens.add(claim.token)
             self._check_catch_up(claim)
-        if claim.takeover_of and self._coordinator.jobs[claim.job].takeovers[claim.slot_ms].deferred:
+        if claim.takeover_of and self._coordinator.jobs[claim.job].takeovers[claim.slot_ms].was_deferred:
             self._cluster.counts["deferred takeover"] += 1
         if self._member.stopped_ms is not None:
             self._cluster.record_fact("asked", self._member, token=claim.token)
