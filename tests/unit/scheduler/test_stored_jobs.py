@@ -311,3 +311,21 @@ def test_replace_reaches_only_schedulers_on_the_same_store(monkeypatch, first, s
     earlier.add(print, Every(60), name="job on two stores")
     later.add(print, Every(60), name="job on two stores", replace=True)
     assert bool(earlier.jobs) is not is_same
+
+
+@pytest.mark.parametrize("ending", ["resume", "until"])
+def test_paused_handler_holds_its_one_offs_and_skips_its_recurring_slots(ending):
+    scheduler = Scheduler("memory://")
+    runs = []
+    for handler in ("mail", "sms"):
+        scheduler.handler(handler)(lambda ctx: runs.append((ctx.job, (simulation.now - START).seconds // 60)))
+    with Simulation(scheduler, at=START) as simulation:
+        scheduler.put_jobs([("before", "mail", SOON), ("recurring", "mail", Every(minutes=4))])
+        simulation.advance()
+        simulation.store.pause(handler="mail", until=timedelta(minutes=10) if ending == "until" else None)
+        scheduler.put_jobs([("after", "mail", SOON), ("other", "sms", SOON)])
+        simulation.advance(minutes=10)
+        if ending == "resume":
+            simulation.store.resume(handler="mail")
+        simulation.advance(minutes=3)
+    assert sorted(runs) == [("after", 10), ("before", 10), ("other", 1), ("recurring", 12)]
