@@ -139,15 +139,15 @@ def test_handler_can_schedule_its_own_next_run():
     assert counts == [2, 1, 0]
 
 
-def test_arguments_that_do_not_fit_the_handler_fail_the_run():
+def test_arguments_that_do_not_fit_the_handler_leave_the_job_waiting():
     scheduler = Scheduler("memory://")
     scheduler.handler("send")(lambda user: None)
     with Simulation(scheduler, at=START, raise_errors=False) as simulation:
         simulation.store.put_job("job", "send", SOON, kwargs={"usr": 1})
         simulation.advance(minutes=2)
-    (run,) = simulation.store.runs("job")
-    assert run.status == "failed"
-    assert "do not match the handler" in run.error
+    assert simulation.store.runs("job") == []
+    assert simulation.store.get_job("job").next_run_time == SOON.when
+    assert "do not match the handler" in simulation.store.job_states(["job"], 0)["job"].facts.unrunnable_cause
 
 
 def test_doubtful_cron_text_gets_one_warning(caplog):
