@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 DEFAULT_RETENTION_S = 7 * 86_400
 
 _STORABLE_OPTIONS = tuple(StoredOptionsDict.__annotations__)
+_LIMITS = {"max_late", "catch_up"}
+_MAX_CACHED_OPTIONS = 64
 _HANDLER_OPTIONS = ("around", "ping")
 
 
@@ -63,6 +65,7 @@ class StoredHandler:
     given: Mapping[str, Any]
     options: JobOptions
     max_workers: int | None = None
+    _combined: dict[str, JobOptions] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def bind(self, definition: StoredDefinition) -> BoundHandler:
         """Return the call that runs a job."""
@@ -71,17 +74,30 @@ class StoredHandler:
     def prepare(self, definition: StoredDefinition) -> RunnableDefinition:
         """Parse a definition and apply the handler's options, or raise ConfigurationError."""
         schedule = parse_schedule(definition.schedule)
-        own = {name: value for name, value in definition.options.items() if name in _STORABLE_OPTIONS}
+        is_one_off = isinstance(schedule, At)
+        limits = _LIMITS & {*self.given, *definition.options}
+        # A handler's jobs mostly have the same options, and validating them is a large part of loading a job.
+        key = repr((definition.options, is_one_off))
+        if key not in self._combined:
+            if len(self._combined) >= _MAX_CACHED_OPTIONS:
+                self._combined.clear()
+            self._combined[key] = self._combine(
+                definition.options, has_fixed_limit=is_one_off and limits == {"max_late"}
+            )
+        return RunnableDefinition(schedule, self._combined[key], is_one_off and not limits)
+
+    def _combine(self, stored: Mapping[str, Any], *, has_fixed_limit: bool) -> JobOptions:
+        own = {name: value for name, value in stored.items() if name in _STORABLE_OPTIONS}
         inherited = {**self.defaults, **self.given}
         if "lease" in own:
             inherited.pop("heartbeat", None)  # It was chosen for another lease.
         elif "heartbeat" in own:
             own["heartbeat"] = min(own["heartbeat"], (self.options.lease_ms // 2 - 1) / 1000)
-        limits = {"max_late", "catch_up"} & {*self.given, *own}
-        is_one_off = isinstance(schedule, At)
-        if is_one_off and limits == {"max_late"}:
+        if has_fixed_limit:
             inherited["catch_up"] = 0  # The default would extend the limit that was asked for.
-        return RunnableDefinition(schedule, job_options({**inherited, **own}), is_one_off and not limits)
+        options = job_options({**inherited, **own})
+        # Any instance may be the first to load a stored job, so even one that has just started runs it until max_late.
+        return replace(options, catch_up_ms=max(options.catch_up_ms, options.max_late_ms + 1))
 
 
 def validate_definition(

@@ -1,7 +1,8 @@
 """Decides which claim gets the next free worker.
 
 A takeover goes first, and then a manual run for which a caller is waiting. Otherwise the worker goes to the source
-with the fewest workers, and sources take turns on a tie. Within a source, the oldest slot goes first.
+with the fewest workers, and sources take turns on a tie. Within a source, the oldest slot goes first, and claims that
+keep failing go last.
 
 Only claims that could be sent now are kept here. All others wait on a timer, where they use up nobody's share.
 """
@@ -21,7 +22,7 @@ SAME_AGE_MS = 1_000
 SHORTAGE_MEMORY_MS = 10_000
 """How long after a claim last waited for a worker its source still counts as short of workers."""
 
-_Entry = tuple[int, int, float, int, Claim]  # Urgency, age, a random number, the ticket and the claim.
+_Entry = tuple[int, bool, int, float, int, Claim]  # Urgency, keeps_failing, age, a random number, ticket and claim.
 _Rank = tuple[int, int, int, int]
 
 
@@ -35,9 +36,11 @@ class _Queue:
         self.kinds: Counter[type[Claim]] = Counter()
 
     def first(self) -> Claim:
-        while self.heap[0][4].ticket != self.heap[0][3]:
+        while True:
+            *_, ticket, claim = self.heap[0]
+            if claim.ticket == ticket:
+                return claim
             heapq.heappop(self.heap)
-        return self.heap[0][4]
 
     def claims(self) -> list[Claim]:
         return [claim for *_, ticket, claim in self.heap if claim.ticket == ticket]
@@ -94,7 +97,7 @@ class Dispatcher:
         claim.ticket = next(self._serials)
         heapq.heappush(queue.heap, _entry(lane, claim, claim.ticket))
         queue.size += 1
-        queue.kinds[type(claim)] += 1
+        queue.kinds[type(claim)] += not claim.keeps_failing
 
     def discard(self, lane: Lane, claim: Claim) -> None:
         """Remove a claim if it is waiting for a worker."""
@@ -104,7 +107,7 @@ class Dispatcher:
         name = claim.run_job.source
         queue = lane.queues[name]
         queue.size -= 1
-        queue.kinds[type(claim)] -= 1
+        queue.kinds[type(claim)] -= not claim.keeps_failing
         if queue.size == 0:
             del lane.queues[name]
             if not lane.queues:
@@ -192,7 +195,7 @@ class Dispatcher:
         return claims[:limit]
 
     def count(self, source: str, kind: type[Claim], now_ms: int) -> int:
-        """Return how many claims of a source and a kind wait on shards that could send them."""
+        """Return how many claims of a source and a kind wait and are expected to start."""
         lanes = (lane for lane in self.lanes if source in lane.queues and lane.is_responsive(now_ms))
         return sum(lane.queues[source].kinds[kind] for lane in lanes)
 
@@ -210,8 +213,8 @@ class Dispatcher:
 
 def _entry(lane: Lane, claim: Claim, ticket: int) -> _Entry:
     if lane.draw is None:
-        return claim.urgency, claim.slot_ms, 0, ticket, claim
-    return claim.urgency, claim.slot_ms // SAME_AGE_MS, lane.draw(), ticket, claim
+        return claim.urgency, claim.keeps_failing, claim.slot_ms, 0, ticket, claim
+    return claim.urgency, claim.keeps_failing, claim.slot_ms // SAME_AGE_MS, lane.draw(), ticket, claim
 
 
 def _first_granted(lane: Lane) -> Claim | None:

@@ -13,7 +13,7 @@ from leaselib._model.records import Record
 from leaselib._model.registry import handler_name_of
 from leaselib._runtime.background_queue import BackgroundQueue
 from leaselib._runtime.django_connections import close_stale_django_connections
-from leaselib._runtime.event_log import is_logged, log_event
+from leaselib._runtime.event_log import EventLog, is_logged
 from leaselib._runtime.failures import Failure
 from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
 from leaselib._util.clock import from_ms
@@ -97,6 +97,7 @@ class Dispatcher:
         self._listeners = listeners
         self._queue = BackgroundQueue("events", self._run, QUEUE_SIZE, settings)
         self._drops_reported = 0
+        self._event_log = EventLog()
 
     @property
     def dropped(self) -> int:
@@ -140,4 +141,4 @@ class Dispatcher:
                 with suppress(BaseException):
                     _log.exception("Listener %r for event %r raised an exception.", listener, event.name)
             close_stale_django_connections()
-        log_event(event, failure)
+        self._event_log.log(event, failure)

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import logging
+from collections import Counter
+from datetime import datetime, timedelta
 from functools import cache
 
+from leaselib._model.metadata import LOST_REASONS
 from leaselib._runtime.failures import Failure, describe_error
 from leaselib._util.formatting import escape
 from leaselib._util.logs import LibraryLogger, get_logger
@@ -22,6 +25,8 @@ _LEVELS = {
     "blocked": logging.WARNING,
     "store_error": logging.WARNING,
 }
+_SUMMARY_PERIOD = timedelta(minutes=1)
+_MAX_WARNINGS_PER_PERIOD = 10
 _MESSAGE_FIELDS = ("job", "slot", "attempt", "reason", "error", "count")
 
 
@@ -30,10 +35,61 @@ def is_logged(name: str, reason: str | None, error: str | None) -> bool:
     return _logger_for(name).isEnabledFor(_level_for(name, reason, error is not None))
 
 
-def log_event(event: Event, failure: Failure | None) -> None:
-    """Log an event, with the handler's traceback if there is one."""
+class EventLog:
+    """Logs one instance's events. When many jobs lose slots at once, it warns with a summary instead of each event."""
+
+    def __init__(self) -> None:
+        self._period_start: datetime | None = None
+        self._lost_events = 0
+        self._next_summary = 0
+        self._lost_slots: Counter[str] = Counter()
+        self._is_summary_pending = False
+
+    def log(self, event: Event, failure: Failure | None) -> None:
+        """Log an event, with the handler's traceback if there is one."""
+        if self._period_start is not None and (
+            event.name == "stopped" or abs(event.at - self._period_start) >= _SUMMARY_PERIOD
+        ):
+            self._summarize()
+            self._period_start = None
+        level = _level_for(event.name, event.reason, event.error is not None)
+        if event.handed_over or (_is_loss(event.name, event.reason) and self._count_loss(event)):
+            level = logging.INFO
+        _write(event, level, failure)
+
+    def _count_loss(self, event: Event) -> bool:
+        """Count the slots of an event, and return whether a summary stands in for its warning."""
+        if self._period_start is None:
+            self._period_start = event.at
+            self._lost_events = 0
+            self._next_summary = _MAX_WARNINGS_PER_PERIOD + 1
+            self._lost_slots.clear()
+        self._lost_events += 1
+        self._lost_slots[str(event.reason)] += event.count or 1
+        self._is_summary_pending = self._lost_events > _MAX_WARNINGS_PER_PERIOD
+        if self._lost_events >= self._next_summary:
+            self._next_summary *= 4
+            self._summarize()
+        return self._lost_events > _MAX_WARNINGS_PER_PERIOD
+
+    def _summarize(self) -> None:
+        if self._is_summary_pending:
+            self._is_summary_pending = False
+            _scheduler_log.warning(
+                "%d slots have been lost since %s (%s). Further lost slots are logged at INFO for up to a minute. "
+                "`leaselib status` lists them all.",
+                self._lost_slots.total(),
+                self._period_start,
+                ", ".join(f"{count} {reason}" for reason, count in self._lost_slots.most_common()),
+            )
+
+
+def _is_loss(name: str, reason: str | None) -> bool:
+    return name == "skip" and reason in LOST_REASONS
+
+
+def _write(event: Event, level: int, failure: Failure | None) -> None:
     log = _logger_for(event.name)
-    level = logging.INFO if event.handed_over else _level_for(event.name, event.reason, event.error is not None)
     if not log.isEnabledFor(level):
         return
     record = _make_record(log.logger, level, event)
@@ -55,6 +111,8 @@ def _logger_for(name: str) -> LibraryLogger:
 def _level_for(name: str, reason: str | None, has_error: bool) -> int:
     if reason in ("takeover", "hand-over"):
         return logging.INFO  # A run that moves between instances appears in both logs.
+    if _is_loss(name, reason):
+        return logging.WARNING
     if name == "success" and has_error:
         return logging.WARNING  # The handler raised after committing ctx.finish().
     if reason == "repeated" and has_error:

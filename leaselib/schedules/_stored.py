@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any
 
 from leaselib.errors import ConfigurationError
@@ -37,7 +37,8 @@ def parse_schedule(text: str) -> Schedule:
         ConfigurationError: The text does not describe a built-in schedule.
     """
     if at := _AT.fullmatch(text):
-        return At(at[1])
+        with suppress(ValueError):  # Every one-off passes through here, and the general parser is much slower.
+            return At(datetime.fromisoformat(at[1][:-1] + "+00:00"))
     if every := _EVERY.fullmatch(text):
         with suppress(OverflowError):
             interval = timedelta(milliseconds=int(every[1]) * UNITS_MS[every[2]])

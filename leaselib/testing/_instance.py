@@ -19,7 +19,7 @@ from leaselib._core import (
 from leaselib._model.enums import AbortReason, EventReason
 from leaselib._model.records import Record
 from leaselib._runtime.dispatcher import build_event
-from leaselib._runtime.event_log import log_event
+from leaselib._runtime.event_log import EventLog
 from leaselib._runtime.failures import capture_failure
 from leaselib._runtime.health import Health
 from leaselib._util.clock import from_ms
@@ -81,6 +81,7 @@ class SimulatedInstance(CoreDriver):
         self._environment = environment
         self._store = environment.store
         self._clock = environment.clock
+        self._event_log = EventLog()
 
     @property
     def is_running(self) -> bool:
@@ -180,7 +181,7 @@ class SimulatedInstance(CoreDriver):
         failure = details.pop("trace", None)
         event = build_event(name, record, runner=self.runner, at=from_ms(self._clock.now_ms), reason=reason, **details)
         self._environment.publish(self, event)
-        log_event(event, failure)
+        self._event_log.log(event, failure)
 
 
 class SimulatedExecutor(VirtualExecutor):

@@ -178,11 +178,13 @@ class SlotClaim(Claim):
             shard.make_ready(self)
             return
         shard.health.record_job_error(self.job, self.error_scope, error, self.slot_ms)
+        self.keeps_failing = self.retry_delay_ms > 0
         shortest_ms = shard.backup_delay_ms(self.job.options.heartbeat_ms) // 4
-        # The delay doubles, but leaves time for further tries before the slot is too late.
-        remaining_ms = min(self.start.expires_ms, self.start.cutoff_ms) - shard.store_ms(now_ms)
-        wanted_ms = 2 * self.retry_delay_ms if error.transient else shard.timing.max_job_retry_ms
-        self.retry_delay_ms = max(shortest_ms, min(wanted_ms, remaining_ms // 2, shard.timing.max_job_retry_ms))
+        # The delay doubles, but leaves time for further tries before the slot is too late or the next one is due.
+        end_ms = min(self.start.expires_ms, self.start.following_ms or rules.MAX_TIME_MS)
+        longest_ms = min((end_ms - shard.store_ms(now_ms)) // 2, shard.timing.max_job_retry_ms)
+        wanted_ms = 2 * self.retry_delay_ms if error.transient else longest_ms
+        self.retry_delay_ms = max(shortest_ms, min(wanted_ms, longest_ms))
         shard.claim_at(self, now_ms + self.retry_delay_ms)
 
 

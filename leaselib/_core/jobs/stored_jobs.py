@@ -6,7 +6,7 @@ Each `LoadedStoredJob` has one definition. An edit replaces the object, so a run
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from leaselib._config.stored import BoundHandler, StoredHandler
@@ -185,9 +185,6 @@ def build_job(
         raise ConfigurationError(f"Its definition is malformed: {error}.") from error
     if cause := handler.handler.why_not_callable(definition.kwargs):
         raise ConfigurationError(cause)
-    if options.catch_up_ms <= options.max_late_ms:
-        # Any instance may be the first to load a stored job, so one that starts still runs a slot that is on time.
-        options = replace(options, catch_up_ms=options.max_late_ms + 1)
     return LoadedStoredJob(
         name,
         schedule,

@@ -137,6 +137,8 @@ class Claim(abc.ABC):
     """Drawn for the first send and reused for resends, so that a claim whose response was lost wins again."""
     unconfirmed: bool = field(default=False, init=False)
     """Whether a send failed, in which case the claim may have won without this instance knowing."""
+    keeps_failing: bool = field(default=False, init=False)
+    """Whether sends have failed more than once for a reason that concerns only this job."""
     withdrawn: bool = field(default=False, init=False)
     """Whether the claim is obsolete. Timers drop such claims when they reach them."""
     due_ms: int | None = field(default=None, init=False)

@@ -1,0 +1,204 @@
+"""Who gets the next worker while there is more work than workers."""
+
+import collections
+
+import pytest
+
+from leaselib import At, Every
+from leaselib._core import InstanceState, WorkerCapacity
+from leaselib._core.jobs import due_scan
+from leaselib._model.metadata import QUEUED_DEADLINE_MS, RunRequest
+from leaselib._model.requests import UpdateJobMetadata
+from leaselib._util.clock import from_ms
+from leaselib.errors import StoreError
+from tests.support.core_scenarios import MINUTE_MS, TAKEOVER_BOUND_MS, create_dead_run, fail_requests, without_catch_up
+from tests.support.harness import START_MS, Delivery, Work, World, spec
+
+
+def busy_world(work_ms=500):
+    world = World()
+    world.work = lambda instance, attempt: Work(work_ms)
+    return world
+
+
+def put_batch(world, handler, count, **options):
+    for number in range(count):
+        world.store.put_job(f"{handler}:{number}", handler, At(from_ms(START_MS - count + number)), **options)
+
+
+def started(instance):
+    return [event.job for event in instance.events("start")]
+
+
+def request_run(world, job, deadline_ms):
+    world.store.send_request(UpdateJobMetadata.of(job, {"request:id": RunRequest(deadline_ms).to_json()}))
+
+
+def test_sources_take_turns_and_each_starts_its_oldest_slot_first():
+    world = busy_world()
+    for handler in "xy":
+        put_batch(world, handler, 20)
+    a = world.polling_instance(workers=1)
+    for handler in "xy":
+        a.add_handler(handler)
+    world.advance(4_900)
+    assert started(a) == [f"{handler}:{number}" for number in range(5) for handler in "xy"]
+
+
+def test_source_with_long_runs_does_not_end_up_with_all_workers():
+    world = World()
+    world.work = lambda instance, attempt: Work(MINUTE_MS if attempt.job.name.startswith("slow") else 1_000)
+    a = world.polling_instance(workers=4)
+    for handler in ("slow", "fast"):
+        put_batch(world, handler, 50)
+        a.add_handler(handler)
+    world.advance(9_500)
+    assert collections.Counter(name.split(":")[0] for name in started(a)) == {"slow": 2, "fast": 20}
+
+
+def test_backlog_delays_neither_slots_nor_takeovers_nor_awaited_runs():
+    world = busy_world()
+    create_dead_run(world)
+    put_batch(world, "mail", 150)
+    a = world.polling_instance(spec(every=3_600), without_catch_up("tick", every=5), workers=1)
+    a.add_handler("mail")
+    world.advance(1_000)
+    request_run(world, "mail:149", world.store_ms + 5_000)
+    world.advance(TAKEOVER_BOUND_MS)
+    assert ("start", "takeover") in a.summary()
+    assert ("mail:149", "scheduled") in [(event.job, event.reason) for event in a.events("start")]
+    assert "mail:148" not in started(a)
+    delays_ms = [at_ms - event.slot_ms for at_ms, event in a.emitted if (event.name, event.job) == ("start", "tick")]
+    assert len(delays_ms) == 8
+    assert max(delays_ms) <= 1_500
+
+
+@pytest.mark.parametrize("shards", [[""], ["x", "y"]])
+def test_takeover_goes_first_whichever_shard_has_it(shards):
+    world = busy_world(1_000)
+    create_dead_run(world)
+    state = InstanceState("a", WorkerCapacity(1))
+    crowd = [spec(f"crowd-{number}", every=3_600) for number in range(100)]
+    world.instance(*crowd, workers=state, shard=shards[0], start=len(shards) > 1)
+    last = world.instances["a" + shards[0]] if len(shards) == 1 else world.instance(workers=state, shard=shards[1])
+    last.add(spec(every=3_600))
+    last.start()
+    world.advance(TAKEOVER_BOUND_MS + 1_000)
+    assert world.run(START_MS).attempt == 2
+
+
+def test_handler_never_has_more_workers_than_its_limit():
+    world = busy_world(1_000)
+    a = world.polling_instance(workers=4)
+    put_batch(world, "mail", 30)
+    a.add_handler("mail", max_workers=2)
+    world.advance(4_500)
+    assert (len(started(a)), a.free_workers) == (10, 2)
+
+
+def test_only_about_as_many_jobs_are_loaded_as_can_start_soon():
+    world = busy_world(1_000)
+    put_batch(world, "mail", 300)
+    a = world.polling_instance(workers=2)
+    a.add_handler("mail")
+    for _ in range(10):
+        world.advance(1_000)
+        assert 0 < len(a.coordinator.jobs) <= 2 * due_scan.MIN_WAITING_PER_WORKER + 2
+
+
+def test_queued_reruns_take_their_handlers_turn_and_leave_no_requests():
+    world = busy_world()
+    a = world.polling_instance(without_catch_up("tick", every=2), workers=1)
+    a.add_handler("mail")
+    for number in range(30):
+        world.store.put_job(f"mail:{number}", "mail", Every(days=300))
+        request_run(world, f"mail:{number}", QUEUED_DEADLINE_MS)
+    world.advance(30_100)
+    assert collections.Counter(started(a)) == {"tick": 15, **{f"mail:{number}": 1 for number in range(30)}}
+    assert not any("request:id" in world.metadata(f"mail:{number}") for number in range(30))
+
+
+@pytest.mark.parametrize("obstacle", ["locked", "unknown argument", "unreadable", "shard down"])
+def test_jobs_that_cannot_start_hold_up_no_others(obstacle, monkeypatch):
+    monkeypatch.setattr(due_scan, "PAGE_SIZE", 10)
+    world = busy_world(100)
+    put_batch(world, "mail", 60, kwargs={"language": "fr"})
+    if obstacle == "locked":
+        error = StoreError("locked by a transaction", transient=True, job="mail", locked=True)
+        fail_requests(world, error, lambda request: request.kind == "claim" and request.job.startswith("mail"))
+    for number in range(60 if obstacle == "unreadable" else 0):
+        world.store.send_request(UpdateJobMetadata.of(f"mail:{number}", {"stored": "[]"}))
+    state = InstanceState("a", WorkerCapacity(1))
+    a = world.instance(workers=state, shard="x" if obstacle == "shard down" else "")
+    if obstacle == "shard down":
+        failed = world.instance(workers=state, shard="y")
+        world.inject(Delivery(error=StoreError("down", transient=True), shard_error=True), of=failed.name)
+        route = {True: failed, False: a}
+        a.route_stored_job = lambda name: route[name.startswith("mail")].coordinator.refresh_job(name) or a.decide(id)
+    a.add_handler("mail", (lambda: None) if obstacle == "unknown argument" else (lambda language="en": None))
+    world.advance(20_000)
+    world.store.put_job("urgent", "mail", At(from_ms(world.store_ms)))
+    world.advance(2_500)
+    assert started(a) == ["urgent"]
+    if obstacle == "locked":
+        assert {event.reason for event in a.events("store_error")} == {"locked"}
+        world.restore()
+        world.advance(40_000)
+        assert len(set(started(a))) == 61
+
+
+def test_job_with_an_unknown_argument_is_left_to_an_instance_that_accepts_it():
+    world = World()
+    old = world.polling_instance(name="old")
+    old.add_handler("mail", lambda: None)
+    put_batch(world, "mail", 1, kwargs={"language": "fr"})
+    world.advance(MINUTE_MS)
+    assert "language" in world.store.job_states(["mail:0"], 0)["mail:0"].facts.unrunnable_cause
+    assert len(old.warnings) == 1
+    new = world.polling_instance(name="new")
+    new.add_handler("mail", lambda language: None)
+    world.advance(1_000)
+    assert (old.events(), started(new)) == ([], ["mail:0"])
+
+
+def test_paused_handler_holds_its_loaded_and_its_later_jobs():
+    world = busy_world(1_000)
+    a = world.polling_instance(workers=1)
+    a.add_handler("mail")
+    put_batch(world, "mail", 10)
+    world.store.put_job("digest", "mail", Every(20))
+    world.advance(500)
+    world.store.pause(handler="mail")
+    world.store.put_job("later", "mail", At(from_ms(world.store_ms)))
+    world.advance(50_000)
+    assert len(started(a)) <= 2
+    world.store.resume(handler="mail")
+    world.advance(20_000)
+    assert collections.Counter(started(a)) == dict.fromkeys([*(f"mail:{n}" for n in range(10)), "later", "digest"], 1)
+    assert a.events("skip") == []
+
+
+@pytest.mark.parametrize("hours", [0.1, 1])
+def test_first_batch_after_an_outage_does_not_grow_with_its_length(hours):
+    world = World()
+    world.polling_instance(*(spec(f"job-{number}", every=86_400, catch_up=0) for number in range(50)))
+    world.advance(5_000)
+    world.cut()
+    world.advance(round(hours * 60 * MINUTE_MS))
+    world.restore()
+    world.requests.clear()
+    world.advance(2_500)
+    first = [request for request in world.requests if request.sent_ms == world.requests[0].sent_ms]
+    assert len(first) <= 10
+    assert sum(len(request.body.jobs) for request in first if request.kind == "states") <= 100
+
+
+def test_failing_poll_is_reported_once_with_its_cause():
+    world = World()
+    a = world.instance(workers=InstanceState("a", WorkerCapacity(1)), shard="x")
+    a.add_handler("mail")
+    world.advance(1_000)
+    fail_requests(world, StoreError("NOPERM"), lambda request: request.kind == "find_jobs")
+    world.advance(30_000)
+    assert "Cannot look for due jobs of handler 'mail'. Retrying. NOPERM" in a.warnings
+    assert len(a.warnings) == len(set(a.warnings))
