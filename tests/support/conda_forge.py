@@ -14,13 +14,18 @@ DEFAULT_SERVERS = {"redis-newest": "redis-server 8.*", "postgres-newest": "postg
 OTHER_SERVERS = {"redis-oldest": "redis-server 6.2.*", "valkey": "valkey-server 9.*"}
 
 
-def install(requirement: str, prefix: Path) -> None:
-    """Install a conda-forge package and its dependencies into a new environment."""
+def install(requirement: str, prefix: Path, platform_name: str | None = None) -> None:
+    """Install a conda-forge package and its dependencies into a new environment, by default for this platform."""
     import rattler
 
+    platform = rattler.Platform(platform_name) if platform_name else rattler.Platform.current()
+    virtual_packages = [] if platform_name else rattler.VirtualPackage.detect()
+
     async def solve_and_install() -> None:
-        packages = await rattler.solve(["conda-forge"], [requirement], virtual_packages=rattler.VirtualPackage.detect())
-        await rattler.install(packages, prefix, show_progress=False)
+        packages = await rattler.solve(
+            ["conda-forge"], [requirement], platforms=[platform, "noarch"], virtual_packages=virtual_packages
+        )
+        await rattler.install(packages, prefix, platform=platform, show_progress=False)
 
     print(f"Installing {requirement} into {prefix}", flush=True)
     asyncio.run(solve_and_install())
@@ -35,10 +40,11 @@ def main() -> None:
         metavar=("FOLDER", "REQUIREMENT"),
         help="install one package instead, such as 'python 3.10.*'",
     )
+    parser.add_argument("--platform", help="with --into, install for another platform, such as win-64")
     arguments = parser.parse_args()
     if arguments.into:
         folder, requirement = arguments.into
-        install(requirement, Path(folder))
+        install(requirement, Path(folder), arguments.platform)
         return
     servers = DEFAULT_SERVERS | OTHER_SERVERS if arguments.all else DEFAULT_SERVERS
     for name, requirement in servers.items():
