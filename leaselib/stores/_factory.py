@@ -39,6 +39,8 @@ def open_store(url: str | os.PathLike[str]) -> Store:
     if not isinstance(url, str) or ":" not in url:
         shown = mask_url(str(url)) if url else url
         raise ConfigurationError(f"Invalid store URL {shown!r:.200}. Use one of: {_EXAMPLES}")
+    if re.match(r"[A-Za-z]:[/\\](?!/)", url):
+        raise ConfigurationError(f"{url:.200} is a path, not a store URL. Use sqlite:///{url:.200} or a pathlib.Path.")
     scheme = url.partition(":")[0].lower()
     backend = scheme.partition("+")[0]  # A SQLAlchemy driver or a Redis topology can follow the "+".
     match backend:

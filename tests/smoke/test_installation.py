@@ -1,23 +1,25 @@
 """Use each part of the package once. `.ci/smoke` runs these tests on the wheel, with other versions."""
 
 import importlib.metadata
+import queue
 import shutil
 import subprocess
 import sysconfig
 import threading
 from contextlib import closing
+from datetime import datetime, timezone
 
 import pytest
 
 import leaselib
-from leaselib import Cron, Every, Scheduler, SQLiteStore
+from leaselib import At, Cron, Every, Scheduler, SQLiteStore
 from leaselib.dashboard import dashboard
 from leaselib.testing import Simulation
 from tests.support.dashboard import fetch
 from tests.support.waiting import until
 
 
-def test_run_is_handed_over_with_its_checkpoint(store):
+def test_run_is_handed_over_with_its_checkpoint(opened):
     saved = threading.Event()
     resumed = []
 
@@ -28,15 +30,29 @@ def test_run_is_handed_over_with_its_checkpoint(store):
             ctx.sleep(60)
         resumed.append(ctx.resume)
 
-    first, second = Scheduler(store, catch_up=0), Scheduler(store, catch_up=0)
+    first, second = (Scheduler(opened, catch_up=0, lease=6, jitter=0) for _ in range(2))
     for scheduler in (first, second):
         scheduler.add(work, Every(days=36500), name="work")
     with first:
         assert first.run_now("work") == "won"
         assert saved.wait(20)
     with second:
-        until(lambda: [run.status for run in store.runs("work")] == ["success"], "the takeover")
+        until(lambda: [run.status for run in opened.runs("work")] == ["success"], "the takeover")
     assert resumed == [{"page": 2}]
+
+
+def test_stored_job_runs_with_its_arguments(opened):
+    received = queue.Queue()
+    scheduler = Scheduler(opened, jitter=0)
+    scheduler.handler("greet")(lambda name: received.put(name))
+    scheduler.put_job("greeting", "greet", At(opened.now()), kwargs={"name": "Zoë 東京"})
+    with scheduler:
+        assert received.get(timeout=20) == "Zoë 東京"
+
+
+def test_local_time_zone_agrees_with_the_clock():
+    now = datetime.now(timezone.utc)
+    assert now.astimezone(Cron("@daily", tz="local").tz).utcoffset() == now.astimezone().utcoffset()
 
 
 def test_cron_job_runs_on_schedule():

@@ -34,6 +34,8 @@ def detect_type(real_path: str) -> str:
     directory = Path(real_path).parent
     if _WINDOWS_SHARE.match(real_path) or (sys.platform == "darwin" and _is_remote_on_macos(directory)):
         return "network share"
+    if sys.platform == "win32":
+        return ""
     with suppress(OSError):
         device = directory.stat().st_dev
         for line in MOUNT_TABLE.read_text("utf-8", "surrogateescape").splitlines():
