@@ -84,7 +84,8 @@ def _locate(target):
 
 def _edit_function(patch, target, edited):
     """Compile the function's module with the edit, and give the function its new code."""
-    function = inspect.unwrap(getattr(*_locate(target)))
+    member = getattr(*_locate(target))
+    function = inspect.unwrap(member.fget if isinstance(member, property) else member)
     path = Path(inspect.getfile(function))
     source = inspect.getsource(function)
     code = compile(path.read_text().replace(source, edited(source)), path, "exec", dont_inherit=True)

@@ -1,123 +1,126 @@
 """Deliberate bugs in the core."""
 
 from leaselib._core import AttemptState
-from leaselib._model.run_input import RunInput
-from tests.mutation.detectors import Simulated, Stress, with_clients
+from tests.mutation.detectors import Simulated, Stress, Workday, with_clients
 from tests.mutation.plans import has_fault, has_hung_handlers, has_long_runs, has_restarts
-from tests.mutation.table import wrapper
+from tests.mutation.table import bug, edit, edit_source, wrapper
 from tests.simulation.generator import LONG_RUN_SEEDS
 
 
-@wrapper("_core.state:ActiveAttempt.renew", Simulated("S17"))
+@wrapper("_core.state.attempt:ActiveAttempt.renew", Simulated("S17"))
 def local_deadline_never_passes(original, attempt, sent_ms):
     attempt.deadline_ms = sent_ms + 10**9
     original(attempt, sent_ms)
 
 
-@wrapper("_core.leases:PendingHeartbeat.on_response", Simulated("S17"))
+@wrapper("_core.attempts.leases:PendingHeartbeat.on_response", Simulated("S17"))
 def deadline_counts_from_the_response(original, heartbeat, response, sent_ms, now_ms):
     original(heartbeat, response, now_ms, now_ms)
 
 
-@wrapper("_core.leases:PendingHeartbeat.on_response", Simulated("L17", has_fault("cancel")))
+@wrapper("_core.attempts.leases:PendingHeartbeat.on_response", Simulated("L17", has_fault("cancel")))
 def cancellation_does_not_abort(original, heartbeat, response, *args):
     original(heartbeat, response._replace(cancel_request=None), *args)
 
 
-@wrapper("_core.leases:LeaseKeeper._enforce_deadline", Simulated("L6", has_long_runs))
+@wrapper("_core.attempts.leases:LeaseKeeper._enforce_deadline", Simulated("L6", has_long_runs))
 def deadline_does_not_abort(original, leases, attempt, now_ms):
     attempt.deadline_check_ms = None
 
 
-@wrapper("_core.leases:LeaseKeeper.report_lost", Simulated("S19", has_long_runs))
+@wrapper("_core.attempts.leases:LeaseKeeper.report_lost", Simulated("S19", has_long_runs))
 def lost_is_not_emitted(original, leases, attempt, *args):
     attempt.lost = True
 
 
-@wrapper("_core.leases:LeaseKeeper.abort", Simulated("S18", has_fault("freeze")))
+@wrapper("_core.attempts.leases:LeaseKeeper.abort", Simulated("S18", has_fault("freeze")))
 def refused_heartbeat_does_not_abort(original, leases, attempt, reason):
     if reason != "refused":
         original(leases, attempt, reason)
 
 
-@wrapper("_core.leases:LeaseKeeper._mark_hung", Simulated("L14", has_hung_handlers))
+@wrapper("_core.attempts.leases:LeaseKeeper._mark_hung", Simulated("L14", has_hung_handlers))
 def hung_handler_keeps_its_run(original, leases, attempt):
     attempt.grace_end_ms = None
 
 
-@wrapper("_core.attempts:AttemptLifecycle.begin", Simulated("S15", has_fault("freeze-after-win")))
+@wrapper("_core.attempts.lifecycle:AttemptLifecycle.begin", Simulated("S15", has_fault("freeze-after-win")))
 def handler_starts_after_the_deadline(original, lifecycle, attempt, now_ms):
     return original(lifecycle, attempt, min(now_ms, attempt.deadline_ms - 1))
 
 
 @wrapper(
-    "_core.attempts:choose_completion", Simulated("S10", seeds=LONG_RUN_SEEDS[:5]), Stress("S10", "heartbeat-failures")
+    "_core.attempts.lifecycle:choose_completion",
+    Simulated("S10", seeds=LONG_RUN_SEEDS[:5]),
+    Stress("S10", "heartbeat-failures"),
 )
 def unreachable_attempt_is_handed_over(original, attempt, *, ran):
     completion, error = original(attempt, ran=ran)
     return (type(completion).HAND_OVER if completion.name == "EXPIRE" else completion), error
 
 
-@wrapper("_core.claim_outcomes:ClaimOutcomes._on_won", Simulated("S16"))
-def handler_starts_twice(original, outcomes, claim, record, *args):
-    original(outcomes, claim, record, *args)
-    attempt = outcomes._shard.attempts.get(record.token)
+@wrapper("_core.claims.sender:ClaimSender._on_won", Simulated("S16"))
+def handler_starts_twice(original, sender, claim, record, *args):
+    original(sender, claim, record, *args)
+    attempt = sender._shard.attempts.get(record.token)
     if attempt is not None and attempt.state is AttemptState.WON:
-        outcomes._shard.effects.start_attempt(attempt)
+        sender._shard.effects.start_attempt(attempt)
 
 
-@wrapper("_core.claim_outcomes:ClaimOutcomes.on_error", Simulated("L12", has_fault("drop-responses")))
-def failed_claim_keeps_its_worker(original, outcomes, claim, *args):
+@wrapper("_core.claims.sender:ClaimSender.on_error", Simulated("L12", has_fault("drop-responses")))
+def failed_claim_keeps_its_worker(original, sender, claim, *args):
     claim.reservation = None
-    original(outcomes, claim, *args)
+    original(sender, claim, *args)
 
 
-@wrapper("_core.timetable:Timetable._plan", Simulated("L1"))
-def slots_are_claimed_late(original, timetable, job, slot_ms, now_ms, **kwargs):
-    kwargs["jitter_from_ms"] = (slot_ms or 0) + 700
-    original(timetable, job, slot_ms, now_ms, **kwargs)
+edit(
+    "slots_are_claimed_late",
+    "_core.claims.slots:queue_slot",
+    "job.next_claim, due_ms)",
+    "job.next_claim, due_ms + 700)",
+    Simulated("L1"),
+)
 
 
-@wrapper("_core.timetable:Timetable.start", Simulated("L8"))
-def missed_slot_is_not_caught_up(original, timetable, job, unfinished_slots, settled_ms, now_ms):
-    original(timetable, job, unfinished_slots, timetable._shard.store_ms(now_ms), now_ms)
+@wrapper("_core.planner:_Planner._late_start", Simulated("L8"), Workday("L8"))
+def missed_slot_is_not_caught_up(original, planner, slot_ms, attended_since_ms):
+    return None if slot_ms < attended_since_ms else original(planner, slot_ms, attended_since_ms)
 
 
-@wrapper("_core.timetable:Timetable.would_block_next_slot", Simulated("L15", has_restarts))
-def catch_up_runs_just_before_the_next_slot(original, *args):
-    return False
+@bug(Simulated("L15", has_restarts))
+def catch_up_runs_just_before_the_next_slot(patch):
+    patch.setattr("leaselib._core.planner.CATCH_UP_CUTOFF_MS", 0)
 
 
-@wrapper("_core.claims:Claims._find_skip_reason", Simulated("L1"))
-def every_slot_is_skipped(original, *args):
-    return "missed", None
+@bug(Simulated("L1"))
+def every_slot_is_skipped(patch):
+    edit_source(patch, "_core.planner:_Planner._can_start", "not self._was_overlapped(slot_ms)", "False")
+    edit_source(patch, "_core.claims.slots:SlotClaim.expire", "if store_ms <= min(", "if False and min(")
 
 
-@wrapper("_core.claims:Claims._build_request", Simulated("S35", has_fault("request-run")))
-def each_instance_runs_a_request(original, sender, claim):
-    if claim.request_deadline_ms is not None and claim.token is None:
-        claim.slot_ms += round(sender._shard.random.uniform(1, 500))
-    return original(sender, claim)
+@wrapper("_core.claims.manual:RequestedClaim.build_request", Simulated("S35", has_fault("request-run")))
+def each_instance_runs_a_request(original, *args):
+    return original(*args)._replace(request_id=None)
 
 
-@wrapper("_core.capacity:WorkerCapacity.__init__", Simulated("S23"))
+@wrapper("_core.state.capacity:WorkerCapacity.__init__", Simulated("S23"))
 def worker_limit_is_exceeded(original, capacity, size):
     original(capacity, size + 1)
 
 
-@wrapper("_core.takeover:ExpiredLeaseScan.on_response", Simulated("L2", has_long_runs))
+@wrapper("_core.claims.expired_scan:ExpiredLeaseScan.on_response", Simulated("L2", has_long_runs))
 def expired_runs_are_ignored(original, scan, response, *args):
     original(scan, response._replace(expired=()), *args)
 
 
-@wrapper("_core.takeover:ExpiredLeaseScan.schedule_next", Simulated("L10", has_fault("outage")))
+@wrapper("_core.claims.expired_scan:ExpiredLeaseScan.schedule_next", Simulated("L10", has_fault("outage")))
 def scans_flood_the_store_after_an_outage(original, scan, now_ms):
     original(scan, now_ms)
     if scan._shard.health.recovered_within(2_000, now_ms):
         scan._due_ms = now_ms + 10
 
 
-@wrapper("_core.takeover:Takeovers.drop", Simulated("L9", has_long_runs))
+@wrapper("_core.claims.takeover:_drop", Simulated("L9", has_long_runs))
 def takeovers_are_never_dropped(original, *args):
     pass
 
@@ -133,7 +136,7 @@ def claims_continue_after_stop(original, coordinator, now_ms):
         coordinator.abort_attempt(attempt, "stopping")
 
 
-@wrapper("_core.store_health:StoreHealth.record_failure", Simulated("S29", has_fault("outage")))
+@wrapper("_core.io.store_health:StoreHealth.record_failure", Simulated("S29", has_fault("outage")))
 def every_failure_is_reported(original, health, *args, **kwargs):
     health.outage_reported = False
     original(health, *args, **kwargs)
@@ -144,41 +147,71 @@ def successful_read_ends_a_write_outage(original, probe, now_ms):
     return original(probe, now_ms)._replace(write=False)
 
 
-@wrapper("_core.attempts:AttemptLifecycle.create", with_clients("S36"))
-def takeover_gets_the_current_arguments(original, lifecycle, claim, record, *args):
-    if claim.job.stored is not None:
-        record = record._replace(run_input=RunInput(definition=claim.job.stored.definition).encode())
-    return original(lifecycle, claim, record, *args)
+@wrapper("_core.jobs.stored_jobs:LoadedStoredJob.for_run", with_clients("S36"))
+def takeover_gets_the_current_arguments(original, job, record):
+    return job
 
 
-@wrapper("_core.stored_poll:StoredJobPoll.on_response", with_clients("L2"))
+@wrapper("_core.jobs.stored_poll:StoredJobPoll.on_response", with_clients("L2"))
 def abandoned_stored_runs_are_ignored(original, poll, response, *args):
     original(poll, response._replace(jobs=()), *args)
 
 
-@wrapper("_core.stored_jobs:_first_runnable_slot", with_clients("L18"))
-def late_one_off_is_given_up(original, job, due_ms, store_ms, *args):
-    is_late = job.stored.runs_however_late and store_ms - due_ms > 5_000
-    return (None, 1) if is_late else original(job, due_ms, store_ms, *args)
+@wrapper("_core.planner:plan", with_clients("L18"))
+def late_one_off_is_given_up(original, schedule, options, account, situation):
+    if account.runs_however_late and account.owed_ms is not None and situation.now_ms - account.owed_ms > 5_000:
+        account = account._replace(refused_ms=account.owed_ms)
+    return original(schedule, options, account, situation)
 
 
-@wrapper("_core.stored_poll:StoredJobPoll._on_due", with_clients("L18"))
-def jobs_that_are_past_due_are_not_loaded(original, poll, request, found, now_ms):
-    upcoming = tuple(job for job in found.jobs if job.time_ms > poll._shard.store_ms(now_ms))
-    original(poll, request, found._replace(jobs=upcoming), now_ms)
+@wrapper("_core.jobs.due_scan:DueScan._on_page", with_clients("L18"))
+def jobs_that_are_past_due_are_not_loaded(original, scan, cursor, room, found, now_ms):
+    upcoming = tuple(job for job in found.jobs if job.time_ms > scan._instance.host.store_ms(now_ms))
+    original(scan, cursor, room, found._replace(jobs=upcoming), now_ms)
 
 
-@wrapper("_core.claims:find_displaced_slot", with_clients("S37"))
-def manual_run_goes_before_a_due_slot(original, manual):
-    return None
+@wrapper("_core.claims.slots:SlotClaim.precedes_manual_run", with_clients("S37"))
+def manual_run_goes_before_a_due_slot(original, *args):
+    return False
 
 
-@wrapper("_core.claims:Claims._build_request", with_clients("S35"))
-def rerun_forgets_its_original_slot(original, sender, claim):
-    claim.rerun_of_ms = None
-    return original(sender, claim)
+edit(
+    "rerun_forgets_its_original_slot",
+    "_core.claims.manual:RequestedClaim.build_request",
+    "self.run_request.rerun_of_ms",
+    "None",
+    with_clients("S35"),
+)
 
 
-@wrapper("_core.control:poll_run_requests", with_clients("L1"))
-def run_requests_are_not_polled(original, shard):
+@wrapper("_core.jobs.planning:Planning._queue_requests", with_clients("L1"))
+def run_requests_are_ignored(original, *args):
     pass
+
+
+# Fairness and the record of lost slots
+
+
+@wrapper("_core.dispatcher:_Queue.rank", Workday("L21"))
+def oldest_slot_goes_first_whatever_its_source(original, queue):
+    urgency, _, _, age = original(queue)
+    return urgency, 0, 0, age
+
+
+edit(
+    "takeover_waits_for_its_turn",
+    "_core.claims.takeover:Takeovers.watch",
+    "Urgency.TAKEOVER",
+    "Urgency.IN_TURN + 1",
+    Workday("L2"),
+)
+
+
+@wrapper("_core.planner:_Planner._skip", Workday("L20"))
+def slots_are_given_up_silently(original, *args):
+    return ()
+
+
+@wrapper("_core.jobs.record:skip_changes", Workday("S40"))
+def lost_slots_are_reported_but_not_stored(original, *args):
+    return {"skipped": original(*args)["skipped"]}

@@ -2,8 +2,8 @@
 
 from leaselib._operations import put_planning
 from leaselib._util.clock import to_ms
-from tests.mutation.detectors import with_clients
-from tests.mutation.table import wrapper
+from tests.mutation.detectors import FailingTest, Workday, with_clients
+from tests.mutation.table import edit, wrapper
 
 
 @wrapper("_operations.put_planning:plan_put", with_clients("S36"))
@@ -33,3 +33,24 @@ def every_scan_repeats_its_alerts(original, *args):
 def pauses_do_not_suppress_alerts(original, job, now_ms):
     metadata = {key: value for key, value in job.state.metadata.items() if key != "paused"}
     return original(job._replace(state=job.state._replace(metadata=metadata)), now_ms)
+
+
+@wrapper("_monitoring.housekeeping:corrections", Workday("S41"))
+def housekeeping_ends_pauses(original, *args):
+    return {**original(*args), "paused": None}
+
+
+edit(
+    "housekeeping_uses_a_stale_list_of_instances",
+    "_monitoring.housekeeping:_tidy",
+    "refresh_fleet=True",
+    "refresh_fleet=False",
+    FailingTest("unit/monitoring/test_housekeeping.py::test_holder_that_starts_during_the_scan_is_seen"),
+)
+edit(
+    "dashboard_cancels_every_run",
+    "dashboard._actions:_cancel",
+    "_slot(form)",
+    "None",
+    FailingTest("integration/dashboard/test_actions.py::test_cancel_affects_only_the_chosen_run"),
+)

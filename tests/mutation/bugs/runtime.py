@@ -3,7 +3,7 @@
 import time
 
 from tests.mutation import process_scenarios
-from tests.mutation.detectors import Scenario, Stress
+from tests.mutation.detectors import FailingTest, Scenario, Stress
 from tests.mutation.table import bug, edit, wrapper
 from tests.support.cluster import SLACK_S
 
@@ -14,6 +14,20 @@ edit(
     "self._idle_workers -= 1\n            if timed_out: return False\n",
     Stress("L1", "idle"),
     Stress("L1", "short-timeouts"),
+)
+edit(
+    "no_standby_thread_is_woken",
+    "_runtime.heartbeats:Heartbeats._step",
+    "self._standby.notify()",
+    "pass",
+    FailingTest("unit/runtime/test_heartbeats.py::test_standby_thread_enforces_deadlines_while_a_heartbeat_hangs"),
+)
+edit(
+    "job_without_a_shard_is_not_removed",
+    "_runtime.engine:Engine.remove_job",
+    "self._lookup.unassigned.pop(name, None)",
+    "pass",
+    FailingTest("unit/runtime/test_engine.py::test_job_that_is_removed_before_its_shard_is_known_never_runs"),
 )
 
 

@@ -60,6 +60,8 @@ INVARIANTS = {
     "S38": "A claim moves a job's due slot to the next one when it starts the slot, and otherwise only if the slot "
     "will never start. A slot that is missed, and a one-off that is paused, overlapped or superseded, stay due.",
     "S39": "A stored one-off starts only after every other run of its job has ended, so it supersedes none.",
+    "S40": "A `skip` event follows from the store's record. A lost slot never ran, and only one instance reports it.",
+    "S41": "Housekeeping and other programs neither delete a job's runs nor change whether it is paused.",
     "L1": "Every due slot promptly gets a run or a reported reason, and that reason is true.",
     "L2": "A run is taken over or closed within two heartbeats, plus request time, after its lease ends.",
     "L6": "Without the store, a handler is aborted within 250 ms after its local deadline or its process resumes.",
@@ -77,4 +79,6 @@ INVARIANTS = {
     "L17": "The handler of a cancelled run is aborted within two heartbeats.",
     "L18": "A stored one-off runs exactly once. If its options limit its lateness, it may instead be reported missed.",
     "L19": "A job that stays overdue is reported. No slot is reported twice, or if it ran or was skipped on purpose.",
+    "L20": "Every slot of a job that has an instance is started, or the store records why it was not.",
+    "L21": "A slot waits only while no worker is idle and other sources have fewer runs or take turns with its own.",
 }

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib import At, MemoryStore, StoreError, __version__
+from leaselib import At, Every, MemoryStore, StoreError, __version__
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import SYSTEM, SystemClock, from_ms
 from tests.support.runtime import RARELY, WAIT_S, refuse_threads, started
@@ -144,3 +144,16 @@ def test_second_stop_waits_for_the_first_and_returns_its_result():
         for thread in (first_stop, second_stop):
             thread.join(WAIT_S)
     assert results == [True]
+
+
+def test_job_that_is_removed_before_its_shard_is_known_never_runs():
+    store = ShardedStore()
+    store.lookup_error = StoreError("no route to the cluster", transient=True)
+    with started(store) as app:
+        for name in ("removed", "kept"):
+            app.scheduler.add(lambda: None, Every(0.02), name=name)
+        app.wait("store_error")
+        app.scheduler.remove("removed")
+        store.lookup_error = None
+        app.wait("success", count=6)
+    assert {event.job for event in app.named("start")} == {"kept"}

@@ -162,3 +162,20 @@ def test_heartbeats_continue_while_the_scheduler_thread_hangs():
         for _ in range(3):
             (run,) = store.runs("job")
             until(lambda run=run: store.get("job", run.slot).lease_end > run.lease_end, "a renewal")
+
+
+def test_standby_thread_enforces_deadlines_while_a_heartbeat_hangs():
+    store = BlockingStore()
+    may_end = threading.Event()  # The handlers make no checks, which would notice the deadline themselves.
+    with started(store, lease=1, heartbeat=0.02) as app:
+        try:
+            for name in ("first", "second"):
+                app.run(lambda: may_end.wait(2 * WAIT_S), name)
+            (run,) = store.runs("second")
+            until(
+                lambda: (store.runs("second")[0].lease_end - run.lease_end).total_seconds() > 0.1 or app.named("lost")
+            )
+            store.blocked_types = (Heartbeat,)  # By now one thread keeps time, and the other stands by.
+            until(lambda: len(app.named("lost")) >= 2, "both deadlines")
+        finally:
+            may_end.set()
