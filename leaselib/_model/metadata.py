@@ -237,14 +237,11 @@ class Entry(NamedTuple):
 
 
 class EntryKind:
-    """The stored names of the entry kinds."""
+    """The stored names of the entry kinds. Old stores may still hold the kinds `code`, `overdue` and `watch`."""
 
     AUDIT: Final = "acts"  # An ActionRecord under a random name.
     INSTANCES: Final = "instances"  # An InstanceInfo under its `entry_name`.
-    JOB_DEFINITIONS: Final = "code"  # The jobs of an instance under their digest. Only older releases write these.
     PROGRESS: Final = "progress"  # A Progress under a RunKey.
-    OVERDUE: Final = "overdue"  # A marker under the RunKey of a slot that was reported as overdue.
-    OVERDUE_ELECTION: Final = "watch"  # The SCAN_ELECTION of older releases, whose scan does not see job records.
     SCAN_ELECTION: Final = "scans"  # A marker per scan period. Its first writer performs the overdue scan.
     OVERDUE_SCAN: Final = "searched"  # The state of the last overdue scan.
     HANDLER_PAUSES: Final = "handler-pauses"  # The last Pause of a handler, under its name.
@@ -329,8 +326,6 @@ class InstanceInfo(NamedTuple):
         version: The leaselib version.
         workers: The value of `max_workers`.
         since_ms: When the instance started.
-        jobs_digest: For an older release, the name of its job definitions entry. Otherwise empty.
-        added_ms: For an older release, when it last registered a job.
         stopped: Whether it has shut down cleanly.
         group: The digest of the jobs that it started with. See `registry`. None for an older release.
         related_groups: Other groups that have registered some of its jobs, such as the previous release's.
@@ -349,8 +344,6 @@ class InstanceInfo(NamedTuple):
     version: str
     workers: int
     since_ms: int
-    jobs_digest: str = ""
-    added_ms: int | None = None
     stopped: bool = False
     group: str | None = None
     related_groups: tuple[str, ...] = ()
@@ -383,10 +376,9 @@ class InstanceInfo(NamedTuple):
             "version": self.version,
             "workers": self.workers,
             "since": self.since_ms,
-            "jobs": self.jobs_digest,
+            "jobs": "",  # The previous release ignores a report without this key.
         }
         optional = {
-            "added": self.added_ms,
             "ended": self.stopped or None,
             "group": self.group,
             "related": self.related_groups or None,
@@ -410,8 +402,6 @@ class InstanceInfo(NamedTuple):
             version=_required(fields["version"], str),
             workers=_required(fields["workers"], int),
             since_ms=_required(fields["since"], int),
-            jobs_digest=_required(fields["jobs"], str),
-            added_ms=_optional(fields.get("added"), int),
             stopped=bool(fields.get("ended")),
             group=_optional(fields.get("group"), str),
             related_groups=tuple(_required(group, str) for group in fields.get("related", ())),

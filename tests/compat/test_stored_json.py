@@ -17,11 +17,9 @@ def test_entry_kinds():
     released = {
         "AUDIT": "acts",
         "INSTANCES": "instances",
-        "JOB_DEFINITIONS": "code",
         "PROGRESS": "progress",
-        "OVERDUE": "overdue",
-        "OVERDUE_ELECTION": "watch",
         "OVERDUE_SCAN": "searched",
+        "SCAN_ELECTION": "scans",
         "DASHBOARD": "dashboard",
     }
     assert kinds.items() >= released.items()
@@ -44,11 +42,13 @@ def test_action_record(action, fields, stored_fields):
 
 
 def test_instance_info():
-    info = InstanceInfo(name="api", version="1", workers=2, since_ms=3, jobs_digest="abc", added_ms=4, stopped=True)
-    stored = {"name": "api", "version": "1", "workers": 2, "since": 3, "jobs": "abc", "added": 4, "ended": True}
+    info = InstanceInfo(name="api", version="1", workers=2, since_ms=3, stopped=True)
+    stored = {"name": "api", "version": "1", "workers": 2, "since": 3, "jobs": "", "ended": True}
     assert info.entry_name == "3 api"
     assert json.loads(info.encode()) == stored
     assert InstanceInfo.decode(Entry(name="3 api", at_ms=5, text=json.dumps(stored))) == info
+    with_job_list = {**stored, "jobs": "abc", "added": 4}
+    assert InstanceInfo.decode(Entry(name="3 api", at_ms=5, text=json.dumps(with_job_list))) == info
 
 
 def test_progress_and_result():

@@ -76,13 +76,13 @@ class JobForms(Forms):
         resume = self.form("resume") if job.has_own_pause else None
         if job.removed:
             return toolbar(resume, self.form("purge"))
-        missed = job.skipped if job.missed and not job.lost else None
+        missed = job.skipped if job.missed else None
         preview = element("button", "Preview the next runs", name="preview", value="1")
         return toolbar(
             self.form("run", note(EXTRA_RUN_NOTE) if job.waiting_one_off else None),
             self._move_form() if job.waiting_one_off else None,
             None if missed is None else self.form("rerun", hidden("slot", to_ms(missed.slot))),
-            self.form("rerun_lost") if job.lost else None,
+            self.form("rerun_lost") if job.lost and missed is None else None,
             resume if job.has_own_pause else self.form("pause", duration_field()),
             self.form("reschedule", _schedule_field(job), button=preview),
             self.form("purge"),

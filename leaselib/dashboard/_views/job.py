@@ -177,7 +177,7 @@ def _missing_runs(job: JobView, now: datetime, *, details: bool) -> Iterator[tup
         yield "Overdue", join("The run due ", relative_time(job.overdue, now), " did not start. ", cause)
     if job.missed and job.skipped:
         yield "Missed", join("The run due ", relative_time(job.skipped.slot, now), " did not start within its limit.")
-    if job.lost:
+    elif job.lost:
         yield "Lost slots", element("ul", *(_lost_slots(lost, now) for lost in job.lost), class_="lines")
 
 

@@ -75,7 +75,7 @@ def test_malformed_entries_do_not_hide_valid_ones(store: MemoryStore) -> None:
     for text in ("no JSON", "[]", "{}", '{"jobs": []}', f"[1, null, 0, {10**20}]", '["1", null, "", 0]'):
         writes = [
             PutEntry(kind, text, text)
-            for kind in (EntryKind.AUDIT, EntryKind.INSTANCES, EntryKind.JOB_DEFINITIONS, EntryKind.OVERDUE)
+            for kind in (EntryKind.AUDIT, EntryKind.INSTANCES, EntryKind.HANDLER_PAUSES, EntryKind.OVERDUE_SCAN)
         ]
         store.send_requests([*writes, PutEntry("progress", f"{to_ms(slot)} sync", text)], 1)
         assert [entry.actor for entry in store.audit_log()] == ["ann"]
@@ -187,7 +187,7 @@ def test_scheduler_pauses_and_resumes_all_jobs(store: MemoryStore) -> None:
 
 
 def report_presence(store, since_ms, stopped=False):
-    info = InstanceInfo(name="api-1", version="1", workers=1, since_ms=since_ms, jobs_digest="none", stopped=stopped)
+    info = InstanceInfo(name="api-1", version="1", workers=1, since_ms=since_ms, stopped=stopped)
     store.send_request(PutEntry(EntryKind.INSTANCES, info.entry_name, info.encode()))
 
 
