@@ -90,7 +90,7 @@ class ManualRuns(Action):
         def plan(state: JobState, _: int) -> Change | None:
             changes = forget_lost(state, [slot_ms])
             expected = {key: state.metadata.get(key) for key in ("lost_at", LAST_REQUEST_KEY)}
-            return Change(changes, expected) if changes else None
+            return Change(changes | {LAST_REQUEST_KEY: new_request_id()}, expected) if changes else None
 
         try:
             update_job(self._store, run.job, plan, timeout=self._timeout)

@@ -57,6 +57,7 @@ class RerunPlanner:
         if not slots_ms:
             return None
         changes = queue_changes(new_slots_ms, state.metadata.get("expires"), now_ms) | forget_lost(state, slots_ms)
+        changes.setdefault(LAST_REQUEST_KEY, new_request_id())  # Other writers of the lost slots check this key.
         guarded_keys = (LAST_REQUEST_KEY, "version", "removed", "failed", "lost_at", "expires")
         return Change(changes, {key: state.metadata.get(key) for key in guarded_keys})
 

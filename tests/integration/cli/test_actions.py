@@ -71,7 +71,8 @@ def test_schedule_override_applies_until_reset(cli, db, options, schedule):
     db.add_run()
     assert f"Rescheduled sync to {schedule}. Next run: " in cli("reschedule", db.url, "sync", *options).out
     assert db.store.status(["sync"])[0].rescheduled.schedule == schedule
-    assert cli("reschedule", db.url, "sync", "--reset") == (0, "Job sync now uses the schedule defined in code.\n", "")
+    output = f"Job sync now uses the schedule defined in code.\nPrevious schedule: {schedule}.\n"
+    assert cli("reschedule", db.url, "sync", "--reset") == (0, output, "")
     assert db.store.status(["sync"])[0].rescheduled is None
 
 
