@@ -45,8 +45,12 @@ def _calls(cluster, job, *kinds):
     return [call for call in cluster.clients.calls if call.action.job == job.name and call.action.kind in kinds]
 
 
+def _definition(claim):
+    return json.loads(json.loads(claim.request.run_input)["definition"])
+
+
 def _edition(claim):
-    return json.loads(json.loads(claim.request.run_input)["definition"])["kwargs"]["edition"]
+    return _definition(claim)["kwargs"]["edition"]
 
 
 def _was_claimable(cluster, job, since_ms, until_ms, duration_ms):
@@ -87,10 +91,10 @@ def _check_one_offs(cluster, job, end_ms):
         until_ms = min(phase.until_ms, end_ms)
         lease_ends_ms = [last_ms for first_ms, last_ms in job.leased_periods() if first_ms < until_ms]
         free_ms = max(slot_ms, phase.since_ms, phase.paused_until_ms, *lease_ends_ms)
-        starts = [start for start in job.starts if start.slot_ms == slot_ms and start.request.reason != "manual"]
+        starts = [start for start in job.starts if _is_start_of(start, phase)]
         missed = _was_recorded_as_missed(job, slot_ms)
         is_required = free_ms < until_ms and _was_claimable(cluster, job, free_ms, until_ms, PICKUP_MS)
-        if starts or missed or (is_required and not _was_replaced_by_later_run(job, phase)):
+        if starts or missed or is_required:
             cluster.counts["missed one-off" if missed else "one-off"] += 1
             may_be_missed = "max_late" in phase.definition["options"]
             runs = max(Counter(start.request.version for start in starts).values(), default=0)
@@ -101,17 +105,13 @@ def _check_one_offs(cluster, job, end_ms):
 
 def _was_recorded_as_missed(job, slot_ms):
     updates = [entry.metadata for entry in job.entries if entry.op == "update_metadata" and entry.response]
-    return any(update.get("failed") and update.get("skipped", [])[:2] == [slot_ms, "missed"] for update in updates)
+    lost_slots_ms = [update["lost"][-1][0] for update in updates if update.get("failed") and update.get("lost")]
+    return slot_ms in lost_slots_ms
 
 
-def _was_replaced_by_later_run(job, phase):
-    """Return whether a later slot started before the one-off was defined, or manually while it was paused."""
-    slot_ms = phase.schedule.slot_ms
-    for start in job.starts:
-        for then in job.phases_between(start.now_ms, start.now_ms) if start.slot_ms > slot_ms else ():
-            if then.schedule_text != phase.schedule_text or then.paused_until_ms > start.now_ms:
-                return True
-    return False
+def _is_start_of(start, phase):
+    """Return whether a claim started a one-off. Its slot is moved if a later run has overtaken it."""
+    return start.request.reason != "manual" and _definition(start)["schedule"] == phase.schedule_text
 
 
 def _check_recurring_slots(cluster, job, end_ms):

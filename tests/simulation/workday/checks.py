@@ -50,6 +50,7 @@ def check_day(day):
         violations += _check_takeovers(day, job)
         violations += _check_skip_events(day, job)
         violations += _check_records(day, job)
+        violations += _check_overlaps(day, job)
         violations += _check_refusals(day, job)
     for job in day.holdings:
         violations += _check_history(day, job)
@@ -221,8 +222,7 @@ def _check_takeovers(day, job):
 
 def _replacement_ms(day, run, expired_ms):
     """Return when the first slot was due that may replace a dead run, because it was not skipped as an overlap."""
-    definitions = {one.definition for one in (*day.holdings.get(run.job, ()), *day.editions.get(run.job, ()))}
-    slots = [one.slots(run.slot_ms + 1, day.end_ms) for one in definitions if one.interval_ms]
+    slots = [one.slots(run.slot_ms + 1, day.end_ms) for one in day.definitions(run.job) if one.interval_ms]
     for slot_ms in sorted(set().union(*slots)):
         if slot_ms > expired_ms or not day.refusals(run.job, slot_ms):
             return slot_ms
@@ -258,6 +258,18 @@ def _check_records(day, job):
         skips = [one for one in day.entries("event", job) if one.name == "skip" and one.slot_ms == call.slot_ms]
         if call.reason == "catch-up" and any(one.reason == "overlap" and one.at_ms < call.at_ms - 100 for one in skips):
             yield Violation("S31", f"slot {call.slot_ms} of {job} was skipped as an overlap, and then caught up")
+
+
+def _check_overlaps(day, job):
+    """Check that a slot is skipped as an overlap only if another run was unfinished while it was due."""
+    ends_ms = {run.slot_ms: _end_of_run(day, run) for run in day.entries("run", job)}
+    wins = [claim for claim in day.entries("claim", job) if claim.outcome == "won"]
+    for event in day.entries("event", job):
+        if event.name != "skip" or event.reason != "overlap":
+            continue
+        earlier_slots = {win.slot_ms for win in wins if win.at_ms <= event.at_ms} - {event.slot_ms}
+        if not any(ends_ms.get(slot_ms, math.inf) >= event.slot_ms for slot_ms in earlier_slots):
+            yield Violation("L1", f"slot {event.slot_ms} of {job} was skipped as an overlap, but no run was unfinished")
 
 
 def _check_refusals(day, job):

@@ -156,7 +156,25 @@ class Day:
         claims = [claim for claim in self.entries("claim", job) if claim.slot_ms == slot_ms]
         records = [record for record in self.entries("record", job) if record.skipped and record.skipped[0] == slot_ms]
         found = [(claim.at_ms, claim.outcome) for claim in claims] + [(one.at_ms, one.skipped[1]) for one in records]
+        found += [(event.at_ms, "overlap") for event in self._recorded_overlaps(job) if self._covers(event, slot_ms)]
         return sorted(refusal for refusal in found if refusal[1] in ("overlap", "superseded", "paused"))
+
+    def _recorded_overlaps(self, job):
+        """Yield the events about overlaps that the store holds only as the earlier part of a streak of skips."""
+        streaks = [record for record in self.entries("record", job) if record.skipped]
+        for event in self.entries("event", job):
+            if event.reason == "overlap" and any(
+                one.skipped[0] >= event.slot_ms and one.skipped[2] >= event.count and one.at_ms <= event.at_ms
+                for one in streaks
+            ):
+                yield event
+
+    def _covers(self, event, slot_ms):
+        intervals_ms = [one.interval_ms for one in self.definitions(event.job) if one.has_slot(slot_ms)]
+        return any(0 <= slot_ms - event.slot_ms < event.count * interval_ms for interval_ms in intervals_ms)
+
+    def definitions(self, job):
+        return {one.definition for one in (*self.holdings.get(job, ()), *self.editions.get(job, ()))}
 
     def first_win(self, job, slot_ms):
         """Return the claim with which the store started a slot, or None."""
