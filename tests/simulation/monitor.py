@@ -84,7 +84,8 @@ class Monitor:
         if claim.reason == "catch-up" and claim.token not in self._catch_up_tokens:
             self._catch_up_tokens.add(claim.token)
             self._check_catch_up(claim)
-        if claim.takeover_of and self._coordinator.jobs[claim.job].takeovers[claim.slot_ms].was_deferred:
+        job = self._coordinator.jobs.get(claim.job)
+        if claim.takeover_of and job is not None and getattr(job.takeovers.get(claim.slot_ms), "was_deferred", False):
             self._cluster.counts["deferred takeover"] += 1
         if self._member.stopped_ms is not None:
             self._cluster.record_fact("asked", self._member, token=claim.token)
