@@ -15,7 +15,8 @@ MANUAL = PROJECT_ROOT / "leaselib" / "docs"
 README = PROJECT_ROOT / "README.md"
 CHANGELOG = PROJECT_ROOT / "CHANGELOG.md"
 TESTS_README = PROJECT_ROOT / "tests" / "README.md"
-PAGES = [README, CHANGELOG, TESTS_README, PROJECT_ROOT / "benchmarks" / "README.md", *sorted(MANUAL.glob("*.md"))]
+API_PAGES = sorted(MANUAL.glob("api/*.md"))
+PAGES = [README, CHANGELOG, TESTS_README, PROJECT_ROOT / "benchmarks" / "README.md", *sorted(MANUAL.rglob("*.md"))]
 
 
 def read(page):
@@ -80,4 +81,8 @@ def links(page):
 def anchors(page):
     """Return the anchors that GitHub generates for the page's headings."""
     headings = (text.content for tag, text in itertools.pairwise(_tokens(page)) if tag.type == "heading_open")
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    return {anchor(heading) for heading in headings}
+
+
+def anchor(heading):
+    return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")

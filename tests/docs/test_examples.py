@@ -17,7 +17,7 @@ RUN_EXAMPLE = ("tests.docs.run_example", "example.py")
 def standalone_examples():
     """Yield the examples that need no setup. Those with a file name or a database have their own tests."""
     for page in pages.PAGES:
-        if page.name in ("api.md", "idempotency.md"):
+        if page in pages.API_PAGES or page.name == "idempotency.md":
             continue
         for number, block in enumerate(pages.code_blocks(page), start=1):
             if pages.file_name(block) is None:

@@ -2,7 +2,6 @@
 
 import ast
 import configparser
-import dataclasses
 import inspect
 import os
 import re
@@ -90,17 +89,6 @@ def test_events_and_their_reasons():
         assert reasons[name] == set(pages.code_spans(docstring_line)), name
     all_reasons = {reason for group in get_args(enums.EventReason) for reason in get_args(group)}
     assert set().union(*reasons.values()) == all_reasons
-
-
-@pytest.mark.parametrize("record", [leaselib.Event, leaselib.Health])
-def test_docstring_describes_every_field(record):
-    described = re.findall(r"^    (\w+): ", inspect.getdoc(record), re.MULTILINE)
-    assert described == [field.name for field in dataclasses.fields(record)]
-
-
-def test_every_context_member_is_in_the_reference():
-    members = [name for name in vars(leaselib.RunContext) if not name.startswith("_")]
-    assert {f"runcontext{name}" for name in members} <= pages.anchors("api.md")
 
 
 def test_every_metric_is_documented():

@@ -35,6 +35,7 @@ def test_mentioned_files_and_test_commands_exist(page):
 def test_readme_links_to_every_page_of_the_manual():
     linked = {PROJECT_ROOT / link for link in pages.links(pages.README)}
     assert set(pages.MANUAL.glob("*.md")) <= linked
+    assert set(pages.API_PAGES) <= {pages.MANUAL / link for link in pages.links("api.md")}
 
 
 def test_every_test_suite_is_described():

@@ -1,0 +1,77 @@
+"""Find the documented objects and their members in the running code."""
+
+import functools
+import importlib
+import inspect
+import runpy
+import sys
+from types import SimpleNamespace
+
+from tests.docs.api.outline import ALIASES, PAGES
+from tests.support.programs import PROJECT_ROOT
+
+DJANGO_PACKAGE = "leaselib.integrations.django"
+
+
+def load(path):
+    module, _, name = path.rpartition(".")
+    if module == f"{DJANGO_PACKAGE}.dashboard":
+        return _django_dashboard_module()[name]
+    return getattr(importlib.import_module(module), name)
+
+
+@functools.cache
+def _django_dashboard_module():
+    """Execute the module without its package, whose import requires a configured Django project."""
+    package = sys.modules.get(DJANGO_PACKAGE)
+    if package is None:
+        sys.modules[DJANGO_PACKAGE] = SimpleNamespace(scheduler=None)
+    try:
+        return runpy.run_path(str(PROJECT_ROOT / "leaselib/integrations/django/dashboard.py"))
+    finally:
+        if package is None:
+            del sys.modules[DJANGO_PACKAGE]
+
+
+@functools.cache
+def documented_objects():
+    return [load(item.path) for page in PAGES for item in page.items]
+
+
+def is_property(cls, name):
+    return isinstance(inspect.getattr_static(cls, name), property | functools.cached_property)
+
+
+def documented_bases(cls):
+    return [base for base in cls.__mro__[1:] if base in documented_objects()]
+
+
+def members(cls):
+    """Return the class's public methods and properties in source order, except those that a base documents."""
+    names = {}
+    for owner in cls.__mro__:
+        if owner.__module__.startswith("leaselib"):
+            names.update(dict.fromkeys(name for name in vars(owner) if not name.startswith("_")))
+    return [
+        name
+        for name in names
+        if (is_property(cls, name) or inspect.isroutine(getattr(cls, name)))
+        and not any(f"{owner.__name__}.{name}" in ALIASES for owner in cls.__mro__)
+        and not any(_is_same_member(cls, base, name) for base in documented_bases(cls))
+    ]
+
+
+def _is_same_member(cls, base, name):
+    if not hasattr(base, name):
+        return False
+    return is_property(base, name) or signature(cls, name) == signature(base, name)
+
+
+def signature(owner, name=None):
+    """Return the signature of a class, function or method as its caller sees it, without `self`."""
+    if name is None:
+        return inspect.signature(owner)
+    found = inspect.signature(getattr(owner, name))
+    if inspect.isfunction(inspect.getattr_static(owner, name)):
+        return found.replace(parameters=list(found.parameters.values())[1:])
+    return found

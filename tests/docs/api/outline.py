@@ -1,0 +1,192 @@
+"""Which public name is on which page of the API reference, and which names are left out on purpose."""
+
+from typing import NamedTuple
+
+import prometheus_client
+
+from leaselib._util import clock
+from leaselib.stores import protocol
+
+
+class Item(NamedTuple):
+    """A class or function to document.
+
+    Attributes:
+        path: Its module and name, as users import it.
+        members: The members to show on this page. The default is all.
+        constructor: Whether to show a class's signature. Users do not create the values that leaselib returns.
+        title: The heading, if the name alone would be ambiguous.
+    """
+
+    path: str
+    members: tuple[str, ...] | None = None
+    constructor: bool = True
+    title: str | None = None
+
+    @property
+    def module(self):
+        return self.path.rpartition(".")[0]
+
+    @property
+    def name(self):
+        return self.path.rpartition(".")[2]
+
+    @property
+    def heading(self):
+        return self.title or self.name
+
+
+class Page(NamedTuple):
+    file: str
+    title: str
+    introduction: str
+    items: list[Item]
+
+
+def items(module, names, **options):
+    return [Item(f"{module}.{name}", **options) for name in names.split()]
+
+
+def words(text):
+    return tuple(text.split())
+
+
+STORE_MEMBERS_FOR_USERS = words("""
+    put_job put_jobs get_job find_jobs delete_job
+    pause resume paused_handlers reschedule preview_reschedule run_now rerun cancel cancel_all purge
+    jobs has_job status runs recent_runs get unfinished instances instances_with_job audit_log
+    now ping diagnose repair read_only close
+""")
+STORE_MEMBERS_FOR_AUTHORS = words("""
+    claim probe heartbeat finish release confirm finish_in_transaction
+    job_states indexed_jobs list_entries progress_reports delete_job_and_log purge_and_log
+    send_request send_requests send_batch open_connection temporary_connections shards keeps_metadata after_fork
+""")
+
+# The introduction of the store authors' page describes the names that are neither classes nor functions.
+_PROTOCOL_NAMES_ELSEWHERE = words("Store StoreError Connection Table execute_request rules AnyRequest RawResponse")
+
+PAGES = [
+    Page(
+        "scheduler.md",
+        "Scheduler",
+        "Register jobs, run them, and manage them. `**options` are the [job options](../configuration.md#job-options).",
+        [
+            *items("leaselib", "Scheduler StoredJob"),
+            *items("leaselib", "Job Event Health", constructor=False),
+        ],
+    ),
+    Page(
+        "context.md",
+        "Run context",
+        "The `ctx` that a handler receives. See [Writing handlers](../handlers.md) for examples.",
+        [Item("leaselib.RunContext", constructor=False), Item("leaselib.context.Signal", constructor=False)],
+    ),
+    Page(
+        "schedules.md",
+        "Schedules",
+        "When a job is due. See [Schedules](../schedules.md) for the syntax and for time zones.",
+        [
+            *items("leaselib", "Every Cron At"),
+            Item("leaselib.Schedule", constructor=False),
+            *items("leaselib.schedules", "parse_schedule explain_schedule"),
+        ],
+    ),
+    Page(
+        "stores.md",
+        "Stores",
+        "Inspect and manage jobs from any program, without a scheduler. See [Stores](../stores.md) for the URLs.",
+        [
+            Item("leaselib.open_store"),
+            Item("leaselib.Store", STORE_MEMBERS_FOR_USERS),
+            *items("leaselib", "overview SQLiteStore RedisStore PostgresStore MemoryStore"),
+            *items("leaselib.stores.postgres", "schema_sql grants_sql"),
+        ],
+    ),
+    Page(
+        "records.md",
+        "Returned values",
+        "The immutable values that queries return. Times are aware datetimes in UTC.",
+        [
+            *items("leaselib", "Run Attempt LogEntry JobStatus Skip Override JobView", constructor=False),
+            *items("leaselib._monitoring.views", "JobDefinition ProgressView LostSlotsView", constructor=False),
+            *items("leaselib", "Instance AuditEntry Finding", constructor=False),
+            Item("leaselib._operations.rescheduling.SchedulePreview", constructor=False),
+        ],
+    ),
+    Page(
+        "exceptions.md",
+        "Exceptions",
+        "Every exception that leaselib defines derives from `LeaselibError`.",
+        [
+            *items("leaselib", "LeaselibError ConfigurationError Aborted CommandError", constructor=False),
+            Item("leaselib.StoreError"),
+            Item("leaselib.stores.RunRefusedError", constructor=False),
+        ],
+    ),
+    Page(
+        "testing.md",
+        "Testing",
+        "Run jobs on virtual time. See [Testing your jobs](../testing.md) for examples and the `simulate` fixture.",
+        [*items("leaselib.testing", "Simulation FakeContext"), Item("leaselib.testing.Killed", constructor=False)],
+    ),
+    Page(
+        "integrations.md",
+        "Integrations",
+        "See [Web frameworks](../frameworks.md), [Dashboard](../dashboard.md) and [Metrics](../metrics.md) for "
+        "examples. `leaselib.integrations.django.scheduler` is the Django project's `Scheduler`.",
+        [
+            Item("leaselib.integrations.flask.Jobs"),
+            Item("leaselib.dashboard.dashboard"),
+            Item("leaselib.integrations.django.dashboard.dashboard", title="django.dashboard"),
+            *items("leaselib.integrations.prometheus", "observe StoreCollector"),
+            Item("leaselib.integrations.opentelemetry.span"),
+            Item("leaselib.integrations.sentry.scope"),
+        ],
+    ),
+    Page(
+        "store-authors.md",
+        "For store authors",
+        "Applications need nothing on this page. Start with [Custom stores](../custom-stores.md). The module also "
+        "exports [`rules`](../../_model/rules/__init__.py), the lease rules as pure functions; `AnyRequest`, the union "
+        "of the request types; and `RawResponse`, the type of a connection's response before `parse_response`.",
+        [
+            *items("leaselib.stores.protocol", "Connection Table", constructor=False),
+            Item("leaselib.stores.protocol.execute_request"),
+            Item(
+                "leaselib.stores.protocol.Store", STORE_MEMBERS_FOR_AUTHORS, constructor=False, title="Store internals"
+            ),
+            *(
+                Item(f"leaselib.stores.protocol.{name}", constructor=name not in ("JobMetadata", "Request"))
+                for name in protocol.__all__
+                if name not in _PROTOCOL_NAMES_ELSEWHERE
+            ),
+        ],
+    ),
+]
+
+INDEX = """
+`Duration` is a number of seconds, a `timedelta`, or [text](configuration.md#values-as-text) such as `"5min"`. `Instant` is a datetime,
+a date or ISO 8601 text. `FieldValue` is a [calendar field](schedules.md#calendar-fields). `RunningAttempt` is another name for `Run`.
+
+Names that are not on these pages are private, except for the [names from earlier releases](upgrading.md#renamed-apis).
+"""  # noqa: E501
+
+# The defaults that have no literal, and the names under which the pages show them.
+NAMED_DEFAULTS = {"prometheus_default_registry": prometheus_client.REGISTRY, "system_clock": clock.SYSTEM}
+
+# Names from earlier releases. The page on upgrading lists them instead.
+ALIASES = words("""
+    Act ClaimAnswer Setting schedule_of
+    Store.acts Store.examine Store.finish_inside Store.line Store.only_looks Store.places Store.scattered
+    PostgresStore.shown PostgresStore.make_schema MemoryStore.trip
+""")
+
+# Names that one of leaselib's packages exports only for its other packages.
+INTERNAL = {
+    "leaselib.cli": words("build_parser main"),
+    "leaselib.context": words("AttemptHandle"),
+    "leaselib.dashboard": words("Dashboard"),
+    "leaselib.schedules": words("schedule_warnings"),
+    "leaselib.stores": words("default_actor is_this_machine mask_url suggest_job"),
+}
