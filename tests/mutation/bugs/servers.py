@@ -39,6 +39,29 @@ edit(
     FailingTest("contract/test_job_record.py", "redis"),
 )
 edit(
+    "lua_one_off_supersedes_a_dead_run",
+    "lua",
+    "(request.reason == 'manual' or request.is_one_off)",
+    "(request.reason == 'manual')",
+    FailingTest("contract/test_job_record.py::test_one_off_waits_until_every_other_run_has_ended", "redis"),
+)
+edit(
+    "lua_replaces_an_overlap_skip",
+    "lua",
+    " or skip.reason == 'overlap' then return end",
+    " then return end",
+    FailingTest(
+        "contract/test_job_metadata.py::test_second_refusal_of_a_slot_replaces_any_reason_but_overlap", "redis"
+    ),
+)
+edit(
+    "lua_trims_the_last_success",
+    "lua",
+    " and field ~= last_success",
+    "",
+    FailingTest("contract/test_job_record.py::test_last_success_outlives_later_failures_and_reruns", "redis"),
+)
+edit(
     "sql_renews_and_finishes_a_released_run",
     "sql",
     "r.token = p_token AND r.status = 'running' AND NOT r.released",
