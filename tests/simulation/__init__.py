@@ -5,6 +5,7 @@
   `real_store` sends the same requests to SQLite, Redis or PostgreSQL.
 - `monitor` checks each instance while it runs, and `checks` evaluates the finished history.
 - `runner` runs many seeds and shrinks failures, and `timeline` prints a history.
+- `managed` adds stored jobs and clients. `workday` is a separate simulation of real schedulers on virtual threads.
 
 See `python -m tests.simulation --help`.
 """

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from leaselib._core.contention import Contention
+from leaselib._core.claims.previews import Contention
 from tests.simulation import generator, runner
 from tests.simulation.real_store import simulate_on
 from tests.simulation.timeline import relative_times
