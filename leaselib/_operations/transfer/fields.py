@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection
+from datetime import datetime
 from typing import Any, TypeVar
 
 from leaselib._util.validation import check_name, duration_ms, suggest_name
 from leaselib.errors import ConfigurationError
-from leaselib.schedules._instants import instant_ms
+from leaselib.schedules._instants import INSTANT_PATTERN, instant_ms
 
 T = TypeVar("T")
 
 MAX_COUNT = 2**53 - 1
+_EXPORTED_TIME = re.compile(INSTANT_PATTERN)
 _TYPE_NAMES: dict[type, str] = {
     dict: "an object",
     list: "an array",
@@ -85,8 +88,10 @@ class Fields:
         """Return a time, given as text with a UTC offset."""
         text = self.required(key, str)
         try:
-            return instant_ms(key, text, None)
-        except ConfigurationError:
+            # The general parser is much slower for the form that exports use.
+            instant = datetime.fromisoformat(f"{text[:-1]}+00:00") if _EXPORTED_TIME.fullmatch(text) else text
+            return instant_ms(key, instant, None)
+        except ValueError:
             raise ConfigurationError(
                 f"{self._prefix}{key} must be a time with an offset, such as 2026-01-31T09:00:00Z, got {text!r:.100}."
             ) from None
