@@ -44,10 +44,11 @@ class JobLoader(PendingRequest[list[JobState | StoreError]]):
 
     def due_ms(self, now_ms: int) -> int | None:
         """Return when `tick` must be called."""
+        return now_ms if self._can_start_query() else self._shard.reload_timers.due_ms()
+
+    def _can_start_query(self) -> bool:
         shard = self._shard
-        if shard.stale_jobs and not shard.is_loading:
-            return shard.health.main.next_send_ms(now_ms)
-        return shard.reload_timers.due_ms()
+        return bool(shard.stale_jobs) and not shard.is_loading and not shard.health.main.is_down
 
     def tick(self, now_ms: int) -> None:
         """Queue a query for the next group of stale jobs, and unload the stored jobs that have become idle."""
@@ -62,7 +63,7 @@ class JobLoader(PendingRequest[list[JobState | StoreError]]):
                 shard.unload_if_idle(job, now_ms)
         if shard.is_one_of_many and shard.health.main.is_down:
             self._set_aside_unloaded(now_ms)
-        if shard.stale_jobs and not shard.is_loading:
+        if self._can_start_query():
             self._start_query(now_ms)
 
     def _refresh_all(self, now_ms: int) -> None:
