@@ -27,6 +27,8 @@ RECORDER_KEY = "recorder"
 """The token of the latest update that recorded skipped slots."""
 OVERLAPPED = "An earlier run was still running when this slot was due."
 _TOKEN_LENGTH = 16
+_EXPECTED_KEYS = ("version", "due", "skipped", "last_request")
+"""Claims change the first three. A rerun changes the last one when it removes a slot from the lost ones."""
 
 
 class _Report(NamedTuple):
@@ -81,7 +83,7 @@ class Recorder:
         if skipped:
             changes = {**changes, **skip_changes(state, skipped, shard.store_ms(now_ms)), RECORDER_KEY: report.token}
         metadata: Mapping[str, Any] = state.metadata
-        expected = {key: metadata.get(key) for key in ("version", "due", "skipped")}
+        expected = {key: metadata.get(key) for key in _EXPECTED_KEYS}
         self.writing.add(job.name)
         on_response = partial(self._on_response, report, proceed)
         # A sharded store also updates its indexes, which share a shard with the metadata table.
