@@ -22,6 +22,8 @@ MAX_MANUAL_LEAD_MS = 500
 
 A lead of this size or more means that the clock was set back.
 """
+QUEUED_RETRY_MS = 1_000
+"""The delay before the claim for a queued request is repeated. Hundreds of them may be waiting."""
 _RETRIED_OUTCOMES = ("overlap", "running", "finished", "superseded", "early", "late", "busy")
 
 
@@ -155,8 +157,7 @@ class RequestedClaim(ManualClaim):
         if outcome in _RETRIED_OUTCOMES and not self.withdrawn and not shard.stopping:
             self.token = None
             self.has_yielded = False
-            is_awaited = self.urgency is Urgency.AWAITED
-            shard.claim_at(self, now_ms + (RETRY_MS if is_awaited else self.job.options.heartbeat_ms))
+            shard.claim_at(self, now_ms + (QUEUED_RETRY_MS if self.run_request.is_queued else RETRY_MS))
             return
         self.job.run_requests.pop(self.request_id, None)
         if outcome == "rescheduled" or (outcome == "won" and self.run_request.is_queued):

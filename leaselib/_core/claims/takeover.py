@@ -170,9 +170,10 @@ class Takeovers:
 
     def watch_own_run(self, attempt: ActiveAttempt, now_ms: int) -> None:
         """Become a backup for a run that this instance has left unfinished."""
-        job = self._shard.jobs.get(attempt.job.name, attempt.job)  # The job may have been replaced meanwhile.
-        due_ms = now_ms + self._shard.backup_delay_ms(attempt.job.options.heartbeat_ms)
-        self.watch(job, attempt.record, now_ms, due_ms=due_ms)
+        # The job may have been replaced meanwhile. If it has been unloaded, the poll for stored jobs finds the run.
+        if (job := self._shard.jobs.get(attempt.job.name)) is not None:
+            due_ms = now_ms + self._shard.backup_delay_ms(attempt.job.options.heartbeat_ms)
+            self.watch(job, attempt.record, now_ms, due_ms=due_ms)
 
     def remember_live_run(self, job: LoadedJob, slot_ms: int) -> None:
         """Record that another instance is running a slot."""

@@ -211,7 +211,7 @@ class CodeJob(PlannedJob):
         if self._is_loaded:
             shard.withdraw_slot(self, now_ms)
             self.needs_plan = True
-            self.open_from_ms = shard.store_ms(now_ms) + 1 if override is None else override.since_ms
+            self.open_from_ms = 1 + (shard.store_ms(now_ms) if override is None else override.since_ms)
             self._first_latest_ms = None
 
     def account(self, shard: ShardState, state: JobState, store_ms: int) -> Account:
