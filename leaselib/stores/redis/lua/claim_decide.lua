@@ -53,9 +53,20 @@ local function newer_run_started(snapshot, slot)
   return false
 end
 
--- Return the refusal for a claim whose definition or run request is no longer in the store, if any.
+-- Return whether a slot is on record as lost and has not become due again. Another instance must not run it.
+local function was_lost(metadata, slot)
+  if not metadata.lost or (metadata.due and metadata.due <= slot) then return false end
+  for _, entry in ipairs(metadata.lost) do
+    local first, last = unpack(entry)
+    if first <= slot and slot <= last and last <= horizon then return true end
+  end
+  return false
+end
+
+-- Return the refusal for a claim whose definition, slot or run request is no longer valid, if any.
 local function find_outdated(metadata, request)
   if request.version ~= metadata.version then return 'rescheduled' end
+  if request.reason ~= 'manual' and was_lost(metadata, request.slot) then return 'rescheduled' end
   if request.request_key then
     local deadline, slot = unpack(metadata[request.request_key] or {})
     if slot ~= null or now > deadline then return 'gone' end
