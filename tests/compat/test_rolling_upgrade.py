@@ -4,6 +4,7 @@ import subprocess
 import sys
 from contextlib import contextmanager
 
+import psycopg
 import pytest
 
 from leaselib import At, Every
@@ -32,7 +33,7 @@ import sys
 from datetime import datetime, timedelta, timezone
 from leaselib import At, Scheduler
 
-scheduler = Scheduler(sys.argv[1], poll=0.2)
+scheduler = Scheduler(sys.argv[1], poll_interval=0.2)
 scheduler.handler("note")(lambda ctx: sys.stdout.write(ctx.job + "\\n"))
 with scheduler:
     for line in sys.stdin:
@@ -162,8 +163,11 @@ def test_each_stored_job_runs_once_across_an_upgrade_and_a_rollback(deployment):
 
 
 @pytest.mark.parametrize("release", [FIRST_RELEASE, SECOND_RELEASE])
-def test_overlooked_instance_of_an_unsupported_release_starts_no_run_twice(deployment):
+def test_overlooked_instance_of_an_unsupported_release_starts_no_run_twice(deployment, backend):
     cluster = deployment.cluster
+    if backend == "postgres":  # Let the old release create its own schema.
+        with psycopg.connect(cluster.url) as connection:
+            connection.execute("DROP SCHEMA leaselib CASCADE")
     held = {**LONG, "seconds": LEASE_S + 3, "every_ms": due_in(0.5)}
     old = deployment.start_old(TICK, held)
     start = cluster.wait("start", TIMEOUT_S, job="long")

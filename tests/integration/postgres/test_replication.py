@@ -1,5 +1,6 @@
 """Replication: failover, claims that wait for a synchronous standby, and the manual's steps for logical replication."""
 
+import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -136,7 +137,7 @@ def test_cancelled_wait_for_the_standby_is_an_error(primary, standby, make_store
 @pytest.mark.parametrize(("installed", "filled_table"), [(None, "schema_version"), (7, "job_indexes"), (8, None)])
 def test_logical_replication_continues_after_the_manuals_steps(make_store, installed, filled_table, has_stopped):
     def follow_manual(containing):
-        (statement,) = [span for span in pages.code_spans(pages.read("postgresql.md")) if containing in span]
+        (statement,) = re.findall(f"`([^`\n]*{containing}[^`\n]*)`", pages.read("postgresql.md"))
         subscriber.sql(statement)
 
     def is_replicated(table):
