@@ -8,6 +8,7 @@ import psycopg
 import pytest
 
 from leaselib import At, Every
+from leaselib.cli import main
 from tests.support.cluster import Cluster, assert_started_once, due_in, wall_ms
 from tests.support.programs import PROJECT_ROOT
 from tests.support.releases import FIRST_RELEASE, PREVIOUS_RELEASE, SECOND_RELEASE, extract_release
@@ -163,7 +164,7 @@ def test_each_stored_job_runs_once_across_an_upgrade_and_a_rollback(deployment):
 
 
 @pytest.mark.parametrize("release", [FIRST_RELEASE, SECOND_RELEASE])
-def test_overlooked_instance_of_an_unsupported_release_starts_no_run_twice(deployment, backend):
+def test_overlooked_instance_of_an_unsupported_release_starts_no_run_twice(deployment, release, backend, capsys):
     cluster = deployment.cluster
     if backend == "postgres":  # Let the old release create its own schema.
         with psycopg.connect(cluster.url) as connection:
@@ -173,6 +174,9 @@ def test_overlooked_instance_of_an_unsupported_release_starts_no_run_twice(deplo
     start = cluster.wait("start", TIMEOUT_S, job="long")
     new = deployment.start_new(TICK, held)  # This upgrades the store while the old instance has a run.
     cluster.wait("event", TIMEOUT_S, job="long", event="success", pid=old.pid)
+    if release == SECOND_RELEASE:  # The first release does not report its presence.
+        main(["instances", cluster.url])
+        assert "too old to share this store" in capsys.readouterr().err
     old.terminate()
     old.wait_exit(TIMEOUT_S)
     deployment.wait_for_ticks(new)
