@@ -22,6 +22,8 @@ from pathlib import Path
 sys.path.insert(0, os.getcwd())
 
 import leaselib
+from leaselib._model.metadata import QUEUED_DEADLINE_MS, EntryKind, Pause, RunRequest
+from leaselib._model.requests import PutEntry, UpdateJobMetadata
 
 FOREVER_S = 3_000_000_000
 TEXT = "Läufer ✓ 漢字 {a}:b/'x'"
@@ -58,6 +60,15 @@ def fill(store: leaselib.Store) -> None:
     assert store.finish(*claim("purged", 0), "success")
 
 
+def fill_job_records(store: leaselib.Store) -> None:
+    """Store a waiting one-off with a lost slot and a queued rerun, and pause its handler."""
+    store.put_job("remind:7", "remind", leaselib.At("2100-01-01T00:00:00Z"), kwargs={"text": TEXT})
+    rerun = RunRequest(QUEUED_DEADLINE_MS, rerun_of_ms=1_000).to_json()
+    changes = {"lost": [[1_000, 3_000, "busy", 3]], "lost_at": 4_000, "request:a": rerun}
+    store.send_request(UpdateJobMetadata.of("remind:7", changes))
+    store.send_request(PutEntry(EntryKind.HANDLER_PAUSES, "remind", Pause(None, 5_000, "ann", TEXT).encode()))
+
+
 def dump(url: str) -> str | list[list[object]]:
     """Return the store's contents as SQL or as Redis commands."""
     if url.startswith("sqlite:"):
@@ -89,6 +100,7 @@ def main(url: str, folder: str) -> None:
     store = leaselib.open_store(url)
     sample = Path(folder)
     fill(store)
+    fill_job_records(store)
     runs = {job: [asdict(run) for run in store.runs(job, limit=1_000)] for job in store.jobs()}
     store.close()
     sample.mkdir(parents=True, exist_ok=True)

@@ -167,7 +167,7 @@ def test_each_stored_job_runs_once_across_an_upgrade_and_a_rollback(deployment):
 def test_overlooked_instance_of_an_unsupported_release_starts_no_run_twice(deployment, release, backend, capsys):
     cluster = deployment.cluster
     if backend == "postgres":  # Let the old release create its own schema.
-        with psycopg.connect(cluster.url) as connection:
+        with psycopg.connect(cluster.url.partition("?")[0]) as connection:
             connection.execute("DROP SCHEMA leaselib CASCADE")
     held = {**LONG, "seconds": LEASE_S + 3, "every_ms": due_in(0.5)}
     old = deployment.start_old(TICK, held)

@@ -18,11 +18,13 @@ import psycopg
 import pytest
 
 from leaselib import open_store, overview
+from leaselib._model.metadata import EntryKind, handler_pauses
 from leaselib._monitoring.listing import job_page
 from leaselib.stores.postgres._schema import migration
 from tests.support.postgres_servers import postgres_server
 from tests.support.programs import PROJECT_ROOT
 from tests.support.redis_servers import RedisServer
+from tests.support.sql_stores import find_jobs
 
 SAMPLES = Path(__file__).with_name("samples")
 FORMATS = sorted(folder.name for folder in SAMPLES.iterdir())
@@ -138,6 +140,17 @@ def test_sample_is_read_in_full_and_work_continues(url, sample):
     with closing(open_store(url)) as store:
         assert_runs_are_unchanged(store, sample)
         assert_work_continues(store, sample)
+
+
+@pytest.mark.parametrize("sample", FORMATS[FORMATS.index("5") :], indirect=True)
+def test_sample_keeps_its_stored_job_lost_slots_queued_rerun_and_handler_pause(url):
+    with closing(open_store(url)) as store:
+        facts = store.job_states(["remind:7"], 0)["remind:7"].facts
+        assert (facts.handler, facts.lost) == ("remind", [(1_000, 3_000, "busy", 3)])
+        assert facts.run_requests["a"].is_queued
+        assert find_jobs(store, "lost") == {"remind:7": 4_000}
+        assert find_jobs(store, "due", handler="remind") == {"remind:7": facts.due_ms}
+        assert handler_pauses(store.list_entries(EntryKind.HANDLER_PAUSES))["remind"].actor == "ann"
 
 
 @pytest.mark.long
