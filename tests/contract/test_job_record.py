@@ -86,6 +86,27 @@ def test_slot_of_an_override_is_refused_after_the_reset(driver):
     assert driver.send_claim(0, schedule="every 1 s").outcome == "won"
 
 
+@pytest.mark.parametrize(
+    ("at", "last", "due", "reason", "outcome"),
+    [
+        (-20, -10, None, "scheduled", "rescheduled"),
+        (-10, -10, -9, "catch-up", "rescheduled"),
+        (-21, -10, None, "scheduled", "won"),
+        (-9, -10, None, "scheduled", "won"),
+        (-10, -10, -10, "scheduled", "won"),  # An edit has made the slot due again.
+        (-10, -10, None, "manual", "won"),
+        (-10, 600, None, "scheduled", "won"),  # The clock was set back.
+    ],
+)
+def test_slot_on_record_as_lost_does_not_start(driver, at, last, due, reason, outcome):
+    driver.complete(-50)
+    lost = [[1, 2, "missed", 2], [driver.slot_ms(-20), driver.slot_ms(last), "busy", 3]]
+    driver.update(lost=lost, due=None if due is None else driver.slot_ms(due))
+    before = driver.metadata()
+    assert claim_slot(driver, at, 60, reason=reason).outcome == outcome
+    assert (driver.metadata() == before) == (outcome == "rescheduled")
+
+
 # Stored definitions
 
 

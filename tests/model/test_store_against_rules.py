@@ -165,6 +165,11 @@ class StoreAgainstRules(RuleBasedStateMachine):
         changes |= {"version": version, "handler": handler, "retention": retention_ms, "removed": None, "expires": None}
         self.both.update_metadata(job, changes)
 
+    @rule(job=JOB_NAMES, slots_ago=SLOTS_AGO, count=st.sampled_from([1, 3]))
+    def lose_slots(self, job: str, slots_ago: int, count: int) -> None:
+        lost = [[self.slot_ms(slots_ago + count - 1), self.slot_ms(slots_ago), "busy", count]]
+        self.both.update_metadata(job, {"lost": lost, "lost_at": self.slot_ms(0)})
+
     @rule(job=JOB_NAMES, keep_for_ms=st.sampled_from([0, 0, 60_000]))
     def remove(self, job: str, keep_for_ms: int) -> None:
         self.both.update_metadata(job, registry.removal({}, self.slot_ms(0), keep_for_ms))

@@ -341,14 +341,24 @@ def repeats_local_time(job: JobRecord, request: ClaimRequest) -> bool:
 
 
 def find_outdated(job: JobRecord, request: ClaimRequest, now_ms: int) -> Outcome | None:
-    """Return the refusal for a claim whose definition or run request is no longer in the store, if any."""
+    """Return the refusal for a claim whose definition, slot or run request is no longer valid, if any."""
     if request.version != job.metadata.get("version"):
+        return "rescheduled"
+    if request.reason != "manual" and was_lost(job, request.slot_ms, now_ms):
         return "rescheduled"
     if request.request_id is not None:
         run_request = run_requests_of(job.metadata).get(request.request_id)
         if run_request is None or not run_request.is_pending(now_ms):
             return "gone"
     return None
+
+
+def was_lost(job: JobRecord, slot_ms: int, now_ms: int) -> bool:
+    """Return whether a slot is on record as lost and has not become due again. Another instance must not run it."""
+    metadata = job.metadata
+    if "lost" not in metadata or ("due" in metadata and metadata["due"] <= slot_ms):
+        return False
+    return any(first_ms <= slot_ms <= last_ms <= horizon_ms(now_ms) for first_ms, last_ms, *_ in metadata["lost"])
 
 
 def blocked_by_operator(job: JobRecord, request: ClaimRequest, now_ms: int) -> Outcome | None:

@@ -174,7 +174,8 @@ def _is_true_refusal(job: JobModel, request: ClaimRequest, outcome: str, now_ms:
         case "late":
             return now_ms - slot_ms > request.max_late_ms + LATE_TOLERANCE_MS or (deleted and not skips)
         case "paused" | "rescheduled":
-            expected = job.settings.refusal(request, now_ms) if job.is_current(request) else "rescheduled"
+            is_valid = job.is_current(request) and not job.was_lost(request, now_ms)
+            expected = job.settings.refusal(request, now_ms) if is_valid else "rescheduled"
             return run is None and expected == outcome
         case "gone" if request.takeover_of is None and request.request_id is not None:
             return run is None and not job.has_pending_request(request.request_id, now_ms)

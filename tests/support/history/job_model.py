@@ -153,6 +153,13 @@ class JobModel:
         """Return whether a claim carries the version that the job has. A job in code has none."""
         return request.version == self.metadata.get("version")
 
+    def was_lost(self, request: ClaimRequest, now_ms: int) -> bool:
+        """Return whether a scheduled slot is on record as lost, and has not become due again."""
+        if request.reason == "manual" or self.metadata.get("due", math.inf) <= request.slot_ms:
+            return False
+        ranges = self.metadata.get("lost", ())
+        return any(first <= request.slot_ms <= last <= now_ms + EARLY_MS for first, last, *_ in ranges)
+
     def has_pending_request(self, request_id: str, now_ms: int) -> bool:
         deadline_ms, slot_ms, _ = self.metadata.get(f"request:{request_id}", (-math.inf, None, None))
         return slot_ms is None and now_ms <= deadline_ms

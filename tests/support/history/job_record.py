@@ -21,6 +21,8 @@ def check_new_run(job: JobModel, request: ClaimRequest, record: Record, now_ms: 
     if not job.is_current(request):
         version = job.metadata.get("version")
         yield "S36", f"slot {record.slot_ms} started under version {request.version}; the job has {version}"
+    if job.was_lost(request, now_ms):
+        yield "S40", f"slot {record.slot_ms} started although it is on record as lost"
     if record.run_input != request.run_input:
         yield "S36", f"slot {record.slot_ms} has input {record.run_input!r}; its claim had {request.run_input!r}"
     if request.request_id is not None and not job.has_pending_request(request.request_id, now_ms):

@@ -12,6 +12,17 @@ CREATE OR REPLACE FUNCTION {schema}.find_blocking_run_9(
     END
 $function$;
 
+-- Return whether a slot is on record as lost and has not become due again. Another instance must not run it.
+-- `lost` is stored as [[first_ms, last_ms, reason, count], ...].
+CREATE OR REPLACE FUNCTION {schema}.was_lost_9(p_slot_ms bigint, p_metadata jsonb, p_horizon_ms bigint)
+RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
+BEGIN
+    RETURN ((p_metadata -> 'due')::bigint <= p_slot_ms) IS NOT TRUE AND EXISTS (
+        SELECT FROM jsonb_array_elements(p_metadata -> 'lost') AS entry
+        WHERE p_slot_ms BETWEEN (entry -> 0)::bigint AND (entry -> 1)::bigint AND (entry -> 1)::bigint <= p_horizon_ms);
+END
+$function$;
+
 -- Decide a claim for a slot that has no stored run.
 CREATE OR REPLACE FUNCTION {schema}.decide_new_run_9(
     request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8
@@ -20,6 +31,11 @@ DECLARE
     c_late_tolerance_ms CONSTANT bigint := 10000;
     v_blocked text := {schema}.find_outdated_8(request, snapshot.metadata, snapshot.now_ms);
 BEGIN
+    IF snapshot.metadata ? 'lost' AND request.reason <> 'manual'
+        AND {schema}.was_lost_9(request.slot_ms, snapshot.metadata, snapshot.horizon_ms)
+    THEN
+        v_blocked := 'rescheduled';
+    END IF;
     IF v_blocked IS NULL AND (request.overridden OR snapshot.metadata ? 'paused' OR snapshot.metadata ? 'schedule') THEN
         v_blocked := {schema}.blocked_by_operator_8(request, snapshot.metadata, snapshot.now_ms, snapshot.horizon_ms);
     END IF;
