@@ -11,26 +11,39 @@ def sync(ctx):
 
 from __future__ import annotations
 
-from importlib import import_module
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from leaselib._config.stored_job import StoredJob
 from leaselib._model.records import ClaimResponse, Pong
 from leaselib._model.views import Attempt, AuditEntry, Instance, JobStatus, LogEntry, Override, Run, Skip
-from leaselib._monitoring.overview import overview
-from leaselib._monitoring.views import JobView
 from leaselib._runtime.health import Health
+from leaselib._util.lazy_exports import lazy_exports
 from leaselib._version import __version__ as __version__
-from leaselib.context import RunContext
 from leaselib.errors import Aborted, CommandError, ConfigurationError, LeaselibError, StoreError
 from leaselib.events import Event
 from leaselib.scheduler import Job, RunningAttempt, Scheduler
 from leaselib.schedules import At, Cron, Every, Schedule
-from leaselib.stores import Finding, MemoryStore, SQLiteStore, Store, open_store
+from leaselib.stores import Finding, MemoryStore, Store, open_store
 
 if TYPE_CHECKING:
+    from leaselib._monitoring.overview import overview
+    from leaselib._monitoring.views import JobView
+    from leaselib.context import RunContext
     from leaselib.stores.postgres import PostgresStore
     from leaselib.stores.redis import RedisStore
+    from leaselib.stores.sqlite import SQLiteStore
+else:
+    __getattr__ = lazy_exports(
+        __name__,
+        {
+            "JobView": "leaselib._monitoring.views",
+            "PostgresStore": "leaselib.stores.postgres",
+            "RedisStore": "leaselib.stores.redis",
+            "RunContext": "leaselib.context",
+            "SQLiteStore": "leaselib.stores.sqlite",
+            "overview": "leaselib._monitoring.overview",
+        },
+    )
 
 # Names from earlier releases.
 Act = AuditEntry
@@ -77,12 +90,3 @@ __all__ = [
     "open_store",
     "overview",
 ]
-_LAZY_STORES = {"PostgresStore": "leaselib.stores.postgres", "RedisStore": "leaselib.stores.redis"}
-
-if not TYPE_CHECKING:  # A visible __getattr__ would make type checkers accept misspelled names.
-
-    def __getattr__(name: str) -> Any:
-        """Import a store with an optional driver on first use."""
-        if name in _LAZY_STORES:
-            return getattr(import_module(_LAZY_STORES[name]), name)
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

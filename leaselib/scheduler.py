@@ -23,15 +23,14 @@ from leaselib._config.options import (
 )
 from leaselib._config.stored import DEFAULT_RETENTION_S, StoredHandler
 from leaselib._config.stored_job import PutArguments, StoredJob, put_arguments
-from leaselib._core import AttemptState, ScheduledJob
 from leaselib._model.requests import RUN_REQUEST_TTL_MS
 from leaselib._model.views import Run
 from leaselib._operations.job_search import StoredJobState
 from leaselib._process import detection, register_scheduler, registry, signals
-from leaselib._runtime.dispatcher import Listeners, check_event_name
 from leaselib._runtime.health import Health
 from leaselib._runtime.interface import Application, Launcher
 from leaselib._runtime.launcher import ProcessLauncher
+from leaselib._runtime.listeners import Listeners, check_event_name
 from leaselib._util import clock
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.logs import get_logger
@@ -46,6 +45,8 @@ from leaselib.stores import MemoryStore, RunRefusedError, Store
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
+
+    from leaselib._core import ScheduledJob
 
 F = TypeVar("F", bound=Callable[..., Any])
 L = TypeVar("L", bound=Listener)
@@ -736,8 +737,12 @@ class Scheduler:
     def running(self) -> tuple[RunningAttempt, ...]:
         """The runs whose handlers are executing on this instance, as they were when claimed."""
         runtime = self._launcher.runtime
-        attempts = [] if runtime is None else runtime.attempts()
-        return tuple(attempt.record.to_run() for attempt in attempts if attempt.state is AttemptState.RUNNING)
+        if runtime is None:
+            return ()
+        from leaselib._core import AttemptState  # Only a started scheduler loads the core.
+
+        running = [attempt for attempt in runtime.attempts() if attempt.state is AttemptState.RUNNING]
+        return tuple(attempt.record.to_run() for attempt in running)
 
     def health(self) -> Health:
         """Return this instance's state without contacting the store."""
@@ -861,6 +866,8 @@ def _given(**arguments: Any) -> dict[str, Any]:
 
 
 def _to_scheduled_job(validated: ValidatedJob) -> ScheduledJob:
+    from leaselib._core import ScheduledJob  # Only a started scheduler loads the core.
+
     job, options, handler = validated
     return ScheduledJob(
         name=job.name,

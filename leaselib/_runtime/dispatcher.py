@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import suppress
 from functools import partial
 from typing import Any, cast
 
-from leaselib._config.handlers import refuse_method, takes
 from leaselib._model.records import Record
 from leaselib._model.registry import handler_name_of
 from leaselib._runtime.background_queue import BackgroundQueue
 from leaselib._runtime.django_connections import close_stale_django_connections
 from leaselib._runtime.event_log import EventLog, is_logged
 from leaselib._runtime.failures import Failure
+from leaselib._runtime.listeners import Listeners
 from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
-from leaselib.errors import ConfigurationError
-from leaselib.events import EVENT_NAMES, Event, EventName, Listener
+from leaselib.events import Event, EventName
 
 QUEUE_SIZE = 10_000
 
@@ -49,45 +47,6 @@ def build_event(
     return Event(
         name=cast("EventName", name), job=job, slot=slot, attempt=attempt, token=token, duration=duration, **fields
     )
-
-
-def check_event_name(name: str) -> None:
-    """Raise ConfigurationError unless an event has this name."""
-    if name not in EVENT_NAMES:
-        raise ConfigurationError(f"Unknown event {name!r:.100}. Choose from: {', '.join(EVENT_NAMES)}.")
-
-
-class Listeners:
-    """A scheduler's listeners. No lock is needed, because the only change is an atomic append.
-
-    Attributes:
-        context: Returns the context manager in which each listener runs. Framework integrations replace it.
-    """
-
-    def __init__(self) -> None:
-        self.context: Callable[[], AbstractContextManager[object]] = nullcontext
-        self._by_event: dict[str, list[Listener]] = {name: [] for name in EVENT_NAMES}
-
-    def add(self, name: str, listener: Listener) -> None:
-        """Add a listener, or raise ConfigurationError."""
-        check_event_name(name)
-        refuse_method(listener, f"scheduler.on({name!r})")
-        if not callable(listener) or inspect.iscoroutinefunction(listener) or not takes(listener, None):
-            raise ConfigurationError(f"A listener must take one Event and must not be async, got {listener!r:.100}.")
-        self._by_event[name].append(listener)
-
-    def exist_for(self, name: str) -> bool:
-        """Return whether an event has any listeners."""
-        return bool(self._by_event[name])
-
-    def for_event(self, name: str) -> tuple[Listener, ...]:
-        """Return an event's listeners in the order in which they were added."""
-        return tuple(self._by_event[name])
-
-    def call(self, listener: Listener, event: Event) -> None:
-        """Call a listener in the framework's context."""
-        with self.context():
-            listener(event)
 
 
 class Dispatcher:

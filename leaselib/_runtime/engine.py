@@ -356,6 +356,10 @@ class Engine:
     def stopping(self) -> bool:
         return self.phase is not Phase.RUNNING
 
+    @property
+    def has_stopped(self) -> bool:
+        return self.phase is Phase.STOPPED
+
     def stop(self, timeout_ms: int) -> bool:
         """Stop claiming, abort the handlers and wait for them. Return whether all of them ended in time."""
         deadline_ms = clock.SYSTEM.boot_ms() + timeout_ms

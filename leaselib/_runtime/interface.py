@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from leaselib._config.stored import StoredHandler
-from leaselib._core import ActiveAttempt, ScheduledJob
-from leaselib._runtime.dispatcher import Listeners
 from leaselib._runtime.health import Health
+from leaselib._runtime.listeners import Listeners
 from leaselib.stores import Store
+
+if TYPE_CHECKING:
+    from leaselib._core import ActiveAttempt, ScheduledJob
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,8 @@
-"""Decides whether and when this process starts an engine, and starts a new one after a fork."""
+"""Decides whether and when this process starts an engine, and starts a new one after a fork.
+
+The engine and the core are imported by the first `start`, so a process that only stores or manages jobs never loads
+them. The import runs in the caller's thread, because a fork during an import in the background would block the child.
+"""
 
 from __future__ import annotations
 
@@ -10,14 +14,17 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from typing import TYPE_CHECKING
 
-from leaselib._core import ScheduledJob
 from leaselib._process import detection, fork, shutdown, signals
-from leaselib._runtime.engine import Engine, Phase
 from leaselib._runtime.interface import Application
 from leaselib._util import clock, randomness, threads
 from leaselib._util.logs import get_logger
 from leaselib.stores import Store, open_store
+
+if TYPE_CHECKING:
+    from leaselib._core import ScheduledJob
+    from leaselib._runtime.engine import Engine
 
 MAX_JOBS_FOR_NEXT_SLOT = 1000
 """With more jobs, the start message omits the next slot because it takes too long to compute."""
@@ -52,7 +59,7 @@ class ProcessLauncher:
         self.store = store if isinstance(store, Store) else open_store(store)
         self.owns_store = self.store is not store
         self.lock = threading.RLock()
-        self.runtime_factory: Callable[[Store, str, Application], Engine] = Engine
+        self.runtime_factory: Callable[[Store, str, Application], Engine] = _create_engine
         self.runtime: Engine | None = None
         self.start_pending = False
         self.was_stopped = False
@@ -71,6 +78,7 @@ class ProcessLauncher:
         if command := detection.loading_django_command():
             _log.info("No jobs run in the Django command %r unless it calls start() or run_now() itself.", command)
             delay_s = math.inf
+        _import_engine()  # A delayed start would otherwise import it in the background.
         with self.lock:
             if not self._is_running():
                 self._start_after(delay_s)
@@ -92,7 +100,7 @@ class ProcessLauncher:
         finally:
             with self.lock:
                 # Another stop() may still be waiting, or start() may have replaced the engine.
-                if engine is self.runtime and engine.phase is Phase.STOPPED:
+                if engine is self.runtime and engine.has_stopped:
                     self._last_stop_result = engine.handlers_ended
                     self.runtime = None
                     shutdown.cancel_stop_at_exit(self._stop_at_exit)
@@ -162,6 +170,16 @@ class ProcessLauncher:
             return self._runner
         prefix = self._runner or socket.gethostname() or "host"
         return f"{prefix[:MAX_RUNNER_PREFIX_LENGTH]}-{os.getpid()}-{randomness.SYSTEM.token()[:6]}"
+
+
+def _import_engine() -> type[Engine]:
+    from leaselib._runtime.engine import Engine
+
+    return Engine
+
+
+def _create_engine(store: Store, runner: str, application: Application) -> Engine:
+    return _import_engine()(store, runner, application)
 
 
 def _summarize(jobs: list[ScheduledJob]) -> str:

@@ -1,8 +1,11 @@
 """The stores that hold runs and leases. A driver is imported only when its store is used."""
 
+from typing import TYPE_CHECKING
+
 from leaselib._operations.action import ALL_JOBS, MAX_REASON_LENGTH, default_actor, suggest_job
 from leaselib._operations.manual_runs import RunRefusedError
 from leaselib._operations.storage import COUNTED_RUNS
+from leaselib._util.lazy_exports import lazy_exports
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._connection import Connection, Deadline, NotInitializedError
 from leaselib.stores._factory import open_store
@@ -10,7 +13,11 @@ from leaselib.stores._finding import ERROR, OK, WARNING, WORST_FIRST, Finding
 from leaselib.stores._memory import MemoryStore
 from leaselib.stores._table import Table, execute_request
 from leaselib.stores._urls import is_this_machine, mask_url
-from leaselib.stores.sqlite import SQLiteStore
+
+if TYPE_CHECKING:
+    from leaselib.stores.sqlite import SQLiteStore
+else:
+    __getattr__ = lazy_exports(__name__, {"SQLiteStore": "leaselib.stores.sqlite"})
 
 __all__ = [
     "ALL_JOBS",

@@ -11,7 +11,6 @@ from leaselib.errors import ConfigurationError
 from leaselib.stores._base import Store
 from leaselib.stores._memory import MemoryStore
 from leaselib.stores._urls import clean_url, mask_url, unknown_parameter
-from leaselib.stores.sqlite import SQLiteStore
 
 _EXAMPLES = (
     "memory://, sqlite:///relative.db, sqlite:////absolute.db, redis://host:6379/0, rediss://..., unix:///socket, "
@@ -34,6 +33,8 @@ def open_store(url: str | os.PathLike[str]) -> Store:
         ConfigurationError: The URL is invalid, or the store's driver is not installed.
     """
     if isinstance(url, os.PathLike):
+        from leaselib.stores.sqlite import SQLiteStore
+
         return SQLiteStore(url)
     url = clean_url(url)
     if not isinstance(url, str) or ":" not in url:
@@ -48,6 +49,8 @@ def open_store(url: str | os.PathLike[str]) -> Store:
             _, namespace = _parse_local_url(url)
             return MemoryStore(namespace)
         case "sqlite":
+            from leaselib.stores.sqlite import SQLiteStore
+
             path, namespace = _parse_local_url(url)
             if not path:
                 raise ConfigurationError(

@@ -11,7 +11,8 @@ import pytest
 
 import leaselib
 from leaselib import ConfigurationError, Event
-from leaselib._runtime.dispatcher import Dispatcher, Listeners
+from leaselib._runtime.dispatcher import Dispatcher
+from leaselib._runtime.listeners import Listeners
 from leaselib._runtime.failures import capture_failure
 from leaselib._util import threads
 from leaselib._util.clock import from_ms

@@ -1,0 +1,50 @@
+"""The event listeners of a scheduler, which outlive its instances."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
+
+from leaselib._config.handlers import refuse_method, takes
+from leaselib.errors import ConfigurationError
+from leaselib.events import EVENT_NAMES, Event, Listener
+
+
+def check_event_name(name: str) -> None:
+    """Raise ConfigurationError unless an event has this name."""
+    if name not in EVENT_NAMES:
+        raise ConfigurationError(f"Unknown event {name!r:.100}. Choose from: {', '.join(EVENT_NAMES)}.")
+
+
+class Listeners:
+    """A scheduler's listeners. No lock is needed, because the only change is an atomic append.
+
+    Attributes:
+        context: Returns the context manager in which each listener runs. Framework integrations replace it.
+    """
+
+    def __init__(self) -> None:
+        self.context: Callable[[], AbstractContextManager[object]] = nullcontext
+        self._by_event: dict[str, list[Listener]] = {name: [] for name in EVENT_NAMES}
+
+    def add(self, name: str, listener: Listener) -> None:
+        """Add a listener, or raise ConfigurationError."""
+        check_event_name(name)
+        refuse_method(listener, f"scheduler.on({name!r})")
+        if not callable(listener) or inspect.iscoroutinefunction(listener) or not takes(listener, None):
+            raise ConfigurationError(f"A listener must take one Event and must not be async, got {listener!r:.100}.")
+        self._by_event[name].append(listener)
+
+    def exist_for(self, name: str) -> bool:
+        """Return whether an event has any listeners."""
+        return bool(self._by_event[name])
+
+    def for_event(self, name: str) -> tuple[Listener, ...]:
+        """Return an event's listeners in the order in which they were added."""
+        return tuple(self._by_event[name])
+
+    def call(self, listener: Listener, event: Event) -> None:
+        """Call a listener in the framework's context."""
+        with self.context():
+            listener(event)

@@ -1,0 +1,27 @@
+"""Names that a package imports on first use."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from importlib import import_module
+
+
+def lazy_exports(package: str, modules: Mapping[str, str]) -> Callable[[str], object]:
+    """Return the `__getattr__` function for a package.
+
+    Import the same names under `if TYPE_CHECKING`, where type checkers and PyInstaller find them. Assign the function
+    in the `else` branch, because a visible `__getattr__` makes type checkers accept misspelled names.
+
+    Args:
+        package: The package's name.
+        modules: The module that defines each name. These modules are also available as attributes of their parents.
+    """
+
+    def get_attribute(name: str) -> object:
+        if name in modules:
+            return getattr(import_module(modules[name]), name)
+        if f"{package}.{name}" in modules.values():
+            return import_module(f"{package}.{name}")
+        raise AttributeError(f"module {package!r} has no attribute {name!r}")
+
+    return get_attribute

@@ -1,0 +1,94 @@
+"""Which modules a program loads, and when."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+import leaselib
+from tests.support.programs import PROJECT_ROOT
+
+LOADED_BY_START = ("leaselib._core", "leaselib._runtime.engine", "leaselib._monitoring", "leaselib._commands")
+LOADED_ON_USE = (
+    *("leaselib.cli", "leaselib.dashboard", "leaselib.integrations", "leaselib.testing"),
+    *("leaselib.stores.postgres", "leaselib.stores.redis", "leaselib.stores.sqlite"),
+    *("croniter", "psycopg", "redis", "sqlite3"),
+)
+
+STORING_PROGRAM = """
+import sys
+from leaselib import At, Every, Scheduler
+
+scheduler = Scheduler("memory://")
+scheduler.add(print, Every(60), args=["text"])
+scheduler.put_job("job", "handler", At("2100-01-01T00:00Z"))
+scheduler.pause("job")
+assert not scheduler.running and not scheduler.health().started
+print(*sys.modules)
+"""
+RUNNING_PROGRAM = """
+import sys, threading
+from leaselib import Every, Scheduler
+
+class Spy:
+    def find_spec(self, name, path, target=None):
+        if threading.current_thread() is not threading.main_thread():
+            print(name)
+
+sys.meta_path.insert(0, Spy())
+scheduler = Scheduler(sys.argv[1], jitter=0)
+scheduler.add(lambda ctx: None, Every(0.05), name="job")
+scheduler.handler("handler")(lambda: 1 / 0)
+ended = {"success": threading.Event(), "failed": threading.Event()}
+for name in ended:
+    scheduler.on(name, lambda event: ended[event.name].set())
+with scheduler:
+    scheduler.put_job("stored", "handler", Every(0.05))
+    assert all(event.wait(30) for event in ended.values())
+"""
+EXITING_PROGRAM = """
+import atexit, leaselib
+
+@atexit.register
+def report():
+    print(leaselib.overview(leaselib.open_store("sqlite:///jobs.db")), leaselib.RunContext.__name__)
+"""
+
+
+def run_program(program, folder, *arguments):
+    environment = {**os.environ, "PYTHONPATH": str(PROJECT_ROOT)}
+    command = [sys.executable, "-c", program, *arguments]
+    ended = subprocess.run(
+        command, cwd=folder, env=environment, capture_output=True, text=True, timeout=60, check=False
+    )
+    assert ended.returncode == 0, ended.stderr
+    return ended.stdout.split()
+
+
+def test_program_that_only_stores_jobs_loads_no_runtime(tmp_path):
+    loaded = run_program(STORING_PROGRAM, tmp_path)
+    assert "leaselib.scheduler" in loaded
+    assert not set(loaded) & {*LOADED_BY_START, *LOADED_ON_USE, "tenacity"}
+
+
+@pytest.mark.parametrize("url", ["memory://", "sqlite:///jobs.db"])
+def test_background_threads_import_nothing(url, tmp_path):
+    """A child that is forked during such an import would block when it imports the same module."""
+    assert run_program(RUNNING_PROGRAM, tmp_path, url) == []
+
+
+def test_first_use_can_be_at_interpreter_exit(tmp_path):
+    assert run_program(EXITING_PROGRAM, tmp_path) == ["[]", "RunContext"]
+
+
+@pytest.mark.parametrize("package", [leaselib, leaselib.stores])
+def test_every_exported_name_exists(package):
+    assert [name for name in package.__all__ if not hasattr(package, name)] == []
+    with pytest.raises(AttributeError, match="has no attribute 'Misspelled'"):
+        package.Misspelled  # noqa: B018
+
+
+def test_submodules_are_attributes_without_their_own_import(tmp_path):
+    program = "import leaselib; print(leaselib.context.__name__, leaselib.stores.sqlite.__name__)"
+    assert run_program(program, tmp_path) == ["leaselib.context", "leaselib.stores.sqlite"]
