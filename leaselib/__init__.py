@@ -29,9 +29,9 @@ if TYPE_CHECKING:
     from leaselib._monitoring.overview import overview
     from leaselib._monitoring.views import JobView
     from leaselib.context import RunContext
+    from leaselib.stores import SQLiteStore
     from leaselib.stores.postgres import PostgresStore
     from leaselib.stores.redis import RedisStore
-    from leaselib.stores.sqlite import SQLiteStore
 else:
     __getattr__ = lazy_exports(
         __name__,
