@@ -12,8 +12,8 @@ import pytest
 import leaselib
 from leaselib import ConfigurationError, Event
 from leaselib._runtime.dispatcher import Dispatcher
-from leaselib._runtime.listeners import Listeners
 from leaselib._runtime.failures import capture_failure
+from leaselib._runtime.listeners import Listeners
 from leaselib._util import threads
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
