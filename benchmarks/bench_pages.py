@@ -81,6 +81,8 @@ CALLS: dict[str, Callable[[Store], object]] = {
 MAX_RATIO = 2
 BATCH = 1_000
 SAMPLES = 9
+MIN_TOTAL_MS = 500
+"""Quick operations get more samples, because noise affects them more."""
 
 
 def fill(store: Store, count: int) -> None:
@@ -143,7 +145,9 @@ def compare(kind: str, small: int, large: int) -> list[str]:
         fill(small_store, small)
         fill(large_store, large)
         for name, operation in operations.items():
-            samples = [(time_ms(operation, small_store), time_ms(operation, large_store)) for _ in range(SAMPLES)]
+            samples: list[tuple[float, float]] = []
+            while len(samples) < SAMPLES or sum(map(sum, samples)) < MIN_TOTAL_MS:
+                samples.append((time_ms(operation, small_store), time_ms(operation, large_store)))
             few_ms, many_ms = map(statistics.median, zip(*samples, strict=True))
             print(f"{name:62} {few_ms:7.1f} ms {many_ms:7.1f} ms  x{many_ms / few_ms:.2f}", flush=True)
             if many_ms > MAX_RATIO * few_ms:
