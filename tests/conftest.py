@@ -46,6 +46,8 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     store_registry.chosen_stores(config.getoption("--stores"))  # Report an unknown name once, not once per file.
+    # Otherwise each of several hundred child processes would compile leaselib again.
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     restore_default_signals()
     install_deliberate_bug()
 

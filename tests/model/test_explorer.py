@@ -4,16 +4,22 @@ from __future__ import annotations
 
 from collections import Counter
 
+import pytest
+
 from leaselib._model.records import ClaimResponse
 from tests.model.explorer import Walk
 
-WALKS = 1_500
+QUICK_SEEDS = range(400)
+MORE_SEEDS = range(400, 1_500)
 
 
-def test_walks_satisfy_all_invariants(effort: int) -> None:
+@pytest.mark.parametrize(
+    "seeds", [QUICK_SEEDS, pytest.param(MORE_SEEDS, marks=pytest.mark.long)], ids=["quick", "more"]
+)
+def test_walks_satisfy_all_invariants(seeds: range, effort: int) -> None:
     """Reproduce a failure with `Walk(seed).report()`."""
     broken = {}
-    for seed in range(WALKS * effort):
+    for seed in range(seeds.start * effort, seeds.stop * effort):
         violations = Walk(seed).report().violations
         if violations:
             broken[seed] = str(violations[0])

@@ -15,15 +15,16 @@ def assert_guarantees(workload, seeds, new_store):
         assert not violations, f"{workload}, seed {seed}:\n" + "\n".join(map(str, violations[:10]))
 
 
-@pytest.mark.parametrize("workload", WORKLOADS)
-@pytest.mark.parametrize("backend", ["memory", "redis"])
+@pytest.mark.parametrize(("backend", "workload"), [*(("memory", name) for name in WORKLOADS), ("redis", "restarts")])
 def test_guarantees_hold(workload, new_store, effort):
     assert_guarantees(workload, range(effort), new_store)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("workload", WORKLOADS)
-@pytest.mark.parametrize(("backend", "seeds"), [("memory", 6), ("sqlite", 1), ("redis-cluster", 1), ("postgres", 1)])
+@pytest.mark.parametrize(
+    ("backend", "seeds"), [("memory", 6), ("sqlite", 1), ("redis", 1), ("redis-cluster", 1), ("postgres", 1)]
+)
 def test_guarantees_hold_with_more_seeds_and_stores(workload, seeds, new_store, effort):
     assert_guarantees(workload, range(1_000, 1_000 + seeds * effort), new_store)
 

@@ -13,6 +13,7 @@ from tests.simulation.workday.plan import CODE, HEARTBEAT_MS, LEASE_MS, Definiti
 from tests.support.history import Violation
 
 DEFAULT_CATCH_UP_MS = 300_000
+DEFAULT_MAX_LATE_MS = 60_000
 CUTOFF_MS = 1_000
 """A slot is no longer started this close to the next one."""
 RECORDING_MS = 10_000
@@ -143,23 +144,15 @@ def _attendances_of(day, slot):
 
 
 def _witness(day, slot):
-    """Return an instance that had the job when the slot was due, and for long enough to record its loss."""
+    """Return an instance that had the job for long enough to record the slot's loss. It may be a later one."""
     definition = slot.definition
-    given_up_ms = slot.at_ms + max(definition.interval_ms, definition.limit_ms or 0)
-    if source_of(slot.job) == CODE:
-        holdings = [one for one in day.holdings[slot.job] if one.definition == definition]
-        periods = [
-            (one.instance, one.until_ms)
-            for one in holdings
-            if day.healthy_parts(one.since_ms + START_UP_MS, slot.at_ms)
-        ]
-    elif slot.withdrawn_ms == math.inf:  # A stored job stays due, so any later instance finds it.
-        periods = [(instance, last_ms) for instance, _, last_ms in day.attendances(slot.job) if last_ms == day.end_ms]
-    else:
-        return None
-    for instance, until_ms in periods:
-        parts = day.healthy_parts(given_up_ms, min(until_ms, slot.withdrawn_ms))
-        if any(last_ms - first_ms >= RECORDING_MS for first_ms, last_ms in parts):
+    is_stored = source_of(slot.job) != CODE
+    given_up_ms = slot.at_ms + max(definition.interval_ms, definition.limit_ms or DEFAULT_MAX_LATE_MS)
+    for instance, first_ms, last_ms in day.attendances(slot.job, None if is_stored else definition):
+        until_ms = min(last_ms, slot.withdrawn_ms)
+        if is_stored and until_ms < day.end_ms:
+            continue  # A stored job in a backlog is loaded only when its turn comes.
+        if until_ms - max(first_ms, given_up_ms) >= RECORDING_MS:
             return instance
     return None
 
