@@ -50,7 +50,7 @@ class EventMetrics(Collector):
         self._prune_at = _MIN_LABELS_TO_PRUNE
 
         registry.register(self)
-        for reason in ("unreachable", "permanent", "malformed", "reset"):
+        for reason in ("unreachable", "permanent", "malformed", "reset", "locked"):
             self._store_errors.labels(reason)
         self._follow_jobs()
         scheduler.on("store_error", self._on_store_error)
