@@ -84,28 +84,29 @@ class Planning:
             shard.mark_stale([] if shard.stopping else [job.name])  # A job that has replaced it still needs a plan.
             return
         store_ms = shard.store_ms(now_ms)
-        start = plan.start
-        job.needs_plan = False
         if plan.skipped:
             job.open_from_ms = plan.skipped[-1].last_ms + 1
         elif owed_ms is not None:
             job.open_from_ms = min(owed_ms, store_ms + 1)
-        held = job.next_claim
-        if start is None or held is None or held.slot_ms != start.slot_ms or plan.replaces_run:
-            shard.withdraw_slot(job, now_ms)
-            if start is not None:
-                has_waited = job.has_waited and start.slot_ms <= store_ms
-                jitter_from_ms = None if has_waited else job.jitter_from_ms(start, store_ms)
-                queue_slot(
-                    shard, job, start, jitter_from_ms, Urgency.TAKEOVER if plan.replaces_run else Urgency.IN_TURN
-                )
+        self._set_next_claim(job, plan, now_ms)
+        job.needs_plan = job.is_under_review = plan.review_ms is not None
         if plan.review_ms is not None:
-            job.needs_plan = True
-            job.is_under_review = True
             shard.reload_timers.push(job.name, now_ms + plan.review_ms - store_ms)
-        else:
-            job.is_under_review = False
         shard.unload_if_idle(job, now_ms)
+
+    def _set_next_claim(self, job: PlannedJob, plan: Plan, now_ms: int) -> None:
+        """Queue the claim for the planned slot. If the job already has it, the claim keeps its place and its timer."""
+        shard = self._shard
+        start = plan.start
+        urgency = Urgency.TAKEOVER if plan.replaces_run else Urgency.IN_TURN
+        held = job.next_claim
+        if start is not None and held is not None and held.slot_ms == start.slot_ms and held.urgency <= urgency:
+            return
+        shard.withdraw_slot(job, now_ms)
+        if start is not None:
+            store_ms = shard.store_ms(now_ms)
+            has_waited = job.has_waited and start.slot_ms <= store_ms
+            queue_slot(shard, job, start, None if has_waited else job.jitter_from_ms(start, store_ms), urgency)
 
     def _watch_runs(self, job: PlannedJob, state: JobState, plan: Plan, now_ms: int) -> None:
         """Take over the dead runs in the plan, and be a backup for the live ones."""
