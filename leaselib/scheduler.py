@@ -46,7 +46,7 @@ from leaselib.stores import MemoryStore, RunRefusedError, Store
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-    from leaselib._core import ScheduledJob
+    from leaselib._core import CodeJob
 
 F = TypeVar("F", bound=Callable[..., Any])
 L = TypeVar("L", bound=Listener)
@@ -107,7 +107,7 @@ class Scheduler:
         self._application = Application(
             max_workers=check_int("max_workers", max_workers, minimum=1, maximum=4096),
             listeners=Listeners(),
-            create_jobs=lambda: [_to_scheduled_job(validated) for validated in self._jobs.values()],
+            create_jobs=lambda: [_to_code_job(validated) for validated in self._jobs.values()],
             poll_interval_ms=None if poll_interval is None else duration_ms("poll_interval", poll_interval, min_ms=10),
         )
         self._process = ProcessLauncher(
@@ -297,7 +297,7 @@ class Scheduler:
             self._jobs[name] = validated
             self._snapshot = None
             if runtime := self._launcher.runtime:
-                runtime.add_job(_to_scheduled_job(validated))
+                runtime.add_job(_to_code_job(validated))
         self._log_warnings(validated)
         return func
 
@@ -865,11 +865,11 @@ def _given(**arguments: Any) -> dict[str, Any]:
     return {name: value for name, value in arguments.items() if value is not None}
 
 
-def _to_scheduled_job(validated: ValidatedJob) -> ScheduledJob:
-    from leaselib._core import ScheduledJob  # Only a started scheduler loads the core.
+def _to_code_job(validated: ValidatedJob) -> CodeJob:
+    from leaselib._core import CodeJob  # Only a started scheduler loads the core.
 
     job, options, handler = validated
-    return ScheduledJob(
+    return CodeJob(
         name=job.name,
         schedule=job.schedule,
         options=options,

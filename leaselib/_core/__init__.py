@@ -55,8 +55,6 @@ from leaselib._core.state.capacity import WorkerCapacity
 from leaselib._core.state.job import Claim, LoadedJob
 from leaselib._core.timing import Timing
 
-ScheduledJob = CodeJob
-
 __all__ = [
     "ActiveAttempt",
     "AttemptState",
@@ -69,7 +67,6 @@ __all__ = [
     "InstanceState",
     "LoadedJob",
     "RunNowClaim",
-    "ScheduledJob",
     "StoreHealth",
     "Timing",
     "TransactionState",

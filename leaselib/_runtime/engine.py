@@ -7,7 +7,7 @@
 | beat-N | one per worker | `heartbeats` | renews leases and enforces deadlines |
 | command | one per `ctx.run()` | `_commands.supervisor` | sends each renewed deadline to the command's guard |
 | shards | one, if the store is sharded | `shard_lookup` | finds the shard of each new job |
-| events | one, on demand | `dispatcher` | calls listeners and logs events |
+| events | one, on demand | `event_delivery` | calls listeners and logs events |
 | pings | one per host | `pings` | notifies monitoring services |
 | overdue | one, briefly | `engine` | scans for overdue jobs |
 
@@ -28,10 +28,10 @@ from leaselib._core import (
     ActiveAttempt,
     AttemptState,
     Claim,
+    CodeJob,
     Coordinator,
     InstanceState,
     RunNowClaim,
-    ScheduledJob,
     StoreHealth,
     Timing,
     WorkerCapacity,
@@ -39,7 +39,7 @@ from leaselib._core import (
 from leaselib._model.enums import EventReason
 from leaselib._model.records import Record
 from leaselib._monitoring.overdue import GIVE_UP_MS, find_blocked, find_overdue
-from leaselib._runtime.dispatcher import Dispatcher, build_event
+from leaselib._runtime.event_delivery import EventDelivery, build_event
 from leaselib._runtime.health import Health
 from leaselib._runtime.heartbeats import Heartbeats
 from leaselib._runtime.interface import Application
@@ -84,7 +84,7 @@ class Engine:
         self.phase = Phase.RUNNING
         self.handlers_ended = False
         self.shards: dict[str, Shard] = {}
-        self.dispatcher = Dispatcher(application.listeners, settings)
+        self.events = EventDelivery(application.listeners, settings)
         self._store = store
         self._settings = settings
         self._pings = Pings(settings)
@@ -137,7 +137,7 @@ class Engine:
 
     # Jobs
 
-    def add_job(self, job: ScheduledJob) -> None:
+    def add_job(self, job: CodeJob) -> None:
         with self.lock:
             self._uses_pings |= job.options.ping is not None
             if self._store.sharded:
@@ -158,7 +158,7 @@ class Engine:
             self._instance.on_stored_jobs_changed()
             self._wake_threads()
 
-    def _assign(self, name: str, job: ScheduledJob | None, shard_name: str) -> None:
+    def _assign(self, name: str, job: CodeJob | None, shard_name: str) -> None:
         shard = self.shards.get(shard_name) or self._start_shard(shard_name)
         now_ms = clock.SYSTEM.boot_ms()
         if job is None:
@@ -234,11 +234,11 @@ class Engine:
         self._lookup.add_stored(name)
 
     def warn(self, message: str) -> None:
-        self.dispatcher.call_soon(partial(_log.warning, "%s", message))
+        self.events.call_soon(partial(_log.warning, "%s", message))
 
     def report_error(self, message: str, error: Exception) -> None:
         self._group.internal_errors += 1
-        self.dispatcher.call_soon(partial(_log.error, "%s", message, exc_info=error))
+        self.events.call_soon(partial(_log.error, "%s", message, exc_info=error))
 
     def emit(
         self, name: str, record: Record | None = None, *, reason: EventReason | None = None, **details: Any
@@ -248,10 +248,10 @@ class Engine:
                 self._ping(name, record)
             elif ends_without_runner(name, reason, details.get("handler")):
                 self._ping_failure(details["job"], details["slot_ms"], details.get("handler"))
-        if self.dispatcher.is_wanted(name, reason, details.get("error")):
+        if self.events.is_wanted(name, reason, details.get("error")):
             failure = details.pop("trace", None)
             at = clock.from_ms(self._store_time_ms() or clock.SYSTEM.wall_ms())
-            self.dispatcher.put(build_event(name, record, runner=self.runner, at=at, reason=reason, **details), failure)
+            self.events.put(build_event(name, record, runner=self.runner, at=at, reason=reason, **details), failure)
 
     def _ping(self, event: str, record: Record) -> None:
         """Queue a ping for an attempt of this instance, or for a cancelled run that it closed."""
@@ -275,7 +275,7 @@ class Engine:
         try:
             self._group.spawn("overdue", self._scan_for_overdue_jobs)
         except RuntimeError as error:
-            self.dispatcher.call_soon(partial(_log_skipped_scan, error))
+            self.events.call_soon(partial(_log_skipped_scan, error))
 
     def _scan_for_overdue_jobs(self) -> None:
         deadline_ms = clock.SYSTEM.boot_ms() + GIVE_UP_MS
@@ -324,7 +324,7 @@ class Engine:
             attempts_running=len(running),
             backups_held=sum(shard.coordinator.backups_held() for shard in shards),
             last_claim_late=self._instance.last_claim_late_s,
-            events_dropped=self.dispatcher.dropped,
+            events_dropped=self.events.dropped,
             internal_errors=self._group.internal_errors,
             handlers_hung=len([attempt for attempt in running if attempt.hung]),
             store_calls=sum(shard.batches_sent for shard in shards),
@@ -411,7 +411,7 @@ class Engine:
             self.emit("stopped")
             busy_threads = self._workers.busy_threads()
         try:
-            self.dispatcher.close(self._settings.flush_ms)
+            self.events.close(self._settings.flush_ms)
             self._pings.close(self._settings.flush_ms)
             self._group.join(exclude=busy_threads)
         finally:
@@ -423,7 +423,7 @@ class Engine:
         if deadline_ms >= first_deadline_ms:
             deadline_ms += 3 * self._settings.flush_ms  # For requests, events and pings.
         # The first stop() waits for handlers and listeners, so they must not wait for it.
-        if not (self.dispatcher.in_listener() or threading.current_thread() in self._workers.busy_threads()):
+        if not (self.events.in_listener() or threading.current_thread() in self._workers.busy_threads()):
             self._group.wait_for(lambda: self.phase is Phase.STOPPED, deadline_ms)
         return self.phase is Phase.STOPPED and self.handlers_ended
 

@@ -12,7 +12,7 @@ from leaselib._runtime.listeners import Listeners
 from leaselib.stores import Store
 
 if TYPE_CHECKING:
-    from leaselib._core import ActiveAttempt, ScheduledJob
+    from leaselib._core import ActiveAttempt, CodeJob
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +27,7 @@ class Application:
 
     max_workers: int
     listeners: Listeners
-    create_jobs: Callable[[], list[ScheduledJob]]
+    create_jobs: Callable[[], list[CodeJob]]
     handlers: dict[str, StoredHandler] = field(default_factory=dict)
     poll_interval_ms: int | None = None
 
@@ -41,7 +41,7 @@ class Runtime(Protocol):
     def stopping(self) -> bool:
         """Whether `stop` has been called."""
 
-    def add_job(self, job: ScheduledJob) -> None:
+    def add_job(self, job: CodeJob) -> None:
         """Start claiming a job's runs."""
 
     def remove_job(self, name: str) -> None:

@@ -23,7 +23,7 @@ from leaselib._util.logs import get_logger
 from leaselib.stores import Store, open_store
 
 if TYPE_CHECKING:
-    from leaselib._core import ScheduledJob
+    from leaselib._core import CodeJob
     from leaselib._runtime.engine import Engine
 
 MAX_JOBS_FOR_NEXT_SLOT = 1000
@@ -182,7 +182,7 @@ def _create_engine(store: Store, runner: str, application: Application) -> Engin
     return _import_engine()(store, runner, application)
 
 
-def _summarize(jobs: list[ScheduledJob]) -> str:
+def _summarize(jobs: list[CodeJob]) -> str:
     """Describe the number of jobs and their next slot."""
     count = "1 job" if len(jobs) == 1 else f"{len(jobs)} jobs"
     if len(jobs) > MAX_JOBS_FOR_NEXT_SLOT:

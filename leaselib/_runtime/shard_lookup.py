@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from leaselib._core import ScheduledJob, StoreHealth
+from leaselib._core import CodeJob, StoreHealth
 from leaselib._runtime.thread_group import Alarm, ThreadGroup
 from leaselib._util import clock
 from leaselib.errors import StoreError
@@ -27,10 +27,10 @@ class ShardLookup:
         store: Store,
         group: ThreadGroup,
         health: StoreHealth,
-        assign: Callable[[str, ScheduledJob | None, str], None],
+        assign: Callable[[str, CodeJob | None, str], None],
     ) -> None:
         self.health = health
-        self.unassigned: dict[str, ScheduledJob | None] = {}
+        self.unassigned: dict[str, CodeJob | None] = {}
         self._store = store
         self._group = group
         self._assign = assign
@@ -41,7 +41,7 @@ class ShardLookup:
         """Start the thread, or raise RuntimeError."""
         self._group.spawn("shards", self._run)
 
-    def add(self, job: ScheduledJob) -> None:
+    def add(self, job: CodeJob) -> None:
         """Queue a job for lookup."""
         self.unassigned[job.name] = job
         self._alarm.wake()

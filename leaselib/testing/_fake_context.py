@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Any, get_args
 
 from leaselib._config.options import job_options
-from leaselib._core import ActiveAttempt, AttemptState, LoadedJob, ScheduledJob
+from leaselib._core import ActiveAttempt, AttemptState, CodeJob, LoadedJob
 from leaselib._model.checkpoints import encode_checkpoint, encode_payload, encode_result
 from leaselib._model.enums import AbortReason
 from leaselib._model.records import Record
@@ -62,7 +62,7 @@ class FakeContext(Triggers, RunContext):
         self.checkpoints: list[Any] = []
         self.finished: list[Any] = []
         self.slept = 0.0
-        scheduled_job = ScheduledJob(name=job, schedule=Cron("@daily", tz), options=job_options({}))
+        scheduled_job = CodeJob(name=job, schedule=Cron("@daily", tz), options=job_options({}))
         self._attempt = _running_attempt(scheduled_job, instant_ms("slot", slot), attempt, resume)
         store = _AcceptingStore(_earlier_runs(self._attempt, previous, previous_result))
         Triggers.__init__(self)

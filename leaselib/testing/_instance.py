@@ -11,14 +11,14 @@ from leaselib._core import (
     ActiveAttempt,
     AttemptState,
     Channel,
+    CodeJob,
     InstanceState,
-    ScheduledJob,
     Timing,
     WorkerCapacity,
 )
 from leaselib._model.enums import AbortReason, EventReason
 from leaselib._model.records import Record
-from leaselib._runtime.dispatcher import build_event
+from leaselib._runtime.event_delivery import build_event
 from leaselib._runtime.event_log import EventLog
 from leaselib._runtime.failures import capture_failure
 from leaselib._runtime.health import Health
@@ -129,7 +129,7 @@ class SimulatedInstance(CoreDriver):
     def stopping(self) -> bool:
         return self.coordinator.stopping
 
-    def add_job(self, job: ScheduledJob) -> None:
+    def add_job(self, job: CodeJob) -> None:
         self.decide(lambda _: self.coordinator.add_job(job))
 
     def remove_job(self, name: str) -> None:

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from leaselib._config.handlers import Handler
 from leaselib._config.options import job_options
 from leaselib._config.stored import StoredHandler
-from leaselib._core import InstanceState, ScheduledJob, Timing, WorkerCapacity
+from leaselib._core import CodeJob, InstanceState, Timing, WorkerCapacity
 from leaselib.testing._driver import CoreDriver
 from tests.support.harness.inputs import START_MS
 from tests.support.harness.network import REQUEST_KINDS, SentBatch, SentRequest
@@ -72,7 +72,7 @@ class Instance(CoreDriver):
         self.frozen_until_ms = max(self.frozen_until_ms, self.world.now_ms + duration_ms)
 
     def add(self, job):
-        self.decide(lambda _: self.coordinator.add_job(ScheduledJob(*job)))
+        self.decide(lambda _: self.coordinator.add_job(CodeJob(*job)))
 
     def add_handler(self, name="send", function=lambda **kwargs: None, max_workers=None, **options):
         """Register a handler for stored jobs."""

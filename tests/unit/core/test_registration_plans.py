@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._core import ScheduledJob
+from leaselib._core import CodeJob
 from leaselib._core.fleet.registration import (
     Membership,
     find_disagreement,
@@ -25,7 +25,7 @@ B = instance("b")
 
 
 def job(every=60, *, function="app.report", **options):
-    return ScheduledJob(*spec(every=every, **options), function=function)
+    return CodeJob(*spec(every=every, **options), function=function)
 
 
 class JobRecordInStore:

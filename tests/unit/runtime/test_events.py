@@ -11,7 +11,7 @@ import pytest
 
 import leaselib
 from leaselib import ConfigurationError, Event
-from leaselib._runtime.dispatcher import Dispatcher
+from leaselib._runtime.event_delivery import EventDelivery
 from leaselib._runtime.failures import capture_failure
 from leaselib._runtime.listeners import Listeners
 from leaselib._util import threads
@@ -50,10 +50,10 @@ def records():
     logger.setLevel(level)
 
 
-def emit(dispatcher, event, failure=None):
-    """Deliver one event and close the dispatcher."""
-    dispatcher.put(event, failure)
-    dispatcher.close(10000)
+def emit(delivery, event, failure=None):
+    """Deliver one event and wait for it."""
+    delivery.put(event, failure)
+    delivery.close(10000)
 
 
 def test_event_names_are_stable():
@@ -89,7 +89,7 @@ def test_listeners_are_called_in_order_and_only_for_their_event(listeners):
     listeners.add("success", lambda e: received.append(("first", e.name)))
     listeners.add("failed", lambda e: received.append(("failed", e.name)))
     listeners.add("success", lambda e: received.append(("second", e.name)))
-    emit(Dispatcher(listeners), event())
+    emit(EventDelivery(listeners), event())
     assert received == [("first", "success"), ("second", "success")]
 
 
@@ -101,7 +101,7 @@ def test_listener_exception_is_logged_and_other_listeners_still_run(error, liste
     received = []
     listeners.add("success", failing)
     listeners.add("success", lambda e: received.append(e.name))
-    emit(Dispatcher(listeners), event())
+    emit(EventDelivery(listeners), event())
     assert received == ["success"]
     assert "raised" in records[0].getMessage()
     assert records[0].exc_info[1] is error
@@ -119,9 +119,9 @@ def test_failing_log_filter_does_not_stop_delivery(listeners):
     failing = FailingFilter()
     logger.addFilter(failing)
     try:
-        dispatcher = Dispatcher(listeners)
-        dispatcher.put(event("failed", attempt=1))
-        emit(dispatcher, event("failed", attempt=2))
+        delivery = EventDelivery(listeners)
+        delivery.put(event("failed", attempt=1))
+        emit(delivery, event("failed", attempt=2))
     finally:
         logger.removeFilter(failing)
     assert received == [1, 2]
@@ -143,7 +143,7 @@ def test_failing_log_filter_does_not_stop_delivery(listeners):
     ],
 )
 def test_each_event_has_its_logger_and_level(name, logger, level, listeners, records):
-    emit(Dispatcher(listeners), event(name))
+    emit(EventDelivery(listeners), event(name))
     assert [(r.name, r.levelno) for r in records] == [(logger, level)]
 
 
@@ -157,13 +157,13 @@ def test_each_event_has_its_logger_and_level(name, logger, level, listeners, rec
     ids=["released", "taken over", "handed over"],
 )
 def test_takeovers_and_hand_overs_are_logged_at_info(given, listeners, records):
-    emit(Dispatcher(listeners), given)
+    emit(EventDelivery(listeners), given)
     assert records[0].levelno == logging.INFO
 
 
 def test_record_has_every_field_but_the_message_omits_the_token(listeners, records):
     given = event("skip", reason="missed", count=7, error="why")
-    emit(Dispatcher(listeners), given)
+    emit(EventDelivery(listeners), given)
     (record,) = records
     assert record.event == "skip"
     for field in dataclasses.fields(Event):
@@ -176,24 +176,24 @@ def test_record_has_every_field_but_the_message_omits_the_token(listeners, recor
 
 
 def test_failure_is_logged_with_its_traceback(listeners, records):
-    emit(Dispatcher(listeners), event("failed", error="ValueError: boom"), capture_failure(ValueError("boom")))
+    emit(EventDelivery(listeners), event("failed", error="ValueError: boom"), capture_failure(ValueError("boom")))
     assert logging.Formatter().format(records[0]).endswith("\nValueError: boom")
 
 
 def test_stored_text_cannot_forge_log_lines(listeners, records):
-    emit(Dispatcher(listeners), event("failed", error="a\nsuccess job=x\x1b[2J\u2028"))
+    emit(EventDelivery(listeners), event("failed", error="a\nsuccess job=x\x1b[2J\u2028"))
     assert records[0].getMessage().isprintable()
     assert "a\\nsuccess" in records[0].getMessage()
 
 
 def test_long_error_is_truncated_only_in_the_message(listeners, records):
-    emit(Dispatcher(listeners), event("failed", error="x" * 4096))
+    emit(EventDelivery(listeners), event("failed", error="x" * 4096))
     assert len(records[0].getMessage()) < 500
     assert len(records[0].error) == 4096
 
 
 def test_slow_listener_causes_the_oldest_events_to_be_dropped(listeners, monkeypatch, records):
-    monkeypatch.setattr("leaselib._runtime.dispatcher.QUEUE_SIZE", 3)
+    monkeypatch.setattr("leaselib._runtime.event_delivery.QUEUE_SIZE", 3)
     received = []
     called = threading.Event()
     release = threading.Event()
@@ -204,14 +204,14 @@ def test_slow_listener_causes_the_oldest_events_to_be_dropped(listeners, monkeyp
         received.append(event.attempt)
 
     listeners.add("success", slow)
-    dispatcher = Dispatcher(listeners)
-    dispatcher.put(event(attempt=0))
+    delivery = EventDelivery(listeners)
+    delivery.put(event(attempt=0))
     assert called.wait(10)
     for n in range(1, 6):
-        dispatcher.put(event(attempt=n))
-    assert (received, dispatcher.dropped, records) == ([], 2, [])
+        delivery.put(event(attempt=n))
+    assert (received, delivery.dropped, records) == ([], 2, [])
     release.set()
-    dispatcher.close(10000)
+    delivery.close(10000)
     assert received == [0, 3, 4, 5]
     assert [r.getMessage() for r in records if "too slow" in r.getMessage()] == [
         "Listeners are too slow: 2 events have been dropped so far."
@@ -224,10 +224,10 @@ def test_events_are_delivered_after_close(listeners):
     delivered = threading.Event()
     listeners.add("stopped", lambda e: received.append(e.name))
     listeners.add("success", lambda e: delivered.set())
-    dispatcher = Dispatcher(listeners)
-    emit(dispatcher, event("stopped"))
+    delivery = EventDelivery(listeners)
+    emit(delivery, event("stopped"))
     assert received == ["stopped"]
-    dispatcher.put(event())
+    delivery.put(event())
     assert delivered.wait(10)
 
 
@@ -238,23 +238,23 @@ def test_close_delivers_events_if_no_thread_could_be_started(listeners, monkeypa
     received = []
     listeners.add("success", lambda e: received.append(e.name))
     monkeypatch.setattr(threads, "spawn", refuse)
-    emit(Dispatcher(listeners), event())
+    emit(EventDelivery(listeners), event())
     assert received == ["success"]
 
 
 def test_close_from_a_listener_does_not_deadlock(listeners):
     closed = threading.Event()
-    dispatcher = Dispatcher(listeners)
+    delivery = EventDelivery(listeners)
 
     def close(_):
-        assert dispatcher.in_listener()
-        dispatcher.close(60000)
+        assert delivery.in_listener()
+        delivery.close(60000)
         closed.set()
 
     listeners.add("success", close)
-    dispatcher.put(event())
+    delivery.put(event())
     assert closed.wait(10)
-    assert not dispatcher.in_listener()
+    assert not delivery.in_listener()
 
 
 @pytest.mark.parametrize(
@@ -270,9 +270,9 @@ def test_close_from_a_listener_does_not_deadlock(listeners):
 )
 def test_event_is_wanted_only_if_it_is_logged_or_has_a_listener(name, reason, error, level, wanted, listeners, caplog):
     with caplog.at_level(level, "leaselib"):
-        assert Dispatcher(listeners).is_wanted(name, reason, error) is wanted
+        assert EventDelivery(listeners).is_wanted(name, reason, error) is wanted
         listeners.add(name, print)
-        assert Dispatcher(listeners).is_wanted(name, reason, error)
+        assert EventDelivery(listeners).is_wanted(name, reason, error)
 
 
 def test_event_is_immutable():

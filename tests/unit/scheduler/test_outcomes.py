@@ -110,14 +110,14 @@ def test_events_are_queued_under_the_engine_lock(monkeypatch):
     with scheduler:
         engine = scheduler._launcher.runtime
         assert engine is not None
-        put = engine.dispatcher.put
+        put = engine.events.put
         lock_held = []
 
         def recording_put(*event):
             lock_held.append(engine.lock._is_owned())
             put(*event)
 
-        monkeypatch.setattr(engine.dispatcher, "put", recording_put)
+        monkeypatch.setattr(engine.events, "put", recording_put)
         scheduler.run_now("job")
         recorder.wait("success")
     assert lock_held == [True] * 3

@@ -49,7 +49,7 @@ def build_event(
     )
 
 
-class Dispatcher:
+class EventDelivery:
     """Delivers one instance's events in order. Events may be queued with any lock held."""
 
     def __init__(self, listeners: Listeners, settings: RuntimeSettings = DEFAULT_SETTINGS) -> None:
