@@ -28,6 +28,7 @@ from leaselib.stores import Finding, MemoryStore, Store, open_store
 if TYPE_CHECKING:
     from leaselib._monitoring.overview import overview
     from leaselib._monitoring.views import JobView
+    from leaselib._operations.rescheduling import SchedulePreview
     from leaselib.context import RunContext
     from leaselib.stores import SQLiteStore
     from leaselib.stores.postgres import PostgresStore
@@ -41,6 +42,7 @@ else:
             "RedisStore": "leaselib.stores.redis",
             "RunContext": "leaselib.context",
             "SQLiteStore": "leaselib.stores.sqlite",
+            "SchedulePreview": "leaselib._operations.rescheduling",
             "overview": "leaselib._monitoring.overview",
         },
     )
@@ -81,6 +83,7 @@ __all__ = [
     "RunningAttempt",
     "SQLiteStore",
     "Schedule",
+    "SchedulePreview",
     "Scheduler",
     "Setting",
     "Skip",
