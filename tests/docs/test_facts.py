@@ -105,6 +105,10 @@ def test_every_extra_is_documented():
     assert set(pages.table("quickstart.md", "Extra")) == set(setup["options.extras_require"])
 
 
+def test_requirements_line_names_the_current_wheel():
+    assert f"leaselib-{leaselib.__version__}-py3-none-any.whl" in pages.example("quickstart.md", ".whl", "text")
+
+
 def test_shell_examples_are_valid_commands():
     script = "".join(block for page in pages.PAGES for block in pages.code_blocks(page, "shell"))
     commands = re.findall(r"^leaselib ([^>\n]+)", script, re.MULTILINE)
