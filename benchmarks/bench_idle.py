@@ -11,8 +11,7 @@ import argparse
 import threading
 import time
 
-from baseline import BASELINES
-from common import store_url, versions
+from common import STORES, store_url, versions
 
 from leaselib import RunContext, Scheduler
 
@@ -66,7 +65,7 @@ def main() -> None:
     parser.add_argument("--jobs", type=int, default=10_000)
     parser.add_argument("--seconds", type=float, default=150.0)
     options = parser.parse_args()
-    for kind in BASELINES:
+    for kind in STORES:
         with store_url(kind) as url:
             summary = costs(url, options.jobs, options.seconds)
             print(f"{kind:<9}{summary}   ({versions({kind: url})})", flush=True)

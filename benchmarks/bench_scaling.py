@@ -11,14 +11,17 @@ from __future__ import annotations
 import argparse
 import contextlib
 import os
-import statistics
+from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
-from common import store_url, versions
-from peers import Figures, measure, number, process_cpu_s
+from common import STORES, markdown_table, medians, number, store_url, versions
+from harness import measure, process_cpu_s
 
-WARM_UP_S = 3
+INSTANCES = 12
+JOBS = 500
+WARM_UP_S = 1
+SECONDS = 3
 
 
 def _stat_fields(pid: int | str) -> list[str]:
@@ -49,34 +52,38 @@ def server_cpu_s(pid: int) -> float:
     return total
 
 
+def scaling_table(
+    servers: Mapping[str, str], rounds: int, instances: int = INSTANCES, jobs: int = JOBS, *, jitter: bool = False
+) -> str:
+    """Compare one instance with many on each server."""
+    name = "leaselib-jitter" if jitter else "leaselib"
+    measurements = {}
+    for kind, url in servers.items():
+        meter = partial(server_cpu_s, server_pid(kind, url))
+        run = partial(measure, name, kind, url, jobs, SECONDS, warm_up=WARM_UP_S, server_cpu_s=meter)
+        measurements.update({(kind, count): partial(run, instances=count) for count in (1, instances)})
+    results = medians(measurements, rounds)
+    rows = []
+    for (kind, count), figures in results.items():
+        ratio = "" if count == 1 else f" ({figures['server_cpu'] / results[kind, 1]['server_cpu']:.1f}×)"
+        cells = [number(figures["runs"]), number(figures["server_cpu"]) + ratio, number(figures["late"])]
+        rows.append([STORES[kind], str(count), *cells])
+    heads = ["Store", "Instances", "Runs (per second)", "Server CPU time (s per 1,000 runs)", "Delay (ms)"]
+    return markdown_table(heads, rows)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("stores", nargs="*", default=["redis", "postgres"])
-    parser.add_argument("--instances", type=int, default=12)
-    parser.add_argument("--jobs", type=int, default=500)
+    parser.add_argument("--instances", type=int, default=INSTANCES)
+    parser.add_argument("--jobs", type=int, default=JOBS)
     parser.add_argument("--jitter", action="store_true", help="use the default jitter instead of none")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=int, default=4, help="how long each figure is measured")
     options = parser.parse_args()
-    name = "leaselib-jitter" if options.jitter else "leaselib"
-    for kind in options.stores:
-        with store_url(kind) as url:
-            print(versions({kind: url}))
-            meter = partial(server_cpu_s, server_pid(kind, url))
-            run = partial(
-                measure, name, kind, url, options.jobs, options.seconds, warm_up=WARM_UP_S, server_cpu_s=meter
-            )
-            rounds: dict[int, list[Figures]] = {1: [], options.instances: []}
-            for _ in range(options.rounds):
-                for instances, parts in rounds.items():
-                    parts.append(run(instances=instances))
-        alone = statistics.median(part["server_cpu"] for part in rounds[1])
-        for instances, parts in rounds.items():
-            runs, late, cpu = (statistics.median(part[key] for part in parts) for key in ("runs", "late", "server_cpu"))
-            print(
-                f"  {instances:>2} instances: {number(runs)} runs per second, {number(late)} ms late, "
-                f"{cpu:.3f} s of the store's CPU per 1,000 runs ({cpu / alone:.1f}×)"
-            )
+    with contextlib.ExitStack() as stack:
+        servers = {kind: stack.enter_context(store_url(kind)) for kind in options.stores}
+        print(versions(servers))
+        print(scaling_table(servers, options.rounds, options.instances, options.jobs, jitter=options.jitter))
 
 
 if __name__ == "__main__":

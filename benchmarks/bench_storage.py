@@ -1,6 +1,6 @@
 """Measure the storage used per finished run.
 
-    python benchmarks/bench_storage.py [--jobs 1000] [--runs 100]
+    python benchmarks/bench_storage.py [--jobs 100] [--runs 100]
 
 This is the file size for SQLite and the used memory for Redis. For PostgreSQL it is the size of tables and indexes,
 before and after VACUUM FULL.
@@ -14,13 +14,14 @@ from contextlib import closing
 
 import psycopg
 import redis
-from baseline import BASELINES
-from common import claim, store_url, versions
+from common import STORES, claim, markdown_table, number, store_url
 
 from leaselib._model.requests import Finish
 from leaselib._util.clock import to_ms
 from leaselib.stores import Store, open_store
 
+JOBS = 100
+RUNS = 100
 TABLES = "SELECT coalesce(sum(pg_total_relation_size(oid)), 0) FROM pg_class WHERE relkind = 'r' AND relname IN"
 
 
@@ -28,11 +29,11 @@ def fill(store: Store, jobs: int, runs: int) -> None:
     """Claim and finish runs in batches, as an instance does."""
     connection = store.open_connection()
     start_ms = to_ms(store.now()) - runs * 1000
-    for number in range(runs):
-        slot_ms = start_ms + number * 1000
+    for run in range(runs):
+        slot_ms = start_ms + run * 1000
         for first in range(0, jobs, 100):
             jobs_now = range(first, min(first + 100, jobs))
-            claims = [claim(f"import-orders-{job}", slot_ms, f"{number:08x}{job:024x}") for job in jobs_now]
+            claims = [claim(f"import-orders-{job}", slot_ms, f"{run:08x}{job:024x}") for job in jobs_now]
             assert {response.outcome for response in connection.execute(claims, 60)} == {"won"}
             assert all(connection.execute([Finish(c.job, c.slot_ms, c.token, "success") for c in claims], 60))
     connection.close()
@@ -55,20 +56,27 @@ def size(url: str, *, vacuumed: bool = False) -> int:
         return int(row[0]) if row else 0
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--jobs", type=int, default=1_000)
-    parser.add_argument("--runs", type=int, default=100)
-    options = parser.parse_args()
-    for kind in [kind for kind in BASELINES if kind != "memory"]:
+def storage_table(jobs: int = JOBS, runs: int = RUNS) -> str:
+    """Fill a new store of each kind. The sizes do not depend on the machine, so one round is enough."""
+    rows = []
+    for kind in ("sqlite", "redis", "postgres"):
         with store_url(kind) as url, closing(open_store(url)) as store:
             store.ping()
             before = size(url)
-            count = options.jobs * options.runs
-            fill(store, options.jobs, options.runs)
-            grown = (size(url) - before) / count
-            vacuumed = f", {(size(url, vacuumed=True) - before) / count:.0f} vacuumed" if kind == "postgres" else ""
-            print(f"{kind:<9}{grown:6.0f} bytes a run{vacuumed}   ({versions({kind: url})})", flush=True)
+            fill(store, jobs, runs)
+            text = number((size(url) - before) / (jobs * runs))
+            if kind == "postgres":
+                text += f", or {number((size(url, vacuumed=True) - before) / (jobs * runs))} after `VACUUM FULL`"
+            rows.append([STORES[kind], text])
+    return markdown_table(["Store", "Bytes per finished run"], rows)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--jobs", type=int, default=JOBS)
+    parser.add_argument("--runs", type=int, default=RUNS)
+    options = parser.parse_args()
+    print(storage_table(options.jobs, options.runs))
 
 
 if __name__ == "__main__":

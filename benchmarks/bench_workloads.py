@@ -13,8 +13,8 @@ import statistics
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 
-from common import store_url, versions
-from peers import Figures, measure, number, throughput
+from common import number, store_url, versions
+from harness import Figures, measure, throughput
 
 ONE_WAY_DELAY_S = 0.001
 

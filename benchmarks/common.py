@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import platform
 import sqlite3
+import statistics
 import sys
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
+from typing import TypeVar
 
 from leaselib._model.records import ClaimRequest
+
+STORES = {"memory": "Memory", "sqlite": "SQLite", "redis": "Redis", "postgres": "PostgreSQL"}
+
+Key = TypeVar("Key")
 
 
 @contextlib.contextmanager
@@ -49,6 +56,34 @@ def claim(job: str, slot_ms: int, token: str) -> ClaimRequest:
         reason="scheduled",
         takeover_of=None,
     )
+
+
+def medians(measurements: Mapping[Key, Callable[[], dict[str, float]]], rounds: int) -> dict[Key, dict[str, float]]:
+    """Take each measurement in turn, once per round, and return the median of each figure. Print the progress."""
+    found: dict[Key, list[dict[str, float]]] = {key: [] for key in measurements}
+    for current in range(1, rounds + 1):
+        for key, measure in measurements.items():
+            figures = measure()
+            found[key].append(figures)
+            shown = ", ".join(f"{name} {number(value)}" for name, value in figures.items())
+            print(f"Round {current} of {rounds}, {key}: {shown}", file=sys.stderr)
+    return {
+        key: {name: statistics.median(figures[name] for figures in parts) for name in parts[0]}
+        for key, parts in found.items()
+    }
+
+
+def number(value: float) -> str:
+    """Format a figure with at least two significant digits."""
+    if math.isinf(value):
+        return "falls behind"
+    return f"{value:,.0f}" if value >= 10 else f"{value:.1f}" if value >= 1 else f"{value:.2g}"
+
+
+def markdown_table(heads: Sequence[str], rows: Sequence[Sequence[str]], text_columns: int = 1) -> str:
+    """Format a table whose columns after the first `text_columns` hold numbers."""
+    rule = ["---"] * text_columns + ["---:"] * (len(heads) - text_columns)
+    return "\n".join(f"| {' | '.join(cells)} |" for cells in (heads, rule, *rows))
 
 
 def versions(stores: Mapping[str, str], *packages: str) -> str:

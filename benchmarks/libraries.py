@@ -1,4 +1,4 @@
-"""The setup of each library that peers.py compares. Each function is one process, with `due` jobs due every second.
+"""The setup of each library that peers.py compares. Each program is one process. Most have `due` jobs due every second.
 
 Every library runs ten jobs at a time and is configured for short jobs as its documentation recommends.
 """
@@ -6,24 +6,28 @@ Every library runs ten jobs at a time and is configured for short jobs as its do
 from __future__ import annotations
 
 import collections
-import contextlib
 import functools
+import json
 import logging
 import os
-import queue
-import secrets
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from datetime import datetime, timedelta, timezone
+from pathlib import Path
 from typing import Any, NamedTuple
-
-from baseline import BASELINES, Run
 
 WORKERS = 10
 RUNS_FILE = "LEASELIB_BENCH_RUNS"
 """The variable that names the file to which each run adds a line."""
+SCHEDULED_JOB = -1
+"""The number of the job that is due every second during a backlog."""
+SINGLE_PUTS = 300
+"""How many jobs of a backlog are created one by one, if the rest can be created in bulk."""
+
+Program = Callable[[str, str, int], None]
+"""One process of a library. It takes the kind of store, its URL and the number of jobs."""
 
 
 @functools.cache
@@ -48,83 +52,26 @@ def leaselib(kind: str, url: str, due: int, *, cron: bool = False, jitter: float
     scheduler.start()
 
 
+def leaselib_cron(kind: str, url: str, due: int) -> None:
+    leaselib(kind, url, due, cron=True)
+
+
+def leaselib_jitter(kind: str, url: str, due: int) -> None:
+    leaselib(kind, url, due, jitter=None)
+
+
 def leaselib_stored(kind: str, url: str, due: int) -> None:
     """Run leaselib with recurring stored jobs."""
-    from leaselib import Every, Scheduler
+    from leaselib import Every, Scheduler, StoredJob
 
     scheduler = Scheduler(url, max_workers=WORKERS, jitter=0, catch_up=0)
     scheduler.handler("run")(_leaselib_run)
-    for number in range(due):
-        scheduler.put_job(f"job{number}", "run", Every(1), kwargs={"number": number})
+    scheduler.put_jobs(StoredJob(f"job{number}", "run", Every(1), {"number": number}) for number in range(due))
     scheduler.start()
 
 
 def _leaselib_run(ctx: Any, number: int) -> None:
     record_run(number, ctx.slot.timestamp())
-
-
-def slots(due: int) -> Iterator[Run]:
-    """Yield each job's slot when it becomes due."""
-    for second in range(int(time.time()) + 1, sys.maxsize):
-        time.sleep(max(0.0, second - time.time()))
-        yield from (Run(str(number), second, secrets.token_hex(16)) for number in range(due))
-
-
-def pool(kind: str, url: str, due: int) -> None:
-    """Run a baseline thread pool that makes one round trip per claim and per finish."""
-    waiting: queue.SimpleQueue[Run] = queue.SimpleQueue()
-    # A lock is faster than SQLite's busy handler.
-    write_lock = threading.Lock() if kind == "sqlite" else contextlib.nullcontext()
-
-    def work(execute: Callable[[list[Run], list[Run]], list[Run]]) -> None:
-        while True:
-            run = waiting.get()
-            with write_lock:
-                won = execute([], [run])
-            if won:
-                record_run(int(run.job), run.slot)
-                with write_lock:
-                    execute([run], [])
-
-    for execute in [BASELINES[kind](url).execute for _ in range(WORKERS)]:
-        threading.Thread(target=work, args=(execute,), daemon=True).start()
-    threading.Thread(target=lambda: collections.deque(map(waiting.put, slots(due)), 0), daemon=True).start()
-
-
-def batches(kind: str, url: str, due: int) -> None:
-    """Run a baseline thread pool that sends all pending claims and finishes in one round trip."""
-    execute = BASELINES[kind](url).execute
-    won: queue.SimpleQueue[Run] = queue.SimpleQueue()
-    events: queue.SimpleQueue[Run | None] = queue.SimpleQueue()  # runs that ended; None: slots are due
-    waiting: collections.deque[Run] = collections.deque()
-
-    def work() -> None:
-        while True:
-            run = won.get()
-            record_run(int(run.job), run.slot)
-            events.put(run)
-
-    def enqueue_due_slots() -> None:
-        for run in slots(due):
-            waiting.append(run)
-            if len(waiting) == 1:
-                events.put(None)
-
-    def send_batches() -> None:
-        free = WORKERS
-        while True:
-            received = [events.get()]
-            while not events.empty():
-                received.append(events.get())
-            finishes = [run for run in received if run is not None]
-            free += len(finishes)
-            claims = [waiting.popleft() for _ in range(min(free, len(waiting)))]
-            for run in execute(finishes, claims):
-                free -= 1
-                won.put(run)
-
-    for target in (*[work] * WORKERS, enqueue_due_slots, send_batches):
-        threading.Thread(target=target, daemon=True).start()
 
 
 def apscheduler(kind: str, url: str, due: int) -> None:
@@ -144,12 +91,17 @@ def apscheduler(kind: str, url: str, due: int) -> None:
     scheduler.start()
 
 
+def _huey(kind: str, url: str) -> Any:
+    from huey import RedisHuey, SqliteHuey
+
+    return SqliteHuey(filename=url.removeprefix("sqlite:///")) if kind == "sqlite" else RedisHuey(url=url)
+
+
 def huey(kind: str, url: str, due: int) -> None:
     """Run a threaded consumer that polls every second instead of every minute. A job counts as due when polled."""
-    from huey import RedisHuey, SqliteHuey
     from huey.consumer import Scheduler
 
-    app = SqliteHuey(filename=url.removeprefix("sqlite:///")) if kind == "sqlite" else RedisHuey(url=url)
+    app = _huey(kind, url)
     polled_at = 0.0
 
     def always(now: datetime) -> bool:
@@ -164,14 +116,19 @@ def huey(kind: str, url: str, due: int) -> None:
     app.create_consumer(workers=WORKERS).run()
 
 
-def procrastinate(kind: str, url: str, due: int) -> None:
-    """Run a worker, which also schedules the periodic tasks."""
+def _procrastinate(url: str) -> Any:
     from procrastinate import App, PsycopgConnector
 
     app = App(connector=PsycopgConnector(conninfo=url))
     with app.open():
         if not app.check_connection():
             app.schema_manager.apply_schema()
+    return app
+
+
+def procrastinate(kind: str, url: str, due: int) -> None:
+    """Run a worker, which also schedules the periodic tasks."""
+    app = _procrastinate(url)
     for number in range(due):
         task = app.task(name=f"job{number}")(lambda timestamp, number=number: record_run(number, timestamp))
         app.periodic(cron="* * * * * *")(task)
@@ -231,11 +188,80 @@ def celery_worker(kind: str, url: str, due: int) -> None:
     _celery(url, 0).worker_main(["worker", "-P", "threads", "-c", str(WORKERS), "-l", "ERROR", "-n", name])
 
 
+# One-off jobs. Each program creates `count` of them, and then runs them beside a job that is due every second.
+
+
+def _rate(create: Callable[[], object], count: int) -> float:
+    began = time.perf_counter()
+    create()
+    return count / (time.perf_counter() - began)
+
+
+def _create_backlog(count: int, put: Callable[[int], object], put_many: Callable[[range], object] | None) -> None:
+    """Create the jobs and save the rates. Return shortly before a full second, when the scheduled job is due."""
+    put(0)  # This connects to the store.
+    singly = range(1, count if put_many is None else SINGLE_PUTS)
+    figures = {"put": _rate(lambda: [put(number) for number in singly], len(singly))}
+    if put_many is not None:
+        figures["bulk"] = _rate(lambda: put_many(range(SINGLE_PUTS, count)), count - SINGLE_PUTS)
+    time.sleep((0.7 - time.time()) % 1)
+    Path(os.environ[RUNS_FILE]).with_suffix(".json").write_text(json.dumps({**figures, "began": time.time()}))
+
+
+def leaselib_backlog(kind: str, url: str, count: int) -> None:
+    """Create jobs with `put_job` and `put_jobs`."""
+    from leaselib import At, Every, Scheduler
+
+    def job(number: int) -> dict[str, Any]:
+        now = At(datetime.now(timezone.utc))
+        return {"name": f"job:{number}", "handler": "run", "schedule": now, "kwargs": {"job": number}}
+
+    scheduler = Scheduler(url, max_workers=WORKERS, jitter=0)
+    scheduler.handler("run")(record_run)
+    scheduler.add(functools.partial(_leaselib_run, number=SCHEDULED_JOB), Every(1), name="scheduled", catch_up=0)
+    _create_backlog(
+        count, lambda number: scheduler.put_job(**job(number)), lambda numbers: scheduler.put_jobs(map(job, numbers))
+    )
+    scheduler.start()
+
+
+def huey_backlog(kind: str, url: str, count: int) -> None:
+    """Create jobs with `schedule`. Huey cannot create several at once."""
+    from huey.consumer import Scheduler
+
+    app = _huey(kind, url)
+    task = app.task(name="run")(record_run)
+    polls: collections.deque[float] = collections.deque()
+
+    def always(now: datetime) -> bool:
+        polls.append(time.time())
+        return True
+
+    app.periodic_task(always, name="scheduled")(lambda: record_run(SCHEDULED_JOB, polls.popleft()))
+    Scheduler.periodic_task_seconds = 1
+    _create_backlog(count, lambda number: task.schedule((number,), eta=datetime.now(timezone.utc)), None)
+    app.create_consumer(workers=WORKERS).run()
+
+
+def procrastinate_backlog(kind: str, url: str, count: int) -> None:
+    """Create jobs with `defer` and `batch_defer`."""
+    app = _procrastinate(url)
+    task = app.task(name="run")(record_run)
+    app.periodic(cron="* * * * * *")(app.task(name="scheduled")(lambda timestamp: record_run(SCHEDULED_JOB, timestamp)))
+    with app.open():
+        _create_backlog(
+            count,
+            lambda number: task.configure(schedule_at=datetime.now(timezone.utc)).defer(job=number),
+            lambda numbers: task.batch_defer(*({"job": number} for number in numbers)),
+        )
+    app.run_worker(concurrency=WORKERS)
+
+
 class Library(NamedTuple):
-    """A library in the comparison."""
+    """A library in the comparison of scheduled jobs."""
 
     title: str
-    processes: tuple[Callable[[str, str, int], None], ...]
+    programs: tuple[Program, ...]
     """The processes that make up one instance."""
     saturating_jobs: dict[str, int]
     """For each supported store, a number of jobs per second that exceeds its capacity."""
@@ -244,24 +270,29 @@ class Library(NamedTuple):
     """How long it takes to reach its throughput with that many jobs."""
 
 
-def _leaselib(title: str, process: Callable[[str, str, int], None]) -> Library:
+class Backlog(NamedTuple):
+    """A library in the comparison of one-off jobs."""
+
+    program: Program
+    jobs: dict[str, int]
+    """For each supported store, the number of one-offs."""
+
+
+def _leaselib(title: str, program: Program) -> Library:
     # An instance first registers its jobs, and examines all of them again after ten seconds. Measure in between.
-    return Library(title, (process,), {"memory": 12_000, "sqlite": 7000, "redis": 7000, "postgres": 5000}, warm_up_s=5)
+    return Library(title, (program,), {"memory": 12_000, "sqlite": 7000, "redis": 7000, "postgres": 5000}, warm_up_s=5)
 
 
-BASELINE_LOAD = {"memory": 50_000, "sqlite": 20_000, "redis": 20_000, "postgres": 20_000}
 LIBRARIES = {
     "leaselib": _leaselib("leaselib", leaselib),
-    "leaselib-cron": _leaselib("leaselib, cron jobs", functools.partial(leaselib, cron=True)),
+    "leaselib-cron": _leaselib("leaselib, cron jobs", leaselib_cron),
     "leaselib-stored": Library(
         "leaselib, stored jobs",
         (leaselib_stored,),
         {"memory": 8000, "sqlite": 4000, "redis": 4000, "postgres": 3000},
         warm_up_s=2,
     ),
-    "leaselib-jitter": _leaselib("leaselib, default jitter", functools.partial(leaselib, jitter=None)),
-    "pool": Library("baseline pool", (pool,), BASELINE_LOAD),
-    "batches": Library("baseline pool, batches", (batches,), BASELINE_LOAD),
+    "leaselib-jitter": _leaselib("leaselib, default jitter", leaselib_jitter),
     "apscheduler": Library(
         "APScheduler 3", (apscheduler,), {"memory": 10_000, "sqlite": 500}, ("apscheduler<4", "sqlalchemy")
     ),
@@ -270,10 +301,15 @@ LIBRARIES = {
     "celery": Library("Celery + RedBeat", (celery_worker, celery_beat), {"redis": 1000}, ("celery", "celery-redbeat")),
     "procrastinate": Library("procrastinate", (procrastinate,), {"postgres": 1000}, ("procrastinate",)),
 }
+BACKLOGS = {
+    "leaselib": Backlog(leaselib_backlog, {"sqlite": 3000, "redis": 3000, "postgres": 3000}),
+    "huey": Backlog(huey_backlog, {"sqlite": 3000, "redis": 3000}),
+    "procrastinate": Backlog(procrastinate_backlog, {"postgres": 1000}),
+}
 
 
 def main() -> None:
     """Run one process of a library until it is killed."""
-    library, process, kind, url, due = sys.argv[1:]
-    LIBRARIES[library].processes[int(process)](kind, url, int(due))
+    program, kind, url, jobs = sys.argv[1:]
+    globals()[program](kind, url, int(jobs))
     threading.Event().wait()

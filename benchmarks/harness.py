@@ -1,0 +1,196 @@
+"""Run the programs of libraries.py as processes, and measure them from the runs that they log. Requires Linux."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import itertools
+import json
+import math
+import os
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from common import store_url
+from libraries import BACKLOGS, LIBRARIES, RUNS_FILE, SCHEDULED_JOB, Program
+
+HERE = Path(__file__).parent
+TIMEOUT_S = 120
+Figures = dict[str, float]
+
+
+class Start(NamedTuple):
+    """A logged run: its job's number, when it was due, and when it started."""
+
+    job: int
+    slot: float
+    at: float
+
+
+def _session_processes(leader: int) -> Iterator[tuple[int, float]]:
+    """Yield each live process of a session, with the CPU seconds of its exited children."""
+    for stat in Path("/proc").glob("[0-9]*/stat"):
+        with contextlib.suppress(OSError):
+            fields = stat.read_text().rpartition(")")[2].split()
+            if int(fields[3]) == leader and fields[0] != "Z":
+                yield int(stat.parent.name), (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
+
+
+def process_cpu_s(pid: int) -> float:
+    """CPU seconds of one process."""
+    return time.clock_gettime(~pid << 3 | 2)  # Linux's number for the clock of a process
+
+
+def cpu_s(leaders: list[int]) -> float:
+    """CPU seconds of all processes of these sessions."""
+    total = 0.0
+    for pid, of_children in itertools.chain.from_iterable(map(_session_processes, leaders)):
+        with contextlib.suppress(OSError):
+            total += of_children + process_cpu_s(pid)
+    return total
+
+
+@contextlib.contextmanager
+def running(programs: tuple[Program, ...], kind: str, url: str, jobs: int, runs: Path) -> Iterator[list[int]]:
+    """Run one instance of a library, and yield the ids of its processes. Each is a session leader."""
+    code = "import libraries; libraries.main()"
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(HERE), str(HERE.parent)]), RUNS_FILE: str(runs)}
+    runs.touch()
+    processes = []
+    try:
+        for program in programs:
+            argv = [sys.executable, "-c", code, program.__name__, kind, url, str(jobs)]
+            log = runs.with_suffix(".log").open("ab")
+            process = subprocess.Popen(
+                argv, env=environment, cwd=runs.parent, stdout=log, stderr=log, start_new_session=True
+            )
+            processes.append(process)
+        yield [process.pid for process in processes]
+    finally:
+        for process in processes:
+            while members := [pid for pid, _ in _session_processes(process.pid)]:
+                for pid in members:
+                    with contextlib.suppress(ProcessLookupError):
+                        os.kill(pid, signal.SIGKILL)
+            process.wait()
+
+
+@contextlib.contextmanager
+def empty_store(kind: str, url: str) -> Iterator[str]:
+    """Yield the URL of an empty store on this server."""
+    if kind == "redis":
+        import redis
+
+        redis.Redis.from_url(url).flushall()
+    elif kind == "postgres":
+        import psycopg
+
+        with psycopg.connect(url, autocommit=True) as connection:
+            connection.execute("DROP DATABASE IF EXISTS bench WITH (FORCE)")
+            connection.execute("CREATE DATABASE bench")
+        url = url.rpartition("/")[0] + "/bench"
+    elif kind == "sqlite":
+        with store_url(kind) as url:
+            yield url
+        return
+    yield url
+
+
+def read_starts(runs: Path) -> list[Start]:
+    lines = runs.read_text().split("\n")[:-1]  # The last line is empty, or is still being written.
+    return [Start(int(job), float(slot), float(at)) for job, slot, at in map(str.split, lines)]
+
+
+def wait_until(condition: Callable[[], object], runs: Path, interval_s: float = 0.02) -> None:
+    """Wait for a condition, or raise TimeoutError with the end of the instance's output."""
+    end = time.monotonic() + TIMEOUT_S
+    while not condition():
+        if time.monotonic() > end:
+            log = runs.with_suffix(".log").read_text(errors="replace")
+            raise TimeoutError(f"The jobs did not run within {TIMEOUT_S} s.\n{log[-2000:]}")
+        time.sleep(interval_s)
+
+
+def measure(
+    name: str,
+    kind: str,
+    server: str,
+    due: int,
+    seconds: float,
+    *,
+    warm_up: int = 0,
+    instances: int = 1,
+    server_cpu_s: Callable[[], float] = lambda: 0.0,
+) -> Figures:
+    """Run a library with `due` jobs due every second, and return its figures.
+
+    The duplicate count ignores slots in the last second, because their second start may still come.
+    """
+    with tempfile.TemporaryDirectory() as folder, empty_store(kind, server) as url, contextlib.ExitStack() as stack:
+        files = [Path(folder, f"runs{number}") for number in range(instances)]
+        leaders = []
+        for runs in files:
+            leaders += stack.enter_context(running(LIBRARIES[name].programs, kind, url, due, runs))
+            if runs is files[0]:  # The first instance creates the schema.
+                wait_until(lambda: files[0].stat().st_size, runs)
+        for runs in files:
+            wait_until(lambda runs=runs: runs.stat().st_size, runs)
+        time.sleep((0.6 - time.time()) % 1 + warm_up)  # Start between two slots.
+        before, server_before = cpu_s(leaders), server_cpu_s()
+        began = time.time()
+        time.sleep(seconds)
+        cpu, server_cpu = cpu_s(leaders) - before, server_cpu_s() - server_before
+        ended = time.time()
+        starts = [start for runs in files for start in read_starts(runs)]
+    late = [at - slot for _, slot, at in starts if began <= at < ended]
+    counted = collections.Counter((job, int(slot)) for job, slot, _ in starts if began < slot < ended - 1)
+    return {
+        "runs": len(late) / (ended - began),
+        "late": statistics.median(late or [math.inf]) * 1000,
+        "cpu": cpu / max(1, len(late)) * 1000,
+        "server_cpu": server_cpu / max(1, len(late)) * 1000,
+        "slots": len(counted),
+        "twice": sum(count > 1 for count in counted.values()),
+    }
+
+
+def throughput(name: str, kind: str, server: str, seconds: float) -> float:
+    """Measure the runs per second when more jobs are due than can run."""
+    library = LIBRARIES[name]
+    jobs = library.saturating_jobs[kind]
+    runs = measure(name, kind, server, jobs, seconds, warm_up=library.warm_up_s)["runs"]
+    if runs > 0.95 * jobs:
+        print(f"{kind}, {name}: {jobs:,} jobs are too few. Raise saturating_jobs in libraries.py.", file=sys.stderr)
+    return runs
+
+
+def measure_backlog(name: str, kind: str, server: str) -> Figures:
+    """Create one-offs that are already due, and then run them beside a job that is due every second."""
+    program, count = BACKLOGS[name].program, BACKLOGS[name].jobs[kind]
+
+    def is_done() -> bool:
+        """Return whether all one-offs have run, and the last slot that was due meanwhile."""
+        starts = read_starts(runs)
+        one_offs = [start.at for start in starts if start.job != SCHEDULED_JOB]
+        slots = [start.slot for start in starts if start.job == SCHEDULED_JOB]
+        return len(one_offs) >= count and max(slots, default=0) >= int(max(one_offs))
+
+    with tempfile.TemporaryDirectory() as folder, empty_store(kind, server) as url:
+        runs = Path(folder, "runs")
+        with running((program,), kind, url, count, runs):
+            wait_until(is_done, runs, interval_s=0.5)
+        starts = read_starts(runs)
+        figures: Figures = json.loads(runs.with_suffix(".json").read_text())
+    began = figures.pop("began")
+    ended = max(start.at for start in starts if start.job != SCHEDULED_JOB)
+    late = [at - slot for job, slot, at in starts if job == SCHEDULED_JOB and began <= slot <= ended]
+    if not late:
+        raise ValueError(f"{kind}, {name}: the backlog of {count:,} jobs ended too soon. Raise it in libraries.py.")
+    return {**figures, "runs": count / (ended - began), "late": max(late) * 1000}

@@ -1,0 +1,101 @@
+"""Measure the published figures, and write them to benchmarks/README.md, peers.svg and the project's README.
+
+    python benchmarks/publish.py [scheduled] [one-offs] [instances] [storage] [import] [--rounds 3]
+
+Run it on an idle Linux machine. Each part is saved as soon as it has been measured.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import re
+import shlex
+import sys
+import textwrap
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+import peers
+from bench_import import import_table
+from bench_scaling import scaling_table
+from bench_storage import storage_table
+from common import STORES, number, store_url, versions
+
+HERE = Path(__file__).parent
+MIN_ROUNDS = 3
+HEADLINE = r"(?s)- One instance starts .*?\(benchmarks/README\.md\)\."
+Servers = Mapping[str, str]
+
+
+def replace(page: Path, pattern: str, text: str) -> None:
+    """Replace the one match of a pattern in a page."""
+    updated, count = re.subn(pattern, lambda match: text, page.read_text("utf-8"))
+    if count != 1:
+        sys.exit(f"Expected one match of {pattern!r} in {page}, but found {count}. The new text is:\n{text}")
+    page.write_text(updated, "utf-8")
+
+
+def write_section(name: str, text: str) -> None:
+    """Replace the text between a section's two markers in README.md."""
+    begin, end = f"<!-- begin {name} -->", f"<!-- end {name} -->"
+    print(text, flush=True)
+    replace(HERE / "README.md", f"(?s){begin}.*?{end}", f"{begin}\n\n{text}\n\n{end}")
+
+
+def headline(results: peers.Results) -> str:
+    """Summarize the throughput on the stores that instances can share."""
+    rates, ratios = [], []
+    for kind in STORES.keys() - {"memory"}:
+        by_library = {name: figures["runs"] for (store, name), figures in results.items() if store == kind}
+        rates.append(by_library.pop("leaselib"))
+        ratios.append(rates[-1] / max(by_library.values()))
+    text = (
+        f"- One instance starts {round(min(rates), -2):,.0f} to {round(max(rates), -2):,.0f} short scheduled runs per "
+        f"second on {os.cpu_count()} CPU cores, depending on the store. That is {number(min(ratios))} to "
+        f"{number(max(ratios))} times as many as the fastest other library measured on the same store. "
+        "See the [benchmarks](benchmarks/README.md)."
+    )
+    return textwrap.fill(text, 130, subsequent_indent="  ")
+
+
+def scheduled(servers: Servers, rounds: int) -> str:
+    results = peers.compare_scheduled(servers, peers.PEERS, rounds)
+    (HERE / "peers.svg").write_text(peers.scheduled_chart(results), "utf-8")
+    replace(HERE.parent / "README.md", HEADLINE, headline(results))
+    return peers.scheduled_table(results)
+
+
+PARTS: dict[str, Callable[[Servers, int], str]] = {
+    "scheduled": scheduled,
+    "one-offs": lambda servers, rounds: peers.one_off_table(peers.compare_one_offs(servers, peers.PEERS, rounds)),
+    "instances": lambda servers, rounds: scaling_table({kind: servers[kind] for kind in ("redis", "postgres")}, rounds),
+    "storage": lambda servers, rounds: storage_table(),
+    "import": lambda servers, rounds: import_table(),
+}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("parts", nargs="*", default=list(PARTS))
+    parser.add_argument("--rounds", type=int, default=MIN_ROUNDS)
+    options = parser.parse_args()
+    if unknown := set(options.parts) - set(PARTS):
+        parser.error(f"Unknown part {min(unknown)!r}. Choose from: {', '.join(PARTS)}.")
+    if options.rounds < MIN_ROUNDS:
+        parser.error(f"Published figures need at least {MIN_ROUNDS} rounds. For a quick look, run peers.py.")
+    if missing := peers.missing_packages(peers.PEERS):
+        sys.exit(f"Install the other libraries first: pip install {shlex.join(missing)}")
+    with contextlib.ExitStack() as stack:
+        servers = {kind: stack.enter_context(store_url(kind)) for kind in STORES}
+        write_section("machine", textwrap.fill(f"The setup was: {versions(servers, *peers.PACKAGES)}.", 130))
+        for name in options.parts:
+            began = time.monotonic()
+            write_section(name, PARTS[name](servers, options.rounds))
+            print(f"{name} took {time.monotonic() - began:.0f} s at load {os.getloadavg()[0]:.1f}.", file=sys.stderr)
+
+
+if __name__ == "__main__":
+    main()
