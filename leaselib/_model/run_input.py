@@ -8,6 +8,8 @@ from typing import NamedTuple
 RERUN_INPUT_PREFIX = '{"rerun_of":'
 """How the encoded input of a rerun begins. Stores compare the text, so that they need not parse a definition."""
 
+_COMPACT_JSON = json.JSONEncoder(separators=(",", ":"))
+
 
 class RunInput(NamedTuple):
     """The decoded form of `Record.run_input`. An ordinary run of a job defined in code has none.
@@ -24,7 +26,7 @@ class RunInput(NamedTuple):
         """Return the text to store, or None if there is nothing to store."""
         fields = {"rerun_of": self.rerun_of_ms, "definition": self.definition}
         present = {key: value for key, value in fields.items() if value is not None}
-        return json.dumps(present, separators=(",", ":")) if present else None
+        return _COMPACT_JSON.encode(present) if present else None
 
     @classmethod
     def decode(cls, text: str | None) -> RunInput:
