@@ -1,7 +1,7 @@
 """Deliberate bugs in the core."""
 
 from leaselib._core import AttemptState
-from tests.mutation.detectors import Simulated, Stress, Workday, with_clients
+from tests.mutation.detectors import FailingTest, Simulated, Stress, Workday, with_clients
 from tests.mutation.plans import has_fault, has_hung_handlers, has_long_runs, has_restarts
 from tests.mutation.table import bug, edit, edit_source, wrapper
 from tests.simulation.generator import LONG_RUN_SEEDS
@@ -215,3 +215,41 @@ def slots_are_given_up_silently(original, *args):
 @wrapper("_core.jobs.record:skip_changes", Workday("S40"))
 def lost_slots_are_reported_but_not_stored(original, *args):
     return {"skipped": original(*args)["skipped"]}
+
+
+# Mistakes that need an exact sequence of events
+
+
+def _unit_test(name):
+    return FailingTest(f"unit/core/test_lost_slots.py::{name}")
+
+
+edit(
+    "preview_drops_a_sent_claim",
+    "_core.claims.slots:SlotClaim.can_drop",
+    " and self.token is None",
+    "",
+    _unit_test("test_preview_does_not_drop_a_claim_that_was_already_sent"),
+)
+edit(
+    "manual_claim_starts_its_handler_after_stop",
+    "_core.claims.sender:ClaimSender._on_won",
+    " or shard.stopping",
+    "",
+    _unit_test("test_manual_claim_that_wins_after_stop_does_not_start_its_handler"),
+)
+edit(
+    "newer_slot_does_not_replace_a_stored_run",
+    "_core.jobs.stored_jobs:LoadedStoredJob.account",
+    "self._has_one_off_run(state)",
+    "state.unfinished",
+    _unit_test("test_dead_run_of_a_stored_job_gives_way_to_a_newer_slot"),
+)
+
+
+@wrapper(
+    "_core.jobs.stored_poll:StoredJobPoll._round_ms",
+    _unit_test("test_heartbeat_of_a_run_determines_its_takeover_bound"),
+)
+def poll_ignores_the_heartbeats_of_handlers(original, poll):
+    return poll._interval_ms
