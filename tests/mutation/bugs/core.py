@@ -249,7 +249,7 @@ edit(
 
 @wrapper(
     "_core.jobs.stored_poll:StoredJobPoll._round_ms",
-    _unit_test("test_heartbeat_of_a_run_determines_its_takeover_bound"),
+    _unit_test("test_heartbeat_of_a_handler_bounds_the_takeover_of_a_job_that_was_never_loaded"),
 )
 def poll_ignores_the_heartbeats_of_handlers(original, poll):
     return poll._interval_ms

@@ -249,6 +249,21 @@ def test_heartbeat_of_a_run_determines_its_takeover_bound(where):
         assert b.summary("start") == [("start", "takeover")]
 
 
+def test_heartbeat_of_a_handler_bounds_the_takeover_of_a_job_that_was_never_loaded():
+    short = {"lease": 1.2, "heartbeat": 0.1}
+    for phase_ms in range(10, 1_000, 200):
+        world = World()
+        world.work = lambda instance, attempt: Work(HOUR_MS)
+        b = stored_worker(world, "b", send=short)
+        world.advance(2_000 + phase_ms)
+        world.store.put_job("job", "send", At(from_ms(world.store_ms)))
+        a = stored_worker(world, "a", send=short)
+        world.advance(0)
+        a.kill()
+        world.advance(1_400)
+        assert b.summary("start") == [("start", "takeover")]
+
+
 def test_dead_run_of_a_stored_job_gives_way_to_a_newer_slot():
     world = World()
     world.work = lambda instance, attempt: Work(HOUR_MS)
