@@ -642,7 +642,7 @@ class Scheduler:
         actor: str | None = None,
         why: str = "",
     ) -> None:
-        """Resume a paused job. Slots that were due during the pause are not caught up.
+        """Resume a paused job. Slots that were due during the pause do not run, except that of a stored one-off.
 
         Args:
             name: The job's name, or None for all jobs.

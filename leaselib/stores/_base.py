@@ -302,7 +302,7 @@ class Store:
         why: str = "",
         by: str | None = None,
     ) -> list[str]:
-        """Resume a paused job. Slots that were due during the pause do not run.
+        """Resume a paused job. Slots that were due during the pause do not run, except that of a stored one-off.
 
         Args:
             job: The job's name, or None for all paused jobs.
@@ -540,7 +540,10 @@ class Store:
         return self.ping(timeout=timeout).now
 
     def jobs(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[str]:
-        """Return the sorted names of all known jobs. A purged job stays listed while a late claim can arrive."""
+        """Return the sorted names of all known jobs, both in code and stored. For stored jobs only, use `find_jobs`.
+
+        A purged job stays listed while a late claim can arrive.
+        """
         return self.send_request(ListJobs(), timeout)
 
     def get(self, job: str, slot: datetime, *, timeout: float = DEFAULT_TIMEOUT_S) -> Run | None:

@@ -110,8 +110,7 @@ PAGES = [
         [
             *items("leaselib", "Run Attempt LogEntry JobStatus Skip Override JobView", constructor=False),
             *items("leaselib._monitoring.views", "JobDefinition ProgressView LostSlotsView", constructor=False),
-            *items("leaselib", "Instance AuditEntry Finding", constructor=False),
-            Item("leaselib._operations.rescheduling.SchedulePreview", constructor=False),
+            *items("leaselib", "Instance AuditEntry Finding SchedulePreview", constructor=False),
         ],
     ),
     Page(
