@@ -18,26 +18,30 @@ DOWNTIME_MS = 300_000
 
 
 class Attendance:
-    """What one instance knows about attendance. All times are on the store's clock."""
+    """What one instance knows about attendance. All times are on the store's clock.
+
+    Attributes:
+        needs_reports: Whether to read the other instances' reports, because this one is new or has been away.
+    """
 
     def __init__(self) -> None:
-        self._is_known = False
+        self.needs_reports = True
         self._since_ms = 0
         self._last_contact_ms: int | None = None
         self._others: list[InstanceInfo] = []
         self._watching_since_ms: dict[str, int] = {}
 
-    def note_contact(self, store_ms: int) -> None:
-        """Record that this process is running and that the store responds."""
+    def note_time(self, store_ms: int) -> None:
+        """Start the count again if this process has been suspended or cut off for too long."""
         if self._last_contact_ms is None or abs(store_ms - self._last_contact_ms) >= DOWNTIME_MS:
             self._since_ms = store_ms
             self._others = []
-            self._is_known = False
-        self._last_contact_ms = store_ms
+            self.needs_reports = True
 
-    def needs_reports(self, store_ms: int) -> bool:
-        """Return whether to read the other instances' reports, because this one is new or has been away."""
-        return not self._is_known or store_ms - (self._last_contact_ms or 0) >= DOWNTIME_MS
+    def note_contact(self, store_ms: int) -> None:
+        """Record that this process is running and that the store responds."""
+        self.note_time(store_ms)
+        self._last_contact_ms = store_ms
 
     def learn(self, entries: Iterable[Entry], own_key: str, store_ms: int) -> None:
         """Remember the presence reports of the instances that are running, or were until recently."""
@@ -47,7 +51,7 @@ class Attendance:
             for report, seen_ms in reports
             if report.key != own_key and (store_ms - seen_ms < DOWNTIME_MS or report.is_alive(seen_ms, store_ms))
         ]
-        self._is_known = True
+        self.needs_reports = False
 
     def watching_since_ms(self, source: str, store_ms: int) -> int:
         """Return since when this instance has had a source. The first call starts the count."""

@@ -58,7 +58,7 @@ class ClockSync:
     def observe(self, store_ms: int, epoch: str, sent_ms: int, now_ms: int, job: str | None = None) -> None:
         """Process the time and epoch in a response. On a sharded store only a job's own epoch is meaningful."""
         shard = self._shard
-        epoch_applies = job is not None or not shard.is_one_of_many
+        epoch_applies = job is not None or not shard.is_sharded
         if epoch_applies and shard.health.detect_reset(epoch, job, store_ms):
             lost_jobs = shard.jobs if job is None else [job]
             self._replan(lost_jobs, now_ms)  # Pauses and overrides were lost too.
@@ -110,7 +110,7 @@ class Probe(PendingRequest[Pong]):
         for job in jobs.values():
             if not job.store_errors:
                 return job.name
-        if self._write and self._shard.is_one_of_many:
+        if self._write and self._shard.is_sharded:
             return next(iter(jobs), "")  # While a shard is down, all of its jobs may be failing.
         return ""
 

@@ -118,7 +118,7 @@ class Coordinator:
 
     def _attach(self, job: LoadedJob) -> None:
         self.jobs[job.name] = job
-        if not job.is_permanent:
+        if not job.stays_loaded:
             self._shard.stored_jobs[job.name] = job
         for attempt in self.attempts.values():
             if attempt.job.name == job.name:
@@ -264,6 +264,7 @@ class Coordinator:
         if was_stalled or is_cut_off:
             self._shard.awake_since_ms = store_ms
         self._last_tick_ms = store_ms
+        self.instance.attendance.note_time(store_ms)
 
     def _add_queued(self, batch: Batch, channel: Channel) -> None:
         for pending in channel.take_queue():
@@ -285,7 +286,7 @@ class Coordinator:
         """Process the result of a batch: one response or error for each request."""
         channel = batch.channel
         channel.in_flight = False
-        outage = _find_outage(batch, responses, sharded=self._shard.is_one_of_many)
+        outage = _find_outage(batch, responses, sharded=self._shard.is_sharded)
         if outage is None:
             self.health.record_response(channel, now_ms)
             if self.health.clock.offset_ms is not None:

@@ -7,6 +7,7 @@ edit. While a job keeps up with its schedule, it simply moves from one slot to t
 2. Otherwise only the latest slot can run. After downtime it must be younger than `catch_up`. If it has only been
    waiting for a worker, it may wait for `max_wait_ms`, and by default until the next slot is due.
 3. Every owed slot before the one that runs gets a reason.
+4. The newest dead run is taken over, unless a newer slot has become due and another run is going to start.
 
 All times are on the store's clock.
 """
@@ -30,7 +31,7 @@ MAX_SKIP_COUNT = 1_000
 """Slots are counted up to this limit, so that a clock step of years costs no more than one of minutes."""
 CATCH_UP_CUTOFF_MS = 1_000
 """A missed slot is not caught up if the next slot is due this soon, because its run would block that slot."""
-REVIEW_INTERVAL_MS = 60_000
+REPLAN_INTERVAL_MS = 60_000
 """A late slot that is still waiting is planned again this often, because downtime or another instance may intervene."""
 
 
@@ -41,22 +42,24 @@ class Account(NamedTuple):
         owed_ms: The first slot that has neither a run nor a recorded reason. It may be in the future.
         settled_ms: The time up to which slots were skipped on purpose. Such slots replace no dead run.
         unfinished: The job's unfinished runs, oldest first.
+        paused_until_ms: The time up to which a pause has kept owed slots from being claimed.
         optional_ms: A past slot that may be caught up although it is not owed, because it precedes the job itself.
         late_ms: A slot for which the store has refused a claim as too late.
         refused_ms: A slot that the store will never let start.
         not_before_ms: When the store lost the job's data. Earlier slots may have run, so they must not start.
-        keeps_last_slot: Whether the last slot waits for the job's other runs, as that of a stored job does.
+        last_slot_waits: Whether the last slot waits for the job's other runs, as that of a stored job does.
         runs_however_late: Whether it also has no limit on its lateness.
     """
 
     owed_ms: int | None
     settled_ms: int = rules.MIN_TIME_MS
     unfinished: tuple[Record, ...] = ()
+    paused_until_ms: int = rules.MIN_TIME_MS
     optional_ms: int | None = None
     late_ms: int | None = None
     refused_ms: int | None = None
     not_before_ms: int | None = None
-    keeps_last_slot: bool = False
+    last_slot_waits: bool = False
     runs_however_late: bool = False
 
 
@@ -118,9 +121,9 @@ class Plan(NamedTuple):
 
 def plan(schedule: Schedule, options: JobOptions, account: Account, situation: Situation) -> Plan:
     """Plan a job. A schedule is user code, so this can raise any exception."""
-    result = _Planner(schedule, options, account, situation)
-    slots = result.plan_slots()
-    return result.plan_takeovers(slots) if account.unfinished else slots
+    planner = _Planner(schedule, options, account, situation)
+    slots = planner.plan_slots()
+    return planner.plan_takeovers(slots) if account.unfinished else slots
 
 
 def on_time(schedule: Schedule, options: JobOptions, slot_ms: int | None) -> Start | None:
@@ -143,6 +146,14 @@ class _Planner:
 
     def plan_slots(self) -> Plan:
         owed_ms = self._account.owed_ms
+        paused_until_ms = self._account.paused_until_ms
+        if owed_ms is None or owed_ms > paused_until_ms or self._is_one_off(owed_ms):
+            return self._plan_from(owed_ms)
+        after_pause = self._plan_from(next_slot_ms(self._schedule, paused_until_ms))
+        paused = self._span(owed_ms, paused_until_ms, "paused")
+        return after_pause._replace(skipped=(paused, *after_pause.skipped))
+
+    def _plan_from(self, owed_ms: int | None) -> Plan:
         optional_ms = self._account.optional_ms
         if owed_ms is None or owed_ms > self._now_ms:
             start = None if optional_ms is None else self._late_start(optional_ms, self._situation.watching_since_ms)
@@ -183,7 +194,7 @@ class _Planner:
         return any(slot_ms in times for times in self._overlapped) and not self._is_one_off(slot_ms)
 
     def _is_one_off(self, slot_ms: int) -> bool:
-        return self._account.keeps_last_slot and next_slot_ms(self._schedule, slot_ms) is None
+        return self._account.last_slot_waits and next_slot_ms(self._schedule, slot_ms) is None
 
     def _is_busy(self, slot_ms: int) -> bool:
         busy_since_ms = self._situation.busy_since_ms
@@ -194,9 +205,9 @@ class _Planner:
         if not self._can_start(slot_ms):
             return None
         options = self._options
-        review_ms = self._now_ms + REVIEW_INTERVAL_MS
+        replan_ms = self._now_ms + REPLAN_INTERVAL_MS
         if self._account.runs_however_late:
-            return Start(slot_ms, "scheduled", None, review_ms)
+            return Start(slot_ms, "scheduled", None, replan_ms)
 
         is_busy = self._is_busy(slot_ms)
         end_ms = slot_ms + options.catch_up_ms - 1
@@ -211,26 +222,28 @@ class _Planner:
             cutoff_ms = following_ms - (1 if is_busy else min(CATCH_UP_CUTOFF_MS, (following_ms - slot_ms) // 2))
         if self._now_ms > min(end_ms, cutoff_ms):
             return None
-        return Start(slot_ms, "catch-up", following_ms, min(end_ms, review_ms), cutoff_ms)
+        return Start(slot_ms, "catch-up", following_ms, min(end_ms, replan_ms), cutoff_ms)
 
     def _skip(self, first_ms: int, last_ms: int) -> tuple[Skipped, ...]:
         """Give a reason to the slot `first_ms` and to those that follow it up to `last_ms`."""
         skipped: list[Skipped] = []
-        for from_ms, until_ms in self._spans(first_ms, last_ms):
+        for from_ms, until_ms in self._periods(first_ms, last_ms):
             slot_ms = first_ms if from_ms == first_ms else next_slot_ms(self._schedule, from_ms - 1)
             if slot_ms is None or slot_ms > until_ms:
                 continue
-            end_ms = max(slot_ms, latest_slot_ms(self._schedule, until_ms) or slot_ms)
-            count = max(1, self._schedule.count_ms(slot_ms, end_ms, MAX_SKIP_COUNT))
-            reason = self._reason(slot_ms)
-            if skipped and skipped[-1].reason == reason:
+            span = self._span(slot_ms, until_ms, self._reason(slot_ms))
+            if skipped and skipped[-1].reason == span.reason:
                 earlier = skipped.pop()
-                slot_ms = earlier.first_ms
-                count = min(MAX_SKIP_COUNT, count + earlier.slot_count)
-            skipped.append(Skipped(slot_ms, end_ms, reason, count))
+                count = min(MAX_SKIP_COUNT, earlier.slot_count + span.slot_count)
+                span = span._replace(first_ms=earlier.first_ms, slot_count=count)
+            skipped.append(span)
         return tuple(skipped)
 
-    def _spans(self, first_ms: int, last_ms: int) -> Iterator[tuple[int, int]]:
+    def _span(self, slot_ms: int, until_ms: int, reason: SkipReason) -> Skipped:
+        last_ms = max(slot_ms, latest_slot_ms(self._schedule, until_ms) or slot_ms)
+        return Skipped(slot_ms, last_ms, reason, max(1, self._schedule.count_ms(slot_ms, last_ms, MAX_SKIP_COUNT)))
+
+    def _periods(self, first_ms: int, last_ms: int) -> Iterator[tuple[int, int]]:
         """Split a period into parts in which all slots have the same reason."""
         account = self._account
         changes = [self._situation.busy_since_ms, account.not_before_ms]
@@ -264,7 +277,8 @@ class _Planner:
             return slots
         latest_ms = latest_slot_ms(self._schedule, self._now_ms)
         is_newer = latest_ms is not None and latest_ms > max(runs[-1].slot_ms, self._account.settled_ms)
-        if latest_ms is not None and is_newer and not self._was_overlapped(latest_ms):
+        has_next_run = start is not None or slots.review_ms is not None
+        if latest_ms is not None and is_newer and has_next_run and not self._was_overlapped(latest_ms):
             return slots._replace(replaces_run=start is not None and start.slot_ms <= self._now_ms)
         return slots._replace(takeovers=(runs[-1],))
 

@@ -196,7 +196,7 @@ class ShardState:
         self.deferred_until_ms: int | None = None
 
     @property
-    def is_one_of_many(self) -> bool:
+    def is_sharded(self) -> bool:
         """Whether the store is sharded."""
         return self.name != ""
 
@@ -228,11 +228,14 @@ class ShardState:
         """Request that the stored state of these jobs be loaded."""
         self.stale_jobs.update(dict.fromkeys(job_names))
 
-    def replan(self, job: LoadedJob, now_ms: int) -> None:
+    def replan(self, job: LoadedJob, now_ms: int, delay_ms: int = 0) -> None:
         """Drop the claim for a job's next slot, and plan the job again from its stored state."""
         self.withdraw_slot(job, now_ms)
         job.needs_plan = True
-        self.stale_jobs[job.name] = None
+        if delay_ms:
+            self.reload_timers.push(job.name, now_ms + delay_ms)
+        else:
+            self.stale_jobs[job.name] = None
 
     def suspend(self, job: LoadedJob, error: Exception, now_ms: int) -> None:
         """Report an exception that concerns one job, and plan the job again after a growing delay."""
@@ -254,7 +257,7 @@ class ShardState:
                 return
         if not self.instance.handlers or self.stopping:
             return
-        if self.is_one_of_many:
+        if self.is_sharded:
             self.instance.unrouted.add(name)
             self.effects.route_stored_job(name)
         else:
@@ -273,7 +276,7 @@ class ShardState:
 
     def unload_if_idle(self, job: LoadedJob, now_ms: int) -> None:
         """Forget a stored job that has nothing to claim soon."""
-        if job.is_permanent or job.removed or job.needs_plan or job.takeovers or job.run_requests:
+        if job.stays_loaded or job.removed or job.needs_plan or job.takeovers or job.run_requests:
             return
         claim = job.next_claim
         if claim is None or claim.slot_ms > self.store_ms(now_ms) + self.timing.stored_lookahead_ms:

@@ -28,21 +28,28 @@ class HandlerPauses(Action):
         now_ms = self._now_ms()
         until_ms = None if until is None else future_ms(until, now_ms)
         self._warn_about_instances(handler, now_ms)
-        self._write(handler, "pause", Pause(until_ms, now_ms, self._actor, self._reason))
+        current = self._active_pause(handler, now_ms)
+        since_ms = now_ms if current is None else current.since_ms
+        self._write(handler, "pause", Pause(until_ms, since_ms, self._actor, self._reason))
         return [handler]
 
     def resume(self, handler: str) -> list[str]:
         _check_handler(self._store, handler)
         now_ms = self._now_ms()
-        pause = handler_pauses(self._send(ListEntries(EntryKind.HANDLER_PAUSES))).get(handler)
-        if pause is None or not pause.is_active(now_ms):
+        pause = self._active_pause(handler, now_ms)
+        if pause is None:
             return []
-        self._write(handler, "resume", Pause(now_ms, now_ms, self._actor, self._reason))
+        # The start is kept, so that a slot which was already waiting then can still run.
+        self._write(handler, "resume", Pause(now_ms, min(pause.since_ms, now_ms), self._actor, self._reason))
         return [handler]
+
+    def _active_pause(self, handler: str, now_ms: int) -> Pause | None:
+        pause = handler_pauses(self._send(ListEntries(EntryKind.HANDLER_PAUSES))).get(handler)
+        return pause if pause is not None and pause.is_active(now_ms) else None
 
     def _write(self, handler: str, action: str, pause: Pause) -> None:
         self._send(PutEntry(EntryKind.HANDLER_PAUSES, handler, pause.encode()))
-        until_ms = None if pause.is_resume else pause.until_ms
+        until_ms = None if action == "resume" else pause.until_ms
         self._audit(self._record(ALL_JOBS, action)._replace(selection=f"handler {handler}", until_ms=until_ms))
 
     def _warn_about_instances(self, handler: str, now_ms: int) -> None:

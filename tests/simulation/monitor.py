@@ -62,7 +62,7 @@ class Monitor:
             self._report("S23", "more claims and handlers than workers")
         jobs = frozenset()
         if self._member.capacity.free > 0 and self._coordinator.main.backoff_ms is None:
-            in_code = {name for name, job in self._coordinator.jobs.items() if job.is_permanent}
+            in_code = {name for name, job in self._coordinator.jobs.items() if job.stays_loaded}
             jobs = in_code.union(self._coordinator.instance.handlers).difference(self._coordinator.blocked_jobs())
         if jobs != self._claimable[-1][1]:
             self._claimable.append((self._cluster.now_ms, jobs))

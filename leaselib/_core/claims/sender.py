@@ -98,7 +98,7 @@ class ClaimSender:
             if claim.reservation is not None and not claim.withdrawn:
                 shard.make_ready(claim)  # It must not keep a worker from the other shards.
             claim.release_worker()
-            if error.job is not None and not claim.withdrawn and claim.job.is_permanent:
+            if error.job is not None and not claim.withdrawn and claim.job.stays_loaded:
                 shard.health.record_job_error(claim.job, claim.error_scope, error, claim.slot_ms)
 
     def stop(self, now_ms: int) -> None:
@@ -117,7 +117,7 @@ class ClaimSender:
         shard = self._shard
         job = claim.job
         claim.unconfirmed = False
-        if response.job_epoch and job.is_permanent:  # A stored job's definition is lost along with its runs.
+        if response.job_epoch and job.survives_data_loss:
             self._clock_sync.observe(response.now_ms, response.job_epoch, sent_ms, now_ms, job.name)
         else:
             self._clock_sync.observe(response.now_ms, response.epoch, sent_ms, now_ms)
@@ -144,7 +144,7 @@ class ClaimSender:
         self._takeovers.forget_run(claim.job, claim.slot_ms)
         attempt = self._attempts.create(claim, job or claim.job, record, sent_ms, now_ms)
         reset_ms = shard.health.reset_ms(record.job)
-        is_new_slot = record.attempt == 1 and record.reason != "manual" and claim.job.is_permanent
+        is_new_slot = record.attempt == 1 and record.reason != "manual" and claim.job.survives_data_loss
         if is_new_slot and reset_ms is not None and record.slot_ms < reset_ms:
             # Record a failure. After a release, another instance would start the run.
             shard.emit_skip(claim, "missed", PREDATES_RESET)

@@ -20,7 +20,7 @@ from leaselib.errors import StoreError
 NOMINAL_GAP_MS = 10_000
 """The gap between slots from which jitter is derived when no following slot applies."""
 RETRY_MS = 250
-"""The delay before a claim is repeated while another run of its job is in the way and runs have been requested."""
+"""The delay before a refused claim is repeated while a caller may be waiting."""
 ZONE_MISMATCH = (
     "The job already ran for this local time at a different instant, because instances have different time zone data. "
     "Update the system's data or the tzdata package on all machines; `leaselib check` shows the version in use."
@@ -35,7 +35,8 @@ def queue_slot(
     if jitter_from_ms is not None:
         gap_ms = NOMINAL_GAP_MS if start.following_ms is None else start.following_ms - start.slot_ms
         due_ms = max(due_ms, jitter_from_ms)
-        if max_jitter_ms := job.options.jitter(gap_ms):
+        remaining_ms = max(0, min(start.expires_ms, start.cutoff_ms) - due_ms)
+        if max_jitter_ms := min(job.options.jitter(gap_ms), remaining_ms // 2):
             due_ms += round(shard.random.uniform(0, max_jitter_ms))
     job.next_claim = SlotClaim(job, start.slot_ms, start.reason, urgency, shard, start)
     shard.timetable.push(job.next_claim, due_ms)
@@ -73,7 +74,7 @@ class SlotClaim(Claim):
         # A claim that is already in this batch is decided before the manual one, so it is safe.
         # A one-off is the exception: if it is refused, it stays due and could still be overtaken.
         is_in_this_batch = self.token is not None and not self.unconfirmed
-        return not is_in_this_batch or job.keeps_slot_due(self.start.following_ms)
+        return not is_in_this_batch or job.stays_due_if_refused(self.start.following_ms)
 
     def send_now(self, now_ms: int) -> bool:
         """Give the slot a worker without waiting out its jitter. Return False if none is free."""
@@ -128,7 +129,7 @@ class SlotClaim(Claim):
             return
         if self.reason != "catch-up":
             shard.instance.last_claim_late_s = (response.now_ms - self.slot_ms) / 1000
-        stays_due = job.keeps_slot_due(self.start.following_ms)
+        stays_due = job.stays_due_if_refused(self.start.following_ms)
         if stays_due and outcome == "overlap":
             # Stay ahead of requested runs. Their slots are later, so they would overtake this one.
             self.token = None
@@ -138,7 +139,9 @@ class SlotClaim(Claim):
             if outcome == "superseded" or (outcome == "late" and was_in_time):
                 job.refused_slot_ms = self.slot_ms
             job.on_claim_outdated(self.slot_ms, outcome)
-            shard.replan(job, now_ms)
+            # If the new plan chooses the same slot again, do not repeat the refusal at the speed of the store.
+            shard.replan(job, now_ms, delay_ms=RETRY_MS if job.outdated_slot_ms == self.slot_ms else 0)
+            job.outdated_slot_ms = self.slot_ms
         else:
             self._report_refusal(response)
             self.advance(now_ms)

@@ -60,7 +60,8 @@ class _UnreadableSchedule(Schedule):
 class CodeJob(PlannedJob):
     """A job that is registered with a scheduler."""
 
-    is_permanent: ClassVar[bool] = True
+    stays_loaded: ClassVar[bool] = True
+    survives_data_loss: ClassVar[bool] = True
 
     function: str | None = None
     """The qualified name of the handler, by which instances recognize different jobs that share a name."""
@@ -118,7 +119,7 @@ class CodeJob(PlannedJob):
     def bound_handler(self) -> None:
         return None
 
-    def keeps_slot_due(self, following_ms: int | None) -> bool:
+    def stays_due_if_refused(self, following_ms: int | None) -> bool:
         return False
 
     def protects_slot(self, slot_ms: int) -> bool:
@@ -142,7 +143,7 @@ class CodeJob(PlannedJob):
         """Return what a replacement of this job needs."""
         return Predecessor(self.code_schedule, self._watching_since_ms, self.open_from_ms)
 
-    def succeed(self, predecessor: Predecessor) -> None:
+    def inherit_from(self, predecessor: Predecessor) -> None:
         """Continue where a job of the same name was, so that a replacement loses no due slot."""
         self._watching_since_ms = predecessor.watching_since_ms
         self.open_from_ms = predecessor.open_from_ms
@@ -215,6 +216,9 @@ class CodeJob(PlannedJob):
             self._first_latest_ms = None
 
     def account(self, shard: ShardState, state: JobState, store_ms: int) -> Account:
+        if state.facts.is_stored:
+            # A stored job has taken the name, so the record is not this job's. Each slot tries again.
+            return Account(owed_ms=next_slot_ms(self.schedule, store_ms))
         settled_ms = settled_until_ms(state.facts, store_ms)
         if self.changed_ms is not None:
             settled_ms = max(settled_ms, self.changed_ms - 1)
@@ -240,9 +244,11 @@ class CodeJob(PlannedJob):
         """
         open_from_ms = store_ms + 1 if self.open_from_ms is None else min(self.open_from_ms, store_ms + 1)
         due_ms = state.facts.due_ms
+        hides_other_runs = state.newest is not None and state.newest.reason == "manual"
+        if due_ms is None and hides_other_runs and state.facts.is_defined:
+            return store_ms + 1  # The last slot has been decided.
         if due_ms is None or not _has_slot(self.schedule, due_ms):
             return open_from_ms
-        hides_other_runs = state.newest is not None and state.newest.reason == "manual"
         return min(due_ms, store_ms + 1 if hides_other_runs else open_from_ms)
 
     def watching_since_ms(self, shard: ShardState, store_ms: int) -> int:
@@ -271,7 +277,7 @@ class Predecessors:
     def hand_down(self, job: CodeJob) -> None:
         """Let a new job continue where a removed job of its name was."""
         if (entry := self._removed.pop(job.name, None)) is not None:
-            job.succeed(entry[1])
+            job.inherit_from(entry[1])
 
     def forget_old(self, now_ms: int) -> None:
         """Forget the jobs that have not been replaced in time."""

@@ -127,7 +127,7 @@ class DueScan:
             if (job := shard.jobs.get(entry.job)) is not None:
                 claim = job.next_claim
                 is_on_timer = claim is not None and claim.due_ms is not None and claim.slot_ms <= entry.time_ms
-                return job.is_permanent or is_on_timer or shard.health.main.is_down
+                return job.stays_loaded or is_on_timer or shard.health.main.is_down
         return False
 
     def _is_planned(self, entry: IndexedJob) -> bool:

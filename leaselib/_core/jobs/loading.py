@@ -61,29 +61,26 @@ class JobLoader(PendingRequest[list[JobState | StoreError]]):
             self._sweep_due_ms = now_ms + shard.timing.stored_poll_interval_ms
             for job in list(shard.stored_jobs.values()):
                 shard.unload_if_idle(job, now_ms)
-        if shard.is_one_of_many and shard.health.main.is_down:
+        if shard.is_sharded and shard.health.main.is_down:
             self._set_aside_unloaded(now_ms)
         if self._can_start_query():
-            self._start_query(now_ms)
+            self._start_query()
 
     def _refresh_all(self, now_ms: int) -> None:
         shard = self._shard
         timing = shard.timing
-        interval_ms = timing.shard_job_refresh_interval_ms if shard.is_one_of_many else timing.job_refresh_interval_ms
+        interval_ms = timing.shard_job_refresh_interval_ms if shard.is_sharded else timing.job_refresh_interval_ms
         self._refresh_due_ms = now_ms + shard.jittered_ms(interval_ms)
         # A job whose query failed already has a retry planned.
         shard.mark_stale(job.name for job in shard.jobs.values() if ErrorScope.LOADING not in job.store_errors)
 
-    def _start_query(self, now_ms: int) -> None:
+    def _start_query(self) -> None:
         shard = self._shard
         self._names = list(itertools.islice(shard.stale_jobs, MAX_JOBS_PER_QUERY))
         for name in self._names:
             del shard.stale_jobs[name]
         shard.is_loading = True
-        if (
-            self._instance.attendance.needs_reports(shard.store_ms(now_ms))
-            and shard.timing.presence_interval_ms is not None
-        ):
+        if self._instance.attendance.needs_reports and shard.timing.presence_interval_ms is not None:
             shard.outbox.send(Query(ListEntries(EntryKind.INSTANCES), self._on_instances, uses_metadata_table=True))
         shard.outbox.send(self)
 

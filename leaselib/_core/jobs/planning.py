@@ -12,7 +12,7 @@ from leaselib._core.claims.takeover import Takeovers
 from leaselib._core.io.outbox import Query
 from leaselib._core.io.store_clock import CLOCK_STEP_MS
 from leaselib._core.jobs.planned_job import PlannedJob
-from leaselib._core.jobs.record import Recorder
+from leaselib._core.jobs.skip_recorder import Recorder
 from leaselib._core.planner import Plan, Situation
 from leaselib._core.shard import ShardState
 from leaselib._core.state.job import Urgency
@@ -72,7 +72,7 @@ class Planning:
         store_ms = shard.store_ms(now_ms)
         watching_since_ms = job.watching_since_ms(shard, store_ms)
         attended_since_ms = job.attended_since_ms(shard, state, store_ms)
-        if shard.is_one_of_many and shard.health.outage_lasted(DOWNTIME_MS):
+        if shard.is_sharded and shard.health.outage_lasted(DOWNTIME_MS):
             attended_since_ms = max(attended_since_ms, shard.store_ms(shard.health.recovered_ms or now_ms))
         is_busy = shard.instance.dispatcher.is_short(job.source, now_ms) or shard.instance.is_blocked(job)
         busy_since_ms = max(watching_since_ms + 1, shard.awake_since_ms) if is_busy else None
@@ -89,7 +89,7 @@ class Planning:
         elif owed_ms is not None:
             job.open_from_ms = min(owed_ms, store_ms + 1)
         self._set_next_claim(job, plan, now_ms)
-        job.needs_plan = job.is_under_review = plan.review_ms is not None
+        job.needs_plan = job.is_left_to_others = plan.review_ms is not None
         if plan.review_ms is not None:
             shard.reload_timers.push(job.name, now_ms + plan.review_ms - store_ms)
         shard.unload_if_idle(job, now_ms)
@@ -121,7 +121,7 @@ class Planning:
                 continue
             if record in plan.takeovers:
                 self._takeovers.watch(job, record, now_ms, due_ms=now_ms + self._dead_run_delay_ms(job, now_ms))
-            elif record.live(store_ms) and job.is_permanent:
+            elif record.live(store_ms) and job.stays_loaded:
                 self._takeovers.watch(job, record, now_ms, due_ms=now_ms + self._live_run_delay_ms(job, record, now_ms))
             elif record.live(store_ms):
                 for poll in shard.instance.polls:  # The poll for stored jobs finds the run if its runner dies.
@@ -137,7 +137,7 @@ class Planning:
 
     def _dead_run_delay_ms(self, job: PlannedJob, now_ms: int) -> int:
         shard = self._shard
-        if not job.is_permanent:
+        if not job.stays_loaded:
             return 0  # The poll has its own jitter, and has used up part of the takeover bound.
         if shard.health.leases_in_doubt(job.options, now_ms):
             return shard.backup_delay_ms(job.options.heartbeat_ms)

@@ -23,8 +23,8 @@ class RunRequestPoll(InstancePoll[FoundJobs]):
 
     def next_delay_ms(self) -> int:
         """Return the longest delay. Rounds normally start with those of the action poll, to share its round trip."""
-        is_hungry = self._is_long_queue and self._instance.capacity.free
-        return IDLE_PAGE_DELAY_MS if is_hungry else 2 * self._interval_ms
+        has_room = self._is_long_queue and self._instance.capacity.free
+        return IDLE_PAGE_DELAY_MS if has_room else 2 * self._interval_ms
 
     def build(self, now_ms: int) -> FindJobs | None:
         return None if self._shard.stopping else FindJobs("requested", offset=self._offset, limit=PAGE_SIZE)

@@ -24,7 +24,7 @@ from leaselib._core.planner import (
 from leaselib._core.shard import ShardState
 from leaselib._core.state.job import LoadedJob
 from leaselib._model import rules
-from leaselib._model.metadata import DECODE_ERRORS, Pause
+from leaselib._model.metadata import DECODE_ERRORS, LOST_REASONS, Pause
 from leaselib._model.records import JobState, Record
 from leaselib._model.registry import StoredDefinition
 from leaselib._model.run_input import RunInput
@@ -47,7 +47,8 @@ class LoadedStoredJob(PlannedJob):
         runs_however_late: Whether it is a one-off without a limit on its lateness.
     """
 
-    is_permanent: ClassVar[bool] = False
+    stays_loaded: ClassVar[bool] = False
+    survives_data_loss: ClassVar[bool] = False
 
     handlers: Mapping[str, StoredHandler]
     bound: BoundHandler
@@ -81,7 +82,7 @@ class LoadedStoredJob(PlannedJob):
     def bound_handler(self) -> BoundHandler:
         return self.bound
 
-    def keeps_slot_due(self, following_ms: int | None) -> bool:
+    def stays_due_if_refused(self, following_ms: int | None) -> bool:
         return following_ms is None
 
     def protects_slot(self, slot_ms: int) -> bool:
@@ -101,9 +102,11 @@ class LoadedStoredJob(PlannedJob):
 
     def account(self, shard: ShardState, state: JobState, store_ms: int) -> Account:
         facts = state.facts
-        pauses = [pause for pause in (facts.pause, shard.instance.handler_pauses.get(self.source)) if pause]
-        settled_ms = max([settled_until_ms(facts, store_ms), *(paused_until_ms(pause, store_ms) for pause in pauses)])
-        owed_ms = self._owed_ms(state, pauses, store_ms)
+        handler_pause = shard.instance.handler_pauses.get(self.source)
+        is_paused = any(pause is not None and pause.covers(store_ms) for pause in (facts.pause, handler_pause))
+        owed_ms = None if is_paused else self._owed_ms(state, store_ms)
+        paused_ms = max(paused_until_ms(facts.pause, store_ms), self._held_until_ms(handler_pause, store_ms))
+        settled_ms = max(settled_until_ms(facts, store_ms), paused_ms)
         if self.version is None or self._has_one_off_run(state):
             settled_ms = rules.MAX_TIME_MS  # No slot replaces the run.
         elif facts.since_ms is not None:
@@ -112,9 +115,10 @@ class LoadedStoredJob(PlannedJob):
             owed_ms=owed_ms,
             settled_ms=settled_ms,
             unfinished=state.unfinished,
+            paused_until_ms=paused_ms,
             late_ms=late_slot_ms(facts),
             refused_ms=self.refused_slot_ms,
-            keeps_last_slot=True,
+            last_slot_waits=True,
             runs_however_late=self.runs_however_late,
         )
 
@@ -126,10 +130,17 @@ class LoadedStoredJob(PlannedJob):
         job = self.for_run(run)
         return job is not None and next_slot_ms(job.schedule, run.slot_ms) is None
 
-    def _owed_ms(self, state: JobState, pauses: list[Pause], store_ms: int) -> int | None:
-        """Return the record's due slot, corrected for pauses and clock steps, or None if no slot can be claimed."""
+    def _held_until_ms(self, pause: Pause | None, store_ms: int) -> int:
+        """Return the last slot that fell into a pause of the handler. If none did, a waiting slot just continues."""
+        if pause is None:
+            return rules.MIN_TIME_MS
+        slot_ms = latest_slot_ms(self.schedule, paused_until_ms(pause, store_ms))
+        return slot_ms if slot_ms is not None and slot_ms >= pause.since_ms else rules.MIN_TIME_MS
+
+    def _owed_ms(self, state: JobState, store_ms: int) -> int | None:
+        """Return the record's due slot, corrected so that the store can start it, or None if there is none."""
         due_ms = state.facts.due_ms
-        if due_ms is None or self.version is None or any(pause.covers(store_ms) for pause in pauses):
+        if due_ms is None or self.version is None:
             return None
         if any(run.slot_ms == due_ms for run in state.unfinished):
             return None  # The job was deleted and created again. The run must keep the options that it started with.
@@ -138,8 +149,7 @@ class LoadedStoredJob(PlannedJob):
             return next_slot_ms(self.schedule, store_ms)  # The due slot was set while the store's clock was ahead.
         if next_slot_ms(self.schedule, due_ms) is None:
             return self._one_off_slot_ms(state, due_ms, store_ms)
-        paused_ms = max((paused_until_ms(pause, store_ms) for pause in pauses), default=rules.MIN_TIME_MS)
-        return due_ms if due_ms > paused_ms else next_slot_ms(self.schedule, paused_ms) or due_ms
+        return due_ms
 
     def _one_off_slot_ms(self, state: JobState, due_ms: int, store_ms: int) -> int:
         """Return a slot that the store can start. It refuses one that another run has overtaken."""
@@ -159,7 +169,11 @@ class LoadedStoredJob(PlannedJob):
             return {} if plan.start.slot_ms == state.facts.due_ms else {"due": plan.start.slot_ms}
         if not plan.skipped:
             return {}
-        return {"due": None, "failed": True, "expires": store_ms + (state.facts.retention_ms or 0)}
+        last = plan.skipped[-1]
+        if (following_ms := next_slot_ms(self.schedule, last.last_ms)) is not None:
+            return {"due": following_ms}
+        changes: dict[str, object] = {"due": None, "expires": store_ms + (state.facts.retention_ms or 0)}
+        return {**changes, "failed": True} if last.reason in LOST_REASONS else changes
 
     def jitter_from_ms(self, start: Start, store_ms: int) -> int:
         return start.slot_ms  # A backlog must not wait again each time that part of it is loaded.

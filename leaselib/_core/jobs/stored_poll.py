@@ -34,7 +34,7 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
 
     def job_added(self, job: LoadedJob) -> None:
         super().job_added(job)
-        if not job.is_permanent and job.options.heartbeat_ms < self._interval_ms:
+        if not job.stays_loaded and job.options.heartbeat_ms < self._interval_ms:
             self._interval_ms = job.options.heartbeat_ms
             self.bring_forward(self._interval_ms)
 
@@ -50,15 +50,15 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
     def due_ms(self, now_ms: int) -> int | None:
         if not self._instance.handlers:
             return None
-        return now_ms if self._hungry_scans(now_ms) else super().due_ms(now_ms)
+        return now_ms if self._scans_needing_jobs(now_ms) else super().due_ms(now_ms)
 
     def tick(self, now_ms: int) -> None:
         if self._instance.handlers:
             super().tick(now_ms)
-            for scan in self._hungry_scans(now_ms):
+            for scan in self._scans_needing_jobs(now_ms):
                 scan.scan(now_ms)
 
-    def _hungry_scans(self, now_ms: int) -> list[DueScan]:
+    def _scans_needing_jobs(self, now_ms: int) -> list[DueScan]:
         """Return the scans that should continue now. Jobs that are still being loaded will need workers first."""
         instance = self._instance
         scans = [scan for scan in self._scans.values() if scan.has_more]
@@ -142,5 +142,5 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
         self._abandoned_offset = self._abandoned_offset + PAGE_SIZE if len(response.jobs) == PAGE_SIZE else 0
         for _, name in response.jobs:
             job = self._instance.find_job(name)
-            if job is None or not (job.is_permanent or job.takeovers):
+            if job is None or not (job.stays_loaded or job.takeovers):
                 self._shard.load_job(name)

@@ -30,8 +30,10 @@ class ErrorScope(Enum):
 class LoadedJob(abc.ABC):
     """A job that this instance has in memory, and the claims that it intends to make for it."""
 
-    is_permanent: ClassVar[bool]
-    """Whether the job stays loaded while it has nothing to claim."""
+    stays_loaded: ClassVar[bool]
+    """Whether the job stays in memory while it has nothing to claim. Otherwise a poll finds it when it has."""
+    survives_data_loss: ClassVar[bool]
+    """Whether the job still exists after the store has lost its runs, so that a slot could start twice."""
 
     name: str
     schedule: Schedule
@@ -42,7 +44,7 @@ class LoadedJob(abc.ABC):
 
     needs_plan: bool = field(default=True, init=False)
     """Whether the job's next slot is unknown until its stored state has been loaded."""
-    is_under_review: bool = field(default=False, init=False)
+    is_left_to_others: bool = field(default=False, init=False)
     """Whether the planner has left the job's due slot to other instances for now."""
     removed: bool = field(default=False, init=False)
     next_claim: Claim | None = field(default=None, init=False)
@@ -51,6 +53,8 @@ class LoadedJob(abc.ABC):
     """The store time before which all slots are known to have a run or a recorded reason."""
     refused_slot_ms: int | None = field(default=None, init=False)
     """A slot that the store will never let start, although it has left the slot due."""
+    outdated_slot_ms: int | None = field(default=None, init=False)
+    """The slot of the last claim whose refusal led to a new plan."""
     has_waited: bool = field(default=False, init=False)
     """Whether the slot that is being planned again has already waited out its jitter."""
     takeovers: dict[int, Claim] = field(default_factory=dict, init=False)
@@ -68,7 +72,7 @@ class LoadedJob(abc.ABC):
     @property
     def is_loading(self) -> bool:
         """Whether the job's next slot will be known shortly."""
-        is_held_up = self.is_under_review or self.retry_delay_ms is not None or bool(self.store_errors)
+        is_held_up = self.is_left_to_others or self.retry_delay_ms is not None or bool(self.store_errors)
         return self.needs_plan and not is_held_up and not self.removed
 
     @property
@@ -98,7 +102,7 @@ class LoadedJob(abc.ABC):
         """Return the call to make in place of `handler`, if any."""
 
     @abc.abstractmethod
-    def keeps_slot_due(self, following_ms: int | None) -> bool:
+    def stays_due_if_refused(self, following_ms: int | None) -> bool:
         """Return whether a refused slot stays due, given the slot that follows it."""
 
     @abc.abstractmethod

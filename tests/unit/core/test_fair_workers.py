@@ -175,7 +175,25 @@ def test_paused_handler_holds_its_loaded_and_its_later_jobs():
     world.store.resume(handler="mail")
     world.advance(20_000)
     assert collections.Counter(started(a)) == dict.fromkeys([*(f"mail:{n}" for n in range(10)), "later", "digest"], 1)
-    assert a.events("skip") == []
+    assert [(event.job, event.reason, event.count) for event in a.events("skip")] == [("digest", "paused", 2)]
+
+
+@pytest.mark.parametrize("target", ["handler", "jobs"])
+def test_short_pause_runs_or_records_every_slot_of_a_backlog(target):
+    world = busy_world(1_000)
+    world.advance(MINUTE_MS - 1_000)
+    a = world.polling_instance(workers=1)
+    a.add_handler("mail")
+    for number in range(10):
+        world.store.put_job(f"mail:{number}", "mail", Every(60))
+    world.advance(3_500)
+    selection = {"handler": "mail"} if target == "handler" else {}
+    world.store.pause(**selection)
+    world.advance(5_000)
+    world.store.resume(**selection)
+    world.advance(20_000)
+    assert len({event.job for event in a.events("start", "skip")}) == 10
+    assert {event.reason for event in a.events("skip")} == (set() if target == "handler" else {"paused"})
 
 
 @pytest.mark.parametrize("hours", [0.1, 1])

@@ -312,3 +312,77 @@ def test_preview_does_not_drop_a_claim_that_was_already_sent():
         assert world.store.claim(name, from_ms(SLOT_MS), f"sent for {name}", "a").outcome == "won"
     world.advance(1_000)
     assert len(a.events("success")) == 5
+
+
+@pytest.mark.parametrize("schedule", [Every(60), At(from_ms(START_MS + HOUR_MS))], ids=["same slots", "one-off"])
+def test_job_in_code_leaves_the_record_of_a_stored_job_of_its_name_alone(schedule):
+    world = World()
+    world.inject(Delivery(out_ms=5, back_ms=5))
+    world.store.put_job("job", "send", schedule)
+    before = world.metadata()
+    a = world.polling_instance(spec())
+    world.advance(10_000)
+    a.freeze(3 * MINUTE_MS)
+    world.advance(5 * MINUTE_MS)
+    assert (world.metadata(), a.events()) == (before, [])
+    assert len(world.sent("claim")) <= 3
+
+
+@pytest.mark.parametrize("share", [0.3, 1.0])
+def test_long_jitter_does_not_lose_a_catch_up(share):
+    world = World()
+    world.advance(1_000)
+    a = world.instance(spec(every=3_600, jitter=240, max_late=600, catch_up=900), share=share)
+    world.advance(240_000)
+    assert a.summary("start") == [("start", "catch-up")]
+
+
+def test_dead_run_is_taken_over_if_the_schedule_has_ended_without_another_run():
+    world = World()
+    world.work = lambda instance, attempt: Work(50_000)
+    world.store.put_job("job", "send", Every(60, end=from_ms(SLOT_MS + MINUTE_MS)))
+    a = stored_worker(world, "a")
+    world.advance(MINUTE_MS + 5_000)
+    a.kill()
+    world.advance(20 * MINUTE_MS)
+    stored_worker(world, "b")
+    world.advance(MINUTE_MS)
+    assert world.run(SLOT_MS).status == "success"
+
+
+def test_manual_run_does_not_make_a_slot_that_ran_count_as_lost():
+    world = World()
+    job = spec(max_late=30)._replace(schedule=At(from_ms(SLOT_MS)))
+    a = world.polling_instance(job, workers=1)
+    b = world.polling_instance(job, name="b")
+    world.advance(5_000)
+    occupy(world, a, 3 * MINUTE_MS)
+    world.advance(65_000)
+    b.run_now()
+    world.advance(MINUTE_MS)
+    assert (len(b.events("success")), lost(world), skips(a)) == (2, [], [])
+
+
+@both_kinds
+def test_instances_that_were_suspended_together_have_had_downtime(kind):
+    world = World()
+    world.advance(50 * MINUTE_MS)
+    instances = [worker(world, name, kind, every=3_600) for name in "ab"]
+    world.advance(MINUTE_MS)
+    for instance in instances:
+        instance.freeze(50 * MINUTE_MS)
+    world.advance(51 * MINUTE_MS)
+    assert skips(*instances) == [(START_MS + HOUR_MS, "missed", 1)]
+
+
+def test_pause_beyond_the_end_of_a_schedule_runs_and_loses_nothing():
+    world = World()
+    world.store.put_job("job", "send", Every(60, end=from_ms(SLOT_MS + 2 * MINUTE_MS)))
+    a = stored_worker(world, "a")
+    world.advance(70_000)
+    world.store.pause("job")
+    world.advance(5 * MINUTE_MS)
+    world.store.resume("job")
+    world.advance(5_000)
+    assert (len(a.events("start")), skips(a)) == (1, [(SLOT_MS + MINUTE_MS, "paused", 2)])
+    assert not {"due", "failed", "lost"} & world.metadata().keys()

@@ -132,13 +132,13 @@ SLOT_EXAMPLES = {
     ),
     "one-off": (
         At(from_ms(5_000)),
-        {"now": 10**6, "owed": 5, "watching": 10**6, "keeps_last_slot": True, "runs_however_late": True},
+        {"now": 10**6, "owed": 5, "watching": 10**6, "last_slot_waits": True, "runs_however_late": True},
         (5, "scheduled"),
         [],
     ),
     "one-off with a limit": (
         At(from_ms(5_000)),
-        {"now": 20, "owed": 5, "busy": 0, "keeps_last_slot": True, "options": {"max_late": 9}},
+        {"now": 20, "owed": 5, "busy": 0, "last_slot_waits": True, "options": {"max_late": 9}},
         None,
         [(5, "missed", 1)],
     ),
@@ -177,7 +177,7 @@ def test_dead_run_is_taken_over_unless_a_newer_slot_replaces_it(unfinished, now,
 
 
 def test_one_off_never_replaces_a_dead_run():
-    inputs = {"keeps_last_slot": True, "runs_however_late": True, "unfinished": (run(60, until=100),)}
+    inputs = {"last_slot_waits": True, "runs_however_late": True, "unfinished": (run(60, until=100),)}
     assert decide(At(from_ms(110_000)), now=125, owed=110, **inputs) == ((110, "scheduled"), [], [60])
 
 

@@ -183,7 +183,7 @@ def test_outage_at_startup_is_reported_once_and_jobs_start_afterwards(kinds: tup
     a = world.instance(spec())
     world.advance(20_000)
     assert a.summary() == [("store_error", "unreachable")]
-    assert world.batch_count <= 30, "retries must back off"
+    assert world.batch_count <= (45 if kinds else 30), "retries must back off"  # A probe precedes each read.
     world.restore()
     world.advance(2_000)
     assert sorted(a.summary()) == [

@@ -342,7 +342,7 @@ def test_timed_pause_that_ended_without_instances_misses_no_slot():
     a = world.worker()
     world.advance(45_000)
     assert [start[1:3] for start in world.starts] == [("once", DUE_MS), ("recurring", DUE_MS + 6 * MINUTE_MS)]
-    assert a.events("skip") == []
+    assert [(event.job, event.reason, event.count) for event in a.events("skip")] == [("recurring", "paused", 6)]
 
 
 @pytest.mark.parametrize("work_ms", range(3_000, 4_000, 130))

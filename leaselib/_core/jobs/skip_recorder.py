@@ -129,7 +129,7 @@ class Recorder:
 
     def _explain(self, job: LoadedJob, span: Skipped) -> str | None:
         reset_ms = self._shard.health.reset_ms(job.name)
-        if reset_ms is not None and span.first_ms < reset_ms and job.is_permanent:
+        if reset_ms is not None and span.first_ms < reset_ms and job.survives_data_loss:
             return PREDATES_RESET
         if span.reason == "overlap":
             return OVERLAPPED
