@@ -82,7 +82,7 @@ edit(
 )
 
 
-@wrapper("_core.planner:_Planner._late_start", Simulated("L8"), Workday("L8"))
+@wrapper("_core.planner:_Planner._late_start", Simulated("L8"))
 def missed_slot_is_not_caught_up(original, planner, slot_ms, attended_since_ms):
     return None if slot_ms < attended_since_ms else original(planner, slot_ms, attended_since_ms)
 
