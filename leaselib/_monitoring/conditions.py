@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from leaselib._model.metadata import LOST_REASONS
 from leaselib._model.records import JobState, Record
 from leaselib._model.rules import horizon_ms
 from leaselib._monitoring.definitions import DefinedJob
@@ -18,7 +19,6 @@ BLOCKED_THRESHOLDS = ((2, 600_000), (10, 60_000))
 """A job is blocked once a single run has held up this many slots, the first of them this many milliseconds ago."""
 RECENT_LOSS_MS = 7 * 86_400_000
 """How long a job is listed and counted after it has lost a slot."""
-LOSS_REASONS = ("busy", "missed", "late")
 
 
 class MissedSlots(NamedTuple):
@@ -51,6 +51,17 @@ def missed_slots(job: DefinedJob, now_ms: int) -> MissedSlots | None:
 
 def due_slot_ms(job: DefinedJob, now_ms: int) -> int | None:
     """Return the first slot that is still expected to start, or None if there is none."""
+    passed_ms = [_occupied_until_ms(job, now_ms), *(run.slot_ms for run in _runs(job, now_ms))]
+    return _first_slot_after(job, max(passed_ms), now_ms)
+
+
+def undecided_slot_ms(job: DefinedJob, now_ms: int) -> int | None:
+    """Return the first slot that has neither a run nor a recorded reason. It may have been passed by a long run."""
+    started_ms = [run.slot_ms for run in _runs(job, now_ms) if run.reason != "manual"]
+    return _first_slot_after(job, max(started_ms, default=0), now_ms)
+
+
+def _first_slot_after(job: DefinedJob, passed_ms: int, now_ms: int) -> int | None:
     facts = job.state.facts
     if not job.versions:
         return None
@@ -64,10 +75,9 @@ def due_slot_ms(job: DefinedJob, now_ms: int) -> int | None:
     if recorded_ms is None and facts.is_defined and facts.override is None:
         return None
 
-    settled_ms = [override_changed_ms(job) - 1, _occupied_until_ms(job, now_ms)]
-    settled_ms += [run.slot_ms for run in _runs(job, now_ms)]
+    settled_ms = [override_changed_ms(job) - 1, passed_ms]
     skip = facts.last_skip
-    if skip is not None and skip.reason not in LOSS_REASONS and skip.slot_ms <= horizon_ms(now_ms):
+    if skip is not None and skip.reason not in LOST_REASONS and skip.slot_ms <= horizon_ms(now_ms):
         settled_ms.append(skip.slot_ms)
     trusted_ms = recorded_ms if recorded_ms is not None and _could_be_due(schedule, recorded_ms, now_ms) else None
     if trusted_ms is not None:
@@ -194,6 +204,6 @@ def was_missed(state: JobState) -> bool:
     """Return whether the last slot of a stored job was given up because it was too late."""
     facts = state.facts
     skip = facts.last_skip
-    if not facts.is_stored or skip is None or skip.reason not in LOSS_REASONS or facts.due_ms is not None:
+    if not facts.is_stored or skip is None or skip.reason not in LOST_REASONS or facts.due_ms is not None:
         return False
     return state.newest is None or state.newest.slot_ms < skip.slot_ms

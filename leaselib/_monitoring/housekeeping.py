@@ -49,7 +49,7 @@ def corrections(job: DefinedJob, now_ms: int) -> dict[str, object]:
     # early, so the slots that it covers are not settled yet.
     if job.stored is not None or job.dropped or job.schedule is None or conditions.is_paused(job, now_ms):
         return {}
-    due_ms = conditions.due_slot_ms(job, now_ms)
+    due_ms = conditions.undecided_slot_ms(job, now_ms)  # Instances still have to record the slots from there on.
     return {} if due_ms == job.state.facts.due_ms else {"due": due_ms}
 
 

@@ -168,8 +168,7 @@ def test_slot_without_a_free_worker_is_reported_and_not_claimed(cluster):
     cluster.wait("start", count=8)
 
     for name in names - {start["job"] for start in cluster.facts("start")}:
-        for instance in instances:
-            cluster.wait_event("skip", pid=instance.pid, reason="busy", job=name)
+        cluster.wait_event("skip", reason="busy", job=name)
         assert not cluster.store.runs(name)
     assert len(cluster.facts("start")) == 8
     for start in cluster.facts("start"):

@@ -39,6 +39,11 @@ class PlannedJob(LoadedJob):
     def jitter_from_ms(self, start: Start, store_ms: int) -> int:
         """Return the time from which the jitter of a newly planned slot counts."""
 
+    def is_paused(self, shard: ShardState, state: JobState, store_ms: int) -> bool:
+        """Return whether a pause of the job or of its handler is in force."""
+        pauses = (state.facts.pause, shard.instance.handler_pauses.get(self.source))
+        return any(pause is not None and pause.covers(store_ms) for pause in pauses)
+
     @property
     def takes_requests(self) -> bool:
         """Whether the job can start new runs."""

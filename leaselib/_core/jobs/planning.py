@@ -42,10 +42,10 @@ class Planning:
         shard = self._shard
         try:
             job.update(shard, state, now_ms)
+            if job.takes_requests:  # First, because a job that is planned without claims is unloaded.
+                self._queue_requests(job, state, now_ms)
             if job.needs_plan or state.unfinished:
                 self._plan(job, state, now_ms)
-            if job.takes_requests:
-                self._queue_requests(job, state, now_ms)
         except Exception as error:
             shard.suspend(job, error, now_ms)
         self._detect_idle(job, state, now_ms)
@@ -144,7 +144,10 @@ class Planning:
         return round(shard.random.uniform(0, job.options.jitter(NOMINAL_GAP_MS)))
 
     def _queue_requests(self, job: PlannedJob, state: JobState, now_ms: int) -> None:
-        """Queue a claim for each pending request that has none yet, and delete the consumed queued requests."""
+        """Queue a claim for each pending request that has none yet, and delete the consumed queued requests.
+
+        A pause holds queued requests, but not those for which a caller is waiting.
+        """
         shard = self._shard
         store_ms = shard.store_ms(now_ms)
         requests = sorted(state.facts.run_requests.items(), key=lambda item: item[1].deadline_ms)
@@ -153,6 +156,10 @@ class Planning:
                 key = REQUEST_KEY_PREFIX + request_id
                 update = UpdateJobMetadata.of(job.name, {key: None}, {key: request.to_json()})
                 shard.outbox.send(Query(update, lambda updated, now_ms: None, uses_metadata_table=True))
+            elif request.is_queued and job.is_paused(shard, state, store_ms):
+                claim = job.run_requests.get(request_id)
+                if claim is not None and claim.reservation is None:
+                    shard.withdraw(job.run_requests.pop(request_id), now_ms)
             elif request.is_pending(store_ms) and request_id not in job.run_requests:
                 waiting = shard.instance.dispatcher.count(job.source, RequestedClaim, now_ms)
                 if not request.is_queued or waiting < MAX_QUEUED_REQUESTS:

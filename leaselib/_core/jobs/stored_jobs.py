@@ -103,8 +103,7 @@ class LoadedStoredJob(PlannedJob):
     def account(self, shard: ShardState, state: JobState, store_ms: int) -> Account:
         facts = state.facts
         handler_pause = shard.instance.handler_pauses.get(self.source)
-        is_paused = any(pause is not None and pause.covers(store_ms) for pause in (facts.pause, handler_pause))
-        owed_ms = None if is_paused else self._owed_ms(state, store_ms)
+        owed_ms = None if self.is_paused(shard, state, store_ms) else self._owed_ms(state, store_ms)
         paused_ms = max(paused_until_ms(facts.pause, store_ms), self._held_until_ms(handler_pause, store_ms))
         settled_ms = max(settled_until_ms(facts, store_ms), paused_ms)
         if self.version is None or self._has_one_off_run(state):

@@ -119,7 +119,7 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
         self.bring_forward()
         for shard in instance.shards:
             for job in shard.stored_jobs.values():
-                if job.source in changed and job.next_claim is not None and job.next_claim.reservation is None:
+                if job.source in changed and (job.next_claim is None or job.next_claim.reservation is None):
                     shard.replan(job, now_ms)
 
     def _on_running(self, found: FoundJobs, now_ms: int) -> None:

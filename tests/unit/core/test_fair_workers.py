@@ -118,6 +118,25 @@ def test_queued_reruns_take_their_handlers_turn_and_leave_no_requests():
     assert not any("request:id" in world.metadata(f"mail:{number}") for number in range(30))
 
 
+@pytest.mark.parametrize("selection", [{"handler": "mail"}, {}], ids=["handler", "all jobs"])
+def test_pause_holds_queued_reruns(selection):
+    world = busy_world(2_000)
+    a = world.polling_instance(workers=1)
+    a.add_handler("mail")
+    for number in range(10):
+        world.store.put_job(f"mail:{number}", "mail", Every(days=300))
+        request_run(world, f"mail:{number}", QUEUED_DEADLINE_MS)
+    world.advance(3_500)
+    world.store.pause(**selection)
+    world.advance(4_000)
+    before = started(a)
+    world.advance(30_000)
+    assert started(a) == before
+    world.store.resume(**selection)
+    world.advance(30_000)
+    assert len(before) < len(started(a)) == 10
+
+
 @pytest.mark.parametrize("obstacle", ["locked", "unknown argument", "unreadable", "shard down"])
 def test_jobs_that_cannot_start_hold_up_no_others(obstacle, monkeypatch):
     monkeypatch.setattr(due_scan, "PAGE_SIZE", 10)
