@@ -151,6 +151,8 @@ class Planning:
         shard = self._shard
         store_ms = shard.store_ms(now_ms)
         requests = sorted(state.facts.run_requests.items(), key=lambda item: item[1].deadline_ms)
+        if requests and state.newest is not None:  # It may have started in this very millisecond.
+            job.last_manual_slot_ms = max(state.newest.slot_ms, job.last_manual_slot_ms or 0)
         for request_id, request in requests:
             if request.is_queued and request.slot_ms is not None:
                 key = REQUEST_KEY_PREFIX + request_id

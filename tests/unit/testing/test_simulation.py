@@ -353,3 +353,11 @@ def test_simulated_start_ignores_leaselib_disabled(scheduler, simulate, monkeypa
     simulate(scheduler)
     scheduler.stop()
     assert scheduler.start().runner == "instance-2"
+
+
+def test_stored_job_can_be_run_repeatedly_while_time_stands_still(scheduler, simulate):
+    scheduler.handler("send")(lambda: None)
+    simulation = simulate(scheduler)
+    scheduler.put_job("job", "send", leaselib.Every(days=1))
+    assert [scheduler.run_now("job") for _ in range(3)] == ["won"] * 3
+    assert len(simulation.store.runs("job")) == 3
