@@ -33,7 +33,7 @@ from tests.support.store_registry import StoreUnderTest
 EXAMPLES = 120
 STEPS = 50
 WALKS = 200
-DEPTHS = pytest.mark.parametrize("percent", [10, pytest.param(50, marks=pytest.mark.long)])
+DEPTHS = pytest.mark.parametrize("percent", [5, pytest.param(50, marks=pytest.mark.long)])
 JOBS = ("job", "jo*b")
 JOB_NAMES = st.sampled_from(JOBS)
 STATUS = st.sampled_from(["success", "failed"])

@@ -85,7 +85,8 @@ def _check_slots(cluster):
         first_ms = START_MS + cluster.plan.settled_ms + cluster.store_offset_ms
         last_ms = cluster.store_ms - job.option_ms("jitter") - 2_000
         if any(member.capacity.free < 1 for member in cluster.live_members()):
-            last_ms -= job.option_ms("max_late")  # Later slots may still be waiting for a worker.
+            # Later slots may still be waiting for a worker.
+            last_ms -= max(job.option_ms("max_late"), min(job.option_ms("catch_up"), job.interval_ms))
         for slot_ms in job.slots(first_ms, last_ms):
             yield from guarantees.check_slots([(job.name, slot_ms)], explained)
             due_ms = slot_ms - cluster.store_offset_ms

@@ -70,7 +70,8 @@ def _expected_slot_ms(job, phase, free_ms):
         return phase.schedule.next_ms(free_ms)
     slot_ms = phase.schedule.slot_ms
     claimed = any(claim.slot_ms == slot_ms and claim.response.outcome in ("won", "superseded") for claim in job.claims)
-    given_up = any(entry.metadata.get("skipped", [None])[0] == slot_ms for entry in job.entries if entry.response)
+    skips = [entry.metadata.get("skipped") for entry in job.entries if entry.response]
+    given_up = any(skip[0] == slot_ms for skip in skips if skip)
     return None if claimed or given_up else slot_ms
 
 

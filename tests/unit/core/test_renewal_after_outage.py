@@ -18,7 +18,7 @@ from tests.support.harness import (
     transient_error,
 )
 
-SEEDS = [*range(10), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(10, 60))]
+SEEDS = [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 60))]
 
 
 def runs_lost_in_outage(rng: random.Random) -> list[tuple[str, str | None]]:

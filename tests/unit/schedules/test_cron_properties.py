@@ -9,6 +9,7 @@ import itertools
 from datetime import datetime, timedelta, timezone
 from zoneinfo import ZoneInfo
 
+import pytest
 from cronsim import CronSim
 from hypothesis import HealthCheck, assume, given, settings
 from hypothesis import strategies as st
@@ -160,6 +161,7 @@ def test_slots_around_a_clock_change_match_the_oracle(
     check_window(expression, change[0], start, oracle_start, near(change, 30 * 3600))
 
 
+@pytest.mark.long
 @settings(checks, max_examples=12)
 @given(DAILY_SIX, st.sampled_from(CHANGES), st.integers(-2 * 3600, 3600))
 def test_slots_with_seconds_match_the_oracle(expression: str, change: tuple[str, int, int, int], offset_s: int) -> None:
@@ -175,6 +177,7 @@ def offset(at: datetime, zone: ZoneInfo) -> timedelta | None:
     return at.astimezone(zone).utcoffset()
 
 
+@pytest.mark.long
 @checks
 @given(FIVE_FIELDS, st.sampled_from(ZONES), INSTANTS)
 def test_slots_at_random_times_match_the_oracle(expression: str, zone: str, instant: datetime) -> None:
