@@ -54,10 +54,10 @@ def _anyone_could_claim(cluster, job, since_ms, until_ms, min_duration_ms):
     return any(member.monitor.could_claim(job, since_ms, until_ms, min_duration_ms) for member in cluster.members)
 
 
-def _reported_skips(cluster):
+def _reported_skips(cluster, reason=None):
     """Yield each slot that a `skip` event covers, with the store time of the event."""
     for _, at_ms, event in cluster.events():
-        if event.name == "skip" and event.slot_ms is not None:
+        if event.name == "skip" and event.slot_ms is not None and reason in (None, event.reason):
             interval_ms = cluster.plan.job(event.job).interval_ms
             for index in range(event.count or 1):
                 yield (event.job, event.slot_ms + index * interval_ms), at_ms + cluster.store_offset_ms
@@ -137,20 +137,16 @@ def _check_catch_ups(cluster):
                 and cluster.stable_until(deadline_ms)
                 and not cluster.faults_between(member.started_ms, deadline_ms)
                 and member.monitor.could_claim(job.name, member.started_ms, deadline_ms + 1, allowed_ms)
-                and not _was_skipped_as_overlap(cluster, member, job.name, slot_ms)
+                and not _was_skipped_as_overlap(cluster, job.name, slot_ms)
             ):
                 subject = f"{member.name} started, and slot {slot_ms} of {job.name} was still unclaimed"
                 at_ms = claimed_ms.get((job.name, slot_ms), cluster.now_ms)
                 yield from liveness.soon("L8", subject, member.started_ms, at_ms, allowed_ms)
 
 
-def _was_skipped_as_overlap(cluster, member, job, slot_ms):
-    """Return whether the member reported an overlap, and an earlier run did hold its lease when the slot was due."""
-    reported = any(
-        source is member and (event.name, event.reason, event.job, event.slot_ms) == ("skip", "overlap", job, slot_ms)
-        for source, _, event in cluster.events()
-    )
-    if not reported:
+def _was_skipped_as_overlap(cluster, job, slot_ms):
+    """Return whether an instance reported an overlap, and an earlier run did hold its lease when the slot was due."""
+    if all(key != (job, slot_ms) for key, _ in _reported_skips(cluster, "overlap")):
         return False
     earlier_entries = (entry for entry in cluster.entries if entry.job == job and entry.now_ms <= slot_ms)
     runs = {record.slot_ms: record for entry in earlier_entries for record in entry.puts}
