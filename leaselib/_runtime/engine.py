@@ -112,13 +112,7 @@ class Engine:
     def _start_shard(self, name: str) -> Shard:
         coordinator = Coordinator(self._instance, self, randomness.SYSTEM, name)
         try:
-            shard = Shard(
-                coordinator,
-                self._store,
-                self._group,
-                on_change=self._wake_threads,
-                after_batch=self._workers.wait_for_short_runs,
-            )
+            shard = Shard(coordinator, self._store, self._group, on_change=self._wake_threads)
             shard.start()
         except Exception:
             coordinator.detach()

@@ -24,7 +24,6 @@ class RuntimeSettings:
     Attributes:
         timing: The core's intervals and timeouts.
         worker_idle_s: Idle time after which a worker thread exits.
-        short_runs_wait_s: Longest time for which attempts run in turn on one worker because they seem to be short.
         max_sleep_ms: Longest uninterrupted wait. Waits do not count system suspend, so threads re-read the clock.
         error_pause_s: Pause after an internal error, which prevents a busy loop.
         shard_lookup_s: Timeout for finding the shards of new jobs.
@@ -43,7 +42,6 @@ class RuntimeSettings:
 
     timing: Timing = field(default_factory=Timing)
     worker_idle_s: float = 60.0
-    short_runs_wait_s: float = 0.002
     max_sleep_ms: int = 60_000
     error_pause_s: float = 0.1
     shard_lookup_s: float = 5.0

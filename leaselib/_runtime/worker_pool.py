@@ -1,7 +1,6 @@
 """A thread pool with one queue and one condition.
 
-Invariant: while the queue is not empty, a woken or new worker has yet to inspect it, or `spawn_error` is set, or a
-thread is inside `serial`.
+Invariant: while the queue is not empty, a woken or new worker has yet to inspect it, or `spawn_error` is set.
 
 Every step that could break the invariant calls `wake_one` before it releases the lock. A wake-up is not addressed to
 a particular worker, and a worker exits only if it finds the queue empty, so an idle timeout cannot lose a task.
@@ -15,8 +14,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from typing import Generic, TypeVar
 
 Task = TypeVar("Task")
@@ -53,13 +51,7 @@ class WorkerPool(Generic[Task]):
         self._queue: deque[Task] = deque()
         self._idle_workers = 0
         self._wakeup_pending = False
-        self._serial = False
         self._closed = False
-
-    @property
-    def has_queued_tasks(self) -> bool:
-        """Whether any task is waiting for a worker."""
-        return bool(self._queue)
 
     def submit(self, task: Task) -> None:
         """Queue a task."""
@@ -73,20 +65,6 @@ class WorkerPool(Generic[Task]):
     def queued(self) -> list[Task]:
         """Return the tasks that no worker has taken yet, oldest first."""
         return list(self._queue)
-
-    @contextmanager
-    def serial(self) -> Iterator[None]:
-        """Keep workers from waking each other during the block, so that one of them runs the queued tasks in turn.
-
-        Tasks can wait behind a long one until the block ends, so it must be brief. If the blocks of several threads
-        overlap, the first one to end restores the usual behavior.
-        """
-        self._serial = True
-        try:
-            yield
-        finally:
-            self._serial = False
-            self.wake_one()
 
     def close(self) -> None:
         """Make workers exit as soon as the queue is empty."""
@@ -116,8 +94,7 @@ class WorkerPool(Generic[Task]):
 
     def _take(self) -> Task:
         task = self._queue.popleft()
-        if not self._serial:
-            self.wake_one()
+        self.wake_one()
         return task
 
     def _wait_for_task(self) -> bool:

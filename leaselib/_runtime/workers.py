@@ -37,23 +37,9 @@ class Workers:
         self._heartbeats = heartbeats
         self._executors: dict[ActiveAttempt, ThreadedExecutor] = {}
         self._thread_numbers = itertools.count(1)
-        self._last_run_was_short = False
-        self._queue_drained = group.new_condition()
         self.pool = WorkerPool(
             group.new_condition(), run=self._run, spawn=self._spawn, idle_timeout_s=group.settings.worker_idle_s
         )
-
-    def wait_for_short_runs(self) -> None:
-        """If handlers are returning at once, wait briefly while one worker runs all queued attempts.
-
-        A thread switch costs more than such a handler, and the outcomes can then share a batch. Whatever is still
-        queued after `short_runs_wait_s` starts in parallel as usual.
-        """
-        if self._last_run_was_short and self.pool.has_queued_tasks:
-            with self.pool.serial():
-                if not self._queue_drained.wait(self._group.settings.short_runs_wait_s):
-                    # A long handler may not end for hours. Later batches must not wait for it again.
-                    self._last_run_was_short = False
 
     def wake_handler(self, attempt: ActiveAttempt) -> None:
         """Interrupt the waits of an attempt's handler."""
@@ -134,9 +120,6 @@ class Workers:
         now_ms = clock.SYSTEM.boot_ms()
         coordinator = self._shards[attempt.shard].coordinator
         coordinator.end_attempt(attempt, now_ms, error, failure)
-        self._last_run_was_short = attempt.duration_ms == 0  # Less than a millisecond.
-        if not self.pool.has_queued_tasks:
-            self._queue_drained.notify_all()
         for shard in self._shards.values():  # Any shard may have been waiting for a free worker.
             shard.reschedule(now_ms)
         if coordinator.stopping:

@@ -97,37 +97,6 @@ def test_burst_starts_one_worker_which_starts_the_next():
     assert (len(started_workers), ran) == (2, ["a", "b", "c"])
 
 
-def test_one_worker_runs_all_tasks_in_serial_mode():
-    started_workers = []
-    ran = []
-    pool = WorkerPool(threading.Condition(), run=ran.append, spawn=started_workers.append, idle_timeout_s=0)
-    for task in "abc":
-        pool.submit(task)
-    with pool.serial():
-        started_workers[0]()
-    assert (len(started_workers), ran, pool.has_queued_tasks) == (1, ["a", "b", "c"], False)
-
-
-def test_tasks_behind_a_long_one_start_when_serial_mode_ends():
-    condition = threading.Condition()
-    all_running = threading.Barrier(4, timeout=WAIT_S)
-
-    def run(task):
-        with threads.Unlocked(condition):
-            all_running.wait()
-
-    pool = WorkerPool(condition, run=run, spawn=functools.partial(threads.spawn, "pool"), idle_timeout_s=0)
-    with condition:
-        for task in "abc":
-            pool.submit(task)
-        with pool.serial():
-            with threads.Unlocked(condition):
-                until(lambda: all_running.n_waiting == 1)
-            assert pool.queued() == ["b", "c"]
-    all_running.wait()
-    until(lambda: not thread_names("pool"))
-
-
 def test_tasks_stay_queued_until_a_thread_can_be_started():
     started_workers = []
     errors = [RuntimeError("can't start new thread")]

@@ -3,7 +3,6 @@
 import contextvars
 import threading
 from datetime import datetime, timedelta, timezone
-from unittest.mock import Mock
 
 import pytest
 
@@ -61,19 +60,6 @@ def test_long_handlers_run_concurrently_after_short_ones():
             app.scheduler.add(all_running.wait, together, name=f"long{number}", catch_up=60)
         all_running.wait()
         until(lambda: sum(event.job != "short" for event in app.named("success")) == 3)
-
-
-def test_scheduler_stops_waiting_for_short_runs_after_a_long_one(monkeypatch):
-    release = threading.Event()
-    with started(max_workers=4) as app:
-        workers = app.engine._workers
-        serial = Mock(wraps=workers.pool.serial)
-        monkeypatch.setattr(workers.pool, "serial", serial)
-        workers._last_run_was_short = True
-        for number in range(4):
-            assert app.run(lambda: release.wait(WAIT_S), f"long{number}") == "won"
-        release.set()
-    assert serial.call_count == 1
 
 
 def test_idle_threads_exit_and_are_replaced():
