@@ -13,7 +13,7 @@ from typing import Any, ParamSpec, Protocol, TypeVar
 
 import tenacity
 
-from leaselib._commands.call import call
+from leaselib._commands.call import call, call_in_process
 from leaselib._commands.run import Argument, Commands, Redirect
 from leaselib._commands.supervisor import CommandOwner
 from leaselib._model.checkpoints import encode_checkpoint, has_non_string_key
@@ -44,6 +44,10 @@ class AttemptHandle(CommandOwner, Protocol):
     @property
     def tz(self) -> tzinfo:
         """The time zone of the job's schedule."""
+
+    @property
+    def calls_in_process(self) -> bool:
+        """Whether this is a test, whose databases and mocks a new interpreter would bypass."""
 
     def abort_reason(self) -> AbortReason | None:
         """Return the reason for which the attempt was aborted, if it was."""
@@ -276,7 +280,7 @@ class RunContext:
                 raise ConfigurationError("capture_output cannot be combined with stdout or stderr. Leave one out.")
             stdout = stderr = subprocess.PIPE
         self.check()
-        return self._commands().run(
+        return Commands(self._handle, self.job, self._variables()).run(
             args,
             env=env,
             cwd=cwd,
@@ -295,7 +299,8 @@ class RunContext:
         """Call a function in a new Python interpreter, which is supervised like a command of `run()`.
 
         The child process starts no scheduler. If the function raises, this method raises the same exception, with the
-        child's traceback as its cause.
+        child's traceback as its cause. In `leaselib.testing` and in Django's tests, the function runs in the calling
+        thread instead, so that test databases and mocks apply.
 
         Args:
             func: A function defined at the top level of a module.
@@ -311,17 +316,20 @@ class RunContext:
             ConfigurationError: The call cannot be pickled, or there is no Python interpreter.
         """
         self.check()
-        result: T = call(self._commands(), func, args, kwargs)
+        result: T
+        if self._handle.calls_in_process:
+            result = call_in_process(self._variables(), func, args, kwargs)
+        else:
+            result = call(Commands(self._handle, self.job, self._variables()), func, args, kwargs)
         return result
 
-    def _commands(self) -> Commands:
-        variables = {
+    def _variables(self) -> dict[str, str]:
+        return {
             "LEASELIB_JOB": self.job,
             "LEASELIB_SLOT": self.slot.isoformat(),
             "LEASELIB_ATTEMPT": str(self.attempt),
             "LEASELIB_FENCE": str(self.fence),
         }
-        return Commands(self._handle, self.job, variables)
 
     def checkpoint(self, value: Any, flush: bool = False) -> None:
         """Save a value that the next attempt of this run receives as `resume`.

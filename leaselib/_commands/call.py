@@ -10,7 +10,8 @@ import marshal
 import os
 import pickle  # noqa: TID251
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 from leaselib._commands.child import MAIN_ALIAS, Outcome, Setup
@@ -49,6 +50,34 @@ def call(commands: Commands, func: Callable[..., Any], args: Sequence[Any], kwar
     return _unpack(_unpickle(response.getvalue()))
 
 
+def call_in_process(
+    variables: Mapping[str, str], func: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+) -> Any:
+    """Call a function in this thread, where a test's databases and mocks apply. Pickle everything as `call` does."""
+    mock = detection.loaded_module("unittest.mock")
+    if mock is not None and isinstance(func, mock.Mock):  # The test has replaced the function itself.
+        return func(*args, **kwargs)
+    func, args, kwargs = _unpickle(_pickle_call(func, args, kwargs, _describe_process()))
+    try:
+        with _environment(variables):
+            outcome = Outcome(pickle.dumps(func(*args, **kwargs)))
+    except Exception as error:  # noqa: BLE001  Ctrl-C and pytest.fail() propagate unchanged.
+        outcome = Outcome.of_error(error)
+    return _unpack(outcome)
+
+
+@contextmanager
+def _environment(variables: Mapping[str, str]) -> Iterator[None]:
+    previous = {name: os.environ[name] for name in variables if name in os.environ}
+    os.environ.update(variables)
+    try:
+        yield
+    finally:
+        for name in variables:
+            os.environ.pop(name, None)
+        os.environ.update(previous)
+
+
 def _describe_process() -> Setup:
     main = detection.loaded_module("__main__")
     path = getattr(main, "__file__", None)
@@ -85,7 +114,7 @@ def _unpack(outcome: Outcome) -> Any:
         return _unpickle(outcome.pickled)
     try:
         error = _unpickle(outcome.pickled)
-    except Exception:  # noqa: BLE001  Many exception classes cannot be rebuilt from their `args`.
+    except Exception:  # noqa: BLE001  The class may be local, or unknown in this process.
         error = None
     if not isinstance(error, BaseException):
         error = LeaselibError(outcome.summary)

@@ -12,6 +12,8 @@ from importlib.machinery import SourceFileLoader
 from types import ModuleType
 from typing import IO, Any, NamedTuple, NoReturn
 
+from leaselib._commands.pickled_errors import pickle_error
+
 MAIN_ALIAS = "__mp_main__"
 """The name under which the parent's main script is imported, as in `multiprocessing`."""
 
@@ -31,6 +33,12 @@ class Outcome(NamedTuple):
     pickled: bytes
     summary: str = ""
     traceback: str | None = None
+
+    @classmethod
+    def of_error(cls, error: BaseException) -> Outcome:
+        """Describe a call that raised."""
+        summary = "".join(traceback.format_exception_only(error)).strip()
+        return cls(pickle_error(error), summary, "".join(traceback.format_exception(error)).rstrip())
 
 
 class _CallUnpickler(pickle.Unpickler):
@@ -65,11 +73,7 @@ def _call(request: IO[bytes]) -> Outcome:
         func, args, kwargs = _CallUnpickler(request, setup).load()
         return Outcome(pickle.dumps(func(*args, **kwargs)))
     except BaseException as error:  # noqa: BLE001
-        pickled = b""
-        with suppress(Exception):
-            pickled = pickle.dumps(error)
-        summary = "".join(traceback.format_exception_only(error)).strip()
-        return Outcome(pickled, summary, "".join(traceback.format_exception(error)).rstrip())
+        return Outcome.of_error(error)
 
 
 def _open_result_pipe(number: int) -> IO[bytes]:

@@ -95,6 +95,13 @@ def loading_django_command() -> str | None:
     return command
 
 
+def is_django_test() -> bool:
+    """Return whether this is `manage.py test`, or a runner such as pytest-django has set up the test environment."""
+    # `mail.outbox` is no evidence, because the in-memory email backend also creates it outside tests.
+    test_state = getattr(loaded_module("django.test.utils"), "_TestState", None)
+    return hasattr(test_state, "saved_data") or is_django_test_command()
+
+
 def is_django_test_command() -> bool:
     """Return whether the main thread is running Django's `test` command."""
     if sys.argv[1:2] != ["test"]:

@@ -23,6 +23,7 @@ from leaselib._model.enums import AbortReason
 from leaselib._model.metadata import Progress
 from leaselib._model.records import Record
 from leaselib._model.views import Run
+from leaselib._process import detection
 from leaselib._runtime.log_capture import capture_logs
 from leaselib._util.clock import Clock, from_ms
 from leaselib._util.logs import get_logger
@@ -111,6 +112,10 @@ class Executor(ABC):
     @property
     def tz(self) -> tzinfo:
         return self.attempt.job.schedule.tz
+
+    @property
+    def calls_in_process(self) -> bool:
+        return detection.is_django_test()
 
     def abort_reason(self) -> AbortReason | None:
         self._must_stop()  # This aborts the attempt if its deadline has passed.

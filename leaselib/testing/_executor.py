@@ -19,6 +19,10 @@ UNLIMITED_WAIT_S = 86_400
 class VirtualExecutor(Executor):
     """An executor that fires the test's triggers and never blocks."""
 
+    @property
+    def calls_in_process(self) -> bool:
+        return True
+
     def should_stop(self) -> bool:
         self._reach("check")
         return super().should_stop()

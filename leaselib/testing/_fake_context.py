@@ -26,7 +26,8 @@ from leaselib.testing._triggers import Point, Triggers
 class FakeContext(Triggers, RunContext):
     """A `RunContext` that records what a handler does. It accepts and rejects the same arguments as a real one.
 
-    `run()` and `call()` start real processes. To avoid that, assign a mock to them.
+    `call()` runs its function in the test's thread. `run()` starts a real process, which does not use the test's
+    databases or mocks. To avoid that, assign a mock to it.
 
     A test may assign `fence`, `reason`, `runner` and `token`.
 

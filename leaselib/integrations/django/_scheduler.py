@@ -20,13 +20,6 @@ from leaselib.integrations.django._settings import ProjectSettings, read_project
 from leaselib.integrations.django._test_store import TransactionalTestStore
 
 
-def is_testing() -> bool:
-    """Return whether this is `manage.py test`, or a runner such as pytest-django has set up the test environment."""
-    # `mail.outbox` is no evidence, because the in-memory email backend also creates it outside tests.
-    test_state = getattr(detection.loaded_module("django.test.utils"), "_TestState", None)
-    return hasattr(test_state, "saved_data") or detection.is_django_test_command()
-
-
 class ProjectScheduler(HostedScheduler):
     """A scheduler that switches to a test store once tests begin. Runners load the project before that."""
 
@@ -54,7 +47,8 @@ class ProjectScheduler(HostedScheduler):
         return super().start()
 
     def _use_test_store_in_tests(self) -> None:
-        if not is_testing() or (self.settings.test_url is None and isinstance(self._process.store, MemoryStore)):
+        is_private = self.settings.test_url is None and isinstance(self._process.store, MemoryStore)
+        if is_private or not detection.is_django_test():
             return
         with self._process.lock:
             path = None if self.settings.test_url else _temporary_path()

@@ -14,7 +14,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from leaselib._process import detection
 from leaselib.integrations.django import _checks, scheduler
-from leaselib.integrations.django._scheduler import is_testing, project_scheduler
+from leaselib.integrations.django._scheduler import project_scheduler
 
 
 class LeaselibConfig(AppConfig):
@@ -49,6 +49,6 @@ def _start_on_first_request(sender: type, **_extra: Any) -> None:
     from django.core.handlers.asgi import ASGIHandler
     from django.core.handlers.wsgi import WSGIHandler
 
-    if issubclass(sender, (ASGIHandler, WSGIHandler)) and not is_testing():
+    if issubclass(sender, (ASGIHandler, WSGIHandler)) and not detection.is_django_test():
         request_started.disconnect(_start_on_first_request)
         scheduler.start()

@@ -479,6 +479,41 @@ def test_djangos_tests_can_put_jobs_in_their_transactions(project, request, data
         assert list(store.find_jobs()) == []
 
 
+CALLING_TEST = """
+import queue
+from django.contrib.auth.models import User
+from django.test import TransactionTestCase
+from leaselib.integrations.django import scheduler
+from leaselib.testing import FakeContext, Simulation
+
+def add_user():
+    scheduler.pause("count_sessions")
+    return User.objects.create(username=f"user{User.objects.count()}").username
+
+class CallTest(TransactionTestCase):
+    def test_call(self):
+        names = queue.Queue()
+        scheduler.every(days=3000, name="add", catch_up=0)(lambda ctx: names.put(ctx.call(add_user)))
+        FakeContext().call(add_user)
+        with Simulation(scheduler):
+            scheduler.run_now("add")
+        self.assertEqual(names.get_nowait(), "user1")
+        with scheduler:
+            scheduler.run_now("add")
+            self.assertEqual(names.get(timeout=30), "user2")
+        self.assertEqual(User.objects.count(), 3)
+"""
+
+
+@pytest.mark.parametrize("command", [("manage.py", "test"), ("runner.py",)])
+def test_call_in_djangos_tests_uses_the_test_database_and_store(project, command):
+    project.write("shop/tests.py", CALLING_TEST)
+    project.write("runner.py", OTHER_TEST_RUNNER)
+    assert "Ran 1 test" in project.run(*command)
+    with contextlib.closing(open_store(project.url)) as store:
+        assert store.audit_log() == []
+
+
 ATOMIC_DASHBOARD_SCRIPT = """
 import re
 from django.contrib.auth.models import User

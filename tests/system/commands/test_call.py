@@ -1,4 +1,4 @@
-"""`ctx.call` runs a function in a new interpreter. These tests run on every system."""
+"""`ctx.call` runs a function in a new interpreter, or in the process of a test. These tests run on every system."""
 
 import importlib
 import os
@@ -6,16 +6,19 @@ import sys
 import time
 import traceback
 from pathlib import Path
+from unittest import mock
+from urllib.error import HTTPError
 
 import pytest
 
-from leaselib import CommandError, ConfigurationError, LeaselibError
+from leaselib import CommandError, ConfigurationError, LeaselibError, Scheduler
+from leaselib.testing import Simulation
 from tests.system.commands.helpers import ended_run
 
 pytestmark = pytest.mark.system
 
 APPLICATION = """
-import os, threading, time
+import os, threading, time, urllib.error
 from leaselib import Scheduler
 
 scheduler = Scheduler("memory://").start()
@@ -23,6 +26,15 @@ scheduler = Scheduler("memory://").start()
 class Awkward(Exception):
     def __init__(self, first, second):
         super().__init__(f"{first} and {second}")
+        self.first = first
+
+class Prefixed(Exception):
+    def __init__(self, text):
+        super().__init__(f"Failed: {text}")
+
+class Missing(FileNotFoundError):
+    def __init__(self, *, path):
+        super().__init__(2, "Not there", path)
 
 def describe(data, *, func):
     print("working")
@@ -32,14 +44,30 @@ def describe(data, *, func):
 def look_up():
     return {}["missing"]
 
-def fail_awkwardly():
-    raise Awkward(1, 2)
+def fail(error_class, *args, **kwargs):
+    raise error_class(*args, **kwargs)
+
+def fail_with_an_open_response():
+    with open(os.devnull, "rb") as response:
+        raise urllib.error.HTTPError("/orders", 503, "Busy", {"Retry-After": "5"}, response)
+
+def fail_with_a_local_class():
+    class Local(Exception):
+        pass
+    raise Local("hidden")
+
+def extend(items):
+    items.append((os.getcwd(), os.environ["LEASELIB_JOB"]))
+    return items
 """
 
 SCRIPT = """
 import dataclasses, sys
 from leaselib import Scheduler
 from leaselib.testing import FakeContext
+from leaselib.testing._executor import VirtualExecutor
+
+VirtualExecutor.calls_in_process = False
 
 @dataclasses.dataclass
 class Total:
@@ -64,6 +92,30 @@ def application(tmp_path, monkeypatch):
     del sys.modules["called_application"]
 
 
+@pytest.fixture
+def ctx(ctx, request, monkeypatch):
+    """A context that starts an interpreter as in production, unless the test is marked with `in_both_places`."""
+    if getattr(request, "param", "child") == "child":
+        monkeypatch.setattr(type(ctx._handle), "calls_in_process", False)
+    return ctx
+
+
+in_both_places = pytest.mark.parametrize("ctx", ["child", "test"], indirect=True)
+
+
+@pytest.mark.parametrize("ctx", ["test"], indirect=True)
+def test_function_sees_the_mocks_of_a_test_and_copies_of_its_arguments(ctx, application):
+    items, results = [], []
+    scheduler = Scheduler("memory://")
+    scheduler.every(hours=1, name="simulated")(lambda ctx: results.extend(ctx.call(application.extend, items)))
+    with mock.patch("os.getcwd", return_value="mocked"), Simulation(scheduler):
+        results.extend(ctx.call(application.extend, items))
+        scheduler.run_now("simulated")
+    assert (items, results) == ([], [("mocked", "export"), ("mocked", "simulated")])
+    assert "LEASELIB_JOB" not in os.environ
+    assert ctx.call(mock.Mock(return_value=3)) == 3
+
+
 def test_result_comes_from_another_process_without_a_scheduler(ctx, application, caplog):
     caplog.set_level("INFO", "leaselib.command")
     data, func, pid, job, started = ctx.call(application.describe, b"x" * 500_000, func="keyword")
@@ -72,18 +124,40 @@ def test_result_comes_from_another_process_without_a_scheduler(ctx, application,
     assert caplog.messages == ["export: working"]
 
 
+@in_both_places
 def test_exception_keeps_its_type_and_traceback(ctx, application):
     with pytest.raises(KeyError, match="missing") as caught:
         ctx.call(application.look_up)
     assert 'in look_up\n    return {}["missing"]' in "".join(traceback.format_exception(caught.value))
 
 
+@in_both_places
+def test_exception_with_its_own_constructor_keeps_its_type_and_message(ctx, application):
+    with pytest.raises(application.Awkward, match=r"^1 and 2$") as caught:
+        ctx.call(application.fail, application.Awkward, 1, 2)
+    assert caught.value.first == 1
+    with pytest.raises(application.Prefixed, match=r"^Failed: once$"):
+        ctx.call(application.fail, application.Prefixed, "once")
+    with pytest.raises(application.Missing, match=r"^\[Errno 2\] Not there: 'a.csv'$"):
+        ctx.call(application.fail, application.Missing, path="a.csv")
+
+
+@in_both_places
+def test_exception_loses_only_the_attributes_that_cannot_be_pickled(ctx, application):
+    with pytest.raises(HTTPError) as caught:
+        ctx.call(application.fail_with_an_open_response)
+    assert (caught.value.code, caught.value.headers, caught.value.fp) == (503, {"Retry-After": "5"}, None)
+    assert traceback.format_exception(caught.value)[-1].endswith("HTTP Error 503: Busy\n")
+
+
+@in_both_places
 def test_exception_that_cannot_be_rebuilt_is_described(ctx, application):
-    with pytest.raises(LeaselibError, match="Awkward: 1 and 2") as caught:
-        ctx.call(application.fail_awkwardly)
-    assert "in fail_awkwardly" in str(caught.value.__cause__)
+    with pytest.raises(LeaselibError, match="Local: hidden") as caught:
+        ctx.call(application.fail_with_a_local_class)
+    assert "in fail_with_a_local_class" in str(caught.value.__cause__)
 
 
+@in_both_places
 def test_result_that_cannot_be_pickled_raises(ctx):
     with pytest.raises(TypeError, match="pickle"):
         ctx.call(memoryview, b"")
@@ -108,6 +182,7 @@ def test_function_and_classes_of_the_main_script(start_python):
     assert (process.communicate()[1], process.returncode) == ("", 0)
 
 
+@in_both_places
 def test_calls_that_cannot_be_sent_are_explained(ctx):
     with pytest.raises(ConfigurationError, match="top level of a module"):
         ctx.call(lambda: None)
