@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import re
 from collections.abc import Iterable, Mapping
@@ -29,6 +30,7 @@ _PROGRAM = re.compile(
     r"(?:\w+=[\w./:,-]*\s+)*"  # variables,
     r"(?:[\w./~-]*/)?([\w.-]{1,40})(?![^\s;])"  # and the program's path.
 )
+_EQUAL_RANGE = re.compile(r"(?<![^\s,])0*(\w+)-0*\1(?:/0*[1-9]\d*)?(?![^\s,])", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +50,10 @@ class CrontabJob:
     text: str = field(repr=False)
     variables: Mapping[str, str] = field(repr=False)
     options: Mapping[str, Any] = field(repr=False)
+
+    def fingerprint(self) -> str:
+        """Return a hash of the command and its variables. It is short, because they may contain passwords."""
+        return hashlib.sha256(json.dumps([self.text, sorted(self.variables.items())]).encode()).hexdigest()[:4]
 
     def run_arguments(self) -> dict[str, Any]:
         """Return the arguments of `ctx.run` that start the command as cron does."""
@@ -196,7 +202,7 @@ def _zone(name: str) -> tzinfo:
 
 def _schedule(expression: str, zone: tzinfo) -> Cron:
     try:
-        return Cron(expression, zone)
+        return Cron(_EQUAL_RANGE.sub(r"\1", expression), zone)  # `Cron` rejects 9-9, which crontab(5) reads as 9.
     except ConfigurationError as error:
         # A crontab has neither a seconds field nor Python arguments.
         message = str(error).replace(" six with seconds first,", "").partition(" For a time zone use")[0]

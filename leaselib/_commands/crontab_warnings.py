@@ -34,8 +34,12 @@ def command_warnings(text: str, variables: Mapping[str, str]) -> Iterator[str]:
     if "TZ" in variables and not variables.get("CRON_TZ"):
         yield "TZ applies only to the command. To set the schedule's time zone, use CRON_TZ."
     first_word, *other_words = command.split()
-    if other_words and _is_user(first_word) and shutil.which(first_word, path=variables.get("PATH")) is None:
-        yield f"{first_word!r} is a user and not a program on this machine. The user column is not supported."
+    may_precede_command = bool(other_words) and not other_words[0].startswith("-")
+    if may_precede_command and _is_user(first_word) and shutil.which(first_word, path=variables.get("PATH")) is None:
+        yield (
+            f"This machine has a user named {first_word!r}, but no such program. Install the program or, if this is "
+            "the user column of a system crontab, remove it."
+        )
     yield from _typography_warnings(text)
 
 

@@ -12,7 +12,7 @@ from leaselib.cli._output import ExitCode, print_error, print_json
 from leaselib.cli._parser import COMMANDS as COMMANDS
 from leaselib.cli._parser import build_parser, parse_arguments
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.stores import mask_url
+from leaselib.stores import Store, mask_url
 
 __all__ = ["build_parser", "main"]
 
@@ -30,10 +30,15 @@ def main(argv: Sequence[str] | None = None, *, default_url: str | None = None) -
     Raises:
         SystemExit: After printing the help or the version.
     """
+    return run_command(sys.argv[1:] if argv is None else argv, default_url or os.environ.get(URL_VARIABLE))
+
+
+def run_command(argv: Sequence[str], default_url: str | None, test_store: Store | None = None) -> int:
+    """Run a command as `main` does. `test_store` is the open store that `default_url` stands for in a test."""
     _prepare_streams()
-    argv = list(sys.argv[1:] if argv is None else argv)
     try:
-        args = parse_arguments(argv, default_url or os.environ.get(URL_VARIABLE))
+        args = parse_arguments(list(argv), default_url)
+        args.test_store = test_store if args.url == default_url else None
         code = args.run(args)
         sys.stdout.flush()
     except ConfigurationError as error:

@@ -154,7 +154,7 @@ def _build_parsers(default_url: str | None) -> tuple[_Parser, dict[str, _Parser]
             formatter_class=_HelpFormatter,
             allow_abbrev=False,
         )
-        subparser.set_defaults(run=command.run, url=default_url, json=False)
+        subparser.set_defaults(run=command.run, url=default_url, test_store=None, json=False)
         command.add_arguments(subparser)
     return parser, subparsers.choices
 

@@ -9,7 +9,8 @@ from pathlib import Path
 from urllib.parse import quote
 
 from leaselib import Scheduler
-from leaselib.cli import main
+from leaselib._process import detection
+from leaselib.cli import main, run_command
 from leaselib.cli._output import ExitCode, print_error, print_text
 
 HELP = (
@@ -34,6 +35,16 @@ def run(scheduler: Scheduler, url: object, arguments: Sequence[str], *, log_leve
     if isinstance(url, os.PathLike):
         url = f"sqlite:///{quote(str(Path(url).expanduser()))}"
     try:
-        return main(arguments, default_url=url if isinstance(url, str) else None)
+        return _run_on_store(scheduler, url if isinstance(url, str) else None, arguments)
     except SystemExit as exit_request:  # argparse exits after printing the help.
         return int(exit_request.code or 0)
+
+
+def _run_on_store(scheduler: Scheduler, url: str | None, arguments: Sequence[str]) -> int:
+    """In tests, use the scheduler's own store. No URL leads to a simulation's jobs or to uncommitted ones."""
+    is_simulated = scheduler._launcher is not scheduler._process
+    if not is_simulated and not detection.is_django_test():
+        return main(arguments, default_url=url)
+    code = run_command(arguments, "memory://" if is_simulated else url, scheduler.store)
+    scheduler._poll_stored_jobs()
+    return code

@@ -174,7 +174,7 @@ class Store:
 
         Args:
             jobs: `StoredJob` values, dicts with the arguments of `put_job`, or `(name, handler, schedule)` tuples. A
-                generator is read one batch at a time.
+                generator is read one batch at a time. A `StoredJob` never resumes a job; a dict with `paused` can.
             connection: As for `put_job`.
             timeout: As for `put_job`. It applies to each batch.
 

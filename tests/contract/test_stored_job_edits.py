@@ -111,6 +111,14 @@ def test_paused_changes_the_pause_only_if_it_is_given(driver):
         assert (JOB not in driver.index("due", handler="send")) is is_paused
 
 
+def test_writing_back_a_job_does_not_undo_a_newer_pause(driver):
+    put(driver)
+    job = driver.store.get_job(JOB)
+    driver.store.pause(JOB)
+    assert driver.store.put_jobs([job]) == 0
+    assert driver.store.get_job(JOB).paused
+
+
 def test_replace_false_leaves_an_existing_job_alone(driver):
     assert put(driver, replace=False)
     before = driver.metadata()

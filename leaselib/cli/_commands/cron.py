@@ -3,6 +3,8 @@
 Start this command with the same file and store on several machines. Each scheduled run starts on one of them, and
 another takes over if that machine fails. It runs until SIGTERM or Ctrl-C, and creates the store if necessary.
 
+Give each different crontab its own store or namespace, because identical lines in one store are one job.
+
 A comment above a job sets its name and options, as in `# leaselib: name=backup max_runtime=2h`.
 
 Exit codes: 0 after SIGTERM, Ctrl-C or a successful --check; 2 for an error in the file or a usage error.
@@ -11,6 +13,7 @@ Exit codes: 0 after SIGTERM, Ctrl-C or a successful --check; 2 for an error in t
 from __future__ import annotations
 
 import argparse
+import getpass
 import logging
 import re
 from collections.abc import Callable
@@ -124,7 +127,17 @@ def _handler(job: CrontabJob) -> Callable[[RunContext], None]:
     def run_crontab_command(ctx: RunContext) -> None:
         ctx.run(**job.run_arguments())
 
+    # Instances compare function names, and warn if different jobs share a job name.
+    run_crontab_command.__module__ = "crontab"
+    run_crontab_command.__qualname__ = f"{_user_name()}.{job.fingerprint()}"
     return run_crontab_command
+
+
+def _user_name() -> str:
+    try:
+        return getpass.getuser()
+    except (ImportError, KeyError, OSError):  # A container's user may have no name.
+        return "unknown"
 
 
 def _row(job: CrontabJob) -> Row:

@@ -13,7 +13,7 @@ import argparse
 import io
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from leaselib._operations.transfer.importing import Importer, ImportResult
@@ -40,7 +40,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> ExitCode:
-    with closing(open_shared_store(args.url)) as store, _open_input(args.file) as source, ExitStack() as stack:
+    with open_shared_store(args) as store, _open_input(args.file) as source, ExitStack() as stack:
         importer = Importer(store, actor=args.actor, reason=args.reason, timeout=args.timeout)
         try:
             with Progress() as progress:

@@ -1,15 +1,18 @@
 """The tests of a Django project that puts jobs in its transactions. `test_django.py` copies and runs this file."""
 
+import io
 import threading
 from contextlib import suppress
 from datetime import timedelta
 
+from django.core.management import call_command
 from django.db import connection, transaction
 from django.test import TestCase, TransactionTestCase
 from django.utils import timezone
 
 from leaselib import At
 from leaselib.integrations.django import scheduler
+from leaselib.testing import Simulation
 
 
 def put(name, delay=timedelta(hours=1)):
@@ -44,6 +47,17 @@ class RolledBack(Checks, TestCase):
         put("new")
         is_default_store = scheduler.settings.test_url is None
         assert [job.name for job in scheduler.find_jobs(prefix="new")] == (["new"] if is_default_store else [])
+
+    def test_command_sees_the_same_jobs_as_the_scheduler(self):
+        put("uncommitted")
+        output = io.StringIO()
+        call_command("leaselib", "upcoming", "--until", "2h", stdout=output)
+        assert ("uncommitted" in output.getvalue()) is (scheduler.get_job("uncommitted") is not None)
+        with Simulation(scheduler) as simulation:
+            call_command("leaselib", "pause", "count_sessions", stdout=output)
+            simulation.advance(seconds=2)
+            assert simulation.store.runs("count_sessions") == []
+        assert scheduler.store.audit_log() == []
 
 
 class Committed(Checks, TransactionTestCase):

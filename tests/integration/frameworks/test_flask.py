@@ -250,6 +250,19 @@ def test_command_passes_help_on_and_leaves_the_environment_alone(monkeypatch):
     assert "LEASELIB_URL" not in os.environ
 
 
+def test_command_in_a_simulation_does_not_use_the_real_store(tmp_path):
+    app = create_app()
+    app.config["LEASELIB_URL"] = f"sqlite:///{tmp_path}/real.db"
+    Jobs(app)
+    scheduler = app.extensions["leaselib"]
+    scheduler.every(hours=1, name="report")(lambda: None)
+    with Simulation(scheduler) as simulation:
+        result = app.test_cli_runner().invoke(args=["leaselib", "pause", "report"])
+        simulation.advance(hours=2)
+    assert (result.exit_code, simulation.store.runs("report")) == (0, [])
+    assert not (tmp_path / "real.db").exists()
+
+
 def test_init_app_must_be_called_exactly_once():
     jobs = Jobs()
     app = create_app()

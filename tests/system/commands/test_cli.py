@@ -41,8 +41,23 @@ def test_crontab_runs_once_on_two_machines(start_python, tmp_path):
     for machine in machines:
         machine.terminate()
     assert [machine.wait() for machine in machines] == [0, 0]
+    assert not any("different jobs" in machine.stderr.read() for machine in machines)
     assert (run.status, [entry.message for entry in run.logs]) == ("success", ["greet: done"])
     assert (home / "journal").read_text("utf-8") == f" grüß dich |{home}|/bin/sh|5%|é\none\ntwo\n"
+
+
+@pytest.mark.parametrize(("user", "database"), [("bob", "shop"), ("alice", "blog")])
+def test_same_line_in_different_crontabs_is_reported(start_python, user, database):
+    def start(user, database):
+        Path(database).write_text(f"DB={database}\n@yearly backup $DB")
+        return start_python("-m", "leaselib", "cron", "sqlite:///jobs.db", database, "--tz=UTC", LOGNAME=user)
+
+    start("alice", "shop")
+    with closing(SQLiteStore("jobs.db")) as store:
+        until(store.jobs, "the first instance has registered its job")
+    warning = next(line for line in start(user, database).stderr if "WARNING" in line)
+    assert f"'crontab.{user}." in warning
+    assert "its own namespace" in warning
 
 
 @pytest.mark.parametrize(

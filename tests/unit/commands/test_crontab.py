@@ -145,6 +145,31 @@ def test_warnings(line, message):
     assert message in crontab.warnings[0].message
 
 
+def test_program_that_is_named_like_a_user(monkeypatch):
+    monkeypatch.setattr("leaselib._commands.crontab_warnings._is_user", lambda word: word == "mail")
+    crontab = parse("PATH=/no/such/folder\n@daily mail -s Hello joe%Hi\n@daily mail /usr/bin/clean")
+    assert [(line, "user column" in message) for line, message in crontab.warnings] == [(3, True)]
+
+
+@pytest.mark.parametrize(
+    ("written", "meant"),
+    [
+        ("0-0 9-9 * * 1-1", "0 9 * * 1"),
+        ("5,09-9,10-10/2 1-11 1-10,11-11 * *", "5,9,10 1-11 1-10,11 * *"),
+        ("11-1 0 * jan-JAN sun-sun", "11-1 0 * jan sun"),
+    ],
+)
+def test_range_with_equal_ends_is_one_value(written, meant):
+    assert jobs(f"{written} a")[0].schedule.expression == meant
+
+
+def test_fingerprint_covers_only_the_command_and_its_variables():
+    same = ["A=1\nB=2\n@daily a", "B=2\n@daily other\n# note\nA = '1'\n@daily a\nC=3"]
+    different = ["A=1\nB=3\n@daily a", "A=1\n@daily a", "A=1\nB=2\n@daily b"]
+    assert len({jobs(text)[-1].fingerprint() for text in same}) == 1
+    assert len({jobs(text)[-1].fingerprint() for text in same + different}) == 4
+
+
 def test_options_never_pass_to_the_wrong_job():
     crontab = parse("# leaselib: name=old\n#0 6 * * * old.sh\n@daily new.sh\n# leaselib: name=last")
     assert crontab.jobs[0].name.startswith("new-")
