@@ -21,6 +21,8 @@ from typing import Any, NamedTuple
 WORKERS = 10
 RUNS_FILE = "LEASELIB_BENCH_RUNS"
 """The variable that names the file to which each run adds a line."""
+MAX_INTERVAL_JOBS = 1000
+"""For more runs per second, leaselib's jobs get a shorter interval. Registering more would outlast the warm-up."""
 SCHEDULED_JOB = -1
 """The number of the job that is due every second during a backlog."""
 SINGLE_PUTS = 300
@@ -46,8 +48,9 @@ def leaselib(kind: str, url: str, due: int, *, cron: bool = False, jitter: float
     from leaselib import Cron, Every, Scheduler
 
     scheduler = Scheduler(url, max_workers=WORKERS, jitter=jitter, catch_up=0)
-    for number in range(due):
-        schedule = Cron("* * * * * *", tz="Europe/Paris") if cron else Every(1)
+    jobs = due if cron else min(due, MAX_INTERVAL_JOBS)
+    for number in range(jobs):
+        schedule = Cron("* * * * * *", tz="Europe/Paris") if cron else Every(jobs / due)
         scheduler.add(functools.partial(_leaselib_run, number=number), schedule, name=f"job{number}")
     scheduler.start()
 
@@ -279,13 +282,17 @@ class Backlog(NamedTuple):
 
 
 def _leaselib(title: str, program: Program) -> Library:
-    # An instance first registers its jobs, and examines all of them again after ten seconds. Measure in between.
-    return Library(title, (program,), {"memory": 12_000, "sqlite": 7000, "redis": 7000, "postgres": 5000}, warm_up_s=5)
+    return Library(title, (program,), dict.fromkeys(("memory", "sqlite", "redis", "postgres"), 20_000), warm_up_s=2)
 
 
 LIBRARIES = {
     "leaselib": _leaselib("leaselib", leaselib),
-    "leaselib-cron": _leaselib("leaselib, cron jobs", leaselib_cron),
+    "leaselib-cron": Library(
+        "leaselib, cron jobs",
+        (leaselib_cron,),
+        {"memory": 12_000, "sqlite": 7000, "redis": 7000, "postgres": 5000},
+        warm_up_s=5,  # An instance first registers its jobs, and examines all of them again after ten seconds.
+    ),
     "leaselib-stored": Library(
         "leaselib, stored jobs",
         (leaselib_stored,),

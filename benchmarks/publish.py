@@ -88,9 +88,10 @@ def main() -> None:
         parser.error(f"Published figures need at least {MIN_ROUNDS} rounds. For a quick look, run peers.py.")
     if missing := peers.missing_packages(peers.PEERS):
         sys.exit(f"Install the other libraries first: pip install {shlex.join(missing)}")
+    load = f"The load average before the measurement was {os.getloadavg()[0]:.1f}; an idle machine has 0."
     with contextlib.ExitStack() as stack:
         servers = {kind: stack.enter_context(store_url(kind)) for kind in STORES}
-        write_section("machine", textwrap.fill(f"The setup was: {versions(servers, *peers.PACKAGES)}.", 130))
+        write_section("machine", textwrap.fill(f"The setup was: {versions(servers, *peers.PACKAGES)}. {load}", 130))
         for name in options.parts:
             began = time.monotonic()
             write_section(name, PARTS[name](servers, options.rounds))
