@@ -245,7 +245,7 @@ class EntryKind:
     SCAN_ELECTION: Final = "scans"  # A marker per scan period. Its first writer performs the overdue scan.
     OVERDUE_SCAN: Final = "searched"  # The state of the last overdue scan.
     HANDLER_PAUSES: Final = "handler-pauses"  # The last Pause of a handler, under its name.
-    IMPORTS: Final = "imports"  # How many items of a file have been imported, under the digest of its content.
+    IMPORTS: Final = "imports"  # Which items of a file have been imported, under the digest of its content.
     UNLISTED_JOBS: Final = "unlisted"  # A marker under a job's name. Only stores without indexes write these.
     DASHBOARD: Final = "dashboard"  # The secret that dashboard processes share.
 

@@ -2,17 +2,20 @@
 
 import io
 from datetime import timedelta
+from itertools import product
 
 import pytest
 
 from leaselib import At, Cron, Every, MemoryStore
-from leaselib._model.requests import DeleteExpiredJob, UpdateJobMetadata
+from leaselib._model.requests import DeleteExpiredJob, Heartbeat, Release, UpdateJobMetadata
+from leaselib._model.run_input import RunInput
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import JOBS_PER_QUERY
-from leaselib._operations.transfer.codec import encode_line
+from leaselib._operations.transfer.codec import decode_line, encode_line
 from leaselib._operations.transfer.exporting import STILL_RUNNING, ExportResult, export_lines
 from leaselib._operations.transfer.importing import Importer
+from leaselib._operations.transfer.merging import run_requests
 from leaselib._operations.transfer.reading import read_export
 from leaselib._util.clock import from_ms, to_ms
 from tests.support.instance_info import register_instance
@@ -105,6 +108,72 @@ def test_jobs_continue_in_the_other_store(store, target):
     assert resumed.record.run_input == state_of(store, "handed-over").newest.run_input
 
 
+def end_attempts(store, job, endings):
+    """Start a one-off, and let each attempt `crash` or `hand-over`. Return its slot."""
+    slot_ms = (to_ms(store.now()) // HOUR_MS - 1) * HOUR_MS
+    store.put_job(job, "charge", At(from_ms(slot_ms)))
+    for number, ending in enumerate(endings):
+        token = f"attempt-{number}"
+        assert claim(store, job, slot_ms, token=token, takeover_of=number or None, max_attempts=9).outcome == "won"
+        store.send_request(
+            Heartbeat(job, slot_ms, token, 0, "7") if ending == "crash" else Release(job, slot_ms, token, "7")
+        )
+    return slot_ms
+
+
+def take_over(store, job, max_attempts):
+    (record,) = state_of(store, job).unfinished
+    response = claim(store, job, record.slot_ms, takeover_of=record.attempt, max_attempts=max_attempts)
+    return response.outcome, response.run.reason if response.outcome == "won" else None, response.run.checkpoint
+
+
+def test_max_attempts_applies_as_in_the_old_store(target):
+    old = MemoryStore()
+    histories = [endings for count in (1, 2, 3) for endings in product(("crash", "hand-over"), repeat=count)]
+    jobs = {f"{limit} {endings}": (limit, endings) for limit in (1, 2, 3) for endings in histories}
+    for job, (_, endings) in jobs.items():
+        end_attempts(old, job, endings)
+    text = export(old)
+    assert load(target, text).imported == len(jobs)
+    assert load(target, text, force=True).unchanged == len(jobs)
+    assert jobs_in(export(target)) == jobs_in(text)
+    for job, (limit, _) in jobs.items():
+        assert take_over(target, job, limit) == take_over(old, job, limit), job
+
+
+@pytest.mark.parametrize("sent", range(1, 6))
+def test_import_completes_the_attempts_that_it_has_partly_recorded(old, new, sent):
+    end_attempts(old, "job", ["crash"] * 3)
+    text = export(old)
+    new.send_requests(run_requests(decode_line(jobs_in(text)[0]), state_of(new, "job"))[:sent])
+    load(new, text)
+    assert jobs_in(export(new)) == jobs_in(text)
+
+
+def test_last_success_moves_with_its_result(target):
+    old = MemoryStore()
+    first_ms = to_ms(old.now()) - HOUR_MS
+    rerun = {"run_input": RunInput(rerun_of_ms=0).encode(), "result": "of a rerun"}
+    later_runs = {
+        "none": [],
+        "failures": [{"status": "failed"}] * 30,
+        "rerun": [rerun],
+        "active": [{"status": "running"}],
+    }
+    old.put_jobs((f"stored {name}", "sync", Every(hours=1)) for name in later_runs)
+    register_instance(old, "api-1", {f"code {name}": "every 1 h" for name in later_runs}, first_ms)
+    for job in old.jobs():
+        runs = [{"result": "outdated"}, {"result": {"cursor": "é"}}, *later_runs[job.split()[1]]]
+        for offset_ms, fields in enumerate(runs):
+            run(old, job, slot_ms=first_ms + offset_ms, sets_due=False, **fields)
+    load(target, export(old))
+    for job in old.jobs():
+        runs = target.runs(job)
+        assert (to_ms(runs[-1].slot), runs[-1].status, runs[-1].result) == (first_ms + 1, "success", {"cursor": "é"})
+        assert runs[0].slot == old.runs(job)[0].slot
+        assert state_of(target, job).facts.has_failed == job.endswith(("failures", "active"))
+
+
 @pytest.fixture
 def clock():
     return ManualClock()
@@ -128,6 +197,20 @@ def test_second_import_does_not_bring_back_jobs_that_ran_and_expired(old, new):
     assert new.send_request(DeleteExpiredJob("remind:1"))
     result = load(new, text.replace("\n", "\r\n"))
     assert (result.imported, result.earlier, new.jobs(), len(new.audit_log())) == (0, 1, [], 1)
+
+
+@pytest.mark.parametrize("number", [0, JOBS_PER_QUERY + 4])
+def test_second_import_tries_only_the_jobs_that_were_left_out(old, new, number):
+    old.put_jobs((f"remind:{number:03}", "remind", FUTURE) for number in range(JOBS_PER_QUERY + 5))
+    conflicting = old.jobs()[number]
+    new.put_job(conflicting, "another", FUTURE)
+    text = export(old)
+    assert [load(new, text).conflicts.count for _ in range(2)] == [1, 1]
+    for job in new.jobs():
+        new.delete_job(job)
+    result = load(new, text)
+    assert (result.imported, result.earlier, new.jobs()) == (1, JOBS_PER_QUERY + 4, [conflicting])
+    assert load(new, text).earlier == JOBS_PER_QUERY + 5
 
 
 def test_interrupted_import_continues(old, new):

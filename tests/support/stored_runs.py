@@ -1,5 +1,6 @@
 """Give stored jobs and jobs in code a history, with the claims that an instance would send."""
 
+from leaselib._model.checkpoints import encode_payload, encode_result
 from leaselib._model.records import ClaimRequest
 from leaselib._model.registry import STORED_DEFINITION_KEY
 from leaselib._model.requests import Finish, Release
@@ -38,7 +39,7 @@ def claim(store, job, slot_ms=None, **fields):
     return store.send_request(request._replace(**fields))
 
 
-def run(store, job, status="success", *, slot_ms=None, error=None, checkpoint=None, **fields):
+def run(store, job, status="success", *, slot_ms=None, error=None, checkpoint=None, result=None, **fields):
     """Start a run, and bring it to `success`, `failed`, `released` or `running`. Return its slot."""
     response = claim(store, job, slot_ms, **fields)
     assert response.outcome == "won"
@@ -46,7 +47,9 @@ def run(store, job, status="success", *, slot_ms=None, error=None, checkpoint=No
     if status == "released":
         assert store.send_request(Release(*key, checkpoint))
     elif status != "running":
-        assert store.send_request(Finish(*key, status, error))
+        assert store.send_request(
+            Finish(*key, status, error, encode_payload(progress=None, result=encode_result(result)))
+        )
     return response.record.slot_ms
 
 

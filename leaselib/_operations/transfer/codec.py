@@ -6,12 +6,22 @@ import json
 from typing import Any, NoReturn, get_args
 
 from leaselib._config.stored import validate_definition
-from leaselib._model.checkpoints import encode_checkpoint
+from leaselib._model.checkpoints import MAX_RESULT_BYTES, encode_checkpoint, encode_result
 from leaselib._model.enums import SkipReason
 from leaselib._model.metadata import LastSkip, LostSlots, Pause, ScheduleOverride
 from leaselib._model.registry import StoredDefinition
 from leaselib._operations.transfer.fields import Fields
-from leaselib._operations.transfer.items import End, HandlerItem, Header, JobItem, Line, RunItem, RunStatus, StoredItem
+from leaselib._operations.transfer.items import (
+    MAX_EXPIRED_ATTEMPTS,
+    End,
+    HandlerItem,
+    Header,
+    JobItem,
+    Line,
+    RunItem,
+    RunStatus,
+    StoredItem,
+)
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import parse_schedule
 from leaselib.schedules._instants import format_instant
@@ -24,7 +34,7 @@ _DEFINITION_KEYS = ("handler", "schedule", "kwargs", "options")
 _STORED_KEYS = (*_DEFINITION_KEYS, "retention", "since", "due", "finished", "expires")
 _STATE_KEYS = ("pause", "bulk_pause", "own_pause", "override", "runs", "failed", "skipped", "lost", "reruns")
 _PAUSE_KEYS = ("since", "until", "actor", "reason")
-_RUN_KEYS = ("slot", "status", "error", "rerun_of", "checkpoint", "definition")
+_RUN_KEYS = ("slot", "status", "error", "rerun_of", "checkpoint", "definition", "expired_attempts", "result")
 _LINE_KEYS = {
     "header": ("type", "format", "exported"),
     "handler": ("type", "name", "pause"),
@@ -97,6 +107,8 @@ def _encode_run(run: RunItem) -> JsonObject:
         rerun_of=_time(run.rerun_of_ms),
         checkpoint=None if run.checkpoint is None else json.loads(run.checkpoint),
         definition=run.definition and run.definition._asdict(),
+        expired_attempts=run.expired_attempts or None,
+        result=None if run.result is None else json.loads(run.result),
     )
 
 
@@ -217,16 +229,27 @@ def _decode_override(parent: Fields) -> ScheduleOverride:
 
 
 def _decode_run(fields: Fields) -> RunItem:
+    status = fields.choice("status", get_args(RunStatus))
+    has_expired = status == "expired" or "expired_attempts" in fields
     return RunItem(
         slot_ms=fields.time_ms("slot"),
-        status=fields.choice("status", get_args(RunStatus)),
+        status=status,
         error=fields.text("error") or None,
         rerun_of_ms=fields.optional_time_ms("rerun_of"),
         checkpoint=_decode_checkpoint(fields.any_value("checkpoint")),
         definition=_decode_definition(fields.nested("definition", _DEFINITION_KEYS))
         if "definition" in fields
         else None,
+        expired_attempts=fields.count("expired_attempts", MAX_EXPIRED_ATTEMPTS) if has_expired else 0,
+        result=_decode_result(fields.any_value("result")),
     )
+
+
+def _decode_result(value: object) -> str | None:
+    text = encode_result(value)
+    if text is None and value is not None:
+        raise ConfigurationError(f"A run's result must be JSON of at most {MAX_RESULT_BYTES:,} bytes. Remove it.")
+    return text
 
 
 def _decode_checkpoint(value: object) -> str | None:

@@ -6,21 +6,32 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import chain
 
+from leaselib._model.checkpoints import encode_result
 from leaselib._model.metadata import DECODE_ERRORS, EntryKind, handler_pauses
 from leaselib._model.records import JobState, Record
 from leaselib._model.registry import StoredDefinition, stored_definition_of
 from leaselib._model.requests import ListEntries, ListRuns
+from leaselib._model.rules import is_original_success
 from leaselib._model.run_input import RunInput
 from leaselib._operations.pause_plans import active_pause, own_pause
 from leaselib._operations.results import JobErrors
 from leaselib._operations.selection import Selection, hidden_jobs
 from leaselib._operations.storage import JOBS_PER_QUERY, Storage, batched
-from leaselib._operations.transfer.items import End, HandlerItem, Header, JobItem, Line, RunItem, StoredItem
+from leaselib._operations.transfer.items import (
+    MAX_EXPIRED_ATTEMPTS,
+    End,
+    HandlerItem,
+    Header,
+    JobItem,
+    Line,
+    RunItem,
+    StoredItem,
+)
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
 
-SEARCHED_RUNS = 20
-"""How many runs of a job in code are searched for its latest scheduled slot, which manual runs may have followed."""
+FIRST_SEARCHED_RUNS = 20
+"""How many runs are read first in search of an older one. The number grows until it is found."""
 STILL_RUNNING = "This run was still active in the old store during the export, so its outcome is unknown."
 
 
@@ -49,7 +60,7 @@ def export_lines(store: Storage, result: ExportResult, timeout: float) -> Iterat
         result.paused_handlers += pause.is_active(now_ms)
         yield HandlerItem(handler, pause)
     for names in batched(chain(Selection().candidates(store, timeout), hidden_jobs(store, timeout)), JOBS_PER_QUERY):
-        states = store.job_states(names, 1, timeout)
+        states = store.job_states(names, 2, timeout)  # A count of two shows whether there are older runs.
         now_ms = to_ms(store.now(timeout=timeout))
         for name, state in states.items():
             try:
@@ -71,15 +82,28 @@ def _read_job(store: Storage, state: JobState | StoreError, now_ms: int, timeout
     if isinstance(state, StoreError):
         raise state
     records = [record for record in (state.newest, *state.unfinished) if record is not None]
-    if not state.facts.is_stored and state.newest is not None and not _is_scheduled(state.newest):
-        for record in store.send_request(ListRuns(state.job, SEARCHED_RUNS), timeout):
-            records.append(record)
-            if _is_scheduled(record):
-                break
+    records += _older_runs(store, state, timeout)
     try:
         return _job_item(state, records, now_ms)
     except DECODE_ERRORS:
         raise StoreError("The definition is malformed. Replace it with put_job.", job=state.job) from None
+
+
+def _older_runs(store: Storage, state: JobState, timeout: float) -> list[Record]:
+    """Return the run for `ctx.previous` and, for a job in code, its latest scheduled run. Omit the newest run."""
+    if state.newest is None or sum(state.counts.values()) < 2:
+        return []
+    wanted = [is_original_success] if state.facts.is_stored else [is_original_success, _is_scheduled]
+    missing = [is_wanted for is_wanted in wanted if not is_wanted(state.newest)]
+    found: list[Record] = []
+    limit = FIRST_SEARCHED_RUNS
+    while len(found) < len(missing):
+        runs = store.send_request(ListRuns(state.job, limit), timeout)
+        found = [run for is_wanted in missing if (run := next(filter(is_wanted, runs), None))]
+        if len(runs) < limit:
+            break
+        limit *= 8
+    return found
 
 
 def _is_scheduled(record: Record) -> bool:
@@ -122,10 +146,15 @@ def _run_item(record: Record, now_ms: int) -> RunItem:
     run_input = RunInput.decode(record.run_input)
     failed = RunItem(record.slot_ms, "failed", error=record.error, rerun_of_ms=run_input.rerun_of_ms)
     if record.status == "success":
-        return failed._replace(status="success")
+        return failed._replace(status="success", result=encode_result(record.payload().result))
     if record.live(now_ms):
         return failed._replace(error=STILL_RUNNING)
     if record.status != "running" or record.cancel_request is not None:
         return failed
     definition = None if run_input.definition is None else StoredDefinition.decode(run_input.definition)
-    return failed._replace(status="unfinished", checkpoint=record.resume_checkpoint, definition=definition)
+    return failed._replace(
+        status="unfinished" if record.released else "expired",
+        checkpoint=record.resume_checkpoint,
+        definition=definition,
+        expired_attempts=min(record.attempt - record.handovers, MAX_EXPIRED_ATTEMPTS),
+    )

@@ -73,11 +73,11 @@ class Fields:
             raise ConfigurationError(f"{self._prefix}{key} must be one of {', '.join(allowed)}, got {value!r:.100}.")
         return value
 
-    def count(self, key: str) -> int:
+    def count(self, key: str, maximum: int = MAX_COUNT) -> int:
         """Return a positive integer."""
         value = self.required(key, int)
-        if not 1 <= value <= MAX_COUNT:
-            raise ConfigurationError(f"{self._prefix}{key} must be from 1 to {MAX_COUNT}.")
+        if not 1 <= value <= maximum:
+            raise ConfigurationError(f"{self._prefix}{key} must be from 1 to {maximum}.")
         return value
 
     def duration_ms(self, key: str) -> int:

@@ -1,29 +1,32 @@
 """Write a validated export to a store, in batches.
 
 The store remembers how far it has got with each file. Merging alone would not make a second import harmless: a one-off
-that has run and expired since leaves no trace, and would be created again.
+that has run and expired since leaves no trace, and would be created again. The store also remembers which jobs
+were left out, so that the next import tries only those again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import islice
 
-from leaselib._model.metadata import EntryKind, handler_pauses
+from leaselib._model.metadata import EntryKind, handler_pauses, skip_invalid
 from leaselib._model.records import ClaimResponse, JobState
 from leaselib._model.requests import ListEntries, PutEntry, Request
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.results import JobErrors
 from leaselib._operations.storage import JOBS_PER_QUERY, batched
-from leaselib._operations.transfer.items import HandlerItem, JobItem
+from leaselib._operations.transfer.items import HandlerItem, Item, JobItem
 from leaselib._operations.transfer.merging import check_compatible, plan_merge, run_requests
 from leaselib._operations.transfer.reading import CheckedExport
-from leaselib._operations.updates import update_jobs
+from leaselib._operations.updates import Result, update_jobs
 from leaselib.errors import ConfigurationError, LeaselibError, StoreError
 
 MAX_REMEMBERED_FILES = 1_000
+MAX_REMEMBERED_LEFT_OUT = 10_000
+"""If more items are left out, the next import tries everything from that point again."""
+_SETTLED_OUTCOMES = ("won", "finished", "running", "interrupted", "late")
 
 
 @dataclass
@@ -53,6 +56,26 @@ class ImportResult:
             self.unchanged += not outcome
 
 
+@dataclass
+class _Position:
+    """How far the imports of a file have got. Items are numbered from 0."""
+
+    next_number: int = 0
+    left_out: set[int] = field(default_factory=set)
+
+    @property
+    def done(self) -> int:
+        return self.next_number - len(self.left_out)
+
+    def encode(self) -> str:
+        return " ".join(map(str, (self.next_number, *sorted(self.left_out))))
+
+    @classmethod
+    def decode(cls, text: str) -> _Position:
+        next_number, *left_out = map(int, text.split())
+        return cls(next_number, set(left_out))
+
+
 class Importer(Action):
     """Imports a file."""
 
@@ -60,32 +83,49 @@ class Importer(Action):
         self, export: CheckedExport, *, force: bool = False, progress: Callable[[int], None] | None = None
     ) -> ImportResult:
         """Import the items that no earlier import of the file has handled or, with `force`, all of them."""
-        done = 0 if force else self._position(export.digest)
-        result = ImportResult(earlier=done)
-        if done < export.item_count:
+        position = _Position() if force else self._position(export.digest)
+        result = ImportResult(earlier=position.done)
+        handled = position.done
+        if handled < export.item_count:
             self._audit(self._record(ALL_JOBS, "import")._replace(selection=f"file {export.digest[:12]}"))
-        for items in batched(islice(export.items, done, None), JOBS_PER_QUERY):
-            jobs: dict[str, JobItem] = {}
-            for item in items:
-                if isinstance(item, HandlerItem):
-                    result.add(item.name, self._import_handler(item))
-                    continue
-                if item.name in jobs:  # Files can be joined, so a name may appear again.
-                    self._import_jobs(jobs, result)
-                    jobs = {}
-                jobs[item.name] = item
-            self._import_jobs(jobs, result)
-            done += len(items)
-            if not result.errors.count:  # Otherwise the next import must try those jobs again.
-                position = PutEntry(EntryKind.IMPORTS, export.digest, str(done), keep=MAX_REMEMBERED_FILES)
-                self._store.send_request(position, self._timeout)
+        remaining = (
+            (number, item)
+            for number, item in enumerate(export.items)
+            if number >= position.next_number or number in position.left_out
+        )
+        for batch in batched(remaining, JOBS_PER_QUERY):
+            for number, name, outcome in self._import_items(batch):
+                result.add(name, outcome)
+                position.next_number = max(position.next_number, number + 1)
+                if isinstance(outcome, LeaselibError):
+                    position.left_out.add(number)
+                else:
+                    position.left_out.discard(number)
+            if len(position.left_out) <= MAX_REMEMBERED_LEFT_OUT:
+                entry = PutEntry(EntryKind.IMPORTS, export.digest, position.encode(), keep=MAX_REMEMBERED_FILES)
+                self._store.send_request(entry, self._timeout)
+            handled += len(batch)
             if progress is not None:
-                progress(done)
+                progress(handled)
         return result
 
-    def _position(self, digest: str) -> int:
+    def _position(self, digest: str) -> _Position:
         entries = self._store.send_request(ListEntries(EntryKind.IMPORTS), self._timeout)
-        return next((int(entry.text) for entry in entries if entry.name == digest and entry.text.isdecimal()), 0)
+        texts = [entry.text for entry in entries if entry.name == digest]
+        return next(skip_invalid(_Position.decode, texts), _Position())
+
+    def _import_items(self, items: Sequence[tuple[int, Item]]) -> Iterator[tuple[int, str, Result]]:
+        """Import numbered items, and yield the number, name and outcome of each."""
+        jobs: dict[str, tuple[int, JobItem]] = {}
+        for number, item in items:
+            if isinstance(item, HandlerItem):
+                yield number, item.name, self._import_handler(item)
+                continue
+            if item.name in jobs:  # Files can be joined, so a name may appear again.
+                yield from self._import_jobs(jobs)
+                jobs = {}
+            jobs[item.name] = number, item
+        yield from self._import_jobs(jobs)
 
     def _import_handler(self, item: HandlerItem) -> bool:
         entries = self._store.send_request(ListEntries(EntryKind.HANDLER_PAUSES), self._timeout)
@@ -95,13 +135,13 @@ class Importer(Action):
         self._store.send_request(PutEntry(EntryKind.HANDLER_PAUSES, item.name, item.pause.encode()), self._timeout)
         return True
 
-    def _import_jobs(self, jobs: dict[str, JobItem], result: ImportResult) -> None:
+    def _import_jobs(self, jobs: dict[str, tuple[int, JobItem]]) -> Iterator[tuple[int, str, Result]]:
         """Record the runs first, so that a running instance never sees a job without its finished slots."""
-        recorded = self._record_runs([job for job in jobs.values() if job.runs])
+        recorded = self._record_runs([job for _, job in jobs.values() if job.runs])
         failed = {name: error for name, error in recorded.items() if isinstance(error, LeaselibError)}
-        plans = {name: partial(plan_merge, job) for name, job in jobs.items() if name not in failed}
+        plans = {name: partial(plan_merge, job) for name, (_, job) in jobs.items() if name not in failed}
         for name, outcome in (update_jobs(self._store, plans, timeout=self._timeout) | failed).items():
-            result.add(name, outcome or name in recorded)
+            yield jobs[name][0], name, outcome or name in recorded
 
     def _record_runs(self, jobs: Sequence[JobItem]) -> dict[str, bool | LeaselibError]:
         """Return True for each job that lacked a run, or its error."""
@@ -127,14 +167,12 @@ def _requests_for(job: JobItem, state: JobState | StoreError) -> list[Request[ob
     if isinstance(state, StoreError):
         raise state
     check_compatible(job, state)
-    pairs = run_requests(job, state)
-    # All claims come first, because a released run would make the store refuse the later ones.
-    return [*(claim for claim, _ in pairs), *(end for _, end in pairs)]
+    return run_requests(job, state)
 
 
 def _refusal(response: object) -> StoreError | None:
     """Return an error unless the response shows that the store will refuse to run the slot again."""
-    if not isinstance(response, ClaimResponse) or response.outcome in ("won", "finished", "running", "late"):
+    if not isinstance(response, ClaimResponse) or response.outcome in _SETTLED_OUTCOMES:
         return None
     if response.outcome == "early":
         return StoreError("Its last run is in the future by this store's clock. Check the clocks of both stores.")

@@ -8,15 +8,20 @@ from typing import Literal, NamedTuple
 from leaselib._model.metadata import LastSkip, LostSlots, Pause, ScheduleOverride
 from leaselib._model.registry import StoredDefinition
 
-RunStatus = Literal["success", "failed", "unfinished"]
+RunStatus = Literal["success", "failed", "unfinished", "expired"]
+"""An `unfinished` run was handed over. The last attempt of an `expired` one died with its instance."""
+MAX_EXPIRED_ATTEMPTS = 1_000
+"""An import records each of them, so their number is limited."""
 
 
 class RunItem(NamedTuple):
     """A run that the new store must know, so that it neither repeats nor loses the slot.
 
     Attributes:
-        checkpoint: For an unfinished run, the JSON text from which its next attempt resumes.
-        definition: For an unfinished run of a stored job, the definition under which it started.
+        checkpoint: For a run that has not ended, the JSON text from which its next attempt resumes.
+        definition: For such a run of a stored job, the definition under which it started.
+        expired_attempts: For such a run, how many of its attempts count towards `max_attempts`.
+        result: For a successful run, the handler's return value as JSON text.
     """
 
     slot_ms: int
@@ -25,6 +30,13 @@ class RunItem(NamedTuple):
     rerun_of_ms: int | None = None
     checkpoint: str | None = None
     definition: StoredDefinition | None = None
+    expired_attempts: int = 0
+    result: str | None = None
+
+    @property
+    def attempt_count(self) -> int:
+        """The number of attempts that an import records. Earlier hand-overs are left out."""
+        return self.expired_attempts + (self.status != "expired")
 
 
 class StoredItem(NamedTuple):

@@ -6,9 +6,10 @@ Each function returns nothing to do for a job that has been imported already.
 from __future__ import annotations
 
 from leaselib._model import registry, rules
+from leaselib._model.checkpoints import encode_payload
 from leaselib._model.metadata import DECODE_ERRORS, short_digest
-from leaselib._model.records import ClaimRequest, JobRecord, JobState, truncate_error
-from leaselib._model.requests import Finish, Release
+from leaselib._model.records import ClaimRequest, JobRecord, JobState, Record, truncate_error
+from leaselib._model.requests import Finish, Heartbeat, Release, Request
 from leaselib._model.rules.limits import MAX_TIME_MS
 from leaselib._model.run_input import RunInput
 from leaselib._operations.pause_plans import BULK_KEY
@@ -48,46 +49,70 @@ def _has_definition(state: JobState, definition: registry.StoredDefinition) -> b
     return current is not None and current.is_same_as(definition)
 
 
-def run_requests(job: JobItem, state: JobState) -> list[tuple[ClaimRequest, Finish | Release]]:
+def run_requests(job: JobItem, state: JobState) -> list[Request[object]]:
     """Return the requests that record the runs which the store lacks. The lease rules then refuse those slots.
 
-    The claims are manual ones, which no pause or override refuses. An unfinished run is released for a hand-over.
+    The claims are manual ones, which no pause or override refuses. The attempts that have expired are recorded one by
+    one, so that the lease rules apply `max_attempts`, which only the instances know.
     """
-    begun = {run.token for run in state.unfinished if not run.released}
-    return [
-        (_claim(job.name, run, state), _end(job.name, run))
+    runs = [
+        run
         for run in job.runs
-        if state.newest is None or state.newest.slot_ms < run.slot_ms or _token(job.name, run) in begun
+        if state.newest is None
+        or state.newest.slot_ms < run.slot_ms
+        or any(_is_partly_recorded(run, record) for record in state.unfinished)
     ]
+    # All runs start first, because one without a live lease would make the store refuse the later ones.
+    requests: list[Request[object]] = [_claim(job.name, run, state, attempt=1) for run in runs]
+    for run in runs:
+        for attempt in range(1, run.attempt_count):
+            requests += [_expire(job.name, run, attempt), _claim(job.name, run, state, attempt + 1)]
+        requests.append(_end(job.name, run))
+    return requests
 
 
-def _token(job: str, run: RunItem) -> str:
-    return f"import-{short_digest(f'{run.slot_ms} {job}')}"
+def _is_partly_recorded(run: RunItem, record: Record) -> bool:
+    """Return whether an interrupted import has left this record of the run."""
+    if record.token != _token(record.job, run, record.attempt) or record.released:
+        return False
+    return record.lease_ms == LEASE_MS or record.attempt < run.attempt_count
 
 
-def _claim(job: str, run: RunItem, state: JobState) -> ClaimRequest:
+def _token(job: str, run: RunItem, attempt: int) -> str:
+    return f"import-{short_digest(f'{run.slot_ms} {attempt} {job}')}"
+
+
+def _claim(job: str, run: RunItem, state: JobState, attempt: int) -> ClaimRequest:
     return ClaimRequest(
         job=job,
         slot_ms=run.slot_ms,
-        token=_token(job, run),
+        token=_token(job, run, attempt),
         runner=RUNNER,
         lease_ms=LEASE_MS,
-        max_attempts=1,
+        max_attempts=run.attempt_count,
         overlap="allow",
         max_late_ms=MAX_TIME_MS,
         keep_ms=0,
         history_size=_KEEP_ALL_RUNS,
         reason="manual",
-        takeover_of=None,
+        takeover_of=None if attempt == 1 else attempt - 1,
         version=state.facts.version,
         run_input=RunInput(run.rerun_of_ms, run.definition and run.definition.encode()).encode(),
     )
 
 
-def _end(job: str, run: RunItem) -> Finish | Release:
+def _expire(job: str, run: RunItem, attempt: int) -> Heartbeat:
+    return Heartbeat(job, run.slot_ms, _token(job, run, attempt), lease_ms=0, checkpoint=run.checkpoint)
+
+
+def _end(job: str, run: RunItem) -> Finish | Release | Heartbeat:
+    if run.status == "expired":
+        return _expire(job, run, run.attempt_count)
+    token = _token(job, run, run.attempt_count)
     if run.status == "unfinished":
-        return Release(job, run.slot_ms, _token(job, run), run.checkpoint)
-    return Finish(job, run.slot_ms, _token(job, run), run.status, run.error and truncate_error(run.error))
+        return Release(job, run.slot_ms, token, run.checkpoint)
+    payload = encode_payload(progress=None, result=run.result)
+    return Finish(job, run.slot_ms, token, run.status, run.error and truncate_error(run.error), payload)
 
 
 def plan_merge(job: JobItem, state: JobState, now_ms: int) -> Change | None:
@@ -96,7 +121,10 @@ def plan_merge(job: JobItem, state: JobState, now_ms: int) -> Change | None:
     expected = {key: state.metadata.get(key) for key in _GUARDED_KEYS}
     changes: dict[str, object] = {}
     if job.stored is not None:
-        changes = _progress(job.stored, state) if state.facts.is_stored else _creation(job.stored, state, now_ms)
+        if state.facts.is_stored:
+            changes = _advance_due_slot(job.stored, state)
+        else:
+            changes = _creation(job.stored, state, now_ms)
         state = state._replace(metadata=rules.update_metadata(JobRecord(metadata=state.metadata), changes).metadata)
     changes |= _operator_changes(job, state)
     if state.newest is None or any(state.newest.slot_ms <= run.slot_ms for run in job.runs):
@@ -114,7 +142,7 @@ def _creation(stored: StoredItem, state: JobState, now_ms: int) -> dict[str, obj
     return put.changes | {"since": stored.since_ms, "due": stored.due_ms, "expires": stored.expires_ms}
 
 
-def _progress(stored: StoredItem, state: JobState) -> dict[str, object]:
+def _advance_due_slot(stored: StoredItem, state: JobState) -> dict[str, object]:
     """Move a job's due slot past those that the old store has settled since an earlier import."""
     due_ms = state.facts.due_ms
     if due_ms is None or (stored.due_ms is not None and stored.due_ms <= due_ms):

@@ -1,8 +1,9 @@
 """Export jobs as JSON Lines, for `leaselib import`.
 
-The export holds stored jobs with their next slots, pauses, schedule overrides, lost slots, queued reruns and each
-job's latest run. It does not hold older runs or the audit log. It includes the jobs' arguments, so protect it like the
-store. To switch stores, stop the instances first: what they run after the export would run again.
+The export holds stored jobs with their next slots, pauses, schedule overrides, lost slots, queued reruns, and each
+job's latest run and last success. It does not hold other runs or the audit log. It includes the jobs' arguments and
+results, so protect it like the store. To switch stores, stop the instances first: what they run after the export would
+run again.
 
 Exit codes: 0 on success; 1 if the store is unavailable, the file cannot be written, or a job cannot be read.
 """

@@ -2,7 +2,7 @@
 
 The whole file is checked before anything is written. The store is created if it does not exist. A job that the store
 has already keeps its definition, and any newer pause or override. The store remembers each file, so that a second
-import changes nothing and an interrupted one continues where it stopped.
+import only tries the jobs that were left out, and an interrupted one continues where it stopped.
 
 Exit codes: 0 on success; 1 if the store is unavailable or read-only, or a job was left out; 2 if the file is invalid.
 """

@@ -45,11 +45,13 @@ retentions = st.integers(0, 10**12)
 runs = st.builds(
     RunItem,
     times,
-    st.sampled_from(["success", "failed", "unfinished"]),
+    st.sampled_from(["success", "failed", "unfinished", "expired"]),
     error=st.none() | names,
     rerun_of_ms=st.none() | times,
     checkpoint=st.sampled_from([None, "0", '{"row":7}']),
     definition=st.none() | definitions,
+    expired_attempts=st.integers(1, 3),
+    result=st.sampled_from([None, "false", '{"cursor":7}']),
 )
 jobs = st.builds(
     JobItem,
