@@ -5,19 +5,13 @@ Errors and warnings never repeat a command or a variable's value, because those 
 
 from __future__ import annotations
 
-import codecs
 import re
 import shlex
 from typing import NamedTuple
 
+from leaselib._util.encodings import detect_encoding
 from leaselib.errors import ConfigurationError
 
-_BYTE_ORDER_MARKS = {
-    codecs.BOM_UTF32_LE: "utf-32",
-    codecs.BOM_UTF32_BE: "utf-32",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-}
 _INVISIBLE = "\ufeff\u200b\u200e\u200f\u2060\x1a"  # The last marks the end of a DOS file.
 _VARIABLE = re.compile(r"""(?P<quote>["']?)(?P<name>[^\W\d][\w.-]*)(?P=quote)\s*=\s*(?P<value>.*)""")
 _OPTIONS = re.compile(r"#\s*leaselib\s*(?::|\s(?=\w+\s*=))(?P<options>.*)", re.IGNORECASE)
@@ -53,11 +47,9 @@ class JobLine(NamedTuple):
 
 def split_lines(data: bytes) -> list[str]:
     """Decode a file, whichever editor saved it. Bytes that are not UTF-8 become lone surrogates."""
-    encoding = next((name for mark, name in _BYTE_ORDER_MARKS.items() if data.startswith(mark)), None)
-    if encoding is None and len(data) >= 2 and data[:2].count(0) == 1:
-        encoding = "utf-16-be" if data[0] == 0 else "utf-16-le"
+    encoding = detect_encoding(data)
     try:
-        text = data.decode(encoding or "utf-8", "surrogateescape")
+        text = data.decode(encoding, "surrogateescape")
     except UnicodeError:
         raise ConfigurationError(f"The file begins like {encoding}, but is not valid. Save it as UTF-8.") from None
     # str.splitlines() would also split at characters that editors do not count as line breaks.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from leaselib._model.metadata import (
@@ -28,6 +29,11 @@ class JobFacts:
     def __init__(self, metadata: JobMetadata) -> None:
         self._metadata = metadata
 
+    def expected(self, *keys: str) -> dict[str, object]:
+        """Return the condition for an update that must fail if any of these keys has changed."""
+        metadata: Mapping[str, object] = self._metadata
+        return {key: metadata.get(key) for key in keys}
+
     @property
     def is_stored(self) -> bool:
         """Whether the job is defined in the store."""
@@ -47,6 +53,11 @@ class JobFacts:
     def has_run(self) -> bool:
         """Whether the job has ever started a run."""
         return "keep" in self._metadata
+
+    @property
+    def has_deleted_runs(self) -> bool:
+        """Whether any of the job's runs has been trimmed or purged."""
+        return "ran" in self._metadata
 
     @property
     def has_failed(self) -> bool:
@@ -114,6 +125,18 @@ class JobFacts:
         """The last pause, which may have ended."""
         return pause_of(self._metadata)
 
+    def active_pause(self, now_ms: int) -> Pause | None:
+        """Return the pause that is in force."""
+        return _if_active(self.pause, now_ms)
+
+    def own_pause(self, now_ms: int) -> Pause | None:
+        """Return the pause that would be in force without a pause of all jobs."""
+        current = self.active_pause(now_ms)
+        bulk_since_ms, *replaced = self._metadata.get("bulk_pause", [None])
+        if current is None or current.since_ms != bulk_since_ms:  # Older releases leave the marker behind.
+            return current
+        return _if_active(Pause(*replaced), now_ms) if replaced else None
+
     @property
     def override(self) -> ScheduleOverride | None:
         """The last schedule change by an operator, which may be a reset."""
@@ -142,6 +165,10 @@ class JobFacts:
     def run_requests(self) -> dict[str, RunRequest]:
         """The run requests by ID, including consumed and expired ones."""
         return run_requests_of(self._metadata)
+
+
+def _if_active(pause: Pause | None, now_ms: int) -> Pause | None:
+    return pause if pause is not None and pause.is_active(now_ms) else None
 
 
 def _decode_lost(entry: list[Any]) -> LostSlots:

@@ -40,6 +40,7 @@ class JobMetadata(TypedDict, total=False):
         skipped: The fields of a `LastSkip`.
         local: The fields of a `LastLocalTime`.
         paused: The fields of a `Pause`.
+        bulk_pause: If `paused` is part of a pause of all jobs, its start, then the fields of the job's own `Pause`.
         schedule: The fields of a `ScheduleOverride`.
         since: When the job's current schedule was defined. Present if the job has a definition.
         due: The next slot that has been neither started nor refused with a reason. Absent if there is none.
@@ -65,6 +66,7 @@ class JobMetadata(TypedDict, total=False):
     skipped: list[Any]
     local: list[Any]
     paused: list[Any]
+    bulk_pause: list[Any]
     schedule: list[Any]
     since: int
     due: int

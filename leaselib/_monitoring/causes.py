@@ -34,7 +34,7 @@ def overdue_cause(job: DefinedJob, missed: MissedSlots) -> Cause:
     if len(job.hung_instances) == len(running):
         return Cause(f"Too many calls of {subject} are hung. Restart {last.name}, and set max_runtime.")
     first_start = min(instance.since for instance in running)
-    if missed.latest_ms < to_ms(first_start) and not conditions.is_waiting_one_off(job):
+    if missed.latest_ms < to_ms(first_start) and not conditions.waits_for_last_slot(job):
         return Cause(f"No instance with {subject} was running at the time. One started at {format_utc(first_start)}.")
     busy, total = count_workers(running)
     load = f"It is waiting for a worker. The instances with {subject} are using {busy} of their {total} workers."

@@ -70,7 +70,7 @@ def _first_slot_after(job: DefinedJob, passed_ms: int, now_ms: int) -> int | Non
     if schedule is None:
         has_run = recorded_ms is not None and any(run.slot_ms >= recorded_ms for run in _runs(job, now_ms))
         return None if has_run else recorded_ms
-    if is_waiting_one_off(job):
+    if waits_for_last_slot(job):
         return recorded_ms
     if recorded_ms is None and facts.is_defined and facts.override is None:
         return None
@@ -93,7 +93,7 @@ def _could_be_due(schedule: Schedule, slot_ms: int, now_ms: int) -> bool:
     return schedule.latest_ms(slot_ms) == slot_ms and (previous_ms is None or previous_ms <= horizon_ms(now_ms))
 
 
-def is_waiting_one_off(job: DefinedJob) -> bool:
+def waits_for_last_slot(job: DefinedJob) -> bool:
     """Return whether the last slot of a stored job is due. It runs however late it is."""
     due_ms = job.state.facts.due_ms
     if job.stored is None or due_ms is None or job.schedule is None:
@@ -153,7 +153,7 @@ def next_slot_ms(job: DefinedJob, now_ms: int) -> int | None:
         if pause.is_active(now_ms):
             after_ms = max(after_ms, pause.until_ms - 1)  # A slot exactly at the end of the pause runs.
     due_ms = job.state.facts.due_ms
-    if is_waiting_one_off(job):
+    if waits_for_last_slot(job):
         return due_ms
     if job.schedule is None:
         return due_ms if due_ms is not None and due_ms > after_ms else None
@@ -177,7 +177,7 @@ def blockage(job: DefinedJob, now_ms: int) -> Blockage | None:
 
 def _held_up_slots(job: DefinedJob, after_ms: int, now_ms: int) -> tuple[int | None, int]:
     """Return the first slot after a time, and how many have passed, up to the highest threshold."""
-    if is_waiting_one_off(job):  # No further slot will come, so only the time that it has waited counts.
+    if waits_for_last_slot(job):  # No further slot will come, so only the time that it has waited counts.
         return max(job.state.facts.due_ms or 0, after_ms), min(BLOCKED_THRESHOLDS)[0]
     if job.schedule is None:
         skip = job.state.facts.last_skip

@@ -11,9 +11,10 @@ from typing import NamedTuple
 
 from leaselib._model.metadata import short_digest
 from leaselib._model.records import JobState, Record
-from leaselib._model.requests import GetRun
+from leaselib._model.requests import FindJobs, GetRun
 from leaselib._monitoring.conditions import was_missed
-from leaselib._monitoring.listing import JobListing
+from leaselib._monitoring.definitions import DefinedJob
+from leaselib._monitoring.listing import MAX_SEARCHED_NAMES, SAMPLE_LIMIT, JobListing
 from leaselib._util.clock import from_ms
 from leaselib.stores import Store
 
@@ -66,9 +67,13 @@ class FailureReport(NamedTuple):
 
 
 def failure_groups(listing: JobListing, *, handler: str | None = None) -> FailureReport:
-    """Group the first `SAMPLE_LIMIT` failed jobs by cause, and keep the groups of `handler` if it is given."""
-    jobs, capped = listing.sample("failed")
-    states = {job.state.job: job.state for job in jobs if handler is None or job.handler == handler}
+    """Group the first `SAMPLE_LIMIT` failed jobs by cause. With `handler`, only its jobs count."""
+    if handler is None:
+        jobs, capped = listing.sample("failed")
+        examined = len(jobs)
+    else:
+        jobs, examined, capped = _failed_jobs_of(listing, handler)
+    states = {job.state.job: job.state for job in jobs}
     failures = read_failures(listing.store, states.values(), listing.timeout)
     by_key: dict[str, list[JobState]] = defaultdict(list)
     for name in sorted(failures, key=lambda name: failures[name].at_ms, reverse=True):
@@ -84,7 +89,20 @@ def failure_groups(listing: JobListing, *, handler: str | None = None) -> Failur
         )
         for key, members in by_key.items()
     ]
-    return FailureReport(sorted(groups, key=lambda group: -len(group.jobs)), len(jobs), capped)
+    return FailureReport(sorted(groups, key=lambda group: -len(group.jobs)), examined, capped)
+
+
+def _failed_jobs_of(listing: JobListing, handler: str) -> tuple[list[DefinedJob], int, bool]:
+    """Return a handler's first failed jobs, how many failed jobs were examined, and whether there may be more."""
+    jobs: list[DefinedJob] = []
+    examined = 0
+    for job in listing.search("failed"):  # No index has the failed jobs of one handler.
+        if job.handler == handler:
+            if len(jobs) == SAMPLE_LIMIT:
+                return jobs, examined, True
+            jobs.append(job)
+        examined += 1
+    return jobs, examined, listing.total([FindJobs("failed")], MAX_SEARCHED_NAMES).capped
 
 
 def read_failures(store: Store, states: Iterable[JobState], timeout: float) -> dict[str, JobFailure]:

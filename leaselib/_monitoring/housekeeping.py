@@ -23,7 +23,8 @@ from leaselib._model.views import Instance
 from leaselib._monitoring import conditions
 from leaselib._monitoring.definitions import MAX_FORMER_INSTANCES, DefinedJob
 from leaselib._monitoring.failures import count_queued_reruns
-from leaselib._monitoring.scan import BATCH_SIZE, START, Scan, Walk, batches
+from leaselib._monitoring.scan import BATCH_SIZE, START, Scan, Walk
+from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms
 
 RETENTION_MS = 600_000
@@ -187,6 +188,6 @@ def _old_reports(scan: Scan) -> list[str]:
 
 
 def _delete_entries(scan: Scan, kind: str, names: list[str]) -> None:
-    for batch in batches(names):
+    for batch in batched(names, BATCH_SIZE):
         if scan.should_continue():
             scan.store.send_requests([PutEntry(kind, name, "") for name in batch])  # An empty text deletes an entry.

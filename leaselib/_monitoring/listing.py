@@ -14,7 +14,8 @@ from leaselib._model.requests import FindJobs
 from leaselib._model.views import Instance
 from leaselib._monitoring import conditions
 from leaselib._monitoring.definitions import DefinedJob, define, read_fleet
-from leaselib._monitoring.sources import is_crowded, unpaused_due_queries
+from leaselib._monitoring.overdue_queries import has_many_paused_due_jobs, unpaused_due_queries
+from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms
 from leaselib.stores import DEFAULT_TIMEOUT_S, Store
 
@@ -143,10 +144,14 @@ class JobListing:
         jobs = [job for job in unique.values() if _MATCHES[job_filter](job, self.now_ms)]
         return Sample(jobs, capped=any(sample.capped for sample in samples))
 
+    def search(self, job_filter: JobFilter) -> Iterator[DefinedJob]:
+        """Read the jobs that pass a filter lazily, examining at most `MAX_SEARCHED_NAMES` members of each index."""
+        jobs = self.read(self.candidates(self._queries(job_filter), MAX_SEARCHED_NAMES))
+        return (job for job in jobs if _MATCHES[job_filter](job, self.now_ms))
+
     def read(self, names: Iterable[str]) -> Iterator[DefinedJob]:
         """Read jobs in batches. Unreadable ones are left out."""
-        remaining = iter(names)
-        while batch := list(islice(remaining, _BATCH_SIZE)):
+        for batch in batched(names, _BATCH_SIZE):
             for state in self.store.job_states(batch, 1, self.timeout).values():
                 if isinstance(job := define(state, self.fleet), DefinedJob):
                     yield job
@@ -188,7 +193,7 @@ class JobListing:
     def _queries(self, job_filter: JobFilter) -> list[FindJobs]:
         """Return the index ranges that together contain the jobs that pass a filter."""
         match job_filter:
-            case "overdue" if self._is_crowded:
+            case "overdue" if self._has_many_paused_due_jobs:
                 return [FindJobs("code"), *unpaused_due_queries(self.fleet, self.now_ms)]
             case "overdue":
                 return [FindJobs("overdue", max_ms=self.now_ms)]
@@ -205,8 +210,8 @@ class JobListing:
                 return [FindJobs(job_filter)]
 
     @cached_property
-    def _is_crowded(self) -> bool:
-        return is_crowded(self.store, self.fleet, self.now_ms, self.timeout)
+    def _has_many_paused_due_jobs(self) -> bool:
+        return has_many_paused_due_jobs(self.store, self.fleet, self.now_ms, self.timeout)
 
     def _names(self, job_filter: JobFilter, search: str, budget: int) -> Iterator[str]:
         """Yield the matching names, examining at most `budget` members of each index."""

@@ -21,8 +21,9 @@ from leaselib._monitoring.causes import format_utc, overdue_cause
 from leaselib._monitoring.conditions import MissedSlots
 from leaselib._monitoring.definitions import DefinedJob
 from leaselib._monitoring.housekeeping import clean_up, corrections
-from leaselib._monitoring.scan import BATCH_SIZE, Position, Scan, Walk, batches
-from leaselib._monitoring.sources import is_crowded, unpaused_due_queries
+from leaselib._monitoring.overdue_queries import has_many_paused_due_jobs, unpaused_due_queries
+from leaselib._monitoring.scan import BATCH_SIZE, Position, Scan, Walk
+from leaselib._util.batching import batched
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.logs import get_logger
 from leaselib.errors import StoreError
@@ -109,16 +110,16 @@ def _summarize(waiting: Mapping[str, list[Report]]) -> Iterator[Report]:
 
 def _candidates(scan: Scan) -> Iterator[list[str]]:
     """Yield batches of jobs that may be overdue, and advance the scan's positions."""
-    crowded = is_crowded(scan.store, scan.fleet, scan.now_ms)
+    crowded = has_many_paused_due_jobs(scan.store, scan.fleet, scan.now_ms)
     yield from _beside_paused_handlers(scan) if crowded else _from_overdue_index(scan)
 
     # The index can hold a time from before an operator's change.
     actions = scan.store.list_entries(EntryKind.AUDIT, scan.progress.scanned_ms - GIVE_UP_MS)
     changed = {action.job for action in skip_invalid(ActionRecord.decode, [entry.text for entry in actions])}
-    for names in batches(sorted(changed)):
+    for names in batched(sorted(changed), BATCH_SIZE):
         if not scan.should_continue():
             return
-        yield names
+        yield list(names)
     scan.progress.scanned_ms = scan.now_ms
 
 
@@ -182,7 +183,7 @@ def _is_about_to_catch_up(job: DefinedJob, missed: MissedSlots, now_ms: int) -> 
     if not starts_ms or now_ms - min(starts_ms) >= CATCH_UP_ALLOWANCE_MS:
         return False
     catch_up_ms: int = job.options.get("catch_up_ms", DEFAULT_CATCH_UP_MS)
-    return conditions.is_waiting_one_off(job) or min(starts_ms) - missed.latest_ms <= catch_up_ms
+    return conditions.waits_for_last_slot(job) or min(starts_ms) - missed.latest_ms <= catch_up_ms
 
 
 def _unreported_blockage(job: DefinedJob, now_ms: int) -> Report | None:

@@ -129,7 +129,7 @@ def _build_view(
         lost_at=optional_time(facts.lost_at_ms),
         queued_reruns=count_queued_reruns(job.state, now_ms),
         handler_paused=handler_paused,
-        waiting_one_off=conditions.is_waiting_one_off(job),
+        waiting_one_off=conditions.waits_for_last_slot(job),
         blocked_on=tuple(sorted(instance.name for instance in job.hung_instances)),
     )
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import asdict, dataclass
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from leaselib._model.enums import IndexName
 from leaselib._model.metadata import Entry, EntryKind, skip_invalid
@@ -112,8 +112,7 @@ class Scan:
 
 
 def _conditional_update(job: DefinedJob, changes: dict[str, object]) -> UpdateJobMetadata:
-    metadata: Mapping[str, Any] = job.state.metadata
-    return UpdateJobMetadata.of(job.state.job, changes, {key: metadata.get(key) for key in (*_GUARDED_KEYS, *changes)})
+    return UpdateJobMetadata.of(job.state.job, changes, job.state.facts.expected(*_GUARDED_KEYS, *changes))
 
 
 class Walk:
@@ -155,8 +154,3 @@ class Walk:
     def position_or_start(self) -> Position:
         """Return where the next walk begins if walks cycle through the index."""
         return START if self.finished else self.position
-
-
-def batches(names: Sequence[str]) -> Iterator[list[str]]:
-    """Split names into consecutive groups of at most `BATCH_SIZE`."""
-    return (list(names[start : start + BATCH_SIZE]) for start in range(0, len(names), BATCH_SIZE))

@@ -15,7 +15,7 @@ from leaselib._model import rules
 from leaselib._model.metadata import ActionRecord, EntryKind
 from leaselib._model.records import JobRecord, JobState
 from leaselib._model.requests import MAX_AUDIT_ENTRIES, FindJobs, GetJobStates, Ping, PutEntry, Request
-from leaselib._operations.storage import Storage, send_all, walk_index
+from leaselib._operations.storage import Storage, send_all
 from leaselib._util import randomness
 from leaselib._util.clock import to_ms
 from leaselib._util.validation import MAX_NAME_LENGTH, check_name, closest_name, suggest_name
@@ -105,11 +105,6 @@ class Action:
         # The search for similar names could wait for the caller's own transaction.
         advice = suggest_job(self._store, job, self._timeout) if self._connection is None else "Check the name."
         raise ConfigurationError(f"This store has no job {job!r}. {advice}")
-
-    def _bulk_candidates(self, query: FindJobs) -> list[str]:
-        """Return the sorted names in an index, and this process's jobs, which may not be registered yet."""
-        indexed = {member.job for member in walk_index(self._store, query, self._timeout)}
-        return sorted(indexed.union(self._store._local_jobs.names()))
 
 
 def _clean_reason(reason: str) -> str:

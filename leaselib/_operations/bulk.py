@@ -15,13 +15,14 @@ from leaselib._model.metadata import ActionRecord, Pause
 from leaselib._model.records import JobState
 from leaselib._model.requests import FindJobs
 from leaselib._operations.action import ALL_JOBS, Action
-from leaselib._operations.pause_plans import future_ms, plan_bulk_pause, plan_resume, plan_selected_pause
+from leaselib._operations.pause_plans import future_ms, plan_bulk_pause, plan_own_pause, plan_resume
 from leaselib._operations.put_planning import plan_delete
 from leaselib._operations.queued_reruns import RerunPlanner
 from leaselib._operations.results import JobErrors
 from leaselib._operations.selection import Selection, hidden_jobs
-from leaselib._operations.storage import JOBS_PER_QUERY, Storage, batched
+from leaselib._operations.storage import JOBS_PER_QUERY, Storage
 from leaselib._operations.updates import Change, Plan, Result, update_jobs, write_changes
+from leaselib._util.batching import batched
 from leaselib._util.logs import get_logger
 from leaselib.errors import ConfigurationError, LeaselibError, StoreError
 
@@ -86,9 +87,9 @@ class BulkActions(Action):
         now_ms = self._now_ms()
         until_ms = None if until is None else future_ms(until, now_ms)
         pause = Pause(until_ms=until_ms, since_ms=now_ms, actor=self._actor, reason=self._reason)
-        plan = plan_bulk_pause if selection.describe() is None else plan_selected_pause
+        plan = plan_bulk_pause if selection.describe() is None else plan_own_pause
         entry = self._entry("pause", selection)._replace(until_ms=until_ms)
-        return self._change_pauses(entry, selection, None, lambda state, _: plan(state.metadata, pause))
+        return self._change_pauses(entry, selection, None, lambda state, _: plan(state.facts, pause))
 
     def resume(self, selection: Selection, *, bulk_only: bool = False) -> BulkResult:
         """End the jobs' pauses, or only what a pause of all jobs has added."""
@@ -98,7 +99,7 @@ class BulkActions(Action):
             self._entry("resume", selection),
             selection,
             FindJobs("paused", min_ms=now_ms + 1),
-            lambda state, _: plan_resume(state.metadata, ended, bulk_only=bulk_only),
+            lambda state, _: plan_resume(state.facts, ended, bulk_only=bulk_only),
         )
 
     def count_deletable(self, selection: Selection) -> int:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
-from itertools import chain, dropwhile, takewhile
+from itertools import chain
 from typing import Any, Literal, NamedTuple, get_args
 
 from leaselib._config.stored_job import StoredJob
@@ -13,12 +13,13 @@ from leaselib._model.metadata import DECODE_ERRORS, EntryKind, Pause, handler_pa
 from leaselib._model.records import JobState, optional_time
 from leaselib._model.requests import FindJobs, GetJobStates, ListEntries, Ping, Request
 from leaselib._model.rules.limits import MAX_TIME_MS
-from leaselib._operations.storage import JOBS_PER_QUERY, Storage, batched, send_all, walk_index
+from leaselib._operations.storage import JOBS_PER_QUERY, Storage, names_with_prefix, send_all, walk_index
+from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.timeparse import to_datetime
 from leaselib._util.validation import check_choice, check_name
-from leaselib.errors import ConfigurationError, StoreError
+from leaselib.errors import StoreError
 from leaselib.schedules import Schedule, parse_schedule
 
 StoredJobState = Literal["waiting", "running", "failed", "paused", "finished"]
@@ -65,18 +66,11 @@ def find_jobs(
         due_before_ms = to_ms(to_datetime("due_before", due_before, store.now(timeout=timeout)))
     search = _Search(
         handler=None if handler is None else check_name("handler", handler),
-        prefix="" if prefix in (None, "") else _check_prefix(prefix),
+        prefix="" if prefix in (None, "") else check_name("prefix", prefix),
         state=None if state is None else check_choice("state", state, get_args(StoredJobState)),
         due_before_ms=due_before_ms,
     )
     return _matching_jobs(store, search, timeout)
-
-
-def _check_prefix(prefix: Any) -> str:
-    if not isinstance(prefix, str):
-        raise ConfigurationError(f"prefix must be a string, got {prefix!r:.100}.")
-    check_name("prefix", prefix.strip() or "-")  # Unlike a name, a prefix may end with a space.
-    return prefix
 
 
 def _matching_jobs(store: Storage, search: _Search, timeout: float) -> Iterator[StoredJob]:
@@ -120,10 +114,7 @@ def _candidates(store: Storage, search: _Search, timeout: float) -> Iterator[str
     """Yield each name with the prefix that may meet the other conditions, once."""
     queries = _narrow_indexes(store, search, timeout)
     if queries is None:
-        query = FindJobs("all", min_ms=0, min_name=search.prefix)
-        names = (member.job for member in walk_index(store, query, timeout))
-        names_from_prefix = dropwhile(lambda name: name < search.prefix, names)  # A custom store may not seek.
-        yield from takewhile(lambda name: name.startswith(search.prefix), names_from_prefix)
+        yield from names_with_prefix(store, "all", search.prefix, timeout)
         return
     seen: set[str] = set()  # A job that runs meanwhile moves within these indexes and between them.
     for _, name in chain.from_iterable(walk_index(store, query, timeout) for query in queries):

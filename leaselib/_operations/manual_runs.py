@@ -5,10 +5,9 @@ The caller adds a `RunRequest` to the job's record. The claim that starts the ru
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from contextlib import suppress
 from datetime import datetime
-from typing import Any, Literal
+from typing import Literal
 
 from leaselib._config.jobs import Job
 from leaselib._model import registry
@@ -89,7 +88,7 @@ class ManualRuns(Action):
     def _forget_lost(self, run: Run, slot_ms: int) -> None:
         def plan(state: JobState, _: int) -> Change | None:
             changes = forget_lost(state, [slot_ms])
-            expected = {key: state.metadata.get(key) for key in ("lost_at", LAST_REQUEST_KEY)}
+            expected = state.facts.expected("lost_at", LAST_REQUEST_KEY)
             return Change(changes | {LAST_REQUEST_KEY: new_request_id()}, expected) if changes else None
 
         try:
@@ -108,7 +107,7 @@ class ManualRuns(Action):
             # Older stored formats do not list the failures in the job's record.
             recent = self._store.runs(job, COUNTED_RUNS, timeout=self._timeout)
             slots_ms = [to_ms(run.slot) for run in recent if run.status in ("failed", "interrupted")]
-            slots_ms += state.metadata.get("failures", [])
+            slots_ms += state.facts.failure_slots
             slots_ms += [lost.last_ms for lost in state.facts.lost]
             if missed_ms is not None and self._store.get(job, from_ms(missed_ms), timeout=self._timeout) is None:
                 slots_ms.append(missed_ms)
@@ -176,8 +175,7 @@ class ManualRuns(Action):
     def _submit(self, state: JobState, request_id: str, request: RunRequest, give_up_ms: int) -> None:
         changes = {REQUEST_KEY_PREFIX + request_id: request.to_json(), LAST_REQUEST_KEY: request_id}
         while request_id not in state.facts.run_requests:  # A resent update fails, but the first has applied.
-            metadata: Mapping[str, Any] = state.metadata
-            update = UpdateJobMetadata.of(state.job, changes, {LAST_REQUEST_KEY: metadata.get(LAST_REQUEST_KEY)})
+            update = UpdateJobMetadata.of(state.job, changes, state.facts.expected(LAST_REQUEST_KEY))
             if self._store.send_request(update, self._timeout) or clock.SYSTEM.boot_ms() >= give_up_ms:
                 return
             state = self._read(state.job)

@@ -2,72 +2,63 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from datetime import datetime, timedelta
-from typing import Any
 
+from leaselib._model import registry
+from leaselib._model.job_facts import JobFacts
 from leaselib._model.metadata import Pause
 from leaselib._operations.updates import Change
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.timeparse import to_datetime
 from leaselib.errors import ConfigurationError
 
-BULK_KEY = "bulk_pause"
-"""Marks a pause as part of a bulk pause. It holds the start, then the fields of the job's own pause if it had one."""
 
-Metadata = Mapping[str, Any]
+def plan_pause(facts: JobFacts, pause: Pause) -> Change:
+    """Return the change that replaces a job's pause, even with a shorter one."""
+    listed = registry.LISTED if facts.is_dropped else {}  # A paused job is never hidden.
+    return Change({**pause_changes(pause), **listed}, facts.expected("removed"))
 
 
-def plan_bulk_pause(metadata: Metadata, pause: Pause) -> Change | None:
+def plan_bulk_pause(facts: JobFacts, pause: Pause) -> Change | None:
     """Return the change that adds a job to a pause of all jobs, or None if it is paused for at least as long."""
-    if _outlasts(active_pause(metadata, pause.since_ms), pause):
+    if _outlasts(facts.active_pause(pause.since_ms), pause):
         return None
-    own = own_pause(metadata, pause.since_ms)
-    return _change(metadata, pause, [pause.since_ms, *(own or ())])
+    return Change(bulk_pause_changes(pause, facts.own_pause(pause.since_ms)), facts.expected("paused"))
 
 
-def plan_selected_pause(metadata: Metadata, pause: Pause) -> Change | None:
+def plan_own_pause(facts: JobFacts, pause: Pause) -> Change | None:
     """Return the change that gives a job a pause of its own, or None if it has one that lasts at least as long."""
-    if _outlasts(own_pause(metadata, pause.since_ms), pause):
+    if _outlasts(facts.own_pause(pause.since_ms), pause):
         return None
-    current = active_pause(metadata, pause.since_ms)
+    current = facts.active_pause(pause.since_ms)
     if current is not None and _outlasts(current, pause):  # A pause of all jobs, which may be ended early.
-        return _change(metadata, current, [current.since_ms, *pause])
-    return _change(metadata, pause, None)
+        return Change(bulk_pause_changes(current, pause), facts.expected("paused"))
+    return Change(pause_changes(pause), facts.expected("paused"))
 
 
-def plan_resume(metadata: Metadata, ended: Pause, *, bulk_only: bool) -> Change | None:
+def plan_resume(facts: JobFacts, ended: Pause, *, bulk_only: bool) -> Change | None:
     """Return the change that ends a job's pause, or None if there is nothing to end."""
-    current = active_pause(metadata, ended.since_ms)
-    own = own_pause(metadata, ended.since_ms) if bulk_only else None
+    current = facts.active_pause(ended.since_ms)
+    own = facts.own_pause(ended.since_ms) if bulk_only else None
     if current is None or current == own:
         return None
-    return _change(metadata, own or ended, None)
+    return Change(pause_changes(own or ended), facts.expected("paused"))
 
 
-def _change(metadata: Metadata, pause: Pause, bulk_marker: list[object] | None) -> Change:
-    return Change({"paused": list(pause), BULK_KEY: bulk_marker}, {"paused": metadata.get("paused")})
+def pause_changes(pause: Pause) -> dict[str, object]:
+    """Return the metadata changes that store a job's own pause, or its end."""
+    return {"paused": list(pause), "bulk_pause": None}
+
+
+def bulk_pause_changes(pause: Pause, own: Pause | None) -> dict[str, object]:
+    """Return the metadata changes that store a pause of all jobs, and the job's own pause that it replaces."""
+    return {"paused": list(pause), "bulk_pause": [pause.since_ms, *(own or ())]}
 
 
 def _outlasts(current: Pause | None, pause: Pause) -> bool:
     if current is None:
         return False
     return current.until_ms is None or (pause.until_ms is not None and pause.until_ms <= current.until_ms)
-
-
-def active_pause(metadata: Metadata, now_ms: int) -> Pause | None:
-    """Return the pause that is in force."""
-    pause = Pause(*metadata["paused"]) if "paused" in metadata else None
-    return pause if pause is not None and not pause.is_resume and pause.covers(now_ms) else None
-
-
-def own_pause(metadata: Metadata, now_ms: int) -> Pause | None:
-    """Return the active pause that the job would have without a bulk pause."""
-    current = active_pause(metadata, now_ms)
-    bulk_since_ms, *replaced = metadata.get(BULK_KEY, [None])
-    if current is None or current.since_ms != bulk_since_ms:  # Older releases leave the marker behind.
-        return current
-    return active_pause({"paused": replaced}, now_ms) if replaced else None
 
 
 def future_ms(until: datetime | timedelta | str, now_ms: int) -> int:

@@ -5,15 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import datetime, timedelta
 
-from leaselib._model import registry
 from leaselib._model.metadata import Pause
-from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations.action import Action
 from leaselib._operations.bulk import BulkActions, BulkResult
-from leaselib._operations.pause_plans import BULK_KEY, future_ms, plan_resume
+from leaselib._operations.pause_plans import future_ms, pause_changes, plan_pause, plan_resume
 from leaselib._operations.selection import Selection
-from leaselib._operations.updates import Change, update_job
+from leaselib._operations.updates import update_job
 from leaselib.errors import ConfigurationError, StoreError
 
 
@@ -35,18 +33,19 @@ class Pauses(Action):
         until_ms = None if until is None else future_ms(until, now_ms)
         pause = Pause(until_ms=until_ms, since_ms=now_ms, actor=self._actor, reason=self._reason)
         self._check_known(job)
-        changes: dict[str, object] = {"paused": list(pause), BULK_KEY: None}
-
-        def plan(state: JobState, _now_ms: int) -> Change:
-            listed = registry.LISTED if state.facts.is_dropped else {}  # A paused job is never hidden.
-            return Change({**changes, **listed}, {"removed": state.metadata.get("removed")})
-
         try:
-            update_job(self._store, job, plan, timeout=self._timeout, connection=self._connection)
+            update_job(
+                self._store,
+                job,
+                lambda state, _: plan_pause(state.facts, pause),
+                timeout=self._timeout,
+                connection=self._connection,
+            )
         except StoreError as error:
             if error.transient or error.job is None:
                 raise
-            self._send(UpdateJobMetadata.of(job, changes))  # A malformed run must not keep a job from being paused.
+            # A malformed run must not keep a job from being paused.
+            self._send(UpdateJobMetadata.of(job, pause_changes(pause)))
         self._audit(self._record(job, "pause")._replace(until_ms=until_ms))
         return [job]
 
@@ -59,7 +58,7 @@ class Pauses(Action):
         if not update_job(
             self._store,
             job,
-            lambda state, _: plan_resume(state.metadata, ended, bulk_only=bulk_only),
+            lambda state, _: plan_resume(state.facts, ended, bulk_only=bulk_only),
             timeout=self._timeout,
             connection=self._connection,
         ):

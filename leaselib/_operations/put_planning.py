@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-
 from leaselib._model import registry
-from leaselib._model.metadata import DECODE_ERRORS, REQUEST_KEY_PREFIX, Pause
+from leaselib._model.metadata import DECODE_ERRORS, REQUEST_KEY_PREFIX
 from leaselib._model.records import JobState
 from leaselib._model.registry import REGISTRATION_KEY_PREFIX, STORED_DEFINITION_KEY, StoredDefinition
 from leaselib._operations.updates import Change
@@ -38,8 +35,7 @@ def plan_put(
 
     A caller that has the definition's `schedule` passes it, so that it is not parsed again.
     """
-    metadata: Mapping[str, Any] = state.metadata
-    old = _current_definition(state)
+    old = current_definition(state)
     if old is not None and old.is_same_as(definition) and state.facts.retention_ms == retention_ms:
         return None
 
@@ -55,7 +51,7 @@ def plan_put(
         "removed": None,
     }
     if not state.facts.is_stored:
-        inherited = [key for key in metadata if key in _OUTCOME_KEYS or key.startswith(REGISTRATION_KEY_PREFIX)]
+        inherited = [key for key in state.metadata if key in _OUTCOME_KEYS or key.startswith(REGISTRATION_KEY_PREFIX)]
         changes.update(dict.fromkeys(inherited))
 
     if old is None or old.schedule != definition.schedule:
@@ -64,23 +60,14 @@ def plan_put(
             due_ms = _first_slot_ms(schedule, state, now_ms)
             changes["overdue_after"] = overdue_after_ms + max(0, now_ms - due_ms)  # Do not count the time before now.
         changes.update(since=now_ms, due=due_ms, expires=None, schedule=None)
-    elif "expires" in metadata:
+    elif state.facts.expires_ms is not None:
         changes["expires"] = now_ms + retention_ms
 
     # Without "removed", a delayed copy of the update that created a job would create it again after its deletion.
-    expected = {key: metadata.get(key) for key in ("version", "since", "removed")}
+    expected = state.facts.expected("version", "since", "removed")
     if isinstance(schedule, At):
         expected["due"] = state.facts.due_ms  # A run that starts meanwhile changes which slot the one-off can have.
     return Change(changes, expected)
-
-
-def plan_paused(state: JobState, paused: bool, actor: str, now_ms: int) -> Change | None:
-    """Return the change that pauses or resumes a job, or None if it is in that state already."""
-    pause = state.facts.pause
-    if paused == (pause is not None and pause.is_active(now_ms)):
-        return None
-    new = Pause(until_ms=None if paused else now_ms, since_ms=now_ms, actor=actor, reason="")
-    return Change({"paused": list(new)}, {"version": state.facts.version, "paused": pause and list(pause)})
 
 
 def plan_delete(state: JobState, now_ms: int) -> Change | None:
@@ -96,7 +83,7 @@ def plan_delete(state: JobState, now_ms: int) -> Change | None:
 
 def put_warnings(state: JobState, definition: StoredDefinition, schedule: Schedule) -> list[str]:
     """Return a message for each likely mistake in a job's new definition."""
-    old = _current_definition(state)
+    old = current_definition(state)
     if old is not None and old.schedule == definition.schedule:
         if state.facts.due_ms is not None or old.is_same_as(definition):
             return []
@@ -127,11 +114,12 @@ def shared_due_ms(old: str | None, due_ms: int | None, new: Schedule | None, now
         return None  # The old schedule is a custom one, or malformed.
 
 
-def _current_definition(state: JobState) -> StoredDefinition | None:
+def current_definition(state: JobState) -> StoredDefinition | None:
+    """Return a stored job's definition, or None if there is none or it is malformed."""
     try:
         return registry.stored_definition_of(state.metadata)
     except DECODE_ERRORS:
-        return None  # The new definition replaces the malformed one.
+        return None
 
 
 def _first_slot_ms(schedule: Schedule, state: JobState, now_ms: int) -> int:

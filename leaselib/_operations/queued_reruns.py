@@ -1,4 +1,4 @@
-"""Plan reruns that wait in their job's record until an instance has a worker for them."""
+"""Plan reruns that wait in their job's record until an instance has a worker for them, and no pause holds them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from leaselib._model.metadata import QUEUED_DEADLINE_MS, REQUEST_KEY_PREFIX, Run
 from leaselib._model.records import JobState
 from leaselib._model.run_input import RunInput
 from leaselib._operations.manual_runs import LAST_REQUEST_KEY, MAX_PENDING_REQUESTS, new_request_id
-from leaselib._operations.pause_plans import active_pause
 from leaselib._operations.rerun_targets import forget_lost, is_waiting_one_off, lost_slots_ms, missed_slot_ms
 from leaselib._operations.storage import Storage
 from leaselib._operations.updates import Change
@@ -37,8 +36,6 @@ class RerunPlanner:
         cause: str | None
         if state.facts.is_removed:
             cause = "removed"
-        elif active_pause(state.metadata, now_ms):
-            cause = "paused"
         elif self._of_lost_slots:
             room = max(0, MAX_QUEUED_RERUNS - len(pending))
             slots_ms = list(islice(lost_slots_ms(state), room + 1))
@@ -56,10 +53,10 @@ class RerunPlanner:
         self._outcomes[state.job] = len(new_slots_ms), cause
         if not slots_ms:
             return None
-        changes = queue_changes(new_slots_ms, state.metadata.get("expires"), now_ms) | forget_lost(state, slots_ms)
+        changes = queue_changes(new_slots_ms, state.facts.expires_ms, now_ms) | forget_lost(state, slots_ms)
         changes.setdefault(LAST_REQUEST_KEY, new_request_id())  # Other writers of the lost slots check this key.
         guarded_keys = (LAST_REQUEST_KEY, "version", "removed", "failed", "lost_at", "expires")
-        return Change(changes, {key: state.metadata.get(key) for key in guarded_keys})
+        return Change(changes, state.facts.expected(*guarded_keys))
 
     def pop_outcome(self, job: str) -> tuple[int, str | None]:
         """Return the number of runs in a job's last plan, and why any were left out."""
@@ -75,7 +72,7 @@ class RerunPlanner:
             rerun_of_ms = RunInput.decode(newest.run_input).rerun_of_ms
             return [newest.slot_ms if rerun_of_ms is None else rerun_of_ms]
         # Runs may overlap, and an older one has failed after the newest succeeded.
-        failures_ms = state.metadata.get("failures", [])[-1:]
+        failures_ms = state.facts.failure_slots[-1:]
         runs = (self._store.get(state.job, from_ms(slot_ms), timeout=self._timeout) for slot_ms in failures_ms)
         return [to_ms(run.rerun_of or run.slot) for run in runs if run is not None]
 

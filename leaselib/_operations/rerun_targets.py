@@ -35,10 +35,10 @@ def missed_slot_ms(state: JobState, now_ms: int) -> int | None:
     skip = state.facts.last_skip
     if skip is not None and skip.reason == "missed":
         return skip.slot_ms
-    if state.facts.is_stored or "ran" in state.metadata:  # Its run may have been deleted.
+    if state.facts.is_stored or state.facts.has_deleted_runs:  # Its run may have been deleted.
         return None
     schedule = schedule_of(state)
-    if isinstance(schedule, At) and now_ms > schedule.slot_ms + state.metadata.get("overdue_after", 0):
+    if isinstance(schedule, At) and now_ms > schedule.slot_ms + (state.facts.overdue_after_ms or 0):
         return schedule.slot_ms
     return None
 

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from contextlib import suppress
 from datetime import datetime
-from typing import Any, NamedTuple
+from typing import NamedTuple, cast
 
 from leaselib._config.stored import validate_definition
 from leaselib._model import registry
-from leaselib._model.metadata import DECODE_ERRORS, ScheduleOverride
+from leaselib._model.metadata import ScheduleOverride
 from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations.action import Action
-from leaselib._operations.put_planning import new_version, plan_put, shared_due_ms
+from leaselib._operations.put_planning import current_definition, new_version, plan_put, shared_due_ms
 from leaselib._operations.schedule_input import parse_schedule_input
 from leaselib._operations.updates import Change, update_job
 from leaselib._util.clock import from_ms
@@ -125,17 +124,17 @@ class Rescheduling(Action):
             raise ConfigurationError(
                 f"Job {state.job!r} is a stored job, so it has no schedule in code to restore. Give a new schedule."
             )
-        try:
-            metadata: Mapping[str, Any] = state.metadata
-            old = registry.StoredDefinition.decode(metadata[registry.STORED_DEFINITION_KEY])
-            retention_ms = state.metadata["retention"]
-        except DECODE_ERRORS:
-            raise StoreError(f"The definition of job {state.job!r} is malformed. Replace it with put_job.") from None
+        old = current_definition(state)
+        retention_ms = state.facts.retention_ms
+        if old is None or retention_ms is None:
+            raise StoreError(f"The definition of job {state.job!r} is malformed. Replace it with put_job.")
         schedule = _resolve(requested, now_ms, old.schedule)
         new = validate_definition(old.handler, schedule, old.kwargs, old.options)
         change = plan_put(state, new, retention_ms, new_version(), now_ms)
-        changed: Mapping[str, Any] = metadata if change is None else {**metadata, **change.changes}
-        preview = SchedulePreview(old.schedule, new.schedule, _next_runs(schedule, changed.get("due")))
+        due_ms = state.facts.due_ms
+        if change is not None:
+            due_ms = cast("int | None", change.changes.get("due", due_ms))
+        preview = SchedulePreview(old.schedule, new.schedule, _next_runs(schedule, due_ms))
         return _Plan(preview, change)
 
     def _schedule_in_code(self, state: JobState) -> str | None:

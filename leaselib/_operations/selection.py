@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import dropwhile, takewhile
 from typing import Literal
 
 from leaselib._model.records import JobState
 from leaselib._model.requests import FindJobs
-from leaselib._operations.storage import JOBS_PER_QUERY, Storage, batched, walk_index
+from leaselib._operations.storage import JOBS_PER_QUERY, Storage, names_with_prefix, walk_index
+from leaselib._util.batching import batched
 from leaselib._util.validation import check_name
 
 
@@ -65,10 +65,7 @@ class Selection:
         if self.names is not None:
             names = dict.fromkeys(self.names)
         elif query is None and self.state != "lost":  # These indexes are ordered by name.
-            prefix = self.prefix or ""
-            members = walk_index(store, FindJobs(self.state or "all", min_ms=0, min_name=prefix), timeout)
-            # A custom store may ignore `min_name`.
-            names = takewhile(self.matches_name, dropwhile(prefix.__gt__, (member.job for member in members)))
+            names = names_with_prefix(store, self.state or "all", self.prefix or "", timeout)
         else:
             names = (member.job for member in walk_index(store, query or FindJobs("lost"), timeout))
         return filter(self.matches_name, names)

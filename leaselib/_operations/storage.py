@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
-from itertools import islice
+from itertools import dropwhile, takewhile
 from typing import Any, Protocol, TypeVar
 
+from leaselib._model.enums import IndexName
 from leaselib._model.records import JobState
 from leaselib._model.requests import FindJobs, IndexedJob, Request
 from leaselib._model.views import Instance, Run
@@ -70,13 +71,6 @@ def send_all(store: Storage, requests: Sequence[Request[T]], timeout: float, con
     return [store._send_in_transaction(connection, request) for request in requests]
 
 
-def batched(items: Iterable[T], size: int) -> Iterator[tuple[T, ...]]:
-    """Split items lazily into consecutive groups of at most `size`."""
-    iterator = iter(items)
-    while batch := tuple(islice(iterator, size)):
-        yield batch
-
-
 def walk_index(store: Storage, query: FindJobs, timeout: float) -> Iterator[IndexedJob]:
     """Yield the members of an index range in order. Changes to other jobs cannot hide or repeat a member.
 
@@ -93,3 +87,10 @@ def walk_index(store: Storage, query: FindJobs, timeout: float) -> Iterator[Inde
             query = query._replace(limit=2 * query.limit)
         last = page[-1] if last is None else max(last, page[-1])
         query = query._replace(min_ms=last.time_ms, min_name=last.job)
+
+
+def names_with_prefix(store: Storage, index_name: IndexName, prefix: str, timeout: float) -> Iterator[str]:
+    """Yield the names that start with a prefix, from an index that is ordered by name."""
+    names = (member.job for member in walk_index(store, FindJobs(index_name, min_ms=0, min_name=prefix), timeout))
+    names_from_prefix = dropwhile(lambda name: name < prefix, names)  # A custom store may ignore `min_name`.
+    return takewhile(lambda name: name.startswith(prefix), names_from_prefix)

@@ -7,10 +7,12 @@ from typing import Any
 
 from leaselib._config.stored import DEFAULT_RETENTION_S, validate_definition
 from leaselib._config.stored_job import PutArguments, put_arguments
+from leaselib._model.metadata import Pause
 from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations import put_planning
 from leaselib._operations.action import default_actor
+from leaselib._operations.pause_plans import plan_own_pause, plan_resume
 from leaselib._operations.storage import JOBS_PER_QUERY, Storage
 from leaselib._operations.updates import Change, Result, is_locked, update_job, update_jobs, write_changes
 from leaselib._util.logs import get_logger
@@ -21,7 +23,7 @@ from leaselib.schedules import At, Schedule
 _log = get_logger("leaselib.store")
 
 _UNUSED_NAME = {"keep": None, "paused": None}
-"""With the values that `plan_put` expects, these show that a name has neither a definition, nor runs, nor a pause."""
+"""The condition that a job has never run (`keep`) and has never been paused. `plan_put` adds that it is undefined."""
 
 
 class Put:
@@ -71,10 +73,18 @@ class Put:
             return None
         self.warnings = put_planning.put_warnings(state, self._definition, self.schedule)
         edit = put_planning.plan_put(state, self._definition, self._retention_ms, self._version, now_ms, self.schedule)
-        pause = None if self._paused is None else put_planning.plan_paused(state, self._paused, default_actor(), now_ms)
+        pause = self._plan_pause(state, now_ms)
         if edit is None or pause is None:
             return edit or pause
         return Change(edit.changes | pause.changes, edit.expected | pause.expected)
+
+    def _plan_pause(self, state: JobState, now_ms: int) -> Change | None:
+        if self._paused is None:
+            return None
+        pause = Pause(until_ms=None if self._paused else now_ms, since_ms=now_ms, actor=default_actor(), reason="")
+        facts = state.facts
+        change = plan_own_pause(facts, pause) if self._paused else plan_resume(facts, pause, bulk_only=False)
+        return change and Change(change.changes, change.expected | facts.expected("version"))
 
 
 class StoredJobs:
@@ -124,7 +134,8 @@ class StoredJobs:
             for message in put.warnings:
                 _log.warning("Job %r: %s", put.name, message)
         if self._store.sharded or self._store.wait_replicas:
-            # The caller may be repeating a put that has not reached the index shard or the replicas. Any update does.
+            # The caller may be repeating a put that has not reached the index shard or the replicas. An empty update
+            # makes the store index the job again and wait for the replicas.
             unchanged = [UpdateJobMetadata.of(name, {}) for name, result in results.items() if result is False]
             self._store.send_requests(unchanged, self._timeout)
         for result in results.values():

@@ -7,8 +7,9 @@ from typing import Any, NamedTuple
 
 from leaselib._model.records import JobState
 from leaselib._model.requests import GetJobStates, Ping, Request, UpdateJobMetadata
-from leaselib._operations.storage import JOBS_PER_QUERY, Storage, batched, send, send_all
+from leaselib._operations.storage import JOBS_PER_QUERY, Storage, send, send_all
 from leaselib._util import clock, randomness
+from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms
 from leaselib._util.validation import timeout_s
 from leaselib.errors import ConfigurationError, LeaselibError, StoreError

@@ -34,7 +34,6 @@ LEFT_OUT = {
     "queued": "already waiting for a rerun",
     "running": "running",
     "waiting": "about to run anyway",
-    "paused": "paused",
     "removed": "removed",
     "deleted": "whose failed run has been deleted",
     "limit": "with more lost slots than can be queued at once",

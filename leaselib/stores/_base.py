@@ -47,7 +47,7 @@ from leaselib._model.requests import (
 )
 from leaselib._model.views import AuditEntry, Instance, JobStatus, Override, Run
 from leaselib._operations import job_search
-from leaselib._operations.cleanup import Cleanup
+from leaselib._operations.cancel_and_purge import CancelAndPurge
 from leaselib._operations.creation_clock import CreationClock
 from leaselib._operations.handler_pauses import HandlerPauses, paused_handlers
 from leaselib._operations.job_search import StoredJobState
@@ -55,10 +55,11 @@ from leaselib._operations.local_jobs import LocalJobs
 from leaselib._operations.manual_runs import ManualRuns
 from leaselib._operations.pauses import Pauses, check_pause_target
 from leaselib._operations.rescheduling import Rescheduling, SchedulePreview
-from leaselib._operations.storage import COUNTED_RUNS, JOBS_PER_QUERY, batched
+from leaselib._operations.storage import COUNTED_RUNS, JOBS_PER_QUERY
 from leaselib._operations.stored_jobs import Put, StoredJobs
 from leaselib._process import register_store
 from leaselib._util import clock
+from leaselib._util.batching import batched
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.validation import Duration, check_bool, check_choice, check_int, check_name, duration_ms, timeout_s
 from leaselib.errors import ConfigurationError, StoreError
@@ -148,8 +149,8 @@ class Store:
             schedule: An `At`, `Every` or `Cron`.
             kwargs: The handler's keyword arguments: JSON values of at most 16 KiB in total.
             retention: How long the job and its runs are kept after its last slot, in seconds or as a timedelta.
-            paused: True pauses the job in the same step, unless it is paused already. False resumes it. By default an
-                edit leaves a pause as it is.
+            paused: True pauses the job in the same step until it is resumed, also beyond the end of a timed pause or
+                a pause of all jobs. False resumes it. By default an edit leaves a pause as it is.
             replace: If False, create the job only if there is no stored job of that name.
             connection: On SQLite and PostgreSQL, a connection to the store's database. The change then commits or
                 rolls back with that connection's transaction.
@@ -470,14 +471,14 @@ class Store:
         Raises:
             ConfigurationError: The job is unknown, or `slot` is not a time.
         """
-        action = Cleanup(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
+        action = CancelAndPurge(store, actor=by if actor is None else actor, reason=reason or why, timeout=timeout)
         return action.cancel(job, slot)
 
     def cancel_all(
         self, *, reason: str = "", actor: str | None = None, timeout: float = DEFAULT_TIMEOUT_S
     ) -> list[Run]:
         """Cancel the unfinished runs of all jobs, and return them. The arguments are those of `cancel`."""
-        return Cleanup(self, actor=actor, reason=reason, timeout=timeout).cancel_all()
+        return CancelAndPurge(self, actor=actor, reason=reason, timeout=timeout).cancel_all()
 
     def purge(self, job: str, *, force: bool = False, timeout: float = DEFAULT_TIMEOUT_S) -> int:
         """Delete a job's ended runs. Their slots never start again.
@@ -494,7 +495,7 @@ class Store:
             The number of deleted runs.
         """
         deleted = self.send_request(Purge(check_name("job", job), check_bool("force", force)), timeout)
-        Cleanup(self, actor=None, reason="", timeout=timeout).unlist_if_unused(job)
+        CancelAndPurge(self, actor=None, reason="", timeout=timeout).unlist_if_unused(job)
         return deleted
 
     def purge_and_log(
@@ -507,7 +508,7 @@ class Store:
         timeout: float = DEFAULT_TIMEOUT_S,
     ) -> int:
         """Call `purge`, record it in the audit log with `reason` and `actor`, and return the number of deleted runs."""
-        action = Cleanup(self, actor=actor, reason=reason, timeout=timeout)
+        action = CancelAndPurge(self, actor=actor, reason=reason, timeout=timeout)
         deleted = self.purge(job, force=force, timeout=timeout)
         action.log_deletion(job, "purge")
         return deleted
@@ -516,7 +517,7 @@ class Store:
         self, name: str, *, reason: str = "", actor: str | None = None, timeout: float = DEFAULT_TIMEOUT_S
     ) -> bool:
         """Call `delete_job`, record it in the audit log with `reason` and `actor`, and return whether it existed."""
-        action = Cleanup(self, actor=actor, reason=reason, timeout=timeout)
+        action = CancelAndPurge(self, actor=actor, reason=reason, timeout=timeout)
         deleted = self.delete_job(name, timeout=timeout)
         if deleted:
             action.log_deletion(name, "delete")

@@ -119,6 +119,17 @@ def test_writing_back_a_job_does_not_undo_a_newer_pause(driver):
     assert driver.store.get_job(JOB).paused
 
 
+@pytest.mark.parametrize("until", [None, "1h"])
+@pytest.mark.parametrize("job", [JOB, None])
+def test_paused_outlasts_timed_and_bulk_pauses(driver, job, until):
+    put(driver)
+    driver.store.pause(job, until=until)
+    assert put(driver, paused=True) is (job is None or until is not None)
+    assert not put(driver, paused=True)
+    driver.store.resume(bulk_only=True)
+    assert driver.store.status([JOB])[0].paused.until is None
+
+
 def test_replace_false_leaves_an_existing_job_alone(driver):
     assert put(driver, replace=False)
     before = driver.metadata()

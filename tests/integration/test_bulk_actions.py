@@ -69,13 +69,20 @@ def test_rerun_queues_each_failure_once(store, clock):
 
 
 def test_rerun_leaves_out_jobs_that_must_not_start(store):
-    for name in ("paused", "running", "waiting"):
+    for name in ("running", "waiting"):
         add_failed(store, name)
-    store.pause("paused")
     run(store, "running", "running", slot_ms=to_ms(store.now()), reason="manual", sets_due=False)
     store.put_job("waiting", "remind", FUTURE)
     result = bulk(store).rerun(FAILED)
-    assert (result.runs, result.skipped) == (0, {"paused": 1, "running": 1, "waiting": 1})
+    assert (result.runs, result.skipped) == (0, {"running": 1, "waiting": 1})
+
+
+@pytest.mark.parametrize("target", [{"job": "job"}, {"handler": "remind"}, {}], ids=str)
+def test_rerun_is_queued_under_every_kind_of_pause(store, target):
+    add_failed(store, "job")
+    store.pause(**target)
+    result = bulk(store).rerun(FAILED)
+    assert (result.runs, result.skipped, len(queued_slots(store, "job"))) == (1, {}, 1)
 
 
 def test_rerun_covers_a_missed_one_off_and_keeps_it_from_expiring(store):

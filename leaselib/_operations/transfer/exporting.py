@@ -13,10 +13,9 @@ from leaselib._model.registry import StoredDefinition, stored_definition_of
 from leaselib._model.requests import ListEntries, ListRuns
 from leaselib._model.rules import is_original_success
 from leaselib._model.run_input import RunInput
-from leaselib._operations.pause_plans import active_pause, own_pause
 from leaselib._operations.results import JobErrors
 from leaselib._operations.selection import Selection, hidden_jobs
-from leaselib._operations.storage import JOBS_PER_QUERY, Storage, batched
+from leaselib._operations.storage import JOBS_PER_QUERY, Storage
 from leaselib._operations.transfer.items import (
     MAX_EXPIRED_ATTEMPTS,
     End,
@@ -27,6 +26,7 @@ from leaselib._operations.transfer.items import (
     RunItem,
     StoredItem,
 )
+from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
 
@@ -113,8 +113,8 @@ def _is_scheduled(record: Record) -> bool:
 def _job_item(state: JobState, records: list[Record], now_ms: int) -> JobItem:
     facts = state.facts
     by_slot = {record.slot_ms: record for record in records}
-    own = own_pause(state.metadata, now_ms)
-    is_bulk_pause = own != active_pause(state.metadata, now_ms)
+    own = facts.own_pause(now_ms)
+    is_bulk_pause = own != facts.active_pause(now_ms)
     requests = sorted(facts.run_requests.values(), key=lambda request: request.deadline_ms)
     queued = [request.rerun_of_ms for request in requests if request.is_queued and request.is_pending(now_ms)]
     return JobItem(
@@ -129,7 +129,7 @@ def _job_item(state: JobState, records: list[Record], now_ms: int) -> JobItem:
         skipped=facts.last_skip,
         lost=tuple(facts.lost),
         reruns=tuple(slot_ms for slot_ms in queued if slot_ms is not None),
-        hidden_until_ms=state.metadata.get("expires") if facts.is_removed else None,
+        hidden_until_ms=facts.expires_ms if facts.is_removed else None,
     )
 
 
@@ -137,9 +137,11 @@ def _stored_item(state: JobState) -> StoredItem | None:
     definition = stored_definition_of(state.metadata)
     if definition is None:
         return None
-    due_ms = state.facts.due_ms
-    expires_ms = state.metadata.get("expires") if due_ms is None else None
-    return StoredItem(definition, state.metadata["retention"], state.metadata["since"], due_ms, expires_ms)
+    facts = state.facts
+    if facts.retention_ms is None or facts.since_ms is None:
+        raise ValueError("The record is incomplete.")
+    expires_ms = facts.expires_ms if facts.due_ms is None else None
+    return StoredItem(definition, facts.retention_ms, facts.since_ms, facts.due_ms, expires_ms)
 
 
 def _run_item(record: Record, now_ms: int) -> RunItem:

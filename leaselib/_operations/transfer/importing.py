@@ -16,11 +16,12 @@ from leaselib._model.records import ClaimResponse, JobState
 from leaselib._model.requests import ListEntries, PutEntry, Request
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.results import JobErrors
-from leaselib._operations.storage import JOBS_PER_QUERY, batched
+from leaselib._operations.storage import JOBS_PER_QUERY
 from leaselib._operations.transfer.items import HandlerItem, Item, JobItem
 from leaselib._operations.transfer.merging import check_compatible, plan_merge, run_requests
 from leaselib._operations.transfer.reading import CheckedExport
 from leaselib._operations.updates import Result, update_jobs
+from leaselib._util.batching import batched
 from leaselib.errors import ConfigurationError, LeaselibError, StoreError
 
 MAX_REMEMBERED_FILES = 1_000

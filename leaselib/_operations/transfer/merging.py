@@ -12,7 +12,7 @@ from leaselib._model.records import ClaimRequest, JobRecord, JobState, Record, t
 from leaselib._model.requests import Finish, Heartbeat, Release, Request
 from leaselib._model.rules.limits import MAX_TIME_MS
 from leaselib._model.run_input import RunInput
-from leaselib._operations.pause_plans import BULK_KEY
+from leaselib._operations.pause_plans import bulk_pause_changes, pause_changes
 from leaselib._operations.put_planning import new_version, plan_put
 from leaselib._operations.queued_reruns import queue_changes
 from leaselib._operations.transfer.items import JobItem, RunItem, StoredItem
@@ -118,7 +118,7 @@ def _end(job: str, run: RunItem) -> Finish | Release | Heartbeat:
 def plan_merge(job: JobItem, state: JobState, now_ms: int) -> Change | None:
     """Return the change to a job's record, once its runs have been recorded."""
     check_compatible(job, state)
-    expected = {key: state.metadata.get(key) for key in _GUARDED_KEYS}
+    expected = state.facts.expected(*_GUARDED_KEYS)
     changes: dict[str, object] = {}
     if job.stored is not None:
         if state.facts.is_stored:
@@ -155,8 +155,7 @@ def _operator_changes(job: JobItem, state: JobState) -> dict[str, object]:
     changes: dict[str, object] = {}
     pause = state.facts.pause
     if job.pause is not None and (pause is None or pause.since_ms < job.pause.since_ms):
-        changes["paused"] = list(job.pause)
-        changes[BULK_KEY] = [job.pause.since_ms, *(job.own_pause or ())] if job.is_bulk_pause else None
+        changes = bulk_pause_changes(job.pause, job.own_pause) if job.is_bulk_pause else pause_changes(job.pause)
     override = state.facts.override
     if job.override is not None and (override is None or override.since_ms < job.override.since_ms):
         changes["schedule"] = list(job.override)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import hashlib
 import io
 import tempfile
@@ -12,6 +11,7 @@ from typing import IO, NamedTuple, cast
 
 from leaselib._operations.transfer.codec import decode_line, encode_line
 from leaselib._operations.transfer.items import End, Header, Item
+from leaselib._util.encodings import detect_encoding
 from leaselib.errors import ConfigurationError
 
 MAX_LINE_LENGTH = 16 * 1024 * 1024
@@ -120,7 +120,9 @@ def _check_text(text: str) -> str:
 
 def _numbered_lines(source: io.BufferedReader) -> Iterator[tuple[int, str]]:
     """Yield the lines that have content. Invalid UTF-8 becomes surrogates, so that it is reported with its line."""
-    text = io.TextIOWrapper(source, _detect_encoding(source.peek(4)), errors="surrogateescape")
+    start = source.peek(4)
+    _check_not_compressed(start)
+    text = io.TextIOWrapper(source, detect_encoding(start), errors="surrogateescape")
     number = 0
     try:
         while line := text.readline(MAX_LINE_LENGTH + 1):
@@ -137,15 +139,7 @@ def _numbered_lines(source: io.BufferedReader) -> Iterator[tuple[int, str]]:
         text.detach()
 
 
-def _detect_encoding(start: bytes) -> str:
-    """Recognize UTF-16 and UTF-32, which PowerShell and Notepad write, with or without a byte order mark."""
+def _check_not_compressed(start: bytes) -> None:
     for magic, name in _COMPRESSED.items():
         if start.startswith(magic):
             raise InvalidExportError(f"The file is compressed with {name}. Unpack it first.")
-    if start.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
-        return "utf-32"
-    if start.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return "utf-16"
-    if start[1:2] == b"\0":
-        return "utf-16-le"
-    return "utf-16-be" if start[:1] == b"\0" else "utf-8"

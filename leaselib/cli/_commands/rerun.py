@@ -4,8 +4,8 @@ The handler receives the original scheduled time as `ctx.slot`. The original run
 `leaselib runs URL JOB SLOT` shows the link between the two. Ctrl-C stops waiting but does not cancel the run.
 
 With --failed, --lost, --handler, --prefix or --error, the command queues the reruns in the store and exits. They start
-as workers become free, also after a restart. Repeating the command does not queue a slot twice. Paused jobs are
-left out.
+as workers become free, also after a restart. Repeating the command does not queue a slot twice. While a job
+or its handler is paused, its queued reruns wait.
 
 Exit codes: 0 if the reruns were queued, or the rerun succeeded or, with --detach, is running; 1 if it failed or did not
 start in time, if SLOT has no ended run and was not lost, if the store is unavailable or read-only, or if the job is
@@ -34,7 +34,6 @@ from leaselib.errors import ConfigurationError
 SKIP_CAUSES = {
     "queued": "a run is already queued",
     "running": "a run has not finished",
-    "paused": "paused; resume first",
     "waiting": "the one-off has a new time, at which it runs anyway",
     "deleted": "the failed run has been deleted",
     "removed": "removed",

@@ -216,7 +216,7 @@ class SQLiteTable:
     def _try_finish_directly(self, request: Finish) -> bool:
         """Finish a run without reading it first. Return False if the request needs the full `rules.finish`.
 
-        This saves 40% of the instructions that the store needs to start and finish a run, in batches of ten.
+        This saves about a quarter of the CPU time of a scheduler that runs hundreds of empty jobs per second.
         """
         error = None if request.error is None else truncate_error(request.error)
         new_values = (request.status, self.now_ms, error, request.payload)

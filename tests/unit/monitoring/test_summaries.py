@@ -57,6 +57,15 @@ def test_summaries_say_which_figures_are_capped(records, monkeypatch):
     assert failure_groups(jobs_of(records))[1:] == (2, True)
 
 
+def test_failures_of_a_handler_are_found_beyond_the_sample(records, monkeypatch):
+    for module in (listing, failures):
+        monkeypatch.setattr(module, "SAMPLE_LIMIT", 2)
+    for job in ("a", "b", "c", "z"):
+        fail(records, job, "Error", handler="bill" if job == "z" else "remind")
+    reports = [failure_groups(jobs_of(records), handler=handler) for handler in ("bill", "remind")]
+    assert [(report.groups[0].jobs, report.capped) for report in reports] == [(("z",), False), (("b", "a"), True)]
+
+
 def test_upcoming_runs_of_all_kinds_come_in_time_order_on_every_page(records):
     rng = random.Random(1)
     expected = []

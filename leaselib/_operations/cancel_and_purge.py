@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from datetime import datetime
-from typing import Any
 
 from leaselib._model import registry
 from leaselib._model.fleet import Fleet
@@ -12,7 +10,8 @@ from leaselib._model.records import JobState
 from leaselib._model.requests import Cancel, FindJobs, UpdateJobMetadata
 from leaselib._model.views import Run
 from leaselib._operations.action import ALL_JOBS, Action
-from leaselib._operations.storage import JOBS_PER_QUERY, batched
+from leaselib._operations.storage import JOBS_PER_QUERY, walk_index
+from leaselib._util.batching import batched
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.timeparse import to_datetime
@@ -22,7 +21,7 @@ from leaselib.errors import StoreError
 _log = get_logger("leaselib.store")
 
 
-class Cleanup(Action):
+class CancelAndPurge(Action):
     """Cancels unfinished runs, and completes a purge."""
 
     def cancel(self, job: str, slot: datetime | str | None) -> list[Run]:
@@ -39,7 +38,9 @@ class Cleanup(Action):
     def cancel_all(self) -> list[Run]:
         cancelled: list[Run] = []
         errors: list[StoreError] = []
-        for jobs in batched(self._bulk_candidates(FindJobs("running")), JOBS_PER_QUERY):
+        running = {member.job for member in walk_index(self._store, FindJobs("running"), self._timeout)}
+        running.update(self._store._local_jobs.names())  # They may not be registered yet.
+        for jobs in batched(sorted(running), JOBS_PER_QUERY):
             states = self._store.job_states(jobs, 0, self._timeout).values()
             errors += [state for state in states if isinstance(state, StoreError)]
             records = [run for state in states if isinstance(state, JobState) for run in state.unfinished]
@@ -60,15 +61,14 @@ class Cleanup(Action):
         """Remove a purged job that nothing defines any more. A full store rejects this, but the purge has succeeded."""
         try:
             state = self._read(job)
-            metadata: Mapping[str, Any] = state.metadata
-            if not metadata or state.newest is not None or state.facts.is_stored or state.facts.is_removed:
+            if not state.metadata or state.newest is not None or state.facts.is_stored or state.facts.is_removed:
                 return
-            holders = Fleet(self._store.instances(timeout=self._timeout)).with_job(metadata)
+            holders = Fleet(self._store.instances(timeout=self._timeout)).with_job(state.metadata)
             if self._is_in_this_process(job) or any(instance.alive for instance in holders):
                 return
             # An instance that registers the job meanwhile changes one of these keys.
-            expected = {key: metadata.get(key) for key in ("version", "since", registry.LAST_WRITER_KEY)}
-            update = UpdateJobMetadata.of(job, registry.removal(metadata, self._now_ms()), expected)
+            expected = state.facts.expected("version", "since", registry.LAST_WRITER_KEY)
+            update = UpdateJobMetadata.of(job, registry.removal(state.metadata, self._now_ms()), expected)
             self._store.send_request(update, self._timeout)
         except StoreError as error:
             _log.warning("Job %r was purged, but it may still be listed: %s", job, error)

@@ -15,7 +15,7 @@ MAX_PAUSED_CANDIDATES = 100
 """Up to this many due jobs of paused handlers are simply read and passed over."""
 
 
-def is_crowded(store: Store, fleet: Fleet, now_ms: int, timeout: float = DEFAULT_TIMEOUT_S) -> bool:
+def has_many_paused_due_jobs(store: Store, fleet: Fleet, now_ms: int, timeout: float = DEFAULT_TIMEOUT_S) -> bool:
     """Return whether the `overdue` index holds too many jobs of paused handlers to be read in order."""
     query = FindJobs("due", max_ms=now_ms, limit=0, count_limit=MAX_PAUSED_CANDIDATES + 1)
     queries = [query._replace(handler=handler) for handler in fleet.paused_handlers(now_ms)]
