@@ -305,17 +305,17 @@ def settled_until_ms(facts: JobFacts, now_ms: int) -> int:
     """Return the time up to which slots were skipped on purpose: by an overlap, a pause or a schedule override."""
     limits_ms = [paused_until_ms(facts.pause, now_ms)]
     skip = facts.last_skip
-    # A skip in the future is void, because the store's clock has been set back since.
+    # A skip, a change or a resume in the future is void, because the store's clock has been set back since.
     if skip is not None and skip.reason == "overlap" and skip.slot_ms <= rules.horizon_ms(now_ms):
         limits_ms.append(skip.slot_ms)
-    if (override := facts.override) is not None:
+    if (override := facts.override) is not None and override.since_ms <= rules.horizon_ms(now_ms):
         limits_ms.append(min(override.since_ms - 1, now_ms))
     return max(limits_ms)
 
 
 def paused_until_ms(pause: Pause | None, now_ms: int) -> int:
     """Return the last time up to now that a pause has covered."""
-    if pause is None:
+    if pause is None or (pause.is_resume and pause.since_ms > rules.horizon_ms(now_ms)):
         return rules.MIN_TIME_MS
     return now_ms if pause.until_ms is None else min(pause.until_ms - 1, now_ms)
 

@@ -42,7 +42,7 @@ class PlannedJob(LoadedJob):
     def is_paused(self, shard: ShardState, state: JobState, store_ms: int) -> bool:
         """Return whether a pause of the job or of its handler is in force."""
         pauses = (state.facts.pause, shard.instance.handler_pauses.get(self.source))
-        return any(pause is not None and pause.covers(store_ms) for pause in pauses)
+        return any(pause is not None and pause.is_active(store_ms) for pause in pauses)
 
     @property
     def takes_requests(self) -> bool:

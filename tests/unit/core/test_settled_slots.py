@@ -19,6 +19,8 @@ NOW_MS = 1_000_000
         pytest.param({"skipped": [NOW_MS + EARLY_MS + 1, "overlap", 1]}, MIN_TIME_MS, id="overlap in the future"),
         pytest.param({"paused": [None, 100, "ann", ""]}, NOW_MS, id="indefinite pause"),
         pytest.param({"paused": [500, 100, "ann", ""]}, 499, id="pause that has ended"),
+        pytest.param({"paused": [2 * NOW_MS, 2 * NOW_MS, "ann", ""]}, MIN_TIME_MS, id="resume in the future"),
+        pytest.param({"schedule": ["every 1 h", 2 * NOW_MS, "ann", ""]}, MIN_TIME_MS, id="change in the future"),
         pytest.param({"schedule": ["every 1 h", 500, "ann", ""]}, 499, id="schedule change"),
         pytest.param({"skipped": [700, "overlap", 1], "paused": [500, 100, "ann", ""]}, 700, id="latest of several"),
     ],
