@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import shutil
 from collections.abc import Iterator, Mapping
 
@@ -29,7 +30,7 @@ def variable_warnings(variable: Variable) -> Iterator[str]:
 def command_warnings(text: str, variables: Mapping[str, str]) -> Iterator[str]:
     """Yield a message for each problem with a command as it is written."""
     command, input_text = split_input(text)
-    if input_text and (re.search(r"""\+["']?$""", command) or command.count('"') % 2 or command.count("'") % 2):
+    if input_text and (re.search(r"""\+["']?$""", command) or _has_open_quote(command)):
         yield r"The command ends at the first %, and the rest is its input. For a literal percent sign, write \%."
     if "TZ" in variables and not variables.get("CRON_TZ"):
         yield "TZ applies only to the command. To set the schedule's time zone, use CRON_TZ."
@@ -41,6 +42,14 @@ def command_warnings(text: str, variables: Mapping[str, str]) -> Iterator[str]:
             "the user column of a system crontab, remove it."
         )
     yield from _typography_warnings(text)
+
+
+def _has_open_quote(command: str) -> bool:
+    try:
+        shlex.split(command)
+    except ValueError:
+        return True
+    return False
 
 
 def _typography_warnings(text: str) -> Iterator[str]:

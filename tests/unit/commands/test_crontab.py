@@ -147,7 +147,7 @@ def test_warnings(line, message):
 
 def test_program_that_is_named_like_a_user(monkeypatch):
     monkeypatch.setattr("leaselib._commands.crontab_warnings._is_user", lambda word: word == "mail")
-    crontab = parse("PATH=/no/such/folder\n@daily mail -s Hello joe%Hi\n@daily mail /usr/bin/clean")
+    crontab = parse('PATH=/no/such/folder\n@daily mail -s "It\'s 10pm" joe%Hi\n@daily mail /usr/bin/clean')
     assert [(line, "user column" in message) for line, message in crontab.warnings] == [(3, True)]
 
 
