@@ -13,14 +13,14 @@ from typing import Any, ParamSpec, Protocol, TypeVar
 
 import tenacity
 
-from leaselib._commands.call import call, call_in_process
-from leaselib._commands.run import Argument, Commands, Redirect
-from leaselib._commands.supervisor import CommandOwner
 from leaselib._model.checkpoints import encode_checkpoint, has_non_string_key
 from leaselib._model.enums import AbortReason
 from leaselib._model.records import Record
 from leaselib._model.run_input import RunInput
 from leaselib._model.views import Run
+from leaselib._subprocesses.call import call, call_in_process
+from leaselib._subprocesses.run import Argument, Commands, Redirect
+from leaselib._subprocesses.supervisor import CommandOwner
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.validation import check_bool, to_float, to_timedelta

@@ -5,7 +5,7 @@
 | scheduler | one per shard | `shard` | runs slot and backup timers; sends claims and results |
 | worker-N | one per running handler | `workers` | calls handlers |
 | beat-N | one per worker | `heartbeats` | renews leases and enforces deadlines |
-| command | one per `ctx.run()` | `_commands.supervisor` | sends each renewed deadline to the command's guard |
+| command | one per `ctx.run()` | `_subprocesses.supervisor` | sends each renewed deadline to the command's guard |
 | shards | one, if the store is sharded | `shard_lookup` | finds the shard of each new job |
 | events | one, on demand | `event_delivery` | calls listeners and logs events |
 | pings | one per host | `pings` | notifies monitoring services |

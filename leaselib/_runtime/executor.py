@@ -15,7 +15,6 @@ from contextlib import AbstractContextManager, suppress
 from datetime import datetime, tzinfo
 from typing import Any, Protocol
 
-from leaselib._commands.supervisor import Limits
 from leaselib._core import ActiveAttempt, AttemptState
 from leaselib._model.checkpoints import encode_result
 from leaselib._model.diagnostics import LogLine
@@ -25,6 +24,7 @@ from leaselib._model.records import Record
 from leaselib._model.views import Run
 from leaselib._process import detection
 from leaselib._runtime.log_capture import capture_logs
+from leaselib._subprocesses.supervisor import Limits
 from leaselib._util.clock import Clock, from_ms
 from leaselib._util.logs import get_logger
 from leaselib.context import RunContext

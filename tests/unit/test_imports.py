@@ -9,7 +9,7 @@ import pytest
 import leaselib
 from tests.support.programs import PROJECT_ROOT
 
-LOADED_BY_START = ("leaselib._core", "leaselib._runtime.engine", "leaselib._monitoring", "leaselib._commands")
+LOADED_BY_START = ("leaselib._core", "leaselib._runtime.engine", "leaselib._monitoring", "leaselib._subprocesses")
 LOADED_ON_USE = (
     *("leaselib.cli", "leaselib.dashboard", "leaselib.integrations", "leaselib.testing"),
     *("leaselib.stores.postgres", "leaselib.stores.redis", "leaselib.stores.sqlite"),

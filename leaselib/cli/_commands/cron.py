@@ -21,8 +21,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from leaselib._commands.crontab import CrontabJob, parse_crontab
 from leaselib._config.options import DEFAULT_LEASE_S, DEFAULT_STOP_TIMEOUT_S
+from leaselib._subprocesses.crontab import CrontabJob, parse_crontab
 from leaselib._util import clock
 from leaselib.cli import _arguments
 from leaselib.cli._commands.worker import LOG_FORMAT

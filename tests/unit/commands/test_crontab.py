@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from leaselib._commands.crontab import parse_crontab
-from leaselib._commands.crontab_syntax import split_input
+from leaselib._subprocesses.crontab import parse_crontab
+from leaselib._subprocesses.crontab_syntax import split_input
 
 SAMPLE = """\
 # Jobs für München
@@ -146,7 +146,7 @@ def test_warnings(line, message):
 
 
 def test_program_that_is_named_like_a_user(monkeypatch):
-    monkeypatch.setattr("leaselib._commands.crontab_warnings._is_user", lambda word: word == "mail")
+    monkeypatch.setattr("leaselib._subprocesses.crontab_warnings._is_user", lambda word: word == "mail")
     crontab = parse('PATH=/no/such/folder\n@daily mail -s "It\'s 10pm" joe%Hi\n@daily mail /usr/bin/clean')
     assert [(line, "user column" in message) for line, message in crontab.warnings] == [(3, True)]
 

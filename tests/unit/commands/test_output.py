@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from leaselib._commands.output import MAX_LINE_LENGTH, OutputLog
+from leaselib._subprocesses.output import MAX_LINE_LENGTH, OutputLog
 
 
 def logged_messages():

@@ -12,9 +12,9 @@ from datetime import tzinfo
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from leaselib._commands import crontab_syntax as syntax
-from leaselib._commands.crontab_warnings import command_warnings, variable_warnings
 from leaselib._config.options import JobOptionsDict, job_options
+from leaselib._subprocesses import crontab_syntax as syntax
+from leaselib._subprocesses.crontab_warnings import command_warnings, variable_warnings
 from leaselib._util.foreign_options import unknown_option
 from leaselib._util.validation import check_name
 from leaselib.errors import ConfigurationError

@@ -13,10 +13,10 @@ from functools import partial
 from pathlib import Path
 from typing import IO, Any, NamedTuple, Protocol
 
-from leaselib._commands import messages
-from leaselib._commands.interpreter import find_python
-from leaselib._commands.messages import Ending, Kind, Order, Request
 from leaselib._model.diagnostics import LogLine
+from leaselib._subprocesses import messages
+from leaselib._subprocesses.interpreter import find_python
+from leaselib._subprocesses.messages import CommandSpec, Ending, Kind, Order
 from leaselib._util import clock, threads
 from leaselib.errors import Aborted, CommandError
 
@@ -26,7 +26,7 @@ ORPHAN_WAIT_MS = 1_000
 # An empty module stands in for the package, whose `__init__.py` would take several times as long as the guard.
 _GUARD_PROGRAM = (
     "import sys; package = sys.modules['leaselib'] = type(sys)('leaselib'); package.__path__ = [sys.argv[1]]; "
-    "from leaselib._commands.guard import main; main()"
+    "from leaselib._subprocesses.guard import main; main()"
 )
 _PACKAGE_FOLDER = str(Path(__file__).absolute().parents[1])
 
@@ -68,7 +68,7 @@ class CommandOwner(Protocol):
 
 
 def supervise(
-    owner: CommandOwner, request: Request, input_data: bytes, sinks: Mapping[Kind, Sink], timeout_ms: int | None = None
+    owner: CommandOwner, spec: CommandSpec, input_data: bytes, sinks: Mapping[Kind, Sink], timeout_ms: int | None = None
 ) -> Ending:
     """Run a command under a guard, and pass its output to the sinks. No exit from here leaves the command running.
 
@@ -85,8 +85,8 @@ def supervise(
         assert guard.stdin is not None
         sender = None
         try:
-            sender = threads.spawn("command", partial(orders.send_all, guard.stdin, request, input_data))
-            ending = _receive_reports(guard, request, sinks)
+            sender = threads.spawn("command", partial(orders.send_all, guard.stdin, spec, input_data))
+            ending = _receive_reports(guard, spec, sinks)
         finally:
             orders.finished.set()
             _close(guard, sender)
@@ -117,9 +117,9 @@ class _Orders:
         self._timeout_at_ms = None if timeout_ms is None else clock.SYSTEM.boot_ms() + timeout_ms
         self._grace_end_ms: int | None = None
 
-    def send_all(self, pipe: IO[bytes], request: Request, input_data: bytes) -> None:
+    def send_all(self, pipe: IO[bytes], spec: CommandSpec, input_data: bytes) -> None:
         with suppress(OSError), pipe:  # If the guard is gone, the reader of its reports finds out why.
-            messages.send(pipe, Kind.REQUEST, messages.encode(request))
+            messages.send(pipe, Kind.REQUEST, messages.encode(spec))
             messages.send(pipe, Kind.INPUT, input_data)
             sent = None
             while not self.finished.is_set():
@@ -156,7 +156,7 @@ def _start_guard() -> subprocess.Popen[bytes]:
     return subprocess.Popen(args, **options)  # noqa: S603
 
 
-def _receive_reports(guard: subprocess.Popen[bytes], request: Request, sinks: Mapping[Kind, Sink]) -> Ending:
+def _receive_reports(guard: subprocess.Popen[bytes], spec: CommandSpec, sinks: Mapping[Kind, Sink]) -> Ending:
     assert guard.stdout is not None
     command_pid = None
     while True:
@@ -174,13 +174,13 @@ def _receive_reports(guard: subprocess.Popen[bytes], request: Request, sinks: Ma
             sinks[kind](payload)
     if command_pid is not None:
         _kill_orphaned_command(command_pid)
-    raise CommandError(guard.wait(), request.args, subject="The command's guard process")
+    raise CommandError(guard.wait(), spec.args, subject="The command's guard process")
 
 
 def _kill_orphaned_command(pid: int) -> None:
     """Kill the command of a guard that has died. On Windows the system has done so."""
     if sys.platform != "win32":
-        from leaselib._commands.posix import signal_session
+        from leaselib._subprocesses.posix import signal_session
 
         give_up_ms = clock.SYSTEM.boot_ms() + ORPHAN_WAIT_MS  # They remain as zombies if nobody collects them.
         while signal_session(pid, signal.SIGKILL) and clock.SYSTEM.boot_ms() < give_up_ms:

@@ -8,7 +8,7 @@ import shlex
 import shutil
 from collections.abc import Iterator, Mapping
 
-from leaselib._commands.crontab_syntax import Variable, split_input
+from leaselib._subprocesses.crontab_syntax import Variable, split_input
 
 _TYPOGRAPHIC = re.compile("[\xa0\u200b\u202f\u2018\u2019\u201c\u201d\u201e]|(?<= )[\u2013\u2014\u2212](?=\\w)")
 

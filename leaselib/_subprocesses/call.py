@@ -14,15 +14,15 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from leaselib._commands.child import MAIN_ALIAS, Outcome, Setup
-from leaselib._commands.interpreter import find_python
-from leaselib._commands.run import Commands
 from leaselib._process import detection
+from leaselib._subprocesses.child import MAIN_ALIAS, CallResult, Setup
+from leaselib._subprocesses.interpreter import find_python
+from leaselib._subprocesses.run import Commands
 from leaselib.errors import CommandError, ConfigurationError, LeaselibError
 
 _CHILD_PROGRAM = (
     "import marshal, sys; sys.path[:] = marshal.load(sys.stdin.buffer); "
-    "from leaselib._commands.child import main; main()"
+    "from leaselib._subprocesses.child import main; main()"
 )
 
 
@@ -60,9 +60,9 @@ def call_in_process(
     func, args, kwargs = _unpickle(_pickle_call(func, args, kwargs, _describe_process()))
     try:
         with _environment(variables):
-            outcome = Outcome(pickle.dumps(func(*args, **kwargs)))
+            outcome = CallResult(pickle.dumps(func(*args, **kwargs)))
     except Exception as error:  # noqa: BLE001  Ctrl-C and pytest.fail() propagate unchanged.
-        outcome = Outcome.of_error(error)
+        outcome = CallResult.of_error(error)
     return _unpack(outcome)
 
 
@@ -109,7 +109,7 @@ def _pickle_call(func: object, args: Sequence[Any], kwargs: Mapping[str, Any], s
         ) from error
 
 
-def _unpack(outcome: Outcome) -> Any:
+def _unpack(outcome: CallResult) -> Any:
     if outcome.traceback is None:
         return _unpickle(outcome.pickled)
     try:

@@ -15,14 +15,14 @@ from contextlib import suppress
 from functools import partial
 from typing import IO, NoReturn
 
-from leaselib._commands import messages
-from leaselib._commands.messages import Cause, Ending, Kind, Order, Request
+from leaselib._subprocesses import messages
+from leaselib._subprocesses.messages import Cause, CommandSpec, Ending, Kind, Order
 from leaselib._util import clock, threads
 
 if sys.platform == "win32":
-    from leaselib._commands.windows import ProcessGroup
+    from leaselib._subprocesses.windows import ProcessGroup
 else:
-    from leaselib._commands.posix import ProcessGroup
+    from leaselib._subprocesses.posix import ProcessGroup
 
 POLL_INTERVAL_MS = 100
 """The longest sleep. Waits do not count system suspend, and the death of the instance may not close the pipe."""
@@ -50,14 +50,14 @@ class Guard:
 
     def run(self) -> None:
         """Run the requested command and report how it ended. Raise EOFError if no request arrives."""
-        request = Request(*messages.decode(messages.receive(self._orders)[1]))
+        spec = CommandSpec(*messages.decode(messages.receive(self._orders)[1]))
         _, input_data = messages.receive(self._orders)
         self._receive_order()
         if self._order.terminate or self._remaining_ms() <= 0:
             self._report(Kind.ENDED, messages.encode(Ending(returncode=1, cause=self._cause_of_kill())))
             return
         try:
-            group = self._start(request, input_data)
+            group = self._start(spec, input_data)
         except OSError as error:
             details = (error.errno, error.strerror, error.filename, getattr(error, "winerror", None))
             self._report(Kind.REFUSED, messages.encode(details))
@@ -66,17 +66,17 @@ class Guard:
         self._drain_output()
         self._report(Kind.ENDED, messages.encode(ending))
 
-    def _start(self, request: Request, input_data: bytes) -> ProcessGroup:
-        result_reader, result_writer = os.pipe() if request.result_pipe else (None, None)
+    def _start(self, spec: CommandSpec, input_data: bytes) -> ProcessGroup:
+        result_reader, result_writer = os.pipe() if spec.result_pipe else (None, None)
         group = ProcessGroup(
-            request.args,
+            spec.args,
             result_writer,
-            env=request.env,
-            cwd=request.cwd,
-            shell=request.shell,
+            env=spec.env,
+            cwd=spec.cwd,
+            shell=spec.shell,
             stdin=subprocess.PIPE if input_data else subprocess.DEVNULL,
             stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT if request.merge_stderr else subprocess.PIPE,
+            stderr=subprocess.STDOUT if spec.merge_stderr else subprocess.PIPE,
         )
         process = group.process
         try:

@@ -9,9 +9,9 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from typing import IO, Any
 
-from leaselib._commands.messages import Ending, Kind, Request
-from leaselib._commands.output import OutputLog, Tail, default_encoding
-from leaselib._commands.supervisor import CommandOwner, Sink, supervise
+from leaselib._subprocesses.messages import CommandSpec, Ending, Kind
+from leaselib._subprocesses.output import OutputLog, Tail, default_encoding
+from leaselib._subprocesses.supervisor import CommandOwner, Sink, supervise
 from leaselib._util.validation import Duration, duration_ms
 from leaselib.errors import CommandError, ConfigurationError
 
@@ -98,7 +98,7 @@ class Commands:
         """
         text = bool(text or encoding or errors)
         encoding, errors = encoding or default_encoding(), errors or "strict"
-        request = Request(
+        spec = CommandSpec(
             args=_arguments(args),
             env=self._environment(env),
             cwd=None if cwd is None else _text("cwd", cwd),
@@ -110,12 +110,12 @@ class Commands:
         timeout_ms = None if timeout is None else duration_ms("timeout", timeout, min_ms=0)
         out = Stream("stdout", stdout, OutputLog(self._owner, self._job, logging.INFO, encoding))
         error_log = OutputLog(self._owner, self._job, logging.WARNING, encoding)
-        err = Stream("stderr", None if request.merge_stderr else stderr, error_log)
+        err = Stream("stderr", None if spec.merge_stderr else stderr, error_log)
         sinks: dict[Kind, Sink] = {Kind.STDOUT: out.write, Kind.STDERR: err.write}
         if on_result is not None:
             sinks[Kind.RESULT] = on_result
         try:
-            ending = supervise(self._owner, request, input_data, sinks, timeout_ms)
+            ending = supervise(self._owner, spec, input_data, sinks, timeout_ms)
         finally:
             out.log.close()
             err.log.close()
@@ -127,15 +127,15 @@ class Commands:
             errors = "replace"  # A decoding error must not hide the failure.
         output, error_output = (_captured(stream, text, encoding, errors) for stream in (out, err))
         if timed_out:
-            raise subprocess.TimeoutExpired(_program(request), (timeout_ms or 0) / 1000, output, error_output)
+            raise subprocess.TimeoutExpired(_program(spec), (timeout_ms or 0) / 1000, output, error_output)
         if failed:
             raise CommandError(
                 ending.returncode,
                 args,
                 output,
                 error_output,
-                subject=subject or f"Command {_program(request)!r}",
-                error_tail=(out if request.merge_stderr else err).tail.text(encoding),
+                subject=subject or f"Command {_program(spec)!r}",
+                error_tail=(out if spec.merge_stderr else err).tail.text(encoding),
             )
         return subprocess.CompletedProcess(args, ending.returncode, output, error_output)
 
@@ -191,11 +191,11 @@ def _captured(stream: Stream, text: bool, encoding: str, errors: str) -> Any:
     return data.decode(encoding, errors).replace("\r\n", "\n").replace("\r", "\n") if text else data
 
 
-def _program(request: Request) -> str:
+def _program(spec: CommandSpec) -> str:
     """Name a command for an error, which is logged and stored. Its arguments may contain passwords."""
-    if request.shell:
+    if spec.shell:
         return "cmd" if os.name == "nt" else "sh"
-    return request.args.partition(" ")[0] if isinstance(request.args, str) else request.args[0]
+    return spec.args.partition(" ")[0] if isinstance(spec.args, str) else spec.args[0]
 
 
 def _warn_about_other_processes(ending: Ending, log: OutputLog) -> None:

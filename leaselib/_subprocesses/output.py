@@ -6,8 +6,8 @@ import codecs
 import locale
 import logging
 
-from leaselib._commands.supervisor import CommandOwner
 from leaselib._model.diagnostics import LogLine
+from leaselib._subprocesses.supervisor import CommandOwner
 from leaselib._util import clock
 from leaselib._util.logs import get_logger
 

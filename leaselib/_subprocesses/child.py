@@ -12,7 +12,7 @@ from importlib.machinery import SourceFileLoader
 from types import ModuleType
 from typing import IO, Any, NamedTuple, NoReturn
 
-from leaselib._commands.pickled_errors import pickle_error
+from leaselib._subprocesses.pickled_errors import pickle_error
 
 MAIN_ALIAS = "__mp_main__"
 """The name under which the parent's main script is imported, as in `multiprocessing`."""
@@ -27,7 +27,7 @@ class Setup(NamedTuple):
     uses_django: bool
 
 
-class Outcome(NamedTuple):
+class CallResult(NamedTuple):
     """The pickled result or, if there is a traceback, the pickled exception."""
 
     pickled: bytes
@@ -35,7 +35,7 @@ class Outcome(NamedTuple):
     traceback: str | None = None
 
     @classmethod
-    def of_error(cls, error: BaseException) -> Outcome:
+    def of_error(cls, error: BaseException) -> CallResult:
         """Describe a call that raised."""
         summary = "".join(traceback.format_exception_only(error)).strip()
         return cls(pickle_error(error), summary, "".join(traceback.format_exception(error)).rstrip())
@@ -64,16 +64,16 @@ def _import_main(path: str, package: str | None) -> None:
     exec(loader.source_to_code(loader.get_data(path), path), vars(module))  # noqa: S102
 
 
-def _call(request: IO[bytes]) -> Outcome:
+def _call(request: IO[bytes]) -> CallResult:
     try:
         setup = pickle.load(request)  # noqa: S301
         sys.argv = setup.argv
         if setup.uses_django:
             import_module("django").setup()
         func, args, kwargs = _CallUnpickler(request, setup).load()
-        return Outcome(pickle.dumps(func(*args, **kwargs)))
+        return CallResult(pickle.dumps(func(*args, **kwargs)))
     except BaseException as error:  # noqa: BLE001
-        return Outcome.of_error(error)
+        return CallResult.of_error(error)
 
 
 def _open_result_pipe(number: int) -> IO[bytes]:

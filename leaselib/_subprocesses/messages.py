@@ -27,7 +27,7 @@ class Kind(IntEnum):
     ENDED = 9
 
 
-class Request(NamedTuple):
+class CommandSpec(NamedTuple):
     """The command to start.
 
     Attributes:
