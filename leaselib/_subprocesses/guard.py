@@ -29,6 +29,8 @@ POLL_INTERVAL_MS = 100
 EXIT_POLL_INTERVAL_MS = 20
 LEFTOVER_GRACE_MS = 1_000
 """How long other processes may run after the first has exited, for example to flush a log."""
+STOP_ORDER_WAIT_MS = 1_000
+"""How long the instance may take to react to a stop signal that reached the guard too."""
 SURVIVOR_WAIT_MS = 10_000
 """How long to wait for killed processes other than the first. They may belong to another user."""
 DRAIN_ROUNDS = 50
@@ -47,6 +49,19 @@ class Guard:
         self._changed = threading.Event()
         self._order = KILL_NOW
         self._relays: list[threading.Thread] = []
+        self._got_stop_signal = False
+
+    def handle_signals(self) -> None:
+        """Leave it to the instance to stop the command if a service manager signals every process."""
+        if sys.platform != "win32":
+            # Unlike SIG_IGN, a handler is not inherited by the command.
+            for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+                signal.signal(number, self._on_stop_signal)
+            signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If it is ignored, exit statuses are lost.
+            signal.pthread_sigmask(signal.SIG_SETMASK, ())
+
+    def _on_stop_signal(self, *_: object) -> None:
+        self._got_stop_signal = True
 
     def run(self) -> None:
         """Run the requested command and report how it ended. Raise EOFError if no request arrives."""
@@ -108,6 +123,8 @@ class Guard:
             if self._remaining_ms() <= 0:
                 return self._kill(group, self._cause_of_kill())
             self._sleep(min(self._remaining_ms(), POLL_INTERVAL_MS))
+        if cause == "exited" and self._got_stop_signal and self._await_stop_order():
+            cause = "terminated"  # The signal reached the command before the order did, so status 0 is no success.
 
         # After SIGTERM a shell exits at once, while its children may use the whole grace period.
         leftovers_end_ms = clock.SYSTEM.boot_ms() + LEFTOVER_GRACE_MS
@@ -116,6 +133,12 @@ class Guard:
                 return self._kill(group, cause)
             self._sleep(min(self._remaining_ms(), EXIT_POLL_INTERVAL_MS))
         return Ending(group.process.returncode, cause)
+
+    def _await_stop_order(self) -> bool:
+        give_up_ms = clock.SYSTEM.boot_ms() + STOP_ORDER_WAIT_MS
+        while not self._order.terminate and self._remaining_ms() > 0 and clock.SYSTEM.boot_ms() < give_up_ms:
+            self._sleep(min(self._remaining_ms(), EXIT_POLL_INTERVAL_MS))
+        return self._order.terminate
 
     def _kill(self, group: ProcessGroup, cause: Cause) -> Ending:
         give_up_ms = clock.SYSTEM.boot_ms() + SURVIVOR_WAIT_MS
@@ -180,19 +203,10 @@ def _feed(pipe: IO[bytes], data: bytes) -> None:
         pipe.write(data)
 
 
-def _ignore_stop_signals() -> None:
-    """Leave it to the instance to stop the command if a service manager signals every process."""
-    if sys.platform != "win32":
-        # Unlike SIG_IGN, a handler is not inherited by the command.
-        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-            signal.signal(number, lambda *_: None)
-        signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If it is ignored, exit statuses are lost.
-        signal.pthread_sigmask(signal.SIG_SETMASK, ())
-
-
 def main() -> NoReturn:
     """Run the guard on the standard streams."""
-    _ignore_stop_signals()
+    guard = Guard(sys.stdin.buffer, sys.stdout.buffer)
+    guard.handle_signals()
     with suppress(EOFError):
-        Guard(sys.stdin.buffer, sys.stdout.buffer).run()
+        guard.run()
     os._exit(0)  # A normal exit would wait for the streams that other threads are blocked on.

@@ -1,5 +1,7 @@
 """`leaselib cron` and `leaselib worker` as processes."""
 
+import os
+import signal
 from contextlib import closing
 from pathlib import Path
 
@@ -44,6 +46,18 @@ def test_crontab_runs_once_on_two_machines(start_python, tmp_path):
     assert not any("different jobs" in machine.stderr.read() for machine in machines)
     assert (run.status, [entry.message for entry in run.logs]) == ("success", ["greet: done"])
     assert (home / "journal").read_text("utf-8") == f" grüß dich |{home}|/bin/sh|5%|é\none\ntwo\n"
+
+
+def test_sigterm_to_every_process_hands_over_a_command_that_exits_with_zero(start_python, tmp_path):
+    command = 'trap "exit 0" TERM; sleep 60 & echo $PPID $$ $! > pids; wait'
+    Path("crontab").write_text(f"HOME={tmp_path}\n# leaselib: name=work run_on_start=yes jitter=0\n@yearly {command}")
+    instance = start_python("-m", "leaselib", "cron", "sqlite:///jobs.db", "crontab", "--tz=UTC")
+    until(lambda: read("pids"), "the command has started")
+    for pid in (instance.pid, *map(int, Path("pids").read_text().split())):
+        os.kill(pid, signal.SIGTERM)
+    assert instance.wait(20) == 0
+    with closing(SQLiteStore("jobs.db")) as store:
+        assert [(run.status, run.released) for run in store.runs("work")] == [("running", True)]
 
 
 @pytest.mark.parametrize(("user", "database"), [("bob", "shop"), ("alice", "blog")])

@@ -143,4 +143,4 @@ def test_missing_interpreter_is_explained(ctx, monkeypatch, tmp_path):
         ctx.run(["true"])
     monkeypatch.setattr(sys, "frozen", True, raising=False)
     with pytest.raises(ConfigurationError, match="frozen program"):
-        ctx.call(print)
+        ctx.run(["true"])
