@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 DEFAULT_RETENTION_S = 7 * 86_400
 
 _STORABLE_OPTIONS = tuple(StoredOptionsDict.__annotations__)
-_LIMITS = {"max_late", "catch_up"}
+LIMIT_OPTIONS = {"max_late", "catch_up"}
 _MAX_CACHED_OPTIONS = 64
 _HANDLER_OPTIONS = ("around", "ping")
 
@@ -75,7 +75,7 @@ class StoredHandler:
         """Parse a definition and apply the handler's options, or raise ConfigurationError."""
         schedule = parse_schedule(definition.schedule)
         is_one_off = isinstance(schedule, At)
-        limits = _LIMITS & {*self.given, *definition.options}
+        limits = LIMIT_OPTIONS & {*self.given, *definition.options}
         # A handler's jobs mostly have the same options, and validating them is a large part of loading a job.
         key = repr((definition.options, is_one_off))
         if key not in self._combined:

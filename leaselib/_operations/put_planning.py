@@ -6,6 +6,8 @@ from leaselib._model import registry
 from leaselib._model.metadata import DECODE_ERRORS, REQUEST_KEY_PREFIX
 from leaselib._model.records import JobState
 from leaselib._model.registry import REGISTRATION_KEY_PREFIX, STORED_DEFINITION_KEY, StoredDefinition
+from leaselib._operations.manual_runs import LAST_REQUEST_KEY
+from leaselib._operations.rerun_targets import schedule_of
 from leaselib._operations.updates import Change
 from leaselib._util import randomness
 from leaselib.errors import ConfigurationError
@@ -67,6 +69,12 @@ def plan_put(
     expected = state.facts.expected("version", "since", "removed")
     if isinstance(schedule, At):
         expected["due"] = state.facts.due_ms  # A run that starts meanwhile changes which slot the one-off can have.
+    if old is not None and old.schedule != definition.schedule and isinstance(schedule_of(state), At):
+        # The new time replaces a queued rerun. With both, the one-off would run twice.
+        for request_id, request in state.facts.run_requests.items():
+            if request.is_queued and request.slot_ms is None:
+                changes[REQUEST_KEY_PREFIX + request_id] = None
+        expected |= state.facts.expected(LAST_REQUEST_KEY)
     return Change(changes, expected)
 
 
@@ -78,7 +86,7 @@ def plan_delete(state: JobState, now_ms: int) -> Change | None:
     for request_id, request in state.facts.run_requests.items():
         if request.slot_ms is None:  # It would start a later job of the same name.
             changes[REQUEST_KEY_PREFIX + request_id] = None
-    return Change(changes, expected={"version": state.facts.version})
+    return Change(changes, state.facts.expected("version", LAST_REQUEST_KEY))
 
 
 def put_warnings(state: JobState, definition: StoredDefinition, schedule: Schedule) -> list[str]:

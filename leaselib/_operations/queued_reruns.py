@@ -4,20 +4,41 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from itertools import islice
+from typing import NamedTuple
 
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, REQUEST_KEY_PREFIX, RunRequest
 from leaselib._model.records import JobState
 from leaselib._model.run_input import RunInput
 from leaselib._operations.manual_runs import LAST_REQUEST_KEY, MAX_PENDING_REQUESTS, new_request_id
-from leaselib._operations.rerun_targets import forget_lost, is_waiting_one_off, lost_slots_ms, missed_slot_ms
+from leaselib._operations.rerun_targets import (
+    forget_lost,
+    has_unknown_lost_slots,
+    is_waiting_one_off,
+    lost_slots_ms,
+    missed_slot_ms,
+    schedule_of,
+)
 from leaselib._operations.storage import Storage
 from leaselib._operations.updates import Change
 from leaselib._util.clock import from_ms, to_ms
+from leaselib.schedules import At
 
 MAX_QUEUED_RERUNS = MAX_PENDING_REQUESTS - 10
 """The limit for one job. It leaves room for requests whose callers wait."""
 MIN_RETENTION_MS = 7 * 86_400_000
 """How long a finished job is kept at least, so that it is not deleted while its rerun waits."""
+OVERLAP_WARNING = (
+    'Unless a recurring job has overlap="allow", it skips the slots that come due while one of its reruns is running. '
+    "Those slots are not listed as lost."
+)
+
+
+class RerunOutcome(NamedTuple):
+    """The number of reruns in a job's plan, why any were left out, and whether the job repeats."""
+
+    runs: int
+    cause: str | None
+    is_recurring: bool
 
 
 class RerunPlanner:
@@ -27,7 +48,7 @@ class RerunPlanner:
         self._store = store
         self._timeout = timeout
         self._of_lost_slots = of_lost_slots
-        self._outcomes: dict[str, tuple[int, str | None]] = {}
+        self._outcomes: dict[str, RerunOutcome] = {}
 
     def plan(self, state: JobState, now_ms: int) -> Change | None:
         """Return the change that queues a job's reruns, or None if it needs none."""
@@ -36,21 +57,21 @@ class RerunPlanner:
         cause: str | None
         if state.facts.is_removed:
             cause = "removed"
+        elif is_waiting_one_off(state):
+            cause = "waiting"
         elif self._of_lost_slots:
             room = max(0, MAX_QUEUED_RERUNS - len(pending))
             slots_ms = list(islice(lost_slots_ms(state), room + 1))
-            cause = "limit" if len(slots_ms) > room else None
+            cause = "limit" if len(slots_ms) > room else "schedule" if has_unknown_lost_slots(state) else None
             slots_ms = slots_ms[:room]
         elif pending or state.unfinished:
             cause = "queued" if pending else "running"
-        elif is_waiting_one_off(state):
-            cause = "waiting"
         else:
             slots_ms = self._failed_slots_ms(state, now_ms)
             cause = None if slots_ms else "deleted"
 
         new_slots_ms = sorted(set(slots_ms) - {request.rerun_of_ms for request in pending})
-        self._outcomes[state.job] = len(new_slots_ms), cause
+        self._outcomes[state.job] = RerunOutcome(len(new_slots_ms), cause, not isinstance(schedule_of(state), At))
         if not slots_ms:
             return None
         changes = queue_changes(new_slots_ms, state.facts.expires_ms, now_ms) | forget_lost(state, slots_ms)
@@ -58,8 +79,8 @@ class RerunPlanner:
         guarded_keys = (LAST_REQUEST_KEY, "version", "removed", "failed", "lost_at", "expires")
         return Change(changes, state.facts.expected(*guarded_keys))
 
-    def pop_outcome(self, job: str) -> tuple[int, str | None]:
-        """Return the number of runs in a job's last plan, and why any were left out."""
+    def pop_outcome(self, job: str) -> RerunOutcome:
+        """Return the outcome of a job's last plan."""
         return self._outcomes.pop(job)
 
     def _failed_slots_ms(self, state: JobState, now_ms: int) -> list[int]:

@@ -44,7 +44,7 @@ def missed_slot_ms(state: JobState, now_ms: int) -> int | None:
 
 
 def lost_slots_ms(state: JobState) -> Iterator[int]:
-    """Yield the lost slots, newest first. Of a range from an earlier schedule, only the two ends are known."""
+    """Yield the lost slots, newest first. Leave out each range whose inner slots are unknown."""
     schedule = schedule_of(state)
     for lost in reversed(state.facts.lost):
         slot_ms: int | None = lost.last_ms
@@ -52,12 +52,18 @@ def lost_slots_ms(state: JobState) -> Iterator[int]:
             while slot_ms is not None and slot_ms >= lost.first_ms:
                 yield slot_ms
                 slot_ms = schedule.latest_ms(slot_ms - 1)
-        else:
+        elif not _has_unknown_slots(lost, schedule):
             yield from dict.fromkeys((lost.last_ms, lost.first_ms))
 
 
+def has_unknown_lost_slots(state: JobState) -> bool:
+    """Return whether `lost_slots_ms` leaves out a range, because its schedule is unknown, custom or has changed."""
+    schedule = schedule_of(state)
+    return any(_has_unknown_slots(lost, schedule) for lost in state.facts.lost)
+
+
 def is_lost(state: JobState, slot_ms: int) -> bool:
-    """Return whether `lost_slots_ms` includes a slot."""
+    """Return whether a slot is known to be lost. The two ends of a range always are."""
     schedule = schedule_of(state)
     return any(_contains(lost, slot_ms, schedule) for lost in state.facts.lost)
 
@@ -77,6 +83,11 @@ def _follows(lost: LostSlots, schedule: Schedule) -> bool:
     return all(schedule.latest_ms(slot_ms) == slot_ms for slot_ms in (lost.first_ms, lost.last_ms))
 
 
+def _has_unknown_slots(lost: LostSlots, schedule: Schedule | None) -> bool:
+    has_inner_slots = lost.slot_count > len({lost.first_ms, lost.last_ms})
+    return has_inner_slots and (schedule is None or not _follows(lost, schedule))
+
+
 def _contains(lost: LostSlots, slot_ms: int, schedule: Schedule | None) -> bool:
     if slot_ms in (lost.first_ms, lost.last_ms):
         return True
@@ -86,8 +97,8 @@ def _contains(lost: LostSlots, slot_ms: int, schedule: Schedule | None) -> bool:
 
 
 def _without(lost: LostSlots, slot_ms: int, schedule: Schedule | None) -> list[LostSlots]:
-    """Return what remains of a range without one slot."""
-    if not _contains(lost, slot_ms, schedule):
+    """Return what remains of a range without one slot. It stays whole if its new ends would be unknown."""
+    if not _contains(lost, slot_ms, schedule) or _has_unknown_slots(lost, schedule):
         return [lost]
     if schedule is None or not _follows(lost, schedule):
         other_ends = {lost.first_ms, lost.last_ms} - {slot_ms}

@@ -6,7 +6,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import NamedTuple, cast
 
-from leaselib._config.stored import validate_definition
+from leaselib._config.stored import LIMIT_OPTIONS, validate_definition
 from leaselib._model import registry
 from leaselib._model.metadata import ScheduleOverride
 from leaselib._model.records import JobState
@@ -129,9 +129,11 @@ class Rescheduling(Action):
         if old is None or retention_ms is None:
             raise StoreError(f"The definition of job {state.job!r} is malformed. Replace it with put_job.")
         schedule = _resolve(requested, now_ms, old.schedule)
+        due_ms = state.facts.due_ms
+        if due_ms is not None and _only_loses_its_place(old, due_ms, schedule, now_ms):
+            return _Plan(SchedulePreview(old.schedule, old.schedule, (from_ms(due_ms),)), None)
         new = validate_definition(old.handler, schedule, old.kwargs, old.options)
         change = plan_put(state, new, retention_ms, new_version(), now_ms)
-        due_ms = state.facts.due_ms
         if change is not None:
             due_ms = cast("int | None", change.changes.get("due", due_ms))
         preview = SchedulePreview(old.schedule, new.schedule, _next_runs(schedule, due_ms))
@@ -143,6 +145,15 @@ class Rescheduling(Action):
             return str(newest.fields()["schedule"])
         job = self._store._local_jobs.get(state.job)
         return None if job is None else job.schedule.describe()
+
+
+def _only_loses_its_place(old: registry.StoredDefinition, due_ms: int, new: Schedule, now_ms: int) -> bool:
+    """Return whether a move to now would only send a one-off that is already due to the back of its queue.
+
+    A one-off with a limit on its lateness does gain from the move, because the limit starts again.
+    """
+    is_move_to_now = isinstance(new, At) and due_ms <= new.slot_ms <= now_ms
+    return is_move_to_now and isinstance(_read(old.schedule), At) and LIMIT_OPTIONS.isdisjoint(old.options)
 
 
 def _resolve(requested: Schedule | str, now_ms: int, *descriptions: str | None) -> Schedule:

@@ -13,7 +13,8 @@ from leaselib._monitoring.failures import cause_key, failure_groups, failure_of
 from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.overview import overview
 from leaselib._operations.bulk import BulkActions
-from leaselib._operations.rescheduling import SchedulePreview
+from leaselib._operations.queued_reruns import OVERLAP_WARNING
+from leaselib._operations.rescheduling import Rescheduling, SchedulePreview
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
@@ -37,6 +38,7 @@ LEFT_OUT = {
     "removed": "removed",
     "deleted": "whose failed run has been deleted",
     "limit": "with more lost slots than can be queued at once",
+    "schedule": "with slots that stay listed as lost, because the schedule is unknown, custom or has changed",
 }
 """Why a bulk rerun leaves jobs out."""
 
@@ -120,7 +122,7 @@ def _rerun_failed(store: Store, form: Submission) -> str | None:
 
 
 def _queue_reruns(store: Store, form: Submission, selection: Selection) -> str | None:
-    """Queue the reruns. Return a report if any job was left out."""
+    """Queue the reruns. Return a report if any job was left out, or may skip slots because of its reruns."""
     result = BulkActions(store, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S).rerun(selection)
     left_out = [f"{pluralize(count, 'job')} {LEFT_OUT.get(cause, cause)}" for cause, count in result.skipped.items()]
     try:
@@ -130,7 +132,10 @@ def _queue_reruns(store: Store, form: Submission, selection: Selection) -> str |
         left_out.append("jobs that could not be read or changed, which the server log names")
     if not result.matched and not left_out:
         raise ActionRejectedError("There is nothing left that you may rerun. Nothing was changed.")
-    return f"Queued {pluralize(result.runs, 'rerun')}. Left out: {'; '.join(left_out)}." if left_out else None
+    notes = [f"Left out: {'; '.join(left_out)}."] if left_out else []
+    if result.recurring:
+        notes.append(OVERLAP_WARNING)
+    return " ".join([f"Queued {pluralize(result.runs, 'rerun')}.", *notes]) if notes else None
 
 
 def _pause(store: Store, form: Submission) -> None:
@@ -175,10 +180,12 @@ def _schedule_text(form: Submission) -> str | None:
     return form.fields.get("schedule", "").strip() or None
 
 
-def _move(store: Store, form: Submission) -> None:
+def _move(store: Store, form: Submission) -> str | None:
     if not overview(store, [form.job])[0].waiting_one_off:  # A second click must not run it again.
         raise ActionRejectedError("This job is no longer a waiting one-off. Nothing was changed.")
-    store.reschedule(form.job, "now", reason=form.reason, actor=form.actor)
+    rescheduling = Rescheduling(store, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S)
+    preview = rescheduling.reschedule(form.job, "now")
+    return "The one-off is already due, and keeps its place in the queue." if preview.new == preview.old else None
 
 
 def _cancel(store: Store, form: Submission) -> None:

@@ -6,6 +6,7 @@ import pytest
 
 from leaselib import At, ConfigurationError, Every, StoreError
 from leaselib._model.requests import UpdateJobMetadata
+from leaselib._operations import put_planning, rescheduling
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS
 from leaselib._operations.selection import Selection
@@ -120,6 +121,70 @@ def test_lost_slots_are_queued_oldest_first_up_to_a_limit(store):
     assert not {"lost", "lost_at"} & state_of(store, "few").metadata.keys()
     assert state_of(store, "many").facts.lost == [(many[0], many[1], "missed", 2)]
     assert bulk(store).rerun(LOST).runs == 0
+
+
+def test_lost_slots_of_an_unknown_schedule_are_kept_until_it_is_known(store):
+    slots_ms = add_lost(store, "sync", 12)
+    store.reschedule("sync", "0 0 1 1 *")
+    result = bulk(store).rerun(LOST)
+    assert (result.runs, result.recurring, result.skipped) == (0, 0, {"schedule": 1})
+    store.reschedule("sync", "every 1 min")
+    result = bulk(store).rerun(LOST)
+    assert (queued_slots(store, "sync"), result.recurring, result.skipped) == (slots_ms, 1, {})
+
+
+REPLACEMENTS = {
+    "move to now": lambda store: store.reschedule("job", "now"),
+    "move later": lambda store: store.reschedule("job", "2h"),
+    "put": lambda store: store.put_job("job", "remind", FUTURE),
+    "put recurring": lambda store: store.put_job("job", "remind", Every(hours=1)),
+    "delete": lambda store: store.delete_job("job"),
+}
+
+
+@pytest.mark.parametrize("replacement", REPLACEMENTS)
+def test_new_time_or_deletion_drops_the_queued_rerun_of_a_one_off(store, replacement):
+    add_failed(store, "job")
+    result = bulk(store).rerun(FAILED)
+    assert (result.runs, result.recurring) == (1, 0)
+    REPLACEMENTS[replacement](store)
+    assert queued_slots(store, "job") == []
+
+
+@pytest.mark.parametrize("replacement", REPLACEMENTS)
+def test_rerun_that_is_queued_between_the_read_and_the_write_is_dropped_too(store, monkeypatch, replacement):
+    add_failed(store, "job")
+    queued = []
+
+    def after_a_rerun(plan):
+        def wrapper(*args):
+            if not queued:
+                queued.append(bulk(store).rerun(FAILED).runs)
+            return plan(*args)
+
+        return wrapper
+
+    for module, name in ((put_planning, "plan_put"), (put_planning, "plan_delete"), (rescheduling, "plan_put")):
+        monkeypatch.setattr(module, name, after_a_rerun(getattr(module, name)))
+    REPLACEMENTS[replacement](store)
+    assert (queued, queued_slots(store, "job")) == ([1], [])
+
+
+def test_other_edits_keep_queued_reruns(store):
+    slot_ms = add_failed(store, "once")
+    slots_ms = add_lost(store, "sync", 3)
+    bulk(store).rerun(FAILED)
+    bulk(store).rerun(LOST)
+    store.put_job("once", "remind", At(from_ms(slot_ms)), kwargs={"address": "corrected"})
+    store.reschedule("sync", "every 1h")
+    assert (queued_slots(store, "once"), queued_slots(store, "sync")) == ([slot_ms], slots_ms)
+
+
+def test_lost_slot_of_a_one_off_with_a_new_time_is_left_out(store):
+    add_lost(store, "job", 1)
+    store.put_job("job", "sync", FUTURE)
+    result = bulk(store).rerun(LOST)
+    assert (result.runs, result.skipped) == (0, {"waiting": 1})
 
 
 def test_prefix_is_plain_text(store):

@@ -5,7 +5,8 @@ The handler receives the original scheduled time as `ctx.slot`. The original run
 
 With --failed, --lost, --handler, --prefix or --error, the command queues the reruns in the store and exits. They start
 as workers become free, also after a restart. Repeating the command does not queue a slot twice. While a job
-or its handler is paused, its queued reruns wait.
+or its handler is paused, its queued reruns wait. Unless a recurring job has overlap="allow", it skips the slots that
+come due while one of its reruns is running.
 
 Exit codes: 0 if the reruns were queued, or the rerun succeeded or, with --detach, is running; 1 if it failed or did not
 start in time, if SLOT has no ended run and was not lost, if the store is unavailable or read-only, or if the job is
@@ -21,7 +22,7 @@ from leaselib._model.records import JobState
 from leaselib._monitoring.display import pluralize
 from leaselib._monitoring.failures import cause_key, failure_of
 from leaselib._operations.bulk import BulkResult
-from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS
+from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS, OVERLAP_WARNING
 from leaselib._operations.selection import Selection
 from leaselib._util.formatting import format_time
 from leaselib.cli import _arguments
@@ -38,6 +39,10 @@ SKIP_CAUSES = {
     "deleted": "the failed run has been deleted",
     "removed": "removed",
     "limit": f"only {MAX_QUEUED_RERUNS} reruns of a job can wait; repeat the command later for the older slots",
+    "schedule": (
+        "some slots cannot be determined, because the schedule is unknown, custom or has changed. They stay listed as "
+        "lost. After an import, start the application and repeat the command"
+    ),
 }
 
 
@@ -74,6 +79,8 @@ def run(args: argparse.Namespace) -> ExitCode:
             with bulk_actions(store, args) as bulk:
                 result = bulk.rerun(selection)
             _print_result(result, selection, as_json=args.json)
+            if result.recurring:
+                print_warnings([OVERLAP_WARNING])
             if result.runs and not any(instance.alive for instance in store.instances(timeout=args.timeout)):
                 print_warnings(["No instance is running. The reruns wait until one starts."])
             return report_errors(result.errors)

@@ -71,6 +71,9 @@ def run(args: argparse.Namespace) -> ExitCode:
         fields = {"job": args.job, "schedule": None if args.reset else preview.new, "next": next(iter(next_runs), None)}
         print_json(fields | {"previous": preview.old, "next_runs": preview.next_runs})
         return ExitCode.SUCCESS
+    if preview.is_one_off and preview.new == preview.old and any(slot < now for slot in preview.next_runs):
+        print_text(f"Job {args.job} is already due, and keeps its place in the queue.")
+        return ExitCode.SUCCESS
     if args.dry_run:
         summary = f"Would reschedule {args.job} to {preview.new or 'the schedule defined in code'}."
     elif args.reset:

@@ -33,7 +33,7 @@ def upcoming_page(selection: UpcomingSelection, page: UpcomingPage, now: datetim
     is_last_page = number >= MAX_PAGES
     content = join(
         heading(title, _start_form(selection)),
-        table("Upcoming runs", COLUMNS, rows, "upcoming") if rows else empty_state("No runs are scheduled."),
+        table("Upcoming runs", COLUMNS, rows, "upcoming") if rows else empty_state(_why_empty(selection)),
         None if selection.handler else note("Jobs that are already due are counted under Handlers."),
         note(f"Only the first {SAMPLE_LIMIT:,} jobs in code were considered.") if page.truncated else None,
         note("More runs follow. Enter a later start to see them.") if page.has_more and is_last_page else None,
@@ -44,6 +44,14 @@ def upcoming_page(selection: UpcomingSelection, page: UpcomingPage, now: datetim
         ),
     )
     return Page(title="Upcoming runs", tab="upcoming", content=content)
+
+
+def _why_empty(selection: UpcomingSelection) -> str:
+    if selection.page_number > 1:
+        return "There are no more jobs to list."
+    if selection.start:
+        return "No job has its next run at or after this time. Later runs of recurring jobs are not listed."
+    return "No jobs are waiting." if selection.handler else "No upcoming runs found. Paused runs are not listed."
 
 
 def _start_form(selection: UpcomingSelection) -> Html:

@@ -91,6 +91,29 @@ def test_queued_reruns_without_an_instance_get_a_warning(cli, db):
     assert "No instance is running" in cli("rerun", db.url, "--failed").err
 
 
+def test_queued_reruns_of_a_recurring_job_get_a_warning(cli, url):
+    assert "skips the slots" not in cli("rerun", url, "--failed").err
+    assert "skips the slots" in cli("rerun", url, "--lost").err
+
+
+def test_rerun_says_which_lost_slots_it_keeps(cli, db, url):
+    db.store.send_request(UpdateJobMetadata.of("sync", {"lost": [[1_000, 12_000, "missed", 12]]}))
+    assert "They stay listed as lost" in cli("rerun", url, "--lost").out
+    assert "lost 12 slots" in cli("status", url, "--lost").out
+
+
+@pytest.mark.parametrize(
+    ("options", "at", "is_moved"),
+    [({}, "now", False), ({}, "1s", True), ({"max_late": 5}, "now", True), ({"catch_up": 5}, "now", True)],
+)
+def test_one_off_that_is_due_keeps_its_place_when_moved_to_now(cli, db, url, options, at, is_moved):
+    db.store.put_job("late", "mail", At(db.store.now() - timedelta(hours=1)), **options)
+    due_ms = state_of(db.store, "late").facts.due_ms
+    output = cli("reschedule", url, "late", "--at", at).out
+    assert (state_of(db.store, "late").facts.due_ms > due_ms) == is_moved
+    assert ("keeps its place" not in output) == is_moved
+
+
 def test_handlers_shows_the_backlog_and_pauses(cli, url):
     cli("pause", url, "--handler", "report", "--reason", "audit")
     result = cli("handlers", url)

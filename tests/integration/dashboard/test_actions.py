@@ -309,6 +309,12 @@ def test_waiting_one_off_can_be_moved_instead_of_run_twice(app, store):
     assert submit(app, form).status == 409
 
 
+def test_one_off_that_is_due_keeps_its_place_when_moved_to_now(app, store):
+    store.put_job("once", "remind", At("2020-01-01T09:00Z"))
+    assert "keeps its place" in submit(app, load_form(app, "move", "once")).text
+    assert store.get_job("once").next_run_time.year == 2020
+
+
 def test_cancel_affects_only_the_chosen_run(app, store):
     runs = [store.add_run("sync", "running") for _ in range(3)]
     assert submit(app, load_form(app, "pause", act="cancel", slot=to_ms(runs[1].slot))).status == 303

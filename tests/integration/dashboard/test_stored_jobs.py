@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib import At
+from leaselib import At, Every
 from leaselib._monitoring import listing
 from leaselib.dashboard import dashboard
 from tests.support.dashboard import allow_all, fetch, hidden_fields
@@ -133,7 +133,7 @@ def test_lost_slots_are_shown_and_can_be_rerun(app, store):
     assert "1 lost slot" in fetch(app, "/?filter=lost").text
     page = fetch(app, "/job?name=report")
     assert "no worker was free in time" in page.text
-    assert fetch(app, "/act", hidden_fields(page.body, "rerun_lost")).status == 303
+    assert "Queued 1 rerun. Unless a recurring job" in fetch(app, "/act", hidden_fields(page.body, "rerun_lost")).text
     assert queued(store) == ["report"]
 
 
@@ -148,6 +148,12 @@ def test_upcoming_runs_are_paged_in_time_order_from_any_start(app, store):
     assert numbers("/upcoming?from=38h&handler=remind") == [2, 1, 0]
     assert "Cannot parse 'soon'" in fetch(app, "/upcoming?from=soon").text
     assert fetch(app, "/upcoming?handler=%00").status == 400
+
+
+def test_empty_list_of_upcoming_runs_does_not_deny_later_runs(app, store):
+    store.put_job("daily", "remind", Every(hours=24))
+    assert "Later runs of recurring jobs are not listed" in fetch(app, "/upcoming?from=48h").text
+    assert "no more jobs to list" in fetch(app, "/upcoming?page=2").text
 
 
 def test_jobs_in_code_have_their_own_filter(app, store):

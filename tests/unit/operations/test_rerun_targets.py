@@ -1,11 +1,12 @@
 """Which lost slots can be rerun, and what remains of their record."""
 
+import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from leaselib._model.records import JobState
 from leaselib._model.registry import StoredDefinition
-from leaselib._operations.rerun_targets import forget_lost, is_lost, lost_slots_ms
+from leaselib._operations.rerun_targets import forget_lost, has_unknown_lost_slots, is_lost, lost_slots_ms
 
 SLOTS_MS = list(range(60_000, 660_000, 60_000))
 
@@ -27,7 +28,12 @@ def test_forgetting_slots_leaves_exactly_the_others(rerun_ms):
     assert ("lost_at" in changes) == (not remaining_ms)
 
 
-def test_only_the_ends_of_a_range_from_another_schedule_are_known():
-    state = job("every 7 min", [[SLOTS_MS[0], SLOTS_MS[-1], "busy", 10]])
-    assert list(lost_slots_ms(state)) == [SLOTS_MS[-1], SLOTS_MS[0]]
-    assert not is_lost(state, 420_000)
+@pytest.mark.parametrize("schedule", ["every 7 min", "BusinessDays()", None])
+def test_range_whose_inner_slots_are_unknown_is_kept_whole(schedule):
+    gap = [SLOTS_MS[0], SLOTS_MS[-1], "busy", 10]
+    lost = [gap, [660_000, 720_000, "busy", 2]]
+    state = job(schedule, lost) if schedule else JobState("sync", metadata={"lost": lost})
+    assert has_unknown_lost_slots(state)
+    assert list(lost_slots_ms(state)) == [720_000, 660_000]
+    assert [slot_ms for slot_ms in SLOTS_MS if is_lost(state, slot_ms)] == [SLOTS_MS[0], SLOTS_MS[-1]]
+    assert forget_lost(state, [SLOTS_MS[-1], 660_000, 720_000]) == {"lost": [gap]}
