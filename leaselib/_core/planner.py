@@ -303,14 +303,20 @@ def overlapped_times(options: JobOptions, run: Record, now_ms: int) -> range:
 
 def settled_until_ms(facts: JobFacts, now_ms: int) -> int:
     """Return the time up to which slots were skipped on purpose: by an overlap, a pause or a schedule override."""
-    limits_ms = [paused_until_ms(facts.pause, now_ms)]
+    limits_ms = [paused_until_ms(facts.pause, now_ms), overridden_until_ms(facts, now_ms)]
     skip = facts.last_skip
     # A skip, a change or a resume in the future is void, because the store's clock has been set back since.
     if skip is not None and skip.reason == "overlap" and skip.slot_ms <= rules.horizon_ms(now_ms):
         limits_ms.append(skip.slot_ms)
-    if (override := facts.override) is not None and override.since_ms <= rules.horizon_ms(now_ms):
-        limits_ms.append(min(override.since_ms - 1, now_ms))
     return max(limits_ms)
+
+
+def overridden_until_ms(facts: JobFacts, now_ms: int) -> int:
+    """Return the last time before an operator changed the job's schedule."""
+    override = facts.override
+    if override is None or override.since_ms > rules.horizon_ms(now_ms):
+        return rules.MIN_TIME_MS
+    return min(override.since_ms - 1, now_ms)
 
 
 def paused_until_ms(pause: Pause | None, now_ms: int) -> int:
@@ -318,6 +324,12 @@ def paused_until_ms(pause: Pause | None, now_ms: int) -> int:
     if pause is None or (pause.is_resume and pause.since_ms > rules.horizon_ms(now_ms)):
         return rules.MIN_TIME_MS
     return now_ms if pause.until_ms is None else min(pause.until_ms - 1, now_ms)
+
+
+def skips_future_slots(schedule: Schedule, due_ms: int, now_ms: int) -> bool:
+    """Return whether a due time was set while the store's clock was ahead."""
+    horizon_ms = rules.horizon_ms(now_ms)
+    return due_ms > horizon_ms and (latest_slot_ms(schedule, due_ms - 1) or horizon_ms) > horizon_ms
 
 
 def late_slot_ms(facts: JobFacts) -> int | None:

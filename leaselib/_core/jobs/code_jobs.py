@@ -15,7 +15,10 @@ from leaselib._core.planner import (
     late_slot_ms,
     latest_slot_ms,
     next_slot_ms,
+    overridden_until_ms,
+    paused_until_ms,
     settled_until_ms,
+    skips_future_slots,
 )
 from leaselib._core.shard import ShardState
 from leaselib._core.state.capacity import CODE_SOURCE
@@ -219,16 +222,19 @@ class CodeJob(PlannedJob):
         if state.facts.is_stored:
             # A stored job has taken the name, so the record is not this job's. Each slot tries again.
             return Account(owed_ms=next_slot_ms(self.schedule, store_ms))
-        settled_ms = settled_until_ms(state.facts, store_ms)
+        before_schedule_ms = overridden_until_ms(state.facts, store_ms)
         if self.changed_ms is not None:
-            settled_ms = max(settled_ms, self.changed_ms - 1)
+            before_schedule_ms = max(before_schedule_ms, self.changed_ms - 1)
+        settled_ms = max(settled_until_ms(state.facts, store_ms), before_schedule_ms)
         horizon_ms = rules.horizon_ms(store_ms)
         decided = [slot_ms for slot_ms in _decided_slots(state) if slot_ms <= horizon_ms]
         optional_ms = self._first_latest_ms
         if optional_ms is not None and (optional_ms <= settled_ms or optional_ms in decided):
             optional_ms = None
+        decided_ms = max(self._owed_from_ms(state, store_ms) - 1, before_schedule_ms, *decided)
         return Account(
-            owed_ms=next_slot_ms(self.schedule, max(self._owed_from_ms(state, store_ms) - 1, settled_ms, *decided)),
+            owed_ms=next_slot_ms(self.schedule, decided_ms),
+            paused_until_ms=paused_until_ms(state.facts.pause, store_ms),
             settled_ms=settled_ms,
             unfinished=state.unfinished,
             optional_ms=optional_ms if optional_ms == latest_slot_ms(self.schedule, store_ms) else None,
@@ -244,10 +250,18 @@ class CodeJob(PlannedJob):
         """
         open_from_ms = store_ms + 1 if self.open_from_ms is None else min(self.open_from_ms, store_ms + 1)
         due_ms = state.facts.due_ms
-        hides_other_runs = state.newest is not None and state.newest.reason == "manual"
+        # The newest run says nothing about slots if it is a manual one, or if the store's clock has been set back.
+        newest = state.newest
+        hides_other_runs = newest is not None and (
+            newest.reason == "manual" or newest.slot_ms > rules.horizon_ms(store_ms)
+        )
         if due_ms is None and hides_other_runs and state.facts.is_defined:
             return store_ms + 1  # The last slot has been decided.
-        if due_ms is None or not _has_slot(self.schedule, due_ms):
+        if (
+            due_ms is None
+            or not _has_slot(self.schedule, due_ms)
+            or skips_future_slots(self.schedule, due_ms, store_ms)
+        ):
             return open_from_ms
         return min(due_ms, store_ms + 1 if hides_other_runs else open_from_ms)
 

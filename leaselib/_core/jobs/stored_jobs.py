@@ -20,6 +20,7 @@ from leaselib._core.planner import (
     next_slot_ms,
     paused_until_ms,
     settled_until_ms,
+    skips_future_slots,
 )
 from leaselib._core.shard import ShardState
 from leaselib._core.state.job import LoadedJob
@@ -143,9 +144,8 @@ class LoadedStoredJob(PlannedJob):
             return None
         if any(run.slot_ms == due_ms for run in state.unfinished):
             return None  # The job was deleted and created again. The run must keep the options that it started with.
-        horizon_ms = rules.horizon_ms(store_ms)
-        if due_ms > horizon_ms and (latest_slot_ms(self.schedule, due_ms - 1) or horizon_ms) > horizon_ms:
-            return next_slot_ms(self.schedule, store_ms)  # The due slot was set while the store's clock was ahead.
+        if skips_future_slots(self.schedule, due_ms, store_ms):
+            return next_slot_ms(self.schedule, store_ms)
         if next_slot_ms(self.schedule, due_ms) is None:
             return self._one_off_slot_ms(state, due_ms, store_ms)
         return due_ms

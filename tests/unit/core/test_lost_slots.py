@@ -386,3 +386,30 @@ def test_pause_beyond_the_end_of_a_schedule_runs_and_loses_nothing():
     world.advance(5_000)
     assert (len(a.events("start")), skips(a)) == (1, [(SLOT_MS + MINUTE_MS, "paused", 2)])
     assert not {"due", "failed", "lost"} & world.metadata().keys()
+
+
+@both_kinds
+def test_slot_that_waits_through_a_pause_of_its_job_is_recorded_as_paused(kind):
+    world = World()
+    world.advance(10_000)
+    a = worker(world, "a", kind, max_late=20)
+    world.advance(1_000)
+    occupy(world, a, 100_000)
+    world.advance(MINUTE_MS)
+    world.store.pause("job")
+    world.store.resume("job")
+    world.advance(45_000)
+    assert (skips(a), lost(world)) == ([(SLOT_MS, "paused", 1)], [])
+
+
+def test_run_in_the_future_does_not_make_slots_that_ran_elsewhere_count_as_lost():
+    world = World()
+    world.store_offset_ms = 24 * HOUR_MS
+    a = world.polling_instance(spec(max_late=5), workers=1)
+    b = world.polling_instance(spec(max_late=5), name="b")
+    world.advance(5_000)
+    world.store_offset_ms = 0
+    world.advance(20_000)
+    occupy(world, a, HOUR_MS)
+    world.advance(3 * MINUTE_MS)
+    assert (len([event for event in b.events("success") if event.slot_ms < world.store_ms]), skips(a)) == (3, [])
