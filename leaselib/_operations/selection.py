@@ -71,18 +71,20 @@ class Selection:
         return filter(self.matches_name, names)
 
 
-def hidden_jobs(store: Storage, timeout: float, prefix: str = "") -> Iterator[str]:
+def hidden_jobs(store: Storage, timeout: float, prefix: str = "", *, or_unfinished: bool = False) -> Iterator[str]:
     """Yield the jobs in code that are unlisted because a deploy seems to have dropped them. They may come back.
 
     Only the index of jobs that wait for deletion contains them, next to the finished and deleted stored jobs.
+    With `or_unfinished`, also yield the deleted jobs that still have an unfinished run.
     """
     members = walk_index(store, FindJobs("expires"), timeout)
     for names in batched((member.job for member in members if member.job.startswith(prefix)), JOBS_PER_QUERY):
         for name, state in store.job_states(names, 0, timeout).items():
-            if isinstance(state, JobState) and _is_hidden(state):
+            if isinstance(state, JobState) and _is_hidden(state, or_unfinished):
                 yield name
 
 
-def _is_hidden(state: JobState) -> bool:
+def _is_hidden(state: JobState, or_unfinished: bool) -> bool:
     facts = state.facts
-    return facts.is_removed and (facts.is_defined or facts.pause is not None or facts.override is not None)
+    may_return = facts.is_defined or facts.pause is not None or facts.override is not None
+    return facts.is_removed and (may_return or (or_unfinished and bool(state.unfinished)))

@@ -6,7 +6,7 @@ from itertools import product
 
 import pytest
 
-from leaselib import At, Cron, Every, MemoryStore
+from leaselib import At, Cron, Every, MemoryStore, Scheduler
 from leaselib._model.requests import DeleteExpiredJob, Heartbeat, Release, UpdateJobMetadata
 from leaselib._model.run_input import RunInput
 from leaselib._operations.bulk import BulkActions
@@ -21,6 +21,7 @@ from leaselib._util.clock import from_ms, to_ms
 from tests.support.instance_info import register_instance
 from tests.support.store_registry import DEFAULT_STORES, STORES, ManualClock, chosen_stores
 from tests.support.stored_runs import claim, queued_slots, run, state_of
+from tests.support.waiting import until
 
 FUTURE = At("2040-01-01T00:00:00Z")
 HOUR_MS = 3_600_000
@@ -174,6 +175,20 @@ def test_last_success_moves_with_its_result(target):
         assert state_of(target, job).facts.has_failed == job.endswith(("failures", "active"))
 
 
+def test_slots_during_the_switch_are_recorded_as_lost(target):
+    old = MemoryStore()
+    due_ms = (to_ms(target.now()) // HOUR_MS - 5) * HOUR_MS
+    register_instance(old, "api-1", {"sync": "every 1 h"}, due_ms - HOUR_MS)
+    run(old, "sync", slot_ms=due_ms - HOUR_MS)
+    load(target, export(old))
+    scheduler = Scheduler(target, handle_sigterm=False)
+    scheduler.add(print, Every(hours=1), name="sync")
+    with scheduler:
+        until(lambda: state_of(target, "sync").facts.lost, "the lost slots")
+    lost = state_of(target, "sync").facts.lost[0]
+    assert (lost.first_ms, lost.reason) == (due_ms, "missed")
+
+
 @pytest.fixture
 def clock():
     return ManualClock()
@@ -251,6 +266,16 @@ def test_later_export_settles_slots_that_have_run_in_the_old_store(old, new, clo
     run(old, "often")
     assert load(new, export(old)).imported == 2
     assert list(new.find_jobs()) == list(old.find_jobs())
+
+
+def test_unfinished_run_of_a_deleted_job_moves(old, new):
+    slot_ms = end_attempts(old, "job", ["hand-over"])
+    old.delete_job("job")
+    load(new, export(old))
+    assert (new.jobs(), new.get_job("job")) == ([], None)
+    assert take_over(new, "job", 1) == ("won", "hand-over", 7)
+    assert state_of(new, "job").newest.run_input == state_of(old, "job").newest.run_input
+    assert state_of(new, "job").newest.slot_ms == slot_ms
 
 
 def test_bulk_pause_can_be_ended_after_the_move(old, new, clock):

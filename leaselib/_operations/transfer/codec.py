@@ -39,7 +39,7 @@ _LINE_KEYS = {
     "header": ("type", "format", "exported"),
     "handler": ("type", "name", "pause"),
     "stored-job": ("type", "name", *_STORED_KEYS, *_STATE_KEYS),
-    "code-job": ("type", "name", *_STATE_KEYS, "hidden_until"),
+    "code-job": ("type", "name", "due", *_STATE_KEYS, "hidden_until"),
     "end": ("type",),
 }
 _ALL_KEYS = frozenset(key for keys in _LINE_KEYS.values() for key in keys)
@@ -68,6 +68,7 @@ def _encode_job(job: JobItem) -> JsonObject:
             expires=_time(job.stored.expires_ms),
         )
     return fields | _present(
+        due=_time(job.code_due_ms),
         pause=job.pause and _encode_pause(job.pause),
         bulk_pause=job.is_bulk_pause or None,
         own_pause=job.own_pause and _encode_pause(job.own_pause),
@@ -192,6 +193,7 @@ def _decode_job(fields: Fields, *, is_stored: bool) -> JobItem:
         lost=fields.each("lost", ("first", "last", "reason", "count"), _decode_lost),
         reruns=fields.each("reruns", ("slot",), lambda rerun: rerun.time_ms("slot")),
         hidden_until_ms=fields.optional_time_ms("hidden_until"),
+        code_due_ms=None if is_stored else fields.optional_time_ms("due"),
     )
 
 

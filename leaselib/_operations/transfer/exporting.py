@@ -59,7 +59,8 @@ def export_lines(store: Storage, result: ExportResult, timeout: float) -> Iterat
     for handler, pause in sorted(pauses.items()):
         result.paused_handlers += pause.is_active(now_ms)
         yield HandlerItem(handler, pause)
-    for names in batched(chain(Selection().candidates(store, timeout), hidden_jobs(store, timeout)), JOBS_PER_QUERY):
+    candidates = chain(Selection().candidates(store, timeout), hidden_jobs(store, timeout, or_unfinished=True))
+    for names in batched(candidates, JOBS_PER_QUERY):
         states = store.job_states(names, 2, timeout)  # A count of two shows whether there are older runs.
         now_ms = to_ms(store.now(timeout=timeout))
         for name, state in states.items():
@@ -130,6 +131,7 @@ def _job_item(state: JobState, records: list[Record], now_ms: int) -> JobItem:
         lost=tuple(facts.lost),
         reruns=tuple(slot_ms for slot_ms in queued if slot_ms is not None),
         hidden_until_ms=facts.expires_ms if facts.is_removed else None,
+        code_due_ms=None if facts.is_stored else facts.due_ms,
     )
 
 

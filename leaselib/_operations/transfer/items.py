@@ -53,13 +53,14 @@ class JobItem(NamedTuple):
     """One job.
 
     Attributes:
-        stored: None for a job that is defined in code.
+        stored: None for a job that is defined in code, and for a deleted job that still has an unfinished run.
         pause: The last pause. One that has ended still keeps its slots from being caught up.
         is_bulk_pause: Whether `pause` is part of a bulk pause.
         own_pause: The pause that a bulk pause has replaced.
         runs: The runs, oldest first.
         reruns: The original slots of the queued reruns.
         hidden_until_ms: For a job that is no longer listed, when its history may be deleted.
+        code_due_ms: For a job in code, its first slot that has been neither started nor skipped.
     """
 
     name: str
@@ -74,6 +75,7 @@ class JobItem(NamedTuple):
     lost: tuple[LostSlots, ...] = ()
     reruns: tuple[int, ...] = ()
     hidden_until_ms: int | None = None
+    code_due_ms: int | None = None
 
 
 class HandlerItem(NamedTuple):

@@ -126,6 +126,8 @@ def plan_merge(job: JobItem, state: JobState, now_ms: int) -> Change | None:
         else:
             changes = _creation(job.stored, state, now_ms)
         state = state._replace(metadata=rules.update_metadata(JobRecord(metadata=state.metadata), changes).metadata)
+    elif job.code_due_ms is not None and not state.facts.is_defined and (state.facts.due_ms or 0) < job.code_due_ms:
+        changes["due"] = job.code_due_ms  # The first instance then accounts for the slots during the switch.
     changes |= _operator_changes(job, state)
     if state.newest is None or any(state.newest.slot_ms <= run.slot_ms for run in job.runs):
         changes |= _history(job, state, now_ms)

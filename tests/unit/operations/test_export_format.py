@@ -68,6 +68,7 @@ jobs = st.builds(
     skipped=st.none() | st.builds(LastSkip, times, st.just("overlap"), counts),
     lost=st.tuples() | st.tuples(st.builds(LostSlots, times, times, st.just("busy"), counts)),
     reruns=st.lists(times, max_size=2).map(tuple),
+    code_due_ms=st.none(),
     hidden_until_ms=st.none(),
 )
 
