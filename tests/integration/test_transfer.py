@@ -177,7 +177,7 @@ def test_last_success_moves_with_its_result(target):
 
 def test_slots_during_the_switch_are_recorded_as_lost(target):
     old = MemoryStore()
-    due_ms = (to_ms(target.now()) // HOUR_MS - 5) * HOUR_MS
+    due_ms = (to_ms(min(old.now(), target.now())) // HOUR_MS - 5) * HOUR_MS
     register_instance(old, "api-1", {"sync": "every 1 h"}, due_ms - HOUR_MS)
     run(old, "sync", slot_ms=due_ms - HOUR_MS)
     load(target, export(old))
