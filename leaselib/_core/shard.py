@@ -30,6 +30,8 @@ from leaselib._util.randomness import RandomSource
 
 MAX_HUNG_HANDLERS = 3
 """An instance stops claiming a job while this many of the job's handlers are hung."""
+MAX_WAITING_JOBS = 1_000
+"""About the most due stored jobs of a handler that are kept waiting for a worker, however fast they start."""
 SLOW_BATCH_MS = 250
 """Nothing waits for a shard whose batch has been in flight for longer than this."""
 
@@ -281,6 +283,11 @@ class ShardState:
         claim = job.next_claim
         if claim is None or claim.slot_ms > self.store_ms(now_ms) + self.timing.stored_lookahead_ms:
             self.detach(job, now_ms)
+
+    def has_room_for_later_slot(self, job: LoadedJob) -> bool:
+        """Return whether a job that has moved on to a later slot may wait in memory, rather than in the store."""
+        queue = self.lane.queues.get(job.source)
+        return job.stays_loaded or queue is None or queue.size < MAX_WAITING_JOBS
 
     def mark_unregistered(self, job_names: Iterable[str]) -> None:
         """Request that the records of these jobs be compared with this instance's definitions."""

@@ -172,7 +172,7 @@ class SlotClaim(Claim):
             shard.suspend(job, error, now_ms)
             return
         job.retry_delay_ms = None
-        if start is not None:
+        if start is not None and shard.has_room_for_later_slot(job):
             queue_slot(shard, job, start, jitter_from_ms=start.slot_ms)
 
     def on_error(self, error: StoreError, now_ms: int) -> None:

@@ -7,15 +7,14 @@ from typing import NamedTuple
 
 from leaselib._core.claims.slots import SlotClaim
 from leaselib._core.io.outbox import Query
-from leaselib._core.shard import InstanceState
+from leaselib._core.shard import MAX_WAITING_JOBS, InstanceState
+from leaselib._core.state.job import LoadedJob
 from leaselib._model import rules
 from leaselib._model.requests import FindJobs, FoundJobs, IndexedJob
 from leaselib.errors import StoreError
 
 PAGE_SIZE = 500
 MIN_WAITING_PER_WORKER = 8
-MAX_WAITING_JOBS = 1_000
-"""The most due jobs of a handler that are kept waiting for a worker, however fast they start."""
 MAX_EARLY_JOBS = 5_000
 """No jobs are loaded ahead of their time while this many are loaded."""
 RESCAN_INTERVAL_MS = 5_000
@@ -36,7 +35,9 @@ class Cursor(NamedTuple):
 
 
 class DueScan:
-    """Scans from the oldest due job until enough are loaded. One page is outstanding at a time.
+    """Keeps the oldest due jobs loaded. One page is outstanding at a time.
+
+    Only the jobs at the head of the index count as enough. Loaded jobs with later slots must not keep older ones out.
 
     Attributes:
         has_more: Whether the last scan ended because enough jobs were loaded.
@@ -52,6 +53,7 @@ class DueScan:
         # The entries that were loaded in this round. They are not loaded again, even if nothing came of it.
         self._loaded: set[IndexedJob] = set()
         self._loaded_in_last_round = 0
+        self._expected_waiting = 0  # After the last scan. Another one is of no use until fewer jobs wait.
 
     def start_round(self, now_ms: int) -> None:
         """Scan as part of a periodic poll."""
@@ -64,34 +66,38 @@ class DueScan:
 
     def needs_more(self, now_ms: int) -> bool:
         """Return whether a backlog should be scanned before the next round, because half of the jobs have started."""
-        return self.has_more and not self._in_progress and 2 * self._room(now_ms) >= self._budget()
+        if not self.has_more or self._in_progress:
+            return False
+        waiting = self._waiting(now_ms)
+        return 2 * waiting <= self._budget() and waiting < self._expected_waiting
 
     def scan(self, now_ms: int) -> None:
         """Begin a scan, unless one is in progress."""
         if not self._in_progress:
-            room = self._room(now_ms)
-            self.has_more = room <= 0
-            if room > 0:
-                self._read_page(self._start, room, now_ms)
+            budget = self._budget()
+            limit = min(2 * budget, PAGE_SIZE) if self.has_more else PAGE_SIZE
+            self.has_more = False
+            self._expected_waiting = self._waiting(now_ms)
+            self._read_page(self._start, budget, limit, now_ms)
 
     def _budget(self) -> int:
         """Return how many jobs may wait for a worker: about as many as were needed in the last round."""
         needed = max(self._loaded_in_last_round, len(self._loaded))
         return min(max(needed, MIN_WAITING_PER_WORKER * self._instance.capacity.size), MAX_WAITING_JOBS)
 
-    def _room(self, now_ms: int) -> int:
-        return self._budget() - self._instance.dispatcher.count(self._handler, SlotClaim, now_ms)
+    def _waiting(self, now_ms: int) -> int:
+        return self._instance.dispatcher.count(self._handler, SlotClaim, now_ms)
 
-    def _read_page(self, cursor: Cursor, room: int, now_ms: int) -> None:
+    def _read_page(self, cursor: Cursor, room: int, limit: int, now_ms: int) -> None:
         shard = self._instance.host
         self._in_progress = True
         until_ms = shard.store_ms(now_ms) + shard.timing.stored_lookahead_ms
-        request = FindJobs("due", self._handler, cursor.min_ms, until_ms, cursor.offset, PAGE_SIZE)
-        on_page = partial(self._on_page, cursor, room)
+        request = FindJobs("due", self._handler, cursor.min_ms, until_ms, cursor.offset, limit)
+        on_page = partial(self._on_page, cursor, room, limit)
         purpose = f"look for due jobs of handler {self._handler!r}"
         shard.outbox.send(Query(request, on_page, self._on_error, uses_metadata_table=True, purpose=purpose))
 
-    def _on_page(self, cursor: Cursor, room: int, found: FoundJobs, now_ms: int) -> None:
+    def _on_page(self, cursor: Cursor, room: int, limit: int, found: FoundJobs, now_ms: int) -> None:
         instance = self._instance
         shard = instance.host
         self._in_progress = False
@@ -102,21 +108,24 @@ class DueScan:
             if self._is_stuck(entry, now_ms):
                 continue
             is_all_stuck = False
-            if entry in self._loaded or self._is_planned(entry):
-                continue
             is_due = entry.time_ms <= store_ms
             if (room if is_due else early_room) <= 0:
                 self.has_more = is_due
                 return
-            room -= is_due
-            early_room -= 1
-            self._loaded.add(entry)
-            shard.load_job(entry.job)
-        if len(found.jobs) == PAGE_SIZE and not shard.stopping:
+            job = instance.find_job(entry.job)
+            if job is not None and _is_planned(job, entry):
+                room -= job.next_claim is not None and job.next_claim.ticket is not None
+            elif entry not in self._loaded:
+                room -= is_due
+                early_room -= 1
+                self._expected_waiting += is_due
+                self._loaded.add(entry)
+                shard.load_job(entry.job)
+        if len(found.jobs) == limit and not shard.stopping:
             following = cursor.after(found.jobs)
             if is_all_stuck and cursor == self._start:
                 self._start = following
-            self._read_page(following, room, now_ms)
+            self._read_page(following, room, PAGE_SIZE, now_ms)
 
     def _is_stuck(self, entry: IndexedJob, now_ms: int) -> bool:
         """Return whether a job cannot start for now, and has a retry planned."""
@@ -126,16 +135,18 @@ class DueScan:
         for shard in instance.shards:
             if (job := shard.jobs.get(entry.job)) is not None:
                 claim = job.next_claim
-                is_on_timer = claim is not None and claim.due_ms is not None and claim.slot_ms <= entry.time_ms
-                return job.stays_loaded or is_on_timer or shard.health.main.is_down
+                is_retried = (
+                    claim is not None
+                    and claim.slot_ms <= entry.time_ms
+                    and (claim.due_ms is not None or claim.keeps_failing)
+                )
+                return job.stays_loaded or is_retried or shard.health.main.is_down
         return False
-
-    def _is_planned(self, entry: IndexedJob) -> bool:
-        job = self._instance.find_job(entry.job)
-        if job is None:
-            return False
-        return job.needs_plan or (job.next_claim is not None and job.next_claim.slot_ms <= entry.time_ms)
 
     def _on_error(self, error: StoreError, now_ms: int) -> None:
         self._in_progress = False
         self.has_more = False
+
+
+def _is_planned(job: LoadedJob, entry: IndexedJob) -> bool:
+    return job.needs_plan or (job.next_claim is not None and job.next_claim.slot_ms <= entry.time_ms)

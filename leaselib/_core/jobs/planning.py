@@ -103,7 +103,7 @@ class Planning:
         if start is not None and held is not None and held.slot_ms == start.slot_ms and held.urgency <= urgency:
             return
         shard.withdraw_slot(job, now_ms)
-        if start is not None:
+        if start is not None and (not plan.skipped or shard.has_room_for_later_slot(job)):
             store_ms = shard.store_ms(now_ms)
             has_waited = job.has_waited and start.slot_ms <= store_ms
             queue_slot(shard, job, start, None if has_waited else job.jitter_from_ms(start, store_ms), urgency)

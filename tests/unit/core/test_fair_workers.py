@@ -5,7 +5,7 @@ import collections
 import pytest
 
 from leaselib import At, Every
-from leaselib._core import InstanceState, WorkerCapacity
+from leaselib._core import InstanceState, WorkerCapacity, shard
 from leaselib._core.jobs import due_scan
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, RunRequest
 from leaselib._model.requests import UpdateJobMetadata
@@ -104,6 +104,24 @@ def test_only_about_as_many_jobs_are_loaded_as_can_start_soon():
     for _ in range(10):
         world.advance(1_000)
         assert 0 < len(a.coordinator.jobs) <= 2 * due_scan.MIN_WAITING_PER_WORKER + 2
+
+
+@pytest.mark.parametrize("max_waiting", [10, 1_000])
+def test_overloaded_recurring_jobs_keep_no_older_job_from_being_loaded(max_waiting, monkeypatch):
+    for module in (due_scan, shard):
+        monkeypatch.setattr(module, "MAX_WAITING_JOBS", max_waiting)
+    world = busy_world()
+    a = world.polling_instance(workers=1)
+    a.add_handler("mail")
+    for number in range(50):
+        world.store.put_job(f"mail:{number}", "mail", Every(10))
+    world.advance(11_000)
+    world.store.put_job("one-off", "mail", At(from_ms(world.store_ms)))
+    world.advance(27_000)
+    assert "one-off" in started(a)
+    world.advance(2 * MINUTE_MS)
+    counts = collections.Counter(started(a))
+    assert min(counts[f"mail:{number}"] for number in range(50)) >= 3
 
 
 def test_queued_reruns_take_their_handlers_turn_and_leave_no_requests():
