@@ -20,7 +20,7 @@ from harness import measure, process_cpu_s
 
 INSTANCES = 12
 JOBS = 500
-WARM_UP_S = 1
+WARM_UP_S = 3
 SECONDS = 3
 
 
