@@ -196,8 +196,9 @@ class DashboardTest(TestCase):
             return client.post("/jobs/act", body, content_type="application/x-www-form-urlencoded")
 
         self.assertEqual(post(body.replace("=sync", "=billing")).status_code, 403)
-        for action in ACTIONS.keys() - {"pause"}:
+        for action in ACTIONS.keys() - {"pause", "pause_handler"}:
             self.assertEqual(post(body.replace("=pause", f"={action}")).status_code, 403)
+        self.assertEqual(post(body.replace("=pause", "=pause_handler")).status_code, 409)  # "sync" is no handler.
         self.assertEqual(post(body)["Location"], "job?name=sync&done=pause")
         self.assertEqual([(entry.action, entry.actor) for entry in store.audit_log()], [("pause", "ann")])
 """

@@ -20,13 +20,15 @@ from tests.unit.history.process_examples import (
 )
 
 PROCESSES = {**INVALID_JOURNALS, **INVALID_WITH_DECISIONS}
+JUDGED_ON_WHOLE_DAYS = {"S40", "S41", "L20", "L21"}
+"""`simulation/workday` checks these. Instead of examples, each has a deliberate bug that must be reported under it."""
 
 
 def test_each_invariant_has_two_examples_that_violate_only_it() -> None:
     counts: Counter[str] = Counter()
     for ids, _ in (*INVALID_DECISIONS.values(), *PROCESSES.values(), *INVALID_LIVENESS.values()):
         counts.update(ids if len(ids) == 1 else ())
-    assert {name: counts[name] for name in INVARIANTS if counts[name] < 2} == {}
+    assert {name: counts[name] for name in INVARIANTS.keys() - JUDGED_ON_WHOLE_DAYS if counts[name] < 2} == {}
     assert set(counts) <= set(INVARIANTS)
 
 

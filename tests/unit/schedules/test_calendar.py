@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 from leaselib import ConfigurationError, Cron, Every, Schedule
 from leaselib._util.clock import from_ms, to_ms
-from leaselib.dashboard._actions import parse_schedule_input
 from leaselib.schedules import parse_schedule
 from leaselib.schedules._base import END_MS, MIN_MS
+from leaselib.schedules._typed import parse_typed_schedule
 
 NEW_YEAR = datetime(2026, 1, 1, tzinfo=timezone.utc)
 NAMES = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
@@ -155,7 +155,7 @@ def test_bounds_are_inclusive_and_start_sets_the_phase(
     assert schedule.next_ms(at_ms) == min((slot for slot in slots if slot > at_ms), default=None)
     assert schedule.latest_ms(at_ms) == max((slot for slot in slots if slot <= at_ms), default=None)
     assert schedule.count_ms(at_ms, last_ms, 10**6) == sum(at_ms <= slot <= last_ms for slot in slots)
-    assert parse_schedule(schedule.describe()) == parse_schedule_input(schedule.describe()) == schedule
+    assert parse_schedule(schedule.describe()) == parse_typed_schedule(schedule.describe()) == schedule
 
 
 @pytest.mark.parametrize(

@@ -145,11 +145,15 @@ def test_namespace_after_the_wrong_separator_is_rejected(separator: str):
     assert "?namespace=NAME" in error_message(f"sqlite:///a.db{separator}namespace=shop")
 
 
+def test_windows_path_is_answered_with_its_url():
+    assert "Use sqlite:///C:/jobs.db" in error_message("C:/jobs.db")
+
+
 def test_empty_namespace_is_rejected():
     assert "namespace" in error_message("memory://?namespace=")
 
 
-@pytest.mark.parametrize("url", ["mongodb://host/db", "mysql://root:hunter2@host/db", "C:/jobs.db", "file:jobs.db"])
+@pytest.mark.parametrize("url", ["mongodb://host/db", "mysql://root:hunter2@host/db", "file:jobs.db"])
 def test_unknown_scheme_error_lists_the_supported_urls(url: str):
     message = error_message(url)
     assert "Unknown store type" in message
