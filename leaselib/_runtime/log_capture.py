@@ -25,23 +25,6 @@ class _TailHandler(logging.NullHandler):
     Like its base class, it has no I/O lock. Holding one while looking up a logger could deadlock with `dictConfig`.
     """
 
-    def __init__(self) -> None:
-        super().__init__()
-        self._users = 0
-        self._users_lock = threading.Lock()
-
-    def attach(self) -> None:
-        with self._users_lock:
-            self._users += 1
-            logging.root.addHandler(self)
-
-    def detach(self) -> None:
-        with self._users_lock:
-            self._users -= 1
-            if self._users == 0:
-                # Another thread may be iterating over the list, so replace it instead of changing it.
-                logging.root.handlers = [handler for handler in logging.root.handlers if handler is not self]
-
     def handle(self, record: logging.LogRecord) -> bool:
         tail = _current_tail.get()
         if tail is not None:
@@ -63,16 +46,41 @@ class _TailHandler(logging.NullHandler):
         return False
 
 
-_handler = _TailHandler()
+class _Attachment:
+    """Keeps a `_TailHandler` on the root logger while any run needs it.
+
+    The handler exists only then. Under gevent, logging prints an error if one is freed late in interpreter shutdown.
+    """
+
+    def __init__(self) -> None:
+        self._users = 0
+        self._lock = threading.Lock()
+
+    def attach(self) -> None:
+        with self._lock:
+            self._users += 1
+            if not any(isinstance(handler, _TailHandler) for handler in logging.root.handlers):
+                logging.root.addHandler(_TailHandler())
+
+    def detach(self) -> None:
+        with self._lock:
+            self._users -= 1
+            if self._users == 0:
+                # Another thread may be iterating over the list, so replace it instead of changing it.
+                handlers = logging.root.handlers
+                logging.root.handlers = [handler for handler in handlers if not isinstance(handler, _TailHandler)]
+
+
+_attachment = _Attachment()
 
 
 @contextmanager
 def capture_logs(tail: deque[LogLine]) -> Iterator[None]:
     """Append the records that the current thread emits to `tail`."""
     token = _current_tail.set(tail)
-    _handler.attach()
+    _attachment.attach()
     try:
         yield
     finally:
-        _handler.detach()
+        _attachment.detach()
         _current_tail.reset(token)

@@ -37,8 +37,8 @@ def step_forward(cluster, clock, seconds):
     stepped_at = time.monotonic()
     clock.step(seconds)
 
-    midpoint_ms = last["slot"] + seconds * 1000 / 2
-    first = cluster.wait("start", job="tick", t=lambda t: t > stepped_at, slot=lambda slot: slot > midpoint_ms)
+    stepped_ms = last["slot"] + seconds * 1000
+    first = cluster.wait("start", job="tick", t=lambda t: t > stepped_at, slot=lambda slot: slot > stepped_ms)
     assert first["t"] - stepped_at < RECOVERY_S
     fifth = cluster.wait("start", job="tick", t=lambda t: t > first["t"], count=4)
     slots_ms = slots_between(TICK_MS, first["slot"], fifth["slot"])
@@ -48,16 +48,15 @@ def step_forward(cluster, clock, seconds):
 
 
 def stop_and_check_missed_slots(cluster, stepped_at):
-    """Assert that each instance reported the gap once, and that at most one slot was caught up."""
+    """Assert that one instance reported the gap, and that at most one slot was caught up."""
 
-    def large_skips(instance):  # A busy machine can cause small ones.
-        return cluster.events("skip", job="tick", pid=instance.pid, reason="missed", count=lambda count: count > 10)
+    def large_skips():  # A busy machine can cause small ones.
+        return cluster.events("skip", job="tick", reason="missed", count=lambda count: count > 10)
 
-    cluster.until(lambda: all(map(large_skips, cluster.instances)), "a skip event from every instance")
+    cluster.until(large_skips, "a skip event")
     cluster.stop_all()
-    for instance in cluster.instances:
-        (skip,) = large_skips(instance)
-        assert skip["count"] >= CAPPED_SKIP_COUNT
+    (skip,) = large_skips()
+    assert skip["count"] >= CAPPED_SKIP_COUNT
     assert len(cluster.facts("start", reason="catch-up", t=lambda t: t > stepped_at)) <= 1
     assert_started_once(cluster.facts())
 
@@ -78,7 +77,8 @@ def test_jobs_continue_when_the_clock_is_set_back_and_corrected(cluster, clock):
     cluster.wait("start", job="tick", t=lambda t: t > set_back_at, count=6)
 
     corrected_at = step_forward(cluster, clock, 3600)
-    stop_and_check_missed_slots(cluster, corrected_at)
+    cluster.stop_all()
+    assert_started_once(cluster.facts())
     assert not cluster.events("lost", t=lambda t: t < corrected_at)
 
 

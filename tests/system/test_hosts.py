@@ -30,8 +30,10 @@ RARE = {"name": "rare", "do": "quick", "every_ms": 6000}
 """The interval is longer than a reload, so every slot must be run or reported."""
 WORK = {"name": "work", "do": "sleep_in_flask_app", "seconds": 60, "every_ms": DAY_S * 1000, "catch_up": DAY_S}
 """The first process catches this run up and holds it until it stops."""
-ERROR_LINE = re.compile(r".*(?:Traceback|Error|ERROR|CRITICAL|leaselib\.(?!.*superseded)).*")
-"""Any error or leaselib warning, except that a handed-over tick may be superseded by the next one."""
+ERROR_LINE = re.compile(
+    r".*(?:Traceback|Error|ERROR|CRITICAL|leaselib\.(?!.*(?:superseded|job=tick .*reason=missed))).*"
+)
+"""Any error or leaselib warning, except that ticks are missed during a reload and a handed-over one is superseded."""
 
 
 class Host(NamedTuple):

@@ -142,11 +142,12 @@ def test_logged_traceback_has_no_terminal_escapes(caplog):
 
 
 def test_capturing_a_record_does_not_block_reconfiguring_the_logging():
+    handler = log_capture._TailHandler()
     """`dictConfig` takes each handler's lock while it holds the module's lock, which `getLogger` needs."""
     flushed = threading.Event()
 
     def flush_handlers():
-        logging.shutdown([weakref.ref(log_capture._handler)])
+        logging.shutdown([weakref.ref(handler)])
         flushed.set()
 
     class Message:
@@ -155,5 +156,5 @@ def test_capturing_a_record_does_not_block_reconfiguring_the_logging():
             return f"flushed: {flushed.wait(5)}"
 
     record = log.makeRecord(log.name, logging.INFO, __file__, 0, Message(), (), None)
-    run = run_once(lambda: log_capture._handler.handle(record), log_tail=1)
+    run = run_once(lambda: handler.handle(record), log_tail=1)
     assert [entry.message for entry in run.logs] == ["flushed: True"]
