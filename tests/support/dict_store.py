@@ -2,7 +2,9 @@
 
 import secrets
 import threading
+from bisect import bisect_left, bisect_right, insort
 from collections import Counter, defaultdict
+from itertools import islice
 
 from leaselib.stores.protocol import ClaimSnapshot, JobRecord, JobState, Store, execute_request, rules, scan_jobs
 
@@ -37,28 +39,32 @@ class DictTable:
         self.now_ms = 0
         self._jobs = {}
         self._runs = defaultdict(dict)
+        self._slots = defaultdict(list)  # In ascending order.
+        self._running_slots = defaultdict(set)
         self._entries = defaultdict(dict)
 
-    def _oldest_first(self, job):
-        return [run for _, run in sorted(self._runs[job].items())]
+    def _newest_first(self, job):
+        return (self._runs[job][slot_ms] for slot_ms in reversed(self._slots[job]))
 
     def _unfinished(self, job):
-        return tuple(run for run in self._oldest_first(job) if run.status == "running")
+        return tuple(self._runs[job][slot_ms] for slot_ms in sorted(self._running_slots[job]))
 
     def load_claim(self, request):
         job = self.load_job(request.job)
-        runs = self._oldest_first(request.job)
+        slots = self._slots[request.job]
         others = tuple(run for run in self._unfinished(request.job) if run.slot_ms != request.slot_ms)
-        horizon_ms = rules.horizon_ms(self.now_ms)
-        before_ms = rules.trim_before_ms(request, self.now_ms)
-        old_slots = tuple(slot_ms for slot_ms in self.list_slots(request.job, ended_only=True) if slot_ms < before_ms)
+        horizon_index = bisect_right(slots, rules.horizon_ms(self.now_ms))
+        old_slots = islice(slots, bisect_left(slots, rules.trim_before_ms(request, self.now_ms)))
+        ended_slots = (slot_ms for slot_ms in old_slots if slot_ms not in self._running_slots[request.job])
+        trimmable = tuple(islice(ended_slots, rules.trim_limit(request, job)))
+        successes = (run.slot_ms for run in self._newest_first(request.job) if rules.is_original_success(run))
         return ClaimSnapshot(
             job=job,
             run=self.get_run(request.job, request.slot_ms),
             running=others[: rules.MAX_RUNNING + 1],
-            newest_ms=max((run.slot_ms for run in runs if run.slot_ms <= horizon_ms), default=None),
-            trimmable=old_slots[: rules.trim_limit(request, job)],
-            last_success_ms=max((run.slot_ms for run in runs if rules.is_original_success(run)), default=None),
+            newest_ms=slots[horizon_index - 1] if horizon_index else None,
+            trimmable=trimmable,
+            last_success_ms=next(successes, None) if trimmable else None,
         )
 
     def load_job(self, job):
@@ -87,17 +93,27 @@ class DictTable:
         return self._runs[job].get(slot_ms)
 
     def put_run(self, record):
+        if record.slot_ms not in self._runs[record.job]:
+            insort(self._slots[record.job], record.slot_ms)
         self._runs[record.job][record.slot_ms] = record
+        if record.status == "running":
+            self._running_slots[record.job].add(record.slot_ms)
+        else:
+            self._running_slots[record.job].discard(record.slot_ms)
 
     def delete_runs(self, job, slots):
         for slot_ms in slots:
             del self._runs[job][slot_ms]
+            self._slots[job].remove(slot_ms)
+            self._running_slots[job].discard(slot_ms)
 
     def list_runs(self, job, limit):
-        return self._oldest_first(job)[::-1][:limit]
+        return list(islice(self._newest_first(job), limit))
 
     def list_slots(self, job, *, ended_only):
-        return tuple(run.slot_ms for run in self._oldest_first(job) if not ended_only or run.status != "running")
+        return tuple(
+            slot_ms for slot_ms in self._slots[job] if not ended_only or slot_ms not in self._running_slots[job]
+        )
 
     def scan_expired(self, since_ms):
         running = [run for job in self._jobs for run in self._unfinished(job)]
