@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 
 from leaselib import Store
-from leaselib._model.requests import Purge
+from leaselib._model.requests import FindJobs, Purge, UpdateJobMetadata
 from leaselib._model.views import Skip
+from leaselib._util.clock import to_ms
 from tests.support.store_driver import JOB, StoreDriver, reported_run
 
 SIX_AM = "2026-11-05T06:00:00 America/Vancouver"
@@ -185,6 +186,15 @@ def test_purged_job_is_forgotten_after_the_late_claim_window(driver: StoreDriver
     assert driver.store.send_request(Purge("then", force=True)) == 1
     assert driver.store.send_request(Purge("before", force=False)) == 0
     assert driver.store.jobs() == []
+
+
+def test_forgotten_job_is_listed_again_when_the_clock_is_set_back(driver: StoreDriver) -> None:
+    driver.store.send_request(UpdateJobMetadata.of(JOB, {"schedule": [None, to_ms(driver.store.now()), "ann", ""]}))
+    driver.clock.advance(100)
+    driver.store.send_request(FindJobs("all"))  # A sharded store updates its job list during a search.
+    assert driver.store.jobs() == []
+    driver.clock.step(-100)
+    assert driver.store.jobs() == [JOB]
 
 
 def test_purged_job_is_kept_while_a_pause_or_override_applies(driver: StoreDriver) -> None:

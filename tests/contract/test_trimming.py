@@ -139,6 +139,28 @@ def test_claim_cost_does_not_grow_with_history(driver: StoreDriver, effort: int)
         assert long < 4 * short, f"{kind}: {short:.6f} s after 100 runs, {long:.6f} s after {2_500 * effort}"
 
 
+def test_adjacent_slots_change_the_stored_ranges_when_purged_but_not_when_trimmed(driver: StoreDriver) -> None:
+    for at in (0, 10, 20):
+        driver.set_now(driver.slot(at))
+        driver.complete(at, max_late=0)
+    ranges = []
+    for at in (75, 85):  # Each claim trims one run.
+        driver.set_now(driver.slot(at))
+        driver.complete(at, history_size=0, max_late=0)
+        ranges.append(driver.metadata()["ran"])
+    first_ms = ranges[0][0]
+    assert driver.slots() == [20, 75, 85]
+    assert ranges == [[first_ms, first_ms]] * 2
+
+    driver.set_now(driver.slot(95))
+    running = driver.win(95, history_size=0, max_late=0)
+    assert driver.store.purge(JOB) == 2
+    assert driver.metadata()["ran"] == [first_ms, first_ms + 85_000]
+    assert driver.finish(running)
+    assert driver.store.purge(JOB) == 1
+    assert driver.metadata()["ran"] == [first_ms, first_ms + 95_000]
+
+
 def test_trimming_does_not_affect_other_jobs(driver: StoreDriver) -> None:
     driver.complete(0, job="other", history_size=0, max_late=0)
     driver.clock.advance(1000)

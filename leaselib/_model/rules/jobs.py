@@ -91,7 +91,7 @@ def record_trimmed(job: JobRecord, slots: tuple[int, ...], *, purged: bool = Fal
         return job
     first_ms = min(slots)
     last_ms = max(slots)
-    if job.floor_ms is not None and job.floor_ms < first_ms and last_ms <= job.floor_ms + MIN_GAP_MS:
+    if not purged and job.floor_ms is not None and job.floor_ms < first_ms and last_ms <= job.floor_ms + MIN_GAP_MS:
         return job._replace(floor_ms=last_ms)  # This extends the last range without a metadata write.
     bounds = trimmed_ranges(job)
     if purged and not bounds:

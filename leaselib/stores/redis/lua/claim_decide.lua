@@ -202,9 +202,12 @@ end
 -- Update the job's fields for a new run and for the runs that it trims.
 local function record_start(snapshot, request, fields)
   local metadata = snapshot.metadata
+  local watermark = snapshot.job.watermark
   for _, field in ipairs(snapshot.trimmable) do
-    record_trimmed(snapshot.ranges, tonumber(field))
-    metadata.ran = snapshot.ranges
+    local slot = tonumber(field)
+    record_trimmed(snapshot.ranges, slot)
+    local only_raises_watermark = watermark and watermark < slot and slot <= watermark + MIN_GAP_MS
+    if not only_raises_watermark then metadata.ran = snapshot.ranges end
     fields.floor = snapshot.ranges[#snapshot.ranges]
   end
   if metadata.removed then -- Some instance still has the job.

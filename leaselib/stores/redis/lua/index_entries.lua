@@ -3,6 +3,7 @@
 -- Besides the indexes of leaselib._model.rules.indexes, these serve the store itself:
 --   abandoned  the earliest lease end of the unfinished runs with an input. Heartbeats may have extended it since.
 --   listed     a copy of the job set, which reveals the members that predate the indexes
+--   forgotten  sharded stores only: the time after which a job left the job set. It has no sorted set.
 --   legacy     the jobs that release 0.1 wrote last. Only release 0.2 adds entries; indexing a job removes its entry.
 --   watched    sharded stores only: the time from which a claim or a finish may change the job
 
@@ -62,7 +63,11 @@ local function job_entries(runs_key, job, unsaved)
   local entries = index_times(job.metadata)
   run_index_times(entries, runs_key, job, unsaved)
   -- A sharded listing cannot check its jobs, so the job set itself must omit the forgotten ones.
-  if entries.code and (not sharded or is_listed(job)) then entries.listed = 0 end
+  if entries.code and (not sharded or is_listed(job)) then
+    entries.listed = 0
+  elseif entries.code then
+    entries.forgotten = needed_until(job.fence, job.watermark, job.metadata)
+  end
   if sharded then
     local start = earliest_start(job.metadata)
     entries.watched = entries.running or entries.requested or (start and start - EARLY_MS)

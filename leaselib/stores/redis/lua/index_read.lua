@@ -89,9 +89,12 @@ end
 -- Return the members of the job set, followed by the stored jobs.
 function operations.list_jobs()
   local names = call('SMEMBERS', job_set_key)
+  local in_job_set = to_set(names)
   local is_code = to_set(call('ZREVRANGEBYSCORE', index_keys.code, '+inf', '-inf'))
   for _, name in ipairs(call('ZREVRANGEBYSCORE', index_keys.all, '+inf', '-inf')) do
-    if not is_code[name] then names[#names + 1] = name end
+    -- A forgotten job is listed again if the clock is set back.
+    local forgotten = sharded and is_code[name] and not in_job_set[name] and load_indexed(name).forgotten
+    if not is_code[name] or (forgotten and now <= forgotten) then names[#names + 1] = name end
   end
   return encode(names)
 end

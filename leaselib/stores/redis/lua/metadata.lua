@@ -13,7 +13,7 @@ end
 
 -- Return the trimmed ranges, extended to the watermark. Older versions only raise the watermark.
 local function trimmed_ranges(metadata, watermark)
-  local ranges = metadata.ran or {}
+  local ranges = { unpack(metadata.ran or {}) }
   if not watermark then return ranges end
   if #ranges == 0 then return { MIN_TIME_MS, watermark } end
   ranges[#ranges] = math.max(ranges[#ranges], watermark)
@@ -60,12 +60,17 @@ local function current_skip(metadata)
   return { slot = slot, reason = reason, streak = streak }
 end
 
--- Return whether a job without runs can be unlisted, because it has no definition and no late claim depends on it.
-local function forgettable(fence, watermark, metadata)
-  if metadata.since then return false end
+-- Return until when a late claim can depend on a job without runs, or nil if it has a definition or an override.
+local function needed_until(fence, watermark, metadata)
+  if metadata.since then return nil end
   local paused_until = unpack(metadata.paused or { 0 })
   local override, override_since = unpack(metadata.schedule or { null, 0 })
-  if paused_until == null or override ~= null then return false end
+  if paused_until == null or override ~= null then return nil end
   local last_activity = math.max(fence or 0, watermark or 0, paused_until, override_since)
-  return now - last_activity > (metadata.keep or 0) + LATE_TOLERANCE_MS + TRIM_MARGIN_MS
+  return last_activity + (metadata.keep or 0) + LATE_TOLERANCE_MS + TRIM_MARGIN_MS
+end
+
+-- Return whether a job without runs can be unlisted.
+local function forgettable(fence, watermark, metadata)
+  return now > (needed_until(fence, watermark, metadata) or math.huge)
 end

@@ -54,8 +54,7 @@ function operations.purge(runs_key, slots_key, force)
   if is_deleted then
     call('DEL', runs_key, slots_key)
   elseif #purged > 0 or (force and version) then
-    if #ranges > 0 then metadata.ran = ranges end -- cjson would encode an empty array as {}.
-    if #purged > 0 then metadata.failed, metadata.failures = nil, nil end
+    if #purged > 0 then metadata.ran, metadata.failed, metadata.failures = ranges, nil, nil end
     write_hash(runs_key, {
       version = LAYOUT_VERSION,
       floor = ranges[#ranges],
