@@ -8,7 +8,7 @@ from tests.mutation.table import edit, wrapper
 
 @wrapper("_operations.put_planning:plan_put", with_clients("S36"))
 def edit_of_the_arguments_is_dropped(original, state, definition, *args):
-    old = put_planning._current_definition(state)
+    old = put_planning.current_definition(state)
     is_edit = old is not None and old.schedule == definition.schedule
     return None if is_edit else original(state, definition, *args)
 
@@ -35,7 +35,7 @@ def pauses_do_not_suppress_alerts(original, job, now_ms):
     return original(job._replace(state=job.state._replace(metadata=metadata)), now_ms)
 
 
-@wrapper("_monitoring.housekeeping:corrections", Workday("S41"))
+@wrapper("_monitoring.housekeeping:corrections", Workday("S41", seeds=range(22, 62)))  # Few days reach this.
 def housekeeping_ends_pauses(original, *args):
     return {**original(*args), "paused": None}
 
