@@ -156,14 +156,14 @@ class Day:
         claims = [claim for claim in self.entries("claim", job) if claim.slot_ms == slot_ms]
         records = [record for record in self.entries("record", job) if record.skipped and record.skipped[0] == slot_ms]
         found = [(claim.at_ms, claim.outcome) for claim in claims] + [(one.at_ms, one.skipped[1]) for one in records]
-        found += [(event.at_ms, "overlap") for event in self._recorded_overlaps(job) if self._covers(event, slot_ms)]
+        found += [(event.at_ms, event.reason) for event in self._recorded_ranges(job) if self._covers(event, slot_ms)]
         return sorted(refusal for refusal in found if refusal[1] in ("overlap", "superseded", "paused"))
 
-    def _recorded_overlaps(self, job):
-        """Yield the events about overlaps that the store holds only as the earlier part of a streak of skips."""
+    def _recorded_ranges(self, job):
+        """Yield the events about overlaps and pauses that the store holds only as the start of a streak of skips."""
         streaks = [record for record in self.entries("record", job) if record.skipped]
         for event in self.entries("event", job):
-            if event.reason == "overlap" and any(
+            if event.reason in ("overlap", "paused") and any(
                 one.skipped[0] >= event.slot_ms and one.skipped[2] >= event.count and one.at_ms <= event.at_ms
                 for one in streaks
             ):
