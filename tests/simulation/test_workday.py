@@ -23,8 +23,10 @@ def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
 @pytest.mark.parametrize(
     ("backend", "first", "count"),
     [
-        ("memory", 11, 10),
-        ("memory", 1_000, 10),
+        ("memory", 11, 5),
+        ("memory", 16, 5),
+        ("memory", 1_000, 5),
+        ("memory", 1_005, 5),
         ("sqlite", 2, 2),
         ("redis", 4, 2),
         ("redis-cluster", 6, 1),
