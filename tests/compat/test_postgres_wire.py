@@ -18,7 +18,7 @@ MIGRATION_CHECKSUMS = {
     1: "20aba37714c9fc7f",
     7: "5788a86814df6232",
     8: "6e8d309ea43c4c2d",  # As released, less the entry points for clients of versions 1 to 7.
-    9: "675f7b37f73404ca",
+    9: "5136c19c5560f4fb",
 }
 
 PACKAGE = Path(_schema.__file__).parent

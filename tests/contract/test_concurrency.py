@@ -87,10 +87,11 @@ def test_concurrent_claims_for_different_slots_do_not_overlap(driver: StoreDrive
 
 
 def test_concurrent_resends_start_one_attempt(driver: StoreDriver, clients: list[Store]) -> None:
-    responses = run_concurrently(THREADS, lambda i: clients[i].claim(JOB, driver.base, "same", "r"))
-    assert {(a.outcome, reported_run(a).attempt, reported_run(a).fence) for a in responses} == {
-        ("won", 1, reported_run(responses[0]).fence)
-    }
+    for job in (f"new-{n}" for n in range(5)):  # The first claim of a job also creates its record.
+        responses = run_concurrently(THREADS, lambda i, job=job: clients[i].claim(job, driver.base, "same", "r"))
+        assert {(a.outcome, reported_run(a).attempt, reported_run(a).fence) for a in responses} == {
+            ("won", 1, reported_run(responses[0]).fence)
+        }
 
 
 def test_finish_racing_a_takeover_has_one_winner(driver: StoreDriver, clients: list[Store]) -> None:

@@ -77,6 +77,15 @@ def test_mixed_batch_takes_one_round_trip_and_keeps_each_jobs_order(proxy, proxi
     assert responses["takeover"].record.checkpoint == "[1]"
 
 
+def test_waiting_for_a_job_that_is_being_created_does_not_lock_its_run_first(store, server, app_connection):
+    start_run(store, "new")
+    server.sql("DELETE FROM leaselib.jobs")  # The waiter sees this if the first claim commits between its statements.
+
+    app_connection.execute("SELECT leaselib.wait_for_job_9('default', 'new', 1000)")
+
+    assert list(server.sql("SELECT job FROM leaselib.runs FOR UPDATE SKIP LOCKED")) == [("new",)]
+
+
 @pytest.mark.parametrize("holder", ["confirm", "finish", "claim"])
 def test_locked_job_does_not_block_other_jobs(store, connection, app_connection, holder, monkeypatch):
     slot = start_run(store, "locked")

@@ -49,6 +49,24 @@ BEGIN
 END
 $function$;
 
+-- Wait up to p_wait_ms for the locks on a job and its unfinished runs.
+--
+-- If the job's first claim has not committed yet, there is no row to lock. Its run may appear a moment later, and
+-- locking that run before its job could deadlock with a request that locks both in the usual order.
+CREATE OR REPLACE FUNCTION {schema}.wait_for_job_9(p_namespace text, p_job text, p_wait_ms integer) RETURNS void
+LANGUAGE plpgsql AS $function$
+BEGIN
+    PERFORM set_config('lock_timeout', p_wait_ms::text, true);
+    PERFORM FROM {schema}.jobs j WHERE j.namespace = p_namespace AND j.job = p_job FOR NO KEY UPDATE;
+    IF FOUND THEN
+        PERFORM FROM {schema}.runs r WHERE r.namespace = p_namespace AND r.job = p_job AND r.status = 'running'
+        FOR NO KEY UPDATE;
+    END IF;
+EXCEPTION WHEN lock_not_available THEN
+    NULL;  -- The request may not need these locks. If it does, it reports the error itself.
+END
+$function$;
+
 -- Execute requests, sorted by job, in one transaction. Return [epoch, responses...]. A request that fails is rolled
 -- back alone, and its response is {"sqlstate": ..., "message": ...}.
 --
@@ -101,7 +119,7 @@ BEGIN
             IF v_job = v_locked_job THEN
                 RAISE lock_not_available USING MESSAGE = 'An earlier request for this job is waiting for a lock';
             ELSIF p_wait_ms > 0 AND v_position = 0 THEN
-                PERFORM {schema}.wait_for_job_8(p_namespace, v_job, p_wait_ms);
+                PERFORM {schema}.wait_for_job_9(p_namespace, v_job, p_wait_ms);
             END IF;
             v_response := {schema}.execute_request_9(
                 p_namespace, v_request, v_now_ms, p_has_waited => p_wait_ms > 0, p_nowait => v_nowait);
