@@ -185,10 +185,12 @@ class _Planner:
         return slot_ms <= self._situation.watching_since_ms and self._is_recent(slot_ms)
 
     def _can_start(self, slot_ms: int) -> bool:
-        account = self._account
-        if slot_ms == account.refused_ms or (account.not_before_ms is not None and slot_ms < account.not_before_ms):
+        if slot_ms == self._account.refused_ms or self._predates_data_loss(slot_ms):
             return False
         return not self._was_overlapped(slot_ms)
+
+    def _predates_data_loss(self, slot_ms: int) -> bool:
+        return self._account.not_before_ms is not None and slot_ms < self._account.not_before_ms
 
     def _was_overlapped(self, slot_ms: int) -> bool:
         return any(slot_ms in times for times in self._overlapped) and not self._is_one_off(slot_ms)
@@ -257,7 +259,7 @@ class _Planner:
 
     def _reason(self, slot_ms: int) -> SkipReason:
         account = self._account
-        if self._is_one_off(slot_ms) or (account.not_before_ms is not None and slot_ms < account.not_before_ms):
+        if self._is_one_off(slot_ms) or self._predates_data_loss(slot_ms):
             return "missed"
         if self._was_overlapped(slot_ms):
             return "overlap"

@@ -23,6 +23,8 @@ from leaselib._model.views import Attempt, JobStatus, Override, Run, Skip
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 
+IMPORT_RUNNER = "import"
+"""The runner of the runs that `leaselib import` records."""
 MAX_ERROR_BYTES = 4096
 _EPOCH_FORMAT = re.compile(r"[0-9]{1,15}-[^\s]{1,80}")
 

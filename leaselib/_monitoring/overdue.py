@@ -23,6 +23,7 @@ from leaselib._monitoring.definitions import DefinedJob
 from leaselib._monitoring.housekeeping import clean_up, corrections
 from leaselib._monitoring.overdue_queries import has_many_paused_due_jobs, unpaused_due_queries
 from leaselib._monitoring.scan import BATCH_SIZE, Position, Scan, Walk
+from leaselib._monitoring.unknown_runners import unknown_runner_warning
 from leaselib._util.batching import batched
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.logs import get_logger
@@ -63,6 +64,8 @@ def find_overdue(store: Store, should_continue: Callable[[], bool]) -> Iterator[
             _log.warning("%s", warning)
         try:
             yield from _report_all(scan)
+            if scan.should_continue() and (unknown := unknown_runner_warning(store, scan.fleet, scan.now_ms)):
+                _log.warning("%s", unknown)
             clean_up(scan)
         finally:
             scan.save()

@@ -11,7 +11,7 @@ from leaselib._model import requests
 from leaselib._model.metadata import QUEUED_DEADLINE_MS
 from leaselib._util.clock import to_ms
 from leaselib.stores.redis import RedisStore
-from tests.support.claims import claim, due, win
+from tests.support.claims import due, win
 from tests.support.redis_data import count, create_user, find, put_due_job, scan, update
 from tests.support.redis_servers import RedisCluster, RedisServer
 from tests.support.releases import extract_release
@@ -89,20 +89,6 @@ def test_first_query_indexes_what_an_earlier_release_wrote_beside_the_previous_o
     run_old(RELEASE_WITH_INDEXES, "assert store.send_request(requests.FindJobs('running')).jobs")
     run_old("a793046", "store.finish('job', store.runs('job')[0].slot, 't', 'success')\nstore.pause('job')")
     assert (find(store, "running"), find(store, "paused")) == ([], ["job"])
-
-
-@pytest.mark.parametrize("release", [*RELEASES_WITHOUT_INDEXES, RELEASE_WITH_INDEXES])
-def test_running_instance_of_an_unsupported_release_is_reported_once(store, run_old, release, caplog):
-    run_old(
-        release, "for job in 'ab': store.claim(job, now, 't', job + '-host')\nstore.finish('b', now, 't', 'success')"
-    )
-    slot = store.runs("a")[0].slot
-    assert claim(store, slot, "b", reason="catch-up").outcome == "finished"
-    assert caplog.messages == [], "an ended run may be from before the upgrade"
-    for _ in range(2):
-        assert [claim(store, slot, job).outcome for job in "ab"] == ["running", "finished"]
-    reported = [message.split()[1] for message in caplog.messages if "leaselib repair" in message]
-    assert reported == ([] if release == RELEASE_WITH_INDEXES else ["'a-host'", "'b-host'"])
 
 
 def test_added_metadata_survives_the_scripts_of_both_releases(store, run_old):

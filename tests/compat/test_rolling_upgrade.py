@@ -170,13 +170,16 @@ def test_overlooked_instance_of_an_unsupported_release_starts_no_run_twice(deplo
         with psycopg.connect(cluster.url.partition("?")[0]) as connection:
             connection.execute("DROP SCHEMA leaselib CASCADE")
     held = {**LONG, "seconds": LEASE_S + 3, "every_ms": due_in(0.5)}
-    old = deployment.start_old(TICK, held)
+    old = deployment.start_old(TICK, held, {**TICK, "name": "own"})
     start = cluster.wait("start", TIMEOUT_S, job="long")
     new = deployment.start_new(TICK, held)  # This upgrades the store while the old instance has a run.
     cluster.wait("event", TIMEOUT_S, job="long", event="success", pid=old.pid)
-    if release == SECOND_RELEASE:  # The first release does not report its presence.
-        main(["instances", cluster.url])
-        assert "too old to share this store" in capsys.readouterr().err
+
+    def check_warns():
+        main(["check", cluster.url, "--json"])
+        return "too old to share this store" in capsys.readouterr().out
+
+    cluster.until(check_warns, "`leaselib check` names the old instance", TIMEOUT_S)
     old.terminate()
     old.wait_exit(TIMEOUT_S)
     deployment.wait_for_ticks(new)

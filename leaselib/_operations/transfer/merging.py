@@ -8,7 +8,7 @@ from __future__ import annotations
 from leaselib._model import registry, rules
 from leaselib._model.checkpoints import encode_payload
 from leaselib._model.metadata import DECODE_ERRORS, short_digest
-from leaselib._model.records import ClaimRequest, JobRecord, JobState, Record, truncate_error
+from leaselib._model.records import IMPORT_RUNNER, ClaimRequest, JobRecord, JobState, Record, truncate_error
 from leaselib._model.requests import Finish, Heartbeat, Release, Request
 from leaselib._model.rules.limits import MAX_TIME_MS
 from leaselib._model.run_input import RunInput
@@ -21,7 +21,6 @@ from leaselib._util.clock import from_ms
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import At
 
-RUNNER = "import"
 LEASE_MS = 3_600_000
 """The lease under which a run is recorded. If the import is interrupted, repeating it within this time ends the run."""
 _KEEP_ALL_RUNS = 10**9
@@ -87,7 +86,7 @@ def _claim(job: str, run: RunItem, state: JobState, attempt: int) -> ClaimReques
         job=job,
         slot_ms=run.slot_ms,
         token=_token(job, run, attempt),
-        runner=RUNNER,
+        runner=IMPORT_RUNNER,
         lease_ms=LEASE_MS,
         max_attempts=run.attempt_count,
         overlap="allow",

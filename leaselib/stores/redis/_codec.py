@@ -175,16 +175,11 @@ def decode_index_rows(rows: Iterable[Any]) -> list[requests.IndexedJob]:
 def _decode_claim(request: ClaimRequest, value: Any, now_ms: int, epoch: str) -> ClaimResponse:
     if type(value) is int:  # The fence of a first attempt.
         return build_claim_response(request, "won", now_ms, epoch, (), value)
-    outcome, job_epoch, interrupted, row, _has_obsolete_runner = value
+    outcome, job_epoch, interrupted, row = value
     record = decode_record(request.job, *row) if row else None
     if record is None and request.version is not None and not job_epoch:
         epoch = epoch or f"{now_ms}-0"  # A deleted stored job has no epoch, and a sharded store may not know its own.
     return build_claim_response(request, outcome, now_ms, epoch or job_epoch, interrupted, record, job_epoch or None)
-
-
-def has_obsolete_runner(claim_result: Any) -> bool:
-    """Return whether the run in a claim's result shows that an instance of release 0.1 is running."""
-    return type(claim_result) is list and bool(claim_result[-1])
 
 
 def _decode_job_state(job: str, value: Any) -> JobState:

@@ -10,7 +10,7 @@ from itertools import chain
 from typing import Any
 
 from leaselib._model.metadata import DECODE_ERRORS
-from leaselib._model.records import ClaimResponse, Record
+from leaselib._model.records import ClaimResponse
 from leaselib._model.requests import (
     READ_REQUESTS,
     AnyRequest,
@@ -27,7 +27,6 @@ from leaselib._model.requests import (
     UpdateJobMetadata,
 )
 from leaselib._util import clock
-from leaselib._util.logs import get_logger
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis import _codec
@@ -50,7 +49,6 @@ RECLAIM_INTERVAL_NS = 5_000_000_000
 """How long a process waits before it looks again, if a full server had no expired job."""
 
 _TWO_STEP_REQUESTS = (ScanExpired, ListJobs)
-_log = get_logger("leaselib.store")
 
 
 class SharedState:
@@ -60,7 +58,6 @@ class SharedState:
         epoch: The namespace's epoch at the last ping. Only used when sharded, where other calls cannot read it.
         changed_jobs: The jobs of a sharded store whose changes the indexes have not been told of yet.
         cursors: How far the checks of the indexes have advanced.
-        obsolete_runners: The instances of release 0.1 that have been reported.
         reclaim_after_ns: The boot time before which this process does not look for expired jobs on a full server.
     """
 
@@ -70,7 +67,6 @@ class SharedState:
         self.epoch = ""
         self.changed_jobs = ChangedJobs()
         self.cursors = Cursors()
-        self.obsolete_runners: set[str] = set()
         self.reclaim_after_ns = 0
 
 
@@ -229,20 +225,7 @@ class RedisConnection:
             return self._executor.store_error(error, keys.job)
         if keys.job is None and isinstance(request, Ping) and self._config.sharded:
             self._shared.epoch = response.epoch
-        elif type(response) is ClaimResponse and response.record and _codec.has_obsolete_runner(result.value):
-            self._warn_of_obsolete_runner(response.record)
         return response
-
-    def _warn_of_obsolete_runner(self, record: Record) -> None:
-        if record.runner not in self._shared.obsolete_runners:
-            self._shared.obsolete_runners.add(record.runner)
-            _log.warning(
-                "Instance %r ran job %r with leaselib 0.1, which cannot share a store with this release. No run starts "
-                "twice, but its runs may be missing from listings and may not be taken over. Stop or upgrade all such "
-                "instances, then run `leaselib repair URL`.",
-                record.runner,
-                record.job,
-            )
 
     def _complete(self, request: ScanExpired | ListJobs, result: Result, deadline: Deadline) -> Any:
         """Finish a request that needs keys which its first operation could not declare."""

@@ -57,13 +57,7 @@ local function apply_claim(runs_key, slots_key, snapshot, request, decision)
   end
 end
 
--- Return whether an instance of release 0.1 has just started the run or is still running it.
-local function has_obsolete_runner(run, snapshot, request, decision)
-  if not run or run.fence <= (decision.fields.indexed or snapshot.job.indexed_fence or 0) then return false end
-  return run.lease_end > now and (is_held(run) or request.reason == 'scheduled')
-end
-
--- Return [outcome, job epoch, interrupted slots, row or null, has obsolete runner]. For an ordinary first attempt,
+-- Return [outcome, job epoch, interrupted slots, row or null]. For an ordinary first attempt,
 -- return only the fence, because the client can derive the rest from its request.
 function operations.claim(runs_key, slots_key, values)
   local request = parse_claim(values)
@@ -75,6 +69,5 @@ function operations.claim(runs_key, slots_key, values)
   if decision.is_new_run and #decision.interrupted == 0 and not sharded then return run.fence end
   local row = run and load_row(runs_key, run == snapshot.run and request.field or tostring(run.slot)) or null
   local job_epoch = snapshot.job.epoch or decision.fields.epoch or ''
-  local is_obsolete = has_obsolete_runner(run, snapshot, request, decision)
-  return encode({ decision.outcome, job_epoch, decision.interrupted, row, is_obsolete })
+  return encode({ decision.outcome, job_epoch, decision.interrupted, row })
 end
