@@ -70,11 +70,13 @@ def plan_put(
     if isinstance(schedule, At):
         expected["due"] = state.facts.due_ms  # A run that starts meanwhile changes which slot the one-off can have.
     if old is not None and old.schedule != definition.schedule and isinstance(schedule_of(state), At):
-        # The new time replaces a queued rerun. With both, the one-off would run twice.
+        # The new time replaces a queued rerun, and a lost slot that could be rerun. The one-off would run twice.
+        if state.facts.lost:
+            changes.update(lost=None, lost_at=None)
         for request_id, request in state.facts.run_requests.items():
             if request.is_queued and request.slot_ms is None:
                 changes[REQUEST_KEY_PREFIX + request_id] = None
-        expected |= state.facts.expected(LAST_REQUEST_KEY)
+        expected |= state.facts.expected(LAST_REQUEST_KEY, "lost_at")
     return Change(changes, expected)
 
 

@@ -151,6 +151,16 @@ def test_new_time_or_deletion_drops_the_queued_rerun_of_a_one_off(store, replace
     assert queued_slots(store, "job") == []
 
 
+@pytest.mark.parametrize("replacement", [name for name in REPLACEMENTS if name != "delete"])
+def test_missed_one_off_that_got_a_new_time_is_no_longer_lost(store, replacement):
+    slot_ms = to_ms(store.now() - timedelta(hours=1))
+    store.put_job("job", "remind", At(from_ms(slot_ms)), max_late=60)
+    lost = {"lost": [[slot_ms, slot_ms, "missed", 1]], "lost_at": slot_ms, "due": None}
+    store.send_request(UpdateJobMetadata.of("job", lost))
+    REPLACEMENTS[replacement](store)
+    assert bulk(store).rerun(LOST).matched == 0, "a rerun beside the run at the new time would do the work twice"
+
+
 @pytest.mark.parametrize("replacement", REPLACEMENTS)
 def test_rerun_that_is_queued_between_the_read_and_the_write_is_dropped_too(store, monkeypatch, replacement):
     add_failed(store, "job")
