@@ -204,6 +204,15 @@ def test_prometheus_example_serves_metrics(project):
 
 
 @pytest.mark.long
+def test_prometheus_example_can_call_its_functions_in_a_child_process(project):
+    program = pages.example("metrics.md", "start_http_server").replace("9100", f"{free_port()}, addr='127.0.0.1'")
+    calling = "def compute():\n    return 1\n\nscheduler.every(minutes=5, name='call')(lambda ctx: ctx.call(compute))\n"
+    project.write("worker.py", program.replace("observe(scheduler)", f"{calling}observe(scheduler)"))
+    with project.running("worker.py"):
+        project.wait_for_success("call")
+
+
+@pytest.mark.long
 def test_prometheus_multiprocess_example_serves_metrics(project, tmp_path_factory):
     port = free_port()
     add_example(project, "metrics.md", "MultiProcessCollector")
