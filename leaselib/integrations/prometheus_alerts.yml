@@ -76,10 +76,19 @@ groups:
 
       - alert: LeaselibBacklogGrowing
         # A batch that is being worked off does not alert, unless it stays above 10,000 jobs, where counting stops.
+        # A backlog that grows in batches shrinks most of the time, so the last clause compares its hourly low points.
+        # It requires two hours of delay, because the low point before a single batch is lower too.
         expr: |
           max by (job, job_name) (last_over_time(leaselib_handler_oldest_due_age_seconds[3m])) > 300
           and on (job, job_name) (
-            deriv(leaselib_handler_due_jobs[10m]) > 0 or last_over_time(leaselib_handler_due_jobs[3m]) >= 10000
+            deriv(leaselib_handler_due_jobs[10m]) > 0
+            or last_over_time(leaselib_handler_due_jobs[3m]) >= 10000
+            or (
+              min by (job, job_name) (min_over_time(leaselib_handler_due_jobs[1h]))
+                > min by (job, job_name) (min_over_time(leaselib_handler_due_jobs[1h] offset 1h))
+              and min by (job, job_name) (min_over_time(leaselib_handler_oldest_due_age_seconds[2h])) > 300
+              unless on (job, job_name) max_over_time(leaselib_handler_paused[2h]) == 1
+            )
           )
           unless on (job, job_name) last_over_time(leaselib_handler_paused[3m]) == 1
         for: 10m

@@ -196,3 +196,55 @@ tests:
       - expr: count(ALERTS{alertname="LeaselibBacklogGrowing", alertstate="firing", job_name="growing"})
         eval_time: 22m
         exp_samples: [{ labels: "{}", value: 1 }]
+
+  - name: a backlog that grows in batches alerts without a break, but not batches that drain or a steady backlog
+    interval: 1m
+    input_series:
+      - series: leaselib_handler_due_jobs{job="shop", job_name="half-hourly"}
+        values: "1000-20x29 1400-20x29 1800-20x29 2200-20x29 2600-20x29 3000-20x29 3400-20x29 3800-20x29 4200-20x29 4600-20x29 5000-20x29 5400-20x29"
+      - series: leaselib_handler_oldest_due_age_seconds{job="shop", job_name="half-hourly"}
+        values: "0+24x359"
+      - series: leaselib_handler_due_jobs{job="shop", job_name="hourly"}
+        values: "1000-10x59 1400-10x59 1800-10x59 2200-10x59 2600-10x59 3000-10x59"
+      - series: leaselib_handler_oldest_due_age_seconds{job="shop", job_name="hourly"}
+        values: "0+24x359"
+      - series: leaselib_handler_due_jobs{job="shop", job_name="redeployed", instance="a"}
+        values: "1000-10x59 1400-10x59 1800-10x59 2200-10x19 stale"
+      - series: leaselib_handler_oldest_due_age_seconds{job="shop", job_name="redeployed", instance="a"}
+        values: "0+24x199 stale"
+      - series: leaselib_handler_due_jobs{job="shop", job_name="redeployed", instance="b"}
+        values: "_x200 2000-10x39 2600-10x59 3000-10x59"
+      - series: leaselib_handler_oldest_due_age_seconds{job="shop", job_name="redeployed", instance="b"}
+        values: "_x200 4800+24x159"
+      - series: leaselib_handler_due_jobs{job="shop", job_name="drains-each-time"}
+        values: "1000-20x49 0x9 1000-20x49 0x9 1000-20x49 0x9 1000-20x49 0x9 1000-20x49 0x9 1000-20x49 0x9"
+      - series: leaselib_handler_oldest_due_age_seconds{job="shop", job_name="drains-each-time"}
+        values: "0+60x49 0x9 0+60x49 0x9 0+60x49 0x9 0+60x49 0x9 0+60x49 0x9 0+60x49 0x9"
+      - series: leaselib_handler_due_jobs{job="shop", job_name="drains-slowly"}
+        values: "0x89 5400-20x269"
+      - series: leaselib_handler_oldest_due_age_seconds{job="shop", job_name="drains-slowly"}
+        values: "0x89 0+60x269"
+      - series: leaselib_handler_due_jobs{job="shop", job_name="never-idle"}
+        values: "3x89 5400-20x269"
+      - series: leaselib_handler_oldest_due_age_seconds{job="shop", job_name="never-idle"}
+        values: "1x89 0+60x269"
+      - series: leaselib_handler_due_jobs{job="shop", job_name="steady"}
+        values: "1000-20x29 1000-20x29 1000-20x29 1000-20x29 1000-20x29 1000-20x29 1000-20x29 1000-20x29 1000-20x29 1000-20x29 1000-20x29 1000-20x29"
+      - series: leaselib_handler_oldest_due_age_seconds{job="shop", job_name="steady"}
+        values: "1200x359"
+      - series: leaselib_handler_due_jobs{job="shop", job_name="resumed"}
+        values: "0+20x179 3600-20x179"
+      - series: leaselib_handler_oldest_due_age_seconds{job="shop", job_name="resumed"}
+        values: "0+60x179 10800-60x179"
+      - { series: 'leaselib_handler_paused{job="shop", job_name="resumed"}', values: "1x179 0x179" }
+    promql_expr_test:
+      - expr: count by (job_name) (max_over_time(ALERTS{alertname="LeaselibBacklogGrowing", alertstate="firing"}[6h]))
+        eval_time: 359m
+        exp_samples: &batched
+          - { labels: '{job_name="half-hourly"}', value: 1 }
+          - { labels: '{job_name="hourly"}', value: 1 }
+          - { labels: '{job_name="redeployed"}', value: 1 }
+      - # The rules are evaluated 420 times in 210 minutes.
+        expr: count by (job_name) (count_over_time(ALERTS{alertname="LeaselibBacklogGrowing", alertstate="firing"}[210m]) >= 420)
+        eval_time: 359m
+        exp_samples: *batched
