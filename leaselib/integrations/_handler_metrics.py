@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 
+from leaselib._model.registry import OVERDUE_GRACE_MS
 from leaselib._model.requests import FindJobs
+from leaselib._monitoring import conditions
 from leaselib._monitoring.definitions import DefinedJob
-from leaselib._monitoring.handlers import handler_summaries
-from leaselib._monitoring.listing import COUNT_LIMIT, SAMPLE_LIMIT, JobListing
+from leaselib._monitoring.handlers import HandlerSummary, handler_summaries
+from leaselib._monitoring.listing import COUNT_LIMIT, OVERDUE_COUNT_LIMIT, SAMPLE_LIMIT, JobListing
 from leaselib._util.clock import to_ms
 
 HANDLER_GAUGES = {
@@ -24,17 +26,22 @@ HANDLER_GAUGES = {
     "leaselib_handler_lost_slots": "Lost slots of the stored jobs that lost one within the last hour.",
 }
 LOSS_WINDOW_MS = 3_600_000
+MIN_OVERDUE_SAMPLE = 5
+"""How many of a handler's due jobs are read, however many handlers share `SAMPLE_LIMIT`."""
 
 
 def handler_gauges(listing: JobListing) -> Iterator[tuple[str, float, str]]:
     """Yield the name, value and handler of each gauge."""
-    overdue = Counter(job.handler for job in listing.sample("overdue").jobs)
+    longest_overdue = {job.state.job: job.handler for job in listing.sample("overdue").jobs}
     blocked = Counter(job.handler for job in listing.sample("blocked").jobs)
     lost: Counter[str | None] = Counter()
     for job in _jobs_with_recent_losses(listing):
         lost[job.handler] += sum(slots.slot_count for slots in job.state.facts.lost)
-    others = [handler for handler in (*overdue, *lost) if handler is not None]
-    for summary in handler_summaries(listing, count_limit=COUNT_LIMIT, also=others):
+    others = [handler for handler in (*longest_overdue.values(), *lost) if handler is not None]
+    summaries = handler_summaries(listing, count_limit=COUNT_LIMIT, also=others)
+    overdue = Counter(longest_overdue.values())
+    overdue.update(job.handler for job in _overdue_jobs_of_each(listing, summaries, known=longest_overdue))
+    for summary in summaries:
         handler = summary.name
         age_ms = 0 if summary.oldest_due is None else listing.now_ms - to_ms(summary.oldest_due)
         yield "leaselib_handler_instances", summary.instances, handler
@@ -47,6 +54,21 @@ def handler_gauges(listing: JobListing) -> Iterator[tuple[str, float, str]]:
         yield "leaselib_handler_failed_jobs", summary.failed.value, handler
         yield "leaselib_handler_blocked_jobs", blocked[handler], handler
         yield "leaselib_handler_lost_slots", lost[handler], handler
+
+
+def _overdue_jobs_of_each(
+    listing: JobListing, summaries: list[HandlerSummary], known: Container[str]
+) -> Iterator[DefinedJob]:
+    """Yield further overdue jobs from each handler's own queue, so that no backlog hides those of another handler."""
+    cutoff_ms = listing.now_ms - OVERDUE_GRACE_MS
+    queries = [
+        FindJobs("due", summary.name, max_ms=cutoff_ms)
+        for summary in summaries
+        if summary.paused is None and summary.oldest_due is not None and to_ms(summary.oldest_due) <= cutoff_ms
+    ]
+    share = max(MIN_OVERDUE_SAMPLE, SAMPLE_LIMIT // max(1, len(queries)))
+    names = (name for name in listing.candidates(queries, min(share, OVERDUE_COUNT_LIMIT)) if name not in known)
+    return (job for job in listing.read(names) if conditions.missed_slots(job, listing.now_ms))
 
 
 def _jobs_with_recent_losses(listing: JobListing) -> Iterator[DefinedJob]:

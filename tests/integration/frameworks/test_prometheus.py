@@ -242,6 +242,7 @@ def test_failed_overdue_and_blocked_jobs_set_their_gauges():
 
 def test_stored_jobs_are_counted_by_handler_from_a_bounded_sample(monkeypatch):
     monkeypatch.setattr("leaselib._monitoring.listing.OVERDUE_COUNT_LIMIT", 10)
+    monkeypatch.setattr("leaselib.integrations._handler_metrics.OVERDUE_COUNT_LIMIT", 10)
     records = Records()
     records.start("a", handlers=("remind",))
     records.put("orphan", At(START + HOUR / 2), handler="gone")
@@ -250,9 +251,31 @@ def test_stored_jobs_are_counted_by_handler_from_a_bounded_sample(monkeypatch):
     records.set_time(2)
     metrics = scrape_store(records.store)
     assert {key.partition(" ")[2] for key in metrics} == {"", "remind", "gone"}
-    for handler, expected in {"remind": [1, 30, 9], "gone": [0, 1, 1]}.items():
+    for handler, expected in {"remind": [1, 30, 10], "gone": [0, 1, 1]}.items():
         gauges = ("instances", "due_jobs", "overdue_jobs")
         assert [metrics[f"leaselib_handler_{gauge} {handler}"] for gauge in gauges] == expected
+
+
+@pytest.mark.parametrize("paused", [False, True])
+@pytest.mark.parametrize("handlers", [(), ("mail",), ("mail", "payout")])
+def test_backlog_of_one_handler_does_not_hide_the_overdue_jobs_of_another(handlers, paused):
+    records = Records()
+    records.start("a", handlers=handlers)
+    for number in range(250):
+        records.put(f"mail:{number}", At(START + HOUR), "mail")
+    for number in range(5):
+        records.put(f"payout:{number}", At(START + 2 * HOUR), "payout")
+    records.put("payout:just-due", At(START + 3 * HOUR), "payout")
+    if paused:
+        records.pause_handler("mail")
+    records.set_time(3)
+    expected = {
+        "leaselib_handler_overdue_jobs mail": 0 if paused else 200,
+        "leaselib_handler_overdue_jobs payout": 5,
+        "leaselib_handler_due_jobs payout": 6,
+        "leaselib_handler_instances payout": int("payout" in handlers),
+    }
+    assert expected.items() <= scrape_store(records.store).items()
 
 
 def test_backlog_workers_and_recent_losses_are_exported():
@@ -471,6 +494,26 @@ def test_shipped_queries_use_only_exported_series(registry, path):
     queried = set(re.findall(r"\bleaselib_\w+", path.read_text("utf-8")))
     assert queried
     assert queried <= exported
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(("in_code", "stored"), [(2, 7), (2, None), (None, 7)])
+def test_grafana_counts_the_active_runs_of_both_kinds_of_job(tmp_path, in_code, stored):
+    panels = json.loads(GRAFANA_DASHBOARD.read_text("utf-8"))["panels"]
+    (query,) = [panel["targets"][0]["expr"] for panel in panels if panel["title"] == "Active runs"]
+    series = [
+        {"series": f'{gauge}{{job="shop", instance="{instance}", job_name="sync"}}', "values": str(value)}
+        for gauge, value in (("leaselib_job_unfinished_runs", in_code), ("leaselib_handler_running_jobs", stored))
+        for instance in "ab"
+        if value is not None
+    ]
+    expected = [{"labels": "{}", "value": (in_code or 0) + (stored or 0)}]
+    check = {"expr": re.sub(r"\$\w+", ".*", query), "exp_samples": expected}
+    path = tmp_path / "test.yml"
+    path.write_text(json.dumps({"tests": [{"interval": "1m", "input_series": series, "promql_expr_test": [check]}]}))
+    command = [require_program("promtool"), "test", "rules", path]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 def test_grafana_panels_have_unique_ids_and_queries():

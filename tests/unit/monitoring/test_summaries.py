@@ -45,6 +45,29 @@ def test_handlers_are_summarized_with_or_without_an_instance(records):
     assert jobs_of(records).fleet.workers == (3, 8)
 
 
+@pytest.mark.parametrize("backlogs", [1, 9])
+@pytest.mark.parametrize("interleaved", [False, True])
+def test_handler_without_an_instance_is_found_behind_the_backlogs_of_others(
+    records, monkeypatch, backlogs, interleaved
+):
+    monkeypatch.setattr(handlers, "DISCOVERY_SAMPLE", 2)
+    for handler in range(backlogs):
+        for number in range(25):
+            at = START + timedelta(minutes=1 + (number if interleaved else handler))
+            records.put(f"mail{handler}:{number}", At(at), f"mail{handler}")
+    records.put("pay", At(START + HOUR), "payout")
+    records.set_time(2)
+    assert [summary.due.value for summary in handler_summaries(jobs_of(records))] == [25] * backlogs + [1]
+
+
+def test_search_for_handlers_reads_a_bounded_number_of_overdue_jobs(records, monkeypatch):
+    monkeypatch.setattr(handlers, "DISCOVERY_SAMPLE", 2)
+    for number in range(50):
+        records.put(f"job{number}", At(START + HOUR), f"handler{number}")
+    records.set_time(2)
+    assert len(handlers.known_handlers(jobs_of(records))) == 2 * handlers.MAX_DISCOVERY_SAMPLES
+
+
 def test_summaries_say_which_figures_are_capped(records, monkeypatch):
     monkeypatch.setattr(handlers, "COUNT_LIMIT", 2)
     monkeypatch.setattr(handlers, "SAMPLE_LIMIT", 2)
