@@ -63,7 +63,6 @@ def put_arguments(job: PutArguments) -> Mapping[str, Any]:
             "schedule": job.schedule,
             "kwargs": job.kwargs,
             "retention": job.retention,
-            "paused": True if job.paused and not job.paused_by_handler else None,
         }
     if isinstance(job, tuple) and len(job) == len(_REQUIRED_ARGUMENTS):
         return dict(zip(_REQUIRED_ARGUMENTS, job, strict=True))

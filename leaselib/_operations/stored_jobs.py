@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from leaselib._config.stored import DEFAULT_RETENTION_S, validate_definition
-from leaselib._config.stored_job import PutArguments, put_arguments
+from leaselib._config.stored_job import PutArguments, StoredJob, put_arguments
 from leaselib._model.metadata import Pause
 from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
@@ -30,7 +30,7 @@ class Put:
     """The validated arguments of one `put_job` call, and what its plan last found.
 
     Attributes:
-        warnings: The messages to log if the job is changed.
+        warnings: The messages to log if the put succeeds.
         created_ms: The store's time, if the name was unused.
         was_written: Whether the record had this call's version. A write whose response was lost causes that.
     """
@@ -59,6 +59,14 @@ class Put:
         self._paused = None if paused is None else check_bool("paused", paused)
         self._replace = check_bool("replace", replace)
         self._version = put_planning.new_version()
+        self._is_copy_of_paused_job = False
+
+    @classmethod
+    def of_item(cls, store: Storage, job: PutArguments) -> Put:
+        """Validate an item of `put_jobs`."""
+        put = cls(store, **put_arguments(job))
+        put._is_copy_of_paused_job = isinstance(job, StoredJob) and job.paused and not job.paused_by_handler
+        return put
 
     def plan(self, state: JobState, now_ms: int) -> Change | None:
         """Return the change of the definition and the pause, if any."""
@@ -69,7 +77,10 @@ class Put:
             )
         self.created_ms = None if state.metadata else now_ms
         self.was_written = state.facts.version == self._version
-        if self.was_written or (state.facts.is_stored and not self._replace):
+        if self.was_written:
+            return None
+        if state.facts.is_stored and not self._replace:
+            self.warnings = []
             return None
         self.warnings = put_planning.put_warnings(state, self._definition, self.schedule)
         edit = put_planning.plan_put(state, self._definition, self._retention_ms, self._version, now_ms, self.schedule)
@@ -79,11 +90,17 @@ class Put:
         return Change(edit.changes | pause.changes, edit.expected | pause.expected)
 
     def _plan_pause(self, state: JobState, now_ms: int) -> Change | None:
-        if self._paused is None:
-            return None
-        pause = Pause(until_ms=None if self._paused else now_ms, since_ms=now_ms, actor=default_actor(), reason="")
         facts = state.facts
-        change = plan_own_pause(facts, pause) if self._paused else plan_resume(facts, pause, bulk_only=False)
+        paused = self._paused
+        # A StoredJob may be outdated, and does not say when its pause ends. So it never changes an existing job's.
+        if self._is_copy_of_paused_job and not facts.is_stored:
+            paused = True
+        elif self._is_copy_of_paused_job and facts.active_pause(now_ms) is None:
+            self.warnings.append("It is not paused, because a StoredJob does not pause an existing job. Use pause().")
+        if paused is None:
+            return None
+        pause = Pause(until_ms=None if paused else now_ms, since_ms=now_ms, actor=default_actor(), reason="")
+        change = plan_own_pause(facts, pause) if paused else plan_resume(facts, pause, bulk_only=False)
         return change and Change(change.changes, change.expected | facts.expected("version"))
 
 
@@ -109,7 +126,7 @@ class StoredJobs:
         sent = 0
         try:
             for job in jobs:
-                put = Put(self._store, **put_arguments(job))
+                put = Put.of_item(self._store, job)
                 if len(batch) == JOBS_PER_QUERY or put.name in batch:
                     yield batch
                     sent += len(batch)
@@ -130,8 +147,8 @@ class StoredJobs:
             self._store._creation_clock.set(None if None in times_ms else times_ms[-1])
 
         changed = [put for put in puts.values() if results[put.name] is True or put.was_written]
-        for put in changed:
-            for message in put.warnings:
+        for put in puts.values():
+            for message in () if isinstance(results[put.name], LeaselibError) else put.warnings:
                 _log.warning("Job %r: %s", put.name, message)
         if self._store.sharded or self._store.wait_replicas:
             # The caller may be repeating a put that has not reached the index shard or the replicas. An empty update

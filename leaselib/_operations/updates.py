@@ -17,6 +17,7 @@ from leaselib.errors import ConfigurationError, LeaselibError, StoreError
 MIN_TRIES = 3
 """How often a conflicting change is tried even if the tries take longer than the timeout."""
 MAX_BACKOFF_MS = 1_000
+_LOCK_GUARD_KEYS = ("version", "removed", "paused")
 
 
 class Change(NamedTuple):
@@ -93,11 +94,18 @@ def _try_once(store: Storage, plans: Mapping[str, Plan], timeout: float, connect
         except ConfigurationError as error:
             outcomes[name] = error
             continue
-        if change is None:
-            outcomes[name] = False
-        else:
+        if change is not None:
             changes[name] = change
-    return outcomes | write_changes(store, changes, timeout, connection)
+            continue
+        outcomes[name] = False
+        if connection is not None and state.metadata:
+            # The caller relies on this state until its commit. An empty update locks the job, and waits for a
+            # transaction that has changed it already.
+            changes[name] = Change({}, state.facts.expected(*_LOCK_GUARD_KEYS))
+    for name, written in write_changes(store, changes, timeout, connection).items():
+        if written is not True or name not in outcomes:
+            outcomes[name] = written
+    return outcomes
 
 
 def write_changes(

@@ -153,7 +153,7 @@ class Store:
                 a pause of all jobs. False resumes it. By default an edit leaves a pause as it is.
             replace: If False, create the job only if there is no stored job of that name.
             connection: On SQLite and PostgreSQL, a connection to the store's database. The change then commits or
-                rolls back with that connection's transaction.
+                rolls back with that connection's transaction, and the connection's own timeouts and exceptions apply.
             timeout: The time limit in seconds for each round trip, and for waiting while others change the job.
             **options: Job options that override the handler's, such as `max_late` and `max_attempts`.
 
@@ -175,7 +175,7 @@ class Store:
 
         Args:
             jobs: `StoredJob` values, dicts with the arguments of `put_job`, or `(name, handler, schedule)` tuples. A
-                generator is read one batch at a time. A `StoredJob` never resumes a job; a dict with `paused` can.
+                generator is read one batch at a time. A `StoredJob` leaves an existing job's pause as it is.
             connection: As for `put_job`.
             timeout: As for `put_job`. It applies to each batch.
 

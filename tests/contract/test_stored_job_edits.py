@@ -1,6 +1,7 @@
 """What `put_job` does to an existing job, also while others change it, on every store."""
 
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 
 import pytest
 
@@ -117,6 +118,25 @@ def test_writing_back_a_job_does_not_undo_a_newer_pause(driver):
     driver.store.pause(JOB)
     assert driver.store.put_jobs([job]) == 0
     assert driver.store.get_job(JOB).paused
+
+
+@pytest.mark.parametrize(("job", "until"), [(JOB, "1h"), (None, None)])
+def test_writing_back_a_job_leaves_its_pause_as_it_is(driver, job, until, caplog):
+    store = driver.store
+    put(driver)
+    store.pause(job, until=until)
+    pause = driver.metadata()["paused"]
+    copy = replace(store.get_job(JOB), kwargs={"edited": True})
+    assert store.put_jobs([copy]) == 1
+    assert (driver.metadata()["paused"], caplog.messages) == (pause, [])
+
+    assert store.resume(job, bulk_only=job is None) == [JOB]
+    assert store.put_jobs([copy]) == 0
+    assert not store.get_job(JOB).paused
+    assert "does not pause an existing job" in caplog.text
+
+    store.put_jobs([replace(copy, name="new")])
+    assert store.get_job("new").paused
 
 
 @pytest.mark.parametrize("until", [None, "1h"])

@@ -268,6 +268,20 @@ def test_later_export_settles_slots_that_have_run_in_the_old_store(old, new, clo
     assert list(new.find_jobs()) == list(old.find_jobs())
 
 
+@pytest.mark.parametrize("minutes", [1, 2])
+def test_job_that_was_edited_during_the_switch_keeps_its_runs_and_its_pause(old, new, clock, minutes):
+    start = old.now() + timedelta(seconds=30)
+    old.put_job("job", "bill", Every(minutes=1, start=start), kwargs={"plan": "old"})
+    new.put_job("job", "bill", Every(minutes=minutes, start=start), kwargs={"plan": "new"})
+    clock.advance(30)
+    slot_ms = run(old, "job")
+    old.pause("job")
+    (message,) = load(new, export(old)).conflicts.messages
+    assert "different definition of it, which is kept" in message
+    assert (new.get_job("job").kwargs, new.get_job("job").paused) == ({"plan": "new"}, True)
+    assert [(to_ms(one.slot), one.status) for one in new.runs("job")] == [(slot_ms, "success")]
+
+
 def test_unfinished_run_of_a_deleted_job_moves(old, new):
     slot_ms = end_attempts(old, "job", ["hand-over"])
     old.delete_job("job")

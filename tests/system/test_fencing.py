@@ -152,7 +152,8 @@ def test_slots_missed_during_a_freeze_are_reported_in_one_event(cluster):
     cluster.stop_all()
     slots = [start["slot"] for start in cluster.facts("start")]
     assert slots == sorted(set(slots))
-    skips = cluster.events("skip", reason="missed", t=lambda t: t > thawed_at, slot=lambda slot: slot < thawed_ms)
+    # The latest slot is claimed first. If that takes longer than `max_late`, it is reported separately.
+    skips = cluster.events("skip", reason="missed", t=lambda t: t > thawed_at, slot=lambda slot: slot < thawed_ms - 300)
     assert [event for event in skips if not event["error"]] == [skip]
 
 

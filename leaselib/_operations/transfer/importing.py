@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 
 from leaselib._model.metadata import EntryKind, handler_pauses, skip_invalid
 from leaselib._model.records import ClaimResponse, JobState
@@ -18,9 +17,9 @@ from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.results import JobErrors
 from leaselib._operations.storage import JOBS_PER_QUERY
 from leaselib._operations.transfer.items import HandlerItem, Item, JobItem
-from leaselib._operations.transfer.merging import check_compatible, plan_merge, run_requests
+from leaselib._operations.transfer.merging import check_compatible, is_edited, plan_merge, run_requests
 from leaselib._operations.transfer.reading import CheckedExport
-from leaselib._operations.updates import Result, update_jobs
+from leaselib._operations.updates import Change, Result, update_jobs
 from leaselib._util.batching import batched
 from leaselib.errors import ConfigurationError, LeaselibError, StoreError
 
@@ -28,6 +27,7 @@ MAX_REMEMBERED_FILES = 1_000
 MAX_REMEMBERED_LEFT_OUT = 10_000
 """If more items are left out, the next import tries everything from that point again."""
 _SETTLED_OUTCOMES = ("won", "finished", "running", "interrupted", "late")
+_EDITED = "This store has a different definition of it, which is kept. Its runs and its pause were imported."
 
 
 @dataclass
@@ -38,7 +38,7 @@ class ImportResult:
         imported: How many have changed the store.
         unchanged: How many the store had already.
         earlier: How many were left out because an earlier import of the same file has handled them.
-        conflicts: The jobs that were left out because the store has a different job of that name.
+        conflicts: The jobs that were left out, fully or in part, because the store has another definition.
         errors: The jobs that could not be read or written.
     """
 
@@ -140,9 +140,20 @@ class Importer(Action):
         """Record the runs first, so that a running instance never sees a job without its finished slots."""
         recorded = self._record_runs([job for _, job in jobs.values() if job.runs])
         failed = {name: error for name, error in recorded.items() if isinstance(error, LeaselibError)}
-        plans = {name: partial(plan_merge, job) for name, (_, job) in jobs.items() if name not in failed}
+        edited: set[str] = set()
+
+        def plan(state: JobState, now_ms: int) -> Change | None:
+            _, job = jobs[state.job]
+            if is_edited(job, state):
+                edited.add(job.name)
+            return plan_merge(job, state, now_ms)
+
+        plans = {name: plan for name in jobs if name not in failed}
         for name, outcome in (update_jobs(self._store, plans, timeout=self._timeout) | failed).items():
-            yield jobs[name][0], name, outcome or name in recorded
+            if name in edited and not isinstance(outcome, LeaselibError):
+                yield jobs[name][0], name, ConfigurationError(_EDITED)
+            else:
+                yield jobs[name][0], name, outcome or name in recorded
 
     def _record_runs(self, jobs: Sequence[JobItem]) -> dict[str, bool | LeaselibError]:
         """Return True for each job that lacked a run, or its error."""

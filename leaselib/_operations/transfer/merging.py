@@ -7,19 +7,19 @@ from __future__ import annotations
 
 from leaselib._model import registry, rules
 from leaselib._model.checkpoints import encode_payload
-from leaselib._model.metadata import DECODE_ERRORS, short_digest
+from leaselib._model.metadata import short_digest
 from leaselib._model.records import IMPORT_RUNNER, ClaimRequest, JobRecord, JobState, Record, truncate_error
 from leaselib._model.requests import Finish, Heartbeat, Release, Request
 from leaselib._model.rules.limits import MAX_TIME_MS
 from leaselib._model.run_input import RunInput
 from leaselib._operations.pause_plans import bulk_pause_changes, pause_changes
-from leaselib._operations.put_planning import new_version, plan_put
+from leaselib._operations.put_planning import current_definition, new_version, plan_put
 from leaselib._operations.queued_reruns import queue_changes
 from leaselib._operations.transfer.items import JobItem, RunItem, StoredItem
 from leaselib._operations.updates import Change
 from leaselib._util.clock import from_ms
 from leaselib.errors import ConfigurationError
-from leaselib.schedules import At
+from leaselib.schedules import At, parse_schedule
 
 LEASE_MS = 3_600_000
 """The lease under which a run is recorded. If the import is interrupted, repeating it within this time ends the run."""
@@ -28,7 +28,7 @@ _GUARDED_KEYS = ("version", "since", "removed", "due", "paused", "schedule", "lo
 
 
 def check_compatible(job: JobItem, state: JobState) -> None:
-    """Raise ConfigurationError if the store has a different job of the same name."""
+    """Raise ConfigurationError if the store has a job of the same name to which the exported runs do not belong."""
     facts = state.facts
     if job.stored is None:
         if facts.is_stored:
@@ -36,16 +36,22 @@ def check_compatible(job: JobItem, state: JobState) -> None:
     elif not facts.is_stored:
         if facts.is_defined:
             raise ConfigurationError("It is a job in code in this store, but a stored job in the file.")
-    elif not _has_definition(state, job.stored.definition):
-        raise ConfigurationError("This store has a different definition of it.")
+    elif not _is_same_job(current_definition(state), job.stored.definition):
+        raise ConfigurationError("This store has a different job of that name, so nothing of it was imported.")
 
 
-def _has_definition(state: JobState, definition: registry.StoredDefinition) -> bool:
-    try:
-        current = registry.stored_definition_of(state.metadata)
-    except DECODE_ERRORS:
+def _is_same_job(current: registry.StoredDefinition | None, exported: registry.StoredDefinition) -> bool:
+    """Return whether the definitions differ by at most an edit. A one-off with another time is other work."""
+    if current is None or current.handler != exported.handler:
         return False
-    return current is not None and current.is_same_as(definition)
+    is_one_off = (isinstance(parse_schedule(one.schedule), At) for one in (current, exported))
+    return current.schedule == exported.schedule or not any(is_one_off)
+
+
+def is_edited(job: JobItem, state: JobState) -> bool:
+    """Return whether the store has a definition of a stored job other than the exported one. The store's is kept."""
+    current = current_definition(state)
+    return job.stored is not None and current is not None and not current.is_same_as(job.stored.definition)
 
 
 def run_requests(job: JobItem, state: JobState) -> list[Request[object]]:
@@ -145,6 +151,9 @@ def _creation(stored: StoredItem, state: JobState, now_ms: int) -> dict[str, obj
 
 def _advance_due_slot(stored: StoredItem, state: JobState) -> dict[str, object]:
     """Move a job's due slot past those that the old store has settled since an earlier import."""
+    current = current_definition(state)
+    if current is None or current.schedule != stored.definition.schedule:
+        return {}
     due_ms = state.facts.due_ms
     if due_ms is None or (stored.due_ms is not None and stored.due_ms <= due_ms):
         return {}

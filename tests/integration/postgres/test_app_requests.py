@@ -7,7 +7,7 @@ import psycopg
 import pytest
 import sqlalchemy
 
-from leaselib import ConfigurationError, MemoryStore
+from leaselib import ConfigurationError, Every, MemoryStore
 from leaselib._model.requests import GetJobStates, ListEntries, Ping, PutEntry, UpdateJobMetadata
 from tests.support.orm import transaction, update_jobs_with_django
 from tests.support.sql_stores import find_jobs, metadata_of, start_run
@@ -32,6 +32,28 @@ def test_requests_commit_or_roll_back_with_the_transaction(store, app_connection
     else:
         app_connection.rollback()
     assert len(find_jobs(store, "all")) == len(store.send_request(ListEntries("kind"))) == commit
+
+
+CALLS = {
+    "put": lambda store, connection: store.put_job("job", "send", Every(60), connection=connection),
+    "delete": lambda store, connection: store.delete_job("job", connection=connection),
+    "pause": lambda store, connection: store.pause("job", connection=connection),
+    "resume": lambda store, connection: store.resume("job", connection=connection),
+}
+
+
+@pytest.mark.parametrize(("first", "second"), [("delete", "put"), ("pause", "resume")])
+def test_call_that_finds_nothing_to_change_still_follows_an_open_transaction(
+    server, store, app_connection, first, second
+):
+    CALLS["put"](store, None)
+    assert CALLS[first](store, app_connection)
+    with psycopg.connect(server.url()) as later, ThreadPoolExecutor(1) as pool:
+        changed = pool.submit(CALLS[second], store, later)
+        until(lambda: changed.done() or server.sql("SELECT 1 FROM pg_locks WHERE NOT granted"))
+        app_connection.commit()
+        assert changed.result()
+    assert not store.get_job("job").paused
 
 
 def test_write_commits_at_once_in_autocommit_mode(store, admin):
