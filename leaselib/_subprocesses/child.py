@@ -6,11 +6,10 @@ import os
 import pickle  # noqa: TID251
 import sys
 import traceback
-from contextlib import suppress
 from importlib import import_module
 from importlib.machinery import SourceFileLoader
 from types import ModuleType
-from typing import IO, Any, NamedTuple, NoReturn
+from typing import IO, Any, NamedTuple
 
 from leaselib._subprocesses.pickled_errors import pickle_error
 
@@ -85,14 +84,10 @@ def _open_result_pipe(number: int) -> IO[bytes]:
     return os.fdopen(number, "wb")
 
 
-def main() -> NoReturn:
-    """Make the call and exit, without waiting for threads that the function left behind."""
+def main() -> None:
+    """Make the call. The interpreter then exits normally, and the guard kills it if that takes too long."""
     pid = os.getpid()
     with _open_result_pipe(int(sys.argv[1])) as pipe:
         outcome = _call(sys.stdin.buffer)
         if os.getpid() == pid:  # A process that the function forked may return here too.
             pickle.dump(outcome, pipe)
-    for stream in (sys.stdout, sys.stderr):
-        with suppress(Exception):
-            stream.flush()
-    os._exit(0)

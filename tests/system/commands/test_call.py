@@ -13,7 +13,7 @@ import pytest
 
 from leaselib import CommandError, ConfigurationError, LeaselibError, Scheduler
 from leaselib.testing import Simulation
-from tests.system.commands.helpers import ended_run
+from tests.system.commands.helpers import ended_run, started_pids
 
 pytestmark = pytest.mark.system
 
@@ -38,8 +38,16 @@ class Missing(FileNotFoundError):
 
 def describe(data, *, func):
     print("working")
-    threading.Thread(target=time.sleep, args=(600,)).start()
+    threading.Thread(target=time.sleep, args=(600,), daemon=True).start()
     return data * 2, func, os.getpid(), os.environ["LEASELIB_JOB"], scheduler.health().started
+
+def leave_a_thread():
+    def linger():
+        threading.main_thread().join()
+        with open("pids", "w") as file:
+            print(os.getpid(), file=file)
+        time.sleep(600)
+    threading.Thread(target=linger).start()
 
 def look_up():
     return {}["missing"]
@@ -79,6 +87,36 @@ def add(total, amount):
 if __name__ == "__main__":
     sys.exit(FakeContext().call(add, Total(1), 2) != Total(3))
 Scheduler("memory://").run_forever()
+"""
+
+UNFINISHED_WORK = """
+import atexit, contextlib, sys, threading, time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+pool = ThreadPoolExecutor()
+files = []
+
+def write_late(name):
+    time.sleep(0.2)
+    Path(name).write_text("done")
+
+def work(fails):
+    files.append(open("buffer.out", "w"))
+    files[0].write("done")
+    threading.Thread(target=write_late, args=["thread.out"]).start()
+    pool.submit(write_late, "executor.out")
+    atexit.register(write_late, "atexit.out")
+    if fails:
+        raise KeyError
+
+if __name__ == "__main__":
+    from leaselib.testing import FakeContext
+    from leaselib.testing._executor import VirtualExecutor
+
+    VirtualExecutor.calls_in_process = False
+    with contextlib.suppress(KeyError):
+        FakeContext().call(__import__(sys.argv[1]).work, sys.argv[2] == "raises")
 """
 
 
@@ -174,6 +212,23 @@ def test_hung_function_is_ended_by_max_runtime(start_job):
     run = ended_run(scheduler.store)
     assert run.status == "failed"
     assert "max_runtime" in run.error
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("module", "ending"), [("__main__", "returns"), ("script", "raises")])
+def test_child_finishes_its_work_as_a_normal_interpreter_does(start_python, module, ending):
+    Path("script.py").write_text(UNFINISHED_WORK)
+    process = start_python("script.py", module, ending)
+    assert (process.communicate()[1], process.returncode) == ("", 0)
+    written = {path.stem: path.read_text() for path in Path().glob("*.out")}
+    assert written == dict.fromkeys(["buffer", "thread", "executor", "atexit"], "done")
+
+
+def test_child_that_never_exits_is_still_supervised(start_job, application):
+    scheduler = start_job(lambda ctx: ctx.call(application.leave_a_thread), heartbeat=0.1)
+    started_pids()
+    scheduler.cancel("work")
+    assert ended_run(scheduler.store).status == "failed"
 
 
 def test_function_and_classes_of_the_main_script(start_python):
