@@ -107,30 +107,32 @@ class Guard:
                 os.close(result_writer)
                 self._start_relay(Kind.RESULT, result_reader)
         except BaseException:
-            group.kill()
+            group.kill(detached=True)
             raise
         return group
 
     # Supervision
 
     def _supervise(self, group: ProcessGroup) -> Ending:
-        """Return once all processes of the command are gone."""
+        """Return once all processes of the command are gone. Only a command that exits by itself may leave daemons."""
         cause: Cause = "exited"
         while group.process.returncode is None:
             if self._order.terminate and cause == "exited":
                 cause = "terminated"
                 group.terminate()
             if self._remaining_ms() <= 0:
-                return self._kill(group, self._cause_of_kill())
+                return self._kill(group, self._cause_of_kill(), detached=True)
             self._sleep(min(self._remaining_ms(), POLL_INTERVAL_MS))
         if cause == "exited" and self._got_stop_signal and self._await_stop_order():
             cause = "terminated"  # The signal reached the command before the order did, so status 0 is no success.
 
         # After SIGTERM a shell exits at once, while its children may use the whole grace period.
         leftovers_end_ms = clock.SYSTEM.boot_ms() + LEFTOVER_GRACE_MS
-        while not group.is_empty():
-            if self._remaining_ms() <= 0 or (cause == "exited" and clock.SYSTEM.boot_ms() >= leftovers_end_ms):
-                return self._kill(group, cause)
+        while not group.is_empty(detached=cause != "exited"):
+            if self._remaining_ms() <= 0:
+                return self._kill(group, cause, detached=True)
+            if cause == "exited" and clock.SYSTEM.boot_ms() >= leftovers_end_ms:
+                return self._kill(group, cause, detached=False)
             self._sleep(min(self._remaining_ms(), EXIT_POLL_INTERVAL_MS))
         return Ending(group.process.returncode, cause)
 
@@ -140,11 +142,11 @@ class Guard:
             self._sleep(min(self._remaining_ms(), EXIT_POLL_INTERVAL_MS))
         return self._order.terminate
 
-    def _kill(self, group: ProcessGroup, cause: Cause) -> Ending:
+    def _kill(self, group: ProcessGroup, cause: Cause, *, detached: bool) -> Ending:
         give_up_ms = clock.SYSTEM.boot_ms() + SURVIVOR_WAIT_MS
         while True:
-            group.kill()
-            is_empty = group.is_empty()
+            group.kill(detached=detached)
+            is_empty = group.is_empty(detached=detached)
             returncode = group.process.returncode
             if returncode is not None and (is_empty or clock.SYSTEM.boot_ms() >= give_up_ms):
                 return Ending(returncode, cause, killed_leftovers=cause == "exited", has_survivors=not is_empty)

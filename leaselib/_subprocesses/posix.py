@@ -1,4 +1,8 @@
-"""The processes of one command on POSIX: a new session, whose ID is also that of its first process group."""
+"""The processes of one command on POSIX: a new session, whose ID is also that of its first process group.
+
+A process that has left the session is called detached. It may be a daemon, or the actual work, as under `su -c`. Only
+Linux lets the guard find detached processes.
+"""
 
 from __future__ import annotations
 
@@ -29,6 +33,7 @@ class ProcessGroup:
             args = [*args, str(extra_fd)]
             options["pass_fds"] = [extra_fd]
         _adopt_orphans()
+        self._has_children = True
         options["preexec_fn"] = _prepare_kill_on_exit()  # This is safe, because the guard has no threads yet.
         self.process = subprocess.Popen(args, start_new_session=True, **options)  # noqa: S603
 
@@ -40,18 +45,26 @@ class ProcessGroup:
                 if pid == self.process.pid:
                     self.process.returncode = os.waitstatus_to_exitcode(status)
                 on_exit()
+        self._has_children = False
+        on_exit()
 
     def terminate(self) -> None:
         """Ask all processes to exit."""
-        signal_session(self.process.pid, signal.SIGTERM)
-        signal_session(self.process.pid, signal.SIGCONT)  # A stopped process cannot act on SIGTERM.
+        for group in {self.process.pid} | _other_groups(self.process.pid) | _descendant_groups():
+            _signal_group(group, signal.SIGTERM)
+            _signal_group(group, signal.SIGCONT)  # A stopped process cannot act on SIGTERM.
 
-    def kill(self) -> None:
-        """Kill all processes."""
+    def kill(self, *, detached: bool) -> None:
+        """Kill the processes of the session and, on request, the detached ones. Repeat this until `is_empty`."""
         signal_session(self.process.pid, signal.SIGKILL)
+        if detached:
+            for group in _descendant_groups():
+                _signal_group(group, signal.SIGKILL)
 
-    def is_empty(self) -> bool:
-        """Return whether all processes are gone."""
+    def is_empty(self, *, detached: bool) -> bool:
+        """Return whether the processes of the session and, on request, the detached ones are gone."""
+        if detached and self._has_children:  # The guard adopts orphans, so it has a child while it has any descendant.
+            return False
         return not signal_session(self.process.pid, 0)
 
 
@@ -76,16 +89,42 @@ def _signal_group(group: int, number: int) -> bool:
 def _other_groups(session: int) -> set[int]:
     """Find the groups that programs such as `timeout` create within a session. This needs `/proc`."""
     groups = set()
-    with suppress(OSError):
-        for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):  # noqa: PTH208  pathlib is slow to import.
-            with suppress(OSError):
-                if os.getsid(pid) == session:
-                    groups.add(os.getpgid(pid))
+    for pid in _all_pids():
+        with suppress(OSError):
+            if os.getsid(pid) == session:
+                groups.add(os.getpgid(pid))
     return groups - {session}
 
 
+def _descendant_groups() -> set[int]:
+    """Find the groups of all descendants of this process, in any session. This needs the `/proc` of Linux."""
+    children: dict[int, list[int]] = {}
+    with suppress(OSError):
+        if os.readlink("/proc/self") != str(os.getpid()):  # noqa: PTH115
+            return set()  # This `/proc` belongs to another PID namespace, so its numbers mean other processes.
+    for pid in _all_pids():
+        with suppress(OSError, IndexError, ValueError), open(f"/proc/{pid}/stat", "rb") as stat:  # noqa: PTH123
+            parent = int(stat.read().rpartition(b")")[2].split()[1])  # The format is `pid (name) state parent ...`.
+            children.setdefault(parent, []).append(pid)
+    groups = set()
+    pending = children.pop(os.getpid(), [])
+    while pending:
+        pid = pending.pop()
+        pending += children.pop(pid, [])
+        with suppress(OSError):
+            groups.add(os.getpgid(pid))
+    return groups
+
+
+def _all_pids() -> list[int]:
+    try:
+        return [int(name) for name in os.listdir("/proc") if name.isdecimal()]  # noqa: PTH208  pathlib is slow to import.
+    except OSError:
+        return []
+
+
 def _adopt_orphans() -> None:
-    """On Linux, become the parent of the command's orphans. A container's first process may never collect them."""
+    """On Linux, become the parent of the command's orphans, so that they can be found and are always collected."""
     if sys.platform == "linux":
         with suppress(ImportError, OSError, AttributeError):
             import ctypes

@@ -87,13 +87,13 @@ class ProcessGroup:
     def terminate(self) -> None:
         """Ask all processes to exit, with Ctrl-Break."""
         if not _kernel32.GenerateConsoleCtrlEvent(signal.CTRL_BREAK_EVENT.value, self.process.pid):
-            self.kill()
+            self.kill(detached=True)
 
-    def kill(self) -> None:
-        """Kill all processes."""
+    def kill(self, *, detached: bool) -> None:  # noqa: ARG002
+        """Kill all processes. None can detach from the job."""
         _check(_kernel32.TerminateJobObject(self._job, KILLED_STATUS))
 
-    def is_empty(self) -> bool:
+    def is_empty(self, *, detached: bool) -> bool:  # noqa: ARG002
         """Return whether all processes are gone."""
         info = _Accounting()
         size = ctypes.sizeof(info)
