@@ -44,6 +44,12 @@ class Stream:
             self._write(chunk)
 
 
+def _shares_destination(stdout: Redirect, stderr: Redirect) -> bool:
+    """Return whether both streams go to one place. They then need one pipe, which keeps their order."""
+    is_file = stderr not in (None, subprocess.PIPE, subprocess.DEVNULL)
+    return stderr == subprocess.STDOUT or (is_file and stderr == stdout)
+
+
 def _file_writer(name: str, file: Any) -> Sink:
     try:
         fd = file if isinstance(file, int) else file.fileno()
@@ -103,7 +109,7 @@ class Commands:
             env=self._environment(env),
             cwd=None if cwd is None else _text("cwd", cwd),
             shell=bool(shell),
-            merge_stderr=stderr == subprocess.STDOUT,
+            merge_stderr=_shares_destination(stdout, stderr),
             result_pipe=on_result is not None,
         )
         input_data = _encode_input(input, text, encoding, errors)

@@ -47,6 +47,14 @@ def test_output_goes_to_a_file(ctx):
     assert Path("dump").read_bytes() == b"rows"
 
 
+@pytest.mark.parametrize("as_descriptor", [False, True])
+def test_streams_keep_their_order_in_one_file(ctx, as_descriptor):
+    with open("log", "wb") as file:
+        target = file.fileno() if as_descriptor else file
+        ctx.run(python("for _ in range(500): os.write(1, b'o'); os.write(2, b'e')"), stdout=target, stderr=target)
+    assert Path("log").read_bytes() == b"oe" * 500
+
+
 def test_environment_directory_and_arguments(ctx, tmp_path, monkeypatch):
     env = {**os.environ, "GIVEN": "a b", "LEASELIB_JOB": "stale"}
     monkeypatch.setenv("NOT_GIVEN", "1")
