@@ -180,6 +180,11 @@ class _Reader:
         except ConfigurationError as error:
             self._crontab.errors.append(Problem(self._options_line if options else number, str(error)))
         schedule = _schedule(line.expression, self._zone or _zone(self._default_tz))
+        if line.text.startswith("-"):  # This follows the schedule's check, because a missing field looks the same.
+            raise ConfigurationError(
+                "A command cannot start with a hyphen. Remove cron's flags, such as -n, -q and -s: leaselib sends no "
+                "mail, logs every run, and prevents overlapping runs by default."
+            )
         first_number = self._lines_by_name.setdefault(name, number)
         if first_number != number:
             raise ConfigurationError(
