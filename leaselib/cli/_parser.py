@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import inspect
+import itertools
 import sys
 import textwrap
 from collections.abc import Sequence
@@ -131,10 +132,19 @@ def parse_arguments(argv: Sequence[str], default_url: str | None) -> argparse.Na
     if argv[0] not in subparsers:
         return parser.parse_args(argv)  # Prints the help, the version or an error.
     # Only a parser without subcommands can accept options between its positional arguments.
-    args = subparsers[argv[0]].parse_intermixed_args(argv[1:])
+    arguments = list(argv[1:])
+    if default_url and _starts_names_with_separator(arguments):
+        arguments.insert(0, default_url)
+    args = subparsers[argv[0]].parse_intermixed_args(arguments)
     if default_url:
         _insert_omitted_url(args, default_url)
     return args
+
+
+def _starts_names_with_separator(arguments: list[str]) -> bool:
+    """Return whether `--` protects a name and there is no URL. Without an earlier name, argparse ignores the `--`."""
+    is_protected = any(first == "--" and second.startswith("-") for first, second in itertools.pairwise(arguments))
+    return is_protected and not any("://" in argument for argument in arguments)
 
 
 def _build_parsers(default_url: str | None) -> tuple[_Parser, dict[str, _Parser]]:

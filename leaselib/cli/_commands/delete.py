@@ -29,7 +29,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     _arguments.add_store(parser)
     parser.add_argument("job", metavar="JOB", nargs="?", help="The job name.")
     _arguments.add_selectors(parser)
-    parser.add_argument("--dry-run", action="store_true", help="Only count the selected jobs.")
+    parser.add_argument("--dry-run", action="store_true", help="With --handler or --prefix, only count the jobs.")
     _arguments.add_yes(parser)
     _arguments.add_audit_fields(parser)
     _arguments.add_json(parser)

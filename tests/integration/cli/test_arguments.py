@@ -224,3 +224,11 @@ def test_unknown_job_error_stays_short_with_many_jobs(cli, db, command):
     result = cli(command, db.url, "y" * 10_000)
     assert (result.code, result.err.count("\n")) == (1, 1)
     assert len(result.err) < 600
+
+
+@pytest.mark.parametrize("command", [["runs"], ["runs", "--json"], ["pause"], ["status"]])
+def test_name_that_starts_with_a_dash_works_with_the_default_url(cli, db, monkeypatch, command):
+    db.add_run("-x")
+    monkeypatch.setenv("LEASELIB_URL", db.url)
+    result = cli(*command, "--", "-x")
+    assert (result.code, "-x" in result.out) == (0, True), result.err
