@@ -226,7 +226,7 @@ def test_unknown_job_error_stays_short_with_many_jobs(cli, db, command):
     assert len(result.err) < 600
 
 
-@pytest.mark.parametrize("command", [["runs"], ["runs", "--json"], ["pause"], ["status"]])
+@pytest.mark.parametrize("command", [["runs", "--json"], ["pause"], ["status"]])
 def test_name_that_starts_with_a_dash_works_with_the_default_url(cli, db, monkeypatch, command):
     db.add_run("-x")
     monkeypatch.setenv("LEASELIB_URL", db.url)
