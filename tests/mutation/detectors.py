@@ -98,7 +98,7 @@ class SimulatedOnStore:
     marks = SLOW_PROCESSES
 
     def detects(self, bug, request):
-        with STORES[self.store].factory(request.getfixturevalue("tmp_path")) as store, installed(bug):
+        with installed(bug), STORES[self.store].factory(request.getfixturevalue("tmp_path")) as store:
             return any(self.invariant in _ids(simulate_on(store, make_plan(seed))[1]) for seed in LONG_RUN_SEEDS[:3])
 
 

@@ -1,4 +1,4 @@
-"""The stress tests detect the known defects of an earlier release. `pytest -rP` shows the detection rates."""
+"""The stress tests detect the known defects of an earlier release. `pytest -rP --effort 2` shows detection rates."""
 
 import pytest
 
@@ -24,6 +24,8 @@ def test_defect_of_an_earlier_release_is_detected(workload, invariant, new_store
     for seed in seeds:
         report = run_scenario(workload, seed, new_store(), package_root)
         if any(violation.id == invariant for violation in check_report(make_scenario(workload, seed), report)):
+            if effort == 1:
+                return
             detected.append(seed)
     print(f"Detected with {len(detected)} of {len(seeds)} seeds: {detected}")
     assert detected

@@ -5,13 +5,13 @@ import os
 import threading
 import time
 from multiprocessing import forkserver, resource_tracker
-from pathlib import Path
 
 import pytest
 
 from tests.support import store_registry
 
 THREAD_EXIT_TIMEOUT_S = 5.0
+TASKS = "/proc/self/task"
 
 
 @pytest.fixture(autouse=True)
@@ -35,9 +35,10 @@ def child_pids() -> set[int]:
     """Return the ids of this process's children, including zombies. The set is empty on systems without /proc."""
     multiprocessing.active_children()  # Reaps the children of multiprocessing that have exited.
     pids: set[int] = set()
-    for listing in Path("/proc/self/task").glob("*/children"):
+    for thread in os.listdir(TASKS) if os.path.isdir(TASKS) else ():
         try:
-            pids.update(int(pid) for pid in listing.read_text().split())
+            with open(f"{TASKS}/{thread}/children", "rb", buffering=0) as listing:
+                pids.update(map(int, listing.read().split()))
         except (FileNotFoundError, ProcessLookupError):  # The thread has just exited.
             continue
     multiprocessing_helpers = {

@@ -341,6 +341,8 @@ def postgres_server(
 
 
 _schemas = itertools.count(1)
+_empty_schemas: dict[tuple[str, ...], list[str]] = {}
+"""Reusable schemas, by the SQL that created them, which a deliberate bug can change."""
 
 
 @functools.cache
@@ -387,13 +389,33 @@ def shimmed_server() -> tuple[PostgresServer, SteppedClock]:
     return store_registry.at_session_end.enter_context(server), clock
 
 
+@functools.cache
+def _shimmed_admin() -> psycopg.Connection[Any]:
+    return store_registry.at_session_end.enter_context(shimmed_server()[0].admin())
+
+
+def _empty_tables(schema: str) -> None:
+    """Remove all data from a schema on the server with the adjustable clock."""
+    query = """
+        SELECT string_agg(oid::regclass::text, ', ') FROM pg_class
+        WHERE relnamespace = to_regnamespace(%s) AND relkind = 'r' AND relname <> 'schema_version'
+    """
+    ((tables,),) = _shimmed_admin().execute(query, [schema], prepare=False)
+    if tables:
+        _shimmed_admin().execute(f"TRUNCATE {tables}".encode())
+
+
 @contextlib.contextmanager
 def store_under_test() -> Iterator[store_registry.StoreUnderTest]:
-    """Provide a store in a temporary schema on the server with the adjustable clock."""
-    from leaselib.stores.postgres import PostgresStore
+    """Provide an empty store on the server with the adjustable clock.
+
+    Emptying a schema is much faster than creating one, so later tests reuse it. They must not change its definition.
+    """
+    from leaselib.stores.postgres import PostgresStore, _schema
 
     server, clock = shimmed_server()
-    schema = f"contract_{next(_schemas)}"
+    reusable = _empty_schemas.setdefault(tuple(_schema.load_migrations().values()), [])
+    schema = reusable.pop() if reusable else f"contract_{next(_schemas)}"
     with contextlib.ExitStack() as stack:
 
         def connect(namespace: str) -> PostgresStore:
@@ -402,7 +424,8 @@ def store_under_test() -> Iterator[store_registry.StoreUnderTest]:
             return store
 
         yield store_registry.StoreUnderTest(connect("default"), clock, connect)
-    server.sql(f"DROP SCHEMA IF EXISTS {schema} CASCADE")
+    _empty_tables(schema)
+    reusable.append(schema)
 
 
 class PgBouncer:

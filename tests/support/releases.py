@@ -1,13 +1,16 @@
 """Extract earlier releases of the package from the repository's history."""
 
+import functools
 import io
 import subprocess
+import tempfile
 import zipfile
 from pathlib import Path
 
 import pytest
 
 from tests.support.programs import PROJECT_ROOT, require_program
+from tests.support.store_registry import at_session_end
 
 FIRST_RELEASE = "e676e59"
 SECOND_RELEASE = "a793046"
@@ -16,12 +19,20 @@ PREVIOUS_RELEASE = "0cf6be3"
 
 
 def extract_release(commit: str, folder: Path) -> Path:
-    """Extract a commit's `leaselib` package below `folder` and return the directory to put on PYTHONPATH."""
+    """Link a commit's `leaselib` package below `folder` and return the directory to put on PYTHONPATH."""
+    link = folder / commit
+    link.symlink_to(_extract_once(commit))
+    return link
+
+
+@functools.cache
+def _extract_once(commit: str) -> Path:
+    """Extract a release for the whole session, so that Python also compiles it only once."""
     git = [require_program("git"), "-C", str(PROJECT_ROOT)]
     if subprocess.run([*git, "cat-file", "-e", commit], capture_output=True, check=False).returncode != 0:
         pytest.skip(f"Commit {commit} is not available. Use a full clone, or run `git fetch --unshallow`.")
     output = subprocess.check_output([*git, "archive", "--format=zip", commit, "leaselib"])
-    target = folder / commit
+    target = Path(at_session_end.enter_context(tempfile.TemporaryDirectory(prefix="leaselib-release-")))
     with zipfile.ZipFile(io.BytesIO(output)) as archive:
         archive.extractall(target)
     return target

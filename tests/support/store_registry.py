@@ -131,7 +131,7 @@ def sqlite(folder: Path) -> Iterator[StoreUnderTest]:
 
 @contextmanager
 def postgres(folder: Path) -> Iterator[StoreUnderTest]:
-    """Provide a PostgresStore in a new schema on a shared server."""
+    """Provide a PostgresStore in an empty schema on a shared server."""
     from tests.support.postgres_servers import store_under_test
 
     with store_under_test() as under_test:
