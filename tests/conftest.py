@@ -12,6 +12,7 @@ from tests.support import store_registry  # noqa: E402
 from tests.support.deliberate_bug import install_deliberate_bug  # noqa: E402
 
 pytest_plugins = [
+    "tests.support.collection",
     "tests.support.leak_check",
     "tests.support.missing_servers",
     "tests.support.skip_summary",
@@ -82,7 +83,19 @@ def pytest_generate_tests(metafunc):
     metafunc.parametrize("store_name", parameters)
 
 
+def is_extra_case(item):
+    """Return whether the test's `long_except` marker leaves this case to --long."""
+    marker = item.get_closest_marker("long_except")
+    if marker is None:
+        return False
+    exempt = {"store_name"} if item.config.getoption("--stores") else set()
+    return any(item.callspec.params[name] not in values for name, values in marker.kwargs.items() if name not in exempt)
+
+
+@pytest.hookimpl(tryfirst=True)  # `-m long` must see the markers that this adds.
 def pytest_collection_modifyitems(config, items):
+    for item in filter(is_extra_case, items):
+        item.add_marker(pytest.mark.long)
     if os.environ.get("LEASELIB_TEST_RETRY_TIMING"):
         for item in items:
             if item.get_closest_marker("timing"):

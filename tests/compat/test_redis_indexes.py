@@ -36,7 +36,7 @@ ADDED_METADATA = {
 }
 
 
-@pytest.fixture(scope="module", params=[RedisServer, RedisCluster])
+@pytest.fixture(scope="module", params=[RedisServer, pytest.param(RedisCluster, marks=pytest.mark.long)])
 def deployment(request):
     with request.param() as deployment:
         yield deployment

@@ -21,7 +21,8 @@ def standalone_examples():
             continue
         for number, block in enumerate(pages.code_blocks(page), start=1):
             if pages.file_name(block) is None:
-                yield pytest.param(block, id=f"{page.stem}-{number}")
+                marks = () if page == pages.README else pytest.mark.long
+                yield pytest.param(block, id=f"{page.stem}-{number}", marks=marks)
 
 
 def test_no_example_is_missed_because_of_its_language_tag():
@@ -58,6 +59,7 @@ def test_quickstart_runs_as_a_script(project):
     assert "Importing order 9 in attempt 1" in project.run(*RUN_EXAMPLE)
 
 
+@pytest.mark.long
 @pytest.mark.system
 def test_pytest_example_passes(project):
     for block in pages.code_blocks("testing.md"):

@@ -60,6 +60,7 @@ def test_missing_docker_skips_with_install_command():
         container_port("redis:8", 6379, program="redis-server").__enter__()
 
 
+@pytest.mark.long
 @pytest.mark.system
 @pytest.mark.parametrize(("no_skips", "exit_code"), [("", 0), ("1", 1)])
 def test_skips_are_summarized_once_and_can_fail_the_run(tmp_path, no_skips, exit_code):

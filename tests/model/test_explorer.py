@@ -26,6 +26,7 @@ def test_walks_satisfy_all_invariants(seeds: range, effort: int) -> None:
     assert not broken, f"{len(broken)} walks failed, including: {dict(list(broken.items())[:5])}"
 
 
+@pytest.mark.long
 def test_walks_reach_every_outcome() -> None:
     reached: Counter[str] = Counter()
     for seed in range(1_000):

@@ -17,9 +17,9 @@ from tests.simulation.store import SimulatedStore
 from tests.simulation.timeline import format_timeline
 from tests.support.harness import START_MS, StoreClock, World
 
-DEFAULT_SEEDS = 10
+DEFAULT_SEEDS = 4
 LONG_SEEDS = 160
-DEFAULT_MANAGED_SEEDS = 6
+DEFAULT_MANAGED_SEEDS = 3
 LONG_MANAGED_SEEDS = 32
 PARTS = 4
 """Long searches are split, so that they can run in parallel."""
@@ -61,6 +61,7 @@ def test_invariants_hold_with_stored_jobs_and_clients_for_more_seeds(part, effor
         assert_seed_passes(seed)
 
 
+@pytest.mark.long
 def test_invariants_hold_for_a_sample_of_fault_pairs():
     assert_pairs_pass(first=0, step=307)
 
@@ -87,6 +88,7 @@ def test_plans_cover_every_kind_of_fault():
     assert kinds == {*FAULTS, SPLIT, *PERMANENT_FAULTS, *OPERATOR_ACTIONS}
 
 
+@pytest.mark.long_except(seeds=[(0, 1)])
 @pytest.mark.parametrize("seeds", [(0, 1), MANAGED_SEEDS[:2]], ids=["plain", "managed"])
 def test_seed_determines_the_history(seeds):
     first, repeated, other = [simulate(make_plan(seed))[0].digest() for seed in (seeds[0], *seeds)]

@@ -14,6 +14,7 @@ def assert_days_pass(backend, seeds, new_store):
         assert not violations, "\n".join([*map(str, violations[:10]), f"replay: {replay}"])
 
 
+@pytest.mark.long_except(backend=["sqlite", "redis"])
 @pytest.mark.parametrize(("backend", "seed"), [("memory", 0), ("sqlite", 1), ("redis", 10), ("postgres", 7)])
 def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
     assert_days_pass(backend, [seed], new_store)

@@ -15,6 +15,7 @@ def assert_guarantees(workload, seeds, new_store):
         assert not violations, f"{workload}, seed {seed}:\n" + "\n".join(map(str, violations[:10]))
 
 
+@pytest.mark.long_except(workload=["busy", "restarts"])
 @pytest.mark.parametrize(("backend", "workload"), [*(("memory", name) for name in WORKLOADS), ("redis", "restarts")])
 def test_guarantees_hold(workload, new_store, effort):
     assert_guarantees(workload, range(effort), new_store)
@@ -29,5 +30,6 @@ def test_guarantees_hold_with_more_seeds_and_stores(workload, seeds, new_store, 
     assert_guarantees(workload, range(1_000, 1_000 + seeds * effort), new_store)
 
 
+@pytest.mark.long
 def test_same_seed_gives_the_same_report():
     assert run_scenario("heartbeat-failures", 1) == run_scenario("heartbeat-failures", 1)

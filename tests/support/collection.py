@@ -21,7 +21,7 @@ def pytest_collection():
 
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector):
-    """Let xdist's workers import a file in turn, so that only the first one compiles it and the others use the cache."""
+    """Let xdist's workers import a file in turn, so that only the first one has to compile it."""
     if not (isinstance(collector, pytest.Module) and hasattr(collector.config, "workerinput") and os.name == "posix"):
         return (yield)
     import fcntl

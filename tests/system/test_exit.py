@@ -107,6 +107,7 @@ def test_heartbeats_and_new_runs_continue_after_the_main_thread_ends(cluster):
     assert not cluster.events("lost")
 
 
+@pytest.mark.long_except(method=["fork"])
 @pytest.mark.parametrize("method", ["fork", "spawn", "forkserver"])
 def test_multiprocessing_child_hands_over_when_its_target_returns(cluster, method):
     frequent = job("sleep", every_ms=250, overlap="allow", catch_up=0, max_late=0.2)
@@ -120,6 +121,7 @@ def test_multiprocessing_child_hands_over_when_its_target_returns(cluster, metho
     assert len({start["runner"] for start in cluster.facts("start")}) == 2
 
 
+@pytest.mark.long_except(child_exit=["return"])
 @pytest.mark.parametrize(("child_exit", "status"), [("os._exit", 0), ("return", 0), ("sys.exit", 7)])
 def test_child_forked_by_a_handler_exits_and_leaves_the_run_to_its_parent(cluster, child_exit, status):
     parent = cluster.spawn(job("fork_in_handler"), conf={"child_exit": child_exit})

@@ -33,6 +33,7 @@ def test_sigterm_hands_over_within_two_heartbeats_and_uses_no_attempt(cluster):
     cluster.stop_all()
 
 
+@pytest.mark.long
 @pytest.mark.timing
 def test_handler_that_raises_its_own_exception_on_stop_is_handed_over(cluster):
     instances = cluster.boot(2, lease=LONG_LEASE_S)
@@ -41,6 +42,7 @@ def test_handler_that_raises_its_own_exception_on_stop_is_handed_over(cluster):
     cluster.stop_all()
 
 
+@pytest.mark.long
 def test_handler_that_returns_on_stop_succeeds(cluster):
     cluster.add(cluster.boot(2, lease=LONG_LEASE_S), name="work", do="return_on_abort", every_ms=due_in(0.2))
     start = cluster.wait("start")

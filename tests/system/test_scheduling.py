@@ -66,6 +66,7 @@ def test_short_interval_does_not_drift(cluster):
     assert min(delays[-3:]) < 1, delays
 
 
+@pytest.mark.long
 @pytest.mark.timing
 def test_instances_with_the_same_name_run_each_slot_once(cluster):
     cluster.excuse("S26", why="both processes are given the same name")
@@ -79,6 +80,7 @@ def test_instances_with_the_same_name_run_each_slot_once(cluster):
     assert_all_started(cluster.facts(), "tick", slots_between(300, first_ms, last_ms))
 
 
+@pytest.mark.long
 def test_default_names_differ_despite_equal_host_and_pid(cluster):
     cluster.boot(2, TICK, conf={"patch_identity": True}, lease=LONG_LEASE_S)
     cluster.wait("start", count=4)
@@ -109,6 +111,7 @@ def test_overlap_option_applies_across_instances(cluster):
     cluster.stop_all()
 
 
+@pytest.mark.long
 def test_only_the_latest_slot_within_the_window_is_caught_up(cluster):
     every_ms = due_in(-2)
     jobs = [
@@ -159,6 +162,7 @@ def test_jobs_due_together_all_run_within_the_worker_limit(cluster):
         assert 1 <= peak_concurrency(cluster.facts(pid=instance.pid)) <= 4
 
 
+@pytest.mark.long
 @pytest.mark.timing
 def test_slot_without_a_free_worker_is_reported_and_not_claimed(cluster):
     instances = cluster.boot(2, max_workers=4, max_late=1, catch_up=1, lease=10, heartbeat=1)

@@ -52,6 +52,7 @@ POOL_HANDLERS = {
 }
 
 
+@pytest.mark.long_except(handler=["submits continually"])
 @pytest.mark.parametrize("python", PYTHONS)
 @pytest.mark.parametrize("handler", POOL_HANDLERS)
 def test_handler_with_a_pool_is_handed_over_when_the_main_thread_ends(tmp_path, handler, python):
@@ -87,6 +88,7 @@ SERVING_PROGRAMS = {
 }
 
 
+@pytest.mark.long_except(program=["thread"])
 @pytest.mark.parametrize("program", SERVING_PROGRAMS)
 def test_jobs_keep_running_while_non_daemon_threads_serve(tmp_path, program):
     outcome = run_script(tmp_path, IMPORT_POOLS, SERVER, SERVING_PROGRAMS[program])
@@ -113,6 +115,7 @@ MAIN_THREADS = {
 }
 
 
+@pytest.mark.long_except(main=["run_forever"])
 @pytest.mark.timing
 @pytest.mark.parametrize("main", MAIN_THREADS)
 @pytest.mark.parametrize("command", COMMAND_HANDLERS)

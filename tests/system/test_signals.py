@@ -49,6 +49,7 @@ MAIN_THREAD_ACTIVITIES = {
 }
 
 
+@pytest.mark.long_except(activity=["sleeps", "ends"])
 @pytest.mark.parametrize("activity", MAIN_THREAD_ACTIVITIES)
 def test_sigterm_hands_over_and_then_terminates_the_process(tmp_path, activity):
     outcome = run_script(tmp_path, "start_work()", MAIN_THREAD_ACTIVITIES[activity])
@@ -178,6 +179,7 @@ def test_pool_worker_gets_the_original_signal_handlers(tmp_path, parent):
     assert "True" in run_script(tmp_path, script, FORKING_PARENTS[parent]).output
 
 
+@pytest.mark.long_except(parent=["main thread"], age_s=[0])
 @pytest.mark.parametrize("parent", FORKING_PARENTS)
 @pytest.mark.parametrize("age_s", [0, 1.5], ids=["before its scheduler starts", "after its scheduler starts"])
 def test_forked_child_can_be_terminated(tmp_path, parent, age_s):
@@ -247,6 +249,7 @@ def all_threads_exited(pid):
         return True
 
 
+@pytest.mark.long_except(method=["os.fork"])
 @pytest.mark.parametrize("method", FORK_METHODS)
 def test_forked_child_runs_jobs_and_hands_them_over_when_it_exits(tmp_path, method):
     with running_script(tmp_path, SERVING_CHILD, FORK_METHODS[method]) as parent:

@@ -139,6 +139,7 @@ def test_starting_instance_takes_over_a_dead_run_only_if_no_newer_slot_is_due(cl
     assert len(cluster.facts("start")) == 2
 
 
+@pytest.mark.long
 @pytest.mark.timing
 def test_takeover_follows_the_stored_lease_rather_than_the_backups_option(cluster):
     runner, backup = cluster.boot(2)
@@ -153,6 +154,7 @@ def test_takeover_follows_the_stored_lease_rather_than_the_backups_option(cluste
     assert run.lease == 20
 
 
+@pytest.mark.long
 @pytest.mark.timing
 def test_next_attempt_resumes_from_the_checkpoint_after_a_crash_and_a_hand_over(cluster):
     cluster.add(cluster.boot(3), name="work", do="checkpoint_and_hold", every_ms=due_in(0.2))

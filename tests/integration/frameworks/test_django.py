@@ -77,6 +77,7 @@ def use_postgres(project, server, **options):
     project.run("manage.py", "migrate")
 
 
+@pytest.mark.long
 def test_runserver_runs_jobs_only_in_the_serving_process(project):
     with project.running("manage.py", "runserver", str(free_port())) as reloader:
         project.wait_for_success("count_sessions")
@@ -108,6 +109,7 @@ make_server("127.0.0.1", int(sys.argv[1]), application).serve_forever()
 """
 
 
+@pytest.mark.long_except(start=[True])
 @pytest.mark.parametrize("start", [True, False])
 def test_unknown_server_starts_jobs_on_its_first_request_unless_disabled(project, start):
     port = free_port()
@@ -272,6 +274,7 @@ class RequestTest(LiveServerTestCase):
 """
 
 
+@pytest.mark.long
 def test_only_the_worker_command_starts_jobs(project):
     project.write("shop/tests.py", LIVE_SERVER_TEST)
     project.run("manage.py", "shell", "-c", "from django.test import Client; Client().get('/')")
@@ -315,6 +318,7 @@ class Command(BaseCommand):
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("command", "state"), [("import_orders", "deferred"), ("runbot", "started")])
 def test_plain_scheduler_starts_only_in_server_commands_or_on_demand(project, command, state):
     project.write("shop/apps.py", APP_WITH_PLAIN_SCHEDULER)
@@ -413,6 +417,7 @@ except CommandError as error:
 """
 
 
+@pytest.mark.long
 def test_command_follows_djangos_conventions(project):
     project.write("website/other.py", "from website.settings import *\nLEASELIB = {'URL': 'sqlite:///other.db'}")
     project.url = f"sqlite:///{project.folder}/other.db"
@@ -448,6 +453,7 @@ unittest.main("shop.tests")
 """
 
 
+@pytest.mark.long_except(settings=[""])
 @pytest.mark.parametrize(
     ("command", "settings"),
     [
@@ -466,6 +472,7 @@ def test_djangos_tests_do_not_write_to_the_real_store(project, command, settings
     assert (project.folder / "test.db").exists() is ("TEST_URL" in settings)
 
 
+@pytest.mark.long_except(database=["sqlite"])
 @pytest.mark.parametrize("database", ["sqlite", "postgres", "postgres with TEST_URL"])
 def test_djangos_tests_can_put_jobs_in_their_transactions(project, request, database):
     project.append(SETTINGS_FILE, "LEASELIB.update(URL=None, DATABASE='default')")
@@ -506,6 +513,7 @@ class CallTest(TransactionTestCase):
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", [("manage.py", "test"), ("runner.py",)])
 def test_call_in_djangos_tests_uses_the_test_database_and_store(project, command):
     project.write("shop/tests.py", CALLING_TEST)
@@ -529,6 +537,7 @@ client.post("/jobs/act", f"act=pause&job=sync&token={token}", content_type="appl
 """
 
 
+@pytest.mark.long
 def test_dashboard_works_with_atomic_requests_on_the_stores_own_file(project):
     project.append(SETTINGS_FILE, "DATABASES['default']['ATOMIC_REQUESTS'] = True")
     project.write("website/urls.py", DASHBOARD_URLS)
@@ -546,6 +555,7 @@ print("zones:", *(job.schedule.tz for job in scheduler.jobs.values()))
 """
 
 
+@pytest.mark.long_except(warns=[True])
 @pytest.mark.parametrize(
     ("setting", "zones", "warns"),
     [("None", "UTC UTC", True), ("TIME_ZONE", "America/New_York UTC", False), ("'UTC'", "UTC UTC", False)],

@@ -60,6 +60,7 @@ def test_sigterm_to_every_process_hands_over_a_command_that_exits_with_zero(star
         assert [(run.status, run.released) for run in store.runs("work")] == [("running", True)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("user", "database"), [("bob", "shop"), ("alice", "blog")])
 def test_same_line_in_different_crontabs_is_reported(start_python, user, database):
     def start(user, database):
@@ -74,6 +75,7 @@ def test_same_line_in_different_crontabs_is_reported(start_python, user, databas
     assert "its own namespace" in warning
 
 
+@pytest.mark.long_except(last_line=["jobs.start()"])
 @pytest.mark.parametrize(
     ("target", "last_line"),
     [("app:jobs", "jobs.start()"), ("./app.py:create()", "create = lambda: jobs"), ("app:jobs", "jobs.run_forever()")],

@@ -55,6 +55,7 @@ def test_registration_yields_to_waiting_claims_but_completes(interval_s, expecte
     assert all(schedules(world, name) for name in names)
 
 
+@pytest.mark.long
 def test_scan_during_a_slow_registration_removes_only_the_job_that_the_deploy_dropped():
     world = World()
     world.work = lambda instance, attempt: Work(MINUTE_MS)
@@ -89,6 +90,7 @@ def test_first_report_says_that_jobs_await_registration():
     assert not reports_registering(world)
 
 
+@pytest.mark.long
 def test_new_job_is_reported_while_it_waits_behind_registered_jobs():
     world = World()
     world.work = lambda instance, attempt: Work(10 * MINUTE_MS)

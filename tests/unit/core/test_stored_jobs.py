@@ -245,6 +245,7 @@ def test_pause_delays_a_one_off_and_skips_recurring_slots():
     assert "missed" not in {event.reason for event in a.events("skip")}
 
 
+@pytest.mark.long
 def test_backlog_runs_once_each_with_bounded_memory():
     world = Cluster(work_ms=10)
     instances = [world.worker(name, workers=8) for name in "ab"]
@@ -446,6 +447,7 @@ def test_polling_slows_down_while_a_backlog_waits_for_workers(monkeypatch):
     assert 40 <= len(polls) <= 80
 
 
+@pytest.mark.long_except(cause=["no free worker"], catch_up=[300])
 @pytest.mark.parametrize("cause", ["no free worker", "frozen process"])
 @pytest.mark.parametrize("catch_up", [0, 300])
 def test_each_delayed_slot_runs_or_is_reported_exactly_once(cause, catch_up):

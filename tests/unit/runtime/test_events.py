@@ -305,6 +305,7 @@ LOGGING_SETUPS = {
 }
 
 
+@pytest.mark.long_except(setup=["none", "dictConfig"])
 @pytest.mark.system
 @pytest.mark.parametrize("when", ["early", "late"])
 @pytest.mark.parametrize("setup", LOGGING_SETUPS)

@@ -151,6 +151,7 @@ def test_next_and_latest_are_inverses(expression: str, zone: str, instant: datet
     assert schedule.latest(slot - timedelta(microseconds=1)) == before
 
 
+@pytest.mark.long
 @checks
 @given(st.one_of(DAILY_FIVE, FIVE_FIELDS), st.sampled_from(CHANGES), st.integers(-30 * 3600, 20 * 3600))
 def test_slots_around_a_clock_change_match_the_oracle(
