@@ -43,6 +43,7 @@ class Account(NamedTuple):
         settled_ms: The time up to which slots were skipped on purpose. Such slots replace no dead run.
         unfinished: The job's unfinished runs, oldest first.
         paused_until_ms: The time up to which a pause has kept owed slots from being claimed.
+        paused_from_ms: The time from which that pause accounts for slots. Earlier ones were lost before it began.
         optional_ms: A past slot that may be caught up although it is not owed, because it precedes the job itself.
         late_ms: A slot for which the store has refused a claim as too late.
         refused_ms: A slot that the store will never let start.
@@ -55,6 +56,7 @@ class Account(NamedTuple):
     settled_ms: int = rules.MIN_TIME_MS
     unfinished: tuple[Record, ...] = ()
     paused_until_ms: int = rules.MIN_TIME_MS
+    paused_from_ms: int = rules.MIN_TIME_MS
     optional_ms: int | None = None
     late_ms: int | None = None
     refused_ms: int | None = None
@@ -150,8 +152,13 @@ class _Planner:
         if owed_ms is None or owed_ms > paused_until_ms or self._is_one_off(owed_ms):
             return self._plan_from(owed_ms)
         after_pause = self._plan_from(next_slot_ms(self._schedule, paused_until_ms))
-        paused = self._span(owed_ms, paused_until_ms, "paused")
-        return after_pause._replace(skipped=(paused, *after_pause.skipped))
+        skipped: tuple[Skipped, ...] = ()
+        if owed_ms < (paused_from_ms := self._account.paused_from_ms):
+            skipped = self._skip(owed_ms, paused_from_ms - 1)
+            owed_ms = next_slot_ms(self._schedule, paused_from_ms - 1)
+        if owed_ms is not None and owed_ms <= paused_until_ms:
+            skipped += (self._span(owed_ms, paused_until_ms, "paused"),)
+        return after_pause._replace(skipped=skipped + after_pause.skipped)
 
     def _plan_from(self, owed_ms: int | None) -> Plan:
         optional_ms = self._account.optional_ms

@@ -78,7 +78,8 @@ class ManualRuns(Action):
             for request in state.facts.run_requests.values()
         ):
             shown = format_iso(from_ms(original_ms))
-            raise _refusal("busy", f"A rerun of slot {shown} of job {job!r} is already queued. It waits for a worker.")
+            message = f"A rerun of slot {shown} of job {job!r} is already queued."
+            raise _refusal("busy", f"{message} It waits for a worker, or for the end of a pause.")
         self._audit(self._record(job, "rerun")._replace(slot_ms=original_ms))
         run = self._request(state, original_ms, wait_ms)
         if is_lost(state, original_ms):

@@ -313,6 +313,21 @@ def test_replace_reaches_only_schedulers_on_the_same_store(monkeypatch, first, s
     assert bool(earlier.jobs) is not is_same
 
 
+def test_slots_that_were_missed_before_a_handlers_pause_are_lost():
+    scheduler = Scheduler("memory://")
+    scheduler.handler("mail")(lambda: None)
+    with Simulation(scheduler, at=START, instances=0) as simulation:
+        scheduler.put_job("job", "mail", Every(minutes=1))
+        simulation.advance(minutes=3, seconds=30)
+        simulation.store.pause(handler="mail")
+        simulation.start()
+        simulation.advance(minutes=2)
+        simulation.store.resume(handler="mail")
+        simulation.advance(seconds=10)
+    skips = [(event.reason, event.slot - START, event.count) for event in simulation.events if event.name == "skip"]
+    assert skips == [("missed", timedelta(minutes=1), 3), ("paused", timedelta(minutes=4), 2)]
+
+
 @pytest.mark.parametrize("ending", ["resume", "until"])
 def test_paused_handler_holds_its_one_offs_and_skips_its_recurring_slots(ending):
     scheduler = Scheduler("memory://")
