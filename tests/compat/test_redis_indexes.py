@@ -71,6 +71,7 @@ def readers(deployment, store):
         yield read_only, store
 
 
+@pytest.mark.long_except(release=["a793046"])
 @pytest.mark.parametrize("release", RELEASES_WITHOUT_INDEXES)
 def test_first_query_indexes_the_jobs_and_leases_of_an_earlier_release(store, readers, run_old, release):
     update(store, "b", since=1)
@@ -84,6 +85,7 @@ def test_first_query_indexes_the_jobs_and_leases_of_an_earlier_release(store, re
     assert [record.job for record in scan(store, "a", "e").expired] == ["e"]
 
 
+@pytest.mark.long
 def test_first_query_indexes_what_an_earlier_release_wrote_beside_the_previous_one(store, run_old):
     run_old("a793046", "store.claim('job', now, 't', 'old')")
     run_old(RELEASE_WITH_INDEXES, "assert store.send_request(requests.FindJobs('running')).jobs")

@@ -13,6 +13,7 @@ from leaselib.errors import ConfigurationError
 from tests.support.store_driver import JOB, StoreDriver, ms, reported_run
 
 
+@pytest.mark.long_except(store_name=["memory"])
 @pytest.mark.parametrize(
     "options",
     [

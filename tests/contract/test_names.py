@@ -151,6 +151,7 @@ def test_names_with_the_same_crc32_are_separate_jobs(driver: StoreDriver) -> Non
     assert driver.claim(20, job="plumless").outcome == driver.claim(20, job="buckeroo").outcome == "overlap"
 
 
+@pytest.mark.long_except(store_name=["memory"])
 @pytest.mark.parametrize("name", INVALID_NAMES, ids=text_id)
 def test_invalid_job_name_is_rejected(driver: StoreDriver, name: str) -> None:
     with pytest.raises(ConfigurationError, match="job"):
@@ -160,6 +161,7 @@ def test_invalid_job_name_is_rejected(driver: StoreDriver, name: str) -> None:
     assert driver.store.jobs() == []
 
 
+@pytest.mark.long_except(store_name=["memory"])
 @pytest.mark.parametrize("name", INVALID_NAMES, ids=text_id)
 def test_invalid_runner_name_is_rejected(driver: StoreDriver, name: str) -> None:
     with pytest.raises(ConfigurationError, match="runner"):

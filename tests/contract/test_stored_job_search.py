@@ -75,6 +75,7 @@ def test_each_combination_of_conditions_finds_its_jobs(driver):
                 assert found == sorted(f"{handler}:{suffix}" for handler in handlers for suffix in expected)
 
 
+@pytest.mark.long_except(conditions=[{}])
 @pytest.mark.parametrize("conditions", [{}, {"prefix": "job"}, {"handler": "mail"}, {"state": "waiting"}], ids=str)
 @pytest.mark.parametrize("seeks", [True, False])
 def test_deleting_while_iterating_misses_no_job(driver, monkeypatch, conditions, seeks):

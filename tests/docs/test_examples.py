@@ -85,6 +85,7 @@ def test_sqlite_transaction_books_once_per_successful_run(project):
     assert booked == [slot.isoformat() for slot in successful_slots(f"sqlite:///{database}")]
 
 
+@pytest.mark.long
 @pytest.mark.system
 def test_postgresql_transaction_books_once_per_successful_run(project):
     project.write("example.py", pages.example("idempotency.md", "DATABASE_URL"))

@@ -157,6 +157,7 @@ until(lambda: client.get("/healthz").status_code == 200, "liveness to recover", 
 """
 
 
+@pytest.mark.long
 def test_stalled_scheduler_fails_liveness(project):
     add_example(project, "deployment.md", "/healthz")
     run_checks(project, STALL_CHECKS)

@@ -127,6 +127,7 @@ def test_applications_sigterm_handler_is_kept(tmp_path, setup, output):
     assert outcome == Outcome(status=3, output=output, runs=["running"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("process_name", [b"worker", "büro".encode(), b"\xff"])
 def test_sigterm_handler_installed_in_c_is_kept(tmp_path, process_name):
     setup = f"""
@@ -168,6 +169,7 @@ FORKING_PARENTS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("parent", FORKING_PARENTS)
 def test_pool_worker_gets_the_original_signal_handlers(tmp_path, parent):
     script = """

@@ -58,6 +58,7 @@ def test_watch_redraws_and_restores_cursor(db):
     assert terminal.cursor_was_restored
 
 
+@pytest.mark.long_except(colored=[True])
 @pytest.mark.parametrize(
     ("command", "environment", "colored"),
     [

@@ -254,6 +254,7 @@ def test_only_an_authorized_user_can_rerun_a_failure_in_a_browser(project):
         assert [(entry.action, entry.actor) for entry in store.audit_log()] == [("rerun", "ann")]
 
 
+@pytest.mark.long
 def test_dashboard_authorizes_by_user_action_and_job(project):
     project.write("website/urls.py", DASHBOARD_URLS)
     project.write("shop/tests.py", DASHBOARD_TEST)
@@ -617,6 +618,7 @@ print("checked")
 """
 
 
+@pytest.mark.long
 def test_database_alias_is_converted_to_a_store_url(project):
     assert "checked" in project.run("manage.py", "shell", "-c", SETTINGS_SCRIPT)
 
@@ -637,6 +639,7 @@ print("checked")
 """
 
 
+@pytest.mark.long
 def test_check_warns_about_deferred_transactions_on_the_stores_file(project):
     assert "checked" in project.run("manage.py", "shell", "-c", SHARED_FILE_SCRIPT)
 
@@ -654,5 +657,6 @@ print("checked")
 """
 
 
+@pytest.mark.long
 def test_missing_driver_error_warns_that_django_will_switch_to_it(project):
     assert "checked" in project.run("manage.py", "shell", "-c", WITHOUT_PSYCOPG_SCRIPT)

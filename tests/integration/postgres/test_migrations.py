@@ -53,6 +53,7 @@ def complete_legacy_run(connection, version, slot_ms):
     return outcome
 
 
+@pytest.mark.long_except(client=[8])
 @pytest.mark.parametrize(("client", "installed"), [(2, 2), (7, 7), (8, 8), (8, VERSION)])
 def test_running_old_client_completes_each_run_once_across_the_upgrade(server, admin, make_store, client, installed):
     store = make_store(server.url())

@@ -168,6 +168,7 @@ def _stuck_writer(pipe, path):
     claim(SQLiteStore(path), "job", slot(0), "killed")
 
 
+@pytest.mark.long
 def test_writer_killed_in_a_transaction_leaves_no_lock_or_data(store, path):
     assert claim(store, "before", slot(0), "token") == "won"
     for _ in range(2):

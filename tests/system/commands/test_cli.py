@@ -30,6 +30,7 @@ def work(ctx):
 """
 
 
+@pytest.mark.long
 def test_crontab_runs_once_on_two_machines(start_python, tmp_path):
     home = tmp_path / "home"
     home.mkdir()

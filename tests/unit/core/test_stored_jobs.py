@@ -128,6 +128,7 @@ def test_one_off_that_is_moved_before_the_latest_run_still_runs():
     assert a.events("skip") == []
 
 
+@pytest.mark.long
 def test_one_off_waits_for_a_worker_however_long_that_takes():
     world = Cluster(work_ms=HOUR_MS)
     a = world.worker(workers=1)

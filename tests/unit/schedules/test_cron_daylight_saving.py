@@ -494,6 +494,7 @@ ODD_CHANGES = [
 ]
 
 
+@pytest.mark.long_except(expression=["30 0,1,2,3 * * *"])
 @pytest.mark.parametrize(("zone", "change"), ODD_CHANGES)
 @pytest.mark.parametrize("expression", ["0 * * * *", "*/15 * * * *", "0 0-23 * * *", "30 0,1,2,3 * * *", "@daily"])
 def test_next_and_latest_agree_around_unusual_changes(expression: str, zone: str, change: str) -> None:
