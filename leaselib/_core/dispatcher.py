@@ -4,6 +4,9 @@ A takeover goes first, and then a manual run for which a caller is waiting. Othe
 with the fewest workers, and sources take turns on a tie. Within a source, the oldest slot goes first, and claims that
 keep failing go last.
 
+The jobs in code are unrelated to each other, so a few long ones must not use up the share of the rest. They get a turn
+in any case once they have been passed over as often as the instance has workers.
+
 Only claims that could be sent now are kept here. All others wait on a timer, where they use up nobody's share.
 """
 
@@ -14,7 +17,7 @@ import itertools
 from collections import Counter, deque
 from collections.abc import Callable
 
-from leaselib._core.state.capacity import Reservation, Source, WorkerCapacity
+from leaselib._core.state.capacity import CODE_SOURCE, Reservation, Source, WorkerCapacity
 from leaselib._core.state.job import Claim
 
 SAME_AGE_MS = 1_000
@@ -47,7 +50,9 @@ class _Queue:
 
     def rank(self) -> _Rank:
         claim = self.first()
-        return claim.urgency, self.source.running, self.source.last_turn, claim.slot_ms // SAME_AGE_MS
+        source = self.source
+        running = -1 if source.is_owed_turn else source.running
+        return claim.urgency, running, source.last_turn, claim.slot_ms // SAME_AGE_MS
 
 
 class Lane:
@@ -75,6 +80,8 @@ class Dispatcher:
         self._capacity = capacity
         self._sources: dict[str, Source] = {}
         self._serials = itertools.count(1)
+        self._code = self._source(CODE_SOURCE)
+        self._code_passed_over = 0
 
     def set_limit(self, source: str, max_workers: int | None) -> None:
         """Limit the workers of a source."""
@@ -175,6 +182,9 @@ class Dispatcher:
     def _reserve(self, claim: Claim, source: Source) -> None:
         claim.reservation = Reservation(self._capacity, source)
         source.last_turn = next(self._serials)
+        is_code_waiting = source is not self._code and any(CODE_SOURCE in lane.queues for lane in self.lanes)
+        self._code_passed_over = self._code_passed_over + 1 if is_code_waiting else 0
+        self._code.is_owed_turn = self._code_passed_over >= self._capacity.size
 
     # Inspection
 

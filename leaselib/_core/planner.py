@@ -153,9 +153,10 @@ class _Planner:
             return self._plan_from(owed_ms)
         after_pause = self._plan_from(next_slot_ms(self._schedule, paused_until_ms))
         skipped: tuple[Skipped, ...] = ()
-        if owed_ms < (paused_from_ms := self._account.paused_from_ms):
-            skipped = self._skip(owed_ms, paused_from_ms - 1)
-            owed_ms = next_slot_ms(self._schedule, paused_from_ms - 1)
+        before_pause_ms = min(self._account.paused_from_ms - 1, paused_until_ms)
+        if owed_ms <= before_pause_ms:
+            skipped = self._skip(owed_ms, before_pause_ms)
+            owed_ms = next_slot_ms(self._schedule, before_pause_ms)
         if owed_ms is not None and owed_ms <= paused_until_ms:
             skipped += (self._span(owed_ms, paused_until_ms, "paused"),)
         return after_pause._replace(skipped=skipped + after_pause.skipped)
@@ -333,6 +334,15 @@ def paused_until_ms(pause: Pause | None, now_ms: int) -> int:
     if pause is None or (pause.is_resume and pause.since_ms > rules.horizon_ms(now_ms)):
         return rules.MIN_TIME_MS
     return now_ms if pause.until_ms is None else min(pause.until_ms - 1, now_ms)
+
+
+def paused_from_ms(schedule: Schedule, options: JobOptions, facts: JobFacts) -> int:
+    """Return the time from which a job's own pause accounts for slots. That includes a slot that was just due."""
+    if facts.pause is None or facts.paused_from_ms is None:
+        return rules.MIN_TIME_MS
+    from_ms = min(facts.paused_from_ms, facts.pause.since_ms)
+    slot_ms = latest_slot_ms(schedule, from_ms)
+    return slot_ms if slot_ms is not None and from_ms - slot_ms <= options.max_late_ms else from_ms
 
 
 def skips_future_slots(schedule: Schedule, due_ms: int, now_ms: int) -> bool:

@@ -125,6 +125,12 @@ class JobFacts:
         """The last pause, which may have ended."""
         return pause_of(self._metadata)
 
+    @property
+    def paused_from_ms(self) -> int | None:
+        """When the last pause began. Earlier releases do not write it, so it can be missing or too early."""
+        paused_from_ms = self._metadata.get("paused_from")
+        return paused_from_ms if type(paused_from_ms) is int else None
+
     def active_pause(self, now_ms: int) -> Pause | None:
         """Return the pause that is in force."""
         return _if_active(self.pause, now_ms)

@@ -41,6 +41,7 @@ class JobMetadata(TypedDict, total=False):
         local: The fields of a `LastLocalTime`.
         paused: The fields of a `Pause`.
         bulk_pause: If `paused` is part of a pause of all jobs, its start, then the fields of the job's own `Pause`.
+        paused_from: When the pause began. A resume and a further pause keep it until the paused slots are recorded.
         schedule: The fields of a `ScheduleOverride`.
         since: When the job's current schedule was defined. Present if the job has a definition.
         due: The next slot that has been neither started nor refused with a reason. Absent if there is none.
@@ -67,6 +68,7 @@ class JobMetadata(TypedDict, total=False):
     local: list[Any]
     paused: list[Any]
     bulk_pause: list[Any]
+    paused_from: int
     schedule: list[Any]
     since: int
     due: int

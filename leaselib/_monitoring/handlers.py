@@ -14,9 +14,6 @@ from leaselib._monitoring.views import pause_view
 from leaselib._util.clock import from_ms
 
 MIN_COUNT_LIMIT = 1_000
-DISCOVERY_SAMPLE = 100
-"""How many jobs are read at a time to find handlers that no known instance has."""
-MAX_DISCOVERY_SAMPLES = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +60,7 @@ def handler_summaries(
     failed_counts, more_failed = _count_by_handler(listing, FindJobs("failed"), SAMPLE_LIMIT)
     pauses = fleet.paused_handlers(listing.now_ms)
     certain = {name for name in (*pauses, *running_counts, *failed_counts, *also) if name is not None}
-    names = sorted(certain | known_handlers(listing))
+    names = sorted(certain | listing.known_handlers)
     limit = count_limit or _shared_count_limit(listing, len(names))
     counting = FindJobs("due", limit=1, count_limit=limit + 1)
     all_waiting = listing.store.send_requests([counting._replace(handler=name) for name in names], listing.timeout)
@@ -89,43 +86,10 @@ def handler_summaries(
     return summaries
 
 
-def known_handlers(listing: JobListing) -> set[str]:
-    """Return the handlers that a known instance has, that are paused, or whose jobs are overdue or due first."""
-    return {*listing.fleet.handlers, *listing.fleet.paused_handlers(listing.now_ms), *_discover_handlers(listing)}
-
-
-def _discover_handlers(listing: JobListing) -> set[str]:
-    """Return the handlers of the first jobs in the `overdue` index.
-
-    No index lists the handlers, so jobs have to be read. After each sample, the other jobs of its most frequent handler
-    are ruled out by name, which is much cheaper. One handler's backlog therefore does not use up the samples.
-    """
-    names = list(listing.candidates([FindJobs("overdue", max_ms=listing.now_ms)], COUNT_LIMIT))
-    if len(names) < DISCOVERY_SAMPLE:  # Fill the sample with the jobs that come next.
-        names = list(listing.candidates([FindJobs("overdue")], DISCOVERY_SAMPLE))
-    handlers: set[str] = set()
-    for _ in range(MAX_DISCOVERY_SAMPLES):
-        counts = _read_handlers(listing, names[:DISCOVERY_SAMPLE])
-        handlers.update(counts)
-        names = names[DISCOVERY_SAMPLE:]
-        if not names:
-            break
-        queries = [FindJobs("due", handler, max_ms=listing.now_ms) for handler, _ in counts.most_common(1)]
-        ruled_out = set(listing.candidates(queries, COUNT_LIMIT))
-        names = [name for name in names if name not in ruled_out]
-    return handlers
-
-
 def _count_by_handler(listing: JobListing, query: FindJobs, limit: int) -> tuple[Counter[str], bool]:
     """Count the first jobs of an index by handler, without reading their runs. Also return whether there are more."""
     names = list(listing.candidates([query], limit + 1))
-    return _read_handlers(listing, names[:limit]), len(names) > limit
-
-
-def _read_handlers(listing: JobListing, names: list[str]) -> Counter[str]:
-    states = listing.store.job_states(names, 0, listing.timeout).values()
-    handlers = (state.facts.handler for state in states if not isinstance(state, Exception))
-    return Counter(handler for handler in handlers if handler is not None)
+    return listing.count_by_handler(names[:limit]), len(names) > limit
 
 
 def _shared_count_limit(listing: JobListing, handler_count: int) -> int:

@@ -5,6 +5,7 @@ The cost does not depend on the number of jobs, except that a search reads names
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from itertools import islice
@@ -29,6 +30,9 @@ SAMPLE_LIMIT = 1_000
 """How many jobs are read to learn more than an index says, such as the errors of the failed ones."""
 MAX_SEARCHED_NAMES = 200_000
 MAX_VERIFIED_JOBS = 10_000
+DISCOVERY_SAMPLE = 100
+"""How many jobs are read at a time to find handlers that no known instance has."""
+MAX_DISCOVERY_SAMPLES = 10
 _BATCH_SIZE = 50
 
 _MATCHES: dict[JobFilter, Callable[[DefinedJob, int], object]] = {
@@ -174,6 +178,38 @@ class JobListing:
                 total += self.store.send_request(counting, self.timeout).total
         return JobCount(min(total, limit), capped=total > limit)
 
+    def count_by_handler(self, names: list[str]) -> Counter[str]:
+        """Count the stored jobs among the named ones, without reading their runs."""
+        states = self.store.job_states(names, 0, self.timeout).values()
+        handlers = (state.facts.handler for state in states if not isinstance(state, Exception))
+        return Counter(handler for handler in handlers if handler is not None)
+
+    @cached_property
+    def known_handlers(self) -> set[str]:
+        """The handlers that a known instance has, that are paused, or whose jobs are overdue or due first."""
+        return {*self.fleet.handlers, *self.fleet.paused_handlers(self.now_ms), *self._discover_handlers()}
+
+    def _discover_handlers(self) -> set[str]:
+        """Return the handlers of the first jobs in the `overdue` index.
+
+        No index lists the handlers, so jobs have to be read. After each sample, the other jobs of its most frequent
+        handler are ruled out by name, which is much cheaper. So one handler's backlog does not use up the samples.
+        """
+        names = list(self.candidates([FindJobs("overdue", max_ms=self.now_ms)], COUNT_LIMIT))
+        if len(names) < DISCOVERY_SAMPLE:  # Fill the sample with the jobs that come next.
+            names = list(self.candidates([FindJobs("overdue")], DISCOVERY_SAMPLE))
+        handlers: set[str] = set()
+        for _ in range(MAX_DISCOVERY_SAMPLES):
+            counts = self.count_by_handler(names[:DISCOVERY_SAMPLE])
+            handlers.update(counts)
+            names = names[DISCOVERY_SAMPLE:]
+            if not names:
+                break
+            queries = [FindJobs("due", handler, max_ms=self.now_ms) for handler, _ in counts.most_common(1)]
+            ruled_out = set(self.candidates(queries, COUNT_LIMIT))
+            names = [name for name in names if name not in ruled_out]
+        return handlers
+
     def _first_jobs(self, query: FindJobs, limit: int) -> Sample:
         if query not in self._samples:
             names = list(self.candidates([query], limit + 1))
@@ -194,7 +230,7 @@ class JobListing:
         """Return the index ranges that together contain the jobs that pass a filter."""
         match job_filter:
             case "overdue" if self._has_many_paused_due_jobs:
-                return [FindJobs("code"), *unpaused_due_queries(self.fleet, self.now_ms)]
+                return [FindJobs("code"), *unpaused_due_queries(self.known_handlers, self.fleet, self.now_ms)]
             case "overdue":
                 return [FindJobs("overdue", max_ms=self.now_ms)]
             case "paused":

@@ -149,7 +149,7 @@ def _beside_paused_handlers(scan: Scan) -> Iterator[list[str]]:
     yield from code
     scan.progress.beside_pause = code.position_or_start()
     recent = FindJobs("overdue", min_ms=scan.progress.scanned_ms, max_ms=scan.now_ms)
-    for query in (*unpaused_due_queries(scan.fleet, scan.now_ms), recent):
+    for query in (*unpaused_due_queries(scan.fleet.handlers, scan.fleet, scan.now_ms), recent):
         if scan.should_continue():
             yield [member.job for member in scan.store.send_request(query._replace(limit=BATCH_SIZE)).jobs]
 

@@ -22,7 +22,7 @@ def has_many_paused_due_jobs(store: Store, fleet: Fleet, now_ms: int, timeout: f
     return sum(found.total for found in store.send_requests(queries, timeout)) > MAX_PAUSED_CANDIDATES
 
 
-def unpaused_due_queries(fleet: Fleet, now_ms: int) -> list[FindJobs]:
-    """Return a query for each known handler that is not paused. It finds the jobs that can be overdue, oldest first."""
-    handlers = fleet.handlers - fleet.paused_handlers(now_ms).keys()
-    return [FindJobs("due", handler, max_ms=now_ms - OVERDUE_GRACE_MS) for handler in sorted(handlers)]
+def unpaused_due_queries(handlers: set[str], fleet: Fleet, now_ms: int) -> list[FindJobs]:
+    """Return a query for each handler that is not paused. It finds the jobs that can be overdue, oldest first."""
+    unpaused = handlers - fleet.paused_handlers(now_ms).keys()
+    return [FindJobs("due", handler, max_ms=now_ms - OVERDUE_GRACE_MS) for handler in sorted(unpaused)]

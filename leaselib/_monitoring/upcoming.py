@@ -11,7 +11,6 @@ from typing import NamedTuple
 
 from leaselib._model.requests import FindJobs, IndexedJob
 from leaselib._monitoring import conditions
-from leaselib._monitoring.handlers import known_handlers
 from leaselib._monitoring.listing import JobListing
 from leaselib._util.clock import from_ms
 
@@ -65,7 +64,7 @@ def upcoming_runs(
 
 def _handler_queries(listing: JobListing, wanted: FindJobs) -> Iterator[FindJobs]:
     pauses = listing.fleet.paused_handlers(listing.now_ms)
-    for handler in sorted(known_handlers(listing)):
+    for handler in sorted(listing.known_handlers):
         resumes_ms = pauses[handler].until_ms if handler in pauses else listing.now_ms
         if resumes_ms is not None:
             yield wanted._replace(handler=handler, min_ms=max(wanted.min_ms, resumes_ms))

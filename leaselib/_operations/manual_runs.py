@@ -17,7 +17,13 @@ from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._model.views import Instance, Run
 from leaselib._operations.action import Action
-from leaselib._operations.rerun_targets import forget_lost, is_lost, is_waiting_one_off, missed_slot_ms
+from leaselib._operations.rerun_targets import (
+    forget_lost,
+    is_lost,
+    is_waiting_one_off,
+    missed_slot_ms,
+    repaired_slots_ms,
+)
 from leaselib._operations.storage import COUNTED_RUNS
 from leaselib._operations.updates import Change, update_job
 from leaselib._util import clock, randomness
@@ -112,9 +118,11 @@ class ManualRuns(Action):
             slots_ms += [lost.last_ms for lost in state.facts.lost]
             if missed_ms is not None and self._store.get(job, from_ms(missed_ms), timeout=self._timeout) is None:
                 slots_ms.append(missed_ms)
-            if not slots_ms:
-                raise StoreError(f"Job {job!r} has no unsuccessful run. To repeat another run, give its slot.")
-            slot_ms = max(slots_ms)
+            slot_ms = max(set(slots_ms) - repaired_slots_ms(recent), default=None)
+            if slot_ms is None:
+                raise StoreError(
+                    f"Job {job!r} has no unsuccessful run that still needs a rerun. To repeat a run, give its slot."
+                )
         run = self._store.get(job, from_ms(slot_ms), timeout=self._timeout)
         if run is None and (slot_ms == missed_ms or is_lost(state, slot_ms)):
             return slot_ms

@@ -16,14 +16,15 @@ from leaselib.errors import ConfigurationError
 def plan_pause(facts: JobFacts, pause: Pause) -> Change:
     """Return the change that replaces a job's pause, even with a shorter one."""
     listed = registry.LISTED if facts.is_dropped else {}  # A paused job is never hidden.
-    return Change({**pause_changes(pause), **listed}, facts.expected("removed"))
+    return Change({**pause_changes(pause), **_beginning(facts, pause), **listed}, facts.expected("removed"))
 
 
 def plan_bulk_pause(facts: JobFacts, pause: Pause) -> Change | None:
     """Return the change that adds a job to a pause of all jobs, or None if it is paused for at least as long."""
     if _outlasts(facts.active_pause(pause.since_ms), pause):
         return None
-    return Change(bulk_pause_changes(pause, facts.own_pause(pause.since_ms)), facts.expected("paused"))
+    changes = bulk_pause_changes(pause, facts.own_pause(pause.since_ms))
+    return Change(changes | _beginning(facts, pause), facts.expected("paused"))
 
 
 def plan_own_pause(facts: JobFacts, pause: Pause) -> Change | None:
@@ -33,7 +34,7 @@ def plan_own_pause(facts: JobFacts, pause: Pause) -> Change | None:
     current = facts.active_pause(pause.since_ms)
     if current is not None and _outlasts(current, pause):  # A pause of all jobs, which may be ended early.
         return Change(bulk_pause_changes(current, pause), facts.expected("paused"))
-    return Change(pause_changes(pause), facts.expected("paused"))
+    return Change(pause_changes(pause) | _beginning(facts, pause), facts.expected("paused"))
 
 
 def plan_resume(facts: JobFacts, ended: Pause, *, bulk_only: bool) -> Change | None:
@@ -53,6 +54,14 @@ def pause_changes(pause: Pause) -> dict[str, object]:
 def bulk_pause_changes(pause: Pause, own: Pause | None) -> dict[str, object]:
     """Return the metadata changes that store a pause of all jobs, and the job's own pause that it replaces."""
     return {"paused": list(pause), "bulk_pause": [pause.since_ms, *(own or ())]}
+
+
+def _beginning(facts: JobFacts, pause: Pause) -> dict[str, object]:
+    """Return the change that notes when a pause begins, unless the slots of the previous one are still undecided."""
+    undecided_ms = pause.since_ms if facts.due_ms is None else min(facts.due_ms, pause.since_ms)
+    if facts.pause is not None and facts.pause.covers(undecided_ms):
+        return {}
+    return {"paused_from": pause.since_ms}
 
 
 def _outlasts(current: Pause | None, pause: Pause) -> bool:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from leaselib._model import registry
 from leaselib._model.metadata import DECODE_ERRORS, LostSlots
 from leaselib._model.records import JobState
+from leaselib._model.views import Run
+from leaselib._util.clock import to_ms
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import At, Schedule, parse_schedule
 
@@ -41,6 +43,12 @@ def missed_slot_ms(state: JobState, now_ms: int) -> int | None:
     if isinstance(schedule, At) and now_ms > schedule.slot_ms + (state.facts.overdue_after_ms or 0):
         return schedule.slot_ms
     return None
+
+
+def repaired_slots_ms(runs: Sequence[Run]) -> set[int]:
+    """Return the slots that have been rerun successfully, and those of their unsuccessful reruns."""
+    repaired = {run.rerun_of for run in runs if run.status == "success" and run.rerun_of is not None}
+    return {to_ms(slot) for slot in repaired} | {to_ms(run.slot) for run in runs if run.rerun_of in repaired}
 
 
 def lost_slots_ms(state: JobState) -> Iterator[int]:

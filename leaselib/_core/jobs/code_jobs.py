@@ -16,6 +16,7 @@ from leaselib._core.planner import (
     latest_slot_ms,
     next_slot_ms,
     overridden_until_ms,
+    paused_from_ms,
     paused_until_ms,
     settled_until_ms,
     skips_future_slots,
@@ -235,6 +236,7 @@ class CodeJob(PlannedJob):
         return Account(
             owed_ms=next_slot_ms(self.schedule, decided_ms),
             paused_until_ms=paused_until_ms(state.facts.pause, store_ms),
+            paused_from_ms=paused_from_ms(self.schedule, self.options, state.facts),
             settled_ms=settled_ms,
             unfinished=state.unfinished,
             optional_ms=optional_ms if optional_ms == latest_slot_ms(self.schedule, store_ms) else None,

@@ -18,6 +18,7 @@ from leaselib._core.planner import (
     late_slot_ms,
     latest_slot_ms,
     next_slot_ms,
+    paused_from_ms,
     paused_until_ms,
     settled_until_ms,
     skips_future_slots,
@@ -106,9 +107,11 @@ class LoadedStoredJob(PlannedJob):
         handler_pause = shard.instance.handler_pauses.get(self.source)
         owed_ms = None if self.is_paused(shard, state, store_ms) else self._owed_ms(state, store_ms)
         own_pause_ms = paused_until_ms(facts.pause, store_ms)
-        paused_ms = max(own_pause_ms, self._held_until_ms(handler_pause, store_ms))
-        # A job's own pause also skips the slots before it, but that of its handler does not.
-        is_only_held = owed_ms is not None and owed_ms > own_pause_ms
+        held_ms = self._held_until_ms(handler_pause, store_ms)
+        paused_ms = max(own_pause_ms, held_ms)
+        starts_ms = [] if handler_pause is None or held_ms < (owed_ms or 0) else [handler_pause.since_ms]
+        if owed_ms is not None and owed_ms <= own_pause_ms:
+            starts_ms.append(paused_from_ms(self.schedule, self.options, facts))
         settled_ms = max(settled_until_ms(facts, store_ms), paused_ms)
         if self.version is None or self._has_one_off_run(state):
             settled_ms = rules.MAX_TIME_MS  # No slot replaces the run.
@@ -119,7 +122,7 @@ class LoadedStoredJob(PlannedJob):
             settled_ms=settled_ms,
             unfinished=state.unfinished,
             paused_until_ms=paused_ms,
-            paused_from_ms=handler_pause.since_ms if handler_pause and is_only_held else rules.MIN_TIME_MS,
+            paused_from_ms=min(starts_ms, default=rules.MIN_TIME_MS),
             late_ms=late_slot_ms(facts),
             refused_ms=self.refused_slot_ms,
             last_slot_waits=True,

@@ -29,12 +29,14 @@ class Source:
         limit: The most workers that it may have at once.
         running: The workers that it has, for running attempts and for claims in flight.
         last_turn: The serial number of its latest reservation.
+        is_owed_turn: Whether it goes first, however many workers it has.
         short_ms: When one of its claims was last seen waiting for a worker.
     """
 
     limit: int
     running: int = 0
     last_turn: int = 0
+    is_owed_turn: bool = False
     short_ms: int | None = None
 
 

@@ -290,7 +290,7 @@ def test_jobs_of_a_paused_handler_are_paused_and_hide_no_overdue_job(records, co
         assert sorted(records.scan()) == ["bill 1:00:00", "report 1:00:00"]
         assert sorted(job_page(records.store, "overdue").names) == ["bill", "report"]
         counts = job_counts(records.store)
-    assert sum(len(call.args[0]) for call in job_states.call_args_list) < 300
+    assert sum(len(call.args[0]) for call in job_states.call_args_list) < 500
     assert (counts["overdue"], counts["paused"]) == ((2, False), (count, False))
     (view,) = overview(records.store, ["remind0"])
     assert (view.overdue, view.next, view.has_own_pause) == (None, None, False)

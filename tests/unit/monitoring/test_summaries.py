@@ -50,7 +50,7 @@ def test_handlers_are_summarized_with_or_without_an_instance(records):
 def test_handler_without_an_instance_is_found_behind_the_backlogs_of_others(
     records, monkeypatch, backlogs, interleaved
 ):
-    monkeypatch.setattr(handlers, "DISCOVERY_SAMPLE", 2)
+    monkeypatch.setattr(listing, "DISCOVERY_SAMPLE", 2)
     for handler in range(backlogs):
         for number in range(25):
             at = START + timedelta(minutes=1 + (number if interleaved else handler))
@@ -61,11 +61,11 @@ def test_handler_without_an_instance_is_found_behind_the_backlogs_of_others(
 
 
 def test_search_for_handlers_reads_a_bounded_number_of_overdue_jobs(records, monkeypatch):
-    monkeypatch.setattr(handlers, "DISCOVERY_SAMPLE", 2)
+    monkeypatch.setattr(listing, "DISCOVERY_SAMPLE", 2)
     for number in range(50):
         records.put(f"job{number}", At(START + HOUR), f"handler{number}")
     records.set_time(2)
-    assert len(handlers.known_handlers(jobs_of(records))) == 2 * handlers.MAX_DISCOVERY_SAMPLES
+    assert len(jobs_of(records).known_handlers) == 2 * listing.MAX_DISCOVERY_SAMPLES
 
 
 def test_summaries_say_which_figures_are_capped(records, monkeypatch):
@@ -162,3 +162,12 @@ def test_number_of_jobs_read_does_not_grow_with_the_waiting_ones(records, read):
             read(jobs_of(records))
         counts.append(sum(len(call.args[0]) for call in job_states.call_args_list))
     assert counts[0] == counts[1]
+
+
+def test_paused_backlog_does_not_hide_overdue_jobs_that_no_instance_has(records):
+    for number in range(300):
+        records.put(f"held{number}", At(START + HOUR), handler="mail")
+    records.put("orphan", At(START + 2 * HOUR), handler="sms")
+    records.pause_handler("mail")
+    records.set_time(3)
+    assert listing.job_page(records.store, "overdue").names == ["orphan"]

@@ -313,19 +313,40 @@ def test_replace_reaches_only_schedulers_on_the_same_store(monkeypatch, first, s
     assert bool(earlier.jobs) is not is_same
 
 
-def test_slots_that_were_missed_before_a_handlers_pause_are_lost():
+@pytest.mark.parametrize("pause_count", [1, 2])
+@pytest.mark.parametrize("target", [{"handler": "mail"}, {"job": "stored"}, {"job": "in code"}, {}])
+def test_slots_that_were_missed_before_a_pause_are_lost(target, pause_count):
+    job = target.get("job", "stored")
     scheduler = Scheduler("memory://")
     scheduler.handler("mail")(lambda: None)
-    with Simulation(scheduler, at=START, instances=0) as simulation:
-        scheduler.put_job("job", "mail", Every(minutes=1))
-        simulation.advance(minutes=3, seconds=30)
-        simulation.store.pause(handler="mail")
+    scheduler.add(lambda: None, Every(minutes=10), name="in code")
+    with Simulation(scheduler, at=START) as simulation:
+        scheduler.put_job("stored", "mail", Every(minutes=10))
+        simulation.advance(minutes=11)
+        simulation.kill()
+        simulation.advance(minutes=34)
+        simulation.store.pause(**target)
+        simulation.advance(minutes=20)
+        if pause_count == 2:
+            simulation.store.pause(**target, until="1h")
+        simulation.store.resume(**target)
         simulation.start()
-        simulation.advance(minutes=2)
-        simulation.store.resume(handler="mail")
         simulation.advance(seconds=10)
-    skips = [(event.reason, event.slot - START, event.count) for event in simulation.events if event.name == "skip"]
-    assert skips == [("missed", timedelta(minutes=1), 3), ("paused", timedelta(minutes=4), 2)]
+    skips = [(e.reason, e.slot - START, e.count) for e in simulation.events if (e.name, e.job) == ("skip", job)]
+    assert skips == [("missed", timedelta(minutes=20), 3), ("paused", timedelta(minutes=50), 2)]
+
+
+def test_backlog_does_not_starve_a_job_in_code_while_others_run_long():
+    scheduler = Scheduler("memory://", max_workers=6)
+    scheduler.handler("mail")(lambda ctx: ctx.sleep(1))
+    for number in range(4):
+        scheduler.add(lambda ctx: ctx.sleep(50), At(START + timedelta(seconds=1)), name=f"long {number}")
+    scheduler.add(lambda: None, Every(seconds=10), name="tick")
+    with Simulation(scheduler, at=START) as simulation:
+        scheduler.put_jobs((f"mail {number}", "mail", At(START + timedelta(seconds=5))) for number in range(150))
+        simulation.advance(seconds=49)
+        assert list(scheduler.find_jobs(state="waiting")), "the backlog must last for the whole test"
+        assert {(run.slot - START).seconds for run in simulation.store.runs("tick")} >= {10, 20, 30, 40}
 
 
 @pytest.mark.parametrize("ending", ["resume", "until"])

@@ -73,6 +73,22 @@ def test_rerun_defaults_to_the_latest_failure_and_leaves_it_unchanged():
     assert (entry.action, entry.slot, entry.actor, entry.reason) == ("rerun", failed, "ann", "bank is back")
 
 
+def test_repeated_rerun_moves_on_from_a_slot_that_it_has_repaired():
+    store, slots = MemoryStore(), []
+    older, newer = (add_run(store, "failed", ago_s=ago_s) for ago_s in (30, 20))
+
+    def fail_once(ctx):
+        slots.append(ctx.slot)
+        assert len(slots) > 1
+
+    with worker(store, {"job": fail_once}):
+        for _ in range(3):
+            wait_for_end(store, store.rerun("job"))
+        with pytest.raises(StoreError, match="no unsuccessful run that still needs a rerun"):
+            store.rerun("job")
+    assert slots == [newer, newer, older]
+
+
 def test_rerun_refuses_unknown_and_unfinished_runs():
     store = MemoryStore()
     running = add_run(store, "running", ago_s=10)
