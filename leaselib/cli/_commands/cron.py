@@ -26,6 +26,7 @@ from leaselib._subprocesses.crontab import CrontabJob, parse_crontab
 from leaselib._util import clock
 from leaselib.cli import _arguments
 from leaselib.cli._commands.worker import LOG_FORMAT
+from leaselib.cli._open_files import make_room_for_commands
 from leaselib.cli._output import ExitCode, print_error, print_lines
 from leaselib.cli._table import Row, format_table
 from leaselib.context import RunContext
@@ -95,7 +96,13 @@ def run(args: argparse.Namespace) -> ExitCode:
             f"The store is missing. Put its URL before the file, or set {_arguments.URL_VARIABLE}."
         )
 
-    max_workers = args.max_workers or min(max(len(crontab.jobs), MIN_WORKERS), MAX_WORKERS)
+    wanted_workers = args.max_workers or min(max(len(crontab.jobs), MIN_WORKERS), MAX_WORKERS)
+    max_workers = make_room_for_commands(wanted_workers)
+    if max_workers < wanted_workers:
+        print_error(
+            f"warning: The limit on open files allows only {max_workers} commands at once, so others may have to wait. "
+            "Raise it with `ulimit -Hn` or systemd's LimitNOFILE."
+        )
     scheduler = Scheduler(args.url, max_workers=max_workers, stop_timeout=args.stop_timeout, **defaults)
     for job in crontab.jobs:
         scheduler.add(_handler(job), job.schedule, name=job.name, **job.options)

@@ -89,3 +89,20 @@ def test_worker_runs_until_sigterm_and_hands_over(start_python, target, last_lin
     assert worker.wait(20) == 0
     with closing(SQLiteStore("jobs.db")) as store:
         assert [run.released for run in store.runs("work")] == [True]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("hard_limit", [76, 1024])
+def test_crontab_with_more_commands_than_open_files_runs_them_all(start_python, hard_limit):
+    jobs = [f"job{number}" for number in range(40)]
+    lines = (f"# leaselib: name={job} catch_up=400d jitter=0\n@yearly sleep 0.2\n" for job in jobs)
+    Path("crontab").write_text("".join(lines))
+    program = (
+        f"import resource; resource.setrlimit(resource.RLIMIT_NOFILE, (40, {hard_limit}))\n"
+        "from leaselib.cli import main; main(['cron', 'sqlite:///jobs.db', 'crontab', '--tz=UTC'])"
+    )
+    instance = start_python("-c", program)
+    with closing(SQLiteStore("jobs.db")) as store:
+        assert {ended_run(store, job).status for job in jobs} == {"success"}
+    instance.terminate()
+    assert ("allows only 2 commands" in instance.communicate()[1]) is (hard_limit == 76)
