@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import hashlib
 import secrets
 import sqlite3
@@ -13,8 +14,12 @@ from pathlib import Path
 import pytest
 
 import leaselib
+from leaselib._model.requests import Heartbeat
+from leaselib._util.clock import to_ms
 from leaselib.stores.redis import _script
 from tests.support.history import History, JobProfile, audit, check
+from tests.support.sql_stores import claim_request
+from tests.support.waiting import until
 
 JOB = "job"
 PROFILE = JobProfile(overlap="skip", max_attempts=3, fewest_attempts=3, keep_ms=0, history_size=0, max_late_ms=300_000)
@@ -256,3 +261,19 @@ def test_direct_change_in_sql_is_reported(audited: Audited, name: str) -> None:
     change(audited)
     found = check(audited.history())
     assert invariant in {violation.id for violation in found}, found
+
+
+def test_batch_may_start_an_older_slot_and_close_a_run_without_attempts(audited: Audited) -> None:
+    """These are two decisions at one time. Instances send such a batch after the store's clock has been set back."""
+    options = {"overlap": "allow", "max_attempts": 3, "max_late_ms": 300_000}
+    for takeover_of in (None, 1, 2):
+        token = audited.claim(5, overlap="allow", takeover_of=takeover_of)
+        audited.store.send_request(Heartbeat(JOB, to_ms(audited.slot(5)), token, lease_ms=1))
+        until(lambda: audited.store.get(JOB, audited.slot(5)).lease_end < audited.store.now())
+    batch = [
+        claim_request(JOB, to_ms(audited.slot(0)), "older", **options),
+        claim_request(JOB, to_ms(audited.slot(5)), "fourth", takeover_of=3, **options),
+    ]
+    assert [response.outcome for response in audited.store.send_requests(batch)] == ["won", "interrupted"]
+    profile = dataclasses.replace(PROFILE, overlap="allow")
+    assert check(History(audit.decisions(audited.audit.changes(), {JOB: profile}))) == []

@@ -31,9 +31,9 @@ RARE = {"name": "rare", "do": "quick", "every_ms": 6000}
 WORK = {"name": "work", "do": "sleep_in_flask_app", "seconds": 60, "every_ms": DAY_S * 1000, "catch_up": DAY_S}
 """The first process catches this run up and holds it until it stops."""
 ERROR_LINE = re.compile(
-    r".*(?:Traceback|Error|ERROR|CRITICAL|leaselib\.(?!.*(?:superseded|job=tick .*reason=missed))).*"
+    r".*(?:Traceback|Error|ERROR|CRITICAL|leaselib\.(?!.*(?:superseded|job=(?:tick|rare) .*reason=missed))).*"
 )
-"""Any error or leaselib warning, except that ticks are missed during a reload and a handed-over one is superseded."""
+"""Any error or leaselib warning, except for slots missed during a reload and a superseded hand-over."""
 
 
 class Host(NamedTuple):

@@ -232,12 +232,14 @@ class SQLiteAudit:
 def _same_transaction(first: Record | None, record: Record | None) -> bool:
     """Return whether a change belongs to the transaction whose first change was `first`.
 
-    A claim writes the started run, then the runs that it interrupts, and then trims. A purge only deletes.
+    A claim writes the started run, then the runs that it supersedes, and then trims. A purge only deletes.
     """
     if first is None:
         return record is None
     started = first.status == "running" and first.lease_end_ms == first.started_ms + first.lease_ms
-    return started and (record is None or (record.status, record.ended_ms) == ("interrupted", first.started_ms))
+    if record is None:
+        return started
+    return started and (record.status, record.error, record.ended_ms) == ("interrupted", "superseded", first.started_ms)
 
 
 _NEW = ", ".join(f"NEW.{name}" for name in COLUMNS)
