@@ -301,7 +301,7 @@ LIBRARIES = {
     ),
     "leaselib-jitter": _leaselib("leaselib, default jitter", leaselib_jitter),
     "apscheduler": Library(
-        "APScheduler 3", (apscheduler,), {"memory": 10_000, "sqlite": 500}, ("apscheduler<4", "sqlalchemy")
+        "APScheduler 3", (apscheduler,), {"memory": 16_000, "sqlite": 1_000}, ("apscheduler<4", "sqlalchemy")
     ),
     "huey": Library("Huey", (huey,), {"sqlite": 3000, "redis": 3000}, ("huey", "redis")),
     "rq": Library("rq", (rq_workers, rq_cron), {"redis": 3000}, ("rq",)),

@@ -587,7 +587,7 @@ class Scheduler:
 
         Args:
             name: The job's name.
-            slot: The slot of the earlier run. The default is the most recent unsuccessful one.
+            slot: The slot of the earlier run. The default is the most recent unsuccessful one that needs a rerun.
             wait: How long to wait for the run to start, in seconds or as a timedelta.
             reason: An explanation for the audit log.
             actor: The name in the audit log. The default is this instance's name.

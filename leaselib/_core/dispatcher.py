@@ -5,7 +5,7 @@ with the fewest workers, and sources take turns on a tie. Within a source, the o
 keep failing go last.
 
 The jobs in code are unrelated to each other, so a few long ones must not use up the share of the rest. They get a turn
-in any case once they have been passed over as often as the instance has workers.
+once they have been passed over as often as the instance has workers, unless that would give them every worker.
 
 Only claims that could be sent now are kept here. All others wait on a timer, where they use up nobody's share.
 """
@@ -184,7 +184,8 @@ class Dispatcher:
         source.last_turn = next(self._serials)
         is_code_waiting = source is not self._code and any(CODE_SOURCE in lane.queues for lane in self.lanes)
         self._code_passed_over = self._code_passed_over + 1 if is_code_waiting else 0
-        self._code.is_owed_turn = self._code_passed_over >= self._capacity.size
+        size = self._capacity.size
+        self._code.is_owed_turn = self._code_passed_over >= size and self._code.running < size - 1
 
     # Inspection
 

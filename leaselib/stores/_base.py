@@ -425,8 +425,9 @@ class Store:
 
         Args:
             job: The job's name.
-            slot: The slot of an ended run or of a missed one-off. The default is the most recent unsuccessful one. If
-                that run is itself a rerun, the new run refers to the same original.
+            slot: The slot of an ended run or of a missed one-off. The default is the most recent unsuccessful one
+                that no recent rerun has repaired. If that run is itself a rerun, the new run refers to the same
+                original.
             wait: How long to wait for the run to start, in seconds or as a timedelta.
             reason: The reason to record in the audit log.
             actor: Who performs the action. The default is `user@host`.

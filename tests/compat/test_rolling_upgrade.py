@@ -180,6 +180,9 @@ def test_overlooked_instance_of_an_unsupported_release_starts_no_run_twice(deplo
         return "too old to share this store" in capsys.readouterr().out
 
     cluster.until(check_warns, "`leaselib check` names the old instance", TIMEOUT_S)
+    if release == SECOND_RELEASE:  # The first release does not report its presence.
+        main(["instances", cluster.url])
+        assert "too old to share this store" in capsys.readouterr().err
     old.terminate()
     old.wait_exit(TIMEOUT_S)
     deployment.wait_for_ticks(new)

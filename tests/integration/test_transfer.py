@@ -276,10 +276,13 @@ def test_job_that_was_edited_during_the_switch_keeps_its_runs_and_its_pause(old,
     clock.advance(30)
     slot_ms = run(old, "job")
     old.pause("job")
-    (message,) = load(new, export(old)).conflicts.messages
+    text = export(old)
+    (message,) = load(new, text).conflicts.messages
     assert "different definition of it, which is kept" in message
     assert (new.get_job("job").kwargs, new.get_job("job").paused) == ({"plan": "new"}, True)
     assert [(to_ms(one.slot), one.status) for one in new.runs("job")] == [(slot_ms, "success")]
+    new.delete_job("job")
+    assert (load(new, text).earlier, new.get_job("job")) == (1, None)
 
 
 def test_unfinished_run_of_a_deleted_job_moves(old, new):

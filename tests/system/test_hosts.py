@@ -27,7 +27,7 @@ HOST_OPTIONS = {"lease": 60, "heartbeat": 0.5, "stop_timeout": EXIT_S}
 """The lease outlasts every wait, so only a hand-over can move a run in time."""
 TICK = {"name": "tick", "do": "quick", "every_ms": 100, "overlap": "allow", "catch_up": 0}
 RARE = {"name": "rare", "do": "quick", "every_ms": 6000}
-"""The interval is longer than a reload, so every slot must be run or reported."""
+"""Every slot must run, except that a slow reload may miss one, which must then be reported."""
 WORK = {"name": "work", "do": "sleep_in_flask_app", "seconds": 60, "every_ms": DAY_S * 1000, "catch_up": DAY_S}
 """The first process catches this run up and holds it until it stops."""
 ERROR_LINE = re.compile(
@@ -153,6 +153,7 @@ def test_jobs_run_in_the_serving_processes_through_reload_and_shutdown(cluster, 
     else:
         assert [run for run in all_runs(cluster.store) if not run.released and run.status != "success"] == []
     assert not ERROR_LINE.findall(server.stderr.read_text())
+    assert len(due - {start["slot"] for start in cluster.facts("start", job="rare")}) <= bool(host.reload)
 
 
 def test_uwsgi_mule_runs_jobs_when_its_script_starts_them(cluster):

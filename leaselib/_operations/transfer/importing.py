@@ -30,6 +30,10 @@ _SETTLED_OUTCOMES = ("won", "finished", "running", "interrupted", "late")
 _EDITED = "This store has a different definition of it, which is kept. Its runs and its pause were imported."
 
 
+class _DefinitionKeptError(ConfigurationError):
+    """Reports an edited job. Nothing of it remains to be imported, so the next import does not try it again."""
+
+
 @dataclass
 class ImportResult:
     """What an import has done with the file's items, which are jobs and handler pauses.
@@ -98,7 +102,7 @@ class Importer(Action):
             for number, name, outcome in self._import_items(batch):
                 result.add(name, outcome)
                 position.next_number = max(position.next_number, number + 1)
-                if isinstance(outcome, LeaselibError):
+                if isinstance(outcome, LeaselibError) and not isinstance(outcome, _DefinitionKeptError):
                     position.left_out.add(number)
                 else:
                     position.left_out.discard(number)
@@ -151,7 +155,7 @@ class Importer(Action):
         plans = {name: plan for name in jobs if name not in failed}
         for name, outcome in (update_jobs(self._store, plans, timeout=self._timeout) | failed).items():
             if name in edited and not isinstance(outcome, LeaselibError):
-                yield jobs[name][0], name, ConfigurationError(_EDITED)
+                yield jobs[name][0], name, _DefinitionKeptError(_EDITED)
             else:
                 yield jobs[name][0], name, outcome or name in recorded
 

@@ -49,7 +49,7 @@ SKIP_CAUSES = {
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     _arguments.add_store(parser)
     parser.add_argument("job", metavar="JOB", nargs="?", help="The job name.")
-    _arguments.add_slot(parser, default="the most recent unsuccessful run or lost slot")
+    _arguments.add_slot(parser, default="the most recent unsuccessful run or lost slot that still needs a rerun")
     states = parser.add_mutually_exclusive_group()
     states.add_argument(
         "--failed",

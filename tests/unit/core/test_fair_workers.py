@@ -56,6 +56,32 @@ def test_source_with_long_runs_does_not_end_up_with_all_workers():
     assert collections.Counter(name.split(":")[0] for name in started(a)) == {"slow": 2, "fast": 20}
 
 
+def long_jobs_beside_a_backlog(long_count):
+    """Count the starts by kind after six workers have had a backlog, long jobs in code and a short one for 50 s."""
+    world = World()
+    world.work = lambda instance, attempt: Work(MINUTE_MS if attempt.job.name.startswith("long") else 500)
+    put_batch(world, "mail", 600)
+    a = world.polling_instance(without_catch_up("tick", every=10), workers=6)
+    a.add_handler("mail")
+    world.advance(2_000)
+    for number in range(long_count):
+        a.add(spec(f"long-{number}", every=3_600))
+    world.advance(47_000)
+    return collections.Counter(name.replace("-", ":").split(":")[0] for name in started(a))
+
+
+def test_backlog_does_not_starve_a_job_in_code_while_others_run_long():
+    starts = long_jobs_beside_a_backlog(4)
+    assert (starts["long"], starts["tick"]) == (4, 4)
+    assert starts["mail"] < 600, "the backlog must last for the whole test"
+
+
+def test_long_jobs_in_code_leave_one_worker_to_a_backlog():
+    starts = long_jobs_beside_a_backlog(8)
+    assert starts["long"] == 5
+    assert starts["mail"] >= 90
+
+
 def test_backlog_delays_neither_slots_nor_takeovers_nor_awaited_runs():
     world = busy_world()
     create_dead_run(world)

@@ -336,19 +336,6 @@ def test_slots_that_were_missed_before_a_pause_are_lost(target, pause_count):
     assert skips == [("missed", timedelta(minutes=20), 3), ("paused", timedelta(minutes=50), 2)]
 
 
-def test_backlog_does_not_starve_a_job_in_code_while_others_run_long():
-    scheduler = Scheduler("memory://", max_workers=6)
-    scheduler.handler("mail")(lambda ctx: ctx.sleep(1))
-    for number in range(4):
-        scheduler.add(lambda ctx: ctx.sleep(50), At(START + timedelta(seconds=1)), name=f"long {number}")
-    scheduler.add(lambda: None, Every(seconds=10), name="tick")
-    with Simulation(scheduler, at=START) as simulation:
-        scheduler.put_jobs((f"mail {number}", "mail", At(START + timedelta(seconds=5))) for number in range(150))
-        simulation.advance(seconds=49)
-        assert list(scheduler.find_jobs(state="waiting")), "the backlog must last for the whole test"
-        assert {(run.slot - START).seconds for run in simulation.store.runs("tick")} >= {10, 20, 30, 40}
-
-
 @pytest.mark.parametrize("ending", ["resume", "until"])
 def test_paused_handler_holds_its_one_offs_and_skips_its_recurring_slots(ending):
     scheduler = Scheduler("memory://")
