@@ -486,6 +486,11 @@ DECLARE
     c_late_tolerance_ms CONSTANT bigint := 10000;
     v_blocked text := "leaselib".find_outdated_8(request, snapshot.metadata, snapshot.now_ms);
 BEGIN
+    IF snapshot.metadata ? 'lost' AND request.reason <> 'manual'
+        AND "leaselib".was_lost_9(request.slot_ms, snapshot.metadata, snapshot.horizon_ms)
+    THEN
+        v_blocked := 'rescheduled';
+    END IF;
     IF v_blocked IS NULL AND (request.overridden OR snapshot.metadata ? 'paused' OR snapshot.metadata ? 'schedule') THEN
         v_blocked := "leaselib".blocked_by_operator_8(request, snapshot.metadata, snapshot.now_ms, snapshot.horizon_ms);
     END IF;
@@ -674,7 +679,7 @@ BEGIN
             IF v_job = v_locked_job THEN
                 RAISE lock_not_available USING MESSAGE = 'An earlier request for this job is waiting for a lock';
             ELSIF p_wait_ms > 0 AND v_position = 0 THEN
-                PERFORM "leaselib".wait_for_job_8(p_namespace, v_job, p_wait_ms);
+                PERFORM "leaselib".wait_for_job_9(p_namespace, v_job, p_wait_ms);
             END IF;
             v_response := "leaselib".execute_request_9(
                 p_namespace, v_request, v_now_ms, p_has_waited => p_wait_ms > 0, p_nowait => v_nowait);
@@ -2034,6 +2039,29 @@ EXCEPTION WHEN lock_not_available THEN
     NULL;  -- The request may not need these locks. If it does, it reports the error itself.
 END
 $$;
+CREATE FUNCTION leaselib.wait_for_job_9(p_namespace text, p_job text, p_wait_ms integer) RETURNS void
+    LANGUAGE plpgsql
+    AS $$
+BEGIN
+    PERFORM set_config('lock_timeout', p_wait_ms::text, true);
+    PERFORM FROM "leaselib".jobs j WHERE j.namespace = p_namespace AND j.job = p_job FOR NO KEY UPDATE;
+    IF FOUND THEN
+        PERFORM FROM "leaselib".runs r WHERE r.namespace = p_namespace AND r.job = p_job AND r.status = 'running'
+        FOR NO KEY UPDATE;
+    END IF;
+EXCEPTION WHEN lock_not_available THEN
+    NULL;  -- The request may not need these locks. If it does, it reports the error itself.
+END
+$$;
+CREATE FUNCTION leaselib.was_lost_9(p_slot_ms bigint, p_metadata jsonb, p_horizon_ms bigint) RETURNS boolean
+    LANGUAGE plpgsql IMMUTABLE
+    AS $$
+BEGIN
+    RETURN ((p_metadata -> 'due')::bigint <= p_slot_ms) IS NOT TRUE AND EXISTS (
+        SELECT FROM jsonb_array_elements(p_metadata -> 'lost') AS entry
+        WHERE p_slot_ms BETWEEN (entry -> 0)::bigint AND (entry -> 1)::bigint AND (entry -> 1)::bigint <= p_horizon_ms);
+END
+$$;
 CREATE FUNCTION leaselib.was_refused_as_overlap_8(p_slot_ms bigint, snapshot leaselib.claim_snapshot_8) RETURNS boolean
     LANGUAGE plpgsql IMMUTABLE
     AS $$
@@ -2066,7 +2094,7 @@ CREATE TABLE leaselib.schema_version (
     serves integer[] NOT NULL,
     CONSTRAINT schema_version_one_check CHECK (one)
 );
-INSERT INTO leaselib.board VALUES ('default', 'handler-pauses', 'remind', 1798268918914, '[null, 5000, "ann", "L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''"]');
+INSERT INTO leaselib.board VALUES ('default', 'handler-pauses', 'remind', 1798280816064, '[null, 5000, "ann", "L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''"]');
 INSERT INTO leaselib.job_indexes VALUES ('default', 'all', 0, 'report');
 INSERT INTO leaselib.job_indexes VALUES ('default', 'code', 0, 'report');
 INSERT INTO leaselib.job_indexes VALUES ('default', 'failed', 0, 'report');
@@ -2094,33 +2122,33 @@ INSERT INTO leaselib.job_indexes VALUES ('default', 'due:remind', 4102444800000,
 INSERT INTO leaselib.job_indexes VALUES ('default', 'overdue', 4102444875000, 'remind:7');
 INSERT INTO leaselib.job_indexes VALUES ('default', 'requested', 0, 'remind:7');
 INSERT INTO leaselib.job_indexes VALUES ('default', 'lost', 4000, 'remind:7');
-INSERT INTO leaselib.jobs VALUES ('default', 'purged', 1798268918896, 1798268916000, 1, '{"ran": [-62135596800000, 1798268818000, 1798268818000, 1798268916000], "keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'report', 1798268917664, NULL, 2, '{"keep": 9999000, "failed": true, "failures": [1798268117000]}');
-INSERT INTO leaselib.jobs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798268917697, NULL, 2, '{"keep": 9999000, "failed": true, "failures": [1798268117000]}');
-INSERT INTO leaselib.jobs VALUES ('default', 'remind:7', 0, NULL, 0, '{"due": 4102444800000, "lost": [[1000, 3000, "busy", 3]], "since": 1798268918908, "stored": "{\"handler\":\"remind\",\"kwargs\":{\"text\":\"L\\u00e4ufer \\u2713 \\u6f22\\u5b57 {a}:b/''x''\"},\"options\":{},\"schedule\":\"at 2100-01-01T00:00:00Z\"}", "handler": "remind", "lost_at": 4000, "version": "751bc77b7cf739bc", "request:a": [9000000000000, null, 1000], "retention": 604800000, "overdue_after": 75000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798268917722, NULL, 2, '{"keep": 9999000, "failed": true, "failures": [1798268117000]}');
-INSERT INTO leaselib.jobs VALUES ('default', 'lives', 1798268917730, NULL, 1, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'handed over', 1798268917745, NULL, 1, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'died', 1798268917787, NULL, 1, '{"keep": 9999000, "failed": true, "failures": [1798268417000]}');
-INSERT INTO leaselib.jobs VALUES ('default', 'dead', 1798268917808, NULL, 1, '{"keep": 9999000}');
-INSERT INTO leaselib.jobs VALUES ('default', 'superseded', 1798268917834, NULL, 2, '{"keep": 9999000, "failures": [1798268617000]}');
-INSERT INTO leaselib.namespaces VALUES ('default', '1798268917630-55e0db99ae5840758be7d311e3853ee9');
-INSERT INTO leaselib.runs VALUES ('default', 'report', 1798268017000, 'success', 1, 0, 'report-900-1', 'api-1', 1798268917633, 30000, 1798268947633, false, 'scheduled', 1798268917633, 1798268917663, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'report', 1798268117000, 'failed', 1, 0, 'report-800-1', 'api-1', 1798268917664, 30000, 1798268947664, false, 'catch-up', 1798268917664, 1798268917674, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO leaselib.jobs VALUES ('default', 'purged', 1798280816055, 1798280814000, 1, '{"ran": [-62135596800000, 1798280716000, 1798280716000, 1798280814000], "keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'report', 1798280815269, NULL, 2, '{"keep": 9999000, "failed": true, "failures": [1798280015000]}');
+INSERT INTO leaselib.jobs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798280815288, NULL, 2, '{"keep": 9999000, "failed": true, "failures": [1798280015000]}');
+INSERT INTO leaselib.jobs VALUES ('default', 'remind:7', 0, NULL, 0, '{"due": 4102444800000, "lost": [[1000, 3000, "busy", 3]], "since": 1798280816062, "stored": "{\"handler\":\"remind\",\"kwargs\":{\"text\":\"L\\u00e4ufer \\u2713 \\u6f22\\u5b57 {a}:b/''x''\"},\"options\":{},\"schedule\":\"at 2100-01-01T00:00:00Z\"}", "handler": "remind", "lost_at": 4000, "version": "a8b37c4b9119ccec", "request:a": [9000000000000, null, 1000], "retention": 604800000, "overdue_after": 75000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798280815302, NULL, 2, '{"keep": 9999000, "failed": true, "failures": [1798280015000]}');
+INSERT INTO leaselib.jobs VALUES ('default', 'lives', 1798280815309, NULL, 1, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'handed over', 1798280815317, NULL, 1, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'died', 1798280815339, NULL, 1, '{"keep": 9999000, "failed": true, "failures": [1798280315000]}');
+INSERT INTO leaselib.jobs VALUES ('default', 'dead', 1798280815348, NULL, 1, '{"keep": 9999000}');
+INSERT INTO leaselib.jobs VALUES ('default', 'superseded', 1798280815360, NULL, 2, '{"keep": 9999000, "failures": [1798280515000]}');
+INSERT INTO leaselib.namespaces VALUES ('default', '1798280815255-73b968e689ca4fd19866d768535e76e9');
+INSERT INTO leaselib.runs VALUES ('default', 'report', 1798279915000, 'success', 1, 0, 'report-900-1', 'api-1', 1798280815258, 30000, 1798280845258, false, 'scheduled', 1798280815258, 1798280815268, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'report', 1798280015000, 'failed', 1, 0, 'report-800-1', 'api-1', 1798280815269, 30000, 1798280845269, false, 'catch-up', 1798280815269, 1798280815277, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798268017000, 'success', 1, 0, 'Läufer ✓ -900-1', 'api-1', 1798268917685, 30000, 1798268947685, false, 'scheduled', 1798268917685, 1798268917696, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798268117000, 'failed', 1, 0, 'Läufer ✓ -800-1', 'api-1', 1798268917697, 30000, 1798268947697, false, 'catch-up', 1798268917697, 1798268917706, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798279915000, 'success', 1, 0, 'Läufer ✓ -900-1', 'api-1', 1798280815280, 30000, 1798280845280, false, 'scheduled', 1798280815280, 1798280815286, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'Läufer ✓ 漢字 {a}:b/''x''', 1798280015000, 'failed', 1, 0, 'Läufer ✓ -800-1', 'api-1', 1798280815288, 30000, 1798280845288, false, 'catch-up', 1798280815288, 1798280815294, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798268017000, 'success', 1, 0, 'nnnnnnnnn-900-1', 'api-1', 1798268917707, 30000, 1798268947707, false, 'scheduled', 1798268917707, 1798268917717, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798268117000, 'failed', 1, 0, 'nnnnnnnnn-800-1', 'api-1', 1798268917722, 30000, 1798268947722, false, 'catch-up', 1798268917722, 1798268917729, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798279915000, 'success', 1, 0, 'nnnnnnnnn-900-1', 'api-1', 1798280815295, 30000, 1798280845295, false, 'scheduled', 1798280815295, 1798280815301, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn', 1798280015000, 'failed', 1, 0, 'nnnnnnnnn-800-1', 'api-1', 1798280815302, 30000, 1798280845302, false, 'catch-up', 1798280815302, 1798280815308, 'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'lives', 1798268217000, 'running', 1, 0, 'lives-700-1', 'api-1', 1798268917730, 3000000000000, 4798268917740, false, 'scheduled', 1798268917730, NULL, NULL, '{"page": 7, "names": ["L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''", null, 1.5]}', '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'handed over', 1798268317000, 'running', 1, 1, 'handed ov-600-1', 'api-1', 1798268917745, 30000, 1798268917754, true, 'manual', 1798268917745, NULL, NULL, '[1, 2, 3]', '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'died', 1798268417000, 'interrupted', 3, 0, 'died-500-3', 'api-3', 1798268917787, 1, 1798268917788, false, 'takeover', 1798268917787, 1798268917798, 'max_attempts', NULL, '[[1, "api-1", 1798268917758, 1798268917759, "expired"], [2, "api-2", 1798268917768, 1798268917769, "expired"]]');
-INSERT INTO leaselib.runs VALUES ('default', 'dead', 1798268517000, 'running', 1, 0, 'dead-400-1', 'api-1', 1798268917808, 1, 1798268917809, false, 'scheduled', 1798268917808, NULL, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798268617000, 'interrupted', 1, 0, 'supersede-300-1', 'api-1', 1798268917824, 1, 1798268917825, false, 'scheduled', 1798268917824, 1798268917834, 'superseded', NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798268717000, 'success', 1, 0, 'supersede-200-1', 'api-1', 1798268917834, 30000, 1798268947834, false, 'scheduled', 1798268917834, 1798268917841, NULL, NULL, '[]');
-INSERT INTO leaselib.runs VALUES ('default', 'purged', 1798268917000, 'success', 1, 0, 'purged-0-1', 'api-1', 1798268918896, 30000, 1798268948896, false, 'scheduled', 1798268918896, 1798268918904, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'lives', 1798280115000, 'running', 1, 0, 'lives-700-1', 'api-1', 1798280815309, 3000000000000, 4798280815316, false, 'scheduled', 1798280815309, NULL, NULL, '{"page": 7, "names": ["L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''", null, 1.5]}', '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'handed over', 1798280215000, 'running', 1, 1, 'handed ov-600-1', 'api-1', 1798280815317, 30000, 1798280815324, true, 'manual', 1798280815317, NULL, NULL, '[1, 2, 3]', '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'died', 1798280315000, 'interrupted', 3, 0, 'died-500-3', 'api-3', 1798280815339, 1, 1798280815340, false, 'takeover', 1798280815339, 1798280815346, 'max_attempts', NULL, '[[1, "api-1", 1798280815324, 1798280815325, "expired"], [2, "api-2", 1798280815331, 1798280815332, "expired"]]');
+INSERT INTO leaselib.runs VALUES ('default', 'dead', 1798280415000, 'running', 1, 0, 'dead-400-1', 'api-1', 1798280815348, 1, 1798280815349, false, 'scheduled', 1798280815348, NULL, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798280515000, 'interrupted', 1, 0, 'supersede-300-1', 'api-1', 1798280815354, 1, 1798280815355, false, 'scheduled', 1798280815354, 1798280815360, 'superseded', NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'superseded', 1798280615000, 'success', 1, 0, 'supersede-200-1', 'api-1', 1798280815360, 30000, 1798280845360, false, 'scheduled', 1798280815360, 1798280815366, NULL, NULL, '[]');
+INSERT INTO leaselib.runs VALUES ('default', 'purged', 1798280815000, 'success', 1, 0, 'purged-0-1', 'api-1', 1798280816055, 30000, 1798280846055, false, 'scheduled', 1798280816055, 1798280816061, NULL, NULL, '[]');
 INSERT INTO leaselib.schema_version VALUES (true, 9, '{8,9}');
 ALTER TABLE ONLY leaselib.board
     ADD CONSTRAINT board_pkey PRIMARY KEY (namespace, kind, name);

@@ -7,7 +7,7 @@ CREATE TABLE leaselib_board (
     text TEXT NOT NULL,
     PRIMARY KEY (namespace, kind, name)
 ) WITHOUT ROWID;
-INSERT INTO "leaselib_board" VALUES('default','handler-pauses','remind',1798268910683,'[null, 5000, "ann", "L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''"]');
+INSERT INTO "leaselib_board" VALUES('default','handler-pauses','remind',1798280813806,'[null, 5000, "ann", "L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''"]');
 CREATE TABLE leaselib_jobs (
         id INTEGER PRIMARY KEY,
         namespace TEXT NOT NULL,
@@ -17,22 +17,22 @@ CREATE TABLE leaselib_jobs (
         ended INTEGER NOT NULL, notes TEXT NOT NULL DEFAULT '{}', handler TEXT, index_all INTEGER DEFAULT 0, index_code INTEGER DEFAULT 0, index_failed INTEGER DEFAULT NULL, index_paused INTEGER DEFAULT NULL, index_overdue INTEGER DEFAULT NULL, index_due INTEGER DEFAULT NULL, index_requested INTEGER DEFAULT NULL, index_expires INTEGER DEFAULT NULL, index_lost INTEGER DEFAULT NULL,
         UNIQUE (namespace, name)
     );
-INSERT INTO "leaselib_jobs" VALUES(1,'default','report',1798268908577,NULL,2,'{"keep": 9999000, "failed": true, "failures": [1798268108000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(2,'default','Läufer ✓ 漢字 {a}:b/''x''',1798268908614,NULL,2,'{"keep": 9999000, "failed": true, "failures": [1798268108000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(3,'default','nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn',1798268908654,NULL,2,'{"keep": 9999000, "failed": true, "failures": [1798268108000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(4,'default','lives',1798268908676,NULL,0,'{"keep": 9999000}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(5,'default','handed over',1798268908690,NULL,0,'{"keep": 9999000}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(6,'default','died',1798268908740,NULL,1,'{"keep": 9999000, "failed": true, "failures": [1798268408000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(7,'default','dead',1798268908760,NULL,0,'{"keep": 9999000}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(8,'default','superseded',1798268908783,NULL,2,'{"keep": 9999000, "failures": [1798268608000]}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(9,'default','purged',1798268910638,1798268907000,1,'{"keep": 9999000, "ran": [-62135596800000, 1798268809000, 1798268809000, 1798268907000]}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "leaselib_jobs" VALUES(10,'default','remind:7',0,NULL,0,'{"stored": "{\"handler\":\"remind\",\"kwargs\":{\"text\":\"L\\u00e4ufer \\u2713 \\u6f22\\u5b57 {a}:b/''x''\"},\"options\":{},\"schedule\":\"at 2100-01-01T00:00:00Z\"}", "version": "fd665cc2362a433f", "handler": "remind", "retention": 604800000, "overdue_after": 75000, "since": 1798268910659, "due": 4102444800000, "lost": [[1000, 3000, "busy", 3]], "lost_at": 4000, "request:a": [9000000000000, null, 1000]}','remind',0,NULL,NULL,NULL,4102444875000,4102444800000,0,NULL,4000);
+INSERT INTO "leaselib_jobs" VALUES(1,'default','report',1798280813015,NULL,2,'{"keep": 9999000, "failed": true, "failures": [1798280013000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(2,'default','Läufer ✓ 漢字 {a}:b/''x''',1798280813030,NULL,2,'{"keep": 9999000, "failed": true, "failures": [1798280013000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(3,'default','nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn',1798280813045,NULL,2,'{"keep": 9999000, "failed": true, "failures": [1798280013000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(4,'default','lives',1798280813053,NULL,0,'{"keep": 9999000}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(5,'default','handed over',1798280813060,NULL,0,'{"keep": 9999000}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(6,'default','died',1798280813079,NULL,1,'{"keep": 9999000, "failed": true, "failures": [1798280313000]}',NULL,0,0,0,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(7,'default','dead',1798280813086,NULL,0,'{"keep": 9999000}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(8,'default','superseded',1798280813099,NULL,2,'{"keep": 9999000, "failures": [1798280513000]}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(9,'default','purged',1798280813795,1798280812000,1,'{"keep": 9999000, "ran": [-62135596800000, 1798280714000, 1798280714000, 1798280812000]}',NULL,0,0,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "leaselib_jobs" VALUES(10,'default','remind:7',0,NULL,0,'{"stored": "{\"handler\":\"remind\",\"kwargs\":{\"text\":\"L\\u00e4ufer \\u2713 \\u6f22\\u5b57 {a}:b/''x''\"},\"options\":{},\"schedule\":\"at 2100-01-01T00:00:00Z\"}", "version": "c60774cfc0345243", "handler": "remind", "retention": 604800000, "overdue_after": 75000, "since": 1798280813803, "due": 4102444800000, "lost": [[1000, 3000, "busy", 3]], "lost_at": 4000, "request:a": [9000000000000, null, 1000]}','remind',0,NULL,NULL,NULL,4102444875000,4102444800000,0,NULL,4000);
 CREATE TABLE leaselib_meta (
     only_row INTEGER PRIMARY KEY CHECK (only_row = 1),
     schema_version INTEGER NOT NULL,
     epoch TEXT NOT NULL
 );
-INSERT INTO "leaselib_meta" VALUES(1,1,'1798268908530-9096595ba6648130ba594c4f58267038');
+INSERT INTO "leaselib_meta" VALUES(1,1,'1798280813001-30cc6fa0ed2c03d37273dd0b9988d9eb');
 CREATE TABLE leaselib_run_inputs (
         job_id INTEGER NOT NULL,
         slot_ms INTEGER NOT NULL,
@@ -59,22 +59,22 @@ CREATE TABLE leaselib_runs (
         past TEXT NOT NULL,
         PRIMARY KEY (job_id, slot_ms)
     ) WITHOUT ROWID;
-INSERT INTO "leaselib_runs" VALUES(1,1798268008000,'success',1,0,'report-900-1','api-1',1798268908555,30000,1798268938555,0,'scheduled',1798268908555,1798268908574,NULL,NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(1,1798268108000,'failed',1,0,'report-800-1','api-1',1798268908577,30000,1798268938577,0,'catch-up',1798268908577,1798268908591,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO "leaselib_runs" VALUES(1,1798279913000,'success',1,0,'report-900-1','api-1',1798280813005,30000,1798280843005,0,'scheduled',1798280813005,1798280813013,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(1,1798280013000,'failed',1,0,'report-800-1','api-1',1798280813015,30000,1798280843015,0,'catch-up',1798280813015,1798280813021,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"',NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(2,1798268008000,'success',1,0,'Läufer ✓ -900-1','api-1',1798268908596,30000,1798268938596,0,'scheduled',1798268908596,1798268908610,NULL,NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(2,1798268108000,'failed',1,0,'Läufer ✓ -800-1','api-1',1798268908614,30000,1798268938614,0,'catch-up',1798268908614,1798268908627,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO "leaselib_runs" VALUES(2,1798279913000,'success',1,0,'Läufer ✓ -900-1','api-1',1798280813023,30000,1798280843023,0,'scheduled',1798280813023,1798280813029,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(2,1798280013000,'failed',1,0,'Läufer ✓ -800-1','api-1',1798280813030,30000,1798280843030,0,'catch-up',1798280813030,1798280813037,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"',NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(3,1798268008000,'success',1,0,'nnnnnnnnn-900-1','api-1',1798268908634,30000,1798268938634,0,'scheduled',1798268908634,1798268908646,NULL,NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(3,1798268108000,'failed',1,0,'nnnnnnnnn-800-1','api-1',1798268908654,30000,1798268938654,0,'catch-up',1798268908654,1798268908664,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
+INSERT INTO "leaselib_runs" VALUES(3,1798279913000,'success',1,0,'nnnnnnnnn-900-1','api-1',1798280813038,30000,1798280843038,0,'scheduled',1798280813038,1798280813044,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(3,1798280013000,'failed',1,0,'nnnnnnnnn-800-1','api-1',1798280813045,30000,1798280843045,0,'catch-up',1798280813045,1798280813051,'ValueError: Läufer ✓ 漢字 {a}:b/''x''
 second line	"quoted"',NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(4,1798268208000,'running',1,0,'lives-700-1','api-1',1798268908676,3000000000000,4798268908686,0,'scheduled',1798268908676,NULL,NULL,'{"page": 7, "names": ["L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''", null, 1.5]}','[]');
-INSERT INTO "leaselib_runs" VALUES(5,1798268308000,'running',1,1,'handed ov-600-1','api-1',1798268908690,30000,1798268908706,1,'manual',1798268908690,NULL,NULL,'[1, 2, 3]','[]');
-INSERT INTO "leaselib_runs" VALUES(6,1798268408000,'interrupted',3,0,'died-500-3','api-3',1798268908740,1,1798268908741,0,'takeover',1798268908740,1798268908754,'max_attempts',NULL,'[[1, "api-1", 1798268908714, 1798268908715, "expired"], [2, "api-2", 1798268908730, 1798268908731, "expired"]]');
-INSERT INTO "leaselib_runs" VALUES(7,1798268508000,'running',1,0,'dead-400-1','api-1',1798268908760,1,1798268908761,0,'scheduled',1798268908760,NULL,NULL,NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(8,1798268608000,'interrupted',1,0,'supersede-300-1','api-1',1798268908770,1,1798268908771,0,'scheduled',1798268908770,1798268908783,'superseded',NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(8,1798268708000,'success',1,0,'supersede-200-1','api-1',1798268908783,30000,1798268938783,0,'scheduled',1798268908783,1798268908795,NULL,NULL,'[]');
-INSERT INTO "leaselib_runs" VALUES(9,1798268908000,'success',1,0,'purged-0-1','api-1',1798268910638,30000,1798268940638,0,'scheduled',1798268910638,1798268910650,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(4,1798280113000,'running',1,0,'lives-700-1','api-1',1798280813053,3000000000000,4798280813059,0,'scheduled',1798280813053,NULL,NULL,'{"page": 7, "names": ["L\u00e4ufer \u2713 \u6f22\u5b57 {a}:b/''x''", null, 1.5]}','[]');
+INSERT INTO "leaselib_runs" VALUES(5,1798280213000,'running',1,1,'handed ov-600-1','api-1',1798280813060,30000,1798280813066,1,'manual',1798280813060,NULL,NULL,'[1, 2, 3]','[]');
+INSERT INTO "leaselib_runs" VALUES(6,1798280313000,'interrupted',3,0,'died-500-3','api-3',1798280813079,1,1798280813080,0,'takeover',1798280813079,1798280813085,'max_attempts',NULL,'[[1, "api-1", 1798280813067, 1798280813068, "expired"], [2, "api-2", 1798280813073, 1798280813074, "expired"]]');
+INSERT INTO "leaselib_runs" VALUES(7,1798280413000,'running',1,0,'dead-400-1','api-1',1798280813086,1,1798280813087,0,'scheduled',1798280813086,NULL,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(8,1798280513000,'interrupted',1,0,'supersede-300-1','api-1',1798280813092,1,1798280813093,0,'scheduled',1798280813092,1798280813099,'superseded',NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(8,1798280613000,'success',1,0,'supersede-200-1','api-1',1798280813099,30000,1798280843099,0,'scheduled',1798280813099,1798280813106,NULL,NULL,'[]');
+INSERT INTO "leaselib_runs" VALUES(9,1798280813000,'success',1,0,'purged-0-1','api-1',1798280813795,30000,1798280843795,0,'scheduled',1798280813795,1798280813802,NULL,NULL,'[]');
 CREATE INDEX leaselib_runs_running ON leaselib_runs (job_id, fence) WHERE status = 'running';
 CREATE INDEX leaselib_index_all ON leaselib_jobs (namespace, index_all, name) WHERE index_all NOT NULL;
 CREATE INDEX leaselib_index_code ON leaselib_jobs (namespace, index_code, name) WHERE index_code NOT NULL;
