@@ -425,8 +425,8 @@ class Scheduler:
     ) -> bool:
         """Create or edit a stored job, as `Store.put_job` does. The scheduler need not be started.
 
-        A schedule that names no time zone gets the scheduler's. If this scheduler has the handler, `kwargs` are
-        checked against its parameters.
+        A `Cron` that names no time zone gets the scheduler's. If this scheduler has the handler, `kwargs` are
+        checked against its parameters. `timeout` limits this call; the option that limits a run is `max_runtime`.
 
         Returns:
             Whether anything changed.

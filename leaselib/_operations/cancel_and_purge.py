@@ -10,13 +10,15 @@ from leaselib._model.records import JobState
 from leaselib._model.requests import Cancel, FindJobs, UpdateJobMetadata
 from leaselib._model.views import Run
 from leaselib._operations.action import ALL_JOBS, Action
+from leaselib._operations.queued_reruns import plan_drop
 from leaselib._operations.storage import JOBS_PER_QUERY, walk_index
+from leaselib._operations.updates import update_jobs
 from leaselib._util.batching import batched
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.timeparse import to_datetime
 from leaselib._util.validation import check_name
-from leaselib.errors import StoreError
+from leaselib.errors import LeaselibError, StoreError
 
 _log = get_logger("leaselib.store")
 
@@ -36,8 +38,8 @@ class CancelAndPurge(Action):
         return cancelled
 
     def cancel_all(self) -> list[Run]:
+        dropped_count, errors = self._drop_queued_reruns()  # First, so that none starts after its job was read.
         cancelled: list[Run] = []
-        errors: list[StoreError] = []
         running = {member.job for member in walk_index(self._store, FindJobs("running"), self._timeout)}
         running.update(self._store._local_jobs.names())  # They may not be registered yet.
         for jobs in batched(sorted(running), JOBS_PER_QUERY):
@@ -45,11 +47,21 @@ class CancelAndPurge(Action):
             errors += [state for state in states if isinstance(state, StoreError)]
             records = [run for state in states if isinstance(state, JobState) for run in state.unfinished]
             cancelled += self._cancel([record.to_run() for record in records])
-        if cancelled:
+        if dropped_count:
+            _log.warning(
+                "Dropped the queued reruns of %d jobs. Queue those that are still needed again.", dropped_count
+            )
+        if cancelled or dropped_count:
             self._audit(self._record(ALL_JOBS, "cancel"))
         if errors:
             raise StoreError(f"Cancelled all runs except those of unreadable jobs ({len(errors)}). {errors[0]}")
         return cancelled
+
+    def _drop_queued_reruns(self) -> tuple[int, list[LeaselibError]]:
+        """Return the number of jobs that had queued reruns, and the errors of those that could not be changed."""
+        names = [member.job for member in walk_index(self._store, FindJobs("requested"), self._timeout)]
+        results = update_jobs(self._store, dict.fromkeys(names, plan_drop), timeout=self._timeout).values()
+        return sum(one is True for one in results), [one for one in results if isinstance(one, LeaselibError)]
 
     def _cancel(self, runs: list[Run]) -> list[Run]:
         error = f"cancelled by {self._actor}: {self._reason}" if self._reason else f"cancelled by {self._actor}"

@@ -98,6 +98,13 @@ class RerunPlanner:
         return [to_ms(run.rerun_of or run.slot) for run in runs if run is not None]
 
 
+def plan_drop(state: JobState, _now_ms: int) -> Change | None:
+    """Return the change that drops a job's queued reruns, or None if none is waiting."""
+    requests = state.facts.run_requests.items()
+    keys = [REQUEST_KEY_PREFIX + key for key, request in requests if request.is_queued and request.slot_ms is None]
+    return Change(dict.fromkeys(keys), state.facts.expected(*keys)) if keys else None
+
+
 def queue_changes(slots_ms: Iterable[int], expires_ms: int | None, now_ms: int) -> dict[str, object]:
     """Return the metadata changes that queue reruns. Instances start the earliest deadline first."""
     changes: dict[str, object] = {}

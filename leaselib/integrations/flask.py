@@ -18,7 +18,7 @@ import sys
 import weakref
 from collections.abc import Callable, Iterator
 from datetime import timedelta
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
 import click
 from flask import Flask, current_app, request, request_started
@@ -146,19 +146,27 @@ class Jobs:
         """
         return self._decorator(lambda scheduler: scheduler.handler(name, **options))
 
-    def on(self, event: EventName) -> Callable[[L], L]:
-        """Register the decorated function as an event listener. It runs in the application context.
+    @overload
+    def on(self, event: EventName, func: L) -> L: ...
+
+    @overload
+    def on(self, event: EventName) -> Callable[[L], L]: ...
+
+    def on(self, event: EventName, func: L | None = None) -> L | Callable[[L], L]:
+        """Add an event listener. It runs in the application context.
 
         Args:
             event: An event name, such as `"failed"`. See `Scheduler.on`.
+            func: A function that takes an `Event`. Omit it to use this method as a decorator.
 
         Returns:
-            A decorator that returns the function unchanged.
+            The function, or a decorator if it was omitted.
 
         Raises:
             ConfigurationError: The event name is unknown.
         """
-        return self._decorator(lambda scheduler: scheduler.on(event))
+        decorator: Callable[[L], L] = self._decorator(lambda scheduler: scheduler.on(event))
+        return decorator if func is None else decorator(func)
 
     def _decorator(self, decorator_for: Callable[[Scheduler], Callable[[Any], object]]) -> Callable[[F], F]:
         """Return a decorator that applies `decorator_for(scheduler)` for every current and future scheduler."""

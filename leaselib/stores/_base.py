@@ -478,7 +478,7 @@ class Store:
     def cancel_all(
         self, *, reason: str = "", actor: str | None = None, timeout: float = DEFAULT_TIMEOUT_S
     ) -> list[Run]:
-        """Cancel the unfinished runs of all jobs, and return them. The arguments are those of `cancel`."""
+        """Cancel the unfinished runs of all jobs and return them, and drop all queued reruns. See `cancel`."""
         return CancelAndPurge(self, actor=actor, reason=reason, timeout=timeout).cancel_all()
 
     def purge(self, job: str, *, force: bool = False, timeout: float = DEFAULT_TIMEOUT_S) -> int:

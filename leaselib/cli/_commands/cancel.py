@@ -26,7 +26,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("job", metavar="JOB", nargs="?", help="The job name. Required unless --all is given.")
     _arguments.add_slot(parser, default="all unfinished runs")
     parser.add_argument(
-        "--all", action="store_true", help="Cancel the unfinished runs of all jobs, as after a restore."
+        "--all", action="store_true", help="Cancel all unfinished runs and queued reruns, as after a restore."
     )
     _arguments.add_audit_fields(parser)
     _arguments.add_json(parser)

@@ -91,6 +91,16 @@ def test_queued_reruns_without_an_instance_get_a_warning(cli, db):
     assert "No instance is running" in cli("rerun", db.url, "--failed").err
 
 
+def test_cancelling_all_runs_drops_the_queued_reruns(cli, db, caplog):
+    db.store.put_job("mail:1", "mail", At(db.store.now()))
+    run(db.store, "mail:1", "failed")
+    cli("rerun", db.url, "--failed")
+    assert len(queued_slots(db.store, "mail:1")) == 1
+    result = cli("cancel", db.url, "--all")
+    assert (result.code, queued_slots(db.store, "mail:1")) == (0, [])
+    assert "Dropped the queued reruns of 1 " in result.err + caplog.text
+
+
 def test_queued_reruns_of_a_recurring_job_get_a_warning(cli, url):
     assert "skips the slots" not in cli("rerun", url, "--failed").err
     assert "skips the slots" in cli("rerun", url, "--lost").err

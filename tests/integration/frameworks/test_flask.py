@@ -232,7 +232,7 @@ def test_listener_runs_in_the_application_context(simulated):
     app = create_app()
     jobs = Jobs(app)
     jobs.every(days=1, catch_up=0, name="sync")(lambda: None)
-    jobs.on("success")(lambda _: names.append(current_app.name))
+    jobs.on("success", lambda _: names.append(current_app.name))
     scheduler = app.extensions["leaselib"]
     scheduler.on("success", lambda _: names.append(current_app.name))
     with Simulation(scheduler) if simulated else scheduler:
