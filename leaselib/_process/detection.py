@@ -124,6 +124,12 @@ def is_web_server() -> bool:
     return name.partition("-")[0] in _WEB_SERVERS
 
 
+def has_gevent_threads() -> bool:
+    """Return whether gevent has replaced threads with greenlets."""
+    monkey = loaded_module("gevent.monkey")
+    return monkey is not None and bool(monkey.is_module_patched("threading"))
+
+
 def gevent_spawner() -> Callable[[Callable[[], None]], object] | None:
     """Return `gevent.spawn` under gunicorn's gevent worker, which patches threading after it forks."""
     worker_module = loaded_module("gunicorn.workers.ggevent")

@@ -17,13 +17,19 @@ from leaselib._util.logs import get_logger
 
 _log = get_logger("leaselib.life")
 _forking_thread = threading.local()  # `signal_mask` holds the thread's mask from before the fork.
+_fork_lock = threading.RLock()
+
+
+def without_forks() -> contextlib.AbstractContextManager[object]:
+    """Make other threads' forks wait, so that no child inherits a pipe whose end the caller will wait for."""
+    return _fork_lock
 
 
 @once
 def install_hooks() -> None:
     """Arrange for `reset_child` to run in every forked child."""
     if hasattr(os, "register_at_fork"):
-        os.register_at_fork(before=_block_signals, after_in_parent=_unblock_signals, after_in_child=_initialize_child)
+        os.register_at_fork(before=_before_fork, after_in_parent=_continue_parent, after_in_child=_initialize_child)
     _install_uwsgi_hook()
 
 
@@ -45,13 +51,19 @@ def _install_uwsgi_hook() -> None:
     vars(uwsgi)["post_fork_hook"] = post_fork_hook
 
 
-def _block_signals() -> None:
-    """Defer stop signals during the fork. Python discards those that reach the child before it is initialized."""
+def _before_fork() -> None:
+    _fork_lock.acquire()
+    # Defer stop signals during the fork. Python discards those that reach the child before it is initialized.
     _forking_thread.signal_mask = signal.pthread_sigmask(signal.SIG_BLOCK, signals.STOP_SIGNALS)
 
 
 def _unblock_signals() -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, _forking_thread.signal_mask)
+
+
+def _continue_parent() -> None:
+    _fork_lock.release()
+    _unblock_signals()
 
 
 def _initialize_child() -> None:
@@ -65,6 +77,8 @@ def _initialize_child() -> None:
 
 def reset_child() -> None:
     """Discard the state inherited from the parent. Stores go first, because schedulers restart on them."""
+    global _fork_lock  # noqa: PLW0603
+    _fork_lock = threading.RLock()
     signals.remove_hooks()
     for store in registry.stores:
         reset_store(store)

@@ -137,7 +137,9 @@ class ProcessLauncher:
         if spawn_greenlet := detection.gevent_spawner():
             spawn_greenlet(partial(self._sleep_and_start, delay_s, under_gevent=True))
         else:
-            threads.spawn("delayed-start", partial(self._sleep_and_start, delay_s, under_gevent=False))
+            # gevent's Popen gets here between fork and exec, where waiting would run the parent's greenlets again.
+            spawn = threads.spawn_without_waiting if detection.has_gevent_threads() else threads.spawn
+            spawn("delayed-start", partial(self._sleep_and_start, delay_s, under_gevent=False))
 
     def _sleep_and_start(self, delay_s: float, *, under_gevent: bool) -> None:
         clock.sleep(delay_s)

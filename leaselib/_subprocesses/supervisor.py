@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple, Protocol
 
 from leaselib._model.diagnostics import LogLine
+from leaselib._process import fork
 from leaselib._subprocesses import messages
 from leaselib._subprocesses.interpreter import find_python
 from leaselib._subprocesses.messages import CommandSpec, Ending, Kind, Order
@@ -153,7 +154,8 @@ def _start_guard() -> subprocess.Popen[bytes]:
         options.update(start_new_session=True)
     flags = ["-I", "-S", "-X", f"utf8={int(sys.getfilesystemencoding() == 'utf-8')}"]
     args = [find_python(), *flags, "-c", _GUARD_PROGRAM, _PACKAGE_FOLDER]
-    return subprocess.Popen(args, **options)  # noqa: S603
+    with fork.without_forks():
+        return subprocess.Popen(args, **options)  # noqa: S603
 
 
 def _receive_reports(guard: subprocess.Popen[bytes], spec: CommandSpec, sinks: Mapping[Kind, Sink]) -> Ending:

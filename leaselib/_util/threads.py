@@ -30,7 +30,7 @@ def spawn(name: str, target: Callable[[], object]) -> threading.Thread:
 def spawn_without_waiting(name: str, target: Callable[[], object]) -> None:
     """Start a thread like `spawn`, but do not wait until it runs.
 
-    Use this in a signal handler. Under gevent the handler may run inside the event loop, where waiting is an error.
+    Use this in a signal handler or a fork hook. Under gevent, waiting there fails or runs other greenlets.
 
     Raises:
         RuntimeError: The system or the interpreter cannot start another thread.

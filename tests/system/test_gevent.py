@@ -1,4 +1,4 @@
-"""A program that gevent has patched hands its runs over on a stop signal, whatever its main greenlet is doing."""
+"""A program that gevent has patched hands its runs over on a stop signal, and can start processes."""
 
 import signal
 import subprocess
@@ -58,3 +58,23 @@ def test_stop_signal_hands_over(tmp_path, main, number, status):
     with closing(SQLiteStore(tmp_path / "jobs.db")) as store:
         (run,) = store.runs("work")
     assert run.released
+
+
+STARTS_A_PROCESS = """
+from gevent import monkey
+monkey.patch_all()
+
+import os, subprocess
+import gevent
+from leaselib import Scheduler
+
+with Scheduler("memory://"):
+    ready = gevent.spawn(os.write, 1, b"once ")
+    subprocess.run(["true"], check=True)
+    ready.join()
+"""
+
+
+def test_starting_a_process_does_not_run_ready_greenlets_in_the_child():
+    result = subprocess.run([sys.executable, "-c", STARTS_A_PROCESS], capture_output=True, text=True, timeout=60)
+    assert (result.returncode, result.stdout, result.stderr) == (0, "once ", "")

@@ -213,3 +213,35 @@ def test_no_descriptor_leaks_in_either_direction(ctx):
     with pytest.raises(FileNotFoundError):
         ctx.run(["no-such-program"])
     assert set(os.listdir("/proc/self/fd")) <= before
+
+
+FORKS_DURING_A_START = """
+import os, subprocess, threading
+from leaselib import Scheduler
+
+scheduler = Scheduler("memory://", catch_up=0)
+pipes_are_open, forked, done = threading.Event(), threading.Event(), threading.Event()
+execute_child = subprocess.Popen._execute_child
+
+def execute_child_after_a_fork(*args):
+    pipes_are_open.set()
+    forked.wait(0.5)
+    execute_child(*args)
+
+subprocess.Popen._execute_child = execute_child_after_a_fork
+scheduler.every(days=3000, name="work")(lambda ctx: (ctx.run(["true"]), done.set()))
+scheduler.start().run_now("work")
+pipes_are_open.wait()
+reader, writer = os.pipe()
+if os.fork() == 0:
+    os.close(writer)
+    os.read(reader, 1)  # Live as long as the parent.
+    os._exit(0)
+forked.set()
+print(done.wait(15), flush=True)
+os._exit(0)
+"""
+
+
+def test_fork_while_a_command_starts_does_not_block_it(start_python):
+    assert start_python("-W", "ignore::DeprecationWarning", "-c", FORKS_DURING_A_START).stdout.readline() == "True\n"
