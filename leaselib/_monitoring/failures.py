@@ -24,7 +24,7 @@ MISSED = "Missed: no instance started the run in time"
 UNKNOWN = "The run did not succeed, and its error is no longer stored"
 _INTERRUPTIONS = {
     "max_attempts": "Interrupted: every attempt died with its instance (max_attempts)",
-    "superseded": "Interrupted: its instance stopped or died, and a newer run started (superseded)",
+    "superseded": "Interrupted: its lease ended and a newer run started (superseded)",
 }
 _VARYING_TEXT = re.compile(r"""'[^']*'|"[^"]*"|[^\s@]+@\S+|\b[0-9a-f]{8}-[0-9a-f-]{27}\b|\w*\d\w*""")
 """What tends to differ between errors with one cause: quoted values, addresses, IDs and numbers."""

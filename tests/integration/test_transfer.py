@@ -281,6 +281,7 @@ def test_job_that_was_edited_during_the_switch_keeps_its_runs_and_its_pause(old,
     assert "different definition of it, which is kept" in message
     assert (new.get_job("job").kwargs, new.get_job("job").paused) == ({"plan": "new"}, True)
     assert [(to_ms(one.slot), one.status) for one in new.runs("job")] == [(slot_ms, "success")]
+    assert state_of(new, "job").facts.due_ms == slot_ms + minutes * 60_000
     new.delete_job("job")
     assert (load(new, text).earlier, new.get_job("job")) == (1, None)
 

@@ -127,7 +127,7 @@ def plan_merge(job: JobItem, state: JobState, now_ms: int) -> Change | None:
     changes: dict[str, object] = {}
     if job.stored is not None:
         if state.facts.is_stored:
-            changes = _advance_due_slot(job.stored, state)
+            changes = _advance_due_slot(job, job.stored, state)
         else:
             changes = _creation(job.stored, state, now_ms)
         state = state._replace(metadata=rules.update_metadata(JobRecord(metadata=state.metadata), changes).metadata)
@@ -149,13 +149,17 @@ def _creation(stored: StoredItem, state: JobState, now_ms: int) -> dict[str, obj
     return put.changes | {"since": stored.since_ms, "due": stored.due_ms, "expires": stored.expires_ms}
 
 
-def _advance_due_slot(stored: StoredItem, state: JobState) -> dict[str, object]:
-    """Move a job's due slot past those that the old store has settled since an earlier import."""
+def _advance_due_slot(job: JobItem, stored: StoredItem, state: JobState) -> dict[str, object]:
+    """Move a job's due slot past those that the old store has settled since the job was put or imported here."""
     current = current_definition(state)
-    if current is None or current.schedule != stored.definition.schedule:
-        return {}
     due_ms = state.facts.due_ms
-    if due_ms is None or (stored.due_ms is not None and stored.due_ms <= due_ms):
+    if current is None or due_ms is None:
+        return {}
+    if current.schedule != stored.definition.schedule:  # The old store's runs stand for the slots until then.
+        last_run_ms = max((run.slot_ms for run in job.runs), default=rules.MIN_TIME_MS)
+        following_ms = parse_schedule(current.schedule).next_ms(last_run_ms) if last_run_ms >= due_ms else None
+        return {} if following_ms is None else {"due": following_ms}
+    if stored.due_ms is not None and stored.due_ms <= due_ms:
         return {}
     return {"due": stored.due_ms, "expires": stored.expires_ms}
 

@@ -238,10 +238,9 @@ if os.fork() == 0:
     os.read(reader, 1)  # Live as long as the parent.
     os._exit(0)
 forked.set()
-print(done.wait(15), flush=True)
-os._exit(0)
+os._exit(0 if done.wait(15) else 1)
 """
 
 
 def test_fork_while_a_command_starts_does_not_block_it(start_python):
-    assert start_python("-W", "ignore::DeprecationWarning", "-c", FORKS_DURING_A_START).stdout.readline() == "True\n"
+    assert start_python("-c", FORKS_DURING_A_START).wait(60) == 0
