@@ -73,6 +73,7 @@ def test_job_metadata():
         "local": [1_000, "1970-01-01T00:00:01 UTC"],
         "skipped": [2_000, "overlap", 1],
         "paused": [9_000, 1_000, "ann", "deploy"],
+        "paused_from": 1_000,
         "schedule": ["every 1 h", 1_000, "ben", "quota"],
         "ran": [-62_135_596_800_000, 1_000, 1_000, 1_000],
     }
