@@ -31,6 +31,8 @@ class Proxy:
         self._lock = threading.Lock()
         self._refusing = False
         self._pairs: set[tuple[socket.socket, socket.socket]] = set()
+        self._unanswered: set[socket.socket] = set()
+        self._current = threading.local()  # `sink` is the socket to which a forwarding thread writes.
         self._threads: list[threading.Thread] = []
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port = int(self._listener.getsockname()[1])
@@ -45,6 +47,10 @@ class Proxy:
     def drop_answer(self, number: int = 1) -> None:
         """Close the connection instead of forwarding the server's n-th next piece. The request still takes effect."""
         self.answers.cut_at_piece(number)
+
+    def drop_answer_to_this_request(self) -> None:
+        """Act like `drop_answer`, but on no other connection. Call this from `requests.rewrite`."""
+        self._unanswered.add(self._current.sink)
 
     def cut_request_after(self, count: int) -> None:
         """Close the connection after `count` more bytes have reached the server."""
@@ -127,10 +133,11 @@ class Proxy:
         sink: socket.socket,
         direction: Direction,
     ) -> None:
+        self._current.sink = sink
         with contextlib.suppress(OSError):
             while True:
                 data = source.recv(65536)
-                if not data or not direction.send(data, sink):
+                if not data or source in self._unanswered or not direction.send(data, sink):
                     break
         _shut_down(*pair)
         with self._lock:

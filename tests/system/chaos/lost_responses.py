@@ -66,7 +66,7 @@ class ResponseDropper:
 
         def rewrite(data: bytes) -> bytes:
             if any(marker in data for marker in markers) and self.count_request():
-                proxy.drop_answer()
+                proxy.drop_answer_to_this_request()
             return data
 
         return rewrite

@@ -6,6 +6,7 @@ These tests use fixed seeds. `python -m tests.system.chaos` tries others.
 from __future__ import annotations
 
 import json
+import uuid
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -62,6 +63,7 @@ def server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 @pytest.mark.timing
 def test_lost_response_neither_loses_nor_repeats_a_run(server: tuple[str, str, Any], operation: str) -> None:
     store, url, process = server
+    url = f"{url.partition('?')[0]}?namespace={uuid.uuid4().hex}"  # A retry must not find this try's run.
     outcome = lost_responses.run_with_lost_response(store, url, None if process is None else process.port, operation)
     assert outcome.was_executed(operation), outcome.runs_before_retry
     assert outcome.store_errors == 1, "the dropped response must be the only store error"
