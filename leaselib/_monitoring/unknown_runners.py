@@ -35,8 +35,8 @@ def unknown_runner_warning(store: Store, fleet: Fleet, now_ms: int, timeout: flo
             if is_unknown(run) and run.started_ms <= now_ms - MIN_AGE_MS:
                 return (
                     f"{run.runner} started job {job!r} at {format_utc(from_ms(run.started_ms))}, but is not a known "
-                    "instance. It probably runs leaselib 0.1, which is too old to share this store. No run starts "
-                    "twice, but it may ignore pauses. Stop or upgrade it, then run `leaselib repair`."
+                    "instance. Unless it crashed as it started, it runs leaselib 0.1, which is too old to share this "
+                    "store and may ignore pauses. No run starts twice. Stop or upgrade it, then run `leaselib repair`."
                 )
     return None
 
