@@ -27,8 +27,12 @@ def test_simultaneous_and_staggered_starts_share_one_run(cluster):
     cluster.stop_all()
     assert [len(cluster.store.runs(name)) for name in names] == [1] * len(jobs)
 
-    cluster.boot(2, *jobs)
+    restarted = cluster.boot(2, *jobs)
     cluster.wait_event("success", 20, count=2 * len(jobs) + 1)
+    # An instance that has not decided before the other one stops would rightly start a run of its own.
+    for number, instance in enumerate(restarted):
+        cluster.add([instance], startup_job(f"last-{number}"))
+        cluster.wait_event("success", 20, job=f"last-{number}")
     cluster.stop_all()
     assert [len(cluster.store.runs(name)) for name in names] == [2] * len(jobs)
 
