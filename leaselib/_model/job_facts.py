@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from leaselib._model.metadata import (
+    REQUEST_KEY_PREFIX,
     JobMetadata,
     LastSkip,
     LostSlots,
@@ -171,6 +172,12 @@ class JobFacts:
     def run_requests(self) -> dict[str, RunRequest]:
         """The run requests by ID, including consumed and expired ones."""
         return run_requests_of(self._metadata)
+
+    @property
+    def queued_reruns(self) -> dict[str, RunRequest]:
+        """The queued run requests that have not started, by metadata key."""
+        requests = self.run_requests.items()
+        return {REQUEST_KEY_PREFIX + key: one for key, one in requests if one.is_queued and one.slot_ms is None}
 
 
 def _if_active(pause: Pause | None, now_ms: int) -> Pause | None:

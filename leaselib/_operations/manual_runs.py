@@ -79,10 +79,7 @@ class ManualRuns(Action):
         slot_ms = None if slot is None else to_ms(to_datetime("slot", slot, from_ms(now_ms), upcoming=False))
         original_ms = self._find_original_ms(self._read(job), slot_ms, now_ms)
         state = self._check_can_start(job, wait_ms)
-        if any(
-            request.is_queued and request.slot_ms is None and request.rerun_of_ms == original_ms
-            for request in state.facts.run_requests.values()
-        ):
+        if any(request.rerun_of_ms == original_ms for request in state.facts.queued_reruns.values()):
             shown = format_iso(from_ms(original_ms))
             message = f"A rerun of slot {shown} of job {job!r} is already queued."
             raise _refusal("busy", f"{message} It waits for a worker, or for the end of a pause.")

@@ -73,9 +73,7 @@ def plan_put(
         # The new time replaces a queued rerun, and a lost slot that could be rerun. The one-off would run twice.
         if state.facts.lost:
             changes.update(lost=None, lost_at=None)
-        for request_id, request in state.facts.run_requests.items():
-            if request.is_queued and request.slot_ms is None:
-                changes[REQUEST_KEY_PREFIX + request_id] = None
+        changes.update(dict.fromkeys(state.facts.queued_reruns))
         expected |= state.facts.expected(LAST_REQUEST_KEY, "lost_at")
     return Change(changes, expected)
 

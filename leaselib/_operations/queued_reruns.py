@@ -100,8 +100,7 @@ class RerunPlanner:
 
 def plan_drop(state: JobState, _now_ms: int) -> Change | None:
     """Return the change that drops a job's queued reruns, or None if none is waiting."""
-    requests = state.facts.run_requests.items()
-    keys = [REQUEST_KEY_PREFIX + key for key, request in requests if request.is_queued and request.slot_ms is None]
+    keys = state.facts.queued_reruns
     return Change(dict.fromkeys(keys), state.facts.expected(*keys)) if keys else None
 
 

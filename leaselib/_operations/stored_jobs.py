@@ -147,8 +147,9 @@ class StoredJobs:
             self._store._creation_clock.set(None if None in times_ms else times_ms[-1])
 
         changed = [put for put in puts.values() if results[put.name] is True or put.was_written]
-        for put in puts.values():
-            for message in () if isinstance(results[put.name], LeaselibError) else put.warnings:
+        succeeded = [put for put in puts.values() if not isinstance(results[put.name], LeaselibError)]
+        for put in succeeded:
+            for message in put.warnings:
                 _log.warning("Job %r: %s", put.name, message)
         if self._store.sharded or self._store.wait_replicas:
             # The caller may be repeating a put that has not reached the index shard or the replicas. An empty update

@@ -11,6 +11,7 @@ from leaselib._monitoring import conditions
 from leaselib._monitoring.definitions import DefinedJob
 from leaselib._monitoring.handlers import HandlerSummary, handler_summaries
 from leaselib._monitoring.listing import COUNT_LIMIT, OVERDUE_COUNT_LIMIT, SAMPLE_LIMIT, JobListing
+from leaselib._monitoring.overdue_queries import unpaused_due_queries
 from leaselib._util.clock import to_ms
 
 HANDLER_GAUGES = {
@@ -61,11 +62,8 @@ def _overdue_jobs_of_each(
 ) -> Iterator[DefinedJob]:
     """Yield further overdue jobs from each handler's own queue, so that no backlog hides those of another handler."""
     cutoff_ms = listing.now_ms - OVERDUE_GRACE_MS
-    queries = [
-        FindJobs("due", summary.name, max_ms=cutoff_ms)
-        for summary in summaries
-        if summary.paused is None and summary.oldest_due is not None and to_ms(summary.oldest_due) <= cutoff_ms
-    ]
+    behind = {one.name for one in summaries if one.oldest_due is not None and to_ms(one.oldest_due) <= cutoff_ms}
+    queries = unpaused_due_queries(behind, listing.fleet, listing.now_ms)
     share = max(MIN_OVERDUE_SAMPLE, SAMPLE_LIMIT // max(1, len(queries)))
     names = (name for name in listing.candidates(queries, min(share, OVERDUE_COUNT_LIMIT)) if name not in known)
     return (job for job in listing.read(names) if conditions.missed_slots(job, listing.now_ms))
