@@ -4,8 +4,12 @@ A takeover goes first, and then a manual run for which a caller is waiting. Othe
 with the fewest workers, and sources take turns on a tie. Within a source, the oldest slot goes first, and claims that
 keep failing go last.
 
-The jobs in code are unrelated to each other, so a few long ones must not use up the share of the rest. They get a turn
-once they have been passed over as often as the instance has workers, unless that would give them every worker.
+Long runs must not use up the share of a source's other jobs:
+
+- While a source has only long runs, its short jobs take turns as if it had none. That costs at most one more worker,
+  even if a job turns out not to be short.
+- The jobs in code are unrelated to each other. Any of them gets a turn once they have been passed over as often as the
+  instance has workers, unless that would give them every worker.
 
 Only claims that could be sent now are kept here. All others wait on a timer, where they use up nobody's share.
 """
@@ -14,11 +18,11 @@ from __future__ import annotations
 
 import heapq
 import itertools
-from collections import Counter, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import Callable
 
 from leaselib._core.state.capacity import CODE_SOURCE, Reservation, Source, WorkerCapacity
-from leaselib._core.state.job import Claim
+from leaselib._core.state.job import Claim, Urgency
 
 SAME_AGE_MS = 1_000
 """Slots within this time count as equally old, where a strict order would make shards or instances collide."""
@@ -30,11 +34,17 @@ _Rank = tuple[int, int, int, int]
 
 
 class _Queue:
-    """The ready claims of one source on one shard. The heap also has outdated entries, whose tickets do not match."""
+    """The ready claims of one source on one shard.
+
+    Attributes:
+        heap: All of them, and outdated entries, whose tickets do not match.
+        short: An ordered set of those whose runs are expected to be short.
+    """
 
     def __init__(self, source: Source) -> None:
         self.source = source
         self.heap: list[_Entry] = []
+        self.short: OrderedDict[Claim, None] = OrderedDict()
         self.size = 0
         self.kinds: Counter[type[Claim]] = Counter()
 
@@ -48,10 +58,19 @@ class _Queue:
     def claims(self) -> list[Claim]:
         return [claim for *_, ticket, claim in self.heap if claim.ticket == ticket]
 
-    def rank(self) -> _Rank:
+    def next_claim(self) -> Claim:
         claim = self.first()
+        if self._has_short_turn() and claim.urgency is Urgency.IN_TURN:
+            return next(iter(self.short))
+        return claim
+
+    def _has_short_turn(self) -> bool:
+        return bool(self.short) and self.source.running > 0 and self.source.running_short == 0
+
+    def rank(self) -> _Rank:
+        claim = self.next_claim()
         source = self.source
-        running = -1 if source.is_owed_turn else source.running
+        running = -1 if source.is_owed_turn else 0 if self._has_short_turn() else source.running
         return claim.urgency, running, source.last_turn, claim.slot_ms // SAME_AGE_MS
 
 
@@ -105,6 +124,8 @@ class Dispatcher:
         heapq.heappush(queue.heap, _entry(lane, claim, claim.ticket))
         queue.size += 1
         queue.kinds[type(claim)] += not claim.keeps_failing
+        if claim.is_short and not claim.keeps_failing:
+            queue.short[claim] = None
 
     def discard(self, lane: Lane, claim: Claim) -> None:
         """Remove a claim if it is waiting for a worker."""
@@ -115,6 +136,7 @@ class Dispatcher:
         queue = lane.queues[name]
         queue.size -= 1
         queue.kinds[type(claim)] -= not claim.keeps_failing
+        queue.short.pop(claim, None)
         if queue.size == 0:
             del lane.queues[name]
             if not lane.queues:
@@ -128,7 +150,7 @@ class Dispatcher:
         if not self._has_worker_for(source):
             return False
         self.discard(lane, claim)
-        self._reserve(claim, source)
+        self._reserve(claim, source, is_short=claim.is_short)
         lane.granted.append(claim)
         return True
 
@@ -153,9 +175,10 @@ class Dispatcher:
         if (claim := _first_granted(lane)) is not None:
             lane.granted.remove(claim)
         elif (queue := self._next_queue(lane, now_ms)) is not None:
-            claim = queue.first()
+            claim = queue.next_claim()
+            is_short = claim in queue.short
             self.discard(lane, claim)
-            self._reserve(claim, queue.source)
+            self._reserve(claim, queue.source, is_short=is_short)
         return claim
 
     def _next_queue(self, lane: Lane, now_ms: int) -> _Queue | None:
@@ -179,8 +202,8 @@ class Dispatcher:
     def _has_worker_for(self, source: Source) -> bool:
         return self._capacity.free > 0 and source.running < source.limit
 
-    def _reserve(self, claim: Claim, source: Source) -> None:
-        claim.reservation = Reservation(self._capacity, source)
+    def _reserve(self, claim: Claim, source: Source, *, is_short: bool) -> None:
+        claim.reservation = Reservation(self._capacity, source, is_short=is_short)
         source.last_turn = next(self._serials)
         is_code_waiting = source is not self._code and any(CODE_SOURCE in lane.queues for lane in self.lanes)
         self._code_passed_over = self._code_passed_over + 1 if is_code_waiting else 0
@@ -214,12 +237,12 @@ class Dispatcher:
         """Remember which sources have claims that must wait for a worker."""
         for queue in lane.queues.values():
             if not self._has_worker_for(queue.source):
-                queue.source.short_ms = now_ms
+                queue.source.shortage_ms = now_ms
 
-    def is_short(self, source: str, now_ms: int) -> bool:
+    def lacks_workers(self, source: str, now_ms: int) -> bool:
         """Return whether claims of a source have recently had to wait for a worker."""
-        short_ms = self._source(source).short_ms
-        return short_ms is not None and now_ms - short_ms <= SHORTAGE_MEMORY_MS
+        shortage_ms = self._source(source).shortage_ms
+        return shortage_ms is not None and now_ms - shortage_ms <= SHORTAGE_MEMORY_MS
 
 
 def _entry(lane: Lane, claim: Claim, ticket: int) -> _Entry:

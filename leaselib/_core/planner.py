@@ -301,14 +301,13 @@ def overlapped_times(options: JobOptions, run: Record, now_ms: int) -> range:
     """
     if options.overlap != "skip":
         return range(0)
-    started_ms = run.past[0].started_ms if run.past else run.started_ms
     if run.live(now_ms):
         last_alive_ms = now_ms
     elif run.released:
         last_alive_ms = run.lease_end_ms
     else:
         last_alive_ms = run.lease_end_ms - run.lease_ms  # The last heartbeat.
-    return range(max(started_ms, run.slot_ms) + 1, last_alive_ms + 1)
+    return range(max(run.first_started_ms, run.slot_ms) + 1, last_alive_ms + 1)
 
 
 def settled_until_ms(facts: JobFacts, now_ms: int) -> int:

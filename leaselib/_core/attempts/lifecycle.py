@@ -102,6 +102,8 @@ class AttemptLifecycle:
         attempt.timeout_ms = None
         attempt.grace_end_ms = None
         attempt.duration_ms = now_ms - attempt.started_ms if ran else 0
+        if ran:
+            attempt.job.last_duration_ms = attempt.duration_ms
         attempt.error = None if error is None else truncate_error(error)
         attempt.trace = trace
         if attempt.abort_reason == "refused" and attempt.lost:

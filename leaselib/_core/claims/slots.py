@@ -21,6 +21,8 @@ NOMINAL_GAP_MS = 10_000
 """The gap between slots from which jitter is derived when no following slot applies."""
 RETRY_MS = 250
 """The delay before a refused claim is repeated while a caller may be waiting."""
+SHORT_RUN_MS = 10_000
+"""A recurring job is short if its last run took at most this long or, before its first run, if its slots are as close."""
 ZONE_MISMATCH = (
     "The job already ran for this local time at a different instant, because instances have different time zone data. "
     "Update the system's data or the tzdata package on all machines; `leaselib check` shows the version in use."
@@ -57,6 +59,14 @@ class SlotClaim(Claim):
         """Whether a refusal would only move the job on. A claim that was sent before may have started the run."""
         job = self.job
         return self is job.next_claim and self.token is None and not job.takeovers and not job.store_errors
+
+    @property
+    def is_short(self) -> bool:
+        following_ms = self.start.following_ms
+        if following_ms is None:
+            return False
+        duration_ms = self.job.last_duration_ms
+        return (following_ms - self.slot_ms if duration_ms is None else duration_ms) <= SHORT_RUN_MS
 
     def expire(self, store_ms: int, now_ms: int) -> bool:
         if store_ms <= min(self.start.expires_ms + self.slack_ms, self.start.cutoff_ms):

@@ -40,6 +40,9 @@ class Planning:
     def apply(self, job: PlannedJob, state: JobState, now_ms: int) -> None:
         """Bring a job's claims in line with its stored state."""
         shard = self._shard
+        newest = state.newest
+        if newest is not None and newest.ended_ms is not None:
+            job.last_duration_ms = newest.ended_ms - newest.first_started_ms
         try:
             job.update(shard, state, now_ms)
             if job.takes_requests:  # First, because a job that is planned without claims is unloaded.
@@ -74,7 +77,7 @@ class Planning:
         attended_since_ms = job.attended_since_ms(shard, state, store_ms)
         if shard.is_sharded and shard.health.outage_lasted(DOWNTIME_MS):
             attended_since_ms = max(attended_since_ms, shard.store_ms(shard.health.recovered_ms or now_ms))
-        is_busy = shard.instance.dispatcher.is_short(job.source, now_ms) or shard.instance.is_blocked(job)
+        is_busy = shard.instance.dispatcher.lacks_workers(job.source, now_ms) or shard.instance.is_blocked(job)
         busy_since_ms = max(watching_since_ms + 1, shard.awake_since_ms) if is_busy else None
         return Situation(store_ms, watching_since_ms, attended_since_ms, busy_since_ms)
 

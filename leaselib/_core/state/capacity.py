@@ -28,29 +28,33 @@ class Source:
     Attributes:
         limit: The most workers that it may have at once.
         running: The workers that it has, for running attempts and for claims in flight.
+        running_short: How many of them it has for runs that were expected to be short.
         last_turn: The serial number of its latest reservation.
         is_owed_turn: Whether it goes first, however many workers it has.
-        short_ms: When one of its claims was last seen waiting for a worker.
+        shortage_ms: When one of its claims was last seen waiting for a worker.
     """
 
     limit: int
     running: int = 0
+    running_short: int = 0
     last_turn: int = 0
     is_owed_turn: bool = False
-    short_ms: int | None = None
+    shortage_ms: int | None = None
 
 
 class Reservation:
     """The right to one worker. It passes from a claim to the attempt that the claim wins."""
 
-    __slots__ = ("_capacity", "_is_held", "_source")
+    __slots__ = ("_capacity", "_is_held", "_is_short", "_source")
 
-    def __init__(self, capacity: WorkerCapacity, source: Source) -> None:
+    def __init__(self, capacity: WorkerCapacity, source: Source, *, is_short: bool) -> None:
         self._capacity = capacity
         self._source = source
         self._is_held = True
+        self._is_short = is_short
         capacity.reserved += 1
         source.running += 1
+        source.running_short += is_short
 
     def release(self) -> None:
         """Free the worker. Further calls have no effect."""
@@ -58,3 +62,4 @@ class Reservation:
             self._is_held = False
             self._capacity.reserved -= 1
             self._source.running -= 1
+            self._source.running_short -= self._is_short

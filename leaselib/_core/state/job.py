@@ -64,6 +64,8 @@ class LoadedJob(abc.ABC):
     seen_idle_ms: int | None = field(default=None, init=False)
     """When the store last reported that no other runner holds a run of this job."""
     last_manual_slot_ms: int | None = field(default=None, init=False)
+    last_duration_ms: int | None = field(default=None, init=False)
+    """How long the latest run that this instance knows to have finished took."""
     store_errors: set[ErrorScope | str] = field(default_factory=set, init=False)
     """What is failing for this job: kinds of request, and the tokens of attempts."""
     retry_delay_ms: int | None = field(default=None, init=False)
@@ -160,6 +162,11 @@ class Claim(abc.ABC):
     def is_sendable(self) -> bool:
         """Whether a claim that already has a worker can be sent."""
         return True
+
+    @property
+    def is_short(self) -> bool:
+        """Whether the run is expected to end within seconds."""
+        return False
 
     def release_worker(self) -> None:
         """Free the reserved worker, if there is one."""

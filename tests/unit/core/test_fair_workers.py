@@ -82,6 +82,52 @@ def test_long_jobs_in_code_leave_one_worker_to_a_backlog():
     assert starts["mail"] >= 90
 
 
+def add_recurring(world, instance, kind, name, every):
+    if kind == "code":
+        instance.add(without_catch_up(name, every=every))
+    else:
+        world.store.put_job(name, "report", Every(every))
+
+
+@pytest.mark.parametrize("kind", ["code", "stored"])
+@pytest.mark.parametrize(("every", "long_runs_from_ms"), [(5, 1_000), (30, 31_000)], ids=["new", "has run"])
+@pytest.mark.parametrize("backlogs", [1, 3])
+def test_long_runs_do_not_starve_the_short_jobs_of_their_source(kind, every, long_runs_from_ms, backlogs):
+    world = World()
+    world.work = lambda instance, attempt: Work(10 * MINUTE_MS if attempt.job.name.startswith("long") else 500)
+    a = world.polling_instance(workers=6)
+    a.add_handler("report")
+    add_recurring(world, a, kind, "short", every)
+    world.advance(long_runs_from_ms)
+    for number in range(5):
+        add_recurring(world, a, kind, f"long-{number}", 3_600)
+        request_run(world, f"long-{number}", world.store_ms + 10_000)
+    world.advance(3_000)
+    for number in range(backlogs):
+        put_batch(world, f"mail-{number}", 150)
+        a.add_handler(f"mail-{number}")
+    world.advance(62_000)
+    delays_ms = [at_ms - event.slot_ms for at_ms, event in a.emitted if (event.name, event.job) == ("start", "short")]
+    assert sum(name.startswith("long") for name in started(a)) == 5
+    assert len(delays_ms) == (world.store_ms - START_MS) // (every * 1_000)
+    assert max(delays_ms) <= 500 * (backlogs + 2)
+    assert sum(name.startswith("mail") for name in started(a)) >= 100
+
+
+def test_short_jobs_that_all_become_slow_take_only_their_share():
+    world = busy_world(100)
+    a = world.polling_instance(workers=6)
+    a.add_handler("digest")
+    for number in range(20):
+        world.store.put_job(f"digest:{number}", "digest", Every(60))
+    world.advance(2 * MINUTE_MS - 2_000)
+    world.work = lambda instance, attempt: Work(10 * MINUTE_MS if attempt.job.name.startswith("digest") else 500)
+    put_batch(world, "mail", 500)
+    a.add_handler("mail")
+    world.advance(50_000)
+    assert sum(name.startswith("digest") for name in started(a)) == 20 + 3
+
+
 def test_backlog_delays_neither_slots_nor_takeovers_nor_awaited_runs():
     world = busy_world()
     create_dead_run(world)
