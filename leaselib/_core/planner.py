@@ -31,6 +31,8 @@ MAX_SKIP_COUNT = 1_000
 """Slots are counted up to this limit, so that a clock step of years costs no more than one of minutes."""
 CATCH_UP_CUTOFF_MS = 1_000
 """A missed slot is not caught up if the next slot is due this soon, because its run would block that slot."""
+SHORT_RUN_MS = 10_000
+"""A run that takes at most this long is short."""
 REPLAN_INTERVAL_MS = 60_000
 """A late slot that is still waiting is planned again this often, because downtime or another instance may intervene."""
 
@@ -308,6 +310,17 @@ def overlapped_times(options: JobOptions, run: Record, now_ms: int) -> range:
     else:
         last_alive_ms = run.lease_end_ms - run.lease_ms  # The last heartbeat.
     return range(max(run.first_started_ms, run.slot_ms) + 1, last_alive_ms + 1)
+
+
+def held_until_ms(options: JobOptions, start: Start, run_slot_ms: int, run_started_ms: int) -> int | None:
+    """Return until when a slot waits for an earlier slot's unfinished run, or None if it does not.
+
+    A slot that was already due when a late run started has not overlapped it, so a refusal would lose it needlessly.
+    It waits for a short run only, and for at most one interval. Any longer, and the job could fall behind for good.
+    """
+    if options.overlap != "skip" or not run_slot_ms < start.slot_ms <= run_started_ms:
+        return None
+    return min(run_started_ms + min(start.slot_ms - run_slot_ms, SHORT_RUN_MS), start.expires_ms, start.cutoff_ms)
 
 
 def settled_until_ms(facts: JobFacts, now_ms: int) -> int:

@@ -327,6 +327,12 @@ class ShardState:
         """Make a claim ready in one to two heartbeats."""
         self.claim_at(claim, now_ms + self.backup_delay_ms(claim.run_job.options.heartbeat_ms))
 
+    def end_wait(self, job: LoadedJob, now_ms: int) -> None:
+        """Make a job's next claim ready if it is on a timer, because the run that it may be waiting for has ended."""
+        claim = job.next_claim
+        if claim is not None and claim.due_ms is not None and claim.due_ms > now_ms:
+            self.claim_at(claim, now_ms)
+
     def withdraw(self, claim: Claim, now_ms: int) -> None:
         """Give up a claim, and release its run if the claim may have won."""
         claim.withdrawn = True

@@ -133,6 +133,8 @@ class AttemptLifecycle:
         self._shard.health.clear_job_error(attempt.job, attempt.record.token)
         if not run_finished:
             self._on_unfinished(attempt, now_ms)
+        elif (job := self._shard.jobs.get(attempt.job.name)) is not None:
+            self._shard.end_wait(job, now_ms)
 
     def report_hand_over(self, attempt: ActiveAttempt) -> None:
         """Emit the event for an attempt whose lease was released."""

@@ -76,7 +76,9 @@ class Contention:
 
     def _drop(self, claim: SlotClaim, outcome: StartedOutcome, now_ms: int) -> None:
         """Move on as if the claim had been refused."""
+        running_since_ms = None
         if outcome == "running":
             self._takeovers.remember_live_run(claim.job, claim.slot_ms)
-        claim.advance(now_ms)
+            running_since_ms = self._shard.store_ms(now_ms)  # At the latest.
+        claim.advance(now_ms, running_since_ms)
         self._shard.unload_if_idle(claim.job, now_ms)

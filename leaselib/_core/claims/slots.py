@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from leaselib._core.planner import Start, on_time
+from leaselib._core.planner import SHORT_RUN_MS, Start, held_until_ms, on_time
 from leaselib._core.shard import ShardState
 from leaselib._core.state.job import Claim, LoadedJob, Urgency
 from leaselib._model import rules
@@ -21,8 +21,6 @@ NOMINAL_GAP_MS = 10_000
 """The gap between slots from which jitter is derived when no following slot applies."""
 RETRY_MS = 250
 """The delay before a refused claim is repeated while a caller may be waiting."""
-SHORT_RUN_MS = 10_000
-"""A recurring job is short if its last run took at most this long or, before its first run, if its slots are as close."""
 ZONE_MISMATCH = (
     "The job already ran for this local time at a different instant, because instances have different time zone data. "
     "Update the system's data or the tzdata package on all machines; `leaselib check` shows the version in use."
@@ -44,6 +42,18 @@ def queue_slot(
     shard.timetable.push(job.next_claim, due_ms)
 
 
+def hold_slot(
+    shard: ShardState, job: LoadedJob, start: Start, run_slot_ms: int, run_started_ms: int, now_ms: int
+) -> bool:
+    """Make a slot the job's next one if it must wait for an unfinished run, and return whether it must."""
+    until_ms = held_until_ms(job.options, start, run_slot_ms, run_started_ms)
+    if until_ms is None or job.stays_due_if_refused(start.following_ms):
+        return False
+    job.next_claim = SlotClaim(job, start.slot_ms, start.reason, Urgency.IN_TURN, shard, start)
+    shard.claim_at(job.next_claim, now_ms + until_ms - shard.store_ms(now_ms))
+    return True
+
+
 @dataclass(slots=True, eq=False)
 class SlotClaim(Claim):
     """The claim for a scheduled slot."""
@@ -62,6 +72,7 @@ class SlotClaim(Claim):
 
     @property
     def is_short(self) -> bool:
+        """Whether the job recurs and its last run was short. Until it has run, its interval stands in for that."""
         following_ms = self.start.following_ms
         if following_ms is None:
             return False
@@ -154,7 +165,8 @@ class SlotClaim(Claim):
             job.outdated_slot_ms = self.slot_ms
         else:
             self._report_refusal(response)
-            self.advance(now_ms)
+            run = response.record if outcome in ("won", "running") else None
+            self.advance(now_ms, None if run is None else run.first_started_ms)
 
     def _report_refusal(self, response: ClaimResponse) -> None:
         shard = self.shard
@@ -166,8 +178,8 @@ class SlotClaim(Claim):
         elif response.outcome in ("superseded", "paused"):
             shard.emit_skip(self, response.outcome)
 
-    def advance(self, now_ms: int) -> None:
-        """Move on from a slot that has a run or a recorded reason."""
+    def advance(self, now_ms: int, running_since_ms: int | None) -> None:
+        """Move on from a slot that has a recorded reason or a run. If the run is unfinished, pass its start."""
         shard = self.shard
         job = self.job
         shard.withdraw_slot(job, now_ms)
@@ -182,7 +194,9 @@ class SlotClaim(Claim):
             shard.suspend(job, error, now_ms)
             return
         job.retry_delay_ms = None
-        if start is not None and shard.has_room_for_later_slot(job):
+        if start is None or not shard.has_room_for_later_slot(job):
+            return
+        if running_since_ms is None or not hold_slot(shard, job, start, self.slot_ms, running_since_ms, now_ms):
             queue_slot(shard, job, start, jitter_from_ms=start.slot_ms)
 
     def on_error(self, error: StoreError, now_ms: int) -> None:

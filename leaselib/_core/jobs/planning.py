@@ -7,13 +7,13 @@ from functools import partial
 from leaselib._core import planner
 from leaselib._core.attendance import DOWNTIME_MS
 from leaselib._core.claims.manual import RequestedClaim, queue_request
-from leaselib._core.claims.slots import NOMINAL_GAP_MS, queue_slot
+from leaselib._core.claims.slots import NOMINAL_GAP_MS, hold_slot, queue_slot
 from leaselib._core.claims.takeover import Takeovers
 from leaselib._core.io.outbox import Query
 from leaselib._core.io.store_clock import CLOCK_STEP_MS
 from leaselib._core.jobs.planned_job import PlannedJob
 from leaselib._core.jobs.skip_recorder import Recorder
-from leaselib._core.planner import Plan, Situation
+from leaselib._core.planner import Account, Plan, Situation
 from leaselib._core.shard import ShardState
 from leaselib._core.state.job import Urgency
 from leaselib._model.metadata import REQUEST_KEY_PREFIX
@@ -63,7 +63,7 @@ class Planning:
         if not job.needs_plan:
             return
         changes = job.due_changes(state, plan, store_ms)
-        proceed = partial(self._carry_out, job, plan, account.owed_ms)
+        proceed = partial(self._carry_out, job, plan, account)
         if changes:
             shard.withdraw_slot(job, now_ms)
             self._recorder.write(job, state, changes, plan.skipped, proceed, now_ms)
@@ -81,7 +81,7 @@ class Planning:
         busy_since_ms = max(watching_since_ms + 1, shard.awake_since_ms) if is_busy else None
         return Situation(store_ms, watching_since_ms, attended_since_ms, busy_since_ms)
 
-    def _carry_out(self, job: PlannedJob, plan: Plan, owed_ms: int | None, now_ms: int) -> None:
+    def _carry_out(self, job: PlannedJob, plan: Plan, account: Account, now_ms: int) -> None:
         shard = self._shard
         if job.removed or shard.stopping:
             shard.mark_stale([] if shard.stopping else [job.name])  # A job that has replaced it still needs a plan.
@@ -89,15 +89,15 @@ class Planning:
         store_ms = shard.store_ms(now_ms)
         if plan.skipped:
             job.open_from_ms = plan.skipped[-1].last_ms + 1
-        elif owed_ms is not None:
-            job.open_from_ms = min(owed_ms, store_ms + 1)
-        self._set_next_claim(job, plan, now_ms)
+        elif account.owed_ms is not None:
+            job.open_from_ms = min(account.owed_ms, store_ms + 1)
+        self._set_next_claim(job, plan, account.unfinished, now_ms)
         job.needs_plan = job.is_left_to_others = plan.review_ms is not None
         if plan.review_ms is not None:
             shard.reload_timers.push(job.name, now_ms + plan.review_ms - store_ms)
         shard.unload_if_idle(job, now_ms)
 
-    def _set_next_claim(self, job: PlannedJob, plan: Plan, now_ms: int) -> None:
+    def _set_next_claim(self, job: PlannedJob, plan: Plan, unfinished: tuple[Record, ...], now_ms: int) -> None:
         """Queue the claim for the planned slot. If the job already has it, the claim keeps its place and its timer."""
         shard = self._shard
         start = plan.start
@@ -106,8 +106,11 @@ class Planning:
         if start is not None and held is not None and held.slot_ms == start.slot_ms and held.urgency <= urgency:
             return
         shard.withdraw_slot(job, now_ms)
-        if start is not None and (not plan.skipped or shard.has_room_for_later_slot(job)):
-            store_ms = shard.store_ms(now_ms)
+        if start is None or (plan.skipped and not shard.has_room_for_later_slot(job)):
+            return
+        store_ms = shard.store_ms(now_ms)
+        run = next((run for run in reversed(unfinished) if run.live(store_ms)), None)
+        if run is None or not hold_slot(shard, job, start, run.slot_ms, run.first_started_ms, now_ms):
             has_waited = job.has_waited and start.slot_ms <= store_ms
             queue_slot(shard, job, start, None if has_waited else job.jitter_from_ms(start, store_ms), urgency)
 
@@ -171,10 +174,9 @@ class Planning:
                     queue_request(shard, job, request_id, request, now_ms)
 
     def _detect_idle(self, job: PlannedJob, state: JobState, now_ms: int) -> None:
-        """If no runner has a lease to renew, end the wait of a slot that was deferred after an outage."""
+        """If no runner has a lease to renew, end the wait of a slot that was held, or deferred after an outage."""
         claim = job.next_claim
         own_token = None if claim is None else claim.token
         if all(record.released or record.token == own_token for record in state.unfinished):
             job.seen_idle_ms = now_ms
-            if claim is not None and claim.due_ms is not None and claim.due_ms > now_ms:
-                self._shard.claim_at(claim, now_ms)
+            self._shard.end_wait(job, now_ms)

@@ -19,6 +19,8 @@ CUTOFF_MS = 1_000
 RECORDING_MS = 10_000
 """The time that an instance gets to record a slot that it has given up."""
 TAKEOVER_MS = 2 * HEARTBEAT_MS + 300
+HOLD_MS = 10_000
+"""How long a job's slots may wait for a run that started after the following slot was due."""
 LOST_REASONS = ("busy", "missed", "late")
 
 
@@ -119,15 +121,24 @@ def _check_slot(day, slot):
     win = day.first_win(slot.job, slot.at_ms)
     refusals = day.refusals(slot.job, slot.at_ms)
     settled_ms = min(win.at_ms if win else day.end_ms, refusals[0][0] if refusals else day.end_ms)
+    ready_ms = max(slot.at_ms, _end_of_hold_ms(day, slot))
     for instance, first_ms, last_ms in _attendances_of(day, slot):
         until_ms = min(last_ms, settled_ms, slot.deadline_ms, slot.withdrawn_ms)
-        chance = workers.fair_chance(instance, source_of(slot.job), slot.at_ms, max(first_ms, slot.at_ms), until_ms)
+        chance = workers.fair_chance(instance, source_of(slot.job), slot.at_ms, max(first_ms, ready_ms), until_ms)
         if chance:
             invariant = "L8" if first_ms > slot.at_ms and "idle" in chance else "L21"
             yield Violation(invariant, f"{slot} {'waited until ' + str(win.at_ms) if win else 'never ran'}; {chance}")
             return
     if not (win or refusals or day.is_recorded_as_lost(slot.job, slot.at_ms)) and (witness := _witness(day, slot)):
         yield Violation("L20", f"{slot} neither ran nor has a recorded reason, although {witness.name} had the job")
+
+
+def _end_of_hold_ms(day, slot):
+    """Return until when a slot may wait for an earlier run that started more than an interval late."""
+    interval_ms = slot.definition.interval_ms
+    wins = [claim for claim in day.entries("claim", slot.job) if claim.outcome == "won" and claim.slot_ms < slot.at_ms]
+    late_ms = [win.at_ms for win in wins if win.reason == "scheduled" and win.at_ms >= win.slot_ms + interval_ms]
+    return max(late_ms, default=-math.inf) + min(interval_ms, HOLD_MS)
 
 
 def _attendances_of(day, slot):

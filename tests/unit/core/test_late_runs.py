@@ -1,0 +1,93 @@
+"""The slots that have queued up behind a late run."""
+
+import pytest
+
+from leaselib import Every
+from leaselib._core import shard
+from leaselib._core.jobs import due_scan
+from leaselib._util.clock import from_ms
+from tests.support.core_scenarios import fail_requests, locked
+from tests.support.harness import START_MS, Delivery, Work, World, spec
+
+INTERVAL_MS = 3_000
+END_MS = START_MS + 90_000
+
+
+def hold_up(world, instances, obstacle):
+    """Keep the job from starting for several intervals."""
+    if obstacle == "lock":
+        fail_requests(world, locked(), lambda request: request.kind == "claim")
+    elif obstacle == "outage":
+        world.cut()
+    else:
+        for instance in instances:
+            instance.freeze(10_000)
+    world.advance(10_000)
+    world.inject(Delivery(out_ms=2, back_ms=2))
+
+
+def late_day(kind, names, obstacle, work_ms, job_count=1):
+    world = World()
+    world.advance(100)
+    world.work = lambda instance, attempt: Work(20 if world.now_ms < START_MS + 10_000 else work_ms)
+    jobs = ["job", *(f"job-{number}" for number in range(1, job_count))]
+    specs = [spec(name, every=3, catch_up=0) for name in jobs if kind == "code"]
+    instances = [world.polling_instance(*specs, name=name, share=None) for name in names]
+    if kind == "stored":
+        world.store.put_jobs([(name, "send", Every(3)) for name in jobs])
+        for instance in instances:
+            instance.add_handler()
+    world.advance(7_000)
+    hold_up(world, instances, obstacle)
+    world.advance(END_MS + 2_000 - world.now_ms)
+    return world, [event for instance in instances for event in instance.events("start", "skip")]
+
+
+@pytest.mark.parametrize("kind", ["code", "stored"])
+@pytest.mark.parametrize("names", ["a", "abc"])
+@pytest.mark.parametrize("obstacle", ["lock", "outage", "freeze"])
+class TestJobThatWasHeldUp:
+    @pytest.mark.parametrize("work_ms", [20, 2_000])
+    def test_skips_only_a_slot_that_becomes_due_during_a_run(self, kind, names, obstacle, work_ms):
+        world, events = late_day(kind, names, obstacle, work_ms)
+        skipped_ms = {event.slot_ms for event in events if event.name == "skip"}
+        started_ms = {event.slot_ms for event in events if event.name == "start"}
+        assert started_ms == set(range(START_MS + INTERVAL_MS, END_MS + 1, INTERVAL_MS)) - skipped_ms
+        assert len(skipped_ms) <= (work_ms > 20)
+        for slot_ms in skipped_ms:
+            previous = world.run(slot_ms - INTERVAL_MS)
+            assert previous.started_at < from_ms(slot_ms) <= previous.ended_at
+        assert world.run(END_MS).started_at < from_ms(END_MS + 1_000)
+
+    def test_does_not_stay_behind_if_it_is_longer(self, kind, names, obstacle):
+        world, events = late_day(kind, names, obstacle, work_ms=7_000)
+        assert {event.reason for event in events if event.name == "skip"} == {"overlap"}
+        assert {event.slot_ms for event in events} == set(range(START_MS + INTERVAL_MS, END_MS + 1, INTERVAL_MS))
+        last = world.store.runs("job", 1)[0]
+        assert (last.started_at - last.slot).total_seconds() < 1
+
+
+@pytest.mark.parametrize("kind", ["code", "stored"])
+@pytest.mark.parametrize("max_waiting", [5, 1_000])
+def test_many_jobs_that_were_held_up_run_every_slot(kind, max_waiting, monkeypatch):
+    """Instances then preview their claims, and unload stored jobs between slots."""
+    for module in (due_scan, shard):
+        monkeypatch.setattr(module, "MAX_WAITING_JOBS", max_waiting)
+    _, events = late_day(kind, "ab", "freeze", work_ms=100, job_count=30)
+    assert [event for event in events if event.name == "skip"] == []
+    assert len(events) == 30 * 30
+
+
+def test_held_slot_is_claimed_by_another_instance_if_the_runner_leaves():
+    world = World()
+    world.advance(100)
+    world.work = lambda instance, attempt: Work(500, abort_delay_ms=None)
+    a, b = (world.instance(spec(every=3, catch_up=0), name=name) for name in "ab")
+    world.advance(100)
+    a.freeze(10_000)
+    b.freeze(10_100)
+    world.advance(10_200)
+    a.stop()
+    world.advance(7_000)
+    assert [event.slot_ms - START_MS for event in a.events("success")] == [3_000]
+    assert [event.slot_ms - START_MS for event in b.events("success")] == [6_000, 9_000, 12_000, 15_000]
