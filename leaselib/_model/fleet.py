@@ -11,6 +11,7 @@ from leaselib._model.registry import Registration, registrations_of
 from leaselib._model.views import Instance
 
 MAX_NAMED_INSTANCES = 3
+_HANDLER_PREFIX = "handler:"
 
 
 class Holding(NamedTuple):
@@ -61,6 +62,12 @@ class Fleet:
     def paused_handlers(self, now_ms: int) -> dict[str, Pause]:
         """Return the active pause of each paused handler."""
         return {name: pause for name, pause in self.handler_pauses.items() if pause.is_active(now_ms)}
+
+    def hung(self) -> tuple[list[str], list[str]]:
+        """Return the jobs in code and the handlers that a running instance does not start, because calls are hung."""
+        keys = sorted({key for instance in self.running for key in instance.blocked})
+        handlers = [key.removeprefix(_HANDLER_PREFIX) for key in keys if key.startswith(_HANDLER_PREFIX)]
+        return [key for key in keys if not key.startswith(_HANDLER_PREFIX)], handlers
 
     def with_holder(self, holder: str) -> list[Instance]:
         """Return the instances that a holder stands for."""

@@ -59,6 +59,8 @@ class DefinedJob(NamedTuple):
     @property
     def hung_instances(self) -> list[Instance]:
         """The running instances that do not start the job, because too many of its calls are hung."""
+        if self.handler is not None and self.state.facts.due_ms is None and not self.state.unfinished:
+            return []  # A finished job has nothing left to start.
         key = self.state.job if self.handler is None else f"handler:{self.handler}"
         return [instance for instance in self.running_instances if key in instance.blocked]
 

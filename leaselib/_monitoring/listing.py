@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
-from itertools import islice
+from itertools import chain, islice
 from typing import Literal, NamedTuple, get_args
 
 from leaselib._model.requests import FindJobs
@@ -41,7 +41,7 @@ _MATCHES: dict[JobFilter, Callable[[DefinedJob, int], object]] = {
     "failed": lambda job, _: conditions.has_failed(job),
     "overdue": conditions.missed_slots,
     "lost": conditions.has_lost_recently,
-    "blocked": conditions.blockage,
+    "blocked": lambda job, now_ms: job.hung_instances or conditions.blockage(job, now_ms),
     "running": lambda job, _: job.state.unfinished,
     "paused": conditions.is_paused,
 }
@@ -128,7 +128,7 @@ class JobListing:
     def count(self, job_filter: JobFilter) -> JobCount:
         """Count the jobs that pass a filter."""
         if self._needs_verification(job_filter):
-            jobs, capped = self.sample(job_filter)
+            jobs, capped = self.sample(job_filter, include_hung=True)
             return JobCount(len(jobs), capped)
         queries = self._queries(job_filter)
         total = self.total(queries, COUNT_LIMIT)
@@ -140,17 +140,24 @@ class JobListing:
         """Return whether an existing job passes a filter."""
         return job_filter == "all" or any(_MATCHES[job_filter](job, self.now_ms) for job in self.read([name]))
 
-    def sample(self, job_filter: JobFilter) -> Sample:
-        """Read a limited number of the jobs that pass a filter."""
+    def sample(self, job_filter: JobFilter, *, include_hung: bool = False) -> Sample:
+        """Read a limited number of the jobs that pass a filter.
+
+        Without `include_hung`, a job is `blocked` only if a run holds up its slots, as in the metrics and the event.
+        """
+        if job_filter == "blocked" and not include_hung:
+            running, capped = self._first_jobs(FindJobs("running"), SAMPLE_LIMIT)
+            return Sample([job for job in running if conditions.blockage(job, self.now_ms)], capped)
         limit = OVERDUE_COUNT_LIMIT if job_filter == "overdue" else SAMPLE_LIMIT
         samples = [self._first_jobs(query, limit) for query in self._queries(job_filter)]
+        samples.append(Sample(list(self.read(self._reported_names(job_filter))), capped=False))
         unique = {job.state.job: job for sample in samples for job in sample.jobs}
         jobs = [job for job in unique.values() if _MATCHES[job_filter](job, self.now_ms)]
         return Sample(jobs, capped=any(sample.capped for sample in samples))
 
     def search(self, job_filter: JobFilter) -> Iterator[DefinedJob]:
         """Read the jobs that pass a filter lazily, examining at most `MAX_SEARCHED_NAMES` members of each index."""
-        jobs = self.read(self.candidates(self._queries(job_filter), MAX_SEARCHED_NAMES))
+        jobs = self.read(self._filter_candidates(job_filter, MAX_SEARCHED_NAMES))
         return (job for job in jobs if _MATCHES[job_filter](job, self.now_ms))
 
     def read(self, names: Iterable[str]) -> Iterator[DefinedJob]:
@@ -226,8 +233,18 @@ class JobListing:
             return not any(instance.supported for instance in self.fleet.instances)
         return job_filter == "running" and not self.store.keeps_metadata
 
+    def _reported_names(self, job_filter: JobFilter) -> list[str]:
+        """Return the candidates that instances name in their reports. The filter's indexes may lack them."""
+        return self.fleet.hung()[0] if job_filter == "blocked" else []
+
+    def _filter_candidates(self, job_filter: JobFilter, budget: int) -> Iterator[str]:
+        """Yield the distinct names that may pass a filter, examining at most `budget` members of each index."""
+        reported = self._reported_names(job_filter)
+        indexed = self.candidates(self._queries(job_filter), budget)
+        return chain(reported, (name for name in indexed if name not in reported))
+
     def _queries(self, job_filter: JobFilter) -> list[FindJobs]:
-        """Return the index ranges that together contain the jobs that pass a filter."""
+        """Return the index ranges that contain the jobs that pass a filter, apart from `_reported_names`."""
         match job_filter:
             case "overdue" if self._has_many_paused_due_jobs:
                 return [FindJobs("code"), *unpaused_due_queries(self.known_handlers, self.fleet, self.now_ms)]
@@ -241,7 +258,8 @@ class JobListing:
             case "lost":
                 return [FindJobs("lost", min_ms=self.now_ms - conditions.RECENT_LOSS_MS)]
             case "blocked":
-                return [FindJobs("running")]
+                _, handlers = self.fleet.hung()
+                return [FindJobs("running"), *(FindJobs("due", handler) for handler in handlers)]
             case _:
                 return [FindJobs(job_filter)]
 
@@ -252,7 +270,7 @@ class JobListing:
     def _names(self, job_filter: JobFilter, search: str, budget: int) -> Iterator[str]:
         """Yield the matching names, examining at most `budget` members of each index."""
         term = search.casefold()
-        names = (name for name in self.candidates(self._queries(job_filter), budget) if term in name.casefold())
+        names = (name for name in self._filter_candidates(job_filter, budget) if term in name.casefold())
         if not self._needs_verification(job_filter):
             return names
         return (job.state.job for job in self.read(names) if _MATCHES[job_filter](job, self.now_ms))

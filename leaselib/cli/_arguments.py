@@ -19,7 +19,7 @@ STATE_FILTERS = {
     "running": "with an unfinished run",
     "paused": "that are paused",
     "lost": "with a slot that nobody ran, in the last 7 days",
-    "blocked": "whose slots a long run holds up",
+    "blocked": "that a long run or hung handlers keep from starting",
     "code": "that are defined in code",
 }
 

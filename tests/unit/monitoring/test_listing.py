@@ -153,3 +153,51 @@ def test_unknown_job_in_a_large_store_is_not_answered_with_a_partial_count(recor
         records.register(f"job{number}")
     with pytest.raises(ConfigurationError, match="Search for it"):
         records.store.pause("unheard-of")
+
+
+@pytest.mark.parametrize("ending", ["returns", "stops", "crashes"])
+def test_jobs_with_hung_calls_are_blocked_while_their_instance_reports_them(records, ending):
+    def blocked():
+        jobs = JobListing(records.store, None, 5)
+        names = sorted(jobs.page("blocked", "", 0, 100).names)
+        assert jobs.count("blocked") == (len(names), False)
+        assert [job for job in records.store.jobs() if jobs.matches(job, "blocked")] == names
+        assert [view.name for view in overview(records.store) if view.blocked_on or view.blocked_since] == names
+        return names
+
+    hung = ("gone", "handler:remind", "idle", "running")
+    info = records.start("b", handlers=("remind", "bill"), blocked=hung)
+    for job in ("healthy", "idle", "running"):
+        records.register(job)
+    records.put("other handler", At(START + HOUR), "bill")
+    for job, status in {"running": None, "started": None, "finished": "success"}.items():
+        records.run(job, status)
+    for job in ("finished", "started"):
+        records.put(job, At(records.now))
+        records.update(job, due=None)
+    records.put("waiting", At(START + HOUR))
+    assert blocked() == ["idle", "running", "started", "waiting"]
+    assert job_page(records.store, "blocked", search="IDL").names == ["idle"]
+    assert not JobListing(records.store, None, 5).sample("blocked").jobs, "the metrics count only long runs"
+
+    if ending == "returns":
+        records.running["b"] = info._replace(blocked=())
+    else:
+        (records.stop if ending == "stops" else records.crash)("b")
+    records.set_time(0, 10)
+    assert blocked() == []
+
+
+def test_hung_job_is_found_among_many_at_a_flat_cost(records, monkeypatch):
+    monkeypatch.setattr(listing, "SAMPLE_LIMIT", 3)
+    monkeypatch.setattr(listing, "_BATCH_SIZE", 3)
+    records.start("b", handlers=("remind",), blocked=("handler:remind", "sync"))
+    records.register("sync")
+    for number in range(30):
+        records.register(f"code{number}")
+        records.put(f"stored{number}", At(START + HOUR))
+    jobs = JobListing(records.store, None, 5)
+    with mock.patch.object(records.store, "job_states", wraps=records.store.job_states) as job_states:
+        assert str(jobs.count("blocked")) == "4+"
+        assert jobs.page("blocked", "", 0, 2) == JobPage(["sync", "stored0"], has_more=True)
+    assert sum(len(call.args[0]) for call in job_states.call_args_list) <= 7
