@@ -5,9 +5,10 @@ The caller adds a `RunRequest` to the job's record. The claim that starts the ru
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
-from typing import Literal
+from typing import Literal, TypeVar
 
 from leaselib._config.jobs import Job
 from leaselib._model import registry
@@ -24,7 +25,7 @@ from leaselib._operations.rerun_targets import (
     missed_slot_ms,
     repaired_slots_ms,
 )
-from leaselib._operations.storage import COUNTED_RUNS
+from leaselib._operations.storage import COUNTED_RUNS, Storage
 from leaselib._operations.updates import Change, update_job
 from leaselib._util import clock, randomness
 from leaselib._util.clock import from_ms, to_ms
@@ -34,6 +35,8 @@ from leaselib._util.timeparse import to_datetime
 from leaselib._util.validation import Duration, check_name, duration_ms
 from leaselib.errors import StoreError
 
+T = TypeVar("T")
+
 _log = get_logger("leaselib.store")
 
 MAX_PENDING_REQUESTS = 50
@@ -41,6 +44,8 @@ MAX_PENDING_REQUESTS = 50
 LAST_REQUEST_KEY = "last_request"
 """The ID of the newest request. Updating it conditionally makes the count of pending requests exact."""
 POLL_INTERVAL_S = 0.1
+FIRST_REPORT_DELAY_MS = 1_000
+"""How long after its start an instance may still be missing from the store."""
 REGISTRATION_DELAY_MS = 3_000
 """How long after its start an instance may still be registering its jobs."""
 _ID_LENGTH = 16
@@ -132,25 +137,25 @@ class ManualRuns(Action):
 
     def _check_can_start(self, job: str, wait_ms: int) -> JobState:
         """Raise unless a run can start. Return the job."""
-        give_up_ms = clock.SYSTEM.boot_ms() + min(wait_ms, REGISTRATION_DELAY_MS)
-        while True:
-            fleet = Fleet(self._store.instances(timeout=self._timeout))
-            state = self._read(job)
-            now_ms = self._now_ms()
-            holders = [instance for instance in fleet.with_job(state.metadata) if instance.alive]
-            is_local = self._store._local_jobs.can_run(job, state.facts.handler)  # It may not be registered yet.
-            is_starting = any(_is_new(instance, now_ms) for instance in fleet.running)
-            if holders or is_local or not is_starting or clock.SYSTEM.boot_ms() >= give_up_ms:
-                break
-            clock.sleep(POLL_INTERVAL_S)
-        if not holders and not is_local:
+        found = await_registration(self._store, lambda: self._find_holders(job), self._timeout, wait_ms)
+        if found is None:
             self._check_known(job)
-            handler = state.facts.handler
+            handler = self._read(job).facts.handler
             missing = f"job {job!r}" if handler is None else f"the handler {handler!r} of job {job!r}"
             raise _refusal("no-instance", f"No running instance has {missing}. Start the application that defines it.")
+        state, holders = found
+        now_ms = self._now_ms()
         _check_not_running(state, _allows_overlap(state, holders, self._store._local_jobs.get(job)), now_ms)
         _check_request_count(state, now_ms)
         return state
+
+    def _find_holders(self, job: str) -> tuple[JobState, list[Instance]] | None:
+        """Return a job and the running instances that have it, or None if nothing can run it."""
+        fleet = Fleet(self._store.instances(timeout=self._timeout))
+        state = self._read(job)
+        holders = [instance for instance in fleet.with_job(state.metadata) if instance.alive]
+        is_local = self._store._local_jobs.can_run(job, state.facts.handler)  # It may not be registered yet.
+        return (state, holders) if holders or is_local else None
 
     def _request(self, state: JobState, rerun_of_ms: int | None, wait_ms: int) -> Run:
         job = state.job
@@ -234,6 +239,20 @@ class ManualRuns(Action):
         return run
 
 
+def await_registration(
+    store: Storage, find: Callable[[], T], timeout: float, wait_ms: int = REGISTRATION_DELAY_MS
+) -> T:
+    """Return the result of `find`. While it is false, give an instance that has just started time to register."""
+    started_ms = clock.SYSTEM.boot_ms()
+    while True:
+        waited_ms = clock.SYSTEM.boot_ms() - started_ms
+        if (found := find()) or waited_ms >= min(wait_ms, REGISTRATION_DELAY_MS):
+            return found
+        if waited_ms >= FIRST_REPORT_DELAY_MS and not _has_new_instance(store, timeout):
+            return found
+        clock.sleep(POLL_INTERVAL_S)
+
+
 def _refusal(outcome: Literal["overlap", "busy", "no-instance"], message: str) -> RunRefusedError:
     error = RunRefusedError(message, transient=outcome == "busy")
     error.outcome = outcome
@@ -248,8 +267,9 @@ def _not_started(job: str, wait_ms: int) -> RunRefusedError:
     )
 
 
-def _is_new(instance: Instance, now_ms: int) -> bool:
-    return now_ms - to_ms(instance.since) < REGISTRATION_DELAY_MS
+def _has_new_instance(store: Storage, timeout: float) -> bool:
+    since_ms = to_ms(store.now(timeout=timeout)) - REGISTRATION_DELAY_MS
+    return any(one.alive and to_ms(one.since) > since_ms for one in store.instances(timeout=timeout))
 
 
 def _allows_overlap(state: JobState, holders: list[Instance], local: Job | None) -> bool:

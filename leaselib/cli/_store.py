@@ -12,6 +12,7 @@ from leaselib._monitoring.listing import JOB_FILTERS, JobCount, JobFilter, JobLi
 from leaselib._monitoring.overview import overview
 from leaselib._monitoring.store_clock import ClockReading, read_clock
 from leaselib._monitoring.views import JobView
+from leaselib._operations.manual_runs import await_registration
 from leaselib._operations.selection import Selection
 from leaselib._util.validation import check_name
 from leaselib.cli._arguments import DEFAULT_JOB_LIMIT, DEFAULT_JSON_JOB_LIMIT
@@ -123,7 +124,7 @@ def read_snapshot(
 
 def require_job(store: Store, name: str, timeout: float) -> JobStatus:
     """Return a job's status. Raise StoreError if the job is unknown or has been removed."""
-    if not _has_job(store, name, timeout):
+    if not await_registration(store, lambda: _has_job(store, name, timeout), timeout):
         raise _unknown_job(store, name, timeout)
     return store.status([name], timeout=timeout)[0]
 
@@ -131,9 +132,7 @@ def require_job(store: Store, name: str, timeout: float) -> JobStatus:
 def require_job_or_runs(store: Store, name: str, timeout: float) -> JobStatus:
     """Return a job's status as `require_job` does, but accept a removed job while it still has runs."""
     (status,) = store.status([name], timeout=timeout)
-    if status.last is None and status.error is None and not _has_job(store, name, timeout):
-        raise _unknown_job(store, name, timeout)
-    return status
+    return require_job(store, name, timeout) if status.last is None and status.error is None else status
 
 
 def select_jobs(
