@@ -6,6 +6,7 @@ import sqlite3
 import subprocess
 import threading
 from contextlib import closing, contextmanager
+from datetime import timedelta
 from functools import partial
 
 import pytest
@@ -112,6 +113,37 @@ def test_completed_runs_do_not_start_again_after_a_restore(cluster_store, tmp_pa
             until(lambda: "running" not in statuses(scheduler.store), "the restored runs to end")
             assert statuses(scheduler.store) == ["failed"] * 2
     assert sorted(starts) == ["in code", "stored"]
+
+
+@pytest.mark.parametrize(("remedy", "repeated"), [("wait", []), ("catch_up=0", []), (None, ["new"])])
+def test_job_that_is_newer_than_the_backup_does_not_repeat_its_slot(tmp_path, remedy, repeated):
+    starts = []
+
+    def make_scheduler(**jobs):
+        scheduler = Scheduler(url, jitter=0)
+        for name, (slot, catch_up) in jobs.items():
+            scheduler.add(lambda ctx: starts.append(ctx.job), At(slot), name=name, catch_up=catch_up)
+        return scheduler
+
+    assert remedy is None or remedy in pages.read("stores.md").partition("To restore safely")[2].partition("\n## ")[0]
+    with sqlite_store(tmp_path) as (url, back_up, restore), closing(open_store(url)) as store:
+        slot = store.now()
+        back_up()
+        with make_scheduler(new=(slot, 3600)):
+            until(lambda: starts, "the first run")
+        stopped = store.now()
+        starts.clear()
+
+        restore()
+        follow_manual("cancel URL", url)
+        catch_up = {"wait": 1, "catch_up=0": 0, None: 3600}[remedy]
+        if remedy == "wait":
+            until(lambda: store.now() > stopped + timedelta(seconds=catch_up), "catch_up to pass")
+        # The slot of `later` came during the downtime. Its run shows that the instance has planned its jobs.
+        with make_scheduler(new=(slot, catch_up), later=(stopped, 3600)):
+            follow_manual("resume URL", url)
+            until(lambda: {"later", *repeated} <= set(starts), "the catch-up")
+    assert sorted(starts) == ["later", *repeated]
 
 
 def test_postgres_backups_from_before_an_upgrade_are_restored():
