@@ -56,6 +56,19 @@ def test_call_that_finds_nothing_to_change_still_follows_an_open_transaction(
     assert not store.get_job("job").paused
 
 
+@pytest.mark.parametrize(("first", "second"), [("delete", "put"), ("pause", "resume"), ("put", "delete")])
+def test_call_without_a_connection_that_finds_nothing_to_change_precedes_an_open_transaction(
+    store, app_connection, first, second
+):
+    if first != "put":
+        CALLS["put"](store, None)
+    assert CALLS[first](store, app_connection)
+    expected = store.get_job("job", connection=app_connection)
+    assert not CALLS[second](store, None)
+    app_connection.commit()
+    assert store.get_job("job") == expected
+
+
 def test_write_commits_at_once_in_autocommit_mode(store, admin):
     assert store._send_in_transaction(admin, CREATE)
     assert metadata_of(store) == CREATED
