@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-from leaselib._model.metadata import Pause
+from leaselib._model.metadata import InstanceInfo, Pause
 from leaselib._model.registry import Registration, registrations_of
 from leaselib._model.views import Instance
 
@@ -113,14 +113,21 @@ class Fleet:
                 "Their jobs are not monitored. Stop or upgrade them, then run `leaselib repair`."
             )
         for handler in sorted(self.paused_handlers(now_ms)):
-            # The release that added handler pauses is also the first to report its busy workers.
-            unaware = [one for one in self.with_handler(handler) if one.alive and one.busy_workers is None]
+            unaware = [one for one in self.with_handler(handler) if one.alive and is_earlier_release(one)]
             if unaware:
                 messages.append(
                     f"The handler {handler!r} is paused, but instances of the previous leaselib release still run its "
                     f"jobs: {_names(unaware)}. Stop or upgrade them."
                 )
         return messages
+
+    def rerun_warnings(self) -> list[str]:
+        """Return a message if running instances would start queued reruns that a pause should hold."""
+        unaware = [one for one in self.running if one.supported and is_earlier_release(one)]
+        if not unaware:
+            return []
+        problem = "Instances of the previous leaselib release start queued reruns even during a pause"
+        return [f"{problem}: {_names(unaware)}. Stop or upgrade them."]
 
 
 def count_workers(instances: list[Instance]) -> WorkerCount:
@@ -132,6 +139,11 @@ def holders_of(instance: Instance) -> tuple[str, ...]:
     """Return the instance's own holder and that of its group. An unsupported instance has neither."""
     report = instance.report
     return () if report is None or report.group is None else (report.key, report.group)
+
+
+def is_earlier_release(instance: Instance | InstanceInfo) -> bool:
+    """Return whether an instance runs a release before 0.3, which is the first to report its busy workers."""
+    return instance.busy_workers is None
 
 
 def is_registering(instance: Instance) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 
 from leaselib._model import registry
+from leaselib._model.fleet import is_earlier_release
 from leaselib._model.metadata import EntryKind, Pause, handler_pauses
 from leaselib._model.records import optional_time
 from leaselib._model.requests import ListEntries, PutEntry
@@ -58,7 +59,7 @@ class HandlerPauses(Action):
         if known and handler not in known:
             _log.warning("No running instance has the paused handler %r. %s", handler, suggest_name(handler, known))
         for instance in running:
-            if handler in instance.handlers and instance.busy_workers is None:
+            if handler in instance.handlers and is_earlier_release(instance):
                 _log.warning(
                     "Instance %r ignores the pause of handler %r, because it runs an earlier release of leaselib. "
                     "Upgrade or stop it.",

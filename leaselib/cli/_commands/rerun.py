@@ -18,6 +18,7 @@ from __future__ import annotations
 import argparse
 from dataclasses import replace
 
+from leaselib._model.fleet import Fleet
 from leaselib._model.records import JobState
 from leaselib._monitoring.display import pluralize
 from leaselib._monitoring.failures import cause_key, failure_of
@@ -81,8 +82,11 @@ def run(args: argparse.Namespace) -> ExitCode:
             _print_result(result, selection, as_json=args.json)
             if result.recurring:
                 print_warnings([OVERLAP_WARNING])
-            if result.runs and not any(instance.alive for instance in store.instances(timeout=args.timeout)):
-                print_warnings(["No instance is running. The reruns wait until one starts."])
+            if result.runs:
+                fleet = Fleet(store.instances(timeout=args.timeout))
+                print_warnings(fleet.rerun_warnings())
+                if not fleet.running:
+                    print_warnings(["No instance is running. The reruns wait until one starts."])
             return report_errors(result.errors)
         started = store.rerun(
             args.job, args.slot, wait=args.wait, reason=args.reason, actor=args.actor, timeout=args.timeout

@@ -91,6 +91,14 @@ def test_queued_reruns_without_an_instance_get_a_warning(cli, db):
     assert "No instance is running" in cli("rerun", db.url, "--failed").err
 
 
+@pytest.mark.parametrize("state", ["--failed", "--lost"])
+@pytest.mark.parametrize(("report", "warns"), [({}, True), ({"ended": True}, False), ({"busy": 0}, False)])
+def test_queued_reruns_get_a_warning_while_the_previous_release_runs(cli, db, url, state, report, warns):
+    register_instance(db.store, "api-2", {}, to_ms(db.store.now()), **report)
+    assert ("even during a pause: api-2." in cli("rerun", url, state).err) == warns
+    assert "even during a pause" not in cli("rerun", url, state).err, "nothing was queued"
+
+
 def test_cancelling_all_runs_drops_the_queued_reruns(cli, db, caplog):
     db.store.put_job("mail:1", "mail", At(db.store.now()))
     run(db.store, "mail:1", "failed")

@@ -63,6 +63,13 @@ def test_rerun_all_queues_its_jobs_once_with_one_audit_entry(app, store, url, po
 
 
 @pytest.mark.usefixtures("failures")
+@pytest.mark.parametrize(("busy_workers", "warns"), [(None, True), (0, False)])
+def test_rerun_all_warns_while_the_previous_release_runs(app, store, busy_workers, warns):
+    store.add_current_instance(busy_workers=busy_workers)
+    assert ("even during a pause: api-1." in fetch(app, "/act", rerun_forms(app)[0]).text) == warns
+
+
+@pytest.mark.usefixtures("failures")
 def test_rerun_of_a_cause_also_covers_the_jobs_that_were_not_examined(app, store, monkeypatch):
     monkeypatch.setattr(listing, "SAMPLE_LIMIT", 3)
     assert "Only the first 3 failed jobs were examined" in fetch(app, "/failures").text
@@ -125,6 +132,15 @@ def test_blocked_job_is_flagged_in_the_list_and_on_its_page():
     app = dashboard(records.store)
     assert "running blocked" in fetch(app, "/?filter=blocked").text
     assert "This job is blocked" in fetch(app, "/job?name=job").text
+
+
+def test_job_with_hung_handlers_is_found_by_the_filter_for_blocked_jobs():
+    records = Records()
+    records.start("a", blocked=("sync",))
+    records.register("sync")
+    text = fetch(dashboard(records.store), "/?filter=blocked").text
+    assert "Blocked 1" in text
+    assert "sync" in text
 
 
 def test_lost_slots_are_shown_and_can_be_rerun(app, store):
