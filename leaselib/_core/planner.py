@@ -23,12 +23,10 @@ from leaselib._config.options import JobOptions
 from leaselib._model import rules
 from leaselib._model.enums import Reason, SkipReason
 from leaselib._model.job_facts import JobFacts
-from leaselib._model.metadata import Pause
+from leaselib._model.metadata import MAX_SKIP_COUNT, Pause
 from leaselib._model.records import Record
 from leaselib.schedules import Schedule
 
-MAX_SKIP_COUNT = 1_000
-"""Slots are counted up to this limit, so that a clock step of years costs no more than one of minutes."""
 CATCH_UP_CUTOFF_MS = 1_000
 """A missed slot is not caught up if the next slot is due this soon, because its run would block that slot."""
 SHORT_RUN_MS = 10_000
@@ -301,15 +299,7 @@ def overlapped_times(options: JobOptions, run: Record, now_ms: int) -> range:
     An instance without a free worker does not claim such a slot, so the store has no record of a refusal. Claiming the
     slot after the runner has gone would supersede the run and discard its checkpoint.
     """
-    if options.overlap != "skip":
-        return range(0)
-    if run.live(now_ms):
-        last_alive_ms = now_ms
-    elif run.released:
-        last_alive_ms = run.lease_end_ms
-    else:
-        last_alive_ms = run.lease_end_ms - run.lease_ms  # The last heartbeat.
-    return range(max(run.first_started_ms, run.slot_ms) + 1, last_alive_ms + 1)
+    return rules.running_times(run, now_ms) if options.overlap == "skip" else range(0)
 
 
 def held_until_ms(options: JobOptions, start: Start, run_slot_ms: int, run_started_ms: int) -> int | None:

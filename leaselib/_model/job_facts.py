@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from leaselib._model.metadata import (
+    MAX_LOST_ENTRIES,
     REQUEST_KEY_PREFIX,
     JobMetadata,
     LastSkip,
@@ -160,6 +161,10 @@ class JobFacts:
         entries = self._metadata.get("lost")
         return list(skip_invalid(_decode_lost, entries)) if isinstance(entries, list) else []
 
+    def add_lost(self, lost: Iterable[LostSlots], now_ms: int) -> dict[str, object]:
+        """Return the changes that record more lost slots. The update must expect `lost_at` and `last_request`."""
+        return {"lost": [slots.to_json() for slots in (*self.lost, *lost)][-MAX_LOST_ENTRIES:], "lost_at": now_ms}
+
     @property
     def unrunnable_cause(self) -> str | None:
         """Why some instance cannot run the current definition of a stored job."""
@@ -185,5 +190,5 @@ def _if_active(pause: Pause | None, now_ms: int) -> Pause | None:
 
 
 def _decode_lost(entry: list[Any]) -> LostSlots:
-    first_ms, last_ms, reason, count = entry
-    return LostSlots(int(first_ms), int(last_ms), str(reason), int(count))
+    first_ms, last_ms, reason, count, *schedule = entry
+    return LostSlots(int(first_ms), int(last_ms), reason, int(count), *map(str, schedule))

@@ -11,6 +11,8 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple, TypedDict, TypeVar
 
+from leaselib._model.enums import SkipReason
+
 T = TypeVar("T")
 Row = TypeVar("Row")
 
@@ -146,15 +148,28 @@ class LastSkip(NamedTuple):
 
 LOST_REASONS = ("busy", "missed", "late")
 """The reasons for a skip that nobody intended."""
+MAX_LOST_ENTRIES = 20
+MAX_SKIP_COUNT = 1_000
+"""Slots are counted up to this limit, so that a clock step of years costs no more than one of minutes."""
 
 
 class LostSlots(NamedTuple):
-    """Consecutive slots that were due but never started, for the reason `busy`, `missed` or `late`."""
+    """Consecutive slots that were due but never started, for the reason `busy`, `missed` or `late`.
+
+    `schedule` is the `Schedule.describe()` text from which the slots between the two ends follow. Without it, they are
+    assumed to follow the job's current schedule.
+    """
 
     first_ms: int
     last_ms: int
-    reason: str
+    reason: SkipReason
     slot_count: int
+    schedule: str | None = None
+
+    def to_json(self) -> list[object]:
+        """Return the stored value."""
+        needs_schedule = self.schedule is not None and self.first_ms != self.last_ms
+        return list(self if needs_schedule else self[:-1])
 
 
 class Unrunnable(NamedTuple):

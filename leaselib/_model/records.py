@@ -85,11 +85,6 @@ class Record(NamedTuple):
         """The JSON text from which the next attempt of this unfinished run resumes."""
         return self.checkpoint if self.status == "running" else None
 
-    @property
-    def first_started_ms(self) -> int:
-        """When the earliest attempt on record started."""
-        return self.past[0].started_ms if self.past else self.started_ms
-
     def payload(self) -> RunPayload:
         """Decode the checkpoint, final progress and result."""
         if self.checkpoint is None:

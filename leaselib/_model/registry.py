@@ -133,6 +133,14 @@ def stored_definition_of(metadata: Mapping[str, Any]) -> StoredDefinition | None
     return StoredDefinition.decode(metadata[STORED_DEFINITION_KEY])
 
 
+def allows_overlap(metadata: Mapping[str, Any]) -> bool:
+    """Return whether a job's definition sets `overlap="allow"`. A handler's options are known only to instances."""
+    if (stored := stored_definition_of(metadata)) is not None:
+        return stored.options.get("overlap") == "allow"
+    newest = newest_registration(registrations_of(metadata).values())
+    return newest is not None and newest.fields().get("overlap") == "allow"
+
+
 def handler_name_of(record: Record) -> str | None:
     """Return the handler with which a run of a stored job was started, or None for any other run."""
     definition = RunInput.decode(record.run_input).definition

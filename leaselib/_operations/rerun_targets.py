@@ -53,8 +53,8 @@ def repaired_slots_ms(runs: Sequence[Run]) -> set[int]:
 
 def lost_slots_ms(state: JobState) -> Iterator[int]:
     """Yield the lost slots, newest first. Leave out each range whose inner slots are unknown."""
-    schedule = schedule_of(state)
     for lost in reversed(state.facts.lost):
+        schedule = _schedule_of_lost(lost, state)
         slot_ms: int | None = lost.last_ms
         if schedule is not None and _follows(lost, schedule):
             while slot_ms is not None and slot_ms >= lost.first_ms:
@@ -65,26 +65,35 @@ def lost_slots_ms(state: JobState) -> Iterator[int]:
 
 
 def has_unknown_lost_slots(state: JobState) -> bool:
-    """Return whether `lost_slots_ms` leaves out a range, because its schedule is unknown, custom or has changed."""
-    schedule = schedule_of(state)
-    return any(_has_unknown_slots(lost, schedule) for lost in state.facts.lost)
+    """Return whether `lost_slots_ms` leaves out a range, because its schedule is unknown or custom."""
+    return any(_has_unknown_slots(lost, _schedule_of_lost(lost, state)) for lost in state.facts.lost)
 
 
 def is_lost(state: JobState, slot_ms: int) -> bool:
     """Return whether a slot is known to be lost. The two ends of a range always are."""
-    schedule = schedule_of(state)
-    return any(_contains(lost, slot_ms, schedule) for lost in state.facts.lost)
+    return any(_contains(lost, slot_ms, _schedule_of_lost(lost, state)) for lost in state.facts.lost)
 
 
 def forget_lost(state: JobState, slots_ms: list[int]) -> dict[str, object]:
     """Return the metadata changes that take slots off the job's list of lost slots."""
-    schedule = schedule_of(state)
-    entries = state.facts.lost
-    for slot_ms in slots_ms:
-        entries = [part for lost in entries for part in _without(lost, slot_ms, schedule)]
+    entries = []
+    for lost in state.facts.lost:
+        schedule = _schedule_of_lost(lost, state)
+        parts = [lost]
+        for slot_ms in slots_ms:
+            parts = [part for whole in parts for part in _without(whole, slot_ms, schedule)]
+        entries += parts
     if entries == state.facts.lost:
         return {}
-    return {"lost": [list(lost) for lost in entries]} if entries else {"lost": None, "lost_at": None}
+    return {"lost": [lost.to_json() for lost in entries]} if entries else {"lost": None, "lost_at": None}
+
+
+def _schedule_of_lost(lost: LostSlots, state: JobState) -> Schedule | None:
+    if lost.schedule is None:
+        return schedule_of(state)
+    with suppress(ConfigurationError):  # A custom schedule.
+        return parse_schedule(lost.schedule)
+    return None
 
 
 def _follows(lost: LostSlots, schedule: Schedule) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
 from typing import NamedTuple, cast
@@ -12,8 +13,10 @@ from leaselib._model.metadata import ScheduleOverride
 from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations.action import Action
+from leaselib._operations.discarded_slots import discard_warnings, with_discarded_slots
 from leaselib._operations.put_planning import current_definition, new_version, plan_put, shared_due_ms
 from leaselib._operations.schedule_input import parse_schedule_input
+from leaselib._operations.storage import handler_pause_reader
 from leaselib._operations.updates import Change, update_job
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_duration, format_iso
@@ -55,6 +58,7 @@ class SchedulePreview(NamedTuple):
 class _Plan(NamedTuple):
     preview: SchedulePreview
     change: Change | None
+    warnings: Sequence[str] = ()
 
 
 class Rescheduling(Action):
@@ -67,10 +71,13 @@ class Rescheduling(Action):
     def reschedule(self, job: str, schedule: Schedule | str | None) -> SchedulePreview:
         self._check_known(job)
         plans: list[_Plan] = []
+        handler_pause = handler_pause_reader(self._store, self._timeout, connection=None)
 
         def plan(state: JobState, now_ms: int) -> Change | None:
-            plans.append(self._plan(state, schedule, now_ms))
-            return plans[-1].change
+            preview, change, _ = self._plan(state, schedule, now_ms)
+            change = change and with_discarded_slots(change, state, now_ms, handler_pause)
+            plans.append(_Plan(preview, change, discard_warnings(change, state)))
+            return change
 
         try:
             update_job(self._store, job, plan, timeout=self._timeout)
@@ -82,7 +89,9 @@ class Rescheduling(Action):
             change = plans[-1].change
             if change is None or not self._store.send_request(UpdateJobMetadata.of(job, *change), self._timeout):
                 raise
-        preview = plans[-1].preview
+        preview, _, warnings = plans[-1]
+        for message in warnings:
+            _log.warning("Job %r: %s", job, message)
         text = None if schedule is None else preview.new
         self._audit(self._record(job, "reschedule")._replace(schedule=text, previous=preview.old))
         return preview

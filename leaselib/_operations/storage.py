@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from itertools import dropwhile, takewhile
 from typing import Any, Protocol, TypeVar
 
 from leaselib._model.enums import IndexName
+from leaselib._model.metadata import EntryKind, Pause, handler_pauses
 from leaselib._model.records import JobState
-from leaselib._model.requests import FindJobs, IndexedJob, Request
+from leaselib._model.requests import FindJobs, IndexedJob, ListEntries, Request
 from leaselib._model.views import Instance, Run
 from leaselib._operations.creation_clock import CreationClock
 from leaselib._operations.local_jobs import LocalJobs
@@ -69,6 +70,20 @@ def send_all(store: Storage, requests: Sequence[Request[T]], timeout: float, con
     if connection is None:
         return store.send_requests(requests, timeout)
     return [store._send_in_transaction(connection, request) for request in requests]
+
+
+def handler_pause_reader(store: Storage, timeout: float, connection: Any) -> Callable[[str], Pause | None]:
+    """Return a function that gives a handler's last pause. Its first call reads the pauses of all handlers."""
+    pauses: dict[str, Pause] | None = None
+
+    def last_pause(handler: str) -> Pause | None:
+        nonlocal pauses
+        if pauses is None:
+            (entries,) = send_all(store, [ListEntries(EntryKind.HANDLER_PAUSES)], timeout, connection)
+            pauses = handler_pauses(entries)
+        return pauses.get(handler)
+
+    return last_pause
 
 
 def walk_index(store: Storage, query: FindJobs, timeout: float) -> Iterator[IndexedJob]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 from typing import Any
 
 from leaselib._config.stored import DEFAULT_RETENTION_S, validate_definition
@@ -12,8 +13,9 @@ from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations import put_planning
 from leaselib._operations.action import default_actor
+from leaselib._operations.discarded_slots import HandlerPause, discard_warnings, with_discarded_slots
 from leaselib._operations.pause_plans import plan_own_pause, plan_resume
-from leaselib._operations.storage import JOBS_PER_QUERY, Storage
+from leaselib._operations.storage import JOBS_PER_QUERY, Storage, handler_pause_reader
 from leaselib._operations.updates import Change, Result, is_locked, update_job, update_jobs, write_changes
 from leaselib._util.logs import get_logger
 from leaselib._util.validation import Duration, check_bool, check_name, duration_ms
@@ -68,7 +70,7 @@ class Put:
         put._is_copy_of_paused_job = isinstance(job, StoredJob) and job.paused and not job.paused_by_handler
         return put
 
-    def plan(self, state: JobState, now_ms: int) -> Change | None:
+    def plan(self, handler_pause: HandlerPause, state: JobState, now_ms: int) -> Change | None:
         """Return the change of the definition and the pause, if any."""
         if _is_in_code(self._store, state):
             raise ConfigurationError(
@@ -84,6 +86,9 @@ class Put:
             return None
         self.warnings = put_planning.put_warnings(state, self._definition, self.schedule)
         edit = put_planning.plan_put(state, self._definition, self._retention_ms, self._version, now_ms, self.schedule)
+        if edit is not None:
+            edit = with_discarded_slots(edit, state, now_ms, handler_pause)
+            self.warnings += discard_warnings(edit, state)
         pause = self._plan_pause(state, now_ms)
         if edit is None or pause is None:
             return edit or pause
@@ -111,6 +116,7 @@ class StoredJobs:
         self._store = store
         self._connection = connection
         self._timeout = timeout
+        self._handler_pause = handler_pause_reader(store, timeout, connection)
 
     def put(self, put: Put) -> bool:
         """Put one job, and return whether it changed."""
@@ -141,7 +147,7 @@ class StoredJobs:
     def _put_batch(self, puts: dict[str, Put]) -> int:
         """Put jobs and return how many changed. The first error of a job is raised after the others are done."""
         results = self._create_without_reading(puts)
-        if plans := {name: put.plan for name, put in puts.items() if name not in results}:
+        if plans := {name: partial(put.plan, self._handler_pause) for name, put in puts.items() if name not in results}:
             results |= update_jobs(self._store, plans, timeout=self._timeout, connection=self._connection)
             times_ms = [puts[name].created_ms for name in plans]
             self._store._creation_clock.set(None if None in times_ms else times_ms[-1])
@@ -173,7 +179,7 @@ class StoredJobs:
         changes = {}
         for name, put in puts.items():
             is_candidate = isinstance(put.schedule, At) and self._store._local_jobs.get(name) is None
-            if is_candidate and (change := put.plan(JobState(name), now_ms)):
+            if is_candidate and (change := put.plan(self._handler_pause, JobState(name), now_ms)):
                 changes[name] = Change(change.changes, change.expected | _UNUSED_NAME)
         outcomes = write_changes(self._store, changes, self._timeout, self._connection)
         return {name: outcome for name, outcome in outcomes.items() if outcome is not None and not is_locked(outcome)}

@@ -151,7 +151,8 @@ def _is_run_request(value: object) -> bool:
 def _is_lost_list(value: object) -> bool:
     if not isinstance(value, list):
         return False
-    return all(_is_array_of(entry, _is_time, _is_time, _is_text, _is_integer) for entry in value)
+    checks = (_is_time, _is_time, _is_text, _is_integer)
+    return all(_is_array_of(entry, *checks) or _is_array_of(entry, *checks, _is_text) for entry in value)
 
 
 def _is_time_list(value: object) -> bool:

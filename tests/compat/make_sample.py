@@ -64,7 +64,7 @@ def fill_job_records(store: leaselib.Store) -> None:
     """Store a waiting one-off with a lost slot and a queued rerun, and pause its handler."""
     store.put_job("remind:7", "remind", leaselib.At("2100-01-01T00:00:00Z"), kwargs={"text": TEXT})
     rerun = RunRequest(QUEUED_DEADLINE_MS, rerun_of_ms=1_000).to_json()
-    changes = {"lost": [[1_000, 3_000, "busy", 3]], "lost_at": 4_000, "request:a": rerun}
+    changes = {"lost": [[1_000, 3_000, "busy", 3, "every 1 s"]], "lost_at": 4_000, "request:a": rerun}
     store.send_request(UpdateJobMetadata.of("remind:7", changes))
     store.send_request(PutEntry(EntryKind.HANDLER_PAUSES, "remind", Pause(None, 5_000, "ann", TEXT).encode()))
 

@@ -18,7 +18,7 @@ import psycopg
 import pytest
 
 from leaselib import open_store, overview
-from leaselib._model.metadata import EntryKind, handler_pauses
+from leaselib._model.metadata import EntryKind, LostSlots, handler_pauses
 from leaselib._monitoring.listing import job_page
 from leaselib.stores.postgres._schema import migration
 from tests.support.postgres_servers import postgres_server
@@ -143,10 +143,11 @@ def test_sample_is_read_in_full_and_work_continues(url, sample):
 
 
 @pytest.mark.parametrize("sample", FORMATS[FORMATS.index("5") :], indirect=True)
-def test_sample_keeps_its_stored_job_lost_slots_queued_rerun_and_handler_pause(url):
+def test_sample_keeps_its_stored_job_lost_slots_queued_rerun_and_handler_pause(url, sample):
+    schedule = None if sample.parent.name == "5" else "every 1 s"
     with closing(open_store(url)) as store:
         facts = store.job_states(["remind:7"], 0)["remind:7"].facts
-        assert (facts.handler, facts.lost) == ("remind", [(1_000, 3_000, "busy", 3)])
+        assert (facts.handler, facts.lost) == ("remind", [LostSlots(1_000, 3_000, "busy", 3, schedule)])
         assert facts.run_requests["a"].is_queued
         assert find_jobs(store, "lost") == {"remind:7": 4_000}
         assert find_jobs(store, "due", handler="remind") == {"remind:7": facts.due_ms}

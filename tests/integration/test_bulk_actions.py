@@ -5,6 +5,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, ConfigurationError, Every, StoreError
+from leaselib._model.metadata import LostSlots
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations import put_planning, rescheduling
 from leaselib._operations.bulk import BulkActions
@@ -119,7 +120,7 @@ def test_lost_slots_are_queued_oldest_first_up_to_a_limit(store):
     assert (result.runs, result.skipped) == (3 + MAX_QUEUED_RERUNS, {"limit": 1})
     assert (queued_slots(store, "few"), queued_slots(store, "many")) == (few, many[2:])
     assert not {"lost", "lost_at"} & state_of(store, "few").metadata.keys()
-    assert state_of(store, "many").facts.lost == [(many[0], many[1], "missed", 2)]
+    assert state_of(store, "many").facts.lost == [LostSlots(many[0], many[1], "missed", 2)]
     assert bulk(store).rerun(LOST).runs == 0
 
 
@@ -251,3 +252,16 @@ def test_single_rerun_refuses_a_slot_that_is_queued(store):
     bulk(store).rerun(FAILED)
     with pytest.raises(StoreError, match="already queued"):
         store.rerun("remind:1", wait=0)
+
+
+@pytest.mark.parametrize("change", ["put_job", "reschedule"])
+def test_slots_of_a_replaced_schedule_are_lost_and_can_be_queued(store, change):
+    store.put_job("sync", "sync", Every(hours=1))
+    due_ms = state_of(store, "sync").facts.due_ms - 10 * 60 * MINUTE_MS
+    store.send_request(UpdateJobMetadata.of("sync", {"due": due_ms}))
+    if change == "put_job":
+        store.put_job("sync", "sync", Every(3_607))
+    else:
+        store.reschedule("sync", Every(3_607))
+    bulk(store).rerun(LOST)
+    assert queued_slots(store, "sync")[:9] == [due_ms + hours * 60 * MINUTE_MS for hours in range(9)]

@@ -55,7 +55,7 @@ def fill(store, past_ms):
     run(store, "active", "running")
     store.pause("paused", reason="complaint")
     store.pause(handler="digest", until=FUTURE.when)
-    lost = {"lost": [[past_ms, past_ms, "busy", 1]], "lost_at": past_ms}
+    lost = {"lost": [[past_ms - 2_000, past_ms, "busy", 3, "every 1 s"]], "lost_at": past_ms}
     store.send_request(UpdateJobMetadata.of("cron", lost))
 
     register_instance(store, "api-1", {"sync": "every 1 h", "slow": "every 1 h", "dropped": "every 1 h"}, past_ms)
@@ -92,7 +92,7 @@ def test_jobs_continue_in_the_other_store(store, target):
         assert (new.paused, new.rescheduled) == (old.paused, old.rescheduled) != (None, None)
     assert "dropped" not in target.jobs()
     assert queued_slots(target, "queued") == [past_ms]
-    assert state_of(target, "cron").facts.lost == [(past_ms, past_ms, "busy", 1)]
+    assert state_of(target, "cron").facts.lost == [(past_ms - 2_000, past_ms, "busy", 3, "every 1 s")]
     assert [job.name for job in target.find_jobs(state="failed")] == ["active", "failed", "queued"]
     assert [target.runs(name)[0].error for name in ("failed", "active")] == ["ValueError: no such user", STILL_RUNNING]
 

@@ -166,7 +166,7 @@ class SlotClaim(Claim):
         else:
             self._report_refusal(response)
             run = response.record if outcome in ("won", "running") else None
-            self.advance(now_ms, None if run is None else run.first_started_ms)
+            self.advance(now_ms, None if run is None else rules.first_start_ms(run))
 
     def _report_refusal(self, response: ClaimResponse) -> None:
         shard = self.shard

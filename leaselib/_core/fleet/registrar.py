@@ -82,20 +82,25 @@ class Registrar:
             if job is None:
                 update = plan_removal(state, members)
             else:
-                update = self._plan_registration(job, state, members)
+                update = self._plan_registration(job, state, members, now_ms)
             if update is not None:
                 on_error = partial(self._on_update_error, state.job, job)
                 on_updated = partial(self._on_updated, state.job, job)
                 # A sharded store also updates its indexes, which share a shard with the metadata table.
                 self._shard.outbox.send(Query(update, on_updated, on_error, uses_metadata_table=True))
 
-    def _plan_registration(self, job: CodeJob, state: JobState, members: Membership) -> UpdateJobMetadata | None:
+    def _plan_registration(
+        self, job: CodeJob, state: JobState, members: Membership, now_ms: int
+    ) -> UpdateJobMetadata | None:
         if state.facts.is_stored:
             self._warn(
                 f"Job {job.name!r} does not run, because a stored job has the same name. Rename the job, or call "
                 f"store.delete_job({job.name!r})."
             )
             self._shard.stop_awaiting_registration(job)
+            return None
+        if job.is_loading and job.replaces_schedule(state):
+            self._retry([job.name], now_ms)  # Its plan records what the old schedule leaves, so it must come first.
             return None
         if not job.disagreement_reported and (warning := find_disagreement(job, state, members)):
             job.disagreement_reported = True

@@ -26,9 +26,10 @@ from leaselib._core.state.capacity import CODE_SOURCE
 from leaselib._core.state.job import LoadedJob
 from leaselib._core.timing import earliest
 from leaselib._model import registry, rules
-from leaselib._model.metadata import ScheduleOverride
+from leaselib._model.metadata import LostSlots, ScheduleOverride
 from leaselib._model.records import JobState, Record
 from leaselib._model.run_input import RunInput
+from leaselib._operations.discarded_slots import decided_slots, discarded_slots
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import At, Schedule, parse_schedule
 
@@ -227,8 +228,7 @@ class CodeJob(PlannedJob):
         if self.changed_ms is not None:
             before_schedule_ms = max(before_schedule_ms, self.changed_ms - 1)
         settled_ms = max(settled_until_ms(state.facts, store_ms), before_schedule_ms)
-        horizon_ms = rules.horizon_ms(store_ms)
-        decided = [slot_ms for slot_ms in _decided_slots(state) if slot_ms <= horizon_ms]
+        decided = decided_slots(state, self.schedule, store_ms)
         optional_ms = self._first_latest_ms
         if optional_ms is not None and (optional_ms <= settled_ms or optional_ms in decided):
             optional_ms = None
@@ -273,6 +273,21 @@ class CodeJob(PlannedJob):
     def attended_since_ms(self, shard: ShardState, state: JobState, store_ms: int) -> int:
         return shard.instance.attendance.of_code_job(state, self.watching_since_ms(shard, store_ms))
 
+    def replaces_schedule(self, state: JobState) -> bool:
+        """Return whether this instance is about to register the job with another schedule than it has had."""
+        if self.registered or self.schedule is not self.code_schedule:
+            return False
+        newest = registry.newest_registration(registry.registrations_of(state.metadata).values())
+        return newest is not None and newest.fields()["schedule"] != self.schedule_text
+
+    def discarded_slots(self, state: JobState, first_kept_ms: int | None, store_ms: int) -> list[LostSlots]:
+        due_ms = state.facts.due_ms
+        if due_ms is None or due_ms > store_ms or not self.replaces_schedule(state):
+            return []
+        latest_ms = latest_slot_ms(self.schedule, store_ms)
+        kept = range(0) if first_kept_ms is None or latest_ms is None else range(first_kept_ms, latest_ms + 1)
+        return discarded_slots(state, kept, store_ms)
+
     def due_changes(self, state: JobState, plan: Plan, store_ms: int) -> dict[str, object]:
         return {"due": None if plan.start is None else plan.start.slot_ms} if plan.skipped else {}
 
@@ -306,13 +321,3 @@ class Predecessors:
 
 def _has_slot(schedule: Schedule, time_ms: int) -> bool:
     return latest_slot_ms(schedule, time_ms) == time_ms
-
-
-def _decided_slots(state: JobState) -> list[int]:
-    """Return the scheduled slots that a job's state shows to have a run or a recorded reason."""
-    facts = state.facts
-    slots_ms = [run.slot_ms for run in (state.newest, *state.unfinished) if run is not None and run.reason != "manual"]
-    slots_ms += [lost.last_ms for lost in facts.lost]
-    if (skip := facts.last_skip) is not None and skip.reason != "late":
-        slots_ms.append(skip.slot_ms)
-    return slots_ms

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from leaselib._core.planner import Account, Plan, Start
 from leaselib._core.shard import ShardState
 from leaselib._core.state.job import LoadedJob
+from leaselib._model.metadata import LostSlots
 from leaselib._model.records import JobState
 
 
@@ -38,6 +39,10 @@ class PlannedJob(LoadedJob):
     @abc.abstractmethod
     def jitter_from_ms(self, start: Start, store_ms: int) -> int:
         """Return the time from which the jitter of a newly planned slot counts."""
+
+    def discarded_slots(self, state: JobState, first_kept_ms: int | None, store_ms: int) -> list[LostSlots]:
+        """Return the overdue slots of a schedule that this instance replaces, given the first slot that it plans."""
+        return []
 
     def is_paused(self, shard: ShardState, state: JobState, store_ms: int) -> bool:
         """Return whether a pause of the job or of its handler is in force."""

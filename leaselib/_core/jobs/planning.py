@@ -16,6 +16,8 @@ from leaselib._core.jobs.skip_recorder import Recorder
 from leaselib._core.planner import Account, Plan, Situation
 from leaselib._core.shard import ShardState
 from leaselib._core.state.job import Urgency
+from leaselib._core.timing import earliest
+from leaselib._model import rules
 from leaselib._model.metadata import REQUEST_KEY_PREFIX
 from leaselib._model.records import JobState, Record
 from leaselib._model.requests import UpdateJobMetadata
@@ -42,7 +44,7 @@ class Planning:
         shard = self._shard
         newest = state.newest
         if newest is not None and newest.ended_ms is not None:
-            job.last_duration_ms = newest.ended_ms - newest.first_started_ms
+            job.last_duration_ms = newest.ended_ms - rules.first_start_ms(newest)
         try:
             job.update(shard, state, now_ms)
             if job.takes_requests:  # First, because a job that is planned without claims is unloaded.
@@ -62,11 +64,14 @@ class Planning:
         self._watch_runs(job, state, plan, now_ms)
         if not job.needs_plan:
             return
-        changes = job.due_changes(state, plan, store_ms)
+        first_kept_ms = earliest(account.owed_ms, None if plan.start is None else plan.start.slot_ms)
+        discarded = job.discarded_slots(state, first_kept_ms, store_ms)
+        changes: dict[str, object] = {"due": first_kept_ms} if discarded else {}
+        changes |= job.due_changes(state, plan, store_ms)
         proceed = partial(self._carry_out, job, plan, account)
         if changes:
             shard.withdraw_slot(job, now_ms)
-            self._recorder.write(job, state, changes, plan.skipped, proceed, now_ms)
+            self._recorder.write(job, state, changes, plan.skipped, discarded, proceed, now_ms)
         else:
             proceed(now_ms)
 
@@ -110,7 +115,7 @@ class Planning:
             return
         store_ms = shard.store_ms(now_ms)
         run = next((run for run in reversed(unfinished) if run.live(store_ms)), None)
-        if run is None or not hold_slot(shard, job, start, run.slot_ms, run.first_started_ms, now_ms):
+        if run is None or not hold_slot(shard, job, start, run.slot_ms, rules.first_start_ms(run), now_ms):
             has_waited = job.has_waited and start.slot_ms <= store_ms
             queue_slot(shard, job, start, None if has_waited else job.jitter_from_ms(start, store_ms), urgency)
 

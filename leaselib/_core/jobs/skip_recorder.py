@@ -7,8 +7,9 @@ succeeded. If its response is lost, the next load finds the update's token in th
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from leaselib._core.attempts.leases import BLOCKED
@@ -17,39 +18,33 @@ from leaselib._core.io.outbox import Query
 from leaselib._core.planner import Skipped
 from leaselib._core.shard import ShardState
 from leaselib._core.state.job import ErrorScope, LoadedJob
-from leaselib._model.metadata import LOST_REASONS
+from leaselib._model.metadata import LOST_REASONS, LostSlots
 from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib.errors import StoreError
 
-MAX_LOST_ENTRIES = 20
 RECORDER_KEY = "recorder"
 """The token of the latest update that recorded skipped slots."""
 OVERLAPPED = "An earlier run was still running when this slot was due."
 _TOKEN_LENGTH = 16
-_EXPECTED_KEYS = ("version", "due", "skipped", "last_request")
-"""Claims change the first three. A rerun changes the last one when it removes a slot from the lost ones."""
+_EXPECTED_KEYS = ("version", "due", "skipped", "lost_at", "last_request")
+"""Claims change the first three. A change of schedule can add lost slots, and a rerun removes one."""
 
 
 class _Report(NamedTuple):
     token: str
     job: LoadedJob
-    skipped: tuple[Skipped, ...]
+    skipped: Sequence[Skipped | LostSlots]
 
 
-def skip_changes(state: JobState, skipped: tuple[Skipped, ...], store_ms: int) -> dict[str, object]:
-    """Return the metadata changes that record skipped slots."""
-    facts = state.facts
+def skip_changes(state: JobState, skipped: tuple[Skipped, ...]) -> dict[str, object]:
+    """Return the metadata change that records the latest skipped slot."""
     streak = sum(span.slot_count for span in skipped)
-    previous = facts.last_skip
+    previous = state.facts.last_skip
     if previous is not None and (state.newest is None or state.newest.slot_ms < previous.slot_ms):
         is_counted_twice = previous.slot_ms >= skipped[0].first_ms  # The store has refused it as late.
         streak += previous.streak - is_counted_twice
-    changes: dict[str, object] = {"skipped": [skipped[-1].last_ms, skipped[-1].reason, streak]}
-    if lost := [span for span in skipped if span.reason in LOST_REASONS]:
-        entries = [list(entry) for entry in (*facts.lost, *lost)]
-        changes.update(lost=entries[-MAX_LOST_ENTRIES:], lost_at=store_ms)
-    return changes
+    return {"skipped": [skipped[-1].last_ms, skipped[-1].reason, streak]}
 
 
 class Recorder:
@@ -70,18 +65,29 @@ class Recorder:
         state: JobState,
         changes: dict[str, object],
         skipped: tuple[Skipped, ...],
+        earlier_losses: Sequence[LostSlots],
         proceed: Callable[[int], None],
         now_ms: int,
     ) -> None:
-        """Store the changes and the skipped slots, and then call `proceed`. Otherwise load the job again."""
+        """Store the changes and the slots, and then call `proceed`. Otherwise load the job again.
+
+        `skipped` continues the job's schedule. `earlier_losses` are slots from before its due time or its schedule.
+        """
         shard = self._shard
-        report = _Report(shard.random.token()[-_TOKEN_LENGTH:], job, skipped)
+        report = _Report(shard.random.token()[-_TOKEN_LENGTH:], job, (*earlier_losses, *skipped))
         if not shard.instance.keeps_metadata:
             self._report(report)
             proceed(now_ms)
             return
         if skipped:
-            changes = {**changes, **skip_changes(state, skipped, shard.store_ms(now_ms)), RECORDER_KEY: report.token}
+            changes = changes | skip_changes(state, skipped)
+        lost = [LostSlots(*span, job.schedule.describe()) for span in skipped if span.reason in LOST_REASONS]
+        if earlier_losses or lost:
+            changes = changes | state.facts.add_lost(
+                sorted([*earlier_losses, *lost], key=attrgetter("first_ms")), shard.store_ms(now_ms)
+            )
+        if report.skipped:
+            changes = changes | {RECORDER_KEY: report.token}
         metadata: Mapping[str, Any] = state.metadata
         expected = {key: metadata.get(key) for key in _EXPECTED_KEYS}
         self.writing.add(job.name)
@@ -127,7 +133,7 @@ class Recorder:
                 count=span.slot_count,
             )
 
-    def _explain(self, job: LoadedJob, span: Skipped) -> str | None:
+    def _explain(self, job: LoadedJob, span: Skipped | LostSlots) -> str | None:
         reset_ms = self._shard.health.reset_ms(job.name)
         if reset_ms is not None and span.first_ms < reset_ms and job.survives_data_loss:
             return PREDATES_RESET

@@ -40,7 +40,7 @@ from leaselib._model.rules.limits import (
     TRIM_MARGIN_MS,
     horizon_ms,
 )
-from leaselib._model.rules.runs import cancel, finish, heartbeat, holds, release
+from leaselib._model.rules.runs import cancel, finish, first_start_ms, heartbeat, holds, release, running_times
 
 __all__ = [
     "EARLY_MS",
@@ -60,6 +60,7 @@ __all__ = [
     "decide_claim",
     "due_index_times",
     "finish",
+    "first_start_ms",
     "forgettable",
     "has_expected_values",
     "has_expired",
@@ -74,6 +75,7 @@ __all__ = [
     "record_end",
     "release",
     "run_index_times",
+    "running_times",
     "trim_before_ms",
     "trim_limit",
     "update_metadata",

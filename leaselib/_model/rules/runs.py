@@ -1,4 +1,4 @@
-"""The rules for a run that has started: heartbeat, finish, release and cancel."""
+"""The rules for a run that has started: heartbeat, finish, release and cancel, and when it was running."""
 
 from __future__ import annotations
 
@@ -81,3 +81,19 @@ def close_dead_run(run: Record, now_ms: int, cause: str) -> Record:
     if run.cancel_request is not None:
         return end_run(run, "failed", now_ms, run.cancel_request)
     return end_run(run, "interrupted", now_ms, cause)
+
+
+def first_start_ms(run: Record) -> int:
+    """Return when the earliest attempt on record started."""
+    return run.past[0].started_ms if run.past else run.started_ms
+
+
+def running_times(run: Record, now_ms: int) -> range:
+    """Return the times after its slot at which an unfinished run is known to have been running."""
+    if run.live(now_ms):
+        last_alive_ms = now_ms
+    elif run.released:
+        last_alive_ms = run.lease_end_ms
+    else:
+        last_alive_ms = run.lease_end_ms - run.lease_ms  # The last heartbeat.
+    return range(max(first_start_ms(run), run.slot_ms) + 1, last_alive_ms + 1)

@@ -118,12 +118,8 @@ def _encode_skip(skip: LastSkip) -> JsonObject:
 
 
 def _encode_lost(slots: LostSlots) -> JsonObject:
-    return {
-        "first": _time(slots.first_ms),
-        "last": _time(slots.last_ms),
-        "reason": slots.reason,
-        "count": slots.slot_count,
-    }
+    first, last = _time(slots.first_ms), _time(slots.last_ms)
+    return _present(first=first, last=last, reason=slots.reason, count=slots.slot_count, schedule=slots.schedule)
 
 
 def _time(time_ms: int | None) -> str | None:
@@ -190,7 +186,7 @@ def _decode_job(fields: Fields, *, is_stored: bool) -> JobItem:
         runs=tuple(sorted(fields.each("runs", _RUN_KEYS, _decode_run), key=lambda run: run.slot_ms)),
         failed=fields.optional("failed", bool, False),
         skipped=_decode_skip(fields) if "skipped" in fields else None,
-        lost=fields.each("lost", ("first", "last", "reason", "count"), _decode_lost),
+        lost=fields.each("lost", ("first", "last", "reason", "count", "schedule"), _decode_lost),
         reruns=fields.each("reruns", ("slot",), lambda rerun: rerun.time_ms("slot")),
         hidden_until_ms=fields.optional_time_ms("hidden_until"),
         code_due_ms=None if is_stored else fields.optional_time_ms("due"),
@@ -265,4 +261,5 @@ def _decode_skip(parent: Fields) -> LastSkip:
 
 def _decode_lost(fields: Fields) -> LostSlots:
     reason = fields.choice("reason", get_args(SkipReason))
-    return LostSlots(fields.time_ms("first"), fields.time_ms("last"), reason, fields.count("count"))
+    schedule = fields.text("schedule") or None
+    return LostSlots(fields.time_ms("first"), fields.time_ms("last"), reason, fields.count("count"), schedule)

@@ -187,5 +187,5 @@ def _history(job: JobItem, state: JobState, now_ms: int) -> dict[str, object]:
     if job.skipped is not None and facts.last_skip is None:
         changes["skipped"] = list(job.skipped)
     if job.lost and not facts.lost and not pending:
-        changes.update(lost=[list(slots) for slots in job.lost], lost_at=job.lost[-1].last_ms)
+        changes.update(lost=[slots.to_json() for slots in job.lost], lost_at=job.lost[-1].last_ms)
     return changes

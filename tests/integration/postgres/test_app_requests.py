@@ -167,3 +167,12 @@ def test_unsuitable_connection_or_store_is_rejected(store, app_connection):
         store._send_in_transaction(object(), CREATE)
     with pytest.raises(ConfigurationError, match="Omit connection="):
         MemoryStore()._send_in_transaction(app_connection, CREATE)
+
+
+def test_new_schedule_records_the_lost_slots_in_the_transaction(store, app_connection):
+    store.put_job("job", "send", Every(days=1))
+    due_ms = metadata_of(store)["due"] - 3 * 86_400_000
+    store.send_request(UpdateJobMetadata.of("job", {"due": due_ms}))
+    store.put_job("job", "send", Every(86_399), connection=app_connection)
+    app_connection.commit()
+    assert metadata_of(store)["lost"][0][0] == due_ms

@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing
 import pytest
 import sqlalchemy
 
-from leaselib import ConfigurationError, StoreError
+from leaselib import ConfigurationError, Every, StoreError
 from leaselib._model.requests import GetJobStates, ListEntries, Ping, PutEntry, UpdateJobMetadata
 from tests.support.orm import transaction, update_jobs_with_django
 from tests.support.sql_stores import find_jobs, metadata_of
@@ -118,3 +118,13 @@ def test_old_library_is_named_as_the_cause_by_every_entry_point(path, store, mon
             with pytest.raises(StoreError, match=r"uses SQLite 3\.7\.17, but leaselib needs 3\.15\.0") as caught:
                 call()
             assert not caught.value.transient
+
+
+def test_new_schedule_records_the_lost_slots_in_the_transaction(store, connect):
+    connection = connect()
+    store.put_job("job", "send", Every(days=1))
+    due_ms = metadata_of(store)["due"] - 3 * 86_400_000
+    store.send_request(UpdateJobMetadata.of("job", {"due": due_ms}))
+    store.put_job("job", "send", Every(86_399), connection=connection)
+    connection.commit()
+    assert metadata_of(store)["lost"][0][0] == due_ms

@@ -212,9 +212,9 @@ def slots_are_given_up_silently(original, *args):
     return ()
 
 
-@wrapper("_core.jobs.skip_recorder:skip_changes", Workday("S40"))
+@wrapper("_model.job_facts:JobFacts.add_lost", Workday("S40"))
 def lost_slots_are_reported_but_not_stored(original, *args):
-    return {"skipped": original(*args)["skipped"]}
+    return {}
 
 
 # Mistakes that need an exact sequence of events

@@ -12,7 +12,7 @@ HOUR_MS = 60 * MINUTE_MS
 
 
 def lost(world, job="job"):
-    return [tuple(entry) for entry in world.metadata(job).get("lost", [])]
+    return [tuple(entry[:4]) for entry in world.metadata(job).get("lost", [])]
 
 
 def skips(*instances):

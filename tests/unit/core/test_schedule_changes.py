@@ -1,0 +1,187 @@
+"""A change of schedule records the slots that it discards, whoever makes it."""
+
+import pytest
+
+from leaselib import At, Every
+from leaselib._core.fleet import registrar
+from leaselib._core.jobs import loading
+from leaselib._operations.bulk import BulkActions
+from leaselib._operations.rerun_targets import lost_slots_ms
+from leaselib._operations.selection import Selection
+from leaselib._util.clock import from_ms, to_ms
+from tests.support.core_scenarios import MINUTE_MS
+from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
+from tests.support.stored_runs import state_of
+
+OLD = Every(60)
+NEW_SCHEDULES = {
+    "same slots": Every(60, start=from_ms(START_MS)),
+    "fewer": Every(240),
+    "more": Every(30),
+    "others": Every(61),
+    "once": At(from_ms(START_MS + 21 * MINUTE_MS)),
+}
+IN_CODE = ("deploy", "override", "reset")
+every_change = pytest.mark.parametrize("how", [*IN_CODE, "reschedule", "put_job"])
+
+
+class Program:
+    """An application whose job is due every minute until `change` gives it the schedule `new`."""
+
+    def __init__(self, how, new, **options):
+        self.world = World()
+        self.world.advance(30_000)
+        self.store = self.world.store
+        self._how = how
+        self._new = new
+        self._options = options
+        self._in_code = new if how == "reset" else OLD
+        if how not in IN_CODE:
+            self.store.put_job("job", "send", OLD, **options)
+        self.start()
+        if how == "reset":
+            self.store.reschedule("job", OLD)
+        self.world.advance(MINUTE_MS)
+
+    def start(self, count=1):
+        for _ in range(count):
+            jobs = [spec(**self._options)._replace(schedule=self._in_code)] * (self._how in IN_CODE)
+            instance = self.world.polling_instance(*jobs, name=f"instance-{len(self.world.instances)}")
+            instance.add_handler()
+        self.world.advance(2_000)
+
+    def kill(self):
+        for instance in self.world.instances.values():
+            instance.kill()
+
+    def advance_to(self, minutes):
+        self.world.advance(START_MS + round(minutes * MINUTE_MS) - self.world.store_ms)
+
+    def change(self):
+        if self._how == "deploy":
+            self._in_code = self._new
+        elif self._how == "put_job":
+            self.store.put_job("job", "send", self._new, **self._options)
+        else:
+            self.store.reschedule("job", None if self._how == "reset" else self._new)
+
+    def lost(self):
+        return sorted(minute_of(slot_ms) for slot_ms in lost_slots_ms(state_of(self.store, "job")))
+
+    def completed(self):
+        runs = [run for run in self.store.runs("job", 100) if run.status == "success"]
+        return sorted(minute_of(to_ms(run.rerun_of or run.slot)) for run in runs)
+
+
+def minute_of(slot_ms):
+    return (slot_ms - START_MS) / MINUTE_MS
+
+
+@every_change
+@pytest.mark.parametrize("new", NEW_SCHEDULES)
+@pytest.mark.parametrize("restart_minute", [10.3, 20.3])
+def test_each_slot_of_a_downtime_runs_once_or_can_be_rerun(how, new, restart_minute):
+    program = Program(how, NEW_SCHEDULES[new])
+    program.kill()
+    program.advance_to(10.3)
+    program.change()
+    program.advance_to(restart_minute)
+    program.start(count=2)
+    program.advance_to(21.2)
+    lost = program.lost()
+    assert len(lost) == len(set(lost))
+    BulkActions(program.store, actor="ann", reason="", timeout=1).rerun(Selection(state="lost"))
+    program.world.advance(MINUTE_MS)
+    assert [minute for minute in program.completed() if 1 <= minute < 10.3] == list(range(1, 11))
+    assert program.lost() == []
+
+
+@every_change
+def test_slots_of_a_pause_are_not_lost(how):
+    program = Program(how, Every(61))
+    program.kill()
+    program.advance_to(3.5)
+    program.store.pause("job")
+    program.advance_to(7.5)
+    program.store.resume("job")
+    program.advance_to(10.5)
+    program.change()
+    program.start()
+    assert program.lost() == [2, 3, 8, 9, 10]
+
+
+@pytest.mark.parametrize("how", ["reschedule", "put_job"])
+def test_slots_of_a_paused_handler_are_not_lost(how):
+    program = Program(how, Every(61))
+    program.store.pause(handler="send")
+    program.advance_to(10.5)
+    program.change()
+    assert program.lost() == []
+
+
+@every_change
+@pytest.mark.parametrize(("overlap", "lost"), [("skip", [5, 6]), ("allow", [3, 4, 5, 6])])
+def test_slots_that_overlapped_a_run_are_not_lost(how, overlap, lost):
+    program = Program(how, Every(61), overlap=overlap)
+    program.world.work = lambda instance, attempt: Work(60 * MINUTE_MS)
+    (instance,) = program.world.instances.values()
+    instance.coordinator.instance.capacity.size = 1
+    if overlap == "skip":
+        program.world.cut("update_metadata")  # So the instance records nothing itself.
+    program.advance_to(4.5)
+    program.kill()
+    program.world.restore()
+    program.advance_to(6.5)
+    program.change()
+    program.start()
+    assert program.lost() == lost
+
+
+@every_change
+def test_change_on_a_healthy_system_loses_nothing(how):
+    program = Program(how, Every(61), jitter=8)
+    program.advance_to(2.01)
+    program.change()
+    program.start()
+    program.advance_to(5)
+    assert program.lost() == []
+
+
+@pytest.mark.parametrize("how", ["override", "reschedule", "put_job"])
+def test_caller_is_warned_once(how, caplog):
+    program = Program(how, Every(61))
+    program.kill()
+    program.advance_to(5.5)
+    program.change()
+    program.change()
+    (message,) = caplog.messages
+    assert "listed as lost" in message
+
+
+@pytest.mark.parametrize("delivery", [Delivery(out_ms=5, back_ms=5), lost_response()], ids=["race", "lost response"])
+def test_deploy_reports_the_slots_once(delivery):
+    program = Program("deploy", Every(61))
+    program.kill()
+    program.advance_to(5.5)
+    program.change()
+    program.world.inject(delivery, "update_metadata", times=2)
+    program.start(count=3)
+    program.world.advance(10_000)
+    skips = [event for instance in program.world.instances.values() for event in instance.events("skip")]
+    assert [(minute_of(event.slot_ms), event.reason, event.count) for event in skips] == [(2, "missed", 4)]
+
+
+def test_registration_does_not_overtake_the_record(monkeypatch):
+    monkeypatch.setattr(loading, "MAX_JOBS_PER_QUERY", 1)
+    assert registrar.MAX_JOBS_PER_ROUND > 30
+    world = World()
+    names = [f"job-{number}" for number in range(30)]
+    a = world.polling_instance(*map(spec, names))
+    world.advance(30_000)
+    a.kill()
+    world.advance(3 * MINUTE_MS)
+    world.inject(Delivery(out_ms=20, back_ms=20))
+    world.polling_instance(*(spec(name, every=3_601) for name in names), name="b")
+    world.advance(10_000)
+    assert {len(list(lost_slots_ms(state_of(world.store, name)))) for name in names} == {3}
+    assert all(world.metadata(name)["changed"] for name in names)
