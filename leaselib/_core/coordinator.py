@@ -24,7 +24,6 @@ from leaselib._core.jobs.code_jobs import CodeJob, Predecessors
 from leaselib._core.jobs.loading import JobLoader
 from leaselib._core.jobs.planning import Planning
 from leaselib._core.jobs.request_poll import RunRequestPoll
-from leaselib._core.jobs.stored_jobs import HANDLER_PREFIX
 from leaselib._core.jobs.stored_poll import StoredJobPoll
 from leaselib._core.ports import Effects
 from leaselib._core.shard import InstanceState, ShardState
@@ -32,6 +31,7 @@ from leaselib._core.state.attempt import ActiveAttempt
 from leaselib._core.state.job import LoadedJob
 from leaselib._core.timing import earliest
 from leaselib._model.enums import AbortReason
+from leaselib._model.metadata import HANDLER_PREFIX
 from leaselib._model.requests import RawResponse
 from leaselib._util.randomness import RandomSource
 from leaselib.errors import StoreError

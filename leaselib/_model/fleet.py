@@ -6,12 +6,11 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-from leaselib._model.metadata import InstanceInfo, Pause
+from leaselib._model.metadata import HANDLER_PREFIX, InstanceInfo, Pause
 from leaselib._model.registry import Registration, registrations_of
 from leaselib._model.views import Instance
 
 MAX_NAMED_INSTANCES = 3
-_HANDLER_PREFIX = "handler:"
 
 
 class Holding(NamedTuple):
@@ -66,8 +65,8 @@ class Fleet:
     def hung(self) -> tuple[list[str], list[str]]:
         """Return the jobs in code and the handlers that a running instance does not start, because calls are hung."""
         keys = sorted({key for instance in self.running for key in instance.blocked})
-        handlers = [key.removeprefix(_HANDLER_PREFIX) for key in keys if key.startswith(_HANDLER_PREFIX)]
-        return [key for key in keys if not key.startswith(_HANDLER_PREFIX)], handlers
+        handlers = [key.removeprefix(HANDLER_PREFIX) for key in keys if key.startswith(HANDLER_PREFIX)]
+        return [key for key in keys if not key.startswith(HANDLER_PREFIX)], handlers
 
     def with_holder(self, holder: str) -> list[Instance]:
         """Return the instances that a holder stands for."""

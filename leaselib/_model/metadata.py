@@ -19,6 +19,9 @@ Row = TypeVar("Row")
 PRESENCE_INTERVAL_MS = 30_000
 """How often an instance reports that it is alive, unless it polls less often."""
 
+HANDLER_PREFIX = "handler:"
+"""Stored jobs share their handler's count of hung calls. This prefix sets it apart from those of jobs in code."""
+
 DECODE_ERRORS = (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError)
 """The exceptions that decoding a malformed stored value can raise."""
 
@@ -189,6 +192,8 @@ class LastLocalTime(NamedTuple):
 REQUEST_KEY_PREFIX = "request:"
 QUEUED_DEADLINE_MS = 9_000_000_000_000
 """The deadline of a run request that never expires."""
+ONE_OFF_RERUN_PREFIX = "once-"
+"""Begins the ID of a stored one-off's queued rerun. A new time voids it, even if the previous release leaves it."""
 
 
 class RunRequest(NamedTuple):
@@ -206,7 +211,7 @@ class RunRequest(NamedTuple):
 
     @property
     def is_queued(self) -> bool:
-        """Whether no caller waits for the run. It takes its turn, and an instance deletes the consumed request."""
+        """Whether no caller waits for the run. It takes its turn, and an instance deletes the request afterwards."""
         return self.deadline_ms >= QUEUED_DEADLINE_MS
 
     def is_pending(self, now_ms: int) -> bool:

@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from leaselib._model.fleet import Fleet, Holding
-from leaselib._model.metadata import DECODE_ERRORS, EntryKind, Pause, handler_pauses
+from leaselib._model.metadata import DECODE_ERRORS, HANDLER_PREFIX, EntryKind, Pause, handler_pauses
 from leaselib._model.records import JobState
 from leaselib._model.registry import DEFAULT_MAX_LATE_MS, OVERDUE_GRACE_MS, StoredDefinition, stored_definition_of
 from leaselib._model.views import Instance
@@ -61,7 +61,7 @@ class DefinedJob(NamedTuple):
         """The running instances that do not start the job, because too many of its calls are hung."""
         if self.handler is not None and self.state.facts.due_ms is None and not self.state.unfinished:
             return []  # A finished job has nothing left to start.
-        key = self.state.job if self.handler is None else f"handler:{self.handler}"
+        key = self.state.job if self.handler is None else HANDLER_PREFIX + self.handler
         return [instance for instance in self.running_instances if key in instance.blocked]
 
     @property

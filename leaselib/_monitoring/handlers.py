@@ -7,6 +7,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from datetime import datetime
 
+from leaselib._model.metadata import HANDLER_PREFIX
 from leaselib._model.requests import FindJobs, FoundJobs
 from leaselib._model.views import Override
 from leaselib._monitoring.listing import COUNT_LIMIT, SAMPLE_LIMIT, JobCount, JobListing
@@ -80,7 +81,7 @@ def handler_summaries(
                 failed=JobCount(failed_counts[name], more_failed),
                 paused=pause_view(pauses.get(name)),
                 instances=len(instances),
-                blocked_on=tuple(sorted(one.name for one in instances if f"handler:{name}" in one.blocked)),
+                blocked_on=tuple(sorted(one.name for one in instances if HANDLER_PREFIX + name in one.blocked)),
             )
             summaries.append(summary)
     return summaries

@@ -118,15 +118,21 @@ def _delete_old_requests(scan: Scan) -> None:
     for names in Walk(scan, "requested", START):
         updates = []
         for job in scan.read(names):
-            old = [key for key, one in job.state.facts.run_requests.items() if _needed_until_ms(one) < cutoff_ms]
+            old = [
+                key for key, one in job.state.facts.run_requests.items() if _needed_until_ms(one, job.state) < cutoff_ms
+            ]
             changes: dict[str, object] = {REQUEST_KEY_PREFIX + key: None for key in old}
             updates.append((job, changes))
         scan.update(updates)
 
 
-def _needed_until_ms(request: RunRequest) -> int:
-    """Return the deadline or, for a queued request that has been consumed, the slot of its run."""
-    return request.slot_ms if request.is_queued and request.slot_ms is not None else request.deadline_ms
+def _needed_until_ms(request: RunRequest, state: JobState) -> int:
+    """Return the deadline or, for a queued request whose run has succeeded, its slot. Instances handle the others."""
+    slot_ms = request.slot_ms
+    if not request.is_queued or slot_ms is None:
+        return request.deadline_ms
+    is_open = slot_ms in state.facts.failure_slots or any(run.slot_ms == slot_ms for run in state.unfinished)
+    return request.deadline_ms if is_open else slot_ms
 
 
 def _delete_expired_jobs(scan: Scan) -> None:

@@ -84,7 +84,7 @@ def plan_delete(state: JobState, now_ms: int) -> Change | None:
         return None
     changes = {**registry.removal(state.metadata, now_ms), "paused": None, "schedule": None}
     for request_id, request in state.facts.run_requests.items():
-        if request.slot_ms is None:  # It would start a later job of the same name.
+        if request.slot_ms is None or request.is_queued:  # It would affect a later job of the same name.
             changes[REQUEST_KEY_PREFIX + request_id] = None
     return Change(changes, state.facts.expected("version", LAST_REQUEST_KEY))
 

@@ -160,8 +160,8 @@ class RequestedClaim(ManualClaim):
             shard.claim_at(self, now_ms + (QUEUED_RETRY_MS if self.run_request.is_queued else RETRY_MS))
             return
         self.job.run_requests.pop(self.request_id, None)
-        if outcome == "rescheduled" or (outcome == "won" and self.run_request.is_queued):
-            shard.mark_stale([self.job.name])  # Loading the job deletes a queued request that has been consumed.
+        if outcome == "rescheduled":
+            shard.mark_stale([self.job.name])
 
 
 def queue_request(shard: ShardState, job: LoadedJob, request_id: str, request: RunRequest, now_ms: int) -> None:

@@ -6,24 +6,18 @@ from functools import partial
 
 from leaselib._core import planner
 from leaselib._core.attendance import DOWNTIME_MS
-from leaselib._core.claims.manual import RequestedClaim, queue_request
 from leaselib._core.claims.slots import NOMINAL_GAP_MS, hold_slot, queue_slot
 from leaselib._core.claims.takeover import Takeovers
-from leaselib._core.io.outbox import Query
 from leaselib._core.io.store_clock import CLOCK_STEP_MS
 from leaselib._core.jobs.planned_job import PlannedJob
+from leaselib._core.jobs.run_requests import RunRequests
 from leaselib._core.jobs.skip_recorder import Recorder
 from leaselib._core.planner import Account, Plan, Situation
 from leaselib._core.shard import ShardState
 from leaselib._core.state.job import Urgency
 from leaselib._core.timing import earliest
 from leaselib._model import rules
-from leaselib._model.metadata import REQUEST_KEY_PREFIX
 from leaselib._model.records import JobState, Record
-from leaselib._model.requests import UpdateJobMetadata
-
-MAX_QUEUED_REQUESTS = 500
-"""No more queued run requests of a source are taken on while this many wait for a worker."""
 
 
 class Planning:
@@ -33,6 +27,7 @@ class Planning:
         self._shard = shard
         self._takeovers = takeovers
         self._recorder = Recorder(shard)
+        self._requests = RunRequests(shard)
 
     def confirm(self, state: JobState) -> bool:
         """Settle an earlier update of a job's record. Return False if one is pending, which outdates the state."""
@@ -48,7 +43,7 @@ class Planning:
         try:
             job.update(shard, state, now_ms)
             if job.takes_requests:  # First, because a job that is planned without claims is unloaded.
-                self._queue_requests(job, state, now_ms)
+                self._requests.apply(job, state, now_ms)
             if job.needs_plan or state.unfinished:
                 self._plan(job, state, now_ms)
         except Exception as error:
@@ -153,30 +148,6 @@ class Planning:
         if shard.health.leases_in_doubt(job.options, now_ms):
             return shard.backup_delay_ms(job.options.heartbeat_ms)
         return round(shard.random.uniform(0, job.options.jitter(NOMINAL_GAP_MS)))
-
-    def _queue_requests(self, job: PlannedJob, state: JobState, now_ms: int) -> None:
-        """Queue a claim for each pending request that has none yet, and delete the consumed queued requests.
-
-        A pause holds queued requests, but not those for which a caller is waiting.
-        """
-        shard = self._shard
-        store_ms = shard.store_ms(now_ms)
-        requests = sorted(state.facts.run_requests.items(), key=lambda item: item[1].deadline_ms)
-        if requests and state.newest is not None:  # It may have started in this very millisecond.
-            job.last_manual_slot_ms = max(state.newest.slot_ms, job.last_manual_slot_ms or 0)
-        for request_id, request in requests:
-            if request.is_queued and request.slot_ms is not None:
-                key = REQUEST_KEY_PREFIX + request_id
-                update = UpdateJobMetadata.of(job.name, {key: None}, {key: request.to_json()})
-                shard.outbox.send(Query(update, lambda updated, now_ms: None, uses_metadata_table=True))
-            elif request.is_queued and job.is_paused(shard, state, store_ms):
-                claim = job.run_requests.get(request_id)
-                if claim is not None and claim.reservation is None:
-                    shard.withdraw(job.run_requests.pop(request_id), now_ms)
-            elif request.is_pending(store_ms) and request_id not in job.run_requests:
-                waiting = shard.instance.dispatcher.count(job.source, RequestedClaim, now_ms)
-                if not request.is_queued or waiting < MAX_QUEUED_REQUESTS:
-                    queue_request(shard, job, request_id, request, now_ms)
 
     def _detect_idle(self, job: PlannedJob, state: JobState, now_ms: int) -> None:
         """If no runner has a lease to renew, end the wait of a slot that was held, or deferred after an outage."""

@@ -26,14 +26,11 @@ from leaselib._core.planner import (
 from leaselib._core.shard import ShardState
 from leaselib._core.state.job import LoadedJob
 from leaselib._model import rules
-from leaselib._model.metadata import DECODE_ERRORS, LOST_REASONS, Pause
+from leaselib._model.metadata import DECODE_ERRORS, HANDLER_PREFIX, LOST_REASONS, Pause
 from leaselib._model.records import JobState, Record
 from leaselib._model.registry import StoredDefinition
 from leaselib._model.run_input import RunInput
 from leaselib.errors import ConfigurationError
-
-HANDLER_PREFIX = "handler:"
-"""Stored jobs share their handler's count of hung calls. This prefix sets it apart from those of jobs in code."""
 
 
 @dataclass(slots=True, eq=False, kw_only=True)

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from leaselib._core.io.outbox import Query
 from leaselib._core.jobs.due_scan import DueScan
-from leaselib._core.jobs.stored_jobs import HANDLER_PREFIX
 from leaselib._core.jobs.stored_rewind import StoredJobRewind
 from leaselib._core.polls import InstancePoll
 from leaselib._core.shard import InstanceState
 from leaselib._core.state.job import LoadedJob
 from leaselib._core.timing import Timing
-from leaselib._model.metadata import Entry, EntryKind, handler_pauses
+from leaselib._model.metadata import HANDLER_PREFIX, Entry, EntryKind, handler_pauses
 from leaselib._model.requests import FindJobs, FoundJobs, ListEntries
 
 PAGE_SIZE = 500

@@ -184,7 +184,7 @@ edit(
 )
 
 
-@wrapper("_core.jobs.planning:Planning._queue_requests", with_clients("L1"))
+@wrapper("_core.jobs.run_requests:RunRequests.apply", with_clients("L1"))
 def run_requests_are_ignored(original, *args):
     pass
 

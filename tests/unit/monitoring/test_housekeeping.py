@@ -207,6 +207,15 @@ def test_queued_rerun_keeps_its_job_until_it_has_been_consumed(records):
     assert "request:1" not in records.metadata("job")
 
 
+def test_queued_rerun_without_success_is_left_to_the_instances(records):
+    records.put("job", At(START))
+    slot_ms = records.wall_ms()
+    records.update("job", failures=[slot_ms], **{"request:1": [QUEUED_DEADLINE_MS, slot_ms, 0]})
+    records.set_time(1)
+    records.scan()
+    assert "request:1" in records.metadata("job")
+
+
 def test_restarts_grow_neither_the_views_nor_the_stored_reports(records):
     records.register("job", "every 7 d")
     for number in range(50):
