@@ -60,9 +60,11 @@ def plan_registration(job: CodeJob, state: JobState, members: Membership) -> Upd
     if _has_other_program(registrations, members):
         changes[SHARED_KEY] = True
     changes.update(overdue_after=job.options.max_late_ms + registry.OVERDUE_GRACE_MS, removed=None, expires=None)
+    expected: dict[str, object] = {"version": None, "since": metadata.get("since")}
     if newest is None or newest.fields()["schedule"] != job.definition["schedule"]:
         changes.update(_new_schedule(job, state, members.now_ms, replaces_another=newest is not None))
-    return UpdateJobMetadata.of(job.name, changes, expected={"version": None, "since": metadata.get("since")})
+        expected |= state.facts.expected("lost_at")
+    return UpdateJobMetadata.of(job.name, changes, expected)
 
 
 def _has_other_program(registrations: Mapping[str, Registration], members: Membership) -> bool:
@@ -77,7 +79,7 @@ def _new_schedule(job: CodeJob, state: JobState, now_ms: int, *, replaces_anothe
     if replaces_another or job.previous_schedules:
         changes["changed"] = now_ms if job.changed_ms is None else job.changed_ms
     with suppress(Exception):  # Loading reports a schedule that raises.
-        changes["due"] = job.first_open_slot_ms(now_ms)
+        changes["due"] = job.first_open_slot_ms(state, now_ms)
     newest = state.newest
     if newest is not None and newest.status in ("failed", "interrupted") and "failures" not in state.metadata:
         changes.update(failed=True, failures=[newest.slot_ms])  # An older release did not record the outcome.

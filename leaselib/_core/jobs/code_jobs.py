@@ -155,9 +155,10 @@ class CodeJob(PlannedJob):
         if predecessor.schedule.describe() != self.schedule_text:
             self.previous_schedules = [predecessor.schedule]
 
-    def first_open_slot_ms(self, store_ms: int) -> int | None:
-        """Return the due time with which to register a new schedule."""
-        return next_slot_ms(self.schedule, store_ms if self.open_from_ms is None else self.open_from_ms - 1)
+    def first_open_slot_ms(self, state: JobState, store_ms: int) -> int | None:
+        """Return the due time with which to register a new schedule. It must not make a lost slot due again."""
+        closed_ms = store_ms if self.open_from_ms is None else self.open_from_ms - 1
+        return next_slot_ms(self.schedule, max([closed_ms, *decided_slots(state, self.schedule, store_ms)]))
 
     # Planning
 

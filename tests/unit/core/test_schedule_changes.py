@@ -185,3 +185,19 @@ def test_registration_does_not_overtake_the_record(monkeypatch):
     world.advance(10_000)
     assert {len(list(lost_slots_ms(state_of(world.store, name)))) for name in names} == {3}
     assert all(world.metadata(name)["changed"] for name in names)
+
+
+def test_late_registration_of_the_old_schedule_does_not_make_a_lost_slot_due_again():
+    world = World()
+    a = world.polling_instance(spec())
+    world.advance(30_000)
+    a.kill()
+    world.advance(MINUTE_MS)
+    old = world.polling_instance(spec(jitter=6), name="old", share=1.0)
+    world.advance(10)  # It has planned the catch-up, and registers after the new release.
+    old.freeze(2_000)
+    world.polling_instance(spec(every=20), name="new")
+    world.advance(25_000)
+    slot_ms = START_MS + MINUTE_MS
+    assert list(lost_slots_ms(state_of(world.store, "job"))) == [slot_ms]
+    assert world.run(slot_ms) is None
