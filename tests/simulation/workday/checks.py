@@ -19,6 +19,8 @@ CUTOFF_MS = 1_000
 RECORDING_MS = 10_000
 """The time that an instance gets to record a slot that it has given up."""
 TAKEOVER_MS = 2 * HEARTBEAT_MS + 300
+JUST_DUE_MS = 10_000
+"""An edit replaces a slot that is at most this old without recording it."""
 HOLD_MS = 10_000
 """How long a job's slots may wait for a run that started after the following slot was due."""
 LOST_REASONS = ("busy", "missed", "late")
@@ -121,16 +123,22 @@ def _check_slot(day, slot):
     win = day.first_win(slot.job, slot.at_ms)
     refusals = day.refusals(slot.job, slot.at_ms)
     settled_ms = min(win.at_ms if win else day.end_ms, refusals[0][0] if refusals else day.end_ms)
+    is_short = all(map(workers.is_certainly_short, day.definitions(slot.job)))
     ready_ms = max(slot.at_ms, _end_of_hold_ms(day, slot))
     for instance, first_ms, last_ms in _attendances_of(day, slot):
         until_ms = min(last_ms, settled_ms, slot.deadline_ms, slot.withdrawn_ms)
-        chance = workers.fair_chance(instance, source_of(slot.job), slot.at_ms, max(first_ms, ready_ms), until_ms)
+        period = max(first_ms, ready_ms), until_ms
+        chance = workers.fair_chance(instance, source_of(slot.job), slot.at_ms, *period, is_short=is_short)
         if chance:
             invariant = "L8" if first_ms > slot.at_ms and "idle" in chance else "L21"
             yield Violation(invariant, f"{slot} {'waited until ' + str(win.at_ms) if win else 'never ran'}; {chance}")
             return
-    if not (win or refusals or day.is_recorded_as_lost(slot.job, slot.at_ms)) and (witness := _witness(day, slot)):
+    if win or refusals or day.is_recorded_as_lost(slot.job, slot.at_ms):
+        return
+    if witness := _witness(day, slot):
         yield Violation("L20", f"{slot} neither ran nor has a recorded reason, although {witness.name} had the job")
+    elif edit := _discarding_edit(day, slot):
+        yield Violation("L20", f"{slot} neither ran nor has a recorded reason after the edit at {edit.began_ms}")
 
 
 def _end_of_hold_ms(day, slot):
@@ -166,6 +174,15 @@ def _witness(day, slot):
         if until_ms - max(first_ms, given_up_ms) >= RECORDING_MS:
             return instance
     return None
+
+
+def _discarding_edit(day, slot):
+    """Return the put that replaced the schedule of a stored job when this slot was overdue, if there is one."""
+    edits = [one for one in day.editions.get(slot.job, ()) if one.began_ms == slot.withdrawn_ms]
+    if not edits or slot.withdrawn_ms - slot.at_ms <= JUST_DUE_MS:
+        return None
+    runs = [run for run in day.entries("run", slot.job) if run.slot_ms < slot.at_ms <= _end_of_run(day, run)]
+    return None if runs else edits[0]  # The slot may have overlapped that run.
 
 
 def _check_one_offs(day, job):

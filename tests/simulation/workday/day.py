@@ -25,6 +25,8 @@ class Instance:
     since_ms: int
     until_ms: int
     calls: list[SimpleNamespace] = field(default_factory=list)
+    wasted_turns: list[tuple[int, str]] = field(default_factory=list)
+    """When a source's turn went to the claim of a job that had been edited meanwhile, and which source it was."""
 
 
 @dataclass
@@ -81,6 +83,8 @@ class Day:
 
     def _read_instances(self):
         current = {}
+        editions = {call.edition: call.definition for call in self.entries("client") if call.method == "put_job"}
+        added = {}
         for entry in self.journal:
             instance = self.instances.get(getattr(entry, "instance", None))
             if entry.kind == "up":
@@ -88,7 +92,11 @@ class Day:
                 self.instances[instance.name] = instance
             elif entry.kind == "call":
                 entry.ended_ms = self.end_ms if entry.ended_ms is None else entry.ended_ms
+                fields = editions[entry.edition] if entry.edition else added[instance.name, entry.job]
+                entry.definition = Definition(**fields)
                 instance.calls.append(entry)
+            elif entry.kind == "claim" and entry.outcome == "rescheduled" and instance is not None:
+                instance.wasted_turns.append((entry.at_ms, source_of(entry.job)))
             elif entry.kind == "down":
                 instance.until_ms = entry.at_ms
             if entry.kind in ("add", "remove") and (ended := current.pop((instance.name, entry.job), None)):
@@ -97,6 +105,7 @@ class Day:
             if entry.kind == "add":
                 holding = Holding(instance, Definition(**entry.definition), entry.at_ms, self.end_ms)
                 current[instance.name, entry.job] = holding
+                added[instance.name, entry.job] = entry.definition
                 self.holdings[entry.job].append(holding)
         for holding in current.values():
             holding.until_ms = holding.instance.until_ms

@@ -8,12 +8,13 @@ PICKUP_MS = 3_000
 """An instance with a free worker starts a due job within one poll, its jitter and a few round trips."""
 MAX_TURNS_PASSED = 6
 MAX_STARTS_BEFORE_TAKEOVER = 2
+SHORT_MS = 10_000
 
 
-def fair_chance(instance, source, slot_ms, since_ms, until_ms):
+def fair_chance(instance, source, slot_ms, since_ms, until_ms, *, is_short=False):
     """Look for a worker that was idle, or that went to other jobs although it was this slot's turn."""
     return _idle_worker(instance, source, since_ms, until_ms) or _passed_over(
-        instance, source, slot_ms, since_ms + PICKUP_MS, until_ms
+        instance, source, slot_ms, since_ms + PICKUP_MS, until_ms, is_short
     )
 
 
@@ -59,12 +60,19 @@ def _idle_worker(instance, source, since_ms, until_ms, min_idle_ms=PICKUP_MS):
     return None
 
 
-def _passed_over(instance, source, slot_ms, since_ms, until_ms):
+def _passed_over(instance, source, slot_ms, since_ms, until_ms, is_short):
     """Look for consecutive starts of younger slots of the same source, or of sources that had at least as many runs."""
     passed = []
+    wasted_ms = [at_ms for at_ms, one in instance.wasted_turns if one == source]
     for call in _new_runs(instance, since_ms, until_ms):
+        if passed and any(passed[-1].at_ms <= at_ms <= call.at_ms for at_ms in wasted_ms):
+            passed.clear()
         if call.source == source and call.slot_ms <= slot_ms + PICKUP_MS:
             passed.clear()
+        elif is_short and call.source != source and _has_only_long_runs(instance, source, call.at_ms):
+            passed.append(call)
+        elif _may_be_short_turn(instance, call):
+            continue
         elif call.source == source or _had_no_better_right(instance, call, source):
             passed.append(call)
         if len(passed) >= MAX_TURNS_PASSED and passed[-1].at_ms - passed[0].at_ms >= PICKUP_MS:
@@ -76,3 +84,27 @@ def _had_no_better_right(instance, call, source):
     if _is_at_limit(instance, source, call.at_ms):
         return False
     return running(instance, call.at_ms, call.source) >= running(instance, call.at_ms, source)
+
+
+def is_certainly_short(definition):
+    """Return whether a job counts as short both before and after its first run."""
+    return 0 < definition.interval_ms <= SHORT_MS and definition.work_ms < SHORT_MS
+
+
+def _may_be_short(definition):
+    return definition.interval_ms > 0 and min(definition.interval_ms, definition.work_ms) <= SHORT_MS
+
+
+def _running_definitions(instance, source, at_ms):
+    return [call.definition for call in instance.calls if call.at_ms < at_ms < call.ended_ms and call.source == source]
+
+
+def _has_only_long_runs(instance, source, at_ms):
+    definitions = _running_definitions(instance, source, at_ms)
+    return not any(map(_may_be_short, definitions)) and not _is_at_limit(instance, source, at_ms)
+
+
+def _may_be_short_turn(instance, call):
+    """Return whether a call may have had its worker because its source had only long runs."""
+    definitions = _running_definitions(instance, call.source, call.at_ms)
+    return _may_be_short(call.definition) and bool(definitions) and not any(map(is_certainly_short, definitions))
