@@ -109,7 +109,11 @@ class SlotClaim(Claim):
     def admit(self, now_ms: int) -> bool:
         shard = self.shard
         job = self.job
-        if self.expire(shard.store_ms(now_ms), now_ms):
+        store_ms = shard.store_ms(now_ms)
+        if self.expire(store_ms, now_ms):
+            return False
+        if job.could_supersede_one_off(store_ms) and not job.stays_due_if_refused(self.start.following_ms):
+            shard.replan(job, now_ms, delay_ms=RETRY_MS)  # The store makes only another one-off wait for it.
             return False
         if not self.unconfirmed and shard.instance.is_blocked(job):
             shard.claim_after_backup_delay(self, now_ms)

@@ -127,6 +127,9 @@ class CodeJob(PlannedJob):
     def stays_due_if_refused(self, following_ms: int | None) -> bool:
         return False
 
+    def could_supersede_one_off(self, store_ms: int) -> bool:
+        return False
+
     def protects_slot(self, slot_ms: int) -> bool:
         return self._has_run or slot_ms != self._first_latest_ms  # Otherwise the slot precedes the job itself.
 
@@ -250,6 +253,7 @@ class CodeJob(PlannedJob):
         """Return the time from which slots are owed, unless the record shows that they have been decided.
 
         The record's due time can belong to another schedule during a deploy, so it only extends this instance's view.
+        Such a time counts only for the newest schedule, whose slots are owed from the last claim of the old one.
         """
         open_from_ms = store_ms + 1 if self.open_from_ms is None else min(self.open_from_ms, store_ms + 1)
         due_ms = state.facts.due_ms
@@ -260,11 +264,9 @@ class CodeJob(PlannedJob):
         )
         if due_ms is None and hides_other_runs and state.facts.is_defined:
             return store_ms + 1  # The last slot has been decided.
-        if (
-            due_ms is None
-            or not _has_slot(self.schedule, due_ms)
-            or skips_future_slots(self.schedule, due_ms, store_ms)
-        ):
+        if due_ms is None or skips_future_slots(self.schedule, due_ms, store_ms):
+            return open_from_ms
+        if not _has_slot(self.schedule, due_ms) and _registered_schedule(state) != self.schedule_text:
             return open_from_ms
         return min(due_ms, store_ms + 1 if hides_other_runs else open_from_ms)
 
@@ -278,8 +280,7 @@ class CodeJob(PlannedJob):
         """Return whether this instance is about to register the job with another schedule than it has had."""
         if self.registered or self.schedule is not self.code_schedule:
             return False
-        newest = registry.newest_registration(registry.registrations_of(state.metadata).values())
-        return newest is not None and newest.fields()["schedule"] != self.schedule_text
+        return _registered_schedule(state) not in (None, self.schedule_text)
 
     def discarded_slots(self, state: JobState, first_kept_ms: int | None, store_ms: int) -> list[LostSlots]:
         due_ms = state.facts.due_ms
@@ -322,3 +323,8 @@ class Predecessors:
 
 def _has_slot(schedule: Schedule, time_ms: int) -> bool:
     return latest_slot_ms(schedule, time_ms) == time_ms
+
+
+def _registered_schedule(state: JobState) -> str | None:
+    newest = registry.newest_registration(registry.registrations_of(state.metadata).values())
+    return None if newest is None else str(newest.fields()["schedule"])

@@ -108,6 +108,10 @@ class LoadedJob(abc.ABC):
         """Return whether a refused slot stays due, given the slot that follows it."""
 
     @abc.abstractmethod
+    def could_supersede_one_off(self, store_ms: int) -> bool:
+        """Return whether a recurring slot that is claimed now might end an unfinished one-off that it has replaced."""
+
+    @abc.abstractmethod
     def protects_slot(self, slot_ms: int) -> bool:
         """Return whether a manual run must wait for this due slot."""
 

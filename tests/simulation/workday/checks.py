@@ -125,8 +125,9 @@ def _check_slot(day, slot):
     settled_ms = min(win.at_ms if win else day.end_ms, refusals[0][0] if refusals else day.end_ms)
     is_short = all(map(workers.is_certainly_short, day.definitions(slot.job)))
     ready_ms = max(slot.at_ms, _end_of_hold_ms(day, slot))
+    deadline_ms = min(slot.deadline_ms, _overtaken_ms(day, slot))
     for instance, first_ms, last_ms in _attendances_of(day, slot):
-        until_ms = min(last_ms, settled_ms, slot.deadline_ms, slot.withdrawn_ms)
+        until_ms = min(last_ms, settled_ms, deadline_ms, slot.withdrawn_ms)
         period = max(first_ms, ready_ms), until_ms
         chance = workers.fair_chance(instance, source_of(slot.job), slot.at_ms, *period, is_short=is_short)
         if chance:
@@ -139,6 +140,13 @@ def _check_slot(day, slot):
         yield Violation("L20", f"{slot} neither ran nor has a recorded reason, although {witness.name} had the job")
     elif edit := _discarding_edit(day, slot):
         yield Violation("L20", f"{slot} neither ran nor has a recorded reason after the edit at {edit.began_ms}")
+
+
+def _overtaken_ms(day, slot):
+    """Return when an instance with a denser schedule may give a slot up, because it catches up only its latest."""
+    denser = [one for one in day.holdings.get(slot.job, ()) if one.definition.interval_ms < slot.definition.interval_ms]
+    times_ms = [(max(one.since_ms, slot.at_ms + one.definition.interval_ms), one.until_ms) for one in denser]
+    return min((from_ms for from_ms, until_ms in times_ms if from_ms < until_ms), default=math.inf)
 
 
 def _end_of_hold_ms(day, slot):

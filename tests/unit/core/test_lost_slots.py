@@ -188,6 +188,24 @@ def test_one_off_that_has_started_is_completed_before_what_is_put_next(following
     assert len(b.events("success")) >= 2
 
 
+@pytest.mark.parametrize("ending", ["stop", "kill"])
+@pytest.mark.parametrize("phase_ms", range(100, 2_000, 400))
+def test_one_off_whose_runner_leaves_after_the_job_has_become_recurring_is_completed(ending, phase_ms):
+    world = World()
+    world.work = lambda instance, attempt: Work(HOUR_MS if instance.name == "a" else 0, abort_delay_ms=0)
+    a = world.polling_instance(workers=1)
+    a.add_handler()
+    world.store.put_job("job", "send", At(from_ms(START_MS)))
+    world.advance(2_000)
+    world.store.put_job("job", "send", Every(2))
+    b = stored_worker(world, "b")
+    world.advance(10_000 + phase_ms)
+    getattr(a, ending)()
+    world.advance(TAKEOVER_BOUND_MS + 5_000)
+    assert (world.run(START_MS).status, lost(world)) == ("success", [])
+    assert b.events("success")[-1].slot_ms > world.store_ms - 2_000
+
+
 def test_one_off_that_a_manual_run_has_overtaken_still_runs():
     world = World()
     world.store.put_job("job", "send", At(from_ms(START_MS)))

@@ -201,3 +201,18 @@ def test_late_registration_of_the_old_schedule_does_not_make_a_lost_slot_due_aga
     slot_ms = START_MS + MINUTE_MS
     assert list(lost_slots_ms(state_of(world.store, "job"))) == [slot_ms]
     assert world.run(slot_ms) is None
+
+
+def test_downtime_after_a_rolling_deploy_loses_no_slot_silently():
+    world = World()
+    old = world.polling_instance(spec(every=60))
+    world.advance(30_000)
+    new = world.polling_instance(spec(every=240), name="new")
+    world.advance(MINUTE_MS)  # The last claim leaves a due time that is not a slot of the new schedule.
+    old.kill()
+    new.kill()
+    world.advance(12 * MINUTE_MS)
+    world.polling_instance(spec(every=240), name="restarted")
+    world.advance(2_000)
+    assert sorted(map(minute_of, lost_slots_ms(state_of(world.store, "job")))) == [4, 8]
+    assert world.run(START_MS + 12 * MINUTE_MS).status == "success"
