@@ -29,6 +29,7 @@ class Attendance:
         self._since_ms = 0
         self._last_contact_ms: int | None = None
         self._others: list[InstanceInfo] = []
+        self._seen_ms: dict[str, int] = {}
         self._watching_since_ms: dict[str, int] = {}
 
     def note_time(self, store_ms: int) -> None:
@@ -45,7 +46,8 @@ class Attendance:
 
     def learn(self, entries: Iterable[Entry], own_key: str, store_ms: int) -> None:
         """Remember the presence reports of the instances that are running, or were until recently."""
-        reports = skip_invalid(lambda entry: (InstanceInfo.decode(entry), entry.at_ms), entries)
+        reports = list(skip_invalid(lambda entry: (InstanceInfo.decode(entry), entry.at_ms), entries))
+        self._seen_ms = {report.entry_name: seen_ms for report, seen_ms in reports}
         self._others = [
             report
             for report, seen_ms in reports
@@ -67,6 +69,13 @@ class Attendance:
         registrations = registry.registrations_of(state.metadata) if self._others else {}
         holders = (other for other in self._others if registry.registration_of(other, registrations))
         return self._earliest(watching_since_ms, CODE_SOURCE, holders)
+
+    def running_schedules(self, state: JobState, store_ms: int) -> set[str]:
+        """Return the schedules with which other instances are known to be running a job in code."""
+        registrations = registry.registrations_of(state.metadata)
+        running = (other for other in self._others if other.is_alive(self._seen_ms[other.entry_name], store_ms))
+        held = (registry.registration_of(other, registrations) for other in running)
+        return {registration.fields()["schedule"] for registration in held if registration is not None}
 
     def _earliest(self, watching_since_ms: int, source: str, others: Iterable[InstanceInfo]) -> int:
         own_ms = max(self._since_ms, watching_since_ms)

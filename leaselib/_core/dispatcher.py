@@ -6,8 +6,8 @@ keep failing go last.
 
 Long runs must not use up the share of a source's other jobs:
 
-- While a source has only long runs, its short jobs take turns as if it had none. That costs at most one more worker,
-  even if a job turns out not to be short.
+- While a source has only long runs, its short jobs get extra turns, as if they were a source without any. That costs
+  the other sources at most one worker, even if a job turns out not to be short.
 - The jobs in code are unrelated to each other. Any of them gets a turn once they have been passed over as often as the
   instance has workers, unless that would give them every worker.
 
@@ -58,20 +58,21 @@ class _Queue:
     def claims(self) -> list[Claim]:
         return [claim for *_, ticket, claim in self.heap if claim.ticket == ticket]
 
-    def next_claim(self) -> Claim:
-        claim = self.first()
-        if self._has_short_turn() and claim.urgency is Urgency.IN_TURN:
-            return next(iter(self.short))
-        return claim
-
-    def _has_short_turn(self) -> bool:
-        return bool(self.short) and self.source.running > 0 and self.source.running_short == 0
-
     def rank(self) -> _Rank:
-        claim = self.next_claim()
+        """Return the better of the ranks for a regular turn and for a short job's extra turn."""
+        rank = self.regular_rank()
+        if not self.has_short_turn():
+            return rank
+        return min(rank, (Urgency.IN_TURN, 0, self.source.last_reservation, rank[-1]))
+
+    def regular_rank(self) -> _Rank:
+        claim = self.first()
         source = self.source
-        running = -1 if source.is_owed_turn else 0 if self._has_short_turn() else source.running
+        running = -1 if source.is_owed_turn else source.running
         return claim.urgency, running, source.last_turn, claim.slot_ms // SAME_AGE_MS
+
+    def has_short_turn(self) -> bool:
+        return bool(self.short) and self.source.running > 0 and self.source.running_short == 0
 
 
 class Lane:
@@ -150,7 +151,7 @@ class Dispatcher:
         if not self._has_worker_for(source):
             return False
         self.discard(lane, claim)
-        self._reserve(claim, source, is_short=claim.is_short)
+        self._reserve(claim, source)
         lane.granted.append(claim)
         return True
 
@@ -175,11 +176,18 @@ class Dispatcher:
         if (claim := _first_granted(lane)) is not None:
             lane.granted.remove(claim)
         elif (queue := self._next_queue(lane, now_ms)) is not None:
-            claim = queue.next_claim()
-            is_short = claim in queue.short
+            is_extra_turn = queue.has_short_turn() and not self._has_regular_turn(queue, now_ms)
+            claim = next(iter(queue.short)) if is_extra_turn else queue.first()
             self.discard(lane, claim)
-            self._reserve(claim, queue.source, is_short=is_short)
+            self._reserve(claim, queue.source, is_extra_turn=is_extra_turn)
         return claim
+
+    def _has_regular_turn(self, queue: _Queue, now_ms: int) -> bool:
+        """Return whether a source would get the next worker even without its short jobs."""
+        rank = queue.regular_rank()
+        others = (other for lane in self.lanes if lane.is_responsive(now_ms) for other in lane.queues.values())
+        rivals = (other for other in others if other.source is not queue.source and self._has_worker_for(other.source))
+        return rank[0] < Urgency.IN_TURN or all(rank <= rival.regular_rank() for rival in rivals)
 
     def _next_queue(self, lane: Lane, now_ms: int) -> _Queue | None:
         if not lane.queues or not self._capacity.free:
@@ -202,9 +210,11 @@ class Dispatcher:
     def _has_worker_for(self, source: Source) -> bool:
         return self._capacity.free > 0 and source.running < source.limit
 
-    def _reserve(self, claim: Claim, source: Source, *, is_short: bool) -> None:
-        claim.reservation = Reservation(self._capacity, source, is_short=is_short)
-        source.last_turn = next(self._serials)
+    def _reserve(self, claim: Claim, source: Source, *, is_extra_turn: bool = False) -> None:
+        claim.reservation = Reservation(self._capacity, source, is_short=is_extra_turn or claim.is_short)
+        source.last_reservation = next(self._serials)
+        if not is_extra_turn:
+            source.last_turn = source.last_reservation
         is_code_waiting = source is not self._code and any(CODE_SOURCE in lane.queues for lane in self.lanes)
         self._code_passed_over = self._code_passed_over + 1 if is_code_waiting else 0
         size = self._capacity.size

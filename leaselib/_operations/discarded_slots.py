@@ -16,7 +16,7 @@ from leaselib._operations.rerun_targets import schedule_of
 from leaselib._operations.updates import Change
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_iso
-from leaselib.schedules import Schedule
+from leaselib.schedules import At, Schedule
 
 JUST_DUE_MS = 10_000
 """A change that follows the latest slot this closely replaces it, so that an edit on a healthy system loses nothing."""
@@ -44,23 +44,36 @@ def discard_warnings(change: Change | None, state: JobState) -> list[str]:
         return []
     message = (
         f"Its old schedule has slots since {format_iso(from_ms(state.facts.due_ms))} that no instance has started. "
-        "They are now listed as lost; `leaselib rerun --lost` runs them."
+        "They are now listed as lost; see `leaselib rerun --lost`."
     )
     return [message]
 
 
 def discarded_slots(
-    state: JobState, kept: range, now_ms: int, handler_pause: HandlerPause = lambda _: None
+    state: JobState,
+    kept: range,
+    now_ms: int,
+    handler_pause: HandlerPause = lambda _: None,
+    *,
+    is_attended: bool = False,
 ) -> list[LostSlots]:
-    """Return the past slots of the schedule in force that have neither a run nor a reason, except those in `kept`."""
-    due_ms = state.facts.due_ms
+    """Return the past slots of the schedule in force that have neither a run nor a reason, except those in `kept`.
+
+    `is_attended` means that an instance keeps running with that schedule, so the slots that it may start are left out.
+    """
+    facts = state.facts
+    due_ms = facts.due_ms
     if due_ms is None or due_ms > now_ms:
         return []
     schedule = schedule_of(state)
-    if schedule is None or schedule.latest_ms(due_ms) != due_ms or _is_one_off(schedule, due_ms):
+    if schedule is None or isinstance(schedule, At):  # A new time moves a one-off, so it is not lost.
         return []
-    decided_ms = max([due_ms - 1, *decided_slots(state, schedule, now_ms)])
-    owed = range(decided_ms + 1, _effective_ms(schedule, now_ms))
+    if schedule.latest_ms(due_ms) != due_ms:  # The last claim of an earlier schedule has left it, in a rolling deploy.
+        due_ms = max(due_ms, facts.since_ms or due_ms)
+    before_ms = _effective_ms(schedule, now_ms)
+    if is_attended:
+        before_ms = min(schedule.latest_ms(now_ms) or now_ms, now_ms - (facts.overdue_after_ms or 0))
+    owed = range(max([due_ms - 1, *decided_slots(state, schedule, now_ms)]) + 1, before_ms)
     if not owed:
         return []
     lost = []
@@ -78,16 +91,11 @@ def decided_slots(state: JobState, schedule: Schedule, now_ms: int) -> list[int]
     slots_ms = [run.slot_ms for run in (state.newest, *state.unfinished) if run is not None and run.reason != "manual"]
     for lost in facts.lost:
         slot_ms = schedule.latest_ms(lost.last_ms)
-        if slot_ms is not None and slot_ms >= lost.first_ms:  # Another schedule's slots decide none of this one's.
+        if slot_ms is not None and slot_ms >= lost.first_ms:  # The range may belong to another schedule.
             slots_ms.append(slot_ms)
     if (skip := facts.last_skip) is not None and skip.reason != "late":
         slots_ms.append(skip.slot_ms)
     return [slot_ms for slot_ms in slots_ms if slot_ms <= rules.horizon_ms(now_ms)]
-
-
-def _is_one_off(schedule: Schedule, slot_ms: int) -> bool:
-    """Return whether a slot is the only one. A new time moves it, so it is not lost."""
-    return schedule.latest_ms(slot_ms - 1) is None and schedule.next_ms(slot_ms) is None
 
 
 def _effective_ms(schedule: Schedule, action_ms: int) -> int:

@@ -49,7 +49,7 @@ def hold_slot(
     until_ms = held_until_ms(job.options, start, run_slot_ms, run_started_ms)
     if until_ms is None or job.stays_due_if_refused(start.following_ms):
         return False
-    job.next_claim = SlotClaim(job, start.slot_ms, start.reason, Urgency.IN_TURN, shard, start)
+    job.next_claim = SlotClaim(job, start.slot_ms, start.reason, Urgency.IN_TURN, shard, start, was_held=True)
     shard.claim_at(job.next_claim, now_ms + until_ms - shard.store_ms(now_ms))
     return True
 
@@ -60,6 +60,8 @@ class SlotClaim(Claim):
 
     shard: ShardState
     start: Start
+    was_held: bool = False
+    """Whether its first timer waits for an earlier run."""
     slack_ms: int = field(default=0, init=False)
     """How much later the claim may be sent, because it was deferred after an outage."""
     retry_delay_ms: int = field(default=0, init=False)
@@ -98,7 +100,9 @@ class SlotClaim(Claim):
         return not is_in_this_batch or job.stays_due_if_refused(self.start.following_ms)
 
     def send_now(self, now_ms: int) -> bool:
-        """Give the slot a worker without waiting out its jitter. Return False if none is free."""
+        """Give the slot a worker without waiting out its jitter. Return False if none is free, or if it is held."""
+        if self.was_held and self.due_ms is not None:
+            return False
         claim = SlotClaim(self.job, self.slot_ms, self.reason, self.urgency, self.shard, self.start)
         if not self.shard.instance.dispatcher.grant(self.shard.lane, claim):
             return False
@@ -109,11 +113,11 @@ class SlotClaim(Claim):
     def admit(self, now_ms: int) -> bool:
         shard = self.shard
         job = self.job
-        store_ms = shard.store_ms(now_ms)
-        if self.expire(store_ms, now_ms):
+        if self.expire(shard.store_ms(now_ms), now_ms):
             return False
-        if job.could_supersede_one_off(store_ms) and not job.stays_due_if_refused(self.start.following_ms):
-            shard.replan(job, now_ms, delay_ms=RETRY_MS)  # The store makes only another one-off wait for it.
+        if job.waits_for_one_off and not job.stays_due_if_refused(self.start.following_ms):
+            # A recurring slot would supersede that run if its runner has left. The plan records an overlap instead.
+            shard.replan(job, now_ms, delay_ms=RETRY_MS)
             return False
         if not self.unconfirmed and shard.instance.is_blocked(job):
             shard.claim_after_backup_delay(self, now_ms)

@@ -99,7 +99,7 @@ class Registrar:
             )
             self._shard.stop_awaiting_registration(job)
             return None
-        if job.is_loading and job.replaces_schedule(state):
+        if job.awaits_plan and job.replaces_schedule(state):
             self._retry([job.name], now_ms)  # Its plan records what the old schedule leaves, so it must come first.
             return None
         if not job.disagreement_reported and (warning := find_disagreement(job, state, members)):

@@ -127,9 +127,6 @@ class CodeJob(PlannedJob):
     def stays_due_if_refused(self, following_ms: int | None) -> bool:
         return False
 
-    def could_supersede_one_off(self, store_ms: int) -> bool:
-        return False
-
     def protects_slot(self, slot_ms: int) -> bool:
         return self._has_run or slot_ms != self._first_latest_ms  # Otherwise the slot precedes the job itself.
 
@@ -282,13 +279,16 @@ class CodeJob(PlannedJob):
             return False
         return _registered_schedule(state) not in (None, self.schedule_text)
 
-    def discarded_slots(self, state: JobState, first_kept_ms: int | None, store_ms: int) -> list[LostSlots]:
+    def discarded_slots(
+        self, shard: ShardState, state: JobState, first_kept_ms: int | None, store_ms: int
+    ) -> list[LostSlots]:
         due_ms = state.facts.due_ms
         if due_ms is None or due_ms > store_ms or not self.replaces_schedule(state):
             return []
         latest_ms = latest_slot_ms(self.schedule, store_ms)
         kept = range(0) if first_kept_ms is None or latest_ms is None else range(first_kept_ms, latest_ms + 1)
-        return discarded_slots(state, kept, store_ms)
+        is_attended = _registered_schedule(state) in shard.instance.attendance.running_schedules(state, store_ms)
+        return discarded_slots(state, kept, store_ms, is_attended=is_attended)
 
     def due_changes(self, state: JobState, plan: Plan, store_ms: int) -> dict[str, object]:
         return {"due": None if plan.start is None else plan.start.slot_ms} if plan.skipped else {}

@@ -40,7 +40,9 @@ class PlannedJob(LoadedJob):
     def jitter_from_ms(self, start: Start, store_ms: int) -> int:
         """Return the time from which the jitter of a newly planned slot counts."""
 
-    def discarded_slots(self, state: JobState, first_kept_ms: int | None, store_ms: int) -> list[LostSlots]:
+    def discarded_slots(
+        self, shard: ShardState, state: JobState, first_kept_ms: int | None, store_ms: int
+    ) -> list[LostSlots]:
         """Return the overdue slots of a schedule that this instance replaces, given the first slot that it plans."""
         return []
 

@@ -60,7 +60,7 @@ class Planning:
         if not job.needs_plan:
             return
         first_kept_ms = earliest(account.owed_ms, None if plan.start is None else plan.start.slot_ms)
-        discarded = job.discarded_slots(state, first_kept_ms, store_ms)
+        discarded = job.discarded_slots(shard, state, first_kept_ms, store_ms)
         changes: dict[str, object] = {"due": first_kept_ms} if discarded else {}
         changes |= job.due_changes(state, plan, store_ms)
         proceed = partial(self._carry_out, job, plan, account)

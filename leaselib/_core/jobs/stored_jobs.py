@@ -6,7 +6,7 @@ Each `LoadedStoredJob` has one definition. An edit replaces the object, so a run
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from leaselib._config.stored import BoundHandler, StoredHandler
@@ -32,9 +32,6 @@ from leaselib._model.registry import StoredDefinition
 from leaselib._model.run_input import RunInput
 from leaselib.errors import ConfigurationError
 
-RUNNING_ONE_OFF_TRUST_MS = 1_000
-"""How long a one-off counts as running after it was seen with a lease. Its runner may release the lease at any time."""
-
 
 @dataclass(slots=True, eq=False, kw_only=True)
 class LoadedStoredJob(PlannedJob):
@@ -58,7 +55,6 @@ class LoadedStoredJob(PlannedJob):
     run_input: str | None
     version: str | None
     runs_however_late: bool
-    _safe_until_ms: int = field(default=rules.MAX_TIME_MS, init=False)
 
     @property
     def source(self) -> str:
@@ -88,9 +84,6 @@ class LoadedStoredJob(PlannedJob):
     def stays_due_if_refused(self, following_ms: int | None) -> bool:
         return following_ms is None
 
-    def could_supersede_one_off(self, store_ms: int) -> bool:
-        return store_ms > self._safe_until_ms
-
     def protects_slot(self, slot_ms: int) -> bool:
         return True
 
@@ -105,11 +98,7 @@ class LoadedStoredJob(PlannedJob):
     def update(self, shard: ShardState, state: JobState, now_ms: int) -> None:
         # The response to a claim that has been sent will be newer than this state.
         self.needs_plan |= self.next_claim is None or self.next_claim.token is None
-        self._safe_until_ms = rules.MAX_TIME_MS
-        if self._has_one_off_run(state):
-            trusted_until_ms = shard.store_ms(now_ms) + RUNNING_ONE_OFF_TRUST_MS
-            is_running = state.unfinished[-1].live(trusted_until_ms + RUNNING_ONE_OFF_TRUST_MS)
-            self._safe_until_ms = trusted_until_ms if is_running else rules.MIN_TIME_MS
+        self.waits_for_one_off = self.options.overlap == "skip" and self._has_one_off_run(state)
 
     def account(self, shard: ShardState, state: JobState, store_ms: int) -> Account:
         facts = state.facts

@@ -55,6 +55,8 @@ class LoadedJob(abc.ABC):
     """A slot that the store will never let start, although it has left the slot due."""
     outdated_slot_ms: int | None = field(default=None, init=False)
     """The slot of the last claim whose refusal led to a new plan."""
+    waits_for_one_off: bool = field(default=False, init=False)
+    """Whether the run of a one-off that this definition has replaced was unfinished when the job was last loaded."""
     has_waited: bool = field(default=False, init=False)
     """Whether the slot that is being planned again has already waited out its jitter."""
     takeovers: dict[int, Claim] = field(default_factory=dict, init=False)
@@ -74,8 +76,12 @@ class LoadedJob(abc.ABC):
     @property
     def is_loading(self) -> bool:
         """Whether the job's next slot will be known shortly."""
-        is_held_up = self.is_left_to_others or self.retry_delay_ms is not None or bool(self.store_errors)
-        return self.needs_plan and not is_held_up and not self.removed
+        return self.awaits_plan and not self.store_errors
+
+    @property
+    def awaits_plan(self) -> bool:
+        """Whether the job is planned as soon as the store lets it."""
+        return self.needs_plan and not (self.is_left_to_others or self.retry_delay_ms is not None or self.removed)
 
     @property
     @abc.abstractmethod
@@ -106,10 +112,6 @@ class LoadedJob(abc.ABC):
     @abc.abstractmethod
     def stays_due_if_refused(self, following_ms: int | None) -> bool:
         """Return whether a refused slot stays due, given the slot that follows it."""
-
-    @abc.abstractmethod
-    def could_supersede_one_off(self, store_ms: int) -> bool:
-        """Return whether a recurring slot that is claimed now might end an unfinished one-off that it has replaced."""
 
     @abc.abstractmethod
     def protects_slot(self, slot_ms: int) -> bool:

@@ -105,6 +105,8 @@ def _has_only_long_runs(instance, source, at_ms):
 
 
 def _may_be_short_turn(instance, call):
-    """Return whether a call may have had its worker because its source had only long runs."""
+    """Return whether a call may have had its worker because its source had only long runs, and a rival."""
+    if not any(one.source != call.source and one.slot_ms <= call.at_ms <= one.ended_ms for one in instance.calls):
+        return False
     definitions = _running_definitions(instance, call.source, call.at_ms)
     return _may_be_short(call.definition) and bool(definitions) and not any(map(is_certainly_short, definitions))

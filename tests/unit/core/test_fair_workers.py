@@ -13,6 +13,7 @@ from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import MINUTE_MS, TAKEOVER_BOUND_MS, create_dead_run, fail_requests, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, spec
+from tests.support.stored_runs import claim
 
 
 def busy_world(work_ms=500):
@@ -112,6 +113,47 @@ def test_long_runs_do_not_starve_the_short_jobs_of_their_source(kind, every, lon
     assert len(delays_ms) == (world.store_ms - START_MS) // (every * 1_000)
     assert max(delays_ms) <= 500 * (backlogs + 2)
     assert sum(name.startswith("mail") for name in started(a)) >= 100
+
+
+def crowded_with_short_jobs(workers, **handler):
+    """Return an instance with one long run, and short jobs of the same handler that would fill another worker."""
+    world = World()
+    durations_ms = {"long": 60 * MINUTE_MS, "short": 2_500}
+    world.work = lambda instance, attempt: Work(durations_ms.get(attempt.job.name.partition(":")[0], 500))
+    a = world.polling_instance(workers=workers)
+    a.add_handler("report", **handler)
+    world.store.put_job("long", "report", At(from_ms(START_MS)))
+    world.store.put_jobs([(f"short:{number}", "report", Every(10)) for number in range(5)])
+    world.advance(30_000)
+    return world, a
+
+
+@pytest.mark.parametrize(("workers", "limit", "backlog"), [(2, None, 0), (4, 2, 0), (3, None, 300)])
+def test_short_jobs_do_not_starve_the_older_work_of_their_source(workers, limit, backlog):
+    world, a = crowded_with_short_jobs(workers, max_workers=limit)
+    put_batch(world, "mail", backlog)
+    a.add_handler("mail")
+    world.store.put_job("one-off", "report", At(from_ms(world.store_ms)))
+    world.advance(40_000)
+    assert "one-off" in started(a)
+
+
+def test_short_jobs_do_not_starve_a_source_without_workers():
+    world, a = crowded_with_short_jobs(2)
+    put_batch(world, "mail", 10)
+    a.add_handler("mail")
+    world.advance(40_000)
+    assert sum(name.startswith("mail") for name in started(a)) == 10
+
+
+def test_takeover_goes_before_the_short_jobs_of_its_source():
+    world, a = crowded_with_short_jobs(2)
+    world.store.put_job("dead", "report", At(from_ms(world.store_ms)))
+    assert claim(world.store, "dead", lease_ms=1_000).outcome == "won"
+    put_batch(world, "mail", 100)
+    a.add_handler("mail")
+    world.advance(6_000)
+    assert "dead" in started(a)
 
 
 def test_short_jobs_that_all_become_slow_take_only_their_share():

@@ -5,6 +5,8 @@ import pytest
 from leaselib import Every
 from leaselib._core import shard
 from leaselib._core.jobs import due_scan
+from leaselib._model.metadata import QUEUED_DEADLINE_MS, RunRequest
+from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import fail_requests, locked
 from tests.support.harness import START_MS, Delivery, Work, World, spec
@@ -91,3 +93,16 @@ def test_held_slot_is_claimed_by_another_instance_if_the_runner_leaves():
     world.advance(7_000)
     assert [event.slot_ms - START_MS for event in a.events("success")] == [3_000]
     assert [event.slot_ms - START_MS for event in b.events("success")] == [6_000, 9_000, 12_000, 15_000]
+
+
+def test_queued_rerun_does_not_make_held_slots_overlap():
+    world = World()
+    world.advance(100)
+    world.work = lambda instance, attempt: Work(1_500)
+    a = world.polling_instance(spec(every=5, catch_up=0))
+    world.advance(1_000)
+    request = RunRequest(QUEUED_DEADLINE_MS, rerun_of_ms=START_MS).to_json()
+    world.store.send_request(UpdateJobMetadata.of("job", {"request:id": request}))
+    a.freeze(20_000)
+    world.advance(26_000)
+    assert [event.slot_ms - START_MS for event in a.events("start")[:4]] == [5_000, 10_000, 15_000, 20_000]

@@ -206,6 +206,19 @@ def test_one_off_whose_runner_leaves_after_the_job_has_become_recurring_is_compl
     assert b.events("success")[-1].slot_ms > world.store_ms - 2_000
 
 
+@pytest.mark.parametrize("lease", [2, 30])
+@pytest.mark.parametrize(("overlap", "outcome"), [("skip", ("skip", "overlap")), ("allow", ("start", "scheduled"))])
+def test_slots_beside_a_running_one_off_follow_the_overlap_option(lease, overlap, outcome):
+    world = World()
+    world.work = lambda instance, attempt: Work(HOUR_MS if attempt.record.slot_ms == START_MS else 0)
+    a = stored_worker(world, "a", send={"overlap": overlap, "lease": lease})
+    world.store.put_job("job", "send", At(from_ms(START_MS)))
+    world.advance(2_000)
+    world.store.put_job("job", "send", Every(10))
+    world.advance(49_000)
+    assert a.summary("start", "skip")[1:] == [outcome] * 5
+
+
 def test_one_off_that_a_manual_run_has_overtaken_still_runs():
     world = World()
     world.store.put_job("job", "send", At(from_ms(START_MS)))

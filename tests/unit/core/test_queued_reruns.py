@@ -90,3 +90,9 @@ def test_one_off_that_the_previous_release_has_moved_runs_once(delay_ms, is_load
     )
     world.advance(MINUTE_MS)
     assert [event.slot_ms for event in a.events("start") if event.job == "job"] == [START_MS, slot_ms]
+
+
+def test_deleting_a_job_drops_the_request_of_its_running_rerun():
+    world, _ = rerun_of_a_lost_slot("stored", Work(MINUTE_MS))
+    world.store.delete_job("job")
+    assert state_of(world.store, "job").facts.run_requests == {}

@@ -5,13 +5,14 @@ import pytest
 from leaselib import At, Every
 from leaselib._core.fleet import registrar
 from leaselib._core.jobs import loading
+from leaselib._operations import stored_jobs
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.rerun_targets import lost_slots_ms
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms, to_ms
-from tests.support.core_scenarios import MINUTE_MS
+from tests.support.core_scenarios import MINUTE_MS, fail_requests, locked
 from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
-from tests.support.stored_runs import state_of
+from tests.support.stored_runs import run, state_of
 
 OLD = Every(60)
 NEW_SCHEDULES = {
@@ -159,16 +160,17 @@ def test_caller_is_warned_once(how, caplog):
 
 
 @pytest.mark.parametrize("delivery", [Delivery(out_ms=5, back_ms=5), lost_response()], ids=["race", "lost response"])
-def test_deploy_reports_the_slots_once(delivery):
-    program = Program("deploy", Every(61))
+@pytest.mark.parametrize(("new", "slots"), [(Every(61), (2, "missed", 4)), (Every(120), (3, "missed", 1))])
+def test_deploy_reports_the_slots_once(delivery, new, slots):
+    program = Program("deploy", new)
     program.kill()
-    program.advance_to(5.5)
+    program.advance_to(slots[0] + slots[2] - 0.5)
     program.change()
     program.world.inject(delivery, "update_metadata", times=2)
     program.start(count=3)
     program.world.advance(10_000)
     skips = [event for instance in program.world.instances.values() for event in instance.events("skip")]
-    assert [(minute_of(event.slot_ms), event.reason, event.count) for event in skips] == [(2, "missed", 4)]
+    assert [(minute_of(event.slot_ms), event.reason, event.count) for event in skips] == [slots]
 
 
 def test_registration_does_not_overtake_the_record(monkeypatch):
@@ -191,7 +193,7 @@ def test_late_registration_of_the_old_schedule_does_not_make_a_lost_slot_due_aga
     world = World()
     a = world.polling_instance(spec())
     world.advance(30_000)
-    a.kill()
+    a.stop()
     world.advance(MINUTE_MS)
     old = world.polling_instance(spec(jitter=6), name="old", share=1.0)
     world.advance(10)  # It has planned the catch-up, and registers after the new release.
@@ -203,7 +205,8 @@ def test_late_registration_of_the_old_schedule_does_not_make_a_lost_slot_due_aga
     assert world.run(slot_ms) is None
 
 
-def test_downtime_after_a_rolling_deploy_loses_no_slot_silently():
+@pytest.mark.parametrize("change", ["none", "deploy", "override"])
+def test_downtime_after_a_rolling_deploy_loses_no_slot_silently(change):
     world = World()
     old = world.polling_instance(spec(every=60))
     world.advance(30_000)
@@ -212,7 +215,52 @@ def test_downtime_after_a_rolling_deploy_loses_no_slot_silently():
     old.kill()
     new.kill()
     world.advance(12 * MINUTE_MS)
-    world.polling_instance(spec(every=240), name="restarted")
+    if change == "override":
+        world.store.reschedule("job", Every(120))
+    world.polling_instance(spec(every=360 if change == "deploy" else 240), name="restarted")
     world.advance(2_000)
     assert sorted(map(minute_of, lost_slots_ms(state_of(world.store, "job")))) == [4, 8]
     assert world.run(START_MS + 12 * MINUTE_MS).status == "success"
+
+
+@pytest.mark.parametrize("obstacle", ["jitter", "busy"])
+def test_rolling_deploy_leaves_a_waiting_slot_to_the_old_instance(obstacle):
+    world = World()
+    world.advance(30_000)
+    world.work = lambda instance, attempt: Work(MINUTE_MS if attempt.job.name == "long" else 0)
+    old = world.polling_instance(spec(jitter=30 * (obstacle == "jitter"), catch_up=0), workers=1, share=1.0)
+    world.advance(20_000)
+    if obstacle == "busy":
+        old.add(spec("long", every=3_600))
+    world.advance(25_000)
+    world.polling_instance(spec(every=3_601), name="new")
+    world.advance(40_000)
+    assert (world.run(START_MS + MINUTE_MS).status, state_of(world.store, "job").facts.lost) == ("success", [])
+
+
+def test_failed_record_is_repeated_before_the_registration():
+    program = Program("deploy", Every(61))
+    program.kill()
+    program.advance_to(5.5)
+    program.change()
+    fail_requests(program.world, locked(), lambda request: "lost" in getattr(request.body, "changes", ""))
+    program.start()
+    program.world.restore()
+    program.world.advance(5_000)
+    assert program.lost() == [2, 3, 4, 5]
+
+
+def test_slot_that_starts_during_an_edit_is_not_lost(monkeypatch):
+    program = Program("put_job", Every(61))
+    program.kill()
+    program.advance_to(3.5)
+
+    def start_slot_after_planning(*args):
+        monkeypatch.undo()
+        change = stored_jobs.with_discarded_slots(*args)
+        run(program.store, "job")
+        return change
+
+    monkeypatch.setattr(stored_jobs, "with_discarded_slots", start_slot_after_planning)
+    program.change()
+    assert (program.completed(), program.lost()) == ([1, 2], [3])

@@ -13,7 +13,7 @@ CREATE OR REPLACE FUNCTION {schema}.find_blocking_run_9(
 $function$;
 
 -- Return whether a slot is on record as lost and has not become due again. Another instance must not run it.
--- `lost` is stored as [[first_ms, last_ms, reason, count], ...].
+-- `lost` is stored as [[first_ms, last_ms, ...], ...].
 CREATE OR REPLACE FUNCTION {schema}.was_lost_9(p_slot_ms bigint, p_metadata jsonb, p_horizon_ms bigint)
 RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
 BEGIN
