@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 
 from leaselib._core.state.capacity import CODE_SOURCE
 from leaselib._model import registry
+from leaselib._model.fleet import is_earlier_release
 from leaselib._model.metadata import Entry, InstanceInfo, skip_invalid
 from leaselib._model.records import JobState
 
@@ -70,12 +71,11 @@ class Attendance:
         holders = (other for other in self._others if registry.registration_of(other, registrations))
         return self._earliest(watching_since_ms, CODE_SOURCE, holders)
 
-    def running_schedules(self, state: JobState, store_ms: int) -> set[str]:
-        """Return the schedules with which other instances are known to be running a job in code."""
+    def is_run_by_earlier_release(self, state: JobState, store_ms: int) -> bool:
+        """Return whether an instance of the previous release is known to be running with a job in code."""
         registrations = registry.registrations_of(state.metadata)
         running = (other for other in self._others if other.is_alive(self._seen_ms[other.entry_name], store_ms))
-        held = (registry.registration_of(other, registrations) for other in running)
-        return {registration.fields()["schedule"] for registration in held if registration is not None}
+        return any(is_earlier_release(other) and registry.registration_of(other, registrations) for other in running)
 
     def _earliest(self, watching_since_ms: int, source: str, others: Iterable[InstanceInfo]) -> int:
         own_ms = max(self._since_ms, watching_since_ms)

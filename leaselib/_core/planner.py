@@ -338,15 +338,6 @@ def paused_until_ms(pause: Pause | None, now_ms: int) -> int:
     return now_ms if pause.until_ms is None else min(pause.until_ms - 1, now_ms)
 
 
-def paused_from_ms(schedule: Schedule, options: JobOptions, facts: JobFacts) -> int:
-    """Return the time from which a job's own pause accounts for slots. That includes a slot that was just due."""
-    if facts.pause is None or facts.paused_from_ms is None:
-        return rules.MIN_TIME_MS
-    from_ms = min(facts.paused_from_ms, facts.pause.since_ms)
-    slot_ms = latest_slot_ms(schedule, from_ms)
-    return slot_ms if slot_ms is not None and from_ms - slot_ms <= options.max_late_ms else from_ms
-
-
 def skips_future_slots(schedule: Schedule, due_ms: int, now_ms: int) -> bool:
     """Return whether a due time was set while the store's clock was ahead."""
     horizon_ms = rules.horizon_ms(now_ms)

@@ -7,6 +7,7 @@ from typing import Any
 
 from leaselib._model.metadata import (
     MAX_LOST_ENTRIES,
+    ONE_OFF_RERUN_PREFIX,
     REQUEST_KEY_PREFIX,
     JobMetadata,
     LastSkip,
@@ -183,6 +184,10 @@ class JobFacts:
         """The queued run requests that have not started, by metadata key."""
         requests = self.run_requests.items()
         return {REQUEST_KEY_PREFIX + key: one for key, one in requests if one.is_queued and one.slot_ms is None}
+
+    def is_void(self, request_id: str) -> bool:
+        """Return whether a request is the rerun of a one-off that has been given a new time since."""
+        return request_id.startswith(ONE_OFF_RERUN_PREFIX) and self.due_ms is not None
 
 
 def _if_active(pause: Pause | None, now_ms: int) -> Pause | None:

@@ -19,6 +19,8 @@ from leaselib._model.run_input import RunInput
 
 REGISTRATION_KEY_PREFIX = "registered:"
 STORED_DEFINITION_KEY = "stored"
+IMPORTED_SCHEDULE_KEY = "imported_schedule"
+"""The schedule that a job in code had in the store that it was imported from, until an instance registers it."""
 LAST_WRITER_KEY = "registrar"
 """Names the instance that last changed the registrations. A removal applies only if no other has done so since."""
 
@@ -81,6 +83,13 @@ def newest_registration(registrations: Iterable[Registration]) -> Registration |
     """Return the most recent registration that has a definition."""
     defined = [registration for registration in registrations if registration.definition is not None]
     return max(defined, key=lambda registration: registration.registered_ms, default=None)
+
+
+def schedule_in_code(metadata: Mapping[str, Any]) -> str | None:
+    """Return the description of the schedule with which a job in code was last registered, if any."""
+    newest = newest_registration(registrations_of(metadata).values())
+    text = metadata.get(IMPORTED_SCHEDULE_KEY) if newest is None else newest.fields()["schedule"]
+    return text if isinstance(text, str) else None
 
 
 def running_instances(entries: Iterable[Entry], now_ms: int) -> list[InstanceInfo]:
@@ -155,7 +164,7 @@ def removal(metadata: Mapping[str, Any], now_ms: int, keep_for_ms: int = 0) -> d
     Its runs are deleted after `keep_for_ms`, but not before `rules.has_expired` allows it.
     """
     keys = ["since", "changed", "due", "overdue_after", "version", "handler", "retention", STORED_DEFINITION_KEY]
-    keys += [key for key in metadata if key.startswith(REGISTRATION_KEY_PREFIX)]
+    keys += [key for key in metadata if key.startswith(REGISTRATION_KEY_PREFIX) or key == IMPORTED_SCHEDULE_KEY]
     return {**dict.fromkeys(keys), "removed": now_ms, "expires": now_ms + keep_for_ms}
 
 

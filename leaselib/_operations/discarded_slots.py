@@ -1,4 +1,4 @@
-"""Find the slots that a change of schedule discards. These functions do no I/O.
+"""Find the slots that a change of schedule or a pause discards. These functions do no I/O.
 
 Instances plan a job by its current schedule. So whoever replaces a schedule must record its overdue slots as lost, in
 the same update: an operator, `put_job`, or the first instance of a deploy.
@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import cast
 
 from leaselib._model import registry, rules
+from leaselib._model.job_facts import JobFacts
 from leaselib._model.metadata import MAX_SKIP_COUNT, LostSlots, Pause
 from leaselib._model.records import JobState
 from leaselib._operations.rerun_targets import schedule_of
@@ -19,7 +20,7 @@ from leaselib._util.formatting import format_iso
 from leaselib.schedules import At, Schedule
 
 JUST_DUE_MS = 10_000
-"""A change that follows the latest slot this closely replaces it, so that an edit on a healthy system loses nothing."""
+"""A change or a pause that follows the latest slot this closely covers it, so that a healthy system loses nothing."""
 
 HandlerPause = Callable[[str], Pause | None]
 """Returns the last pause of a handler."""
@@ -55,11 +56,11 @@ def discarded_slots(
     now_ms: int,
     handler_pause: HandlerPause = lambda _: None,
     *,
-    is_attended: bool = False,
+    may_still_run: bool = False,
 ) -> list[LostSlots]:
     """Return the past slots of the schedule in force that have neither a run nor a reason, except those in `kept`.
 
-    `is_attended` means that an instance keeps running with that schedule, so the slots that it may start are left out.
+    `may_still_run` leaves out the recent slots as well, for an instance that would start them despite the record.
     """
     facts = state.facts
     due_ms = facts.due_ms
@@ -71,7 +72,7 @@ def discarded_slots(
     if schedule.latest_ms(due_ms) != due_ms:  # The last claim of an earlier schedule has left it, in a rolling deploy.
         due_ms = max(due_ms, facts.since_ms or due_ms)
     before_ms = _effective_ms(schedule, now_ms)
-    if is_attended:
+    if may_still_run:
         before_ms = min(schedule.latest_ms(now_ms) or now_ms, now_ms - (facts.overdue_after_ms or 0))
     owed = range(max([due_ms - 1, *decided_slots(state, schedule, now_ms)]) + 1, before_ms)
     if not owed:
@@ -98,6 +99,13 @@ def decided_slots(state: JobState, schedule: Schedule, now_ms: int) -> list[int]
     return [slot_ms for slot_ms in slots_ms if slot_ms <= rules.horizon_ms(now_ms)]
 
 
+def paused_from_ms(schedule: Schedule, facts: JobFacts) -> int:
+    """Return the time from which a job's own pause accounts for slots. Earlier ones were lost before it began."""
+    if facts.pause is None or facts.paused_from_ms is None:
+        return rules.MIN_TIME_MS
+    return _effective_ms(schedule, min(facts.paused_from_ms, facts.pause.since_ms))
+
+
 def _effective_ms(schedule: Schedule, action_ms: int) -> int:
     """Return the time from which an action accounts for slots. That includes a slot that was just due."""
     slot_ms = schedule.latest_ms(action_ms)
@@ -108,10 +116,7 @@ def _excused_times(state: JobState, schedule: Schedule, now_ms: int, handler_pau
     """Yield the periods whose slots are skipped on purpose."""
     facts = state.facts
     if (pause := facts.pause) is not None:
-        began_ms = rules.MIN_TIME_MS
-        if facts.paused_from_ms is not None:
-            began_ms = _effective_ms(schedule, min(facts.paused_from_ms, pause.since_ms))
-        yield range(began_ms, pause.until_ms or rules.MAX_TIME_MS)
+        yield range(paused_from_ms(schedule, facts), pause.until_ms or rules.MAX_TIME_MS)
     if facts.handler is not None and (pause := handler_pause(facts.handler)) is not None:
         yield range(_effective_ms(schedule, pause.since_ms), pause.until_ms or rules.MAX_TIME_MS)
     if not registry.allows_overlap(state.metadata):

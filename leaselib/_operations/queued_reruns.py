@@ -71,12 +71,10 @@ class RerunPlanner:
             cause = None if slots_ms else "deleted"
 
         new_slots_ms = sorted(set(slots_ms) - {request.rerun_of_ms for request in pending})
-        is_recurring = not isinstance(schedule_of(state), At)
-        self._outcomes[state.job] = RerunOutcome(len(new_slots_ms), cause, is_recurring)
+        self._outcomes[state.job] = RerunOutcome(len(new_slots_ms), cause, not _is_one_off(state))
         if not slots_ms:
             return None
-        prefix = ONE_OFF_RERUN_PREFIX if state.facts.is_stored and not is_recurring else ""
-        changes = queue_changes(new_slots_ms, state.facts.expires_ms, now_ms, prefix) | forget_lost(state, slots_ms)
+        changes = queue_changes(state, new_slots_ms, now_ms) | forget_lost(state, slots_ms)
         changes.setdefault(LAST_REQUEST_KEY, new_request_id())  # Other writers of the lost slots check this key.
         guarded_keys = (LAST_REQUEST_KEY, "version", "removed", "failed", "lost_at", "expires")
         return Change(changes, state.facts.expected(*guarded_keys))
@@ -106,15 +104,19 @@ def plan_drop(state: JobState, _now_ms: int) -> Change | None:
     return Change(dict.fromkeys(keys), state.facts.expected(*keys)) if keys else None
 
 
-def queue_changes(
-    slots_ms: Iterable[int], expires_ms: int | None, now_ms: int, id_prefix: str = ""
-) -> dict[str, object]:
+def queue_changes(state: JobState, slots_ms: Iterable[int], now_ms: int) -> dict[str, object]:
     """Return the metadata changes that queue reruns. Instances start the earliest deadline first."""
+    facts = state.facts
+    id_prefix = ONE_OFF_RERUN_PREFIX if facts.is_stored and facts.due_ms is None and _is_one_off(state) else ""
     changes: dict[str, object] = {}
     for position, slot_ms in enumerate(slots_ms):
         changes[LAST_REQUEST_KEY] = request_id = id_prefix + new_request_id()
         request = RunRequest(deadline_ms=QUEUED_DEADLINE_MS + position, rerun_of_ms=slot_ms)
         changes[REQUEST_KEY_PREFIX + request_id] = request.to_json()
-    if changes and expires_ms is not None:
-        changes["expires"] = max(expires_ms, now_ms + MIN_RETENTION_MS)
+    if changes and facts.expires_ms is not None:
+        changes["expires"] = max(facts.expires_ms, now_ms + MIN_RETENTION_MS)
     return changes
+
+
+def _is_one_off(state: JobState) -> bool:
+    return isinstance(schedule_of(state), At)

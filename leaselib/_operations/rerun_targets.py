@@ -22,8 +22,8 @@ def schedule_of(state: JobState) -> Schedule | None:
         override = state.facts.override
         if override is not None and override.schedule is not None:
             return parse_schedule(override.schedule)
-        newest = registry.newest_registration(registry.registrations_of(state.metadata).values())
-        return None if newest is None else parse_schedule(newest.fields()["schedule"])
+        text = registry.schedule_in_code(state.metadata)
+        return None if text is None else parse_schedule(text)
     return None
 
 

@@ -123,7 +123,7 @@ class Rescheduling(Action):
         if text == current and not force:
             return _Plan(preview, None)  # Storing the same schedule again would refuse a slot that is already due.
         changes: dict[str, object] = {"schedule": list(ScheduleOverride(text, since_ms, self._actor, self._reason))}
-        if state.facts.is_defined:
+        if state.facts.is_defined or state.facts.due_ms is not None:  # An imported job has only the latter.
             changes["due"] = due_ms
         expected: dict[str, object] = {"version": None} if force else {"version": None, "since": state.facts.since_ms}
         return _Plan(preview, Change(changes, expected))
@@ -149,9 +149,8 @@ class Rescheduling(Action):
         return _Plan(preview, change)
 
     def _schedule_in_code(self, state: JobState) -> str | None:
-        newest = registry.newest_registration(registry.registrations_of(state.metadata).values())
-        if newest is not None:
-            return str(newest.fields()["schedule"])
+        if (text := registry.schedule_in_code(state.metadata)) is not None:
+            return text
         job = self._store._local_jobs.get(state.job)
         return None if job is None else job.schedule.describe()
 

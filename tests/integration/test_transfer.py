@@ -10,6 +10,7 @@ from leaselib import At, Cron, Every, MemoryStore, Scheduler
 from leaselib._model.requests import DeleteExpiredJob, Heartbeat, Release, UpdateJobMetadata
 from leaselib._model.run_input import RunInput
 from leaselib._operations.bulk import BulkActions
+from leaselib._operations.rerun_targets import lost_slots_ms
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import JOBS_PER_QUERY
 from leaselib._operations.transfer.codec import decode_line, encode_line
@@ -18,10 +19,13 @@ from leaselib._operations.transfer.importing import Importer
 from leaselib._operations.transfer.merging import run_requests
 from leaselib._operations.transfer.reading import read_export
 from leaselib._util.clock import from_ms, to_ms
+from tests.support.core_scenarios import SLOT_MS
+from tests.support.harness import Work, World, spec
 from tests.support.instance_info import register_instance
 from tests.support.store_registry import DEFAULT_STORES, STORES, ManualClock, chosen_stores
 from tests.support.stored_runs import claim, queued_slots, run, state_of
 from tests.support.waiting import until
+from tests.unit.core.test_queued_reruns import rerun_of_a_lost_slot
 
 FUTURE = At("2040-01-01T00:00:00Z")
 HOUR_MS = 3_600_000
@@ -187,6 +191,59 @@ def test_slots_during_the_switch_are_recorded_as_lost(target):
         until(lambda: state_of(target, "sync").facts.lost, "the lost slots")
     lost = state_of(target, "sync").facts.lost[0]
     assert (lost.first_ms, lost.reason) == (due_ms, "missed")
+
+
+@pytest.mark.parametrize("change", ["none", "deploy", "reschedule", "pause"])
+def test_switch_changes_neither_the_lost_slots_nor_the_runs(change):
+    def day(*, switches):
+        world = World()
+        a = world.polling_instance(spec())
+        world.advance(30_000)
+        a.kill()
+        world.advance(300_000)
+        if change == "pause":
+            world.store.pause("job")
+        world.advance(120_000)
+        if switches:
+            text = export(world.store)
+            world.reset_store()
+            load(world.store, text)
+        if change == "reschedule":
+            world.store.reschedule("job", Every(45))
+        elif change == "pause":
+            world.store.resume("job")
+        b = world.polling_instance(spec(every=30 if change == "deploy" else 60), name="b")
+        world.advance(90_000)
+        return set(lost_slots_ms(state_of(world.store, "job"))), [event.slot_ms for event in b.events("start")]
+
+    lost, started = day(switches=True)
+    assert len(lost) >= 5
+    assert (lost, started) == day(switches=False)
+
+
+def test_rerun_that_is_superseded_after_the_switch_is_lost_again():
+    world, a = rerun_of_a_lost_slot("stored", Work(HOUR_MS, abort_delay_ms=0))
+    a.stop()
+    world.advance(60_000)
+    text = export(world.store)
+    world.reset_store()
+    load(world.store, text)
+    assert load(world.store, text, force=True).imported == 0
+    world.polling_instance(name="b").add_handler()
+    world.advance(20_000)
+    assert list(lost_slots_ms(state_of(world.store, "job"))) == [SLOT_MS]
+
+
+@pytest.mark.parametrize("is_moved_before", [True, False])
+def test_one_off_that_the_previous_release_moves_loses_its_rerun(old, new, is_moved_before):
+    fill(old, to_ms(old.now()) - HOUR_MS)
+    move = UpdateJobMetadata.of("queued", {"due": FUTURE.slot_ms, "expires": None})
+    if is_moved_before:
+        old.send_request(move)
+    load(new, export(old))
+    new.send_request(move)
+    facts = state_of(new, "queued").facts
+    assert all(map(facts.is_void, facts.run_requests))
 
 
 @pytest.fixture

@@ -63,6 +63,8 @@ def plan_registration(job: CodeJob, state: JobState, members: Membership) -> Upd
     expected: dict[str, object] = {"version": None, "since": metadata.get("since")}
     if newest is None or newest.fields()["schedule"] != job.definition["schedule"]:
         changes.update(_new_schedule(job, state, members.now_ms, replaces_another=newest is not None))
+        if registry.IMPORTED_SCHEDULE_KEY in metadata:
+            changes[registry.IMPORTED_SCHEDULE_KEY] = None
         expected |= state.facts.expected("lost_at")
     return UpdateJobMetadata.of(job.name, changes, expected)
 

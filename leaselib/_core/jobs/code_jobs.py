@@ -16,7 +16,6 @@ from leaselib._core.planner import (
     latest_slot_ms,
     next_slot_ms,
     overridden_until_ms,
-    paused_from_ms,
     paused_until_ms,
     settled_until_ms,
     skips_future_slots,
@@ -29,7 +28,7 @@ from leaselib._model import registry, rules
 from leaselib._model.metadata import LostSlots, ScheduleOverride
 from leaselib._model.records import JobState, Record
 from leaselib._model.run_input import RunInput
-from leaselib._operations.discarded_slots import decided_slots, discarded_slots
+from leaselib._operations.discarded_slots import decided_slots, discarded_slots, paused_from_ms
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import At, Schedule, parse_schedule
 
@@ -167,6 +166,9 @@ class CodeJob(PlannedJob):
         self._apply_override(shard, state.facts.override, now_ms)
         if not self._is_loaded:
             self._on_first_load(state, shard.store_ms(now_ms))
+        claim = self.next_claim
+        if claim is not None and claim.token is None and claim.slot_ms < paused_from_ms(self.schedule, state.facts):
+            self.needs_plan = True  # The store would refuse the slot as paused, although it was lost before the pause.
 
     def _on_first_load(self, state: JobState, store_ms: int) -> None:
         self._find_schedule_change(state, store_ms)
@@ -191,6 +193,7 @@ class CodeJob(PlannedJob):
             return
         registrations = registry.registrations_of(state.metadata).values()
         texts = {other.fields()["schedule"] for other in registrations if other.definition is not None}
+        texts.update(filter(None, [registry.schedule_in_code(state.metadata)]))
         is_replacement = bool(self.previous_schedules) or (bool(texts) and self.schedule_text not in texts)
         for text in sorted(texts - {self.schedule_text}):
             with suppress(ConfigurationError):  # A custom schedule.
@@ -237,7 +240,7 @@ class CodeJob(PlannedJob):
         return Account(
             owed_ms=next_slot_ms(self.schedule, decided_ms),
             paused_until_ms=paused_until_ms(state.facts.pause, store_ms),
-            paused_from_ms=paused_from_ms(self.schedule, self.options, state.facts),
+            paused_from_ms=paused_from_ms(self.schedule, state.facts),
             settled_ms=settled_ms,
             unfinished=state.unfinished,
             optional_ms=optional_ms if optional_ms == latest_slot_ms(self.schedule, store_ms) else None,
@@ -263,7 +266,7 @@ class CodeJob(PlannedJob):
             return store_ms + 1  # The last slot has been decided.
         if due_ms is None or skips_future_slots(self.schedule, due_ms, store_ms):
             return open_from_ms
-        if not _has_slot(self.schedule, due_ms) and _registered_schedule(state) != self.schedule_text:
+        if not _has_slot(self.schedule, due_ms) and registry.schedule_in_code(state.metadata) != self.schedule_text:
             return open_from_ms
         return min(due_ms, store_ms + 1 if hides_other_runs else open_from_ms)
 
@@ -277,7 +280,7 @@ class CodeJob(PlannedJob):
         """Return whether this instance is about to register the job with another schedule than it has had."""
         if self.registered or self.schedule is not self.code_schedule:
             return False
-        return _registered_schedule(state) not in (None, self.schedule_text)
+        return registry.schedule_in_code(state.metadata) not in (None, self.schedule_text)
 
     def discarded_slots(
         self, shard: ShardState, state: JobState, first_kept_ms: int | None, store_ms: int
@@ -287,8 +290,8 @@ class CodeJob(PlannedJob):
             return []
         latest_ms = latest_slot_ms(self.schedule, store_ms)
         kept = range(0) if first_kept_ms is None or latest_ms is None else range(first_kept_ms, latest_ms + 1)
-        is_attended = _registered_schedule(state) in shard.instance.attendance.running_schedules(state, store_ms)
-        return discarded_slots(state, kept, store_ms, is_attended=is_attended)
+        may_still_run = shard.instance.attendance.is_run_by_earlier_release(state, store_ms)
+        return discarded_slots(state, kept, store_ms, may_still_run=may_still_run)
 
     def due_changes(self, state: JobState, plan: Plan, store_ms: int) -> dict[str, object]:
         return {"due": None if plan.start is None else plan.start.slot_ms} if plan.skipped else {}
@@ -323,8 +326,3 @@ class Predecessors:
 
 def _has_slot(schedule: Schedule, time_ms: int) -> bool:
     return latest_slot_ms(schedule, time_ms) == time_ms
-
-
-def _registered_schedule(state: JobState) -> str | None:
-    newest = registry.newest_registration(registry.registrations_of(state.metadata).values())
-    return None if newest is None else str(newest.fields()["schedule"])

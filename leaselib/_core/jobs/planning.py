@@ -61,7 +61,8 @@ class Planning:
             return
         first_kept_ms = earliest(account.owed_ms, None if plan.start is None else plan.start.slot_ms)
         discarded = job.discarded_slots(shard, state, first_kept_ms, store_ms)
-        changes: dict[str, object] = {"due": first_kept_ms} if discarded else {}
+        # The store refuses a lost slot once the due time has passed it. The registration then sets the exact time.
+        changes: dict[str, object] = {"due": earliest(first_kept_ms, discarded[-1].last_ms + 1)} if discarded else {}
         changes |= job.due_changes(state, plan, store_ms)
         proceed = partial(self._carry_out, job, plan, account)
         if changes:

@@ -8,7 +8,7 @@ from leaselib._core.claims.manual import RequestedClaim, queue_request
 from leaselib._core.io.outbox import Query
 from leaselib._core.jobs.planned_job import PlannedJob
 from leaselib._core.shard import ShardState
-from leaselib._model.metadata import ONE_OFF_RERUN_PREFIX, REQUEST_KEY_PREFIX, LostSlots, RunRequest
+from leaselib._model.metadata import REQUEST_KEY_PREFIX, LostSlots, RunRequest
 from leaselib._model.records import JobState, Record
 from leaselib._model.requests import GetRun, UpdateJobMetadata
 
@@ -36,7 +36,7 @@ class RunRequests:
         for request_id, request in requests:
             if request.is_queued and request.slot_ms is not None:
                 self._follow_run(job, state, request_id, request, request.slot_ms)
-            elif request_id.startswith(ONE_OFF_RERUN_PREFIX) and state.facts.due_ms is not None:
+            elif state.facts.is_void(request_id):
                 self._withdraw(job, request_id, now_ms)
                 self._delete(job, request_id, request)
             elif request.is_queued and job.is_paused(shard, state, store_ms):

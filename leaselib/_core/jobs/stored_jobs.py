@@ -18,7 +18,6 @@ from leaselib._core.planner import (
     late_slot_ms,
     latest_slot_ms,
     next_slot_ms,
-    paused_from_ms,
     paused_until_ms,
     settled_until_ms,
     skips_future_slots,
@@ -30,6 +29,7 @@ from leaselib._model.metadata import DECODE_ERRORS, HANDLER_PREFIX, LOST_REASONS
 from leaselib._model.records import JobState, Record
 from leaselib._model.registry import StoredDefinition
 from leaselib._model.run_input import RunInput
+from leaselib._operations.discarded_slots import paused_from_ms
 from leaselib.errors import ConfigurationError
 
 
@@ -109,7 +109,7 @@ class LoadedStoredJob(PlannedJob):
         paused_ms = max(own_pause_ms, held_ms)
         starts_ms = [] if handler_pause is None or held_ms < (owed_ms or 0) else [handler_pause.since_ms]
         if owed_ms is not None and owed_ms <= own_pause_ms:
-            starts_ms.append(paused_from_ms(self.schedule, self.options, facts))
+            starts_ms.append(paused_from_ms(self.schedule, facts))
         settled_ms = max(settled_until_ms(facts, store_ms), paused_ms)
         if self.version is None or self._has_one_off_run(state):
             settled_ms = rules.MAX_TIME_MS  # No slot replaces the run.

@@ -32,14 +32,15 @@ JsonObject = dict[str, Any]
 
 _DEFINITION_KEYS = ("handler", "schedule", "kwargs", "options")
 _STORED_KEYS = (*_DEFINITION_KEYS, "retention", "since", "due", "finished", "expires")
-_STATE_KEYS = ("pause", "bulk_pause", "own_pause", "override", "runs", "failed", "skipped", "lost", "reruns")
+_PAUSE_STATE_KEYS = ("pause", "paused_from", "bulk_pause", "own_pause")
+_STATE_KEYS = (*_PAUSE_STATE_KEYS, "override", "runs", "failed", "skipped", "lost", "reruns")
 _PAUSE_KEYS = ("since", "until", "actor", "reason")
 _RUN_KEYS = ("slot", "status", "error", "rerun_of", "checkpoint", "definition", "expired_attempts", "result")
 _LINE_KEYS = {
     "header": ("type", "format", "exported"),
     "handler": ("type", "name", "pause"),
     "stored-job": ("type", "name", *_STORED_KEYS, *_STATE_KEYS),
-    "code-job": ("type", "name", "due", *_STATE_KEYS, "hidden_until"),
+    "code-job": ("type", "name", "schedule", "due", *_STATE_KEYS, "hidden_until"),
     "end": ("type",),
 }
 _ALL_KEYS = frozenset(key for keys in _LINE_KEYS.values() for key in keys)
@@ -68,8 +69,10 @@ def _encode_job(job: JobItem) -> JsonObject:
             expires=_time(job.stored.expires_ms),
         )
     return fields | _present(
+        schedule=job.code_schedule,
         due=_time(job.code_due_ms),
         pause=job.pause and _encode_pause(job.pause),
+        paused_from=_time(job.paused_from_ms),
         bulk_pause=job.is_bulk_pause or None,
         own_pause=job.own_pause and _encode_pause(job.own_pause),
         override=job.override and _encode_override(job.override),
@@ -180,6 +183,7 @@ def _decode_job(fields: Fields, *, is_stored: bool) -> JobItem:
         name=fields.name("name"),
         stored=_decode_stored(fields) if is_stored else None,
         pause=_decode_pause(fields, "pause") if "pause" in fields else None,
+        paused_from_ms=fields.optional_time_ms("paused_from"),
         is_bulk_pause=fields.optional("bulk_pause", bool, False),
         own_pause=_decode_pause(fields, "own_pause") if "own_pause" in fields else None,
         override=_decode_override(fields) if "override" in fields else None,
@@ -190,6 +194,7 @@ def _decode_job(fields: Fields, *, is_stored: bool) -> JobItem:
         reruns=fields.each("reruns", ("slot",), lambda rerun: rerun.time_ms("slot")),
         hidden_until_ms=fields.optional_time_ms("hidden_until"),
         code_due_ms=None if is_stored else fields.optional_time_ms("due"),
+        code_schedule=None if is_stored else fields.text("schedule") or None,  # It may be a custom one.
     )
 
 

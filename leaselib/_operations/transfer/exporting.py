@@ -9,7 +9,7 @@ from itertools import chain
 from leaselib._model.checkpoints import encode_result
 from leaselib._model.metadata import DECODE_ERRORS, EntryKind, handler_pauses
 from leaselib._model.records import JobState, Record
-from leaselib._model.registry import StoredDefinition, stored_definition_of
+from leaselib._model.registry import StoredDefinition, schedule_in_code, stored_definition_of
 from leaselib._model.requests import ListEntries, ListRuns
 from leaselib._model.rules import is_original_success
 from leaselib._model.run_input import RunInput
@@ -116,12 +116,15 @@ def _job_item(state: JobState, records: list[Record], now_ms: int) -> JobItem:
     by_slot = {record.slot_ms: record for record in records}
     own = facts.own_pause(now_ms)
     is_bulk_pause = own != facts.active_pause(now_ms)
-    requests = sorted(facts.run_requests.values(), key=lambda request: request.deadline_ms)
+    valid = (request for request_id, request in facts.run_requests.items() if not facts.is_void(request_id))
+    requests = sorted(valid, key=lambda request: request.deadline_ms)
     queued = [request.rerun_of_ms for request in requests if request.is_queued and request.is_pending(now_ms)]
+    code_due_ms = None if facts.is_stored else facts.due_ms
     return JobItem(
         name=state.job,
         stored=_stored_item(state),
         pause=facts.pause,
+        paused_from_ms=facts.pause and facts.paused_from_ms,
         is_bulk_pause=is_bulk_pause,
         own_pause=own if is_bulk_pause else None,
         override=facts.override,
@@ -131,7 +134,8 @@ def _job_item(state: JobState, records: list[Record], now_ms: int) -> JobItem:
         lost=tuple(facts.lost),
         reruns=tuple(slot_ms for slot_ms in queued if slot_ms is not None),
         hidden_until_ms=facts.expires_ms if facts.is_removed else None,
-        code_due_ms=None if facts.is_stored else facts.due_ms,
+        code_due_ms=code_due_ms,
+        code_schedule=None if code_due_ms is None else schedule_in_code(state.metadata),
     )
 
 

@@ -55,17 +55,20 @@ class JobItem(NamedTuple):
     Attributes:
         stored: None for a job that is defined in code, and for a deleted job that still has an unfinished run.
         pause: The last pause. One that has ended still keeps its slots from being caught up.
+        paused_from_ms: When it began. Slots that were overdue by then are lost.
         is_bulk_pause: Whether `pause` is part of a bulk pause.
         own_pause: The pause that a bulk pause has replaced.
         runs: The runs, oldest first.
         reruns: The original slots of the queued reruns.
         hidden_until_ms: For a job that is no longer listed, when its history may be deleted.
         code_due_ms: For a job in code, its first slot that has been neither started nor skipped.
+        code_schedule: For such a job, the schedule to which that slot belongs, unless it is overridden.
     """
 
     name: str
     stored: StoredItem | None = None
     pause: Pause | None = None
+    paused_from_ms: int | None = None
     is_bulk_pause: bool = False
     own_pause: Pause | None = None
     override: ScheduleOverride | None = None
@@ -76,6 +79,7 @@ class JobItem(NamedTuple):
     reruns: tuple[int, ...] = ()
     hidden_until_ms: int | None = None
     code_due_ms: int | None = None
+    code_schedule: str | None = None
 
 
 class HandlerItem(NamedTuple):

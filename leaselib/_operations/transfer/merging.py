@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from leaselib._model import registry, rules
 from leaselib._model.checkpoints import encode_payload
-from leaselib._model.metadata import short_digest
+from leaselib._model.metadata import QUEUED_DEADLINE_MS, REQUEST_KEY_PREFIX, RunRequest, short_digest
 from leaselib._model.records import IMPORT_RUNNER, ClaimRequest, JobRecord, JobState, Record, truncate_error
 from leaselib._model.requests import Finish, Heartbeat, Release, Request
 from leaselib._model.rules.limits import MAX_TIME_MS
@@ -131,14 +131,23 @@ def plan_merge(job: JobItem, state: JobState, now_ms: int) -> Change | None:
         else:
             changes = _creation(job.stored, state, now_ms)
         state = state._replace(metadata=rules.update_metadata(JobRecord(metadata=state.metadata), changes).metadata)
-    elif job.code_due_ms is not None and not state.facts.is_defined and (state.facts.due_ms or 0) < job.code_due_ms:
+    elif _continues_due_slot(job, state):
         changes["due"] = job.code_due_ms  # The first instance then accounts for the slots during the switch.
+        changes[registry.IMPORTED_SCHEDULE_KEY] = job.code_schedule
     changes |= _operator_changes(job, state)
     if state.newest is None or any(state.newest.slot_ms <= run.slot_ms for run in job.runs):
         changes |= _history(job, state, now_ms)
     if job.hidden_until_ms is not None and not state.facts.is_defined and not state.facts.is_removed:
         changes.update(removed=now_ms, expires=job.hidden_until_ms)
     return Change(changes, expected) if changes else None
+
+
+def _continues_due_slot(job: JobItem, state: JobState) -> bool:
+    """Return whether a job in code takes the exported due slot, because nothing in this store has set a newer one."""
+    facts = state.facts
+    if job.code_due_ms is None or facts.is_defined or (facts.due_ms or 0) >= job.code_due_ms:
+        return False
+    return facts.override is None or (job.override is not None and facts.override.since_ms <= job.override.since_ms)
 
 
 def _creation(stored: StoredItem, state: JobState, now_ms: int) -> dict[str, object]:
@@ -170,6 +179,7 @@ def _operator_changes(job: JobItem, state: JobState) -> dict[str, object]:
     pause = state.facts.pause
     if job.pause is not None and (pause is None or pause.since_ms < job.pause.since_ms):
         changes = bulk_pause_changes(job.pause, job.own_pause) if job.is_bulk_pause else pause_changes(job.pause)
+        changes["paused_from"] = job.paused_from_ms
     override = state.facts.override
     if job.override is not None and (override is None or override.since_ms < job.override.since_ms):
         changes["schedule"] = list(job.override)
@@ -181,11 +191,23 @@ def _history(job: JobItem, state: JobState, now_ms: int) -> dict[str, object]:
     facts = state.facts
     pending = {request.rerun_of_ms for request in facts.run_requests.values()}
     reruns = [slot_ms for slot_ms in job.reruns if slot_ms not in pending]
-    changes = queue_changes(reruns, job.stored and job.stored.expires_ms, now_ms)
+    changes = queue_changes(state, reruns, now_ms) | _started_reruns(state)
     if job.failed and not facts.has_failed:
         changes["failed"] = True
     if job.skipped is not None and facts.last_skip is None:
         changes["skipped"] = list(job.skipped)
     if job.lost and not facts.lost and not pending:
         changes.update(lost=[slots.to_json() for slots in job.lost], lost_at=job.lost[-1].last_ms)
+    return changes
+
+
+def _started_reruns(state: JobState) -> dict[str, object]:
+    """Give each imported, unfinished rerun a consumed request, so that its slot is lost again if it is superseded."""
+    started_ms = {request.slot_ms for request in state.facts.run_requests.values()}
+    changes: dict[str, object] = {}
+    for run in state.unfinished:
+        rerun_of_ms = RunInput.decode(run.run_input).rerun_of_ms
+        if rerun_of_ms is not None and run.runner == IMPORT_RUNNER and run.slot_ms not in started_ms:
+            request = RunRequest(QUEUED_DEADLINE_MS, run.slot_ms, rerun_of_ms)
+            changes[f"{REQUEST_KEY_PREFIX}import-{run.slot_ms}"] = request.to_json()
     return changes

@@ -4,9 +4,11 @@ import pytest
 
 from leaselib import At, Every
 from leaselib._config.options import job_options
+from leaselib._operations.rerun_targets import lost_slots_ms
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import HEARTBEAT_MS, MINUTE_MS, SLOT_MS, TAKEOVER_BOUND_MS, without_catch_up
 from tests.support.harness import START_MS, Delivery, JobSpec, Work, World, lost_response, spec
+from tests.support.stored_runs import state_of
 
 HOUR_MS = 60 * MINUTE_MS
 
@@ -420,17 +422,21 @@ def test_pause_beyond_the_end_of_a_schedule_runs_and_loses_nothing():
 
 
 @both_kinds
-def test_slot_that_waits_through_a_pause_of_its_job_is_recorded_as_paused(kind):
+@pytest.mark.parametrize("target", ["job", None], ids=["by name", "all jobs"])
+@pytest.mark.parametrize("max_late", [20, 60])
+def test_pause_covers_only_the_waiting_slot_that_was_just_due(kind, target, max_late):
     world = World()
-    world.advance(10_000)
-    a = worker(world, "a", kind, max_late=20)
     world.advance(1_000)
-    occupy(world, a, 100_000)
-    world.advance(MINUTE_MS)
-    world.store.pause("job")
-    world.store.resume("job")
-    world.advance(45_000)
-    assert (skips(a), lost(world)) == ([(SLOT_MS, "paused", 1)], [])
+    a = worker(world, "a", kind, every=6, max_late=max_late, catch_up=0)
+    world.advance(1_000)
+    occupy(world, a, 48_000)
+    world.advance(25_000)
+    world.store.pause(target)
+    world.advance(11_000)
+    world.store.resume(target)
+    world.advance(25_000)
+    assert sorted(lost_slots_ms(state_of(world.store, "job"))) == [START_MS + 6_000 * number for number in (1, 2, 3)]
+    assert sum(count for _, reason, count in skips(a) if reason == "paused") == 3
 
 
 def test_run_in_the_future_does_not_make_slots_that_ran_elsewhere_count_as_lost():

@@ -3,6 +3,7 @@
 import pytest
 
 from leaselib import At, Every
+from leaselib._core import attendance
 from leaselib._core.fleet import registrar
 from leaselib._core.jobs import loading
 from leaselib._operations import stored_jobs
@@ -224,7 +225,10 @@ def test_downtime_after_a_rolling_deploy_loses_no_slot_silently(change):
 
 
 @pytest.mark.parametrize("obstacle", ["jitter", "busy"])
-def test_rolling_deploy_leaves_a_waiting_slot_to_the_old_instance(obstacle):
+@pytest.mark.parametrize("is_previous_release", [False, True])
+def test_slot_that_waits_during_a_rolling_deploy_either_runs_or_is_lost(obstacle, is_previous_release, monkeypatch):
+    """The previous release would start a slot that is on record as lost, so the slot is left to it."""
+    monkeypatch.setattr(attendance, "is_earlier_release", lambda _: is_previous_release)
     world = World()
     world.advance(30_000)
     world.work = lambda instance, attempt: Work(MINUTE_MS if attempt.job.name == "long" else 0)
@@ -235,7 +239,26 @@ def test_rolling_deploy_leaves_a_waiting_slot_to_the_old_instance(obstacle):
     world.advance(25_000)
     world.polling_instance(spec(every=3_601), name="new")
     world.advance(40_000)
-    assert (world.run(START_MS + MINUTE_MS).status, state_of(world.store, "job").facts.lost) == ("success", [])
+    slot_ms = START_MS + MINUTE_MS
+    assert (world.run(slot_ms) is not None) == is_previous_release
+    assert list(lost_slots_ms(state_of(world.store, "job"))) == [slot_ms] * (not is_previous_release)
+
+
+def test_change_that_is_reverted_at_once_hides_no_later_slot():
+    world = World()
+    world.advance(1_000)
+    world.work = lambda instance, attempt: Work(60 * MINUTE_MS if attempt.job.name == "long" else 0)
+    a = world.polling_instance(spec(catch_up=0, max_late=600), spec("long", every=3_600), workers=1)
+    world.advance(3 * MINUTE_MS + 20_000)
+    for every in (301, 60):
+        a.remove()
+        a.add(spec(every=every, catch_up=0, max_late=600))
+        world.advance(100)
+    world.advance(3 * MINUTE_MS)
+    a.kill()
+    world.polling_instance(spec(), name="b")
+    world.advance(2_000)
+    assert sorted(map(minute_of, lost_slots_ms(state_of(world.store, "job")))) == [1, 2, 3, 4, 5]
 
 
 def test_failed_record_is_repeated_before_the_registration():
