@@ -31,6 +31,7 @@ CATCH_UP_CUTOFF_MS = 1_000
 """A missed slot is not caught up if the next slot is due this soon, because its run would block that slot."""
 SHORT_RUN_MS = 10_000
 """A run that takes at most this long is short."""
+OUTCOME_RECHECK_MS = 500
 REPLAN_INTERVAL_MS = 60_000
 """A late slot that is still waiting is planned again this often, because downtime or another instance may intervene."""
 
@@ -72,12 +73,14 @@ class Situation(NamedTuple):
         watching_since_ms: Since when this instance has had the job or its handler.
         attended_since_ms: Since when some instance has had it without downtime.
         busy_since_ms: If the job is short of workers, since when nothing else has held it up.
+        awaits_outcomes: Whether an outage has just ended, so that a run with a live lease may have finished long ago.
     """
 
     now_ms: int
     watching_since_ms: int
     attended_since_ms: int
     busy_since_ms: int | None = None
+    awaits_outcomes: bool = False
 
 
 class Start(NamedTuple):
@@ -111,7 +114,7 @@ class Plan(NamedTuple):
     Attributes:
         takeovers: The dead runs to take over.
         replaces_run: Whether `start` takes the place of a dead run, and so is as urgent as a takeover.
-        review_ms: When to plan again, if a slot is left to the instances that were running before this one.
+        review_ms: When to plan again, if a slot is left to older instances, or waits for the outcome of a run.
     """
 
     start: Start | None
@@ -166,6 +169,9 @@ class _Planner:
         if owed_ms is None or owed_ms > self._now_ms:
             start = None if optional_ms is None else self._late_start(optional_ms, self._situation.watching_since_ms)
             return Plan(start or on_time(self._schedule, self._options, owed_ms))
+        has_live_run = any(run.live(self._now_ms) for run in self._account.unfinished)
+        if has_live_run and self._situation.awaits_outcomes and self._was_overlapped(owed_ms):
+            return Plan(None, review_ms=self._now_ms + OUTCOME_RECHECK_MS)
         if self._is_on_time(owed_ms):
             return Plan(on_time(self._schedule, self._options, owed_ms))
 

@@ -356,14 +356,16 @@ class ShardState:
         job.run_requests.clear()
         self.live_runs.pop(job.name, None)
 
-    def deferral_end_ms(self, job: LoadedJob, now_ms: int, *, is_new_run: bool) -> int | None:
-        """Return until when a claim must wait for runners to renew their leases, or None if it need not wait.
+    def deferral_end_ms(self, job: LoadedJob, now_ms: int, *, is_new_run: bool, is_slot: bool = False) -> int | None:
+        """Return until when a claim must wait for runners to get through to the store, or None if it need not wait.
 
         A long outage expires the leases of healthy runners, and any claim would take over or supersede their runs.
+        After a shorter one, a slot could be refused because of a run whose outcome has yet to arrive.
         A new run need not wait once the store has confirmed that its job has no runner.
         """
         recovered_ms = self.health.recovered_ms
-        if recovered_ms is None or not self.health.leases_in_doubt(job.options, now_ms):
+        is_in_doubt = self.health.outcomes_in_doubt if is_slot else self.health.leases_in_doubt
+        if recovered_ms is None or not is_in_doubt(job.options, now_ms):
             return None
         if is_new_run and job.seen_idle_ms is not None and job.seen_idle_ms >= recovered_ms:
             return None

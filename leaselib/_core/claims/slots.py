@@ -122,7 +122,7 @@ class SlotClaim(Claim):
         if not self.unconfirmed and shard.instance.is_blocked(job):
             shard.claim_after_backup_delay(self, now_ms)
             return False
-        due_ms = shard.deferral_end_ms(job, now_ms, is_new_run=True)
+        due_ms = shard.deferral_end_ms(job, now_ms, is_new_run=True, is_slot=True)
         if due_ms is None or due_ms <= now_ms:
             return True
         shard.mark_stale([job.name])  # The job's state may show that there is no runner to wait for.

@@ -106,6 +106,10 @@ class StoreHealth:
             return False
         return self._silence_ms is None or self._silence_ms + options.heartbeat_ms >= options.lease_ms
 
+    def outcomes_in_doubt(self, options: JobOptions, now_ms: int) -> bool:
+        """Return whether an outage has just ended during which runs may have finished without the store knowing."""
+        return self.recovered_within(2 * options.heartbeat_ms, now_ms) and self.outage_lasted(options.heartbeat_ms)
+
     def record_job_error(
         self, job: LoadedJob, scope: ErrorScope | str, error: StoreError, slot_ms: int | None = None
     ) -> None:

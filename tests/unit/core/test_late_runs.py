@@ -106,3 +106,34 @@ def test_queued_rerun_does_not_make_held_slots_overlap():
     a.freeze(20_000)
     world.advance(26_000)
     assert [event.slot_ms - START_MS for event in a.events("start")[:4]] == [5_000, 10_000, 15_000, 20_000]
+
+
+@pytest.mark.parametrize("kind", ["code", "stored"])
+@pytest.mark.parametrize("outage_ms", [8_000, 16_000, 40_000])
+@pytest.mark.parametrize("head_start_ms", [0, 3_000])
+def test_run_that_ends_during_an_outage_overlaps_no_slot(kind, outage_ms, head_start_ms):
+    """The backup may reconnect before the runner has stored its result."""
+    world = World()
+    world.advance(100)
+    world.work = lambda instance, attempt: Work(1_000)
+    if kind == "stored":
+        world.store.put_job("job", "send", Every(5))
+    jobs = [spec(every=5, catch_up=0)] * (kind == "code")
+    instances = [world.polling_instance(*jobs, name=name) for name in "ab"]
+    for instance in instances:
+        instance.add_handler()
+    world.advance(5_500)
+    (runner,) = (instance for instance in instances if instance.events("start"))
+    world.cut()
+    world.advance(outage_ms)
+    world.cut(of=runner.name)
+    world.advance(head_start_ms)
+    world.restore()
+    world.advance(END_MS + 2_000 - world.now_ms)
+    assert [
+        event
+        for instance in instances
+        for event in instance.events("skip")
+        if event.slot_ms < START_MS + 5_600 + outage_ms
+    ] == []
+    assert all(world.run(START_MS + offset_ms) for offset_ms in range(5_000, 5_600 + outage_ms, 5_000))
