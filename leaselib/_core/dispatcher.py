@@ -215,6 +215,8 @@ class Dispatcher:
         source.last_reservation = next(self._serials)
         if not is_extra_turn:
             source.last_turn = source.last_reservation
+        elif source is self._code:
+            return  # A short job's turn must not use up the one that the other jobs in code are owed.
         is_code_waiting = source is not self._code and any(CODE_SOURCE in lane.queues for lane in self.lanes)
         self._code_passed_over = self._code_passed_over + 1 if is_code_waiting else 0
         size = self._capacity.size

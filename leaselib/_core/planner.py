@@ -32,6 +32,7 @@ CATCH_UP_CUTOFF_MS = 1_000
 SHORT_RUN_MS = 10_000
 """A run that takes at most this long is short."""
 OUTCOME_RECHECK_MS = 500
+"""How often a job is planned while its slot waits for the outcome of a run after an outage."""
 REPLAN_INTERVAL_MS = 60_000
 """A late slot that is still waiting is planned again this often, because downtime or another instance may intervene."""
 

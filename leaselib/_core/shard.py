@@ -364,7 +364,8 @@ class ShardState:
         A new run need not wait once the store has confirmed that its job has no runner.
         """
         recovered_ms = self.health.recovered_ms
-        is_in_doubt = self.health.outcomes_in_doubt if is_slot else self.health.leases_in_doubt
+        can_overlap = is_slot and job.options.overlap == "skip"
+        is_in_doubt = self.health.outcomes_in_doubt if can_overlap else self.health.leases_in_doubt
         if recovered_ms is None or not is_in_doubt(job.options, now_ms):
             return None
         if is_new_run and job.seen_idle_ms is not None and job.seen_idle_ms >= recovered_ms:

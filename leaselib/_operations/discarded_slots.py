@@ -20,7 +20,7 @@ from leaselib._util.formatting import format_iso
 from leaselib.schedules import At, Schedule
 
 JUST_DUE_MS = 10_000
-"""A change or a pause that follows the latest slot this closely covers it, so that a healthy system loses nothing."""
+"""A change or a pause that follows the latest slot this closely covers it. The slot may be waiting out its jitter."""
 
 HandlerPause = Callable[[str], Pause | None]
 """Returns the last pause of a handler."""

@@ -294,7 +294,10 @@ class CodeJob(PlannedJob):
         return discarded_slots(state, kept, store_ms, may_still_run=may_still_run)
 
     def due_changes(self, state: JobState, plan: Plan, store_ms: int) -> dict[str, object]:
-        return {"due": None if plan.start is None else plan.start.slot_ms} if plan.skipped else {}
+        if not plan.skipped:
+            return {}
+        start = plan.start
+        return {"due": next_slot_ms(self.schedule, plan.skipped[-1].last_ms) if start is None else start.slot_ms}
 
     def jitter_from_ms(self, start: Start, store_ms: int) -> int:
         return store_ms  # Instances that start or wake together must not all claim at once.

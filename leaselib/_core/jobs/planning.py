@@ -61,7 +61,8 @@ class Planning:
             return
         first_kept_ms = earliest(account.owed_ms, None if plan.start is None else plan.start.slot_ms)
         discarded = job.discarded_slots(shard, state, first_kept_ms, store_ms)
-        # The store refuses a lost slot once the due time has passed it. The registration then sets the exact time.
+        # The store refuses a lost slot once the due time has passed it. Moving it no further hides none of the old
+        # schedule's slots if the change is reverted before it is registered.
         changes: dict[str, object] = {"due": earliest(first_kept_ms, discarded[-1].last_ms + 1)} if discarded else {}
         changes |= job.due_changes(state, plan, store_ms)
         proceed = partial(self._carry_out, job, plan, account)

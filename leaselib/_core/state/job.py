@@ -45,7 +45,7 @@ class LoadedJob(abc.ABC):
     needs_plan: bool = field(default=True, init=False)
     """Whether the job's next slot is unknown until its stored state has been loaded."""
     is_left_to_others: bool = field(default=False, init=False)
-    """Whether the planner has left the job's due slot to other instances for now."""
+    """Whether the planner has left the job's due slot undecided for now: to other instances, or until a run ends."""
     removed: bool = field(default=False, init=False)
     next_claim: Claim | None = field(default=None, init=False)
     """The claim for the next slot, until the store has responded to it."""

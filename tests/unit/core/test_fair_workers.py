@@ -156,6 +156,20 @@ def test_takeover_goes_before_the_short_jobs_of_its_source():
     assert "dead" in started(a)
 
 
+def test_short_job_does_not_use_up_the_turn_of_the_other_jobs_in_code():
+    world = World()
+    durations_ms = {"long": 60 * MINUTE_MS, "report": 15_000, "tick": 20}
+    world.work = lambda instance, attempt: Work(durations_ms.get(attempt.job.name.partition(":")[0], 2_000))
+    a = world.polling_instance(*(spec(f"long:{number}", every=3_600) for number in range(4)), workers=8)
+    world.advance(1_000)
+    put_batch(world, "mail", 500)
+    a.add_handler("mail")
+    a.add(without_catch_up("tick", every=2))
+    a.add(without_catch_up("report"))
+    world.advance(3 * MINUTE_MS + 30_000)
+    assert started(a).count("report") == 3
+
+
 def test_short_jobs_that_all_become_slow_take_only_their_share():
     world = busy_world(100)
     a = world.polling_instance(workers=6)

@@ -137,3 +137,30 @@ def test_run_that_ends_during_an_outage_overlaps_no_slot(kind, outage_ms, head_s
         if event.slot_ms < START_MS + 5_600 + outage_ms
     ] == []
     assert all(world.run(START_MS + offset_ms) for offset_ms in range(5_000, 5_600 + outage_ms, 5_000))
+
+
+def test_slots_that_may_overlap_do_not_wait_after_a_short_outage():
+    world = World()
+    world.work = lambda instance, attempt: Work(7_000)
+    a = world.polling_instance(spec(every=2, overlap="allow", max_late=10), workers=20)
+    world.advance(11_000)
+    world.cut()
+    world.advance(6_000)
+    world.restore()
+    world.advance(3_000)
+    assert [event.slot_ms - START_MS for event in a.events("start")] == list(range(0, 20_001, 2_000))
+
+
+def test_due_time_survives_a_plan_that_waits_for_an_outcome():
+    world = World()
+    world.advance(100)
+    world.work = lambda instance, attempt: Work(600_000)
+    a = world.polling_instance(spec(every=5, max_late=2, catch_up=0))
+    world.advance(6_000)
+    world.store.pause("job", until=from_ms(START_MS + 12_000))
+    world.cut()
+    world.advance(14_000)
+    world.restore()
+    world.advance(4_000)
+    assert ("skip", "paused") in a.summary()
+    assert world.metadata()["due"] == START_MS + 15_000

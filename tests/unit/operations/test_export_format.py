@@ -60,15 +60,17 @@ jobs = st.builds(
     | st.builds(StoredItem, definitions, retentions, times, times, st.none())
     | st.builds(StoredItem, definitions, retentions, times, st.none(), times),
     pause=st.none() | pauses,
+    paused_from_ms=st.none() | times,
     is_bulk_pause=st.booleans(),
     own_pause=st.none() | pauses,
     override=st.none() | st.builds(ScheduleOverride, st.none() | schedules, times, names, texts),
     runs=st.tuples() | st.tuples(runs),
     failed=st.booleans(),
     skipped=st.none() | st.builds(LastSkip, times, st.just("overlap"), counts),
-    lost=st.tuples() | st.tuples(st.builds(LostSlots, times, times, st.just("busy"), counts)),
+    lost=st.tuples() | st.tuples(st.builds(LostSlots, times, times, st.just("busy"), counts, st.none() | schedules)),
     reruns=st.lists(times, max_size=2).map(tuple),
     code_due_ms=st.none(),
+    code_schedule=st.none(),
     hidden_until_ms=st.none(),
 )
 
