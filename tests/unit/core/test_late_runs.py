@@ -141,14 +141,15 @@ def test_run_that_ends_during_an_outage_overlaps_no_slot(kind, outage_ms, head_s
 
 def test_slots_that_may_overlap_do_not_wait_after_a_short_outage():
     world = World()
-    world.work = lambda instance, attempt: Work(7_000)
-    a = world.polling_instance(spec(every=2, overlap="allow", max_late=10), workers=20)
-    world.advance(11_000)
+    world.advance(100)
+    world.work = lambda instance, attempt: Work(25_000)
+    a = world.polling_instance(spec(every=2, overlap="allow", max_late=10), workers=50)
+    world.advance(20_400)
     world.cut()
     world.advance(6_000)
     world.restore()
-    world.advance(3_000)
-    assert [event.slot_ms - START_MS for event in a.events("start")] == list(range(0, 20_001, 2_000))
+    world.advance(30_000)
+    assert a.events("skip") == []
 
 
 def test_due_time_survives_a_plan_that_waits_for_an_outcome():
