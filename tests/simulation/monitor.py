@@ -32,6 +32,8 @@ class Monitor:
         self._renewal_sent_boot_ms = {}
         self._renewal_received_ms = {}
         self._catch_up_tokens = set()
+        self._is_saturated = False
+        self._saturated_until_ms = -math.inf  # When handlers last occupied all of the member's workers.
         self._requests = []
         # Each change in the set of jobs and handlers that the member could claim, as (time, jobs).
         self._claimable = [(self._cluster.now_ms, frozenset())]
@@ -60,6 +62,9 @@ class Monitor:
         ]
         if self._member.capacity.free < 0 or len(needing_workers) > self._cluster.plan.workers:
             self._report("S23", "more claims and handlers than workers")
+        if self._is_saturated:
+            self._saturated_until_ms = self._cluster.now_ms
+        self._is_saturated = len(needing_workers) == self._cluster.plan.workers
         jobs = frozenset()
         if self._member.capacity.free > 0 and self._coordinator.main.backoff_ms is None:
             in_code = {name for name, job in self._coordinator.jobs.items() if job.stays_loaded}
@@ -200,7 +205,10 @@ class Monitor:
         cluster = self._cluster
         if cluster.plan.has_operator or cluster.unstable_periods or cluster.was_slow(cluster.now_ms, cluster.now_ms):
             return  # The interval or the member's estimate of the store's time may differ from the plan.
-        allowed_ms = cluster.plan.job(claim.job).catch_up_until_ms + MAX_LATENCY_MS
+        job = cluster.plan.job(claim.job)
+        # A slot that waits for a worker was not missed. It may start until the next one is due.
+        has_waited = self._is_saturated or self._saturated_until_ms > claim.slot_ms
+        allowed_ms = (job.interval_ms if has_waited else job.catch_up_until_ms) + MAX_LATENCY_MS
         subject = f"{self._member.name} claimed missed slot {claim.slot_ms}"
         cluster.violations += liveness.soon("L15", subject, claim.slot_ms, cluster.now_ms, allowed_ms)
 
