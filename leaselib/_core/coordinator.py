@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from leaselib._core.attempts.leases import BLOCKED, LeaseKeeper
+from leaselib._core.attempts.leases import TOO_MANY_HUNG, LeaseKeeper
 from leaselib._core.attempts.lifecycle import AttemptLifecycle
 from leaselib._core.claims import manual
 from leaselib._core.claims.expired_scan import ExpiredLeaseScan
@@ -139,13 +139,13 @@ class Coordinator:
 
     def report_busy(self, claim: RunNowClaim) -> None:
         """Emit the skip for a manual run that neither this instance nor another could start."""
-        self._shard.emit_skip(claim, "busy", BLOCKED if self.instance.is_blocked(claim.job) else None)
+        self._shard.emit_skip(claim, "busy", TOO_MANY_HUNG if self.instance.is_hung(claim.job) else None)
 
-    def blocked_jobs(self) -> list[str]:
+    def hung_jobs(self) -> list[str]:
         """Return the jobs, or `handler:<name>` for stored ones, that have too many hung handlers to be claimed."""
         is_first_shard = self._shard is self.instance.shards[0]
-        blocked = self.instance.blocked()
-        return [key for key in blocked if key in self.jobs or (is_first_shard and key.startswith(HANDLER_PREFIX))]
+        hung = self.instance.hung_keys()
+        return [key for key in hung if key in self.jobs or (is_first_shard and key.startswith(HANDLER_PREFIX))]
 
     def backups_held(self) -> int:
         """Estimate how many runs of this instance's jobs are running elsewhere."""

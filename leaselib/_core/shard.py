@@ -99,21 +99,21 @@ class InstanceState:
         """Queue a request that belongs to no particular shard."""
         self.host.outbox.send(request)
 
-    def is_blocked(self, job: LoadedJob) -> bool:
+    def is_hung(self, job: LoadedJob) -> bool:
         """Return whether a job has too many hung handlers to be claimed."""
         return bool(self.hung_handlers) and self.hung_handlers[job.hang_key] >= MAX_HUNG_HANDLERS
 
-    def blocked(self) -> list[str]:
-        """Return the hang keys of the blocked jobs."""
+    def hung_keys(self) -> list[str]:
+        """Return the hang keys of the hung jobs."""
         return [key for key, count in self.hung_handlers.items() if count >= MAX_HUNG_HANDLERS]
 
     def count_hung(self, job: LoadedJob, change: int) -> None:
         """Record that one of a job's handlers has hung or has returned."""
-        was_blocked = self.is_blocked(job)
+        was_hung = self.is_hung(job)
         self.hung_handlers[job.hang_key] += change
         if self.hung_handlers[job.hang_key] == 0:
             del self.hung_handlers[job.hang_key]
-        if self.is_blocked(job) != was_blocked:
+        if self.is_hung(job) != was_hung:
             self.on_report_changed()
 
     def find_job(self, name: str) -> LoadedJob | None:
@@ -146,7 +146,7 @@ class InstanceState:
             interval_ms=self.timing.presence_interval_ms or PRESENCE_INTERVAL_MS,
             registering=any(shard.new_jobs for shard in self.shards),
             busy_workers=self.capacity.reserved,
-            blocked=tuple(sorted(self.blocked())),
+            blocked=tuple(sorted(self.hung_keys())),
             attended_since_ms=self.attendance.report(self.handlers),
         )
 

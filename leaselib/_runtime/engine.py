@@ -325,7 +325,7 @@ class Engine:
             store_call_time=sum(shard.batch_time_ms for shard in shards) / 1000,
             stalled=unstarted_ms > self._settings.stall_ms or any(shard.is_stalled(now_ms) for shard in shards),
             oldest_unstarted_age=unstarted_ms / 1000,
-            blocked_jobs=tuple(name for shard in shards for name in shard.coordinator.blocked_jobs()),
+            blocked_jobs=tuple(name for shard in shards for name in shard.coordinator.hung_jobs()),
         )
 
     def _outages(self) -> list[StoreHealth]:

@@ -19,7 +19,7 @@ STALLED = (
     "GIL. Use a longer lease if such pauses are expected."
 )
 HUNG = "The handler ignored the request to stop for a whole lease. Call ctx.check() regularly and set I/O timeouts."
-BLOCKED = (
+TOO_MANY_HUNG = (
     f"{MAX_HUNG_HANDLERS} handlers of this job are hung. This instance will not claim the job until one of them "
     "returns or the process restarts."
 )
@@ -86,7 +86,7 @@ class LeaseKeeper:
         instance.count_hung(attempt.job, +1)
         if attempt.reservation is not None:
             attempt.reservation.release()
-        message = f"{HUNG} {BLOCKED}" if instance.is_blocked(attempt.job) else HUNG
+        message = f"{HUNG} {TOO_MANY_HUNG}" if instance.is_hung(attempt.job) else HUNG
         self.report_lost(attempt, "timeout" if attempt.cancel_message is None else "cancelled", message)
 
     def abort(self, attempt: ActiveAttempt, reason: AbortReason) -> None:

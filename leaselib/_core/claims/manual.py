@@ -55,7 +55,7 @@ class ManualClaim(Claim):
         job = self.job
         self.slot_ms = self.choose_slot(shard.store_ms(now_ms))
         is_deferred = shard.deferral_end_ms(job, now_ms, is_new_run=True) is not None
-        if is_deferred or job.is_loading or shard.instance.is_blocked(job):
+        if is_deferred or job.is_loading or shard.instance.is_hung(job):
             self.resolve("busy", now_ms)
             return False
         slot = job.next_claim

@@ -119,7 +119,7 @@ class SlotClaim(Claim):
             # A recurring slot would supersede that run if its runner has left. The plan records an overlap instead.
             shard.replan(job, now_ms, delay_ms=RETRY_MS)
             return False
-        if not self.unconfirmed and shard.instance.is_blocked(job):
+        if not self.unconfirmed and shard.instance.is_hung(job):
             shard.claim_after_backup_delay(self, now_ms)
             return False
         due_ms = shard.deferral_end_ms(job, now_ms, is_new_run=True, is_slot=True)

@@ -56,7 +56,7 @@ class TakeoverClaim(Claim):
 
     def admit(self, now_ms: int) -> bool:
         shard = self.shard
-        if shard.instance.is_blocked(self.run_job):
+        if shard.instance.is_hung(self.run_job):
             shard.claim_after_backup_delay(self, now_ms)
             return False
         due_ms = shard.deferral_end_ms(self.run_job, now_ms, is_new_run=False)

@@ -94,14 +94,12 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
         instance.set_aside.prune(now_ms)
 
     def _scan_handlers(self, now_ms: int) -> None:
-        """Look for due jobs. Those of a paused or blocked handler stay due, for later or for other instances."""
+        """Look for due jobs. Those of a paused or hung handler stay due, for later or for other instances."""
         instance = self._instance
-        blocked = instance.blocked()
+        hung = instance.hung_keys()
         for handler in instance.handlers:
             pause = instance.handler_pauses.get(handler)
-            if HANDLER_PREFIX + handler in blocked or (
-                pause is not None and pause.covers(self._shard.store_ms(now_ms))
-            ):
+            if HANDLER_PREFIX + handler in hung or (pause is not None and pause.covers(self._shard.store_ms(now_ms))):
                 self._scans.pop(handler, None)
                 continue
             if handler not in self._scans:

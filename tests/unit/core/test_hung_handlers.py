@@ -4,7 +4,7 @@ import collections
 
 import pytest
 
-from leaselib._core.attempts.leases import BLOCKED
+from leaselib._core.attempts.leases import TOO_MANY_HUNG
 from tests.support.core_scenarios import END_EVENTS, HEARTBEAT_MS, LEASE_MS, heartbeat_times, running_attempt
 from tests.support.harness import START_MS, Work, World, spec
 
@@ -64,25 +64,25 @@ def test_handler_that_ignores_a_cancellation_loses_its_run_and_worker(duration_m
     assert a.free_workers == 4
 
 
-def test_job_is_blocked_while_three_of_its_handlers_are_hung():
+def test_job_is_not_claimed_while_three_of_its_handlers_are_hung():
     world = World()
     world.work = lambda instance, attempt: Work(400_000 if attempt.job.name == "job" else 0)
     job = spec(max_runtime=1, lease=6)
     a = world.instance(job, spec("other"), workers=1)
     world.advance(200_000)
-    assert BLOCKED in a.events("lost")[-1].error
+    assert TOO_MANY_HUNG in a.events("lost")[-1].error
     a.remove()
     a.add(job)  # Replacing the job does not end its threads.
     a.run_now()
     world.advance(190_000)
     assert collections.Counter(event.job for event in a.events("start")) == {"job": 3, "other": 7}
-    assert a.coordinator.blocked_jobs() == ["job"]
+    assert a.coordinator.hung_jobs() == ["job"]
     assert a.manual_outcomes == ["busy"]
-    assert {(event.reason, event.error) for event in a.events("skip")} == {("busy", BLOCKED)}
+    assert {(event.reason, event.error) for event in a.events("skip")} == {("busy", TOO_MANY_HUNG)}
 
     world.work = lambda instance, attempt: Work()
     world.advance(31_000)  # The first handler returns.
-    assert a.coordinator.blocked_jobs() == []
+    assert a.coordinator.hung_jobs() == []
     assert [world.run(START_MS + slot_ms).status for slot_ms in (360_000, 420_000)] == ["success", "success"]
 
 

@@ -5,7 +5,7 @@ import collections
 import pytest
 
 from leaselib import At, Every
-from leaselib._core.attempts.leases import BLOCKED
+from leaselib._core.attempts.leases import TOO_MANY_HUNG
 from leaselib._core.jobs import due_scan, stored_poll, stored_rewind
 from leaselib._model.metadata import RunRequest
 from leaselib._model.requests import UpdateJobMetadata
@@ -282,8 +282,8 @@ def test_hung_runs_of_one_handler_share_a_limit():
         world.store.put_job(f"job-{number}", "send", ONE_OFF)
     world.advance(10 * MINUTE_MS)
     assert len(a.events("start")) == 3
-    assert BLOCKED in a.events("lost")[-1].error
-    assert a.coordinator.blocked_jobs() == ["handler:send"]
+    assert TOO_MANY_HUNG in a.events("lost")[-1].error
+    assert a.coordinator.hung_jobs() == ["handler:send"]
 
 
 def test_job_in_code_with_the_name_of_a_stored_job_is_reported():
@@ -399,7 +399,7 @@ def block_handler(world, instance):
     for number in range(3):
         world.store.put_job(f"hung-{number}", "send", At(from_ms(START_MS)))
     world.advance(50_000)
-    assert instance.coordinator.blocked_jobs() == ["handler:send"]
+    assert instance.coordinator.hung_jobs() == ["handler:send"]
 
 
 @pytest.mark.parametrize("loaded_before", [False, True])
