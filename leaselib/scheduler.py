@@ -838,8 +838,8 @@ class Scheduler:
 
     def run_forever(self) -> None:
         """Start the scheduler and block until it stops. In the main thread, SIGTERM and SIGINT stop it."""
-        self.start()
         with signals.catch_stop_signals() as signal_received:
+            self.start()
             while self._is_started() and not signal_received():
                 clock.sleep(STOP_POLL_INTERVAL_S)
             if signal_received():

@@ -8,7 +8,7 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from types import FrameType
 
@@ -20,6 +20,8 @@ SignalHandler = Callable[[int, FrameType | None], object]
 # Windows never delivers SIGTERM. Its consoles and service wrappers send SIGBREAK.
 TERMINATION_SIGNALS = tuple(getattr(signal, name) for name in ("SIGTERM", "SIGBREAK") if hasattr(signal, name))
 STOP_SIGNALS = (*TERMINATION_SIGNALS, signal.SIGINT)
+# Other cron programs reload on these, and some container images name one as their STOPSIGNAL.
+SERVICE_SIGNALS = tuple(getattr(signal, name) for name in ("SIGHUP", "SIGQUIT", "SIGUSR2") if hasattr(signal, name))
 EXIT_POLL_INTERVAL_S = 0.1
 
 
@@ -44,7 +46,7 @@ class SignalHook:
 
 def remove_hooks() -> None:
     """Restore the handlers that were installed before leaselib's."""
-    for number in STOP_SIGNALS:
+    for number in (*STOP_SIGNALS, *SERVICE_SIGNALS):
         while isinstance(handler := signal.getsignal(number), SignalHook):
             handler.remove()
 
@@ -61,9 +63,30 @@ def catch_stop_signals() -> Iterator[Callable[[], bool]]:
 
     Only the main thread can install signal handlers. In other threads the function always returns False.
     """
-    hooks = [SignalHook(number) for number in STOP_SIGNALS] if _in_main_thread() else []
+    arrived_earlier = _in_main_thread() and stop_signal_received()
+    with _hooked(STOP_SIGNALS) as hooks:
+        yield lambda: arrived_earlier or any(hook.received for hook in hooks)
+
+
+@contextlib.contextmanager
+def exit_on_signals() -> Iterator[None]:
+    """Let a command that only runs a scheduler exit with status 0 on a stop signal, even while it is still loading.
+
+    Signals that would otherwise kill the process without a hand-over count as SIGTERM.
+    """
+    fatal_signals = [number for number in SERVICE_SIGNALS if _has_default_action(number)]
+    with (
+        _hooked(STOP_SIGNALS, lambda *_: sys.exit(0)),
+        _hooked(fatal_signals, lambda *_: signal.raise_signal(signal.SIGTERM)),
+    ):
+        yield
+
+
+@contextlib.contextmanager
+def _hooked(numbers: Iterable[signal.Signals], handler: SignalHandler | None = None) -> Iterator[list[SignalHook]]:
+    hooks = [SignalHook(number, handler) for number in numbers] if _in_main_thread() else []
     try:
-        yield lambda: any(hook.received for hook in hooks)
+        yield hooks
     finally:
         for hook in hooks:
             hook.remove()

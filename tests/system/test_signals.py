@@ -325,3 +325,33 @@ start_work()
 def test_sigbreak_hands_over(tmp_path, activity, status):
     outcome = run_script(tmp_path, WINDOWS_SIGNALS, activity)
     assert (outcome.status, outcome.runs) == (status, ["handed-over"])
+
+
+SIGNAL_DURING_IMPORT = """
+    def signal_at_import(event, arguments):
+        if event == "import" and arguments[0] == {module!r}:
+            signal.raise_signal(signal.{name})
+
+    sys.addaudithook(signal_at_import)
+    open("crontab", "w").write("@yearly true")
+    open("app.py", "w").write("import leaselib, colorsys; scheduler = leaselib.Scheduler('memory://')")
+    open("careless.py", "w").write("try: import colorsys\\nexcept: pass\\nfrom __main__ import scheduler")
+    from leaselib.cli import main
+"""
+
+
+@pytest.mark.long_except(name=["SIGTERM"])
+@pytest.mark.parametrize("name", ["SIGTERM", "SIGINT"])
+@pytest.mark.parametrize(
+    ("module", "call"),
+    [
+        ("leaselib._core", "scheduler.run_forever()"),
+        ("leaselib._core", "main(['worker', 'app'])"),
+        ("colorsys", "main(['worker', 'app'])"),
+        ("colorsys", "main(['worker', 'careless'])"),
+        ("leaselib._core", "main(['cron', '--tz=UTC', 'memory://', 'crontab'])"),
+    ],
+)
+def test_signal_while_starting_ends_the_program_normally(tmp_path, module, call, name):
+    setup = SIGNAL_DURING_IMPORT.format(module=module, name=name)
+    assert run_script(tmp_path, setup, f"sys.exit({call})").status == 0

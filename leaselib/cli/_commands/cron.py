@@ -17,11 +17,13 @@ import getpass
 import logging
 import re
 from collections.abc import Callable
+from contextlib import nullcontext
 from itertools import islice
 from pathlib import Path
 from typing import Any
 
 from leaselib._config.options import DEFAULT_LEASE_S, DEFAULT_STOP_TIMEOUT_S
+from leaselib._process import signals
 from leaselib._subprocesses.crontab import CrontabJob, parse_crontab
 from leaselib._util import clock
 from leaselib.cli import _arguments
@@ -76,6 +78,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> ExitCode:
+    with nullcontext() if args.check else signals.exit_on_signals():  # An interrupted check must not succeed.
+        return _run(args)
+
+
+def _run(args: argparse.Namespace) -> ExitCode:
     defaults: dict[str, Any] = {"lease": args.lease, "log_tail": LOG_TAIL}
     crontab = parse_crontab(_read(args.file), _check_zone(args.tz), defaults)
     for line, message in crontab.warnings:

@@ -17,6 +17,7 @@ from importlib import import_module
 from pathlib import Path
 from types import ModuleType
 
+from leaselib._process import signals
 from leaselib._util.validation import clean_text
 from leaselib.cli._output import ExitCode, print_error
 from leaselib.errors import ConfigurationError
@@ -39,6 +40,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.set_defaults(url="")  # The program chooses its store.
 
 
+@signals.exit_on_signals()
 def run(args: argparse.Namespace) -> ExitCode:
     module_name, name = _parse_target(args.target)
     sys.path.insert(0, str(Path.cwd()))
