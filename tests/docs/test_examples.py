@@ -28,17 +28,7 @@ def standalone_examples():
 def test_no_example_is_missed_because_of_its_language_tag():
     assert len(list(standalone_examples())) >= 8
     for page in pages.PAGES:
-        assert pages.block_languages(page) <= {
-            "python",
-            "shell",
-            "bat",
-            "sql",
-            "text",
-            "mermaid",
-            "nginx",
-            "ini",
-            "yaml",
-        }, page
+        assert pages.block_languages(page) <= {"python", "shell", "bat", "sql", "text", "nginx", "ini", "yaml"}, page
 
 
 def test_readme_example_has_at_most_ten_lines():

@@ -15,6 +15,7 @@ from tests.docs.api import objects, outline
 from tests.support.programs import PROJECT_ROOT
 
 REGENERATE = "Run `python -m tests.docs.reference` and commit the result."
+NOT_IN_THE_API_REFERENCE = (objects.DJANGO_PACKAGE, "leaselib.testing.fixtures", "leaselib.docs")
 ITEMS = [(f"api/{page.file}", item) for page in outline.PAGES for item in page.items]
 
 
@@ -39,7 +40,7 @@ def public_modules():
     """Yield the modules without a private part in their path. Django's need a project, and fixtures have a guide."""
     for path in sorted((PROJECT_ROOT / "leaselib").rglob("*.py")):
         name = ".".join(path.relative_to(PROJECT_ROOT).with_suffix("").parts).removesuffix(".__init__")
-        if "._" not in name and not name.startswith((objects.DJANGO_PACKAGE, "leaselib.testing.fixtures")):
+        if "._" not in name and not name.startswith(NOT_IN_THE_API_REFERENCE):
             yield name
 
 
