@@ -64,7 +64,7 @@ class Fleet:
 
     def hung(self) -> tuple[list[str], list[str]]:
         """Return the jobs in code and the handlers that a running instance does not start, because calls are hung."""
-        keys = sorted({key for instance in self.running for key in instance.blocked})
+        keys = sorted({key for instance in self.running for key in instance.hung})
         handlers = [key.removeprefix(HANDLER_PREFIX) for key in keys if key.startswith(HANDLER_PREFIX)]
         return [key for key in keys if not key.startswith(HANDLER_PREFIX)], handlers
 

@@ -262,9 +262,14 @@ class Instance:
         return None if self.report is None else self.report.busy_workers
 
     @property
-    def blocked(self) -> tuple[str, ...]:
+    def hung(self) -> tuple[str, ...]:
         """The jobs, and the handlers as `handler:NAME`, that it does not start because too many calls are hung."""
         return () if self.report is None else self.report.blocked
+
+    @property
+    def blocked(self) -> tuple[str, ...]:
+        """An alias of `hung`."""
+        return self.hung
 
     @property
     def supported(self) -> bool:

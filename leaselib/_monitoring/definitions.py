@@ -62,7 +62,7 @@ class DefinedJob(NamedTuple):
         if self.handler is not None and self.state.facts.due_ms is None and not self.state.unfinished:
             return []  # A finished job has nothing left to start.
         key = self.state.job if self.handler is None else HANDLER_PREFIX + self.handler
-        return [instance for instance in self.running_instances if key in instance.blocked]
+        return [instance for instance in self.running_instances if key in instance.hung]
 
     @property
     def pauses(self) -> list[Pause]:

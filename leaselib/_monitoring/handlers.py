@@ -30,7 +30,7 @@ class HandlerSummary:
         failed: The jobs whose last run did not succeed or was missed.
         paused: The handler's active pause.
         instances: The number of running instances that have the handler.
-        blocked_on: The instances that start none of its jobs, because too many of its calls are hung.
+        hung_on: The instances that start none of its jobs, because too many of its calls are hung.
     """
 
     name: str
@@ -41,7 +41,7 @@ class HandlerSummary:
     failed: JobCount
     paused: Override | None
     instances: int
-    blocked_on: tuple[str, ...]
+    hung_on: tuple[str, ...]
 
 
 def handler_summaries(
@@ -81,7 +81,7 @@ def handler_summaries(
                 failed=JobCount(failed_counts[name], more_failed),
                 paused=pause_view(pauses.get(name)),
                 instances=len(instances),
-                blocked_on=tuple(sorted(one.name for one in instances if HANDLER_PREFIX + name in one.blocked)),
+                hung_on=tuple(sorted(one.name for one in instances if HANDLER_PREFIX + name in one.hung)),
             )
             summaries.append(summary)
     return summaries

@@ -20,7 +20,7 @@ from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms
 from leaselib.stores import DEFAULT_TIMEOUT_S, Store
 
-JobFilter = Literal["all", "failed", "overdue", "running", "paused", "lost", "blocked", "code"]
+JobFilter = Literal["all", "failed", "overdue", "running", "paused", "lost", "blocked", "hung", "code"]
 JOB_FILTERS: tuple[JobFilter, ...] = get_args(JobFilter)
 
 COUNT_LIMIT = 10_000
@@ -41,7 +41,8 @@ _MATCHES: dict[JobFilter, Callable[[DefinedJob, int], object]] = {
     "failed": lambda job, _: conditions.has_failed(job),
     "overdue": conditions.missed_slots,
     "lost": conditions.has_lost_recently,
-    "blocked": lambda job, now_ms: job.hung_instances or conditions.blockage(job, now_ms),
+    "blocked": conditions.blockage,
+    "hung": lambda job, _: job.hung_instances,
     "running": lambda job, _: job.state.unfinished,
     "paused": conditions.is_paused,
 }
@@ -128,7 +129,7 @@ class JobListing:
     def count(self, job_filter: JobFilter) -> JobCount:
         """Count the jobs that pass a filter."""
         if self._needs_verification(job_filter):
-            jobs, capped = self.sample(job_filter, include_hung=True)
+            jobs, capped = self.sample(job_filter)
             return JobCount(len(jobs), capped)
         queries = self._queries(job_filter)
         total = self.total(queries, COUNT_LIMIT)
@@ -140,14 +141,8 @@ class JobListing:
         """Return whether an existing job passes a filter."""
         return job_filter == "all" or any(_MATCHES[job_filter](job, self.now_ms) for job in self.read([name]))
 
-    def sample(self, job_filter: JobFilter, *, include_hung: bool = False) -> Sample:
-        """Read a limited number of the jobs that pass a filter.
-
-        Without `include_hung`, a job is `blocked` only if a run holds up its slots, as in the metrics and the event.
-        """
-        if job_filter == "blocked" and not include_hung:
-            running, capped = self._first_jobs(FindJobs("running"), SAMPLE_LIMIT)
-            return Sample([job for job in running if conditions.blockage(job, self.now_ms)], capped)
+    def sample(self, job_filter: JobFilter) -> Sample:
+        """Read a limited number of the jobs that pass a filter."""
         limit = OVERDUE_COUNT_LIMIT if job_filter == "overdue" else SAMPLE_LIMIT
         samples = [self._first_jobs(query, limit) for query in self._queries(job_filter)]
         samples.append(Sample(list(self.read(self._reported_names(job_filter))), capped=False))
@@ -225,7 +220,7 @@ class JobListing:
 
     def _needs_verification(self, job_filter: JobFilter) -> bool:
         """Return whether the filter's indexes only supply candidates."""
-        return job_filter in ("overdue", "blocked") or self._may_be_unindexed(job_filter)
+        return job_filter in ("overdue", "blocked", "hung") or self._may_be_unindexed(job_filter)
 
     def _may_be_unindexed(self, job_filter: JobFilter) -> bool:
         """Return whether the filter's index can lack jobs in code, so that they have to be read."""
@@ -235,7 +230,7 @@ class JobListing:
 
     def _reported_names(self, job_filter: JobFilter) -> list[str]:
         """Return the candidates that instances name in their reports. The filter's indexes may lack them."""
-        return self.fleet.hung()[0] if job_filter == "blocked" else []
+        return self.fleet.hung()[0] if job_filter == "hung" else []
 
     def _filter_candidates(self, job_filter: JobFilter, budget: int) -> Iterator[str]:
         """Yield the distinct names that may pass a filter, examining at most `budget` members of each index."""
@@ -258,8 +253,11 @@ class JobListing:
             case "lost":
                 return [FindJobs("lost", min_ms=self.now_ms - conditions.RECENT_LOSS_MS)]
             case "blocked":
+                return [FindJobs("running")]
+            case "hung":
                 _, handlers = self.fleet.hung()
-                return [FindJobs("running"), *(FindJobs("due", handler) for handler in handlers)]
+                waiting = [FindJobs("due", handler) for handler in handlers]
+                return [FindJobs("running"), *waiting] if waiting else []
             case _:
                 return [FindJobs(job_filter)]
 

@@ -128,7 +128,7 @@ class JobView:
         queued_reruns: The number of reruns that are waiting for their turn.
         handler_paused: The active pause of a waiting stored job's handler.
         waiting_one_off: Whether the last slot of a stored job has yet to start.
-        blocked_on: The instances that do not start the job, because too many of its calls are hung.
+        blocked_on: An alias of `hung_on`.
     """
 
     name: str
@@ -165,6 +165,11 @@ class JobView:
     handler_paused: Override | None = None
     waiting_one_off: bool = False
     blocked_on: tuple[str, ...] = ()
+
+    @property
+    def hung_on(self) -> tuple[str, ...]:
+        """The instances that do not start the job, because too many of its calls are hung."""
+        return self.blocked_on
 
     @property
     def has_own_pause(self) -> bool:

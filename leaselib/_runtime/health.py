@@ -28,7 +28,7 @@ class Health:
         stalled: Whether the scheduler thread is stuck, or a claimed attempt has waited over 10 seconds for a thread.
             Restart a process that stays stalled. A store outage or busy workers are not a stall.
         oldest_unstarted_age: Seconds for which the oldest claimed attempt has been waiting for a thread, or 0.
-        blocked_jobs: The jobs that this instance has stopped claiming because three of their handlers are hung.
+        blocked_jobs: An alias of `hung_jobs`.
     """
 
     started: bool = False
@@ -47,3 +47,8 @@ class Health:
     stalled: bool = False
     oldest_unstarted_age: float = 0.0
     blocked_jobs: tuple[str, ...] = ()
+
+    @property
+    def hung_jobs(self) -> tuple[str, ...]:
+        """The jobs, and the handlers as `handler:NAME`, that this instance does not start: three calls are hung."""
+        return self.blocked_jobs

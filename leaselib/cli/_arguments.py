@@ -19,7 +19,8 @@ STATE_FILTERS = {
     "running": "with an unfinished run",
     "paused": "that are paused",
     "lost": "with a slot that nobody ran, in the last 7 days",
-    "blocked": "that a long run or hung handlers keep from starting",
+    "blocked": "whose slots a long run keeps from starting",
+    "hung": "that an instance does not start because too many calls are hung",
     "code": "that are defined in code",
 }
 

@@ -66,8 +66,8 @@ def _describe_problems(job: JobView, now: datetime) -> dict[Condition, str]:
         lines[Condition.OVERDUE_CAUSE] = job.overdue_cause
     if job.blocked_since:
         lines[Condition.BLOCKED] = f"blocked by an unfinished run since slot {format_time(job.blocked_since, now)}"
-    if job.blocked_on:
-        lines[Condition.HUNG] = f"blocked by hung calls on {abbreviate_names(job.blocked_on)}"
+    if job.hung_on:
+        lines[Condition.HUNG] = f"too many calls are hung on {abbreviate_names(job.hung_on)}"
     if job.unrunnable and job.unrunnable not in (job.overdue_cause or ""):
         lines[Condition.UNRUNNABLE] = f"an instance cannot run it: {job.unrunnable}"
     return lines

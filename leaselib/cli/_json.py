@@ -71,6 +71,7 @@ def _encode_job(job: JobView, now: datetime, *, tokens: bool) -> JsonObject:
         "counted": sum(job.counts.values()),
         "failed": job.failed,
         "blocked_since": job.blocked_since,
+        "hung_on": job.hung_on,
         "definitions_differ": job.definitions_differ,
         "handler": job.handler,
         "kwargs": job.kwargs,
@@ -97,7 +98,8 @@ def encode_handler(summary: HandlerSummary) -> JsonObject:
         "oldest_due": summary.oldest_due,
         "paused": _encode_override(summary.paused),
         "instances": summary.instances,
-        "blocked_on": summary.blocked_on,
+        "hung_on": summary.hung_on,
+        "blocked_on": summary.hung_on,
     }
 
 
@@ -198,7 +200,8 @@ def encode_instance(instance: Instance) -> JsonObject:
         "handlers": instance.handlers,
         "stopped": instance.stopped,
         "busy_workers": instance.busy_workers,
-        "blocked": instance.blocked,
+        "hung": instance.hung,
+        "blocked": instance.hung,
     }
 
 

@@ -27,6 +27,7 @@ from leaselib.stores import mask_url
 COLUMNS = ("JOB", "SLOT", "STATE", "TOKEN", "ATTEMPT", "RUNNER", "AGE", "NEXT", "RUNS", "INSTANCES", "SCHEDULE")
 OPTIONAL_COLUMNS = ("SCHEDULE", "INSTANCES", "ATTEMPT", "SLOT", "RUNS", "RUNNER", "AGE", "NEXT")
 LABEL_WIDTH = 9
+COUNTED_IF_PRESENT: tuple[JobFilter, ...] = ("blocked", "hung")
 ALWAYS_COUNTED: tuple[JobFilter, ...] = ("failed", "overdue", "running", "paused")
 
 
@@ -60,8 +61,7 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
 def _format_job_counts(snapshot: Snapshot) -> str:
     counts = snapshot.counts
     parts = [f"{counts['all']} total", *(f"{counts[state]} {state}" for state in ALWAYS_COUNTED)]
-    if counts["blocked"].value:
-        parts.append(f"{counts['blocked']} blocked")
+    parts += [f"{counts[state]} {state}" for state in COUNTED_IF_PRESENT if counts[state].value]
     if counts["lost"].value:
         parts.append(f"{counts['lost']} with lost slots")
     if counts["code"] != counts["all"]:

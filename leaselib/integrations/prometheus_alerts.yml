@@ -114,7 +114,7 @@ groups:
           severity: warning
         annotations:
           summary: "A long run of {{ $labels.job_name }} keeps its slots from starting"
-          description: "If the run hangs, cancel it or restart its instance, and set max_runtime."
+          description: "If the run is stuck, cancel it or restart its instance, and set max_runtime."
 
       - alert: LeaselibSchedulerStalled
         expr: group by (job, instance) (leaselib_scheduler_stalled == 1)

@@ -68,7 +68,7 @@ class Monitor:
         jobs = frozenset()
         if self._member.capacity.free > 0 and self._coordinator.main.backoff_ms is None:
             in_code = {name for name, job in self._coordinator.jobs.items() if job.stays_loaded}
-            jobs = in_code.union(self._coordinator.instance.handlers).difference(self._coordinator.blocked_jobs())
+            jobs = in_code.union(self._coordinator.instance.handlers).difference(self._coordinator.hung_jobs())
         if jobs != self._claimable[-1][1]:
             self._claimable.append((self._cluster.now_ms, jobs))
         for attempt in attempts:

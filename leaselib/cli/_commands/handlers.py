@@ -65,8 +65,8 @@ def _row(summary: HandlerSummary, now: datetime) -> Row:
         row.cells["OLDEST"] = format_duration((now - summary.oldest_due).total_seconds())
     if summary.paused is not None:
         row.details.append(describe_pause(summary.paused, now))
-    if summary.blocked_on:
-        row.details.append(f"blocked by hung calls on {abbreviate_names(summary.blocked_on)}")
+    if summary.hung_on:
+        row.details.append(f"too many calls are hung on {abbreviate_names(summary.hung_on)}")
     if not summary.instances:
         row.details.append("no running instance has this handler")
     return row

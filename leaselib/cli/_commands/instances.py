@@ -81,6 +81,6 @@ def _row(instance: Instance, now: datetime) -> Row:
     row = Row(cells)
     if instance.handlers:
         row.details.append(f"handlers: {', '.join(instance.handlers):.500}")
-    if instance.alive and instance.blocked:
-        row.details.append(f"blocked by hung calls: {', '.join(instance.blocked):.500}")
+    if instance.alive and instance.hung:
+        row.details.append(f"hung: {', '.join(instance.hung):.500}")
     return row

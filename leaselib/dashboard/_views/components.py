@@ -180,8 +180,8 @@ def job_badges(job: JobView, now: datetime) -> list[Html]:
         badges.append(badge("failed", "last run failed"))
     if job.overdue_since:
         badges.append(badge("overdue", f"overdue {format_duration((now - job.overdue_since).total_seconds())}"))
-    if job.blocked_since or job.blocked_on:
-        badges.append(badge("warning", "blocked"))
+    obstacles = {"blocked": job.blocked_since, "hung": job.hung_on}
+    badges += [badge("warning", label) for label, applies in obstacles.items() if applies]
     if job.lost_at and to_ms(now) - to_ms(job.lost_at) <= RECENT_LOSS_MS and not job.missed:
         badges.append(badge("warning", pluralize(sum(lost.count for lost in job.lost), "lost slot")))
     if job.queued_reruns:

@@ -77,9 +77,9 @@ def _state(handler: HandlerSummary, now: datetime) -> Html:
         parts += [badge("paused"), element("small", attribution(handler.paused, now), end)]
     if not handler.instances:
         parts.append(badge("warning", "no instance has this handler"))
-    if handler.blocked_on:
-        where = element("bdi", ", ".join(handler.blocked_on))
-        parts += [badge("warning", "blocked"), element("small", "Too many calls are hung on ", where)]
+    if handler.hung_on:
+        where = element("bdi", ", ".join(handler.hung_on))
+        parts += [badge("warning", "hung"), element("small", "Too many calls are hung on ", where)]
     return join(*parts) if parts else badge("ok", "active")
 
 

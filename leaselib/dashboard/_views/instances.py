@@ -75,8 +75,8 @@ def _workers(instance: Instance) -> Html:
     if not instance.alive or busy is None:
         return join(instance.workers)
     label = f"{busy:,} of {instance.workers:,} busy"
-    blocked = element("small", "Hung: ", element("bdi", ", ".join(instance.blocked))) if instance.blocked else None
-    return join(graphics.badge("warning", label) if busy >= instance.workers else label, blocked)
+    hung = element("small", "Hung: ", element("bdi", ", ".join(instance.hung))) if instance.hung else None
+    return join(graphics.badge("warning", label) if busy >= instance.workers else label, hung)
 
 
 def _handlers(names: Sequence[str]) -> Html | None:

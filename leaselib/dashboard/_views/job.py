@@ -89,9 +89,9 @@ def _alerts(job: JobView, now: datetime, *, details: bool) -> Iterator[Html]:
             relative_time(job.blocked_since, now),
             ". If the run hangs, cancel it or restart its instance, and set max_runtime.",
         )
-    if job.blocked_on:
-        where = element("bdi", ", ".join(job.blocked_on))
-        yield alert("hung", "This job is blocked on ", where, ", because too many of its calls are hung there.")
+    if job.hung_on:
+        where = element("bdi", ", ".join(job.hung_on))
+        yield alert("hung", "This job does not start on ", where, ", because too many of its calls are hung there.")
     if job.handler_missing:
         handler = element("bdi", job.handler)
         yield alert("handler", "This job cannot run until an instance registers the handler “", handler, "”.")

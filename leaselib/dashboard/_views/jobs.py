@@ -37,7 +37,7 @@ from leaselib.dashboard._views.layout import Page
 
 COLUMNS = ("Job", "State", "Next run", "Recent runs", "Success rate", "Runner")
 
-FILTER_CLASSES = {"failed": "failed", "overdue": "overdue", "lost": "overdue", "blocked": "overdue"}
+FILTER_CLASSES = {"failed": "failed", "overdue": "overdue", "lost": "overdue", "blocked": "overdue", "hung": "overdue"}
 """How each filter that finds trouble is highlighted."""
 FILTER_LABELS = {"lost": "Lost slots", "code": "In code"}
 FILTER_SUBJECTS = {"all": "jobs", "lost": "jobs with recently lost slots", "code": "jobs in code"}

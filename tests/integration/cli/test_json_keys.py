@@ -21,10 +21,10 @@ STATUS = (
 )
 JOB = (
     "job schedule next overdue overdue_since versions last unfinished counts skipped paused rescheduled error counted "
-    "failed blocked_since definitions_differ handler kwargs handler_missing finished "
+    "failed blocked_since hung_on definitions_differ handler kwargs handler_missing finished "
     "last_error overdue_cause lost queued_reruns handler_paused"
 )
-INSTANCE = "name version workers since seen alive jobs handlers stopped busy_workers blocked"
+INSTANCE = "name version workers since seen alive jobs handlers stopped busy_workers hung blocked"
 OVERRIDE = "since by why until schedule"
 
 # For each command line: the keys of the object at each path. A path continues with the first item of a list.
@@ -57,7 +57,7 @@ SNAPSHOTS = {
     "reschedule sync --every 1h": {"": "job schedule next previous next_runs"},
     "handlers": {
         "": "now handlers",
-        "handlers": "handler waiting due running failed counts_capped oldest_due paused instances blocked_on",
+        "handlers": "handler waiting due running failed counts_capped oldest_due paused instances hung_on blocked_on",
     },
     "upcoming": {"": "now runs more_runs", "runs": "at job handler schedule"},
     "failures": {"": "now groups more_groups more_jobs"},

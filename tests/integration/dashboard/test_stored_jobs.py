@@ -134,12 +134,12 @@ def test_blocked_job_is_flagged_in_the_list_and_on_its_page():
     assert "This job is blocked" in fetch(app, "/job?name=job").text
 
 
-def test_job_with_hung_handlers_is_found_by_the_filter_for_blocked_jobs():
+def test_job_with_hung_handlers_is_hung_and_not_blocked():
     records = Records()
     records.start("a", blocked=("sync",))
     records.register("sync")
-    text = fetch(dashboard(records.store), "/?filter=blocked").text
-    assert "Blocked 1" in text
+    text = fetch(dashboard(records.store), "/?filter=hung").text
+    assert "Blocked 0 Hung 1" in text
     assert "sync" in text
 
 

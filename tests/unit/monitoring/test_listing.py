@@ -29,7 +29,7 @@ def test_each_filter_finds_its_jobs(records):
     records.lose("lost", START)
     records.run("blocked", None, lease=1000)
     records.set_time(1, 5)
-    expected = {"all": [*jobs, "stored"], "code": jobs, "running": ["blocked"]}
+    expected = {"all": [*jobs, "stored"], "code": jobs, "running": ["blocked"], "hung": []}
     expected |= {name: [name] for name in ("failed", "overdue", "lost", "blocked", "paused")}
     assert {name: job_page(records.store, name).names for name in expected} == expected
     assert job_counts(records.store) == {name: (len(names), False) for name, names in expected.items()}
@@ -156,13 +156,13 @@ def test_unknown_job_in_a_large_store_is_not_answered_with_a_partial_count(recor
 
 
 @pytest.mark.parametrize("ending", ["returns", "stops", "crashes"])
-def test_jobs_with_hung_calls_are_blocked_while_their_instance_reports_them(records, ending):
-    def blocked():
+def test_jobs_are_hung_and_not_blocked_while_their_instance_reports_them(records, ending):
+    def hung_jobs():
         jobs = JobListing(records.store, None, 5)
-        names = sorted(jobs.page("blocked", "", 0, 100).names)
-        assert jobs.count("blocked") == (len(names), False)
-        assert [job for job in records.store.jobs() if jobs.matches(job, "blocked")] == names
-        assert [view.name for view in overview(records.store) if view.blocked_on or view.blocked_since] == names
+        names = sorted(jobs.page("hung", "", 0, 100).names)
+        assert jobs.count("hung") == (len(names), False)
+        assert [job for job in records.store.jobs() if jobs.matches(job, "hung")] == names
+        assert [view.name for view in overview(records.store) if view.hung_on] == names
         return names
 
     hung = ("gone", "handler:remind", "idle", "running")
@@ -176,16 +176,18 @@ def test_jobs_with_hung_calls_are_blocked_while_their_instance_reports_them(reco
         records.put(job, At(records.now))
         records.update(job, due=None)
     records.put("waiting", At(START + HOUR))
-    assert blocked() == ["idle", "running", "started", "waiting"]
-    assert job_page(records.store, "blocked", search="IDL").names == ["idle"]
-    assert not JobListing(records.store, None, 5).sample("blocked").jobs, "the metrics count only long runs"
+    assert hung_jobs() == ["idle", "running", "started", "waiting"]
+    assert job_page(records.store, "hung", search="IDL").names == ["idle"]
+    assert JobListing(records.store, None, 5).count("blocked") == (0, False)
+    assert overview(records.store, ["idle"])[0].blocked_on == ("b",), "the old names keep working"
+    assert records.store.instances()[0].blocked == records.store.instances()[0].hung
 
     if ending == "returns":
         records.running["b"] = info._replace(blocked=())
     else:
         (records.stop if ending == "stops" else records.crash)("b")
     records.set_time(0, 10)
-    assert blocked() == []
+    assert hung_jobs() == []
 
 
 def test_hung_job_is_found_among_many_at_a_flat_cost(records, monkeypatch):
@@ -198,6 +200,6 @@ def test_hung_job_is_found_among_many_at_a_flat_cost(records, monkeypatch):
         records.put(f"stored{number}", At(START + HOUR))
     jobs = JobListing(records.store, None, 5)
     with mock.patch.object(records.store, "job_states", wraps=records.store.job_states) as job_states:
-        assert str(jobs.count("blocked")) == "4+"
-        assert jobs.page("blocked", "", 0, 2) == JobPage(["sync", "stored0"], has_more=True)
+        assert str(jobs.count("hung")) == "4+"
+        assert jobs.page("hung", "", 0, 2) == JobPage(["sync", "stored0"], has_more=True)
     assert sum(len(call.args[0]) for call in job_states.call_args_list) <= 7

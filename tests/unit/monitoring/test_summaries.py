@@ -41,7 +41,7 @@ def test_handlers_are_summarized_with_or_without_an_instance(records):
     assert [str(count) for count in (remind.waiting, remind.due, remind.running, remind.failed)] == list("4211")
     assert (remind.oldest_due, remind.paused, remind.instances) == (START + HOUR, None, 1)
     assert (unknown.name, unknown.instances, unknown.waiting.value, unknown.oldest_due) == ("unknown", 0, 1, None)
-    assert (held.paused.actor, idle.blocked_on) == ("ann", ("b",))
+    assert (held.paused.actor, idle.hung_on) == ("ann", ("b",))
     assert jobs_of(records).fleet.workers == (3, 8)
 
 
