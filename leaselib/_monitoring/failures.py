@@ -26,8 +26,10 @@ _INTERRUPTIONS = {
     "max_attempts": "Interrupted: every attempt died with its instance (max_attempts)",
     "superseded": "Interrupted: its lease ended and a newer run started (superseded)",
 }
-_VARYING_TEXT = re.compile(r"""'[^']*'|"[^"]*"|[^\s@]+@\S+|\b[0-9a-f]{8}-[0-9a-f-]{27}\b|\w*\d\w*""")
+_VALUE = re.compile(r"""('[^']*'|"[^"]*"|[^\s@]+@\S+|\b[0-9a-f]{8}-[0-9a-f-]{27}\b|\b\w*\d\w*\b|\*)""")
 """What tends to differ between errors with one cause: quoted values, addresses, IDs and numbers."""
+_HTTP_STATUS = re.compile(r"(?:http ?(?:error)?|status(?:.code)?|error code)[ :=']{1,3}([1-5]\d\d)\b", re.IGNORECASE)
+"""A number that does name the cause: a rerun may help after a 503, but not after a 404."""
 
 
 class JobFailure(NamedTuple):
@@ -44,7 +46,7 @@ class FailureGroup:
     Attributes:
         key: The result of `cause_key` for each of the jobs.
         handler: The handler, or None for jobs in code.
-        error: The most recent error.
+        error: Their error, with a `*` for each value that differs between them.
         jobs: The jobs' names, most recently failed first.
         latest: When the most recent of them failed.
         queued: How many of them are waiting for a rerun.
@@ -82,7 +84,7 @@ def failure_groups(listing: JobListing, *, handler: str | None = None) -> Failur
         FailureGroup(
             key=key,
             handler=members[0].facts.handler,
-            error=failures[members[0].job].error,
+            error=_common_error(failures[state.job].error for state in members),
             jobs=tuple(state.job for state in members),
             latest=from_ms(failures[members[0].job].at_ms),
             queued=sum(bool(count_queued_reruns(state, listing.now_ms)) for state in members),
@@ -132,9 +134,31 @@ def failure_of(state: JobState) -> JobFailure:
 
 def cause_key(handler: str | None, error: str) -> str:
     """Return a short text that is equal for errors which differ only in their values."""
-    kind, separator, message = error_line(error).partition(": ")
-    cause = f"{kind}: {_VARYING_TEXT.sub('*', message)}" if separator else _VARYING_TEXT.sub("*", kind)
-    return short_digest(repr((handler, cause)))
+    return short_digest(repr((handler, _split_values(error)[::2], _HTTP_STATUS.findall(error_line(error)))))
+
+
+def has_error(state: JobState, text: str) -> bool:
+    """Return whether a failed job's error contains a text, ignoring case. A `*` stands for any one value."""
+    complete = state.newest.error if state.newest is not None else None
+    if text.casefold() in (complete or "").casefold():
+        return True
+    pattern = _VALUE.pattern.join(map(re.escape, text.split("*")))
+    return re.search(pattern, failure_of(state).error, re.IGNORECASE) is not None
+
+
+def _common_error(errors: Iterable[str]) -> str:
+    """Return a text that is true of each of several errors with one cause."""
+    columns = zip(*map(_split_values, errors), strict=True)
+    return "".join(parts[0] if len(set(parts)) == 1 else "*" for parts in columns)
+
+
+def _split_values(error: str) -> list[str]:
+    """Split an error's first line into fixed texts and values, which alternate. The exception's name is fixed."""
+    name, separator, message = error_line(error).partition(": ")
+    if not separator:
+        return _VALUE.split(name)
+    first, *rest = _VALUE.split(message)
+    return [name + separator + first, *rest]
 
 
 def error_line(error: str) -> str:

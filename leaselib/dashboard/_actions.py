@@ -38,6 +38,7 @@ LEFT_OUT = {
     "waiting": "about to run anyway",
     "removed": "removed",
     "deleted": "whose failed run has been deleted",
+    "earlier": "with earlier failed slots, which the job's page lists under Failed",
     "limit": "with more lost slots than can be queued at once",
     "schedule": "with slots that stay listed as lost, because the schedule is unknown, custom or has changed",
 }
@@ -67,6 +68,7 @@ class Action:
         perform: Carries out the action. The user is taken to the page of a run that it returns, or shown a text.
         permissions: What `authorize` must allow. A policy that denies `run` or `purge` thus covers related actions.
         page: The page that shows the result, unless it is that of the job.
+        is_bulk: Whether it changes many jobs. It is then authorized for `ALL_JOBS`, whichever job the form names.
     """
 
     perform: Callable[[Store, Submission], Run | str | None]
@@ -75,6 +77,7 @@ class Action:
     button: str
     confirmation: str
     page: str | None = None
+    is_bulk: bool = False
 
 
 def _run(store: Store, form: Submission) -> None:
@@ -284,6 +287,7 @@ ACTIONS = {
         button="Queue the reruns",
         confirmation="Reruns queued.",
         page="failures",
+        is_bulk=True,
     ),
     "pause_handler": Action(
         perform=_pause_handler,

@@ -211,10 +211,10 @@ class Dashboard:
     def _perform_action(self, request: Request) -> Response:
         fields = request.read_form()
         action = fields.get("act", "")
-        job = fields.get("job", "")
         if action not in ACTIONS:
             raise HttpError(HTTPStatus.BAD_REQUEST, "The form is invalid or names an unknown action.")
         _require_same_origin(request)
+        job = ALL_JOBS if ACTIONS[action].is_bulk else fields.get("job", "")
         user = self._authorized_user(request, action, job)
         if user is None:
             raise HttpError(HTTPStatus.FORBIDDEN, "You do not have permission for this action. Nothing was changed.")

@@ -1,7 +1,8 @@
 """Group the failed jobs by the cause of their last failure.
 
-Errors that differ only in numbers, addresses or quoted values form one group. QUEUED counts the jobs that wait for a
-rerun. To rerun a group, pass its error or a part of it to `leaselib rerun --error`.
+Errors that differ only in numbers, addresses or quoted values form one group, and a * marks what differs. Each HTTP
+status has its own group. QUEUED counts the jobs that wait for a rerun. To rerun a group, pass its error or a part of it
+to `leaselib rerun --error`.
 
 Exit codes: 0 on success, even if jobs have failed; 1 if the store is unavailable.
 """

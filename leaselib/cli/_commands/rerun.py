@@ -19,9 +19,8 @@ import argparse
 from dataclasses import replace
 
 from leaselib._model.fleet import Fleet
-from leaselib._model.records import JobState
 from leaselib._monitoring.display import pluralize
-from leaselib._monitoring.failures import cause_key, failure_of
+from leaselib._monitoring.failures import has_error
 from leaselib._operations.bulk import BulkResult
 from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS, OVERLAP_WARNING
 from leaselib._operations.selection import Selection
@@ -39,6 +38,7 @@ SKIP_CAUSES = {
     "waiting": "the one-off has a new time, at which it runs anyway",
     "deleted": "the failed run has been deleted",
     "removed": "removed",
+    "earlier": "earlier failed slots. `leaselib runs JOB --failed` lists them, and `leaselib rerun JOB` reruns one",
     "limit": f"only {MAX_QUEUED_RERUNS} reruns of a job can wait; repeat the command later for the older slots",
     "schedule": (
         "some slots cannot be determined, because the schedule is unknown, custom or has changed. They stay listed as "
@@ -57,7 +57,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         dest="state",
         action="store_const",
         const="failed",
-        help="Queue a rerun of each job whose last run did not succeed. The other selectors imply this.",
+        help="Queue a rerun of each job's last run, if it did not succeed. The other selectors imply this.",
     )
     states.add_argument(
         "--lost", dest="state", action="store_const", const="lost", help="Queue a rerun of each slot that nobody ran."
@@ -66,7 +66,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--error",
         metavar="TEXT",
-        help="Select the jobs whose error contains this text, or is in its group in `leaselib failures`.",
+        help="Select the jobs whose error contains this text. A * stands for a value, as in `leaselib failures`.",
     )
     add_follow_arguments(parser)
 
@@ -114,16 +114,7 @@ def _read_selection(args: argparse.Namespace) -> Selection | None:
     if args.state == "lost" or not args.error.strip():
         raise ConfigurationError("--error needs some text, and cannot be combined with --lost.")
     label = ", ".join(filter(None, (selection.label, f"error {args.error!r:.100}")))
-    return replace(selection, where=lambda state: _has_error(state, args.error), label=label)
-
-
-def _has_error(state: JobState, text: str) -> bool:
-    """Match a part of the error, or another error of the group that `leaselib failures` shows."""
-    listed = failure_of(state).error
-    complete = state.newest.error if state.newest is not None else None
-    if any(text.casefold() in error.casefold() for error in (listed, complete or "")):
-        return True
-    return cause_key(None, text) == cause_key(None, listed)
+    return replace(selection, where=lambda state: has_error(state, args.error), label=label)
 
 
 def _print_result(result: BulkResult, selection: Selection, *, as_json: bool) -> None:

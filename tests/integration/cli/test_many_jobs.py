@@ -10,12 +10,13 @@ import pytest
 
 from leaselib import At, Every, Scheduler, open_store
 from leaselib._model.requests import UpdateJobMetadata
+from leaselib._model.run_input import RunInput
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.formatting import format_iso
 from leaselib.cli import _interaction, _pages
 from tests.support.cli import HOSTILE_TEXT, TerminalInput, assert_no_control_characters
 from tests.support.instance_info import register_instance, report_unsupported_instance
-from tests.support.stored_runs import queued_slots, run, state_of
+from tests.support.stored_runs import queued_slots, run, run_queued, state_of
 from tests.support.waiting import until
 
 FUTURE = At("2040-01-01T00:00:00Z")
@@ -154,7 +155,7 @@ def test_upcoming_is_in_time_order(cli, url):
     assert "Showing the first 1." in cli("upcoming", url, "--limit", "1").out
 
 
-@pytest.mark.parametrize("error", ["IS DOWN", "OSError: port 26 is down"])
+@pytest.mark.parametrize("error", ["IS DOWN", "OSError: port * is down"])
 def test_group_of_failures_can_be_rerun(cli, db, url, error):
     assert_no_control_characters(cli("failures", url).out)
     assert cli("rerun", url, "--error", error).out == "Queued 2 reruns of 2 jobs.\n"
@@ -169,6 +170,27 @@ def test_group_of_failures_can_be_rerun(cli, db, url, error):
     ]
     assert cli("rerun", url, "sync", "--lost").code == 0
     assert len(queued_slots(db.store, "sync")) == 2
+
+
+def test_error_with_a_value_selects_only_the_jobs_with_that_value(cli, db, url):
+    assert cli("rerun", url, "--error", ERRORS["mail:2"]).out == "Queued 1 rerun of 1 job.\n"
+    assert queued_slots(db.store, "mail:2")
+
+
+def test_rerun_of_failures_mentions_earlier_ones_until_they_are_repaired(cli, db):
+    with db.clock.frozen(ago=4 * 3600):
+        db.store.put_job("export", "mail", Every(hours=1))
+    with db.clock.frozen(ago=60):
+        first_ms, last_ms = (run(db.store, "export", "failed") for _ in range(2))
+    assert "Left out for 1 job: earlier failed slots" in cli("rerun", db.url, "--failed").out
+    assert queued_slots(db.store, "export") == [last_ms]
+    with db.clock.frozen(ago=50):
+        run_queued(db.store, "export")
+    for ago, status in ((40, "success"), (30, "failed"), (20, "failed")):
+        with db.clock.frozen(ago=ago):
+            rerun = {"reason": "manual", "sets_due": False, "run_input": RunInput(rerun_of_ms=first_ms).encode()}
+            run(db.store, "export", status, slot_ms=to_ms(db.store.now()), **rerun)
+    assert cli("rerun", db.url, "--failed").out == "Queued 1 rerun of 1 job.\n"
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,7 @@ import pytest
 from leaselib import At, Every
 from leaselib._monitoring import listing
 from leaselib.dashboard import dashboard
+from leaselib.dashboard._actions import ACTIONS
 from tests.support.dashboard import allow_all, fetch, hidden_fields
 from tests.support.instance_info import report_unsupported_instance
 from tests.support.job_records import HOUR, START, Records
@@ -183,3 +184,27 @@ def test_jobs_in_code_have_their_own_filter(app, store):
 def test_running_instance_of_an_unsupported_release_is_named(app, store, url):
     report_unsupported_instance(store, "ancient")
     assert "too old to share this store are running: ancient" in fetch(app, url).text
+
+
+@pytest.mark.usefixtures("failures")
+@pytest.mark.parametrize("target", ["typo", "*", "", "handler:remind"])
+@pytest.mark.parametrize("action", ACTIONS)
+def test_action_changes_only_the_target_that_is_authorized(app, store, action, target):
+    for job in store.jobs():
+        Records(store).lose(job, START)
+    store.pause("bill")
+    store.pause(handler="bill")
+    others = [job for job in store.jobs() if job != target]
+    before = store.job_states(others, 10), store.paused_handlers()["bill"]
+    form = rerun_forms(app)[0] | {"act": action, "job": target, "handler": "", "schedule": "1h", "slot": "0"}
+    fetch(dashboard(store, authorize=lambda environ, action, job: job == target and "ann"), "/act", form)
+    assert (store.job_states(others, 10), store.paused_handlers()["bill"]) == before
+    assert target == "handler:remind" or list(store.paused_handlers()) == ["bill"]
+
+
+@pytest.mark.usefixtures("failures")
+@pytest.mark.parametrize("action", [name for name, action in ACTIONS.items() if action.page not in (None, "handlers")])
+def test_bulk_action_needs_the_permission_for_all_jobs_whichever_job_the_form_names(app, store, action):
+    restricted = dashboard(store, authorize=lambda environ, action, job: job != "*" and "ann")
+    assert fetch(restricted, "/act", rerun_forms(app)[0] | {"act": action, "job": "typo"}).status == 403
+    assert store.audit_log() == []

@@ -116,6 +116,39 @@ def test_due_jobs_are_listed_only_in_their_handlers_queue(records):
     assert [run.job for run in upcoming_runs(jobs_of(records), handler="remind").runs] == ["due", "later"]
 
 
+def test_upcoming_runs_of_a_handler_begin_when_its_pause_ends(records):
+    for hours in (1, 2, 3):
+        records.put(f"job{hours}", At(START + hours * HOUR))
+    records.pause_handler("remind", until=START + 2 * HOUR)
+    assert [run.job for run in upcoming_runs(jobs_of(records)).runs] == ["job2", "job3"]
+
+
+@pytest.mark.parametrize("ending", ["stop", "crash"])
+def test_handler_counts_only_running_instances(records, ending):
+    records.start("alive", handlers=("remind",))
+    records.start("dead", handlers=("remind", "gone"), blocked=("handler:remind",))
+    getattr(records, ending)("dead")
+    records.set_time(0, 5)
+    (summary,) = handler_summaries(jobs_of(records))
+    assert (summary.name, summary.instances, summary.blocked_on) == ("remind", 1, ())
+
+
+def test_label_of_a_group_selects_exactly_its_jobs(records):
+    errors = [
+        *(f"Error: HTTP {status} for 'order {n}' on port 80" for status in (503, 404) for n in (1, 2)),
+        *(f"OSError: SELECT * took {n} s (a+b)? {'x' * 300}" for n in (1, 2)),
+        "no type and 1 value",
+    ]
+    for number, error in enumerate(errors):
+        fail(records, f"job{number}", error)
+    groups = failure_groups(jobs_of(records)).groups
+    assert len(groups) == 4
+    assert "Error: HTTP 503 for * on port 80" in [group.error for group in groups]
+    states = records.store.job_states(records.store.jobs(), 1)
+    for group in groups:
+        assert {name for name, state in states.items() if failures.has_error(state, group.error)} == set(group.jobs)
+
+
 def test_failures_are_grouped_by_handler_and_cause(records):
     for number in range(3):
         fail(records, f"mail{number}", f"SMTPError: user{number}@example.com refused after {number} s\nmore")
@@ -125,7 +158,7 @@ def test_failures_are_grouped_by_handler_and_cause(records):
     records.update("mail0", **{"request:1": [QUEUED_DEADLINE_MS, None, 0]})
     largest, *others = failure_groups(jobs_of(records)).groups
     assert (largest.jobs, largest.queued) == (("mail2", "mail1", "mail0"), 1)
-    assert largest.error == "SMTPError: user2@example.com refused after 2 s"
+    assert largest.error == "SMTPError: * refused after * s"
     assert [(group.handler, group.jobs) for group in others] == [("bill", ("other",)), ("remind", ("missed",))]
     assert others[1].error == failures.MISSED
     assert [group.jobs for group in failure_groups(jobs_of(records), handler="bill").groups] == [("other",)]
@@ -137,6 +170,11 @@ def test_failures_are_grouped_by_handler_and_cause(records):
         ("KeyError: 'ann'", "KeyError: 'bob'", True),
         ("Gone: 123e4567-e89b-12d3-a456-426614174000", "Gone: deadbeef-dead-beef-dead-beefdeadbeef", True),
         ("Error: mail server down", "Error: invalid address", False),
+        ("Error: HTTP 503 for order 1", "Error: HTTP 503 for order 2", True),
+        ("Error: HTTP 503 for order 1", "Error: HTTP 404 for order 1", False),
+        ("HTTPError: HTTP Error 502: Failed", "HTTPError: HTTP Error 401: Failed", False),
+        ("ApiError: status_code=429", "ApiError: status_code=400", False),
+        ("KeyError: 404", "KeyError: 503", True),
         ("Http404: order 1", "Http500: order 1", False),
     ],
 )
