@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import argparse
 import sys
 
 from leaselib._util import clock
 from leaselib._util.formatting import escape
+from leaselib.cli._output import print_error
 
 TERMINAL_INTERVAL_MS = 250
 LOG_INTERVAL_MS = 2_000
@@ -24,6 +26,14 @@ def confirm(question: str) -> bool:
     if not (is_interactive() and answer.endswith("\n")):
         print(file=sys.stderr)
     return answer.strip().lower() in ("y", "yes")
+
+
+def agrees(args: argparse.Namespace, question: str) -> bool:
+    """Ask whether to go ahead, and report a refusal. Scripts and users who pass --yes are not asked."""
+    if args.yes or not is_interactive() or confirm(question):
+        return True
+    print_error("Nothing was changed.")
+    return False
 
 
 class Progress:

@@ -4,9 +4,10 @@ No instance starts scheduled runs of a paused job, and slots that fall within th
 one-off waits until the pause ends. Active runs continue, and `leaselib run` can still start the job.
 
 --handler holds all of a handler's jobs, including those that are created later, within a few seconds. With --prefix, or
-without a selection, the command pauses the jobs that exist now, and never shortens an existing pause.
+without a selection, the command pauses the jobs that exist now, and never shortens an existing pause. On a terminal, it
+asks before it pauses all jobs, unless you pass --yes.
 
-Exit codes: 0 on success; 1 if the store is unavailable or read-only, or the job is unknown.
+Exit codes: 0 on success; 1 if the store is unavailable or read-only, the job is unknown, or you declined.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from leaselib._util.formatting import format_time
 from leaselib._util.timeparse import parse_time
 from leaselib.cli import _arguments
 from leaselib.cli._bulk import JobNames, bulk_actions, describe_no_match, read_selectors, report_errors
+from leaselib.cli._interaction import agrees
 from leaselib.cli._output import ExitCode, print_json, print_text
 from leaselib.cli._store import open_existing_store, require_job
 from leaselib.stores import Store
@@ -33,6 +35,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="WHEN",
         help="Resume automatically at a local time ('2026-12-24 08:00', 18:00) or after a duration (2h).",
     )
+    _arguments.add_yes(parser)
     _arguments.add_audit_fields(parser)
     _arguments.add_json(parser)
 
@@ -45,6 +48,8 @@ def run(args: argparse.Namespace) -> ExitCode:
         now = store.now(timeout=args.timeout)
         until = None if args.until is None else parse_time(args.until, now)
         end = f" until {until.astimezone():%Y-%m-%d %H:%M:%S %Z} ({format_time(until, now)})" if until else ""
+        if args.job is None and selection is None and not agrees(args, f"Pause all jobs{end}?"):
+            return ExitCode.FAILURE
         if args.job is None and (args.handler is None or args.prefix is not None):
             return _pause_many(store, args, selection or Selection(), until, end)
         store.pause(

@@ -18,8 +18,8 @@ from leaselib._operations.rescheduling import Rescheduling, SchedulePreview
 from leaselib._operations.schedule_input import parse_moment
 from leaselib._util.formatting import format_time
 from leaselib.cli import _arguments
-from leaselib.cli._interaction import confirm, is_interactive
-from leaselib.cli._output import ExitCode, print_error, print_json, print_text
+from leaselib.cli._interaction import agrees
+from leaselib.cli._output import ExitCode, print_json, print_text
 from leaselib.cli._store import open_existing_store, require_job
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron, Schedule
@@ -62,8 +62,8 @@ def run(args: argparse.Namespace) -> ExitCode:
         rescheduling = Rescheduling(store, actor=args.actor, reason=args.reason, timeout=args.timeout)
         preview = rescheduling.preview(args.job, schedule)
         if not args.dry_run:
-            if _must_confirm(preview, args) and not confirm(_question(args.job, preview, now)):
-                print_error("Nothing was changed.")
+            changes_kind = preview.was_one_off != preview.is_one_off and not args.reset
+            if changes_kind and not agrees(args, _question(args.job, preview, now)):
                 return ExitCode.FAILURE
             preview = rescheduling.reschedule(args.job, schedule)
     if args.json:
@@ -92,10 +92,6 @@ def _parse_recurring(args: argparse.Namespace) -> Schedule | None:
     if args.tz and args.at is None:
         raise ConfigurationError("--tz requires --cron or --at.")
     return None if args.every is None else parse_interval(args.every)
-
-
-def _must_confirm(preview: SchedulePreview, args: argparse.Namespace) -> bool:
-    return preview.was_one_off != preview.is_one_off and not args.reset and not args.yes and is_interactive()
 
 
 def _question(job: str, preview: SchedulePreview, now: datetime) -> str:

@@ -1,8 +1,10 @@
 """Resume a paused job, a handler, or many jobs.
 
 A handler's pause and the pauses of its jobs are independent: only --handler on its own ends the pause of a handler.
+On a terminal, the command asks before it ends the pauses of all jobs, unless you pass --bulk-only or --yes.
 
-Exit codes: 0 on success, even if nothing was paused; 1 if the store is unavailable or read-only, or the job is unknown.
+Exit codes: 0 on success, even if nothing was paused; 1 if the store is unavailable or read-only, the job is unknown, or
+you declined.
 """
 
 from __future__ import annotations
@@ -12,10 +14,13 @@ import argparse
 from leaselib._operations.selection import Selection
 from leaselib.cli import _arguments
 from leaselib.cli._bulk import JobNames, bulk_actions, describe_no_match, read_selectors, report_errors
+from leaselib.cli._interaction import agrees
 from leaselib.cli._output import ExitCode, print_json, print_text, print_warnings
 from leaselib.cli._store import open_existing_store, require_job
 from leaselib.errors import ConfigurationError
 from leaselib.stores import Store
+
+QUESTION = "Resume all jobs, including those that were paused by name or prefix? (--bulk-only keeps those paused.)"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -27,6 +32,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="End only a pause of all jobs. Jobs paused by name or prefix stay paused.",
     )
+    _arguments.add_yes(parser)
     _arguments.add_audit_fields(parser)
     _arguments.add_json(parser)
 
@@ -36,6 +42,9 @@ def run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store:
         if args.handler is not None and args.prefix is None:
             return _resume_handler(store, args)
+        ends_every_pause = args.job is None and selection is None and not args.bulk_only
+        if ends_every_pause and not agrees(args, QUESTION):
+            return ExitCode.FAILURE
         code = _resume_many(store, args, selection or Selection()) if args.job is None else _resume_job(store, args)
         held = set(store.paused_handlers(timeout=args.timeout))
         if held and args.job is not None:

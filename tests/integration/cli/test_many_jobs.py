@@ -230,6 +230,31 @@ def test_bulk_deletion_keeps_a_job_that_was_created_during_the_question(cli, db,
     assert db.store.get_job("mail:new")
 
 
+@pytest.mark.parametrize(
+    ("command_line", "stdin", "asks", "acts"),
+    [
+        ("pause", TerminalInput("n\n"), True, False),
+        ("pause --until 2h", TerminalInput(""), True, False),
+        ("pause", TerminalInput("y\n"), True, True),
+        ("pause --yes", TerminalInput(""), False, True),
+        ("pause --prefix report:", TerminalInput(""), False, True),
+        ("pause", io.StringIO(), False, True),
+        ("resume", TerminalInput("n\n"), True, False),
+        ("resume", TerminalInput("y\n"), True, True),
+        ("resume --bulk-only", TerminalInput(""), False, False),
+        ("resume sync", TerminalInput(""), False, True),
+        ("resume", io.StringIO(), False, True),
+    ],
+)
+def test_action_on_all_jobs_asks_only_on_a_terminal(cli, db, url, monkeypatch, command_line, stdin, asks, acts):
+    db.store.pause("sync")
+    monkeypatch.setattr(sys, "stdin", stdin)
+    result = cli(*command_line.split(), default_url=url)
+    assert ("[y/N]" in result.err) == asks
+    assert (listed(cli("status", url, "--paused", "--json")) != ["sync"]) == acts
+    assert result.code == (asks and not acts)
+
+
 def test_bulk_action_shows_progress(cli, url, monkeypatch):
     monkeypatch.setattr(_interaction, "LOG_INTERVAL_MS", 0)
     result = cli("pause", url, "--prefix", "report:")
