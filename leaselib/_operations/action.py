@@ -68,7 +68,7 @@ class Action:
         self._store = store
         self._connection = connection
         self._actor = default_actor() if actor is None else check_name("actor", actor)
-        self._reason = _clean_reason(reason)
+        self._reason = clean_reason(reason)
         self._timeout = timeout
 
     def _send(self, request: Request[T]) -> T:
@@ -107,7 +107,7 @@ class Action:
         raise ConfigurationError(f"This store has no job {job!r}. {advice}")
 
 
-def _clean_reason(reason: str) -> str:
+def clean_reason(reason: str) -> str:
     """Reduce a reason to one line of limited length that every store accepts."""
     words = str(reason or "").replace("\0", "").split(maxsplit=MAX_REASON_LENGTH)
     line = " ".join(words)[:MAX_REASON_LENGTH]

@@ -71,16 +71,19 @@ class Selection:
         return filter(self.matches_name, names)
 
 
-def hidden_jobs(store: Storage, timeout: float, prefix: str = "", *, or_unfinished: bool = False) -> Iterator[str]:
+def hidden_jobs(store: Storage, timeout: float, prefix: str = "", *, for_export: bool = False) -> Iterator[str]:
     """Yield the jobs in code that are unlisted because a deploy seems to have dropped them. They may come back.
 
     Only the index of jobs that wait for deletion contains them, next to the finished and deleted stored jobs.
-    With `or_unfinished`, also yield the deleted jobs that still have an unfinished run.
+    With `for_export`, also yield the deleted jobs that still have an unfinished run, and the unreadable jobs.
     """
     members = walk_index(store, FindJobs("expires"), timeout)
     for names in batched((member.job for member in members if member.job.startswith(prefix)), JOBS_PER_QUERY):
         for name, state in store.job_states(names, 0, timeout).items():
-            if isinstance(state, JobState) and _is_hidden(state, or_unfinished):
+            if not isinstance(state, JobState):
+                if for_export:
+                    yield name
+            elif _is_hidden(state, or_unfinished=for_export):
                 yield name
 
 

@@ -1,22 +1,22 @@
 """Export and import between all pairs of stores."""
 
 import io
-from datetime import timedelta
-from itertools import product
+import json
+from concurrent.futures import ThreadPoolExecutor
+from itertools import count, product
 
 import pytest
 
-from leaselib import At, Cron, Every, MemoryStore, Scheduler
+from leaselib import At, Cron, Every, MemoryStore, Scheduler, StoreError
 from leaselib._model.requests import DeleteExpiredJob, Heartbeat, Release, UpdateJobMetadata
 from leaselib._model.run_input import RunInput
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.rerun_targets import lost_slots_ms
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import JOBS_PER_QUERY
-from leaselib._operations.transfer.codec import decode_line, encode_line
+from leaselib._operations.transfer.codec import encode_line
 from leaselib._operations.transfer.exporting import STILL_RUNNING, ExportResult, export_lines
-from leaselib._operations.transfer.importing import Importer
-from leaselib._operations.transfer.merging import run_requests
+from leaselib._operations.transfer.importing import TURN_MS, Importer
 from leaselib._operations.transfer.reading import read_export
 from leaselib._util.clock import from_ms, to_ms
 from tests.support.core_scenarios import SLOT_MS
@@ -86,7 +86,7 @@ def test_jobs_continue_in_the_other_store(store, target):
     fill(store, past_ms)
     text = export(store)
     result = load(target, text)
-    assert (result.imported, result.conflicts.messages, result.errors.messages) == (13, [], [])
+    assert (result.imported, result.conflicts, result.errors.messages) == (13, [], [])
 
     assert list(target.find_jobs()) == list(store.find_jobs())
     assert list(target.get_job("waiting é").kwargs) == ["z", "a"]
@@ -101,7 +101,7 @@ def test_jobs_continue_in_the_other_store(store, target):
     assert [target.runs(name)[0].error for name in ("failed", "active")] == ["ValueError: no such user", STILL_RUNNING]
 
     imported = jobs_in(export(target))
-    assert load(target, text, force=True).imported == 0
+    assert load(target, text, force=True).unchanged == 13
     assert jobs_in(export(target)) == imported
 
     for name in ("done", "failed", "active", "sync"):
@@ -146,13 +146,73 @@ def test_max_attempts_applies_as_in_the_old_store(target):
         assert take_over(target, job, limit) == take_over(old, job, limit), job
 
 
-@pytest.mark.parametrize("sent", range(1, 6))
-def test_import_completes_the_attempts_that_it_has_partly_recorded(old, new, sent):
-    end_attempts(old, "job", ["crash"] * 3)
+class FailingStore(MemoryStore):
+    """Executes only the next `budget` requests."""
+
+    budget = float("inf")
+
+    def send_batch(self, requests, timeout=10):
+        allowed = int(min(self.budget, len(requests)))
+        self.budget -= allowed
+        responses = super().send_batch(requests[:allowed], timeout)
+        return responses + [StoreError("The connection was lost.")] * (len(requests) - allowed)
+
+
+def test_import_can_be_resumed_after_each_request(old, new, clock):
+    fill(old, to_ms(old.now()) - HOUR_MS)
+    end_attempts(old, "crashed", ["crash"] * 3)
+    end_attempts(old, "deleted", ["crash", "hand-over"])
+    old.delete_job("deleted")
     text = export(old)
-    new.send_requests(run_requests(decode_line(jobs_in(text)[0]), state_of(new, "job"))[:sent])
     load(new, text)
-    assert jobs_in(export(new)) == jobs_in(text)
+    expected = jobs_in(export(new))
+    for budget in count():
+        store = FailingStore(clock=clock)
+        store.budget = budget
+        try:
+            load(store, text)
+            break
+        except StoreError:
+            store.budget = float("inf")
+        clock.advance(TURN_MS / 1000 + 1)
+        result = load(store, text)
+        assert (result.conflicts, result.errors.messages) == ([], []), budget
+        assert without_expiry(jobs_in(export(store))) == without_expiry(expected), budget
+    assert budget > 40
+
+
+def without_expiry(lines):
+    return [json.loads(line) | {"expires": None} for line in lines]
+
+
+def test_second_import_waits_for_the_first(target, caplog):
+    old = MemoryStore()
+    end_attempts(old, "job", ["crash"] * 2)
+    text = export(old)
+    second = []
+
+    def start_second(done):
+        second.append(pool.submit(load, target, text))
+        until(lambda: "Waiting for another import" in caplog.text, "the second import waits")
+        assert not second[0].done()
+
+    with ThreadPoolExecutor() as pool:
+        assert load(target, text, progress=start_second).imported == 1
+    assert second[0].result().earlier == 1
+    assert take_over(target, "job", 3) == ("won", "takeover", 7)
+
+
+@pytest.mark.parametrize("ending", ["crash", "hand-over"])
+def test_cancelled_run_does_not_continue_in_the_other_store(old, new, clock, ending):
+    old.put_job("job", "charge", At(old.now()))
+    slot_ms = to_ms(old.now())
+    assert claim(old, "job", slot_ms, token="t").outcome == "won"
+    old.cancel("job", actor="ann")
+    old.send_request(Heartbeat("job", slot_ms, "t", 0) if ending == "crash" else Release("job", slot_ms, "t"))
+    clock.advance(1)
+    load(new, export(old))
+    assert [(one.status, one.error) for one in new.runs("job")] == [("failed", "cancelled by ann")]
+    assert claim(new, "job", slot_ms).outcome == "finished"
 
 
 def test_last_success_moves_with_its_result(target):
@@ -277,7 +337,7 @@ def test_second_import_tries_only_the_jobs_that_were_left_out(old, new, number):
     conflicting = old.jobs()[number]
     new.put_job(conflicting, "another", FUTURE)
     text = export(old)
-    assert [load(new, text).conflicts.count for _ in range(2)] == [1, 1]
+    assert [load(new, text).conflicts for _ in range(2)] == [[f"Job {conflicting!r}"]] * 2
     for job in new.jobs():
         new.delete_job(job)
     result = load(new, text)
@@ -299,48 +359,52 @@ def test_interrupted_import_continues(old, new):
     assert new.jobs() == old.jobs()[1:]
 
 
-def test_later_export_keeps_what_has_happened_in_the_new_store(old, new, clock):
+CHANGES = {
+    "Job 'due'": lambda store: run(store, "due"),
+    "Job 'paused'": lambda store: store.resume("paused"),
+    "Job 'slow'": lambda store: store.reschedule("slow", Every(hours=2)),
+    "Job 'cron'": lambda store: store.put_job("cron", "digest", Cron("0 6 * * *", "Europe/Paris"), kwargs={"a": 1}),
+    "Job 'queued'": lambda store: store.send_request(
+        UpdateJobMetadata.of("queued", dict.fromkeys(state_of(store, "queued").facts.queued_reruns))
+    ),
+    "Job 'handed-over'": lambda store: store.cancel("handed-over"),
+    "Job 'sync'": lambda store: run(store, "sync", slot_ms=to_ms(store.now()), reason="manual", sets_due=False),
+    "The pause of handler 'digest'": lambda store: store.resume(handler="digest"),
+}
+
+
+@pytest.mark.parametrize("changed", ["old", "new"])
+@pytest.mark.parametrize("item", CHANGES)
+def test_later_export_adds_new_jobs_and_names_those_with_other_state(old, new, clock, item, changed):
     fill(old, to_ms(old.now()) - HOUR_MS)
     load(new, export(old))
     clock.advance(1)
-    run(new, "due")
-    new.resume("paused")
-    new.resume(handler="digest")
-    new.reschedule("slow", Every(hours=2))
-    new.reschedule("waiting é", "2h")
+    CHANGES[item](old if changed == "old" else new)
     before = jobs_in(export(new))
+    old.put_job("added", "remind", FUTURE)
     result = load(new, export(old))
-    assert (result.imported, result.conflicts.count) == (0, 1)
+    assert (result.imported, result.conflicts) == (1, [item])
+    assert new.delete_job("added")
     assert jobs_in(export(new)) == before
 
 
-def test_later_export_settles_slots_that_have_run_in_the_old_store(old, new, clock):
-    old.put_job("once", "remind", At(old.now() + timedelta(seconds=30)))
-    old.put_job("often", "sync", Every(minutes=1, start=old.now() + timedelta(seconds=30)))
+def test_job_that_has_only_runs_is_not_changed_either(old, new, clock):
+    run(old, "job", slot_ms=to_ms(old.now()), sets_due=False)
     load(new, export(old))
-    clock.advance(30)
-    run(old, "once")
-    run(old, "often")
-    assert load(new, export(old)).imported == 2
-    assert list(new.find_jobs()) == list(old.find_jobs())
+    clock.advance(1)
+    run(old, "job", slot_ms=to_ms(old.now()), sets_due=False)
+    assert (load(new, export(old)).conflicts, len(new.runs("job"))) == (["Job 'job'"], 1)
 
 
-@pytest.mark.parametrize("minutes", [1, 2])
-def test_job_that_was_edited_during_the_switch_keeps_its_runs_and_its_pause(old, new, clock, minutes):
-    start = old.now() + timedelta(seconds=30)
-    old.put_job("job", "bill", Every(minutes=1, start=start), kwargs={"plan": "old"})
-    new.put_job("job", "bill", Every(minutes=minutes, start=start), kwargs={"plan": "new"})
-    clock.advance(30)
-    slot_ms = run(old, "job")
-    old.pause("job")
+def test_force_creates_a_deleted_job_again(old, new):
+    fill(old, to_ms(old.now()) - HOUR_MS)
     text = export(old)
-    (message,) = load(new, text).conflicts.messages
-    assert "different definition of it, which is kept" in message
-    assert (new.get_job("job").kwargs, new.get_job("job").paused) == ({"plan": "new"}, True)
-    assert [(to_ms(one.slot), one.status) for one in new.runs("job")] == [(slot_ms, "success")]
-    assert state_of(new, "job").facts.due_ms == slot_ms + minutes * 60_000
-    new.delete_job("job")
-    assert (load(new, text).earlier, new.get_job("job")) == (1, None)
+    load(new, text)
+    for name in ("cron", "done", "queued", "paused"):
+        new.delete_job(name)
+    result = load(new, text, force=True)
+    assert (result.imported, result.conflicts) == (4, [])
+    assert list(new.find_jobs()) == list(old.find_jobs())
 
 
 def test_unfinished_run_of_a_deleted_job_moves(old, new):
@@ -369,13 +433,13 @@ def test_job_of_another_kind_is_reported_and_left_alone(old, new):
     old.pause("b")
     register_instance(new, "api-1", {"a": "every 1 h"}, 0)
     new.put_job("b", "remind", FUTURE)
-    assert load(new, export(old)).conflicts.count == 2
+    assert len(load(new, export(old)).conflicts) == 2
     assert (new.get_job("a"), new.get_job("b").paused) == (None, False)
 
 
-def test_malformed_job_does_not_stop_an_export(old):
+def test_export_with_a_malformed_job_has_the_others_but_no_end(old):
     old.put_jobs((name, "remind", FUTURE) for name in "ab")
     old.send_request(UpdateJobMetadata.of("a", {"stored": "{"}))
     result = ExportResult()
-    assert [getattr(line, "name", None) for line in export_lines(old, result, 10)] == [None, "b", None]
+    assert [getattr(line, "name", None) for line in export_lines(old, result, 10)] == [None, "b"]
     assert "'a'" in result.errors.messages[0]

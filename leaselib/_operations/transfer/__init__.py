@@ -1,5 +1,5 @@
 """Move jobs between stores as JSON Lines.
 
 `exporting` turns a store's records into `items`, and `codec` writes each item as one line. `reading` validates a file
-and yields its items again, and `importing` merges them into another store.
+and yields its items again, and `importing` creates in another store what `restoring` finds missing there.
 """

@@ -8,8 +8,11 @@ from typing import Any, NoReturn, get_args
 from leaselib._config.stored import validate_definition
 from leaselib._model.checkpoints import MAX_RESULT_BYTES, encode_checkpoint, encode_result
 from leaselib._model.enums import SkipReason
-from leaselib._model.metadata import LastSkip, LostSlots, Pause, ScheduleOverride
+from leaselib._model.metadata import MAX_LOST_ENTRIES, LastSkip, LostSlots, Pause, ScheduleOverride
+from leaselib._model.records import truncate_error
 from leaselib._model.registry import StoredDefinition
+from leaselib._operations.action import clean_reason
+from leaselib._operations.manual_runs import MAX_PENDING_REQUESTS
 from leaselib._operations.transfer.fields import Fields
 from leaselib._operations.transfer.items import (
     MAX_EXPIRED_ATTEMPTS,
@@ -136,10 +139,8 @@ def _present(**fields: object) -> JsonObject:
 def decode_line(text: str) -> Line:
     """Parse and validate one line, or raise ConfigurationError."""
     value = _parse_json(text)
-    if isinstance(value, dict) and value.get("type") == "header" and value.get("format") != FORMAT:
-        raise ConfigurationError(
-            f"The file has format {value.get('format')!r:.20}, but this release reads {FORMAT}. Upgrade leaselib."
-        )
+    if isinstance(value, dict) and value.get("type") == "header":
+        _check_format(value.get("format"))
     kind = Fields(value, _ALL_KEYS).choice("type", _LINE_KEYS)
     fields = Fields(value, _LINE_KEYS[kind])
     if kind == "header":
@@ -149,6 +150,16 @@ def decode_line(text: str) -> Line:
     if kind == "end":
         return End()
     return _decode_job(fields, is_stored=kind == "stored-job")
+
+
+def _check_format(number: object) -> None:
+    """Check this first, because a later format may have other fields."""
+    if type(number) is int and number > FORMAT:
+        raise ConfigurationError(
+            f"The file has format {number!r:.20}, but this release reads {FORMAT}. Upgrade leaselib."
+        )
+    if number != FORMAT:
+        raise ConfigurationError(f'The header has format {json.dumps(number):.20}. Change it to "format": {FORMAT}.')
 
 
 def _parse_json(text: str) -> object:
@@ -190,8 +201,8 @@ def _decode_job(fields: Fields, *, is_stored: bool) -> JobItem:
         runs=tuple(sorted(fields.each("runs", _RUN_KEYS, _decode_run), key=lambda run: run.slot_ms)),
         failed=fields.optional("failed", bool, False),
         skipped=_decode_skip(fields) if "skipped" in fields else None,
-        lost=fields.each("lost", ("first", "last", "reason", "count", "schedule"), _decode_lost),
-        reruns=fields.each("reruns", ("slot",), lambda rerun: rerun.time_ms("slot")),
+        lost=fields.each("lost", ("first", "last", "reason", "count", "schedule"), _decode_lost, MAX_LOST_ENTRIES),
+        reruns=fields.each("reruns", ("slot",), lambda rerun: rerun.time_ms("slot"), MAX_PENDING_REQUESTS),
         hidden_until_ms=fields.optional_time_ms("hidden_until"),
         code_due_ms=None if is_stored else fields.optional_time_ms("due"),
         code_schedule=None if is_stored else fields.text("schedule") or None,  # It may be a custom one.
@@ -222,13 +233,16 @@ def _decode_definition(fields: Fields) -> StoredDefinition:
 
 def _decode_pause(parent: Fields, key: str) -> Pause:
     fields = parent.nested(key, _PAUSE_KEYS)
-    return Pause(fields.optional_time_ms("until"), fields.time_ms("since"), fields.name("actor"), fields.text("reason"))
+    reason = clean_reason(fields.text("reason"))
+    return Pause(fields.optional_time_ms("until"), fields.time_ms("since"), fields.name("actor"), reason)
 
 
 def _decode_override(parent: Fields) -> ScheduleOverride:
     fields = parent.nested("override", ("schedule", "since", "actor", "reason"))
     schedule = parse_schedule(fields.required("schedule", str)).describe() if "schedule" in fields else None
-    return ScheduleOverride(schedule, fields.time_ms("since"), fields.name("actor"), fields.text("reason"))
+    return ScheduleOverride(
+        schedule, fields.time_ms("since"), fields.name("actor"), clean_reason(fields.text("reason"))
+    )
 
 
 def _decode_run(fields: Fields) -> RunItem:
@@ -237,7 +251,7 @@ def _decode_run(fields: Fields) -> RunItem:
     return RunItem(
         slot_ms=fields.time_ms("slot"),
         status=status,
-        error=fields.text("error") or None,
+        error=truncate_error(fields.text("error")) or None,
         rerun_of_ms=fields.optional_time_ms("rerun_of"),
         checkpoint=_decode_checkpoint(fields.any_value("checkpoint")),
         definition=_decode_definition(fields.nested("definition", _DEFINITION_KEYS))
@@ -266,5 +280,7 @@ def _decode_skip(parent: Fields) -> LastSkip:
 
 def _decode_lost(fields: Fields) -> LostSlots:
     reason = fields.choice("reason", get_args(SkipReason))
-    schedule = fields.text("schedule") or None
-    return LostSlots(fields.time_ms("first"), fields.time_ms("last"), reason, fields.count("count"), schedule)
+    first_ms, last_ms = fields.time_ms("first"), fields.time_ms("last")
+    if last_ms < first_ms:
+        raise ConfigurationError('A range of lost slots has "last" before "first". Swap them.')
+    return LostSlots(first_ms, last_ms, reason, fields.count("count"), fields.text("schedule") or None)

@@ -52,15 +52,19 @@ class ExportResult:
 
 
 def export_lines(store: Storage, result: ExportResult, timeout: float) -> Iterator[Line]:
-    """Yield the lines of an export, and count them in `result`. Handler pauses come before the jobs that they hold."""
+    """Yield the lines of an export, and count them in `result`. Handler pauses come before the jobs that they hold.
+
+    If a job cannot be read, the end line is missing, so that an import does not take the export for a complete one.
+    """
     now_ms = to_ms(store.now(timeout=timeout))
     yield Header(now_ms)
     pauses = handler_pauses(store.send_request(ListEntries(EntryKind.HANDLER_PAUSES), timeout))
     for handler, pause in sorted(pauses.items()):
         result.paused_handlers += pause.is_active(now_ms)
         yield HandlerItem(handler, pause)
-    candidates = chain(Selection().candidates(store, timeout), hidden_jobs(store, timeout, or_unfinished=True))
-    for names in batched(candidates, JOBS_PER_QUERY):
+    candidates = chain(Selection().candidates(store, timeout), hidden_jobs(store, timeout, for_export=True))
+    unreadable: set[str] = set()  # Such a job may be both listed and a candidate for a hidden one.
+    for names in batched((name for name in candidates if name not in unreadable), JOBS_PER_QUERY):
         states = store.job_states(names, 2, timeout)  # A count of two shows whether there are older runs.
         now_ms = to_ms(store.now(timeout=timeout))
         for name, state in states.items():
@@ -69,6 +73,7 @@ def export_lines(store: Storage, result: ExportResult, timeout: float) -> Iterat
             except StoreError as error:
                 if error.job is None:
                     raise
+                unreadable.add(name)
                 result.errors.add(name, error)
                 continue
             if job != JobItem(name, hidden_until_ms=job.hidden_until_ms):  # Otherwise there is nothing to move.
@@ -76,14 +81,19 @@ def export_lines(store: Storage, result: ExportResult, timeout: float) -> Iterat
                 result.code_jobs += job.stored is None
                 result.active_runs += sum(run.error == STILL_RUNNING for run in job.runs)
                 yield job
-    yield End()
+    if not unreadable:
+        yield End()
 
 
 def _read_job(store: Storage, state: JobState | StoreError, now_ms: int, timeout: float) -> JobItem:
     if isinstance(state, StoreError):
         raise state
     records = [record for record in (state.newest, *state.unfinished) if record is not None]
-    records += _older_runs(store, state, timeout)
+    return job_item(state, records + _older_runs(store, state, timeout), now_ms)
+
+
+def job_item(state: JobState, records: list[Record], now_ms: int) -> JobItem:
+    """Return a job with these runs as an export holds it. Raise StoreError if it is malformed."""
     try:
         return _job_item(state, records, now_ms)
     except DECODE_ERRORS:

@@ -104,9 +104,13 @@ class Fields:
         """Return an object."""
         return Fields(self._get(key), keys, self._prefix + key)
 
-    def each(self, key: str, keys: Collection[str], decode: Callable[[Fields], T]) -> tuple[T, ...]:
+    def each(
+        self, key: str, keys: Collection[str], decode: Callable[[Fields], T], limit: int = MAX_COUNT
+    ) -> tuple[T, ...]:
         """Decode the objects of an optional array."""
         values: list[object] = self.optional(key, list, [])
+        if len(values) > limit:
+            raise ConfigurationError(f"{key} has {len(values):,} entries, but a job can have {limit}. Remove some.")
         return tuple(decode(Fields(value, keys, f"{self._prefix}{key}[{index}]")) for index, value in enumerate(values))
 
     def _get(self, key: str) -> Any:

@@ -1,37 +1,46 @@
-"""Write a validated export to a store, in batches.
+"""Write a validated export to a store, in batches. An import creates what the store lacks, and changes nothing else.
 
-The store remembers how far it has got with each file. Merging alone would not make a second import harmless: a one-off
-that has run and expired since leaves no trace, and would be created again. The store also remembers which jobs
-were left out, so that the next import tries only those again.
+The store remembers how far it has got with each file, because a one-off that has run and expired since leaves no trace,
+and would be created again. It also remembers which jobs were left out, so that the next import tries only those again.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 
 from leaselib._model.metadata import EntryKind, handler_pauses, skip_invalid
-from leaselib._model.records import ClaimResponse, JobState
+from leaselib._model.records import ClaimResponse
 from leaselib._model.requests import ListEntries, PutEntry, Request
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.results import JobErrors
 from leaselib._operations.storage import JOBS_PER_QUERY
 from leaselib._operations.transfer.items import HandlerItem, Item, JobItem
-from leaselib._operations.transfer.merging import check_compatible, is_edited, plan_merge, run_requests
 from leaselib._operations.transfer.reading import CheckedExport
-from leaselib._operations.updates import Change, Result, update_jobs
+from leaselib._operations.transfer.restoring import (
+    ConflictError,
+    check_missing,
+    is_restored,
+    plan_restore,
+    run_requests,
+)
+from leaselib._operations.updates import Result, update_jobs
+from leaselib._util import clock, randomness
 from leaselib._util.batching import batched
-from leaselib.errors import ConfigurationError, LeaselibError, StoreError
+from leaselib._util.logs import get_logger
+from leaselib.errors import LeaselibError, StoreError
 
 MAX_REMEMBERED_FILES = 1_000
 MAX_REMEMBERED_LEFT_OUT = 10_000
 """If more items are left out, the next import tries everything from that point again."""
-_SETTLED_OUTCOMES = ("won", "finished", "running", "interrupted", "late")
-_EDITED = "This store has a different definition of it, which is kept. Its runs and its pause were imported."
+TURN_MS = 15_000
+"""How long an import that has stopped making progress keeps others waiting."""
+_TURN_PREFIX = "turn "
+_SETTLED_OUTCOMES = ("won", "finished", "running", "interrupted", "late", "gone")
 
-
-class _DefinitionKeptError(ConfigurationError):
-    """Reports an edited job. Nothing of it remains to be imported, so the next import does not try it again."""
+_log = get_logger("leaselib.store")
 
 
 @dataclass
@@ -39,23 +48,26 @@ class ImportResult:
     """What an import has done with the file's items, which are jobs and handler pauses.
 
     Attributes:
-        imported: How many have changed the store.
-        unchanged: How many the store had already.
+        imported: How many were created.
+        unchanged: How many the store had already, in the same state.
         earlier: How many were left out because an earlier import of the same file has handled them.
-        conflicts: The jobs that were left out, fully or in part, because the store has another definition.
+        conflicts: Those that were left out because the store has them in another state.
         errors: The jobs that could not be read or written.
     """
 
     imported: int = 0
     unchanged: int = 0
     earlier: int = 0
-    conflicts: JobErrors = field(default_factory=JobErrors)
+    conflicts: list[str] = field(default_factory=list)
     errors: JobErrors = field(default_factory=JobErrors)
 
-    def add(self, name: str, outcome: bool | LeaselibError) -> None:
-        """Count whether an item has changed the store, or why it was left out."""
-        if isinstance(outcome, LeaselibError):
-            (self.conflicts if isinstance(outcome, ConfigurationError) else self.errors).add(name, outcome)
+    def add(self, item: Item, outcome: Result) -> None:
+        """Count whether an item was created, or why it was left out."""
+        if isinstance(outcome, ConflictError):
+            kind = "The pause of handler" if isinstance(item, HandlerItem) else "Job"
+            self.conflicts.append(f"{kind} {item.name!r}")
+        elif isinstance(outcome, LeaselibError):
+            self.errors.add(item.name, outcome)
         else:
             self.imported += outcome
             self.unchanged += not outcome
@@ -88,6 +100,30 @@ class Importer(Action):
         self, export: CheckedExport, *, force: bool = False, progress: Callable[[int], None] | None = None
     ) -> ImportResult:
         """Import the items that no earlier import of the file has handled or, with `force`, all of them."""
+        turn = PutEntry(EntryKind.IMPORTS, _TURN_PREFIX + randomness.SYSTEM.token(), "1")
+        try:
+            if not self._take_turn(turn):
+                _log.warning("Waiting for another import. One that was killed delays this by %d s.", TURN_MS // 1000)
+                while not self._take_turn(turn):
+                    clock.sleep(randomness.SYSTEM.uniform(0, 1))
+            return self._import_file(export, turn, force, progress)
+        finally:
+            with suppress(StoreError):  # The turn then expires.
+                self._send(turn._replace(text=""))
+
+    def _take_turn(self, turn: PutEntry) -> bool:
+        """Announce this import, and withdraw if another one has too. Of two imports, at least one sees the other."""
+        self._send(turn)
+        turns = [entry for entry in self._send(ListEntries(EntryKind.IMPORTS)) if entry.name.startswith(_TURN_PREFIX)]
+        now_ms = self._now_ms()
+        if all(entry.name == turn.name or abs(now_ms - entry.at_ms) > TURN_MS for entry in turns):
+            return True
+        self._send(turn._replace(text=""))
+        return False
+
+    def _import_file(
+        self, export: CheckedExport, turn: PutEntry, force: bool, progress: Callable[[int], None] | None
+    ) -> ImportResult:
         position = _Position() if force else self._position(export.digest)
         result = ImportResult(earlier=position.done)
         handled = position.done
@@ -99,32 +135,31 @@ class Importer(Action):
             if number >= position.next_number or number in position.left_out
         )
         for batch in batched(remaining, JOBS_PER_QUERY):
-            for number, name, outcome in self._import_items(batch):
-                result.add(name, outcome)
+            self._send(turn)
+            for number, item, outcome in self._import_items(batch):
+                result.add(item, outcome)
                 position.next_number = max(position.next_number, number + 1)
-                if isinstance(outcome, LeaselibError) and not isinstance(outcome, _DefinitionKeptError):
+                if isinstance(outcome, LeaselibError):
                     position.left_out.add(number)
                 else:
                     position.left_out.discard(number)
             if len(position.left_out) <= MAX_REMEMBERED_LEFT_OUT:
-                entry = PutEntry(EntryKind.IMPORTS, export.digest, position.encode(), keep=MAX_REMEMBERED_FILES)
-                self._store.send_request(entry, self._timeout)
+                self._send(PutEntry(EntryKind.IMPORTS, export.digest, position.encode(), keep=MAX_REMEMBERED_FILES))
             handled += len(batch)
             if progress is not None:
                 progress(handled)
         return result
 
     def _position(self, digest: str) -> _Position:
-        entries = self._store.send_request(ListEntries(EntryKind.IMPORTS), self._timeout)
-        texts = [entry.text for entry in entries if entry.name == digest]
+        texts = [entry.text for entry in self._send(ListEntries(EntryKind.IMPORTS)) if entry.name == digest]
         return next(skip_invalid(_Position.decode, texts), _Position())
 
-    def _import_items(self, items: Sequence[tuple[int, Item]]) -> Iterator[tuple[int, str, Result]]:
-        """Import numbered items, and yield the number, name and outcome of each."""
+    def _import_items(self, items: Sequence[tuple[int, Item]]) -> Iterator[tuple[int, Item, Result]]:
+        """Import numbered items, and yield the number and outcome of each."""
         jobs: dict[str, tuple[int, JobItem]] = {}
         for number, item in items:
             if isinstance(item, HandlerItem):
-                yield number, item.name, self._import_handler(item)
+                yield number, item, self._import_handler(item)
                 continue
             if item.name in jobs:  # Files can be joined, so a name may appear again.
                 yield from self._import_jobs(jobs)
@@ -132,58 +167,49 @@ class Importer(Action):
             jobs[item.name] = number, item
         yield from self._import_jobs(jobs)
 
-    def _import_handler(self, item: HandlerItem) -> bool:
-        entries = self._store.send_request(ListEntries(EntryKind.HANDLER_PAUSES), self._timeout)
-        current = handler_pauses(entries).get(item.name)
-        if current is not None and current.since_ms >= item.pause.since_ms:
-            return False
-        self._store.send_request(PutEntry(EntryKind.HANDLER_PAUSES, item.name, item.pause.encode()), self._timeout)
+    def _import_handler(self, item: HandlerItem) -> Result:
+        current = handler_pauses(self._send(ListEntries(EntryKind.HANDLER_PAUSES))).get(item.name)
+        if current is not None:
+            return False if current == item.pause else ConflictError()
+        self._send(PutEntry(EntryKind.HANDLER_PAUSES, item.name, item.pause.encode()))
         return True
 
-    def _import_jobs(self, jobs: dict[str, tuple[int, JobItem]]) -> Iterator[tuple[int, str, Result]]:
+    def _import_jobs(self, jobs: dict[str, tuple[int, JobItem]]) -> Iterator[tuple[int, Item, Result]]:
         """Record the runs first, so that a running instance never sees a job without its finished slots."""
-        recorded = self._record_runs([job for _, job in jobs.values() if job.runs])
-        failed = {name: error for name, error in recorded.items() if isinstance(error, LeaselibError)}
-        edited: set[str] = set()
-
-        def plan(state: JobState, now_ms: int) -> Change | None:
-            _, job = jobs[state.job]
-            if is_edited(job, state):
-                edited.add(job.name)
-            return plan_merge(job, state, now_ms)
-
-        plans = {name: plan for name in jobs if name not in failed}
-        for name, outcome in (update_jobs(self._store, plans, timeout=self._timeout) | failed).items():
-            if name in edited and not isinstance(outcome, LeaselibError):
-                yield jobs[name][0], name, _DefinitionKeptError(_EDITED)
-            else:
-                yield jobs[name][0], name, outcome or name in recorded
-
-    def _record_runs(self, jobs: Sequence[JobItem]) -> dict[str, bool | LeaselibError]:
-        """Return True for each job that lacked a run, or its error."""
-        outcomes: dict[str, bool | LeaselibError] = {}
-        requests: list[tuple[str, Request[object]]] = []
-        states = self._store.job_states([job.name for job in jobs], 1, self._timeout)
-        for job in jobs:
+        outcomes: dict[str, Result] = {}
+        missing: list[JobItem] = []
+        states = self._store.job_states(jobs, 1, self._timeout)
+        now_ms = self._now_ms()
+        for _, job in jobs.values():
+            state = states[job.name]
             try:
-                requests += [(job.name, request) for request in _requests_for(job, states[job.name])]
+                if isinstance(state, StoreError):
+                    raise state
+                if is_restored(job, state, now_ms):
+                    outcomes[job.name] = False
+                else:
+                    check_missing(job, state)
+                    missing.append(job)
             except LeaselibError as error:
                 outcomes[job.name] = error
+        outcomes |= self._record_runs(missing)
+        plans = {job.name: partial(plan_restore, job) for job in missing if job.name not in outcomes}
+        outcomes |= update_jobs(self._store, plans, timeout=self._timeout)
+        for number, job in jobs.values():
+            yield number, job, outcomes[job.name]
+
+    def _record_runs(self, jobs: Sequence[JobItem]) -> dict[str, StoreError]:
+        """Return the error of each job whose runs could not be recorded."""
+        errors: dict[str, StoreError] = {}
+        requests: list[tuple[str, Request[object]]] = [(job.name, one) for job in jobs for one in run_requests(job)]
         # One batch claims and ends each run, so that an interrupted import does not leave it running.
         responses = self._store.send_batch([request for _, request in requests], self._timeout)
         for (name, _), response in zip(requests, responses, strict=True):
             if isinstance(response, StoreError) and response.job is None:
                 raise response
-            if outcomes.get(name, True) is True:
-                outcomes[name] = response if isinstance(response, StoreError) else _refusal(response) or True
-        return outcomes
-
-
-def _requests_for(job: JobItem, state: JobState | StoreError) -> list[Request[object]]:
-    if isinstance(state, StoreError):
-        raise state
-    check_compatible(job, state)
-    return run_requests(job, state)
+            if error := response if isinstance(response, StoreError) else _refusal(response):
+                errors.setdefault(name, error)
+        return errors
 
 
 def _refusal(response: object) -> StoreError | None:

@@ -34,6 +34,11 @@ class RunItem(NamedTuple):
     result: str | None = None
 
     @property
+    def has_ended(self) -> bool:
+        """Whether no further attempt follows."""
+        return self.status in ("success", "failed")
+
+    @property
     def attempt_count(self) -> int:
         """The number of attempts that an import records. Earlier hand-overs are left out."""
         return self.expired_attempts + (self.status != "expired")

@@ -5,7 +5,11 @@ job's latest run and last success. It does not hold other runs or the audit log.
 results, so protect it like the store. To switch stores, stop the instances first: what they run after the export would
 run again.
 
-Exit codes: 0 on success; 1 if the store is unavailable, the file cannot be written, or a job cannot be read.
+If a job cannot be read, the output file is not written. On standard output, such an export lacks its end line, so that
+`leaselib import` refuses it.
+
+Exit codes: 0 on success; 1 if the store is unavailable, the file cannot be written, or a job cannot be read; 2 if the
+file is the store itself.
 """
 
 from __future__ import annotations
@@ -28,6 +32,7 @@ from leaselib.cli._interaction import Progress
 from leaselib.cli._output import ExitCode, print_error, print_warnings
 from leaselib.cli._store import open_existing_store
 from leaselib.errors import ConfigurationError
+from leaselib.stores import SQLiteStore
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -44,11 +49,20 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> ExitCode:
     result = ExportResult()
     with open_existing_store(args) as store:
+        if isinstance(store, SQLiteStore):
+            _check_is_not_the_store(args.output, store)
         running = sum(instance.alive for instance in store.instances(timeout=args.timeout))
-        with _open_output(args.output) as output, Progress() as progress:
+        with _open_output(args.output, result) as output, Progress() as progress:
             for line in export_lines(store, result, args.timeout):
                 output.write(f"{encode_line(line)}\n")
                 progress.show(f"Exported {result.stored_jobs + result.code_jobs:,} jobs")
+    if result.errors.count:
+        report_errors(result.errors)
+        print_error(
+            "The export is incomplete, so it has no end line and replaces no file. To move only the other jobs, export "
+            "to standard output and delete the first line."
+        )
+        return ExitCode.FAILURE
     print_error(
         f"Exported {pluralize(result.stored_jobs, 'stored job')}, the state of {pluralize(result.code_jobs, 'job')} in "
         f"code, and {pluralize(result.paused_handlers, 'handler pause')}."
@@ -65,12 +79,25 @@ def run(args: argparse.Namespace) -> ExitCode:
             "once `leaselib status --running` shows no run in the state running."
         )
     print_warnings(warnings)
-    return report_errors(result.errors)
+    return ExitCode.SUCCESS
+
+
+def _check_is_not_the_store(name: str, store: SQLiteStore) -> None:
+    """Refuse the database under any of its names, and the files that SQLite keeps beside it."""
+    database = Path(store.path).resolve()
+    output = Path("/dev/stdout" if name == "-" else name).expanduser().resolve()
+    for suffix in ("", "-wal", "-shm", "-journal"):
+        file = database.with_name(database.name + suffix)
+        with suppress(OSError):
+            if output == file or output.samefile(file):
+                raise ConfigurationError(
+                    f"The output {file.name!r} is a file of the store itself. Choose another name."
+                )
 
 
 @contextmanager
-def _open_output(name: str) -> Iterator[IO[str]]:
-    """Open the destination. A failed export does not replace an earlier file."""
+def _open_output(name: str, result: ExportResult) -> Iterator[IO[str]]:
+    """Open the destination. A failed or incomplete export does not replace an earlier file."""
     if name == "-":
         yield sys.stdout
         return
@@ -87,7 +114,7 @@ def _open_output(name: str) -> Iterator[IO[str]]:
             if not is_special:
                 output.flush()
                 os.fsync(descriptor)
-        if not is_special:
+        if not is_special and not result.errors.count:
             Path(temporary).replace(target)
     finally:
         with suppress(OSError):

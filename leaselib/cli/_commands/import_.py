@@ -1,8 +1,9 @@
 """Import a file that `leaselib export` has written.
 
-The whole file is checked before anything is written. The store is created if it does not exist. A job that the store
-has already keeps its definition, and any newer pause or override. The store remembers each file, so that a second
-import only tries the jobs that were left out, and an interrupted one continues where it stopped.
+An import creates the jobs and handler pauses that the store lacks, and never changes those that it has. The whole file
+is checked before anything is written. The store is created if it does not exist. It remembers each file, so that a
+second import only tries the jobs that were left out, and an interrupted one continues where it stopped. Imports into
+one store wait for each other.
 
 Exit codes: 0 on success; 1 if the store is unavailable or read-only, or a job was left out; 2 if the file is invalid.
 """
@@ -57,11 +58,23 @@ def run(args: argparse.Namespace) -> ExitCode:
                     export, force=args.force, progress=lambda done: progress.show(f"Imported {done:,} of {total:,}")
                 )
     _print_result(result, total, args)
-    return max(report_errors(result.conflicts), report_errors(result.errors))
+    return max(_report_conflicts(result.conflicts), report_errors(result.errors))
+
+
+def _report_conflicts(conflicts: list[str]) -> ExitCode:
+    if not conflicts:
+        return ExitCode.SUCCESS
+    for conflict in conflicts:
+        print_error(f"{conflict} has other state in this store than in the file.")
+    print_error(
+        "An import never changes what the store already has. To restore the whole file, import it into an empty "
+        "namespace, as with URL?namespace=NAME."
+    )
+    return ExitCode.FAILURE
 
 
 def _print_result(result: ImportResult, total: int, args: argparse.Namespace) -> None:
-    left_out = result.conflicts.count + result.errors.count
+    left_out = len(result.conflicts) + result.errors.count
     if args.json:
         unchanged = result.unchanged + result.earlier
         print_json({"total": total, "imported": result.imported, "unchanged": unchanged, "left_out": left_out})

@@ -310,6 +310,43 @@ def test_bad_file_creates_no_store(cli, url, tmp_path):
     assert "Cannot read" in cli("import", url, str(tmp_path / "missing")).err
 
 
+@pytest.mark.parametrize("name", ["jobs.db", "jobs.db-wal", "jobs.db-shm", "jobs.db-journal", "symlink", "hardlink"])
+def test_export_refuses_the_files_of_its_store(cli, tmp_path, name):
+    url = f"sqlite:///{tmp_path}/jobs.db"
+    with closing(open_store(url)) as store:
+        store.put_job("job", "mail", FUTURE)
+        (tmp_path / "symlink").symlink_to("jobs.db")
+        (tmp_path / "hardlink").hardlink_to(tmp_path / "jobs.db")
+        result = cli("export", url, "-o", str(tmp_path / name))
+    assert (result.code, "store itself" in result.err) == (2, True)
+    assert '"name": "job"' in cli("export", url).out
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_incomplete_export_replaces_no_file_and_cannot_be_imported(cli, db, url, tmp_path, is_deleted):
+    path = tmp_path / "exports" / "jobs.jsonl"
+    path.parent.mkdir()
+    path.write_text("yesterday")
+    if is_deleted:
+        db.store.delete_job("mail:1")
+    db.store.send_request(UpdateJobMetadata.of("mail:1", {"failures": "malformed"}))
+    result = cli("export", url, "-o", str(path))
+    assert (result.code, result.err.count("Job 'mail:1'")) == (1, 1)
+    assert [file.read_text() for file in path.parent.iterdir()] == ["yesterday"]
+    path.write_text(cli("export", url).out)
+    assert "cut off" in cli("import", f"sqlite:///{tmp_path}/new.db", str(path)).err
+
+
+def test_import_names_the_jobs_that_have_other_state(cli, db, url, tmp_path):
+    path = tmp_path / "jobs.jsonl"
+    path.write_text(cli("export", url).out)
+    assert cli("import", url, str(path)).code == 0
+    db.store.pause("mail:2")
+    result = cli("import", url, str(path), "--force")
+    assert result.code == 1
+    assert re.fullmatch(r"leaselib: Job 'mail:2' has other state.*\nleaselib: .*empty namespace.*\n", result.err)
+
+
 def test_switching_stores_runs_each_slot_once(cli, tmp_path):
     old, new, path = f"sqlite:///{tmp_path}/old.db", f"sqlite:///{tmp_path}/new.db", tmp_path / "jobs.jsonl"
     calls = []

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from leaselib import ConfigurationError
 from leaselib._model.metadata import LastSkip, LostSlots, Pause, ScheduleOverride
 from leaselib._model.registry import StoredDefinition
+from leaselib._operations.action import MAX_REASON_LENGTH, clean_reason
 from leaselib._operations.transfer.codec import decode_line, encode_line
 from leaselib._operations.transfer.items import HandlerItem, JobItem, RunItem, StoredItem
 from leaselib._operations.transfer.reading import MAX_REPORTED_LINES, InvalidExportError, read_export
@@ -27,13 +28,15 @@ JOB = {
     "since": "2026-01-01T00:00:00Z",
     "due": "2040-01-01T09:00:00Z",
 }
+TIME = JOB["since"]
+LOST = {"first": TIME, "last": TIME, "reason": "busy", "count": 1}
 HEADER = '{"type": "header", "format": 1, "exported": "2026-01-01T00:00:00Z"}'
 END = '{"type": "end"}'
 FILE = f"{HEADER}\n{json.dumps(JOB, ensure_ascii=False)}\n{END}\n"
 
 times = st.integers(0, 250_000_000_000_000)
 names = st.text(st.characters(categories=["L", "N", "P", "S"]), min_size=1, max_size=10)
-texts = st.text(st.characters(exclude_characters="\0", codec="utf-8"), max_size=10)
+texts = st.text(st.characters(exclude_characters="\0", codec="utf-8"), max_size=10).map(clean_reason)
 scalars = st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text()
 values = st.recursive(scalars, lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner), max_leaves=4)
 schedules = st.sampled_from(["every 5 min", "at 2040-01-01T09:00:00.250Z", "cron '0 6 * * *' Europe/Paris"])
@@ -67,7 +70,8 @@ jobs = st.builds(
     runs=st.tuples() | st.tuples(runs),
     failed=st.booleans(),
     skipped=st.none() | st.builds(LastSkip, times, st.just("overlap"), counts),
-    lost=st.tuples() | st.tuples(st.builds(LostSlots, times, times, st.just("busy"), counts, st.none() | schedules)),
+    lost=st.tuples()
+    | st.tuples(st.builds(LostSlots, st.just(0), times, st.just("busy"), counts, st.none() | schedules)),
     reruns=st.lists(times, max_size=2).map(tuple),
     code_due_ms=st.none(),
     code_schedule=st.none(),
@@ -144,6 +148,10 @@ def test_files_can_be_joined_and_filtered():
         ({"kwargs": {"password": "hunter2", "x": float("nan")}}, "NaN is not a JSON value."),
         ({"pause": {"since": "2026-01-01T00:00:00Z"}}, "The field 'pause.actor' is missing."),
         ({"type": "header", "format": 2}, "Upgrade leaselib."),
+        *(({"type": "header", "format": value}, 'Change it to "format": 1.') for value in ("1", 0, None, [2])),
+        ({"reruns": [{"slot": TIME}] * 5000}, "reruns has 5,000 entries, but a job can have 50."),
+        ({"lost": [LOST] * 5000}, "lost has 5,000 entries"),
+        ({"lost": [LOST | {"first": JOB["due"]}]}, '"last" before "first"'),
     ],
 )
 def test_bad_line_is_reported_with_its_number(changes, message):
@@ -174,6 +182,17 @@ def test_bad_line_is_reported_with_its_number(changes, message):
 def test_bad_file_is_refused_with_its_cause(data, message):
     with pytest.raises(InvalidExportError, match=message):
         read(data)
+
+
+def test_long_texts_are_cut_as_usual():
+    text = "a\n" * 500_000
+    action = {"since": TIME, "actor": "ann", "reason": text}
+    runs = [{"slot": TIME, "status": "failed", "error": text}]
+    job = decode_line(json.dumps(JOB | {"pause": action, "own_pause": action, "override": action, "runs": runs}))
+    handler = decode_line(json.dumps({"type": "handler", "name": "remind", "pause": action}))
+    reasons = {one.reason for one in (job.pause, job.own_pause, job.override, handler.pause)}
+    assert reasons == {"a " * (MAX_REASON_LENGTH // 2)}
+    assert len(job.runs[0].error) <= 4096
 
 
 def test_memory_does_not_grow_with_the_file():

@@ -1,0 +1,157 @@
+"""Decide whether a store lacks an exported job, and how to create it there. These functions do no I/O."""
+
+from __future__ import annotations
+
+from leaselib._model import registry, rules
+from leaselib._model.checkpoints import encode_payload
+from leaselib._model.metadata import QUEUED_DEADLINE_MS, REQUEST_KEY_PREFIX, RunRequest, short_digest
+from leaselib._model.records import IMPORT_RUNNER, ClaimRequest, JobRecord, JobState
+from leaselib._model.requests import Finish, Heartbeat, Release, Request
+from leaselib._model.run_input import RunInput
+from leaselib._operations.pause_plans import bulk_pause_changes, pause_changes
+from leaselib._operations.put_planning import new_version, plan_put
+from leaselib._operations.queued_reruns import queue_changes
+from leaselib._operations.transfer.exporting import job_item
+from leaselib._operations.transfer.items import JobItem, RunItem, StoredItem
+from leaselib._operations.updates import Change
+from leaselib._util.clock import from_ms
+from leaselib.errors import ConfigurationError
+from leaselib.schedules import At
+
+LEASE_MS = 3_600_000
+"""The lease under which a run is recorded. If the import is interrupted, repeating it within this time ends the run."""
+_NO_LIMIT = 10**9
+_SETTINGS = ("since", "due", "paused", "schedule")
+"""A record with any of these keys belongs to a job that the store has."""
+
+
+class ConflictError(ConfigurationError):
+    """The store has a job or a handler's pause, and the file has other state for it."""
+
+
+def is_restored(job: JobItem, state: JobState, now_ms: int) -> bool:
+    """Return whether the store has a job in the exported state."""
+    records = [record for record in (state.newest, *state.unfinished) if record is not None]
+    return _comparable(job_item(state, records, now_ms), now_ms) == _comparable(job, now_ms)
+
+
+def _comparable(job: JobItem, now_ms: int) -> JobItem:
+    """Remove what may differ between two copies of a job: older ended runs, and when it was created or expires."""
+    has_own_pause = job.own_pause is not None and job.own_pause.is_active(now_ms)
+    return job._replace(
+        stored=job.stored and job.stored._replace(since_ms=0, expires_ms=None),
+        is_bulk_pause=False,
+        own_pause=job.own_pause if has_own_pause else None,
+        runs=(*(run for run in job.runs[:-1] if not run.has_ended), *job.runs[-1:]),
+        failed=job.failed or any(run.status == "failed" for run in job.runs[-1:]),
+        hidden_until_ms=job.hidden_until_ms and 1,
+    )
+
+
+def check_missing(job: JobItem, state: JobState) -> None:
+    """Raise ConflictError unless the job is unknown, deleted, or has only the runs of an interrupted import of it."""
+    _check_has_no_settings(state)
+    records = list(state.unfinished)
+    if state.newest is not None and not state.facts.is_removed:
+        records.append(state.newest)
+    if not all(record.token.startswith(_token_prefix(job)) for record in records):
+        raise ConflictError
+
+
+def _check_has_no_settings(state: JobState) -> None:
+    if any(key in state.metadata for key in _SETTINGS):
+        raise ConflictError
+
+
+def run_requests(job: JobItem) -> list[Request[object]]:
+    """Return the requests that record a job's runs, so that the lease rules refuse those slots. They can be resent.
+
+    The attempts that have expired are recorded one by one, so that they count towards `max_attempts`, which only the
+    instances know.
+    """
+    prefix = _token_prefix(job)
+    # All runs start first, because one without a live lease would make the store refuse the later ones.
+    requests: list[Request[object]] = [_claim(job.name, run, prefix, attempt=1) for run in job.runs]
+    for run in job.runs:
+        for attempt in range(1, run.attempt_count):
+            requests += [_expire(job.name, run, f"{prefix}{attempt}"), _claim(job.name, run, prefix, attempt + 1)]
+        requests.append(_end(job.name, run, f"{prefix}{run.attempt_count}"))
+    return requests
+
+
+def _token_prefix(job: JobItem) -> str:
+    """Return the start of the tokens that only an import of the same job in the same state uses."""
+    return f"import-{short_digest(repr(job))}-"
+
+
+def _claim(job: str, run: RunItem, token_prefix: str, attempt: int) -> ClaimRequest:
+    return ClaimRequest(
+        job=job,
+        slot_ms=run.slot_ms,
+        token=f"{token_prefix}{attempt}",
+        runner=IMPORT_RUNNER,
+        lease_ms=LEASE_MS,
+        max_attempts=_NO_LIMIT,
+        overlap="allow",
+        max_late_ms=rules.MAX_TIME_MS,
+        keep_ms=0,
+        history_size=_NO_LIMIT,
+        reason="manual",
+        takeover_of=None if attempt == 1 else attempt - 1,
+        run_input=RunInput(run.rerun_of_ms, run.definition and run.definition.encode()).encode(),
+    )
+
+
+def _expire(job: str, run: RunItem, token: str) -> Heartbeat:
+    return Heartbeat(job, run.slot_ms, token, lease_ms=0, checkpoint=run.checkpoint)
+
+
+def _end(job: str, run: RunItem, token: str) -> Finish | Release | Heartbeat:
+    if run.status == "expired":
+        return _expire(job, run, token)
+    if run.status == "unfinished":
+        return Release(job, run.slot_ms, token, run.checkpoint)
+    return Finish(job, run.slot_ms, token, run.status, run.error, encode_payload(progress=None, result=run.result))
+
+
+def plan_restore(job: JobItem, state: JobState, now_ms: int) -> Change:
+    """Return the change that creates a job, once its runs have been recorded."""
+    _check_has_no_settings(state)
+    changes: dict[str, object]
+    if job.stored is not None:
+        changes = _creation(job.stored, state, now_ms)
+    else:  # The first instance accounts for the slots from the due one on.
+        changes = {"due": job.code_due_ms, registry.IMPORTED_SCHEDULE_KEY: job.code_schedule}
+        changes.update(removed=job.hidden_until_ms and now_ms, expires=job.hidden_until_ms)
+    created = state._replace(metadata=rules.update_metadata(JobRecord(metadata=state.metadata), changes).metadata)
+    changes |= queue_changes(created, job.reruns, now_ms) | _started_reruns(job)
+    if job.pause is not None:
+        changes |= bulk_pause_changes(job.pause, job.own_pause) if job.is_bulk_pause else pause_changes(job.pause)
+        changes["paused_from"] = job.paused_from_ms
+    if job.override is not None:
+        changes["schedule"] = list(job.override)
+    if job.failed:
+        changes["failed"] = True
+    if job.skipped is not None:
+        changes["skipped"] = list(job.skipped)
+    if job.lost:
+        changes.update(lost=[slots.to_json() for slots in job.lost], lost_at=job.lost[-1].last_ms)
+    return Change(changes, state.facts.expected(*_SETTINGS, "removed"))
+
+
+def _creation(stored: StoredItem, state: JobState, now_ms: int) -> dict[str, object]:
+    """Put the job, but continue at its due slot instead of starting its schedule anew."""
+    first_slot = At(from_ms(now_ms if stored.due_ms is None else stored.due_ms))
+    put = plan_put(state, stored.definition, stored.retention_ms, new_version(), now_ms, first_slot)
+    assert put is not None
+    return put.changes | {"since": stored.since_ms, "due": stored.due_ms, "expires": stored.expires_ms}
+
+
+def _started_reruns(job: JobItem) -> dict[str, object]:
+    """Give each unfinished rerun the consumed request that it had in the old store."""
+    changes: dict[str, object] = {}
+    for run in job.runs:
+        if run.rerun_of_ms is not None and not run.has_ended:
+            request = RunRequest(QUEUED_DEADLINE_MS, run.slot_ms, run.rerun_of_ms)
+            changes[f"{REQUEST_KEY_PREFIX}import-{run.slot_ms}"] = request.to_json()
+    return changes
