@@ -1,5 +1,6 @@
 """The examples run as written and do what their pages say."""
 
+import asyncio
 import sqlite3
 from contextlib import closing
 from datetime import timedelta
@@ -58,6 +59,39 @@ def test_pytest_example_passes(project):
     assert "3 passed" in project.run("pytest")
 
 
+def test_asyncio_recipe_uses_a_connection_of_the_applications_loop(load_example):
+    example = load_example(pages.example("handlers.md", "run_coroutine_threadsafe"))
+    scheduler = example["scheduler"]
+
+    async def run_application():
+        loop = asyncio.get_running_loop()
+        received, stopping, closed = asyncio.Event(), asyncio.Event(), asyncio.Event()
+
+        async def answer_during_shutdown(reader, writer):
+            request = await reader.readline()
+            received.set()
+            await stopping.wait()
+            writer.write(request.upper())
+            await reader.read()
+            writer.close()
+            closed.set()
+
+        def stop():
+            loop.call_soon_threadsafe(stopping.set)
+            scheduler_stop()
+
+        scheduler_stop, scheduler.stop = scheduler.stop, stop
+        async with await asyncio.start_server(answer_during_shutdown, "127.0.0.1", 0) as server:
+            application = asyncio.create_task(example["main"](*server.sockets[0].getsockname()))
+            await received.wait()
+            application.cancel()
+            await asyncio.gather(application, closed.wait(), return_exceptions=True)
+
+    asyncio.run(asyncio.wait_for(run_application(), 60))
+    with closing(open_store("sqlite:///jobs.db")) as store:
+        assert [(run.status, run.result) for run in store.runs("remind")] == [("success", "REMIND\n")]
+
+
 def successful_slots(url):
     with closing(open_store(url)) as store:
         slots = [run.slot for run in store.runs("book") if run.status == "success"]
@@ -112,7 +146,7 @@ def test_failed_reminder_is_retried_until_it_is_sent_or_has_no_tries_left(load_e
         if len(tries) <= failures:
             raise ConnectionError
 
-    example = load_example(pages.example("handlers.md", "add_reminder"), print=send)
+    example = load_example(pages.example("stored-jobs.md", "add_reminder"), print=send)
     with Simulation(example["scheduler"], raise_errors=False) as simulation:
         start = simulation.now
         example["add_reminder"](42, start + timedelta(minutes=5))

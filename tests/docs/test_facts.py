@@ -69,7 +69,7 @@ def test_default_takeover_time():
 @pytest.mark.parametrize(
     ("page", "column", "values"),
     [
-        ("concepts.md", "Outcome", enums.Outcome),
+        ("leases.md", "Outcome", enums.Outcome),
         ("handlers.md", "`ctx.abort_reason`", enums.AbortReason),
         ("troubleshooting.md", "Reason", enums.SkipReason),
     ],
@@ -137,7 +137,7 @@ def test_store_url_is_accepted(url, tmp_path, monkeypatch):
 
 
 def test_suggested_cron_expressions_are_valid():
-    strings = re.findall(r'`"([^`"]+)"`', pages.read("migrating.md") + pages.read("schedules.md"))
+    strings = re.findall(r'`"([^`"]+)"`', "".join(map(pages.read, ["migrating.md", "schedules.md", "limits.md"])))
     expressions = [text for text in strings if len(text.split()) >= 5]
     assert len(expressions) > 10
     for expression in expressions:

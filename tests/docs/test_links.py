@@ -35,7 +35,17 @@ def test_mentioned_files_and_test_commands_exist(page):
 def test_readme_links_to_every_page_of_the_manual():
     linked = {PROJECT_ROOT / link for link in pages.links(pages.README)}
     assert set(pages.MANUAL.glob("*.md")) <= linked
+    assert {page.name for page in pages.MANUAL.glob("*.md")} == {"index.md", *pages.links("index.md")}
     assert set(pages.API_PAGES) <= {pages.MANUAL / link for link in pages.links("api.md")}
+
+
+def test_first_five_pages_need_no_advanced_terms():
+    first_five = pages.links("index.md")[:5]
+    assert first_five[0] == "quickstart.md"
+    for page in first_five:
+        assert not re.findall(
+            r"stored[- ]job|one-off|put_job|\bsources?\b(?! \.venv)|\bclaim", pages.read(page), re.IGNORECASE
+        ), page
 
 
 def test_every_test_suite_is_described():
