@@ -54,14 +54,18 @@ def worst_first(findings: Iterable[Finding]) -> list[Finding]:
 
 
 def format_state(run: Run, now: datetime) -> str:
-    """Return the status of a finished run, or the lease state of an unfinished one."""
+    """Describe a run's state. The time left on a live lease is omitted, because it looks like the job's."""
     lease = lease_state(run, now)
     if lease is None:
         return run.status
-    left_s = lease_left_s(run, now)
     if lease == "live":
-        return f"running (lease {format_duration(left_s)})"
-    return f"{lease} {format_duration(-left_s)} ago"
+        return f"running for {format_duration(age_s(run, now))}"
+    return f"{lease} {format_duration(-lease_left_s(run, now))} ago"
+
+
+def is_being_cancelled(run: Run) -> bool:
+    """Return whether a run has yet to stop after a cancellation. Only that gives an unfinished run an error."""
+    return run.status == "running" and bool(run.error)
 
 
 def format_skip(skip: Skip, now: datetime) -> str:

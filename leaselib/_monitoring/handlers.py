@@ -10,6 +10,7 @@ from datetime import datetime
 from leaselib._model.metadata import HANDLER_PREFIX
 from leaselib._model.requests import FindJobs, FoundJobs
 from leaselib._model.views import Override
+from leaselib._monitoring.conditions import missed_slots
 from leaselib._monitoring.listing import COUNT_LIMIT, SAMPLE_LIMIT, JobCount, JobListing
 from leaselib._monitoring.views import pause_view
 from leaselib._util.clock import from_ms
@@ -26,6 +27,7 @@ class HandlerSummary:
         waiting: The jobs that have a slot to come or one that is due, except those that are paused one by one.
         due: Those among them whose time has come.
         oldest_due: The time of the job that has been due longest.
+        is_overdue: Whether that job is overdue.
         running: The jobs with an unfinished run.
         failed: The jobs whose last run did not succeed or was missed.
         paused: The handler's active pause.
@@ -37,6 +39,7 @@ class HandlerSummary:
     waiting: JobCount
     due: JobCount
     oldest_due: datetime | None
+    is_overdue: bool
     running: JobCount
     failed: JobCount
     paused: Override | None
@@ -67,6 +70,8 @@ def handler_summaries(
     all_waiting = listing.store.send_requests([counting._replace(handler=name) for name in names], listing.timeout)
     due_queries = [counting._replace(handler=name, max_ms=listing.now_ms) for name in names]
     all_due = listing.store.send_requests(due_queries, listing.timeout)
+    oldest = listing.read(due.jobs[0].job for due in all_due if due.jobs)
+    overdue_handlers = {job.handler for job in oldest if missed_slots(job, listing.now_ms)}
 
     summaries = []
     for name, waiting, due in zip(names, all_waiting, all_due, strict=True):
@@ -77,6 +82,7 @@ def handler_summaries(
                 waiting=_capped(waiting, limit),
                 due=_capped(due, limit),
                 oldest_due=from_ms(due.jobs[0].time_ms) if due.jobs else None,
+                is_overdue=name in overdue_handlers,
                 running=JobCount(running_counts[name], more_running),
                 failed=JobCount(failed_counts[name], more_failed),
                 paused=pause_view(pauses.get(name)),

@@ -49,13 +49,17 @@ _MATCHES: dict[JobFilter, Callable[[DefinedJob, int], object]] = {
 
 
 class JobCount(NamedTuple):
-    """A number of jobs. If `capped` is set, counting stopped early and there may be more."""
+    """A number of jobs or slots. If `capped` is set, counting stopped early and there may be more."""
 
     value: int
     capped: bool = False
 
     def __str__(self) -> str:
         return f"{self.value:,}{'+' if self.capped else ''}"
+
+    def of(self, noun: str) -> str:
+        """Return the number with a regular noun, such as `1 job` or `200+ jobs`."""
+        return f"{self} {noun}" if self == JobCount(1) else f"{self} {noun}s"
 
 
 class Sample(NamedTuple):
@@ -70,7 +74,7 @@ class JobPage(NamedTuple):
 
     Attributes:
         names: The names. Overdue jobs come longest overdue first, paused ones by the end of the pause, those with lost
-            slots by their last loss, and others by name.
+            slots by their last loss, and others by name. Among all jobs, those in code come first.
         has_more: Whether another page follows.
         truncated: Whether the search gave up before it had examined every job.
     """
@@ -94,14 +98,6 @@ def job_page(
     return JobListing(store, instances, timeout).page(job_filter, search, offset, limit)
 
 
-def job_counts(
-    store: Store, *, instances: list[Instance] | None = None, timeout: float = DEFAULT_TIMEOUT_S
-) -> dict[JobFilter, JobCount]:
-    """Return the number of jobs that pass each filter."""
-    listing = JobListing(store, instances, timeout)
-    return {job_filter: listing.count(job_filter) for job_filter in JOB_FILTERS}
-
-
 class JobListing:
     """The jobs of a store at one point in time."""
 
@@ -115,6 +111,10 @@ class JobListing:
     def page(self, job_filter: JobFilter, search: str, offset: int, limit: int) -> JobPage:
         """See `job_page`."""
         queries = self._queries(job_filter)
+        if job_filter == "all" and not search:  # Stored jobs must not bury those in code.
+            end = offset + limit
+            names = list(islice(self.candidates([FindJobs("code"), *queries], end + 1), offset, end + 1))
+            return JobPage(names[:limit], has_more=len(names) > limit)
         is_verified = self._needs_verification(job_filter)
         if not search and not is_verified and len(queries) == 1:
             found = self.store.send_request(queries[0]._replace(offset=offset, limit=limit + 1), self.timeout)
@@ -136,6 +136,15 @@ class JobListing:
         if len(queries) == 1 or total.capped:
             return total
         return JobCount(sum(1 for _ in self.candidates(queries, COUNT_LIMIT)))  # A job can be in two indexes.
+
+    def counts(self) -> dict[JobFilter, JobCount]:
+        """Count the jobs that pass each filter."""
+        return {job_filter: self.count(job_filter) for job_filter in JOB_FILTERS}
+
+    def count_lost_slots(self) -> JobCount:
+        """Count the lost slots of all jobs."""
+        jobs, capped = self.sample("lost")
+        return JobCount(sum(lost.slot_count for job in jobs for lost in job.state.facts.lost), capped)
 
     def matches(self, name: str, job_filter: JobFilter) -> bool:
         """Return whether an existing job passes a filter."""

@@ -16,7 +16,6 @@ from leaselib._monitoring.display import (
     format_run_duration,
     format_skip,
     format_state,
-    lease_state,
     pluralize,
 )
 from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
@@ -168,19 +167,12 @@ def describe_result(run: Run) -> Iterator[str]:
         yield f"result: {json.dumps(run.result, ensure_ascii=False)}"
 
 
-def describe_state(run: Run, now: datetime) -> str:
-    """Describe a run's state. The time left on a live lease is omitted, because it looks like the job's."""
-    if lease_state(run, now) == "live":
-        return f"running for {format_duration(age_s(run, now))}"
-    return format_state(run, now)
-
-
 def run_cells(run: Run, now: datetime) -> dict[str, str]:
     """Return every table cell that describes a run, by column title."""
     return {
         "JOB": run.job,
         "SLOT": format_time(run.slot, now),
-        "STATE": describe_state(run, now),
+        "STATE": format_state(run, now),
         "TOKEN": run.token,
         "ATTEMPT": str(run.attempt),
         "TRIGGER": run.reason,

@@ -1,4 +1,4 @@
-"""Choose the jobs that `status` and `watch` list, at a cost that does not depend on the number of jobs."""
+"""List the jobs of a handler or prefix, at a cost that does not depend on the number of jobs."""
 
 from __future__ import annotations
 
@@ -11,15 +11,6 @@ from leaselib._operations.selection import Selection
 
 MAX_EXAMINED_JOBS = 5_000
 """How many jobs beyond the limit are read to find those of a handler, since most indexes do not separate them."""
-
-
-def first_page(listing: JobListing, state: JobFilter, limit: int) -> JobPage:
-    """Return the first jobs in a state. Stored jobs do not push those in code off the list of all jobs."""
-    page = listing.page(state, "", 0, limit)
-    if state != "all" or not page.has_more:
-        return page
-    in_code = listing.page("code", "", 0, limit).names
-    return page._replace(names=list(dict.fromkeys([*in_code, *page.names]))[:limit])
 
 
 def selected_page(listing: JobListing, selection: Selection, state: JobFilter, limit: int) -> JobPage:

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 
 from leaselib._model.views import Run
-from leaselib._monitoring.display import format_run_duration, lease_left_s, lease_state
+from leaselib._monitoring.display import format_run_duration, format_state, lease_left_s, lease_state
 from leaselib._util.formatting import format_duration, format_time
-from leaselib.cli._describe import describe_result, describe_state
+from leaselib.cli._describe import describe_result
 
 
 def describe_run(run: Run, reruns: Sequence[Run], now: datetime) -> Iterator[str]:
@@ -17,7 +17,7 @@ def describe_run(run: Run, reruns: Sequence[Run], now: datetime) -> Iterator[str
     yield from describe_links(run, reruns, now)
     for attempt in run.attempts:
         if attempt.outcome is None:
-            state = describe_state(run, now)
+            state = format_state(run, now)
         else:
             state = f"{attempt.outcome} after {format_run_duration(attempt)}"
         yield f"attempt {attempt.number}: {state}, started {format_time(attempt.started_at, now)} on {attempt.runner}"
@@ -42,7 +42,7 @@ def describe_links(run: Run, reruns: Sequence[Run], now: datetime) -> Iterator[s
     if run.rerun_of is not None:
         yield f"rerun of slot {format_time(run.rerun_of, now)}"
     for rerun in reruns:
-        yield f"rerun as slot {format_time(rerun.slot, now)}: {describe_state(rerun, now)}"
+        yield f"rerun as slot {format_time(rerun.slot, now)}: {format_state(rerun, now)}"
 
 
 def _indented(text: str) -> Iterator[str]:

@@ -6,7 +6,7 @@ from datetime import datetime
 
 from leaselib._model.records import epoch_ms
 from leaselib._model.views import Run
-from leaselib._monitoring.display import current_runs, pluralize
+from leaselib._monitoring.display import current_runs, is_being_cancelled, pluralize
 from leaselib._monitoring.listing import JobFilter
 from leaselib._monitoring.views import JobView, ProgressView
 from leaselib._util.clock import from_ms
@@ -46,7 +46,7 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
         "jobs": _format_job_counts(snapshot),
     }
     if snapshot.lost_slots.value:
-        slots = f"{snapshot.lost_slots} {'slot' if snapshot.lost_slots.value == 1 else 'slots'}"
+        slots = snapshot.lost_slots.of("slot")
         fields["lost"] = f"{slots} that nobody ran; see `leaselib status --lost` and `leaselib rerun --lost`"
     if snapshot.paused_handlers:
         fields["paused"] = f"handlers {', '.join(snapshot.paused_handlers):.500}"
@@ -123,7 +123,7 @@ def _run_row(run: Run, progress: ProgressView | None, now: datetime) -> Row:
     row = Row(run_cells(run, now))
     if progress is not None:
         row.details.append(describe_progress(progress))
-    if run.status == "running" and run.error:  # The error of an unfinished run is a cancellation request.
+    if is_being_cancelled(run):
         row.details.append(f"{run.error}; waiting for the handler to stop")
     return row
 

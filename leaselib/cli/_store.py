@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, closing, contextmanager, nullcont
 from typing import NamedTuple
 
 from leaselib._model.views import Instance, JobStatus
-from leaselib._monitoring.listing import JOB_FILTERS, JobCount, JobFilter, JobListing, JobPage
+from leaselib._monitoring.listing import JobCount, JobFilter, JobListing, JobPage
 from leaselib._monitoring.overview import overview
 from leaselib._monitoring.store_clock import ClockReading, read_clock
 from leaselib._monitoring.views import JobView
@@ -17,7 +17,7 @@ from leaselib._operations.selection import Selection
 from leaselib._util.validation import check_name
 from leaselib.cli._arguments import DEFAULT_JOB_LIMIT, DEFAULT_JSON_JOB_LIMIT
 from leaselib.cli._bulk import read_selectors
-from leaselib.cli._pages import first_page, selected_page
+from leaselib.cli._pages import selected_page
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import MemoryStore, NotInitializedError, SQLiteStore, Store, mask_url, open_store, suggest_job
 
@@ -104,11 +104,9 @@ def read_snapshot(
         page = select_jobs(store, listing, job_filter, state, limit, timeout)
     else:
         page = selected_page(listing, selection, state, limit)
-    counts = {name: listing.count(name) for name in JOB_FILTERS}
+    counts = listing.counts()
     clock = read_clock(store, timeout)
     jobs = overview(store, page.names, instances, clock.now, timeout=timeout)
-    losers, has_more_losers = listing.sample("lost") if counts["lost"].value else ([], False)
-    lost_slots = sum(lost.slot_count for job in losers for lost in job.state.facts.lost)
     return Snapshot(
         clock=clock,
         jobs=jobs,
@@ -116,7 +114,7 @@ def read_snapshot(
         counts=counts,
         has_more=page.has_more,
         search_incomplete=page.truncated,
-        lost_slots=JobCount(lost_slots, has_more_losers),
+        lost_slots=listing.count_lost_slots(),
         paused_handlers=tuple(sorted(listing.fleet.paused_handlers(listing.now_ms))),
         warnings=tuple(listing.fleet.warnings(listing.now_ms)),
     )
@@ -140,7 +138,7 @@ def select_jobs(
 ) -> JobPage:
     """Return the exact match, or else the jobs whose names contain the filter. Raise StoreError if no name matches."""
     if job_filter is None:
-        return first_page(listing, state, limit)
+        return listing.page(state, "", 0, limit)
     if _is_job(store, job_filter, timeout):
         return JobPage([job_filter] if listing.matches(job_filter, state) else [], has_more=False)
     page = listing.page(state, job_filter, 0, limit)

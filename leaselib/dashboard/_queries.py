@@ -13,13 +13,13 @@ from datetime import datetime
 from typing import Generic, NamedTuple, TypeVar
 
 from leaselib._model.fleet import Fleet
-from leaselib._model.requests import GetRun
 from leaselib._model.views import AuditEntry, Run
 from leaselib._monitoring.definitions import read_fleet
 from leaselib._monitoring.display import current_runs
 from leaselib._monitoring.failures import failure_groups
 from leaselib._monitoring.handlers import HandlerSummary, handler_summaries
-from leaselib._monitoring.listing import COUNT_LIMIT, JOB_FILTERS, JobCount, JobFilter, JobListing
+from leaselib._monitoring.history import failed_runs, reruns_by_slot, runs_at
+from leaselib._monitoring.listing import COUNT_LIMIT, JobCount, JobFilter, JobListing
 from leaselib._monitoring.overview import overview, run_histories
 from leaselib._monitoring.store_clock import ClockReading, measure_s, read_clock
 from leaselib._monitoring.upcoming import UpcomingPage, upcoming_runs
@@ -27,7 +27,7 @@ from leaselib._monitoring.views import JobView
 from leaselib._util import clock
 from leaselib._util.clock import to_ms
 from leaselib._util.validation import check_name, closest_name
-from leaselib.errors import ConfigurationError, StoreError
+from leaselib.errors import ConfigurationError
 from leaselib.stores import Finding, Store
 
 T = TypeVar("T")
@@ -197,20 +197,16 @@ class Queries:
         return run_histories(self._store, [job], limit, timeout=TIMEOUT_S)[job]
 
     def failures(self, job: JobView, recent: Iterable[Run]) -> list[Run]:
-        """Return the unsuccessful runs among the recent ones and those that the store has retained, newest first."""
-        runs = {run.slot: run for run in recent if run.status in ("failed", "interrupted")}
-        older = self._runs_at(job.name, [slot for slot in job.failures if slot not in runs])
-        return sorted([*runs.values(), *older], key=lambda run: run.slot, reverse=True)
+        return failed_runs(self._store, job, recent, TIMEOUT_S)
 
     def run_report(self, job: JobView, slot: datetime) -> RunReport | None:
-        found = self._runs_at(job.name, [slot])
+        found = runs_at(self._store, job.name, [slot], TIMEOUT_S)
         if not found:
             return None
         (run,) = found
-        originals = self._runs_at(job.name, [run.rerun_of] if run.rerun_of else [])
+        originals = runs_at(self._store, job.name, [run.rerun_of] if run.rerun_of else [], TIMEOUT_S)
         recent = self.runs(job.name, RERUN_SEARCH_RUNS)
-        candidates = {other.slot: other for other in (*recent, *self.failures(job, recent))}
-        reruns = [other for other in candidates.values() if other.rerun_of == slot]
+        reruns = reruns_by_slot([*recent, *self.failures(job, recent)])[slot]
         return RunReport(run=run, original=next(iter(originals), None), reruns=reruns)
 
     def job_list(self, selection: Selection, now: datetime) -> JobList:
@@ -251,19 +247,7 @@ class Queries:
 
     def _count_jobs(self) -> tuple[JobListing, dict[JobFilter, JobCount]]:
         listing = self._new_listing()
-        return listing, {job_filter: listing.count(job_filter) for job_filter in JOB_FILTERS}
-
-    def _runs_at(self, job: str, slots: Iterable[datetime]) -> list[Run]:
-        """Return the runs for those of the slots that have a readable one."""
-        requests = [GetRun(job, to_ms(slot)) for slot in slots]
-        runs = []
-        for response in self._store.send_batch(requests, TIMEOUT_S) if requests else []:
-            if isinstance(response, StoreError):
-                if response.job is None:
-                    raise response
-            elif response is not None:
-                runs.append(response.to_run())
-        return runs
+        return listing, listing.counts()
 
     def _sparkline_histories(self, jobs: list[JobView]) -> dict[str, tuple[Run, ...]]:
         """Return each job's recent runs. Fetch them again only after a run has started or ended."""

@@ -17,9 +17,6 @@ def test_page_shows_start_and_takeover_within_two_seconds(cluster):
         row = page.get_by_role("row", name="import")
         expect(row).to_contain_text("running", timeout=2000)
         expect(row).to_contain_text(cluster.stored("import", first["slot"]).runner)
-        lease_bar = row.locator("rect.meter-value")
-        for _ in range(2):
-            expect(lease_bar).not_to_have_attribute("width", lease_bar.get_attribute("width"))
 
         cluster.instance_of(first).kill()
         cluster.wait("start", job="import", attempt=2)

@@ -63,6 +63,8 @@ def _row(summary: HandlerSummary, now: datetime) -> Row:
     )
     if summary.oldest_due is not None:
         row.cells["OLDEST"] = format_duration((now - summary.oldest_due).total_seconds())
+    if summary.is_overdue:
+        row.details.append("has overdue jobs")
     if summary.paused is not None:
         row.details.append(describe_pause(summary.paused, now))
     if summary.hung_on:

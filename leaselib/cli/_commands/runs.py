@@ -16,11 +16,11 @@ from collections import defaultdict
 from collections.abc import Mapping
 from datetime import datetime
 
-from leaselib._model.records import JobState
 from leaselib._model.views import Run
 from leaselib._monitoring.display import format_lost, format_skip
+from leaselib._monitoring.history import failed_runs, reruns_by_slot
 from leaselib._monitoring.overview import overview
-from leaselib._util.clock import from_ms
+from leaselib._monitoring.views import JobView
 from leaselib._util.formatting import format_iso
 from leaselib._util.timeparse import parse_time
 from leaselib.cli import _arguments, _json
@@ -55,8 +55,9 @@ def run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store:
         skipped = require_job_or_runs(store, args.job, args.timeout).skipped
         now = store.now(timeout=args.timeout)
-        lost = overview(store, [args.job], now=now, timeout=args.timeout)[0].lost
-        runs, reruns = _read_runs(store, args, now)
+        (job,) = overview(store, [args.job], now=now, timeout=args.timeout)
+        lost = job.lost
+        runs, reruns = _read_runs(store, job, args, now)
     if args.json:
         encoded = [_json.encode_run_detail(run, reruns[run.slot], now, tokens=args.tokens) for run in runs]
         fields = {"job": args.job, "now": now, "skipped": _json.encode_skip(skipped), "runs": encoded}
@@ -75,32 +76,20 @@ def run(args: argparse.Namespace) -> ExitCode:
 
 
 def _read_runs(
-    store: Store, args: argparse.Namespace, now: datetime
+    store: Store, job: JobView, args: argparse.Namespace, now: datetime
 ) -> tuple[list[Run], defaultdict[datetime, list[Run]]]:
     """Return the runs to show, and the reruns by original slot."""
     is_search = args.failed or args.slot is not None
     recent = store.runs(args.job, max(args.limit, SEARCHED_RUNS) if is_search else args.limit, timeout=args.timeout)
-    reruns: defaultdict[datetime, list[Run]] = defaultdict(list)
-    for run in reversed(recent):
-        if run.rerun_of is not None:
-            reruns[run.rerun_of].append(run)
+    reruns = reruns_by_slot(recent)
     if args.slot is not None:
         slot = parse_time(args.slot, now, upcoming=False)
         if (found := store.get(args.job, slot, timeout=args.timeout)) is None:
             raise StoreError(f"Job {args.job!r} has no run for slot {format_iso(slot)}. Omit SLOT to list its runs.")
         return [found], reruns
     if args.failed:
-        candidates = [*recent, *_older_failures(store, args, recent)]
-        return [run for run in candidates if run.status in ("failed", "interrupted")][: args.limit], reruns
+        return failed_runs(store, job, recent, args.timeout)[: args.limit], reruns
     return recent, reruns
-
-
-def _older_failures(store: Store, args: argparse.Namespace, recent: list[Run]) -> list[Run]:
-    """Return the failures that precede the recent runs, newest first. The job's record lists their slots."""
-    state = store.job_states([args.job], 0, args.timeout)[args.job]
-    slots = map(from_ms, reversed(state.metadata.get("failures", []))) if isinstance(state, JobState) else []
-    older = (store.get(args.job, slot, timeout=args.timeout) for slot in slots if recent and slot < recent[-1].slot)
-    return [run for run in older if run is not None]
 
 
 def _format_runs(

@@ -3,8 +3,8 @@
 Each job is listed with its latest run and any older unfinished runs. SLOT is the time at which a run was due, and AGE
 is the time since it ended or started. NEXT is the next slot, if a running instance has the job. RUNS counts the
 outcomes of the last 100 runs. Indented lines show errors, progress, pauses, schedule overrides, overdue, lost and
-skipped slots, job definitions that differ between instances, and the handler and arguments of a stored job. If not all
-jobs fit, those defined in code come first. A count that ends in + has stopped early. The command works even if no
+skipped slots, job definitions that differ between instances, and the handler and arguments of a stored job. Jobs that
+are defined in code come first. A count that ends in + has stopped early. The command works even if no
 instance is running. With --json, `more_jobs` and `more_instances` say whether --limit has cut off a list.
 
 An unfinished run is `running` while its lease is valid. It is `expired` if its instance crashed or froze, and

@@ -10,9 +10,10 @@ from contextlib import ExitStack, closing
 from datetime import timedelta
 from pathlib import Path
 
-from leaselib._monitoring.display import format_state
+from leaselib._monitoring.display import format_state, lease_left_s, lease_state
 from leaselib._monitoring.views import ProgressView
 from leaselib._util import clock
+from leaselib._util.formatting import format_duration
 from leaselib.cli._changes import run_changes
 from leaselib.cli._demo.application import DATABASE_NAME, STEPS
 from leaselib.cli._demo.checks import FAILOVERS, RUNNERS, TAKEOVER, Observations
@@ -132,6 +133,8 @@ class Scenario:
             }
             rows.append(Row(cells))
         state = format_state(observed.report, self._polled_at) if observed.report else "not started yet"
+        if observed.report and lease_state(observed.report, self._polled_at) == "live":
+            state = f"running (lease {format_duration(lease_left_s(observed.report, self._polled_at))})"
         return ["", *format_table(["INSTANCE", "STATE", "TICKS", "ACTIVITY"], rows), "", f"report: {state}"]
 
     def _describe_activity(self, runner: str) -> str:

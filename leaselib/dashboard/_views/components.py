@@ -11,6 +11,8 @@ from leaselib._model.fleet import Fleet
 from leaselib._model.views import Override, Run
 from leaselib._monitoring.conditions import RECENT_LOSS_MS
 from leaselib._monitoring.display import (
+    format_state,
+    is_being_cancelled,
     lease_left_s,
     lease_state,
     pluralize,
@@ -55,10 +57,12 @@ def worker_summary(fleet: Fleet) -> str | None:
     return f"{busy:,} of {pluralize(total, 'worker')} busy" if total else None
 
 
-def fleet_alerts(fleet: Fleet, now: datetime) -> list[Html]:
+def fleet_alerts(fleet: Fleet, now: datetime, *, has_stored_jobs: bool = False) -> list[Html]:
     """Return the problems that concern all jobs."""
     messages = fleet.warnings(to_ms(now))
     busy, total = fleet.workers
+    if not fleet.running and (fleet.instances or has_stored_jobs):  # Some custom stores keep no instance reports.
+        messages.append("No instance is running, so no job starts. Start the application or a worker.")
     if busy >= total > 0:
         messages.append("Every worker is busy, so due jobs have to wait. If this lasts, add workers or instances.")
     return [alert(message, message) for message in messages]
@@ -217,8 +221,10 @@ def _main_badge(job: JobView, now: datetime) -> Html:
 
 def run_badge(run: Run, now: datetime) -> Html:
     lease = lease_state(run, now)
-    if lease is None or lease == "live":
+    if lease is None:
         return badge(run.status)
+    if lease == "live":
+        return badge("warning", "cancelling") if is_being_cancelled(run) else badge("running", format_state(run, now))
     return badge(lease, f"lease {lease} {format_duration(-lease_left_s(run, now))} ago")
 
 

@@ -12,10 +12,7 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from leaselib._model.views import Attempt, Run
-from leaselib._monitoring.display import (
-    lease_left_s,
-    pluralize,
-)
+from leaselib._monitoring.display import pluralize
 from leaselib._util.formatting import format_duration
 from leaselib.dashboard._html import Html, element
 
@@ -76,22 +73,10 @@ def failover_mark(outcome: str, x: str | None = None, y: int | None = None) -> H
     return _icon(FAILOVER_PATHS[outcome], class_=f"mark {outcome}", width=10, height=10, x=x, y=y)
 
 
-def lease_bar(run: Run, now: datetime) -> Html:
-    """Show how much of a lease remains. The bar refills with each heartbeat."""
-    left_s = lease_left_s(run, now)
-    label = f"lease: {format_duration(left_s)} of {run.lease:g} s left"
-    return _meter("lease-bar", height=4, fraction=left_s / run.lease if run.lease else 0, label=label)
-
-
 def progress_bar(fraction: float) -> Html:
-    return _meter("progress-bar", height=8, fraction=fraction, label=f"{fraction:.0%} done")
-
-
-def _meter(css_class: str, *, height: int, fraction: float, label: str) -> Html:
-    fraction = min(1.0, max(0.0, fraction))
-    track = element("rect", class_="meter-track", width="100%", height=height, rx=2)
-    value = element("rect", class_="meter-value", width=f"{fraction:.1%}", height=height, rx=2)
-    return element("svg", track, value, class_=css_class, role="img", aria_label=label)
+    track = element("rect", class_="meter-track", width="100%", height=8, rx=2)
+    value = element("rect", class_="meter-value", width=f"{fraction:.1%}", height=8, rx=2)
+    return element("svg", track, value, class_="progress-bar", role="img", aria_label=f"{fraction:.0%} done")
 
 
 def duration_s(run: Run | Attempt, now: datetime) -> float:

@@ -46,7 +46,7 @@ def handlers_page(
     content = join(
         confirmation,
         heading("Handlers", count=worker_summary(listing.fleet)),
-        *fleet_alerts(listing.fleet, now),
+        *fleet_alerts(listing.fleet, now, has_stored_jobs=bool(rows)),
         table("Handlers", columns, rows, "handlers") if rows else empty_state(empty),
         note("Counting stopped early where a figure ends in +, so there may be more.") if is_capped else None,
     )
@@ -75,6 +75,8 @@ def _state(handler: HandlerSummary, now: datetime) -> Html:
     if handler.paused:
         end = join("; resumes ", relative_time(handler.paused.until, now)) if handler.paused.until else None
         parts += [badge("paused"), element("small", attribution(handler.paused, now), end)]
+    if handler.is_overdue:
+        parts.append(badge("overdue"))
     if not handler.instances:
         parts.append(badge("warning", "no instance has this handler"))
     if handler.hung_on:

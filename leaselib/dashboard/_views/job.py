@@ -11,6 +11,7 @@ from typing import NamedTuple
 from leaselib._model.views import Run
 from leaselib._monitoring.display import (
     SKIP_REASONS,
+    is_being_cancelled,
     lease_left_s,
     lease_state,
     pluralize,
@@ -120,12 +121,16 @@ def active_run(run: Run, progress: ProgressView | None, now: datetime, forms: Jo
     return element(
         "div",
         element("p", f"Attempt {run.attempt} started {elapsed} ago on ", runner_name(run.runner), ". ", lease),
-        graphics.lease_bar(run, now),
         _progress(progress, details=details) if progress else None,
-        forms.cancel_form(run),
+        _cancellation(run, details=details) if is_being_cancelled(run) else forms.cancel_form(run),
         class_="active-run",
         data_key=format_iso(run.slot),
     )
+
+
+def _cancellation(run: Run, *, details: bool) -> Html:
+    request = element("bdi", run.error) if details else "cancelled"
+    return element("p", "This run was ", request, ". Waiting for the handler to stop.")
 
 
 def _progress(progress: ProgressView, *, details: bool) -> Html:

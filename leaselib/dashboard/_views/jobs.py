@@ -39,7 +39,7 @@ COLUMNS = ("Job", "State", "Next run", "Recent runs", "Success rate", "Runner")
 
 FILTER_CLASSES = {"failed": "failed", "overdue": "overdue", "lost": "overdue", "blocked": "overdue", "hung": "overdue"}
 """How each filter that finds trouble is highlighted."""
-FILTER_LABELS = {"lost": "Lost slots", "code": "In code"}
+FILTER_LABELS = {"lost": "With lost slots", "code": "In code"}
 FILTER_SUBJECTS = {"all": "jobs", "lost": "jobs with recently lost slots", "code": "jobs in code"}
 
 
@@ -50,7 +50,7 @@ def jobs_page(listing: JobList, now: datetime, confirmation: Html | None, *, det
     content = join(
         confirmation,
         heading("Jobs", _search_form(selection), count=worker_summary(listing.fleet)),
-        *fleet_alerts(listing.fleet, now),
+        *fleet_alerts(listing.fleet, now, has_stored_jobs=listing.counts["all"] != listing.counts["code"]),
         filter_bar("Job filters", [_filter_link(listing, job_filter) for job_filter in listing.counts]),
         table("Jobs", COLUMNS, rows, "jobs") if rows else empty_state(_empty_message(selection)),
         note(notice) if listing.incomplete else None,
@@ -96,13 +96,11 @@ def _search_form(selection: Selection) -> Html:
 
 
 def _row(job: JobView, history: Sequence[Run], now: datetime, *, details: bool) -> Row:
-    running = live_run(job, now)
-    latest = running or job.last
+    latest = live_run(job, now) or job.last
     handler = None if job.handler is None else join("; handler ", element("bdi", job.handler))
-    lease = graphics.lease_bar(running, now) if running else None
     cells = [
         join(job_link(job.name), element("small", describe_schedule(job.schedule), handler)),
-        join(*job_badges(job, now), *_trouble(job, details=details), lease),
+        join(*job_badges(job, now), *_trouble(job, details=details)),
         _next_run(job, now),
         graphics.sparkline(history, now),
         success_rate(job),

@@ -5,6 +5,7 @@ from urllib.parse import quote
 
 import pytest
 
+from leaselib._util.clock import to_ms
 from leaselib.dashboard import dashboard
 from tests.support.dashboard import PageParser, fetch
 from tests.support.instance_info import report_progress
@@ -24,18 +25,30 @@ def job_page(store, **options):
     return fetch(dashboard(store, **options), "/job?name=sync")
 
 
-def test_job_list_shows_state_lease_and_success_rate(store):
+def test_job_list_shows_state_and_success_rate(store):
     store.add_run("sync")
     store.add_run("sync", "failed", "no route to host")
     store.add_run("report", "running", lease=3000)
     response = fetch(dashboard(store))
     assert response.status == 200
     report, sync = response.findall(TABLE_ROW)
-    assert "running" in report
-    assert re.search(r'class="meter-value" width="(99|100)\.\d%"', report)
+    assert "running for " in report
+    assert "meter" not in report, "a bar would look like progress"
     assert ">50%<" in sync
     assert "last 2 runs: 1 failed, 1 success" in sync
     assert "api-1" in sync
+
+
+def test_cancelled_run_says_so_until_it_has_stopped(store):
+    run = store.add_run("sync", "running")
+    app = dashboard(store, authorize=lambda *_: "ann")
+    store.cancel("sync", reason="wrong file", actor="bob")
+    assert "cancelling" in fetch(app).text
+    for url in ("/job?name=sync", f"/run?job=sync&slot={to_ms(run.slot)}"):
+        text = fetch(app, url).text
+        assert "This run was cancelled by bob: wrong file . Waiting for the handler" in text
+        assert "Cancel this run" not in text
+        assert "wrong file" not in fetch(dashboard(store, details=False), url).body
 
 
 def test_takeover_is_marked_in_timeline_and_legend(store):

@@ -102,15 +102,30 @@ def test_backlog_and_shortage_of_workers_are_shown():
     records.start("a", handlers=("remind",), busy_workers=4)
     records.put("due", At(START + HOUR))
     records.put("later", At(START + 9 * HOUR))
+    records.set_time(1, 0, 10)
+    assert "remind active 2 1 10" in fetch(dashboard(records.store), "/handlers").text
     records.set_time(1, 10)
     app = dashboard(records.store)
-    assert "remind active 2 1 10 min 0 0" in fetch(app, "/handlers").text
+    assert "remind overdue 2 1 10 min 0 0" in fetch(app, "/handlers").text
     for url in ("/", "/handlers", "/instances"):
         text = fetch(app, url).text
         assert "4 of 4 workers busy" in text
         assert "Every worker is busy" in text
     for url in ("/", "/job?name=due"):
         assert "It is waiting for a worker" in fetch(app, url).text
+
+
+@pytest.mark.parametrize("url", ["/", "/handlers", "/instances"])
+@pytest.mark.parametrize("ending", ["stop", "crash"])
+def test_banner_says_when_every_instance_is_down(url, ending):
+    records = Records()
+    assert "No instance is running" not in fetch(dashboard(records.store), url).text
+    for name in "ab":
+        records.start(name, handlers=("remind",))
+    for hour, name in enumerate("ab", start=1):
+        getattr(records, ending)(name)
+        records.set_time(hour)
+        assert ("No instance is running" in fetch(dashboard(records.store), url).text) == (name == "b")
 
 
 def test_cause_that_names_an_argument_is_a_detail():
@@ -131,7 +146,7 @@ def test_blocked_job_is_flagged_in_the_list_and_on_its_page():
     records.run("job", None, lease=1000)
     records.set_time(0, 2)
     app = dashboard(records.store)
-    assert "running blocked" in fetch(app, "/?filter=blocked").text
+    assert "running for 119 s blocked" in fetch(app, "/?filter=blocked").text
     assert "This job is blocked" in fetch(app, "/job?name=job").text
 
 
@@ -173,11 +188,13 @@ def test_empty_list_of_upcoming_runs_does_not_deny_later_runs(app, store):
     assert "no more jobs to list" in fetch(app, "/upcoming?page=2").text
 
 
-def test_jobs_in_code_have_their_own_filter(app, store):
+def test_jobs_in_code_come_first_and_have_their_own_filter(app, store):
     for number in range(40):
         store.put_job(f"a{number}", "remind", At("2090-01-01T09:00Z"))
     store.add_instance({"report": "every 1 d"})
     assert fetch(app, "/?filter=code").findall(r'<tr role="row" data-key="(\w+)"') == ["report"]
+    pages = [fetch(app, f"/?page={number}").findall(r'<tr role="row" data-key="(\w+)"') for number in (1, 2)]
+    assert pages[0] + pages[1] == ["report", *sorted(f"a{number}" for number in range(40))]
 
 
 @pytest.mark.parametrize("url", ["/", "/instances"])

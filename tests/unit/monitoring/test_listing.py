@@ -9,7 +9,7 @@ from leaselib import At, ConfigurationError, overview
 from leaselib._model.metadata import EntryKind
 from leaselib._model.requests import GetJobStates, ListEntries, ListJobs
 from leaselib._monitoring import listing
-from leaselib._monitoring.listing import JobListing, JobPage, job_counts, job_page
+from leaselib._monitoring.listing import JobListing, JobPage, job_page
 from leaselib._monitoring.views import LostSlotsView
 from leaselib._util.clock import to_ms
 from tests.support.job_records import HOUR, HOURLY, START, Records
@@ -32,7 +32,9 @@ def test_each_filter_finds_its_jobs(records):
     expected = {"all": [*jobs, "stored"], "code": jobs, "running": ["blocked"], "hung": []}
     expected |= {name: [name] for name in ("failed", "overdue", "lost", "blocked", "paused")}
     assert {name: job_page(records.store, name).names for name in expected} == expected
-    assert job_counts(records.store) == {name: (len(names), False) for name, names in expected.items()}
+    assert JobListing(records.store, None, 5).counts() == {
+        name: (len(names), False) for name, names in expected.items()
+    }
     jobs = JobListing(records.store, None, 5)
     assert {name: [job for job in expected["all"] if jobs.matches(job, name)] for name in expected} == expected
 
@@ -51,7 +53,7 @@ def test_lost_slots_are_counted_for_a_week_and_stay_with_the_job(records):
     records.lose("job", START, "busy")
     for hour, count in [(7 * 24, 1), (7 * 24 + 1, 0)]:
         records.set_time(hour)
-        assert job_counts(records.store)["lost"].value == count
+        assert JobListing(records.store, None, 5).counts()["lost"].value == count
         assert overview(records.store)[0].lost == (LostSlotsView(START, START, "busy", 1),)
 
 
@@ -72,7 +74,7 @@ def test_count_says_when_it_is_capped(records, monkeypatch, limit, text):
     for job in "abc":
         records.register(job)
     records.set_time(2)
-    counts = job_counts(records.store)
+    counts = JobListing(records.store, None, 5).counts()
     assert str(counts["all"]) == str(counts["overdue"]) == text
 
 
@@ -85,7 +87,7 @@ def test_reading_one_job_reads_no_other(records):
         assert store.has_job("job7")
         assert [instance.name for instance in store.instances_with_job("job7")] == ["a"]
         assert store.instances()[0].jobs["job7"] == {"schedule": HOURLY}
-        assert job_counts(store)["all"].value == 20
+        assert JobListing(store, None, 5).counts()["all"].value == 20
     requests = [request for call in send_batch.call_args_list for request in call.args[0]]
     assert {request.jobs for request in requests if isinstance(request, GetJobStates)} == {("job7",)}
     kinds = {request.kind for request in requests if isinstance(request, ListEntries)}

@@ -7,7 +7,7 @@ import pytest
 
 from leaselib import At, Every, overview
 from leaselib._monitoring import scan
-from leaselib._monitoring.listing import job_counts, job_page
+from leaselib._monitoring.listing import JobListing, job_page
 from leaselib._monitoring.overdue import find_blocked, find_overdue
 from leaselib._util.clock import to_ms
 from tests.support.instance_info import report_unsupported_instance
@@ -289,7 +289,7 @@ def test_jobs_of_a_paused_handler_are_paused_and_hide_no_overdue_job(records, co
     with mock.patch.object(records.store, "job_states", wraps=records.store.job_states) as job_states:
         assert sorted(records.scan()) == ["bill 1:00:00", "report 1:00:00"]
         assert sorted(job_page(records.store, "overdue").names) == ["bill", "report"]
-        counts = job_counts(records.store)
+        counts = JobListing(records.store, None, 5).counts()
     assert sum(len(call.args[0]) for call in job_states.call_args_list) < 500
     assert (counts["overdue"], counts["paused"]) == ((2, False), (count, False))
     (view,) = overview(records.store, ["remind0"])

@@ -130,7 +130,7 @@ def test_handler_counts_only_running_instances(records, ending):
     getattr(records, ending)("dead")
     records.set_time(0, 5)
     (summary,) = handler_summaries(jobs_of(records))
-    assert (summary.name, summary.instances, summary.blocked_on) == ("remind", 1, ())
+    assert (summary.name, summary.instances, summary.hung_on) == ("remind", 1, ())
 
 
 def test_label_of_a_group_selects_exactly_its_jobs(records):
