@@ -109,6 +109,11 @@ def is_django_test_command() -> bool:
     return any(_function(frame) == _DJANGO_COMMAND for frame in _thread_stack(threading.main_thread()))
 
 
+def is_called_by_script() -> bool:
+    """Return whether the main script called leaselib itself, and not through an import, a framework or a thread."""
+    return all(_package(frame) in ("leaselib", "__main__", "runpy") for frame in _current_stack())
+
+
 def is_interactive() -> bool:
     """Return whether this is a console or a notebook."""
     return hasattr(sys, "ps1")
@@ -248,7 +253,9 @@ def _is_reloader_parent() -> bool:
 def _may_start_reloader() -> bool:
     """Return whether the program is the user's own script and could still call `app.run(debug=True)`."""
     script = Path(getattr(loaded_module("__main__"), "__file__", None) or sys.executable)
-    is_installed_command = script.parent == Path(sys.executable).parent or "-packages" in str(script)
+    # Either path can contain `..` or a symbolic link. The interpreter itself is a link out of its environment.
+    is_beside_python = Path(sys.executable).parent.resolve() in (script.parent.resolve(), script.resolve().parent)
+    is_installed_command = is_beside_python or "-packages" in str(script)
     if is_installed_command or is_reloader_child():
         return False
     return "werkzeug.serving" in sys.modules or "uvicorn" in sys.modules

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import sys
 import threading
 from collections.abc import Callable
 from importlib import import_module
@@ -21,10 +22,14 @@ from importlib import import_module
 from leaselib._process import detection, registry
 from leaselib._process.once import once
 from leaselib._util import clock, threads
+from leaselib._util.logs import get_logger
 
 POOL_TASK_WAIT_MS = 1_000
 """A pool task that outlives the main thread by this long counts as serving, like `pool.submit(serve_forever)`."""
 THREAD_POLL_INTERVAL_S = 0.05
+EARLY_EXIT_MS = 1_000
+
+_log = get_logger("leaselib.scheduler")
 
 
 def stop_all_schedulers() -> None:
@@ -55,6 +60,34 @@ def stop_at_exit(stop: Callable[[], object]) -> None:
 def cancel_stop_at_exit(stop: Callable[[], object]) -> None:
     """Undo `stop_at_exit`, so that a stopped scheduler can be garbage collected."""
     atexit.unregister(stop)
+
+
+class EarlyExitHint:
+    """Warns if a script calls `start()` and then ends before the scheduler could run anything."""
+
+    def __init__(self) -> None:
+        self._started_ms = 0
+
+    def enable(self) -> None:
+        """Call this after `stop_at_exit`, so that the check comes before the stop."""
+        self.disable()
+        if detection.is_called_by_script():
+            self._started_ms = clock.SYSTEM.boot_ms()
+            atexit.register(self._warn)
+
+    def disable(self) -> None:
+        """Stay quiet at exit."""
+        atexit.unregister(self._warn)
+
+    def _warn(self) -> None:
+        is_early = clock.SYSTEM.boot_ms() - self._started_ms < EARLY_EXIT_MS
+        has_run_a_job = any(thread.name.startswith(f"{threads.PREFIX}worker") for thread in threading.enumerate())
+        has_crashed = hasattr(sys, "last_value")
+        if is_early and not (has_run_a_job or has_crashed or detection.is_interactive()):
+            _log.warning(
+                "The program ended right after start(), so no job ran. start() does not block: call "
+                "scheduler.run_forever() to keep the program running."
+            )
 
 
 def at_main_thread_exit(callback: Callable[[], None]) -> None:

@@ -69,6 +69,7 @@ class ProcessLauncher:
         self._stop_at_exit = stop_at_exit
         self._last_stop_result = True
         self._forked = False
+        self._early_exit_hint = shutdown.EarlyExitHint()
 
     def start(self) -> None:
         if reason := detection.disabled_reason():
@@ -82,6 +83,7 @@ class ProcessLauncher:
         with self.lock:
             if not self._is_running():
                 self._start_after(delay_s)
+                self._early_exit_hint.enable()
 
     def start_if_pending(self) -> None:
         with self.lock:
@@ -89,6 +91,7 @@ class ProcessLauncher:
                 self._start_engine()
 
     def stop(self, timeout_ms: int) -> bool:
+        self._early_exit_hint.disable()
         with self.lock:
             engine = self.runtime
             self.start_pending = False
@@ -114,6 +117,7 @@ class ProcessLauncher:
         self.start_pending = False
         self.lock = threading.RLock()
         self._forked = True
+        self._early_exit_hint.disable()
         if was_started and not detection.is_pool_worker():
             try:
                 self._start_after(detection.START_DELAY_S)

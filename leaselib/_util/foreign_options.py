@@ -1,14 +1,17 @@
-"""Explain unknown options, including those that users bring from APScheduler and Celery."""
+"""Explain unknown options and methods, including those that users bring from APScheduler and Celery."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import TYPE_CHECKING
 
 from leaselib._util.validation import closest_name
 from leaselib.errors import ConfigurationError
 
 _SEPARATE_POOL = "Set max_workers on the Scheduler. For a separate pool, create a second Scheduler."
 _STORE = "Pass the store's URL as the Scheduler's first argument."
+_RETRY = "A run that raises is not retried, whatever max_attempts is. Use ctx.retrying() in the handler."
+_ADD_JOB = "Use every(), cron(), at() or add() for a job in code, or put_job() for a job that is kept in the store."
 _APSCHEDULER = {
     "coalesce": "Remove it: only the latest missed slot runs, if it is younger than catch_up.",
     "day_of_week": "Use weekday, with names such as weekday='mon-fri'.",
@@ -33,12 +36,41 @@ _APSCHEDULER = {
     "trigger": "Use every(), cron() or at(), or pass a schedule to add().",
 }
 _CELERY = {
+    "autoretry_for": _RETRY,
     "day_of_month": "Use day.",
     "expires": "Use max_late.",
+    "max_retries": _RETRY,
     "month_of_year": "Use month.",
+    "retry_backoff": _RETRY,
     "soft_time_limit": "Use max_runtime.",
     "time_limit": "Use max_runtime.",
 }
+_GUESSES = {"retries": _RETRY, "retry": _RETRY, "timeout": "Use max_runtime to limit how long a run may take."}
+_METHODS = {
+    "add_job": _ADD_JOB,
+    "add_listener": "Use on().",
+    "add_periodic_task": _ADD_JOB,
+    "get_jobs": "Use the scheduler's jobs attribute for jobs in code, or find_jobs() for stored jobs.",
+    "modify_job": "Call add() with replace=True for a job in code, or put_job() for a stored job.",
+    "pause_job": "Use the scheduler's pause(name).",
+    "remove_job": "Use the scheduler's remove() for a job in code, or delete_job() for a stored job.",
+    "reschedule_job": "Use the scheduler's reschedule().",
+    "resume_job": "Use the scheduler's resume(name).",
+    "scheduled_job": _ADD_JOB,
+    "shutdown": "Use the scheduler's stop().",
+    "task": _ADD_JOB,
+}
+
+
+class ForeignMethodHints:
+    """Names leaselib's equivalent in the AttributeError for a method of another scheduler."""
+
+    if not TYPE_CHECKING:  # Type checkers would accept every attribute.
+
+        def __getattr__(self, name: str) -> object:
+            if name in _METHODS:
+                raise AttributeError(f"leaselib has no method {name!r}. {_METHODS[name]}")
+            return object.__getattribute__(self, name)  # Raise the usual error.
 
 
 def unknown_option(name: object, valid_names: Collection[str]) -> ConfigurationError:
@@ -47,6 +79,8 @@ def unknown_option(name: object, valid_names: Collection[str]) -> ConfigurationE
         advice = f"It belongs to APScheduler. {_APSCHEDULER[str(name)]}"
     elif name in _CELERY:
         advice = f"It belongs to Celery. {_CELERY[str(name)]}"
+    elif name in _GUESSES:
+        advice = _GUESSES[str(name)]
     elif closest := closest_name(str(name), valid_names):
         advice = f"Did you mean {closest!r}?"
     else:

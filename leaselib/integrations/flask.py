@@ -14,20 +14,27 @@ builds the application. The schedulers themselves are thread-safe.
 from __future__ import annotations
 
 import contextlib
+import functools
+import os
+import re
 import sys
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from datetime import timedelta
+from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
 import click
 from flask import Flask, current_app, request, request_started
 from flask.cli import run_command
+from flask.ctx import AppContext
 from flask.helpers import get_debug_flag
 from werkzeug.serving import is_running_from_reloader
 
 from leaselib import ConfigurationError, MemoryStore, Schedule, Scheduler
 from leaselib._process import detection
+from leaselib._util.foreign_options import ForeignMethodHints
+from leaselib._util.logs import get_logger
 from leaselib.events import EventName, Listener
 from leaselib.integrations import _command, _hosting
 
@@ -35,6 +42,8 @@ F = TypeVar("F", bound=Callable[..., Any])
 L = TypeVar("L", bound=Listener)
 P = ParamSpec("P")
 R = TypeVar("R")
+
+_log = get_logger("leaselib.scheduler")
 
 
 def _typed_like(
@@ -49,7 +58,7 @@ class _Validator(Scheduler):
         """Leave warnings to the application's scheduler, so that each is logged once."""
 
 
-class Jobs:
+class Jobs(ForeignMethodHints):
     """Scheduled jobs that run in a Flask application context. They can be registered before or after `init_app`.
 
     Args:
@@ -218,6 +227,7 @@ class Jobs:
                 "LEASELIB_URL is missing from app.config. Set it before calling init_app(app). "
                 "Example: app.config['LEASELIB_URL'] = 'sqlite:///jobs.db'"
             )
+        _warn_about_instance_folder(app, url)
         configured_start = options.pop("start", None)
         start = _hosting.parse_start(configured_start if start is None else start)
 
@@ -231,9 +241,34 @@ class Jobs:
         app.cli.add_command(_cli_command(scheduler, url))
 
         if start is None and not is_server:
+            _start_in_app_run(app, scheduler)
             _start_on_first_request(app, scheduler)
         elif start is None or start:
             scheduler.start()
+
+
+def _warn_about_instance_folder(app: Flask, url: object) -> None:
+    """Warn if leaselib and Flask-SQLAlchemy resolve the same relative SQLite path to two different files."""
+    path = _relative_sqlite_path(url)
+    databases = [app.config.get("SQLALCHEMY_DATABASE_URI"), *(app.config.get("SQLALCHEMY_BINDS") or {}).values()]
+    if path is None or path not in map(_relative_sqlite_path, databases):
+        return
+    own_file = path.resolve()
+    database_file = Path(app.instance_path, path).resolve()
+    if own_file != database_file:
+        _log.warning(
+            "LEASELIB_URL names the file %s, but Flask-SQLAlchemy resolves the same URL in the instance folder, as %s. "
+            "Put the absolute path of the file that you want into LEASELIB_URL. Existing jobs stay in the first file.",
+            own_file,
+            database_file,
+        )
+
+
+def _relative_sqlite_path(url: object) -> Path | None:
+    match = re.match(r"sqlite(?:\+\w+)?:///([^?]+)", str(url))
+    if match is None or Path(match[1]).is_absolute():
+        return None
+    return Path(match[1])
 
 
 def _is_known_server() -> bool:
@@ -247,17 +282,31 @@ def _is_known_server() -> bool:
     return is_running_from_reloader() or not uses_reloader
 
 
-def _app_context_after_loading(app: Flask) -> Callable[[], contextlib.AbstractContextManager[None]]:
+def _app_context_after_loading(app: Flask) -> Callable[[], AppContext]:
     """Make handlers and listeners wait until the application is loaded. They may use names defined later."""
     load = detection.ApplicationLoad()
 
-    @contextlib.contextmanager
-    def app_context() -> Iterator[None]:
+    def app_context() -> AppContext:
         load.wait()
-        with app.app_context():
-            yield
+        return app.app_context()
 
     return app_context
+
+
+def _start_in_app_run(app: Flask, scheduler: Scheduler) -> None:
+    """Run the scheduler while `app.run()` serves. Flask has no signal for that, so wrap the method."""
+    original_run = app.run
+
+    @functools.wraps(original_run)
+    def run(host: Any = None, port: Any = None, debug: bool | None = None, *args: Any, **options: Any) -> None:
+        uses_reloader = options.get("use_reloader", app.debug if debug is None else debug)
+        only_watches_files = uses_reloader and not is_running_from_reloader()
+        is_ignored = os.environ.get("FLASK_RUN_FROM_CLI") == "true"  # The `flask` command disables app.run().
+        starts_jobs = not (only_watches_files or is_ignored or app.testing or scheduler._is_started())
+        with scheduler if starts_jobs else contextlib.nullcontext():
+            original_run(host, port, debug, *args, **options)
+
+    vars(app)["run"] = run
 
 
 def _start_on_first_request(app: Flask, scheduler: Scheduler) -> None:

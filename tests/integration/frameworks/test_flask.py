@@ -103,9 +103,61 @@ def test_only_the_worker_command_starts_jobs(project):
 
 
 @pytest.mark.system
+@pytest.mark.parametrize(("options", "reloads"), [("", False), ("debug=True", True)])
+def test_app_run_starts_jobs_without_a_request(project, options, reloads):
+    project.write("serve.py", f"from shop import create_app\ncreate_app().run(port={free_port()}, {options})\n")
+    with project.running("serve.py") as process:
+        project.wait_for_success("refresh_prices")
+        (pid,) = project.started_pids()
+        assert (pid != process.pid) is reloads
+
+
+@pytest.mark.parametrize(
+    ("config", "options", "variables", "runs_jobs"),
+    [
+        ({}, {"debug": True, "use_reloader": False}, {}, True),
+        ({"DEBUG": True}, {"debug": False}, {}, True),
+        ({"DEBUG": True}, {}, {"WERKZEUG_RUN_MAIN": "true"}, True),
+        ({"DEBUG": True}, {}, {}, False),
+        ({}, {"use_reloader": True}, {}, False),
+        ({}, {}, {"FLASK_RUN_FROM_CLI": "true"}, False),
+        ({"TESTING": True}, {}, {}, False),
+        ({"LEASELIB_START": False}, {}, {}, False),
+    ],
+)
+def test_app_run_runs_jobs_only_while_it_serves(monkeypatch, config, options, variables, runs_jobs):
+    for name in ("FLASK_RUN_FROM_CLI", "WERKZEUG_RUN_MAIN"):
+        monkeypatch.setenv(name, variables.get(name, ""))
+    started = []
+    monkeypatch.setattr(Flask, "run", lambda app, *_, **__: started.append(app.extensions["leaselib"].health().started))
+    app = create_app(**config)
+    Jobs(app)
+    app.run(**options)
+    assert started == [runs_jobs]
+    assert not app.extensions["leaselib"].health().started
+
+
+@pytest.mark.parametrize(
+    ("url", "config", "warns"),
+    [
+        ("sqlite:///shop.db", {"SQLALCHEMY_DATABASE_URI": "sqlite:///shop.db"}, True),
+        ("sqlite:///./shop.db?namespace=a", {"SQLALCHEMY_BINDS": {"shop": "sqlite+pysqlite:///shop.db"}}, True),
+        ("sqlite:///jobs.db", {"SQLALCHEMY_DATABASE_URI": "sqlite:///shop.db"}, False),
+        ("sqlite:////srv/shop.db", {"SQLALCHEMY_DATABASE_URI": "sqlite:////srv/shop.db"}, False),
+    ],
+)
+def test_relative_url_that_flask_sqlalchemy_resolves_differently_gets_a_warning(caplog, url, config, warns):
+    app = Flask("shop")
+    app.config.update(LEASELIB_URL=url, **config)
+    Jobs().init_app(app, start=False)
+    assert (os.path.join(app.instance_path, "shop.db") in caplog.text) is warns
+
+
+@pytest.mark.system
 def test_unknown_server_starts_jobs_on_its_first_request(project):
     port = free_port()
-    project.write("serve.py", f"from shop import create_app\ncreate_app().run(port={port})\n")
+    serve = f"werkzeug.run_simple('127.0.0.1', {port}, shop.create_app())"
+    project.write("serve.py", f"import shop, werkzeug\n{serve}\n")
     with project.running("serve.py") as process:
         until(lambda: "Running on" in project.output(), "the server is listening")
         assert project.started_pids() == set()

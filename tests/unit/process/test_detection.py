@@ -3,6 +3,7 @@
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 
@@ -28,3 +29,23 @@ def test_pool_thread_is_recognized_whatever_its_name():
         worker = pool.submit(threading.current_thread).result()
         assert worker in detection.pool_threads()
         assert worker not in detection.serving_threads()
+
+
+@pytest.mark.parametrize(
+    ("python", "script", "is_delayed"),
+    [
+        ("app/../venv/bin/python", "venv/bin/pytest", False),
+        ("venv/bin/python", "app/../venv/bin/pytest", False),
+        ("link/bin/python", "venv/bin/pytest", False),
+        ("app/../venv/bin/python", "app/serve.py", True),
+    ],
+)
+def test_only_a_users_script_waits_for_a_reloader(tmp_path, monkeypatch, python, script, is_delayed):
+    (tmp_path / "app").mkdir()
+    (tmp_path / "venv/bin").mkdir(parents=True)
+    (tmp_path / "venv/bin/python").symlink_to(sys.executable)
+    (tmp_path / "link").symlink_to("venv")
+    monkeypatch.setattr(sys, "executable", str(tmp_path / python))
+    monkeypatch.setitem(sys.modules, "__main__", SimpleNamespace(__file__=str(tmp_path / script)))
+    monkeypatch.setitem(sys.modules, "uvicorn", SimpleNamespace())
+    assert (detection.start_delay_s() > 0) is is_delayed
