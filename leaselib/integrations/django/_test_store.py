@@ -1,13 +1,14 @@
 """The default store during Django's tests. It is a separate file, but it follows Django's transactions.
 
 The store cannot live in the test database: on SQLite that is in memory, and `TestCase` never commits. Instead, a write
-in an atomic block waits in Django's list of `on_commit` callbacks, from which a rollback removes it.
+in an atomic block waits in Django's list of `on_commit` callbacks, from which a rollback removes it. Each request
+first replays the waiting writes of the jobs that it concerns.
 """
 
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Any, TypeVar
@@ -15,7 +16,15 @@ from typing import Any, TypeVar
 from django.db import connections
 
 from leaselib import SQLiteStore, StoreError
-from leaselib._model.requests import READ_REQUESTS, Ping, Request, UpdateJobMetadata
+from leaselib._model.requests import (
+    READ_REQUESTS,
+    GetJobStates,
+    ListEntries,
+    Ping,
+    PutEntry,
+    Request,
+    UpdateJobMetadata,
+)
 from leaselib.stores import DEFAULT_TIMEOUT_S
 
 T = TypeVar("T")
@@ -24,10 +33,12 @@ T = TypeVar("T")
 class TransactionalTestStore(SQLiteStore):
     """A SQLite store that accepts Django's connection to any database. A thread sees its own uncommitted writes."""
 
+    _log: _WriteLog | None = None
+
     def send_batch(self, requests: Sequence[Request[T]], timeout: float = DEFAULT_TIMEOUT_S) -> list[T | StoreError]:
         """Execute a batch. If this thread has uncommitted writes, the batch joins their transaction."""
         for connection in connections.all(initialized_only=True):
-            if self._uncommitted(connection):
+            if connection.run_on_commit and any(self._write_log(connection).uncommitted()):
                 return list(self._send_uncommitted(connection, requests))
         return super().send_batch(requests, timeout)
 
@@ -38,18 +49,20 @@ class TransactionalTestStore(SQLiteStore):
             return self.send_request(request)
         return self._send_uncommitted(connection, [request])[0]
 
-    def _uncommitted(self, connection: Any) -> list[Request[Any]]:
-        callbacks = (callback for _, callback, *_ in connection.run_on_commit)
-        writes = (callback for callback in callbacks if isinstance(callback, _Write) and callback.store is self)
-        return [write.request for write in writes if not write.is_committed]
+    def _write_log(self, connection: Any) -> _WriteLog:
+        log = self._log
+        if log is None or log.callbacks is not connection.run_on_commit:
+            log = self._log = _WriteLog(connection.run_on_commit)
+        log.read_new_callbacks(self)
+        return log
 
     def _send_uncommitted(self, connection: Any, requests: Sequence[Request[T]]) -> list[T]:
         """Execute requests after the uncommitted writes, in a transaction that is discarded. Keep the new writes."""
         execute = super()._send_in_transaction
         with closing(sqlite3.connect(self.path, timeout=DEFAULT_TIMEOUT_S, isolation_level=None)) as scratch:
             scratch.execute("BEGIN IMMEDIATE")
-            for write in self._uncommitted(connection):
-                execute(scratch, write)
+            for write in self._write_log(connection).uncommitted(_jobs_of(requests)):
+                execute(scratch, write.request)
             responses = [execute(scratch, request) for request in requests]
         for request, response in zip(requests, responses, strict=True):
             if isinstance(request, UpdateJobMetadata):
@@ -63,6 +76,38 @@ class TransactionalTestStore(SQLiteStore):
         (response,) = super().send_batch([request])
         if isinstance(response, StoreError):
             raise response
+
+
+def _jobs_of(requests: Sequence[Request[Any]]) -> set[str] | None:
+    """Return the jobs whose writes can affect the requests, or None for all. The metadata table counts as job ""."""
+    jobs: set[str] = set()
+    for request in requests:
+        if isinstance(request, GetJobStates):
+            jobs.update(request.jobs)
+        elif hasattr(request, "job") or isinstance(request, ListEntries | PutEntry):
+            jobs.add(getattr(request, "job", ""))
+        else:
+            return None
+    return jobs
+
+
+class _WriteLog:
+    """The writes in one list of `on_commit` callbacks, by job. Django appends to that list, or else replaces it."""
+
+    def __init__(self, callbacks: list[Any]) -> None:
+        self.callbacks = callbacks
+        self._read_count = 0
+        self._writes: dict[str, list[_Write]] = {}
+
+    def read_new_callbacks(self, store: TransactionalTestStore) -> None:
+        for _, callback, *_ in self.callbacks[self._read_count :]:
+            if isinstance(callback, _Write) and callback.store is store:
+                self._writes.setdefault(getattr(callback.request, "job", ""), []).append(callback)
+        self._read_count = len(self.callbacks)
+
+    def uncommitted(self, jobs: set[str] | None = None) -> Iterator[_Write]:
+        for job in self._writes if jobs is None else jobs:
+            yield from (write for write in self._writes.get(job, ()) if not write.is_committed)
 
 
 @dataclass

@@ -4,13 +4,14 @@ import io
 import threading
 from contextlib import suppress
 from datetime import timedelta
+from unittest import mock
 
 from django.core.management import call_command
 from django.db import connection, transaction
 from django.test import TestCase, TransactionTestCase
 from django.utils import timezone
 
-from leaselib import At
+from leaselib import At, SQLiteStore
 from leaselib.integrations.django import scheduler
 from leaselib.testing import Simulation
 
@@ -42,6 +43,18 @@ class RolledBack(Checks, TestCase):
         put("shared")
 
     test_second_job_of_a_name = test_first_job_of_a_name
+
+    def test_cost_of_a_put_does_not_depend_on_earlier_ones(self):
+        def requests_for(prefix):
+            original = SQLiteStore._send_in_transaction
+            with mock.patch.object(SQLiteStore, "_send_in_transaction", autospec=True, side_effect=original) as send:
+                jobs = [(f"{prefix}{number}", "welcome", At("2099-01-01T00:00Z")) for number in range(20)]
+                assert scheduler.put_jobs(jobs, connection=connection) == 20
+                assert put(f"{prefix}0")
+            return send.call_count
+
+        assert requests_for("a") >= requests_for("b")
+        assert self.exists("a7")
 
     def test_default_store_shows_uncommitted_jobs(self):
         put("new")
