@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, field
 from typing import Any, Literal, TypedDict
 
@@ -158,12 +158,11 @@ def _combine_around(given: Any) -> Around | None:
             f"with @contextlib.contextmanager, or a method without calling it: around=app.app_context"
         ) from None
 
-    @contextmanager
-    def enter_all(context: Any) -> Iterator[None]:
+    def enter_all(context: Any) -> ExitStack:
         with ExitStack() as stack:
             for factory in factories:
                 stack.enter_context(factory(context))
-            yield
+            return stack.pop_all()
 
     return enter_all if len(factories) > 1 else next(iter(factories), None)
 

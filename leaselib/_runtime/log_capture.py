@@ -9,11 +9,11 @@ from __future__ import annotations
 import logging
 import threading
 from collections import deque
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from contextvars import ContextVar
 
 from leaselib._model.diagnostics import MAX_LOG_MESSAGE_LENGTH, LogLine, shorten
+from leaselib._util.observers import Observation, observer
 
 _current_tail: ContextVar[deque[LogLine] | None] = ContextVar("leaselib_log_tail", default=None)
 _formatter = logging.Formatter()
@@ -74,8 +74,8 @@ class _Attachment:
 _attachment = _Attachment()
 
 
-@contextmanager
-def capture_logs(tail: deque[LogLine]) -> Iterator[None]:
+@observer
+def capture_logs(tail: deque[LogLine]) -> Observation:
     """Append the records that the current thread emits to `tail`."""
     token = _current_tail.set(tail)
     _attachment.attach()

@@ -5,13 +5,11 @@ Pass `around=span` to the scheduler. The setting is called `LEASELIB_AROUND` in 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-
 from opentelemetry import trace
 from opentelemetry.context import Context
 
 from leaselib import Aborted, RunContext, __version__
+from leaselib._util.observers import Observation, observer
 from leaselib.integrations._attempts import stored_handler_name
 
 # The outcome of an aborted attempt, by abort reason. Outcomes are named after the corresponding events.
@@ -19,8 +17,8 @@ _OUTCOME_IF_RAISED: dict[str | None, str] = {"stopping": "interrupted", "refused
 _OUTCOME_IF_RETURNED: dict[str | None, str] = {"refused": "lost", "cancelled": "failed"}
 
 
-@contextmanager
-def span(ctx: RunContext) -> Iterator[None]:
+@observer
+def span(ctx: RunContext) -> Observation:
     """Trace an attempt in a root span named after its job, using the global tracer provider.
 
     The span of a stored job is named after its handler, so that the number of span names stays bounded.
@@ -42,18 +40,15 @@ def span(ctx: RunContext) -> Iterator[None]:
     if (handler := stored_handler_name(ctx)) is not None:
         name = attributes["leaselib.handler"] = handler
     tracer = trace.get_tracer("leaselib", __version__)
-    with tracer.start_as_current_span(
-        name, context=Context(), attributes=attributes, record_exception=False, set_status_on_exception=False
-    ) as attempt_span:
-        try:
-            yield
-        except BaseException as error:
+    with tracer.start_as_current_span(name, context=Context(), attributes=attributes) as attempt_span:
+        error = yield
+        if error is None:
+            attempt_span.set_attribute("leaselib.outcome", _OUTCOME_IF_RETURNED.get(ctx.abort_reason, "success"))
+        else:
             outcome = _OUTCOME_IF_RAISED.get(ctx.abort_reason, "failed")
             attempt_span.set_attribute("leaselib.outcome", outcome)
             if outcome == "failed" or not isinstance(error, Aborted):
                 _record_error(attempt_span, error)
-            raise
-        attempt_span.set_attribute("leaselib.outcome", _OUTCOME_IF_RETURNED.get(ctx.abort_reason, "success"))
 
 
 def _record_error(attempt_span: trace.Span, error: BaseException) -> None:

@@ -5,14 +5,13 @@ Pass `around=scope` to the scheduler. The setting is called `LEASELIB_AROUND` in
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import sentry_sdk
 from sentry_sdk.scope import add_global_event_processor
 
 from leaselib import Aborted, RunContext
+from leaselib._util.observers import Observation, observer
 from leaselib.integrations._attempts import stored_handler_name
 
 if TYPE_CHECKING:
@@ -23,8 +22,8 @@ __all__ = ["scope"]
 _CAPTURED = "_leaselib_captured_for_sentry"
 
 
-@contextmanager
-def scope(ctx: RunContext) -> Iterator[None]:
+@observer
+def scope(ctx: RunContext) -> Observation:
     """Give an attempt its own Sentry scope, and report the exception that ends it.
 
     Tags, breadcrumbs and other data that the handler sets do not reach later jobs. Events are tagged with the job, and
@@ -45,14 +44,10 @@ def scope(ctx: RunContext) -> Iterator[None]:
             "leaselib",
             {"slot": ctx.slot.isoformat(), "attempt": ctx.attempt, "reason": ctx.reason, "runner": ctx.runner},
         )
-        try:
-            yield
-        except Aborted:
-            raise
-        except BaseException as error:
+        error = yield
+        if error is not None and not isinstance(error, Aborted):
             sentry_sdk.capture_exception(error)
             vars(error)[_CAPTURED] = True
-            raise
 
 
 def _drop_logged_copy(event: Event, hint: Hint) -> Event | None:

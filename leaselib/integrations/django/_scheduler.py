@@ -7,7 +7,6 @@ import contextlib
 import functools
 import os
 import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import quote
 
@@ -65,11 +64,10 @@ class ProjectScheduler(HostedScheduler):
             store.jobs()  # Create the tables. Commands refuse a store that does not exist.
 
 
-@contextlib.contextmanager
-def _wait_for_apps() -> Iterator[None]:
+def _wait_for_apps() -> contextlib.AbstractContextManager[None]:
     """Delay a handler or listener until all applications are ready, including those listed after leaselib."""
     apps.ready_event.wait()
-    yield
+    return contextlib.nullcontext()
 
 
 def _temporary_path() -> Path:

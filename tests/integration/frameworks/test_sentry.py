@@ -13,6 +13,7 @@ pytestmark = pytest.mark.system
 
 PROGRAM = """
 import json, logging, queue, sys
+from dataclasses import dataclass
 from datetime import datetime, timezone
 
 import sentry_sdk
@@ -43,10 +44,14 @@ def first():
     sentry_sdk.add_breadcrumb(message="charging")
     raise KeyError("first")
 
+@dataclass(frozen=True)
+class FrozenError(Exception):
+    code: int
+
 @scheduler.handler("remind")
 def remind():
     sentry_sdk.add_breadcrumb(message="reminding")
-    raise ValueError("second")
+    raise FrozenError(402)
 
 @scheduler.every(days=3650)
 def waiting(ctx):
@@ -57,7 +62,7 @@ with scheduler:
     scheduler.run_now("first")
     ended.get(timeout=30)
     scheduler.put_job("remind-7", "remind", At(datetime.now(timezone.utc)))
-    ended.get(timeout=30)
+    assert ended.get(timeout=30).error == "FrozenError: 402"
     scheduler.run_now("waiting")
     ended.get(timeout=30)
 print(json.dumps(events, default=str))
@@ -74,7 +79,7 @@ def test_each_failure_is_reported_once_with_only_its_own_data(configuration):
     assert first["tags"] == {"service": "shop", "leaselib.job": "first", "customer": "42"}
     assert (first["transaction"], first["contexts"]["leaselib"]["reason"]) == ("first", "manual")
 
-    assert second["exception"]["values"][0]["type"] == "ValueError"
+    assert second["exception"]["values"][0]["type"] == "FrozenError"
     assert second["tags"] == {"service": "shop", "leaselib.job": "remind-7"}
     assert second["transaction"] == "remind"
     assert "user" not in second

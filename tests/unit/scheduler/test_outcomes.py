@@ -2,12 +2,14 @@
 
 import logging
 import traceback
+from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any
 
 import pytest
 
 from leaselib import MemoryStore, Scheduler
+from leaselib.integrations.opentelemetry import span
 from tests.support.runtime import (
     RARELY,
     EventRecorder,
@@ -100,6 +102,20 @@ def test_unusual_exception_classes_fail_the_run_normally(kind, given):
         scheduler.run_now("job")
         assert recorder.wait("success", "failed").error == f"{kind.__name__}: {given}"
         assert scheduler.health().internal_errors == 0
+
+
+@pytest.mark.parametrize("options", [{"log_tail": 5}, {"around": [nullcontext, nullcontext]}, {"around": span}])
+def test_frozen_exception_is_not_replaced_on_its_way_out(options):
+    scheduler = Scheduler(MemoryStore(), catch_up=0, **options)
+    recorder = EventRecorder(scheduler)
+
+    def job():
+        raise FrozenError(402)
+
+    scheduler.add(job, RARELY)
+    with scheduler:
+        scheduler.run_now("job")
+        assert recorder.wait("failed").error == "FrozenError: 402"
 
 
 def test_events_are_queued_under_the_engine_lock(monkeypatch):
