@@ -883,8 +883,9 @@ class Store:
     # Connections and requests
 
     def read_only(self) -> Store:
-        """Return a view for monitoring, whose queries never create or migrate a file, schema or namespace.
+        """Return a view for monitoring, whose queries never create a file, schema or namespace.
 
+        It does not migrate a PostgreSQL schema. It does add what a SQLite file of an earlier release lacks.
         The view has its own connections. It is not an access control: use the server's permissions to forbid writes.
         """
         view = copy.copy(self)
