@@ -33,8 +33,17 @@ from leaselib._runtime.launcher import ProcessLauncher
 from leaselib._runtime.listeners import Listeners, check_event_name
 from leaselib._util import clock
 from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.foreign_options import ForeignMethodHints
 from leaselib._util.logs import get_logger
-from leaselib._util.validation import Duration, check_bool, check_int, check_name, duration_ms, suggest_name
+from leaselib._util.validation import (
+    Duration,
+    check_bool,
+    check_int,
+    check_name,
+    closest_name,
+    duration_ms,
+    suggest_name,
+)
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.events import EventName, Listener
 from leaselib.schedules import At, Cron, Every, Schedule, parse_schedule
@@ -64,7 +73,7 @@ RunningAttempt = Run
 """The type of the items in `Scheduler.running`."""
 
 
-class Scheduler:
+class Scheduler(ForeignMethodHints):
     """Runs each scheduled run on one of the instances that share a store. All methods are thread-safe.
 
     Args:
@@ -103,6 +112,7 @@ class Scheduler:
         self._defaults: dict[str, Any] = dict(options)
         job_options(self._defaults, Scheduler.__init__)
         self._jobs: dict[str, ValidatedJob] = {}
+        self._misspelled_handlers: set[str] = set()
         self._snapshot: Mapping[str, Job] | None = None
         self._application = Application(
             max_workers=check_int("max_workers", max_workers, minimum=1, maximum=4096),
@@ -435,7 +445,7 @@ class Scheduler:
             ConfigurationError: An argument is invalid, or a job of that name is defined in code.
             StoreError: The store request failed.
         """
-        self._check_kwargs(handler, kwargs)
+        self._check_handler(handler, kwargs)
         changed = self.store.put_job(
             name,
             handler,
@@ -463,21 +473,36 @@ class Scheduler:
 
         def prepare(job: PutArguments) -> PutArguments:
             arguments = put_arguments(job)
-            self._check_kwargs(arguments["handler"], arguments.get("kwargs"))
+            self._check_handler(arguments["handler"], arguments.get("kwargs"))
             return {**arguments, "schedule": self._in_own_zone(arguments["schedule"])}
 
         changed = self.store.put_jobs(map(prepare, jobs), connection=connection)
         self._poll_stored_jobs()
         return changed
 
-    def _check_kwargs(self, handler: object, kwargs: object) -> None:
+    def _check_handler(self, handler: object, kwargs: Any) -> None:
         """Raise ConfigurationError if this scheduler's handler cannot take the arguments. The store checks the rest."""
-        registered = self._application.handlers.get(handler) if isinstance(handler, str) else None
-        kwargs = {} if kwargs is None else kwargs
-        if registered is None or not isinstance(kwargs, Mapping) or not all(isinstance(key, str) for key in kwargs):
+        if not isinstance(handler, str):
             return
-        if reason := registered.handler.why_not_callable(kwargs):
+        registered = self._application.handlers.get(handler)
+        kwargs = {} if kwargs is None else kwargs
+        if registered is None:
+            self._warn_if_misspelled(handler)
+            return
+        has_names = isinstance(kwargs, Mapping) and all(isinstance(key, str) for key in kwargs)
+        if has_names and (reason := registered.handler.why_not_callable(kwargs)):
             raise ConfigurationError(reason)
+
+    def _warn_if_misspelled(self, handler: str) -> None:
+        """Warn once about a name close to a registered one. It is no error, because another program may have it."""
+        closest = closest_name(handler, list(self._application.handlers))
+        if closest is not None and handler not in self._misspelled_handlers:
+            self._misspelled_handlers.add(handler)
+            _log.warning(
+                "This scheduler has no handler %r, so the job waits for an instance that has one. Did you mean %r?",
+                handler,
+                closest,
+            )
 
     def _poll_stored_jobs(self) -> None:
         if runtime := self._launcher.runtime:

@@ -52,7 +52,7 @@ def put_arguments(job: PutArguments) -> Mapping[str, Any]:
         if missing := [name for name in _REQUIRED_ARGUMENTS if name not in job]:
             raise ConfigurationError(f"A job needs a name, a handler and a schedule. Add {missing[0]!r}.")
         for key in job:
-            if not isinstance(key, str) or key in ("connection", "timeout"):
+            if not isinstance(key, str) or key == "connection":
                 raise ConfigurationError(f"{key!r:.100} is not an argument of a single job. Remove it.")
         return job
     if isinstance(job, StoredJob):

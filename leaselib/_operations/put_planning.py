@@ -143,5 +143,8 @@ def _first_slot_ms(schedule: Schedule, state: JobState, now_ms: int) -> int:
     has_just_begun = schedule.latest_ms(recent_ms) is None
     slot_ms = schedule.next_ms(recent_ms if has_just_begun else now_ms)
     if slot_ms is None:
-        raise ConfigurationError(f"The schedule ({schedule.describe()}) has no further slots. Check its end.")
+        raise ConfigurationError(
+            f"The schedule of job {state.job!r} ({schedule.describe()}) has no further slots. Give it a later end, or "
+            "do not put the job."
+        )
     return slot_ms

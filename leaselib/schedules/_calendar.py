@@ -12,6 +12,7 @@ from functools import lru_cache
 from itertools import islice
 from typing import Any
 
+from leaselib._util.validation import explain
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import _cron_parse as syntax
 from leaselib.schedules._cron_fields import LAST_OCCURRENCE, WEEKDAYS, CronFields, NthWeekday
@@ -50,8 +51,8 @@ def format_fields(given: Mapping[str, object]) -> str:
                 _parse_weekdays(column)
             else:
                 _parse_values(name, column)
-        except ValueError:
-            raise _field_error(source[name], given[source[name]]) from None
+        except ValueError as error:
+            raise _field_error(source[name], given[source[name]], explain(error)) from None
     return " ".join(f"{name}={columns[name]}" for name in FIELDS if name in columns)
 
 
@@ -152,10 +153,10 @@ def _parse_weekdays(column: str) -> tuple[tuple[int, ...], tuple[NthWeekday, ...
     raise ValueError(column)
 
 
-def _field_error(name: str, value: object) -> ConfigurationError:
+def _field_error(name: str, value: object, cause: str = "") -> ConfigurationError:
     advice = _weekday_advice(value) if name == "weekday" else _number_advice(name)
     shown = f"{value!r:.100}" if not isinstance(value, int) or value.bit_length() < 64 else "a very large number"
-    return ConfigurationError(f"{name}={shown} is invalid or ambiguous. {advice}")
+    return ConfigurationError(f"{name}={shown} is invalid or ambiguous.{cause} {advice}")
 
 
 def _weekday_advice(value: object) -> str:

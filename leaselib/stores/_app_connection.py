@@ -2,15 +2,30 @@
 
 from __future__ import annotations
 
+import inspect
 from typing import Any
+
+from leaselib.errors import ConfigurationError
 
 
 def unwrap(connection: Any) -> object:
     """Return the driver's connection, which Django wraps once and SQLAlchemy twice."""
+    _refuse_asynchronous(connection)
     if hasattr(connection, "ensure_connection"):
         connection.ensure_connection()  # Django connects on first use.
     inner = getattr(connection, "connection", connection)
-    return getattr(inner, "driver_connection", inner)
+    driver_connection = getattr(inner, "driver_connection", inner)
+    _refuse_asynchronous(driver_connection)  # SQLAlchemy's run_sync() only hides an asynchronous driver.
+    return driver_connection
+
+
+def _refuse_asynchronous(connection: object) -> None:
+    if inspect.iscoroutinefunction(getattr(connection, "close", None)):
+        raise ConfigurationError(
+            f"{type(connection).__module__}.{type(connection).__qualname__} is asynchronous, and leaselib can join "
+            "only the transaction of a synchronous connection. Use one in a thread, with asyncio.to_thread(). To put "
+            "a job, you can also omit connection= and make the call after your commit."
+        )
 
 
 def is_idle_sqlalchemy_connection(connection: Any) -> bool:

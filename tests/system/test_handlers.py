@@ -157,7 +157,7 @@ def test_handler_that_returns_a_coroutine_or_generator_fails(scheduler, recorder
     with scheduler:
         event = recorder.wait("failed")
     assert kind in event.error
-    assert "asyncio.run(" in event.error
+    assert "asyncio.run_coroutine_threadsafe(coroutine, loop).result()" in event.error
     assert stored_run(scheduler, event).status == "failed"
     assert not recorder.events("success")
 

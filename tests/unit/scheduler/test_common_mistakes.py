@@ -1,0 +1,104 @@
+"""The errors and warnings for common first guesses name the cause and the fix."""
+
+import asyncio
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+
+from leaselib import At, ConfigurationError, Cron, Every, Scheduler
+from leaselib.integrations.flask import Jobs
+
+LATER = At("2099-01-01T00:00Z")
+
+
+@pytest.fixture
+def scheduler():
+    scheduler = Scheduler("memory://")
+    scheduler.handler("remind")(lambda: None)
+    return scheduler
+
+
+@pytest.mark.parametrize(("method", "fix"), [("add_job", "put_job"), ("task", "every"), ("shutdown", "stop")])
+def test_method_of_another_scheduler_names_its_equivalent(scheduler, method, fix):
+    for owner in (scheduler, Jobs()):
+        with pytest.raises(AttributeError, match=fix):
+            getattr(owner, method)
+
+
+def test_other_missing_attributes_get_the_usual_error(scheduler):
+    with pytest.raises(AttributeError, match="'Scheduler' object has no attribute 'unheard_of'"):
+        _ = scheduler.unheard_of
+
+
+@pytest.mark.parametrize(
+    ("option", "fix"), [("retries", "ctx.retrying"), ("max_retries", "ctx.retrying"), ("timeout", "max_runtime")]
+)
+def test_guessed_option_names_its_equivalent(scheduler, option, fix):
+    options = {option: 3}
+    for call in (
+        lambda: Scheduler("memory://", **options),
+        lambda: scheduler.every(5, **options),
+        lambda: scheduler.handler("other", **options),
+        lambda: scheduler.put_jobs([{"name": "job", "handler": "remind", "schedule": LATER, **options}]),
+    ):
+        with pytest.raises(ConfigurationError, match=f"Unknown option '{option}'.* Use {fix}"):
+            call()
+
+
+def test_misspelled_handler_gets_one_warning_and_the_job_is_put(scheduler, caplog):
+    scheduler.put_job("elsewhere", "invoice", LATER)
+    assert caplog.messages == []
+    assert scheduler.put_jobs([("a", "remnid", LATER), ("b", "remnid", LATER)]) == 2
+    scheduler.put_job("c", "Remind", LATER)
+    assert [message.endswith("Did you mean 'remind'?") for message in caplog.messages] == [True, True]
+
+
+def test_ended_schedule_in_put_jobs_names_the_job_and_what_was_put(scheduler):
+    jobs = [("a", "remind", LATER), ("b", "remind", Every(60, end="2020-01-01T00:00Z")), ("c", "remind", LATER)]
+    with pytest.raises(ConfigurationError, match=r"job 'b' .* later end.* among the first 3 have been put"):
+        scheduler.put_jobs(jobs)
+    assert scheduler.store.jobs() == ["a", "c"]
+
+
+class AsyncConnection:
+    """Like SQLAlchemy's, whose `connection` attribute raises."""
+
+    @property
+    def connection(self):
+        raise NotImplementedError
+
+    async def close(self):
+        pass
+
+
+@pytest.mark.parametrize(
+    "connection",
+    [AsyncConnection(), SimpleNamespace(connection=SimpleNamespace(driver_connection=AsyncConnection()))],
+    ids=["direct", "run_sync"],
+)
+def test_asynchronous_connection_is_refused(tmp_path, connection):
+    scheduler = Scheduler(tmp_path / "jobs.db")
+    with closing(scheduler.store), pytest.raises(ConfigurationError, match=r"is asynchronous.*after your commit\.$"):
+        scheduler.put_jobs([("job", "remind", LATER)], connection=connection)
+
+
+def test_coroutine_function_gets_advice_for_the_applications_loop(scheduler):
+    with pytest.raises(ConfigurationError, match=r"run_coroutine_threadsafe\(coroutine, loop\).result\(\)"):
+        scheduler.handler("sleep")(asyncio.sleep)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "advice"),
+    [
+        ({"expression": "0 9-9 * * *"}, "as one value or as all. Write 9 or *."),
+        ({"hour": "9-9"}, "as one value or as all. Write 9 or *."),
+        ({"expression": "0 9 * * 1/2"}, "reaches Sunday. Write 1,3,5, or 1,3,5,7 with Sunday."),
+        ({"expression": "0 22-2/2 * * *"}, "wraps around. List the values."),
+        ({"expression": "*/90 * * * *"}, "from 1 to 60. For a longer interval, use every()."),
+    ],
+)
+def test_ambiguous_cron_field_says_what_to_write(arguments, advice):
+    with pytest.raises(ConfigurationError) as raised:
+        Cron(**arguments)
+    assert advice in str(raised.value)
