@@ -18,6 +18,7 @@ from leaselib._model.requests import MAX_AUDIT_ENTRIES, FindJobs, GetJobStates, 
 from leaselib._operations.storage import Storage, send_all
 from leaselib._util import randomness
 from leaselib._util.clock import to_ms
+from leaselib._util.logs import get_logger
 from leaselib._util.validation import MAX_NAME_LENGTH, check_name, closest_name, suggest_name
 from leaselib.errors import ConfigurationError, StoreError
 
@@ -28,6 +29,8 @@ ALL_JOBS = "*"
 MAX_REASON_LENGTH = 500
 MAX_SUGGESTION_CANDIDATES = 1_000
 _ENTRY_NAME_LENGTH = 16
+
+_log = get_logger("leaselib.store")
 
 
 @functools.cache
@@ -84,6 +87,18 @@ class Action:
         request = audit_request(record)
         # An eviction in the caller's transaction would lock old entries, and hold up all other actions.
         self._send(request if self._connection is None else request._replace(keep=0))
+
+    def _audit_deletion(self, record: ActionRecord) -> None:
+        """Record a deletion if possible. A full store rejects the entry, but freeing space must still succeed."""
+        try:
+            self._audit(record)
+        except StoreError as error:
+            _log.warning("The %s could not be written to the audit log: %s", record.action, error)
+
+    def _await_replicas(self, job: str = "") -> None:
+        """Wait for replicas although nothing has changed, because the caller may be repeating an unconfirmed change."""
+        if self._store.wait_replicas:
+            self._send(Ping(write=True, job=job))
 
     def _read(self, job: str) -> JobState:
         state = self._store.job_states([job], 1, self._timeout)[job]

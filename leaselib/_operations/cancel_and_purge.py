@@ -7,24 +7,24 @@ from datetime import datetime
 from leaselib._model import registry
 from leaselib._model.fleet import Fleet
 from leaselib._model.records import JobState
-from leaselib._model.requests import Cancel, FindJobs, UpdateJobMetadata
+from leaselib._model.requests import Cancel, FindJobs, Purge, UpdateJobMetadata
 from leaselib._model.views import Run
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.queued_reruns import plan_drop
-from leaselib._operations.storage import JOBS_PER_QUERY, walk_index
+from leaselib._operations.storage import JOBS_PER_QUERY, send_all, walk_index
 from leaselib._operations.updates import update_jobs
 from leaselib._util.batching import batched
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.timeparse import to_datetime
-from leaselib._util.validation import check_name
+from leaselib._util.validation import check_bool, check_name
 from leaselib.errors import LeaselibError, StoreError
 
 _log = get_logger("leaselib.store")
 
 
 class CancelAndPurge(Action):
-    """Cancels unfinished runs, and completes a purge."""
+    """Cancels unfinished runs, and purges ended ones."""
 
     def cancel(self, job: str, slot: datetime | str | None) -> list[Run]:
         unfinished = [record.to_run() for record in self._read(check_name("job", job)).unfinished]
@@ -35,6 +35,8 @@ class CancelAndPurge(Action):
         cancelled = self._cancel([run for run in unfinished if slot in (None, run.slot)])
         for run in cancelled:
             self._audit(self._record(job, "cancel")._replace(slot_ms=to_ms(run.slot)))
+        if not cancelled:
+            self._await_replicas(job)
         return cancelled
 
     def cancel_all(self) -> list[Run]:
@@ -53,6 +55,8 @@ class CancelAndPurge(Action):
             )
         if cancelled or dropped_count:
             self._audit(self._record(ALL_JOBS, "cancel"))
+        else:
+            self._await_replicas()
         if errors:
             raise StoreError(f"Cancelled all runs except those of unreadable jobs ({len(errors)}). {errors[0]}")
         return cancelled
@@ -66,11 +70,18 @@ class CancelAndPurge(Action):
     def _cancel(self, runs: list[Run]) -> list[Run]:
         error = f"cancelled by {self._actor}: {self._reason}" if self._reason else f"cancelled by {self._actor}"
         requests = [Cancel(job=run.job, slot_ms=to_ms(run.slot), error=error) for run in runs]
-        results = self._store.send_requests(requests, self._timeout)
+        results = send_all(self._store, requests, self._timeout, None)
         return [run for run, was_unfinished in zip(runs, results, strict=True) if was_unfinished]
 
-    def unlist_if_unused(self, job: str) -> None:
-        """Remove a purged job that nothing defines any more. A full store rejects this, but the purge has succeeded."""
+    def purge(self, job: str, force: bool) -> int:
+        deleted = self._send(Purge(check_name("job", job), check_bool("force", force)))
+        if not deleted:
+            self._await_replicas(job)
+        self._unlist_if_unused(job)
+        return deleted
+
+    def _unlist_if_unused(self, job: str) -> None:
+        """Remove a purged job that nothing defines any more. If that fails, the purge has still succeeded."""
         try:
             state = self._read(job)
             if not state.metadata or state.newest is not None or state.facts.is_stored or state.facts.is_removed:
@@ -81,13 +92,10 @@ class CancelAndPurge(Action):
             # An instance that registers the job meanwhile changes one of these keys.
             expected = state.facts.expected("version", "since", registry.LAST_WRITER_KEY)
             update = UpdateJobMetadata.of(job, registry.removal(state.metadata, self._now_ms()), expected)
-            self._store.send_request(update, self._timeout)
+            self._send(update)
         except StoreError as error:
             _log.warning("Job %r was purged, but it may still be listed: %s", job, error)
 
     def log_deletion(self, job: str, action: str) -> None:
-        """Record a deletion if possible. A full store rejects the entry, but freeing space must still succeed."""
-        try:
-            self._audit(self._record(job, action))
-        except StoreError as error:
-            _log.warning("The %s of job %r succeeded, but it could not be logged: %s", action, job, error)
+        """Record a deletion in the audit log, unless the store is full."""
+        self._audit_deletion(self._record(job, action))

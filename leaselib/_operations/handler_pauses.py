@@ -6,13 +6,13 @@ from datetime import datetime, timedelta
 
 from leaselib._model import registry
 from leaselib._model.fleet import is_earlier_release
-from leaselib._model.metadata import EntryKind, Pause, handler_pauses
+from leaselib._model.metadata import EntryKind, Pause
 from leaselib._model.records import optional_time
 from leaselib._model.requests import ListEntries, PutEntry
 from leaselib._model.views import Override
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.pause_plans import future_ms
-from leaselib._operations.storage import Storage
+from leaselib._operations.storage import Storage, read_handler_pauses
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.validation import check_name, suggest_name
@@ -39,13 +39,15 @@ class HandlerPauses(Action):
         now_ms = self._now_ms()
         pause = self._active_pause(handler, now_ms)
         if pause is None:
+            if self._store.wait_replicas:  # The caller may be repeating a resume that they have not confirmed.
+                self._send(PutEntry(EntryKind.HANDLER_PAUSES, handler, None))
             return []
         # The start is kept, so that a slot which was already waiting then can still run.
         self._write(handler, "resume", Pause(now_ms, min(pause.since_ms, now_ms), self._actor, self._reason))
         return [handler]
 
     def _active_pause(self, handler: str, now_ms: int) -> Pause | None:
-        pause = handler_pauses(self._send(ListEntries(EntryKind.HANDLER_PAUSES))).get(handler)
+        pause = read_handler_pauses(self._store, self._timeout, self._connection).get(handler)
         return pause if pause is not None and pause.is_active(now_ms) else None
 
     def _write(self, handler: str, action: str, pause: Pause) -> None:
@@ -70,7 +72,7 @@ class HandlerPauses(Action):
 
 def paused_handlers(store: Storage, timeout: float) -> dict[str, Override]:
     """Return the active pause of each paused handler."""
-    pauses = handler_pauses(store.send_request(ListEntries(EntryKind.HANDLER_PAUSES), timeout))
+    pauses = read_handler_pauses(store, timeout)
     now_ms = to_ms(store.now(timeout=timeout))
     return {
         handler: Override(

@@ -14,6 +14,8 @@ from leaselib._model.requests import FindJobs, IndexedJob, ListEntries, Request
 from leaselib._model.views import Instance, Run
 from leaselib._operations.creation_clock import CreationClock
 from leaselib._operations.local_jobs import LocalJobs
+from leaselib._util import clock
+from leaselib._util.validation import timeout_s
 from leaselib.errors import StoreError
 
 T = TypeVar("T")
@@ -66,10 +68,29 @@ def send(store: Storage, requests: Sequence[Request[T]], timeout: float, connect
 
 
 def send_all(store: Storage, requests: Sequence[Request[T]], timeout: float, connection: Any) -> list[T]:
-    """Execute a batch as `send` does, and raise the first error."""
-    if connection is None:
-        return store.send_requests(requests, timeout)
-    return [store._send_in_transaction(connection, request) for request in requests]
+    """Execute a batch as `send` does, and raise the first error. Wait up to `timeout` for other transactions' locks."""
+    give_up_ms = clock.SYSTEM.boot_ms() + timeout_s(timeout) * 1000
+    responses = send(store, requests, timeout, connection)
+    results = []
+    for request, first_response in zip(requests, responses, strict=True):
+        response = first_response
+        while is_locked(response) and clock.SYSTEM.boot_ms() < give_up_ms:
+            (response,) = send(store, [request], timeout, connection)  # Each try waits briefly in the server.
+        if isinstance(response, StoreError):
+            raise response
+        results.append(response)
+    return results
+
+
+def is_locked(response: object) -> bool:
+    """Return whether a request failed only because another transaction holds a lock."""
+    return isinstance(response, StoreError) and response.locked
+
+
+def read_handler_pauses(store: Storage, timeout: float, connection: Any = None) -> dict[str, Pause]:
+    """Return the last pause of each handler, which may have ended."""
+    (entries,) = send_all(store, [ListEntries(EntryKind.HANDLER_PAUSES)], timeout, connection)
+    return handler_pauses(entries)
 
 
 def handler_pause_reader(store: Storage, timeout: float, connection: Any) -> Callable[[str], Pause | None]:
@@ -79,8 +100,7 @@ def handler_pause_reader(store: Storage, timeout: float, connection: Any) -> Cal
     def last_pause(handler: str) -> Pause | None:
         nonlocal pauses
         if pauses is None:
-            (entries,) = send_all(store, [ListEntries(EntryKind.HANDLER_PAUSES)], timeout, connection)
-            pauses = handler_pauses(entries)
+            pauses = read_handler_pauses(store, timeout, connection)
         return pauses.get(handler)
 
     return last_pause

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from leaselib._model.records import JobState
 from leaselib._model.requests import GetJobStates, Ping, Request, UpdateJobMetadata
-from leaselib._operations.storage import JOBS_PER_QUERY, Storage, send, send_all
+from leaselib._operations.storage import JOBS_PER_QUERY, Storage, is_locked, send, send_all
 from leaselib._util import clock, randomness
 from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms
@@ -98,9 +98,9 @@ def _try_once(store: Storage, plans: Mapping[str, Plan], timeout: float, connect
             changes[name] = change
             continue
         outcomes[name] = False
-        if connection is not None and state.metadata:
-            # The caller relies on this state until its commit. An empty update locks the job, and waits for a
-            # transaction that has changed it already.
+        if state.metadata and (connection is not None or store.wait_replicas):
+            # The caller relies on this state. In a transaction, an empty update locks the job until the commit. With
+            # replicas, it waits for them, because the caller may be repeating a change that they have not confirmed.
             changes[name] = Change({}, state.facts.expected(*_LOCK_GUARD_KEYS))
     for name, written in write_changes(store, changes, timeout, connection).items():
         if written is not True or name not in outcomes:
@@ -119,11 +119,6 @@ def write_changes(
             raise response
         outcomes[name] = response or None
     return outcomes
-
-
-def is_locked(outcome: Result | None) -> bool:
-    """Return whether a change failed only because another transaction holds the job."""
-    return isinstance(outcome, StoreError) and outcome.locked
 
 
 def _keeps_changing(name: str, timeout: float) -> StoreError:

@@ -41,7 +41,6 @@ from leaselib._model.requests import (
     ListJobs,
     ListRuns,
     Ping,
-    Purge,
     Release,
     Request,
 )
@@ -495,9 +494,7 @@ class Store:
         Returns:
             The number of deleted runs.
         """
-        deleted = self.send_request(Purge(check_name("job", job), check_bool("force", force)), timeout)
-        CancelAndPurge(self, actor=None, reason="", timeout=timeout).unlist_if_unused(job)
-        return deleted
+        return CancelAndPurge(self, actor=None, reason="", timeout=timeout).purge(job, force)
 
     def purge_and_log(
         self,

@@ -7,15 +7,15 @@ from dataclasses import dataclass, field
 from itertools import chain
 
 from leaselib._model.checkpoints import encode_result
-from leaselib._model.metadata import DECODE_ERRORS, EntryKind, handler_pauses
+from leaselib._model.metadata import DECODE_ERRORS
 from leaselib._model.records import JobState, Record
 from leaselib._model.registry import StoredDefinition, schedule_in_code, stored_definition_of
-from leaselib._model.requests import ListEntries, ListRuns
+from leaselib._model.requests import ListRuns
 from leaselib._model.rules import is_original_success
 from leaselib._model.run_input import RunInput
 from leaselib._operations.results import JobErrors
 from leaselib._operations.selection import Selection, hidden_jobs
-from leaselib._operations.storage import JOBS_PER_QUERY, Storage
+from leaselib._operations.storage import JOBS_PER_QUERY, Storage, read_handler_pauses
 from leaselib._operations.transfer.items import (
     MAX_EXPIRED_ATTEMPTS,
     End,
@@ -58,7 +58,7 @@ def export_lines(store: Storage, result: ExportResult, timeout: float) -> Iterat
     """
     now_ms = to_ms(store.now(timeout=timeout))
     yield Header(now_ms)
-    pauses = handler_pauses(store.send_request(ListEntries(EntryKind.HANDLER_PAUSES), timeout))
+    pauses = read_handler_pauses(store, timeout)
     for handler, pause in sorted(pauses.items()):
         result.paused_handlers += pause.is_active(now_ms)
         yield HandlerItem(handler, pause)

@@ -11,12 +11,12 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
-from leaselib._model.metadata import EntryKind, handler_pauses, skip_invalid
+from leaselib._model.metadata import EntryKind, skip_invalid
 from leaselib._model.records import ClaimResponse
 from leaselib._model.requests import ListEntries, PutEntry, Request
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.results import JobErrors
-from leaselib._operations.storage import JOBS_PER_QUERY
+from leaselib._operations.storage import JOBS_PER_QUERY, read_handler_pauses
 from leaselib._operations.transfer.items import HandlerItem, Item, JobItem
 from leaselib._operations.transfer.reading import CheckedExport
 from leaselib._operations.transfer.restoring import (
@@ -148,6 +148,8 @@ class Importer(Action):
             handled += len(batch)
             if progress is not None:
                 progress(handled)
+        if not result.imported:
+            self._await_replicas()
         return result
 
     def _position(self, digest: str) -> _Position:
@@ -168,7 +170,7 @@ class Importer(Action):
         yield from self._import_jobs(jobs)
 
     def _import_handler(self, item: HandlerItem) -> Result:
-        current = handler_pauses(self._send(ListEntries(EntryKind.HANDLER_PAUSES))).get(item.name)
+        current = read_handler_pauses(self._store, self._timeout).get(item.name)
         if current is not None:
             return False if current == item.pause else ConflictError()
         self._send(PutEntry(EntryKind.HANDLER_PAUSES, item.name, item.pause.encode()))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -9,11 +10,12 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Any
 
-from leaselib._model.metadata import DECODE_ERRORS
+from leaselib._model.metadata import DECODE_ERRORS, EntryKind
 from leaselib._model.records import ClaimResponse
 from leaselib._model.requests import (
     READ_REQUESTS,
     AnyRequest,
+    Cancel,
     DeleteExpiredJob,
     FindJobs,
     Finish,
@@ -22,6 +24,7 @@ from leaselib._model.requests import (
     Ping,
     PreviewClaims,
     Purge,
+    PutEntry,
     RawResponse,
     ScanExpired,
     UpdateJobMetadata,
@@ -102,6 +105,7 @@ class RedisConnection:
             responses = self._execute(requests, deadline)
             if not self._read_only and any(map(is_full_server, responses)):
                 self._reclaim_memory(brief_deadline(deadline))
+                self._resend_deletions(requests, responses, deadline)
             return responses
         except DRIVER_ERRORS as error:
             self.close()
@@ -160,6 +164,14 @@ class RedisConnection:
                 return
             if True in self._execute([DeleteExpiredJob(member.job) for member in found.jobs], deadline):
                 self._shared.reclaim_after_ns = 0
+
+    def _resend_deletions(self, requests: Sequence[AnyRequest], responses: list[Any], deadline: Deadline) -> None:
+        """Replace the responses of the deletions that a full server has refused. They free more than they write."""
+        positions = [n for n, request in enumerate(requests) if is_full_server(responses[n]) and _is_deletion(request)]
+        with self._executor.ignoring_memory_limit():
+            resent = self._execute([requests[position] for position in positions], deadline)
+        for position, response in zip(positions, resent, strict=True):
+            responses[position] = response
 
     def _execute_on_jobs(self, requests: Sequence[AnyRequest], deadline: Deadline) -> list[Any]:
         """Execute every request except those that need the index reader, whose response is None."""
@@ -265,14 +277,26 @@ def _find_store_failure(results: Sequence[object]) -> StoreError | None:
     return next((result for result in results if isinstance(result, StoreError) and result.job is None), None)
 
 
+def _is_deletion(request: AnyRequest) -> bool:
+    """Return whether a request removes a job. An empty update counts too, because a repeated deletion sends one."""
+    if not isinstance(request, UpdateJobMetadata):
+        return False
+    changes = json.loads(request.changes)
+    return not changes or changes.get("removed") is not None
+
+
 def _is_won_claim(response: object) -> bool:
     return isinstance(response, ClaimResponse) and response.outcome == "won"
 
 
 def _needs_replication(request: AnyRequest, response: object) -> bool:
     """Return whether to wait for replicas. Heartbeats do not wait: losing one only shortens a lease."""
-    if isinstance(request, Finish | UpdateJobMetadata):
+    if isinstance(request, Finish | UpdateJobMetadata | Cancel):
         return response is True
+    if isinstance(request, Purge):
+        return isinstance(response, int) and response > 0
+    if isinstance(request, PutEntry):
+        return request.kind == EntryKind.HANDLER_PAUSES
     if isinstance(request, Ping):
         return request.write
     return _is_won_claim(response)

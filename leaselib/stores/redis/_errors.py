@@ -75,7 +75,7 @@ _TRANSIENT_ADVICE = {
         "If the server requires a client certificate, add ?ssl_certfile=FILE&ssl_keyfile=FILE."
     ),
     "^TryAgainError": "A hash slot is migrating. If that does not end, run redis-cli --cluster fix.",
-    _FULL_SERVER: "The server is full. Increase maxmemory, or shorten retention and history_size.",
+    _FULL_SERVER: "The server is full. Increase maxmemory, delete jobs, or shorten retention and history_size.",
 }
 _MAX_DETAIL_LENGTH = 300
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import enum
 import json
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from itertools import chain
 from typing import Any, NamedTuple, TypeVar
 
@@ -58,6 +59,16 @@ class ScriptExecutor:
         self._namespace_keys = [keyspace.for_namespace(name).first for name in names]
         self._job_set = keyspace.for_namespace(JOB_SET)
         self._index_keys = keyspace.index_keys()
+        self._ignores_memory_limit = False
+
+    @contextmanager
+    def ignoring_memory_limit(self) -> Iterator[None]:
+        """Let the operations in this block write although the server is full."""
+        self._ignores_memory_limit = True
+        try:
+            yield
+        finally:
+            self._ignores_memory_limit = False
 
     def run(self, operations: Sequence[Operation], access: Access, deadline: Deadline) -> list[Result | StoreError]:
         """Return a result or an error for each operation. Operations on the same job run in order."""
@@ -112,7 +123,10 @@ class ScriptExecutor:
             keys += (operation.keys.first, operation.keys.second)
         epoch_suffix = "" if access is Access.READ else randomness.SYSTEM.token()
         batch = [operation.arguments for operation in operations]
-        argument = _encode_json((self._config.sharded, has_indexes, epoch_suffix, access is Access.WRITE, batch))
+        fields = [self._config.sharded, has_indexes, epoch_suffix, access is Access.WRITE, batch]
+        if self._ignores_memory_limit:
+            fields.append(True)
+        argument = _encode_json(fields)
         return script_command(keys, argument.encode(errors="surrogatepass"), operations[0].keys.hash_slot)
 
     def _parse_reply(self, command: Command, operations: Sequence[Operation]) -> list[Result | StoreError]:

@@ -6,6 +6,7 @@
 --            If the call can reach them: the job set and the keys of INDEX_NAMES.
 --            Then two keys per operation, usually <job>:runs and <job>:slots.
 --   ARGV[1]  JSON: [sharded, has indexes, epoch suffix, require writable, [[operation name, argument, ...], ...]]
+--            A further element, true, lets the operations write although the server is full.
 -- Output
 --   JSON: [now, epoch, result, ...]. The result of a failed operation is {"error": ..., "key": ...}.
 --
@@ -57,7 +58,7 @@ local decode = cjson.decode
 local null = cjson.null
 local redis_call = redis.call
 
-local sharded, has_indexes, epoch_suffix, require_writable, batch = unpack(decode(ARGV[1]))
+local sharded, has_indexes, epoch_suffix, require_writable, batch, ignores_memory_limit = unpack(decode(ARGV[1]))
 
 local time = redis_call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
