@@ -174,14 +174,16 @@ def contents(store):
 
 @pytest.mark.system
 @pytest.mark.parametrize("name", DELETIONS)
-def test_deletion_works_on_a_full_server(redis, redis_store, name):
+@pytest.mark.parametrize("as_the_cli", [False, True])
+def test_deletion_works_on_a_full_server(redis, redis_store, name, as_the_cli):
     expected = fill(MemoryStore())
     DELETIONS[name](expected)
     clients = [server.client() for server in getattr(redis, "nodes", [redis])]
     try:
         for client in clients:
             client.config_set("maxmemory", "1")
-        DELETIONS[name](redis_store)
+        with closing(redis_store.read_only() if as_the_cli else redis_store) as store:
+            DELETIONS[name](store)
         with pytest.raises(StoreError, match="The server is full"):
             redis_store.put_job("new", "send", DAILY)
     finally:

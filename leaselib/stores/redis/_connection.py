@@ -103,8 +103,9 @@ class RedisConnection:
         try:
             deadline = Deadline(timeout)
             responses = self._execute(requests, deadline)
-            if not self._read_only and any(map(is_full_server, responses)):
-                self._reclaim_memory(brief_deadline(deadline))
+            if any(map(is_full_server, responses)):
+                if not self._read_only:
+                    self._reclaim_memory(brief_deadline(deadline))
                 self._resend_deletions(requests, responses, deadline)
             return responses
         except DRIVER_ERRORS as error:
