@@ -112,7 +112,13 @@ class Engine:
     def _start_shard(self, name: str) -> Shard:
         coordinator = Coordinator(self._instance, self, randomness.SYSTEM, name)
         try:
-            shard = Shard(coordinator, self._store, self._group, on_change=self._wake_threads)
+            shard = Shard(
+                coordinator,
+                self._store,
+                self._group,
+                on_change=self._wake_threads,
+                after_batch=self._workers.wait_for_starts,
+            )
             shard.start()
         except Exception:
             coordinator.detach()
@@ -210,7 +216,7 @@ class Engine:
         return claim
 
     def _has_queued_manual_run(self, name: str) -> bool:
-        queued = self._workers.pool.queued()
+        queued = self._workers.pool.queue
         return any(attempt.job.name == name and attempt.record.reason == "manual" for attempt in queued)
 
     # Effects, which the core calls with the lock held
@@ -308,7 +314,7 @@ class Engine:
         outage_start_ms = min((outage.failing_since_ms or now_ms for outage in outages), default=now_ms)
         store_ms = self._store_time_ms()
         running = [attempt for attempt in self.attempts() if attempt.state is AttemptState.RUNNING]
-        unstarted_ms = max((now_ms - attempt.won_ms for attempt in self._workers.pool.queued()), default=0)
+        unstarted_ms = max((now_ms - attempt.won_ms for attempt in self._workers.pool.queue), default=0)
         return Health(
             started=True,
             store_reachable=not outages and store_ms is not None,

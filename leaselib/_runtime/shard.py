@@ -22,6 +22,7 @@ class Shard:
 
     Args:
         on_change: Called when the coordinator may have created work for another thread.
+        after_batch: Called by the scheduler thread between two batches. It may release the lock briefly.
 
     Attributes:
         batches_sent: The number of batches sent on both channels.
@@ -29,7 +30,13 @@ class Shard:
     """
 
     def __init__(
-        self, coordinator: Coordinator, store: Store, group: ThreadGroup, *, on_change: Callable[[], None]
+        self,
+        coordinator: Coordinator,
+        store: Store,
+        group: ThreadGroup,
+        *,
+        on_change: Callable[[], None],
+        after_batch: Callable[[], None],
     ) -> None:
         self.coordinator = coordinator
         self.store = store
@@ -37,6 +44,7 @@ class Shard:
         self.batch_time_ms = 0
         self._group = group
         self._on_change = on_change
+        self._after_batch = after_batch
         self._alarm = Alarm(group)
         self._connections = {channel: store.open_connection() for channel in (coordinator.main, coordinator.heartbeat)}
         self._next_step_by_ms = clock.SYSTEM.boot_ms()
@@ -108,6 +116,7 @@ class Shard:
         if batch is not None:
             self._next_step_by_ms = batch.sent_ms + batch.timeout_ms
             self.send(batch)
+            self._after_batch()
         elif not self._is_finished():
             self._on_change()
             now_ms = clock.SYSTEM.boot_ms()

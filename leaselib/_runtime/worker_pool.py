@@ -32,6 +32,7 @@ class WorkerPool(Generic[Task]):
         idle_timeout_s: Idle time after which a worker exits.
 
     Attributes:
+        queue: The tasks that no worker has taken yet, oldest first.
         spawn_error: Why a needed thread could not be started. Tasks stay queued, and `wake_one` tries again.
     """
 
@@ -48,23 +49,15 @@ class WorkerPool(Generic[Task]):
         self._run = run
         self._spawn = spawn
         self._idle_timeout_s = idle_timeout_s
-        self._queue: deque[Task] = deque()
+        self.queue: deque[Task] = deque()
         self._idle_workers = 0
         self._wakeup_pending = False
         self._closed = False
 
     def submit(self, task: Task) -> None:
         """Queue a task."""
-        self._queue.append(task)
+        self.queue.append(task)
         self.wake_one()
-
-    def cancel(self, task: Task) -> None:
-        """Remove a queued task."""
-        self._queue.remove(task)
-
-    def queued(self) -> list[Task]:
-        """Return the tasks that no worker has taken yet, oldest first."""
-        return list(self._queue)
 
     def close(self) -> None:
         """Make workers exit as soon as the queue is empty."""
@@ -74,7 +67,7 @@ class WorkerPool(Generic[Task]):
     def wake_one(self) -> None:
         """Wake or start a worker if a task needs one."""
         self.spawn_error = None
-        if self._wakeup_pending or not self._queue:
+        if self._wakeup_pending or not self.queue:
             return
         if self._idle_workers:
             self._condition.notify()
@@ -93,16 +86,16 @@ class WorkerPool(Generic[Task]):
                 self._run(self._take())
 
     def _take(self) -> Task:
-        task = self._queue.popleft()
+        task = self.queue.popleft()
         self.wake_one()
         return task
 
     def _wait_for_task(self) -> bool:
         """Wait until there is a task, the idle timeout passes or the pool closes. Return whether there is a task."""
         timed_out = False
-        while not (self._queue or timed_out or self._closed):
+        while not (self.queue or timed_out or self._closed):
             self._idle_workers += 1
             timed_out = not self._condition.wait(self._idle_timeout_s)
             self._idle_workers -= 1
             self._wakeup_pending = False
-        return bool(self._queue)
+        return bool(self.queue)

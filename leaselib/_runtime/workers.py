@@ -21,6 +21,8 @@ INTERNAL_ERROR = "An internal error occurred in leaselib. See this instance's lo
 THREAD_LIMIT_ADVICE = "Lower max_workers or raise the process's thread limit."
 MAIN_THREAD_ADVICE = "Keep the main thread alive, or use Python 3.12.3 or newer."
 
+MAX_START_WAIT_S = 0.002
+
 _log = get_logger("leaselib.engine")
 
 
@@ -41,6 +43,14 @@ class Workers:
             group.new_condition(), run=self._run, spawn=self._spawn, idle_timeout_s=group.settings.worker_idle_s
         )
 
+    def wait_for_starts(self) -> None:
+        """Wait briefly until workers have taken the queued attempts. This delays no handler.
+
+        Short runs end meanwhile, so their results share the next batch. Otherwise batches would be half full.
+        """
+        if self.pool.queue:
+            self._group.changed.wait(MAX_START_WAIT_S)
+
     def wake_handler(self, attempt: ActiveAttempt) -> None:
         """Interrupt the waits of an attempt's handler."""
         if executor := self._executors.get(attempt):
@@ -56,10 +66,10 @@ class Workers:
         error = self.pool.spawn_error
         if error is None:
             return
-        for attempt in self.pool.queued():
+        for attempt in list(self.pool.queue):
             waited_ms = now_ms - attempt.won_ms
             if attempt.abort_reason is not None or waited_ms >= attempt.job.options.heartbeat_ms:
-                self.pool.cancel(attempt)
+                self.pool.queue.remove(attempt)
                 self._end(attempt)
                 _log.error(
                     "Cannot start a thread for job %r: %s. The run is left for takeover. %s",
@@ -103,8 +113,8 @@ class Workers:
 
     def _execute(self, attempt: ActiveAttempt) -> Failure | None:
         shard = self._shards[attempt.shard]
-        if attempt.record.reason == "manual":
-            self._group.changed.notify_all()  # run_now() waits for the attempt to leave the queue.
+        if attempt.record.reason == "manual" or not self.pool.queue:
+            self._group.changed.notify_all()  # run_now() and `wait_for_starts` wait for attempts to leave the queue.
         if not shard.coordinator.begin_attempt(attempt, clock.SYSTEM.boot_ms()):
             return None
         self._heartbeats.wake_by(attempt.due_ms())

@@ -92,7 +92,7 @@ def test_burst_starts_one_worker_which_starts_the_next():
     pool = WorkerPool(threading.Condition(), run=ran.append, spawn=started_workers.append, idle_timeout_s=0)
     for task in "abc":
         pool.submit(task)
-    assert (len(started_workers), pool.queued(), pool.spawn_error) == (1, ["a", "b", "c"], None)
+    assert (len(started_workers), list(pool.queue), pool.spawn_error) == (1, ["a", "b", "c"], None)
     started_workers[0]()
     assert (len(started_workers), ran) == (2, ["a", "b", "c"])
 
@@ -109,7 +109,7 @@ def test_tasks_stay_queued_until_a_thread_can_be_started():
     pool = WorkerPool(threading.Condition(), run=print, spawn=spawn, idle_timeout_s=0)
     assert pool.spawn_error is None
     pool.submit("task")
-    assert (pool.spawn_error, pool.queued()) == ("can't start new thread", ["task"])
+    assert (pool.spawn_error, list(pool.queue)) == ("can't start new thread", ["task"])
     pool.wake_one()
     assert (pool.spawn_error, len(started_workers)) == (None, 1)
 
