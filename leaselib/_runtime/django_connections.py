@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from leaselib._process import detection
+import sys
+
 from leaselib._util.logs import get_logger
 
 _log = get_logger("leaselib.engine")
@@ -10,10 +11,10 @@ _log = get_logger("leaselib.engine")
 
 def close_stale_django_connections() -> None:
     """Close this thread's broken or expired Django connections, as Django does around each request."""
-    close = getattr(detection.loaded_module("django.db"), "close_old_connections", None)
+    close = getattr(sys.modules.get("django.db"), "close_old_connections", None)
     if close is None:
         return
-    conf = detection.loaded_module("django.conf")
+    conf = sys.modules.get("django.conf")
     try:
         if conf is not None and conf.settings.configured:
             close()

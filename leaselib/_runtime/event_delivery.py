@@ -65,7 +65,7 @@ class EventDelivery:
 
     def is_wanted(self, name: str, reason: str | None = None, error: str | None = None) -> bool:
         """Return whether such an event has a listener or would be logged."""
-        return self._listeners.exist_for(name) or is_logged(name, reason, error)
+        return bool(self._listeners.by_event[name]) or is_logged(name, reason, error)
 
     def put(self, event: Event, failure: Failure | None = None) -> None:
         """Queue an event without blocking."""
@@ -92,7 +92,7 @@ class EventDelivery:
             _log.warning("Listeners are too slow: %d events have been dropped so far.", self._drops_reported)
 
     def _deliver(self, event: Event, failure: Failure | None) -> None:
-        for listener in self._listeners.for_event(event.name):
+        for listener in self._listeners.by_event[event.name].copy():
             close_stale_django_connections()
             try:
                 self._listeners.call(listener, event)

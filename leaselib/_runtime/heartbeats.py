@@ -10,6 +10,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Mapping
 
+from leaselib._core.timing import earliest
 from leaselib._runtime.shard import Shard
 from leaselib._runtime.thread_group import Alarm, ThreadGroup
 
@@ -19,13 +20,16 @@ class Heartbeats:
 
     Args:
         on_change: Called when a coordinator may have created work for another thread.
+
+    Attributes:
+        alarm: Wakes the timekeeper.
     """
 
     def __init__(self, group: ThreadGroup, shards: Mapping[str, Shard], on_change: Callable[[], None]) -> None:
         self._group = group
         self._shards = shards
         self._on_change = on_change
-        self._alarm = Alarm(group)
+        self.alarm = Alarm(group)
         self._standby = group.new_condition()
         self._thread_numbers = itertools.count(1)
         self._thread_count = 0
@@ -42,21 +46,17 @@ class Heartbeats:
     def remove_worker(self) -> None:
         """Let the thread of a worker exit."""
         self._worker_count -= 1
-        self._alarm.wake()
+        self.alarm.wake()
 
     def close(self) -> None:
         """Let the last thread exit with the last worker."""
         self._min_threads = 0
-        self._alarm.wake()
-
-    def wake_by(self, due_ms: int | None) -> None:
-        """Wake the timekeeper no later than `due_ms`."""
-        self._alarm.wake_by(due_ms)
+        self.alarm.wake()
 
     def reschedule(self) -> None:
         """Shorten the timekeeper's sleep if anything is due sooner."""
-        if self._alarm.has_sleeper:
-            self.wake_by(self._next_due_ms())
+        if self.alarm.has_sleeper:
+            self.alarm.wake_by(self._next_due_ms())
 
     def _run(self) -> None:
         with self._group.lock:
@@ -68,7 +68,7 @@ class Heartbeats:
         return self._thread_count > max(self._worker_count, self._min_threads)
 
     def _step(self) -> None:
-        if self._alarm.has_sleeper:
+        if self.alarm.has_sleeper:
             self._standby.wait()
             return
         for shard in self._shards.values():
@@ -79,8 +79,7 @@ class Heartbeats:
                 self._on_change()
                 return
         self._on_change()
-        self._alarm.sleep_until(self._next_due_ms())
+        self.alarm.sleep_until(self._next_due_ms())
 
     def _next_due_ms(self) -> int | None:
-        due_times = [shard.coordinator.heartbeat_due_ms() for shard in self._shards.values()]
-        return min((due_ms for due_ms in due_times if due_ms is not None), default=None)
+        return earliest(*[shard.coordinator.heartbeat_due_ms() for shard in self._shards.values()])

@@ -21,12 +21,13 @@ class Listeners:
     """A scheduler's listeners. No lock is needed, because the only change is an atomic append.
 
     Attributes:
+        by_event: Each event's listeners, in the order in which they were added.
         context: Returns the context manager in which each listener runs. Framework integrations replace it.
     """
 
     def __init__(self) -> None:
         self.context: Callable[[], AbstractContextManager[object]] = nullcontext
-        self._by_event: dict[str, list[Listener]] = {name: [] for name in EVENT_NAMES}
+        self.by_event: dict[str, list[Listener]] = {name: [] for name in EVENT_NAMES}
 
     def add(self, name: str, listener: Listener) -> None:
         """Add a listener, or raise ConfigurationError."""
@@ -34,15 +35,7 @@ class Listeners:
         refuse_method(listener, f"scheduler.on({name!r})")
         if not callable(listener) or inspect.iscoroutinefunction(listener) or not takes(listener, None):
             raise ConfigurationError(f"A listener must take one Event and must not be async, got {listener!r:.100}.")
-        self._by_event[name].append(listener)
-
-    def exist_for(self, name: str) -> bool:
-        """Return whether an event has any listeners."""
-        return bool(self._by_event[name])
-
-    def for_event(self, name: str) -> tuple[Listener, ...]:
-        """Return an event's listeners in the order in which they were added."""
-        return tuple(self._by_event[name])
+        self.by_event[name].append(listener)
 
     def call(self, listener: Listener, event: Event) -> None:
         """Call a listener in the framework's context."""

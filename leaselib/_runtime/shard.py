@@ -56,10 +56,8 @@ class Shard:
 
     def reschedule(self, now_ms: int) -> None:
         """Shorten the scheduler thread's sleep if it has work sooner."""
-        if self._is_finished():
-            self._alarm.wake()
-        elif self._alarm.sleeps_past(now_ms):
-            self._alarm.wake_by(self.coordinator.main_due_ms(now_ms))
+        if self._alarm.sleeps_past(now_ms):
+            self._alarm.wake_by(now_ms if self._is_finished() else self.coordinator.main_due_ms(now_ms))
 
     def abandon(self) -> None:
         """Stop renewing leases. The scheduler thread exits once the remaining handlers have reported."""
@@ -98,7 +96,8 @@ class Shard:
         connection = self._connections[batch.channel]
         responses = list(connection.execute(batch.requests, batch.timeout_ms / 1000))
         for request, response in zip(batch.requests, responses, strict=True):
-            if isinstance(response, ClaimResponse) and not _is_claim_with_token(request, response.token):
+            claim_token = request.token if isinstance(request, ClaimRequest) else None
+            if isinstance(response, ClaimResponse) and response.token != claim_token:
                 connection.close()  # Later responses on this connection would be out of step too.
                 return _fail_all(batch, "The store returned the response to another claim.")
         return responses
@@ -125,10 +124,6 @@ class Shard:
 
     def _is_finished(self) -> bool:
         return self._abandoned and self.coordinator.is_drained()
-
-
-def _is_claim_with_token(request: object, token: str) -> bool:
-    return isinstance(request, ClaimRequest) and request.token == token
 
 
 def _fail_all(batch: Batch, message: str) -> list[Any]:

@@ -108,7 +108,7 @@ class Alarm:
 
     def wake_by(self, due_ms: int | None) -> None:
         """End the current sleep, if there is one, no later than `due_ms`."""
-        if due_ms is not None and self.sleeps_past(due_ms):
+        if due_ms is not None and self._wake_ms is not None and due_ms < self._wake_ms:
             self._wake_ms = due_ms
             self._condition.notify()
 

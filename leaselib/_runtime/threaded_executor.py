@@ -89,7 +89,7 @@ class ThreadedExecutor(Executor):
             raise self.aborted_error()
         with self._group.lock:
             yield
-            self._heartbeats.wake_by(self.attempt.due_ms())
+            self._heartbeats.alarm.wake_by(self.attempt.due_ms())
 
     def _await_heartbeat(self, until: Callable[[], bool]) -> None:
         # A heartbeat without the checkpoint may already be in flight, so allow for two.

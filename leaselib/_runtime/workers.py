@@ -117,7 +117,7 @@ class Workers:
             self._group.changed.notify_all()  # run_now() and `wait_for_starts` wait for attempts to leave the queue.
         if not shard.coordinator.begin_attempt(attempt, clock.SYSTEM.boot_ms()):
             return None
-        self._heartbeats.wake_by(attempt.due_ms())
+        self._heartbeats.alarm.wake_by(attempt.due_ms())
         executor = ThreadedExecutor(attempt, shard, self._group, self._heartbeats)
         self._executors[attempt] = executor
         try:

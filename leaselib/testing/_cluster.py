@@ -197,7 +197,7 @@ class SimulatedCluster:
         had_events = bool(self._undelivered)
         while self._undelivered:
             instance, event = self._undelivered.popleft()
-            for listener in self._application.listeners.for_event(event.name):
+            for listener in self._application.listeners.by_event[event.name].copy():
                 self.call(instance, partial(self._application.listeners.call, listener, event))
         return had_events
 

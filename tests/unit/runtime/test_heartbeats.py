@@ -110,7 +110,7 @@ def test_every_run_on_a_reused_worker_gets_heartbeats():
         until(lambda: store.get(ctx.job, ctx.slot).lease_end > first_lease_end)
 
     with started(store, max_workers=1, heartbeat=0.02) as app:
-        alarm = app.engine._heartbeats._alarm
+        alarm = app.engine._heartbeats.alarm
         for number in range(1, 4):
             app.run(wait_for_renewal, f"job{number}")
             app.wait("success", count=number)
