@@ -10,6 +10,7 @@ from functools import partial
 from typing import TypeVar
 
 from leaselib._model.requests import READ_REQUESTS, AnyRequest, Ping, RawResponse
+from leaselib._util import clock
 from leaselib.errors import StoreError
 from leaselib.stores._repair import RepairedJob
 from leaselib.stores.sqlite import _locking, _repair
@@ -124,7 +125,7 @@ class SQLiteConnection:
         self, requests: Sequence[AnyRequest], limit_s: float | None, db: sqlite3.Connection
     ) -> Responses:
         """Execute requests in order for `limit_s` seconds, but at least one."""
-        stop_at_s = None if limit_s is None else now_s() + limit_s
+        stop_at_ns = None if limit_s is None else clock.SYSTEM.boot_ns() + limit_s * 1e9
         cursor = db.cursor()
         table = SQLiteTable(cursor, self._config)
         responses: Responses = []
@@ -133,7 +134,7 @@ class SQLiteConnection:
                 responses.append(table.execute(request))
             except StoreError as error:
                 responses.append(error)
-            if stop_at_s is not None and now_s() > stop_at_s:
+            if stop_at_ns is not None and clock.SYSTEM.boot_ns() > stop_at_ns:
                 break
         # An error's traceback refers to the cursor, and an unfinished query on it would block later writes.
         cursor.close()

@@ -1,14 +1,14 @@
 """Fixtures for the tests of the threaded runtime."""
 
-import pytest
+import time
 
-from leaselib._util.clock import SystemClock
+import pytest
 
 
 @pytest.fixture
 def skip_time(monkeypatch):
     """Return a function that moves the boot clock ahead by some milliseconds, as a system suspend does."""
     skipped_ms = []
-    boot_ns = SystemClock.boot_ns
-    monkeypatch.setattr(SystemClock, "boot_ns", lambda self: boot_ns(self) + sum(skipped_ms) * 1_000_000)
+    read_ns = time.clock_gettime_ns
+    monkeypatch.setattr(time, "clock_gettime_ns", lambda clock: read_ns(clock) + sum(skipped_ms) * 1_000_000)
     return skipped_ms.append

@@ -46,11 +46,8 @@ def test_handler_is_aborted_at_its_deadline_while_the_store_hangs(polls):
 
 
 @pytest.mark.parametrize("kind", [ClaimRequest, Heartbeat])
-def test_deadline_counts_from_when_the_request_was_sent(kind, monkeypatch):
+def test_deadline_counts_from_when_the_request_was_sent(kind, skip_time):
     """The store may have renewed the lease long before its response arrives."""
-    ahead_ms = [0]
-    boot_ns = SystemClock.boot_ns
-    monkeypatch.setattr(SystemClock, "boot_ns", lambda self: boot_ns(self) + ahead_ms[0] * 1000000)
     deadlines_ms = []
     sent_ms = []
 
@@ -58,7 +55,7 @@ def test_deadline_counts_from_when_the_request_was_sent(kind, monkeypatch):
         def execute(self, requests, timeout):
             if any(type(request) is kind for request in requests):
                 sent_ms.append(SYSTEM.boot_ms())
-                ahead_ms[0] += 2000
+                skip_time(2000)
             return super().execute(requests, timeout)
 
     with started(SlowStore(), lease=30, heartbeat=5) as app:
