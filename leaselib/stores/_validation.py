@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable
 from datetime import datetime, timezone
-from typing import Any, cast, get_args
+from typing import Any, get_args
 
 from leaselib._model.enums import Outcome, Reason, Status
 from leaselib._model.metadata import DECODE_ERRORS, REQUEST_KEY_PREFIX, JobMetadata
@@ -121,25 +121,23 @@ def _is_valid_past_attempt(attempt: PastAttempt) -> bool:
     )
 
 
-def decode_metadata(text: str) -> JobMetadata:
-    """Parse a job's metadata, or raise `ValueError`."""
-    return validate_metadata(json.loads(text))
-
-
 def validate_metadata(metadata: Any) -> JobMetadata:
     """Return a job's parsed metadata, or raise `ValueError` if it is malformed."""
     if type(metadata) is dict and _has_valid_values(metadata):
-        return cast("JobMetadata", metadata)
+        return metadata  # type: ignore[return-value]
     raise ValueError(f"invalid job metadata: {metadata!r:.300}")
 
 
 def _has_valid_values(metadata: dict[str, object]) -> bool:
     """Check the values of the known keys. A later release may have added others."""
     for key, value in metadata.items():
-        if key in _METADATA_CHECKS:
-            if not _METADATA_CHECKS[key](value):
-                return False
-        elif key.startswith(REQUEST_KEY_PREFIX) and not _is_run_request(value):
+        if key in _METADATA_RANGES:
+            is_valid = type(value) is int and value in _METADATA_RANGES[key]
+        elif key in _METADATA_CHECKS:
+            is_valid = _METADATA_CHECKS[key](value)
+        else:
+            is_valid = not key.startswith(REQUEST_KEY_PREFIX) or _is_run_request(value)
+        if not is_valid:
             return False
     return True
 
@@ -200,15 +198,11 @@ def _is_json(value: object) -> bool:
     return True
 
 
+_METADATA_RANGES = {
+    **dict.fromkeys(("keep", "overdue_after", "retention", "expires"), range(-MAX_SAFE_INTEGER, MAX_SAFE_INTEGER + 1)),
+    **dict.fromkeys(("since", "due", "removed", "lost_at"), range(FIRST_MS, LAST_MS + 1)),
+}
 _METADATA_CHECKS: dict[str, Callable[[object], bool]] = {
-    "keep": _is_integer,
-    "overdue_after": _is_integer,
-    "retention": _is_integer,
-    "expires": _is_integer,
-    "since": _is_time,
-    "due": _is_time,
-    "removed": _is_time,
-    "lost_at": _is_time,
     "version": _is_text,
     "handler": _is_text,
     "failures": _is_time_list,

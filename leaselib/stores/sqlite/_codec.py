@@ -14,7 +14,7 @@ from leaselib._model import rules
 from leaselib._model.enums import IndexName
 from leaselib._model.metadata import JobMetadata
 from leaselib._model.records import JobRecord, PastAttempt, Record
-from leaselib.stores._validation import MAX_SAFE_INTEGER, decode_metadata, validate_record
+from leaselib.stores._validation import MAX_SAFE_INTEGER, validate_metadata, validate_record
 
 JOB_COLUMNS = ("id", "fence", "floor_ms", "ended", "notes")
 RUN_COLUMNS = (
@@ -64,7 +64,7 @@ def decode_job(fence: Any, floor_ms: Any, ended: Any, metadata_json: Any) -> Job
     for number in (fence, floor_ms or 0, ended):
         if type(number) is not int or abs(number) > MAX_SAFE_INTEGER:
             raise ValueError(f"invalid fence, floor_ms or ended: {(fence, floor_ms, ended)!r:.100}")
-    return JobRecord(fence, floor_ms, ended, decode_metadata(metadata_json))
+    return JobRecord(fence, floor_ms, ended, validate_metadata(json.loads(metadata_json)))
 
 
 def decode_name(name: bytes) -> str:
@@ -96,7 +96,7 @@ def encode_run(run: Record) -> tuple[object, ...]:
         run.ended_ms,
         run.error,
         run.checkpoint,
-        _encode_past(run.past),
+        json.dumps(run.past) if run.past else _EMPTY_LIST,
     )
 
 
@@ -123,12 +123,6 @@ def decode_run(job: str, values: Sequence[Any]) -> Record:
         run_input=values[16],
     )
     return validate_record(record)
-
-
-def _encode_past(attempts: Sequence[PastAttempt]) -> str:
-    if not attempts:
-        return _EMPTY_LIST
-    return json.dumps([[past.number, past.runner, past.started_ms, past.ended_ms, past.outcome] for past in attempts])
 
 
 def _decode_past(text: str) -> tuple[PastAttempt, ...]:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import sqlite3
 from typing import NamedTuple
 
 from leaselib._model.metadata import DECODE_ERRORS
 from leaselib.stores._repair import REPAIR_BATCH, RepairedJob
-from leaselib.stores._validation import decode_metadata
+from leaselib.stores._validation import validate_metadata
 from leaselib.stores.sqlite import _codec, _queries
 
 
@@ -26,7 +27,7 @@ def repair_batch(db: sqlite3.Connection | sqlite3.Cursor, namespace: str | None,
     for row_id, name, metadata_json, *stored in rows:
         job = _codec.decode_name(name)
         try:
-            expected = _codec.encode_indexes(decode_metadata(metadata_json.decode()))
+            expected = _codec.encode_indexes(validate_metadata(json.loads(metadata_json.decode())))
         except DECODE_ERRORS as error:
             jobs.append(RepairedJob(job, problem=str(error)))  # It keeps its entries, so that an operator can find it.
             continue

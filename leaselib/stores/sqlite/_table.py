@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from leaselib._model import rules
-from leaselib._model.metadata import JobMetadata
 from leaselib._model.records import ClaimRequest, JobRecord, JobState, Record, check_epoch, truncate_error
 from leaselib._model.requests import AnyRequest, FindJobs, Finish, FoundJobs, IndexedJob, RawResponse
 from leaselib.errors import StoreError
@@ -24,6 +23,8 @@ _EMPTY_JOB = JobRecord()
 _JOB_COLUMN_COUNT = len(_codec.JOB_COLUMNS)
 _SLOT_KEYS = {"due": None, "local": None, "ran": None, "keep": None}
 """The metadata keys that an ordinary start changes. They affect no index but `overdue` and `due`."""
+
+_encode_json = json.JSONEncoder(check_circular=False).encode
 
 
 @dataclass(slots=True)
@@ -102,12 +103,12 @@ class SQLiteTable:
         if job.loaded_for_claim and same_counters and record.metadata == stored.metadata:
             # The started run's own row holds the fence until the run ends. This saves one page write per claim.
             return
-        metadata_json = json.dumps(record.metadata)
+        metadata_json = _encode_json(record.metadata)
         columns = (record.fence, record.floor_ms, record.ended, metadata_json)
         if job.row_id is None:
             row = (self._namespace, job.name, *columns, *_codec.encode_indexes(record.metadata))
             job.row_id = self._cursor.execute(_queries.INSERT_INDEXED_JOB, row).lastrowid
-        elif job.loaded_for_claim and _differ_only_in_slots(stored.metadata, record.metadata):
+        elif job.loaded_for_claim and {**stored.metadata, **_SLOT_KEYS} == {**record.metadata, **_SLOT_KEYS}:
             times = rules.due_index_times(record.metadata)
             due_times = (times.get("overdue"), times.get("due"))
             self._cursor.execute(_queries.UPDATE_JOB_AND_DUE_TIME, (*columns, *due_times, job.row_id))
@@ -146,10 +147,12 @@ class SQLiteTable:
         return runs[0] if runs else None
 
     def put_run(self, run: Record) -> None:
-        row_id = self._ensure_job_row()
-        self._cursor.execute(_queries.PUT_RUN, (row_id, *_codec.encode_run(run)))
+        job = self._job
+        if job.row_id is None:
+            job.row_id = self._cursor.execute(_queries.INSERT_JOB, (self._namespace, job.name)).lastrowid
+        self._cursor.execute(_queries.PUT_RUN, (job.row_id, *_codec.encode_run(run)))
         if run.run_input is not None:
-            self._cursor.execute(_queries.PUT_RUN_INPUT, (row_id, run.slot_ms, run.run_input))
+            self._cursor.execute(_queries.PUT_RUN_INPUT, (job.row_id, run.slot_ms, run.run_input))
 
     def delete_runs(self, _job: str, slots: Iterable[int], /) -> None:
         self._cursor.executemany(_queries.DELETE_RUN, [(self._job.row_id, slot_ms) for slot_ms in slots])
@@ -290,18 +293,9 @@ class SQLiteTable:
         parameters = {"job_id": self._job.row_id, "before_ms": before_ms, "ended_only": ended_only, "limit": limit}
         return tuple(slot_ms for (slot_ms,) in self._cursor.execute(_queries.LIST_SLOTS, parameters))
 
-    def _ensure_job_row(self) -> int | None:
-        if self._job.row_id is None:
-            self._job.row_id = self._cursor.execute(_queries.INSERT_JOB, (self._namespace, self._job.name)).lastrowid
-        return self._job.row_id
-
     def _malformed_data_error(self, error: Exception) -> StoreError:
         message = (
             f"The stored data of job {self._job.name!r} is malformed: {error!s:.400}. Repair or delete the row in "
             f"leaselib_runs or leaselib_jobs (job id {self._job.row_id}). Other jobs are not affected."
         )
         return file_error(self._path, message, job=self._job.name)
-
-
-def _differ_only_in_slots(before: JobMetadata, after: JobMetadata) -> bool:
-    return {**before, **_SLOT_KEYS} == {**after, **_SLOT_KEYS}
