@@ -74,6 +74,8 @@ class JobOptions:
         margin_ms: How long before the end of its lease a runner aborts the handler if it could not renew.
         call_timeout_ms: The timeout of a claim, finish or release. It leaves time for retries within one lease.
         beat_timeout_ms: The timeout of a heartbeat. A stalled heartbeat does not delay the next one.
+        keep_ms: How late any claim of this job may be. The store must keep runs for at least this long.
+        kept_runs: The history size that claims send. With 0 a store would not keep the last success for `ctx.previous`.
     """
 
     lease_ms: int
@@ -94,6 +96,8 @@ class JobOptions:
     margin_ms: int = field(init=False)
     call_timeout_ms: int = field(init=False)
     beat_timeout_ms: int = field(init=False)
+    keep_ms: int = field(init=False)
+    kept_runs: int = field(init=False)
 
     def __post_init__(self) -> None:
         # Every run reads these values several times, so they are fields instead of properties.
@@ -101,6 +105,8 @@ class JobOptions:
             "margin_ms": min(self.heartbeat_ms, self.lease_ms // 4),
             "call_timeout_ms": max(50, min(10_000, self.lease_ms // 3)),
             "beat_timeout_ms": max(50, min(self.heartbeat_ms, self.lease_ms // HEARTBEATS_PER_LEASE)),
+            "keep_ms": max(self.max_late_ms, self.catch_up_ms),
+            "kept_runs": max(1, self.history_size),
         }
         for name, value in derived.items():
             object.__setattr__(self, name, value)
@@ -123,16 +129,6 @@ class JobOptions:
             "max_runtime_ms": self.max_runtime_ms,
             "on_store_loss": self.on_store_loss,
         }
-
-    @property
-    def keep_ms(self) -> int:
-        """How late any claim of this job may be. The store must keep runs for at least this long."""
-        return max(self.max_late_ms, self.catch_up_ms)
-
-    @property
-    def kept_runs(self) -> int:
-        """The history size that claims send. With 0 a store would not keep the last success for `ctx.previous`."""
-        return max(1, self.history_size)
 
     def jitter(self, gap_ms: int) -> int:
         """Return the maximum random delay before a claim, given the time between two slots.

@@ -37,7 +37,9 @@ class Bounds:
 
     def keep(self, slot_ms: int) -> int | None:
         """Return the slot if it is within the bounds, and otherwise None."""
-        return slot_ms if self.not_before_start(slot_ms) == self.not_after_end(slot_ms) else None
+        is_early = self.start_ms is not None and slot_ms < self.start_ms
+        is_late = self.end_ms is not None and slot_ms > self.end_ms
+        return None if is_early or is_late else slot_ms
 
     def describe(self) -> str:
         """Return the suffix for `Schedule.describe()`. It is empty without bounds."""

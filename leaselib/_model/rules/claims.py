@@ -286,6 +286,8 @@ def supersedes(started: Record, other: Record, request: ClaimRequest, now_ms: in
 
 def find_blocking_run(running: tuple[Record, ...], request: ClaimRequest, now_ms: int) -> Record | None:
     """Return the unfinished run that keeps a new run from starting, if any."""
+    if not running:
+        return None
     exclusive = request.overlap == "skip" or request.is_one_off
     if exclusive and (live_run := find_live_run(running, now_ms)):  # Rule 5
         return live_run

@@ -38,12 +38,18 @@ def index_times(metadata: JobMetadata) -> dict[IndexName, int]:
 
 
 def due_index_times(metadata: JobMetadata) -> dict[IndexName, int]:
-    """Return the part of `index_times` that depends on the job's due time."""
+    """Return the part of `index_times` that depends on the job's due time. A pause postpones that time."""
     times: dict[IndexName, int] = {}
-    start_ms = _earliest_start_ms(metadata)
-    if start_ms is not None and "handler" in metadata:
+    if "due" not in metadata or "removed" in metadata:
+        return times
+    start_ms = metadata["due"]
+    if (pause := pause_of(metadata)) is not None:
+        if pause.until_ms is None:
+            return times
+        start_ms = max(start_ms, pause.until_ms)
+    if "handler" in metadata:
         times["due"] = start_ms
-    if start_ms is not None and "overdue_after" in metadata:
+    if "overdue_after" in metadata:
         times["overdue"] = start_ms + metadata["overdue_after"]
     return times
 
@@ -70,13 +76,3 @@ def _listed_job_times(metadata: JobMetadata) -> dict[IndexName, int]:
     if pause is not None and not pause.is_resume:
         times["paused"] = MAX_TIME_MS if pause.until_ms is None else pause.until_ms
     return times | due_index_times(metadata)
-
-
-def _earliest_start_ms(metadata: JobMetadata) -> int | None:
-    """Return the due time, postponed to the end of the last pause. Return None if nothing is going to start."""
-    if "due" not in metadata or "removed" in metadata:
-        return None
-    pause = pause_of(metadata)
-    if pause is None:
-        return metadata["due"]
-    return None if pause.until_ms is None else max(metadata["due"], pause.until_ms)

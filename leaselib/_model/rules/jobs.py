@@ -8,12 +8,10 @@ ahead and been set back: the watermark is then in the future, and the slots outs
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import cast
 
 from leaselib._model.enums import Outcome
 from leaselib._model.metadata import (
     REQUEST_KEY_PREFIX,
-    JobMetadata,
     LastSkip,
     last_local_time_of,
     last_skip_of,
@@ -190,7 +188,7 @@ def record_end(job: JobRecord, run: Record) -> JobRecord:
 def record_due(job: JobRecord, request: ClaimRequest, now_ms: int) -> JobRecord:
     """Return the job with its due time moved past the claimed slot. A stored job expires after its last slot."""
     changes = {"due": request.next_slot_ms}
-    if request.is_one_off and "retention" in job.metadata:
+    if "retention" in job.metadata and request.is_one_off:
         changes["expires"] = now_ms + job.metadata["retention"]
     return update_metadata(job, changes)
 
@@ -205,7 +203,7 @@ def update_metadata(job: JobRecord, changes: Mapping[str, object]) -> JobRecord:
     metadata = {**job.metadata, **changes}
     if None in metadata.values():
         metadata = {key: value for key, value in metadata.items() if value is not None}
-    return JobRecord(job.fence, job.floor_ms, job.ended, cast("JobMetadata", metadata))
+    return JobRecord(job.fence, job.floor_ms, job.ended, metadata)  # type: ignore[arg-type]
 
 
 def purge(job: JobRecord, slots: tuple[int, ...], has_other_runs: bool, now_ms: int) -> JobRecord | None:
