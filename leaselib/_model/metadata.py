@@ -305,7 +305,6 @@ class ActionRecord(NamedTuple):
     reason: str = ""
     slot_ms: int | None = None  # The run to start or cancel.
     until_ms: int | None = None  # The end of a timed pause.
-    deadline_ms: int | None = None  # The time at which a run request expires.
     schedule: str | None = None  # The new schedule override.
     previous: str | None = None  # The schedule before a change.
     selection: str | None = None  # Which jobs a bulk action covers, such as "handler remind". None means all.
@@ -316,7 +315,6 @@ class ActionRecord(NamedTuple):
         optional = {
             "slot_ms": self.slot_ms,
             "until": self.until_ms,
-            "wanted_ms": self.deadline_ms,
             "schedule": self.schedule,
             "previous": self.previous,
             "selection": self.selection,
@@ -335,7 +333,6 @@ class ActionRecord(NamedTuple):
             reason=_required(fields.get("why", ""), str),
             slot_ms=_optional(fields.get("slot_ms"), int),
             until_ms=_optional(fields.get("until"), int),
-            deadline_ms=_optional(fields.get("wanted_ms"), int),
             schedule=_optional(fields.get("schedule"), str),
             previous=_optional(fields.get("previous"), str),
             selection=_optional(fields.get("selection"), str),

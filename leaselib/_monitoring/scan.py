@@ -4,33 +4,36 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from leaselib._model.enums import IndexName
 from leaselib._model.metadata import Entry, EntryKind, skip_invalid
 from leaselib._model.registry import LAST_WRITER_KEY
-from leaselib._model.requests import FindJobs, PutEntry, UpdateJobMetadata
+from leaselib._model.requests import FindJobs, IndexedJob, PutEntry, UpdateJobMetadata
 from leaselib._model.rules import MAX_TIME_MS, MIN_TIME_MS
 from leaselib._monitoring.definitions import DefinedJob, define, read_fleet
+from leaselib._operations.storage import walk_index
+from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
-from leaselib.stores import Store
+from leaselib.stores import DEFAULT_TIMEOUT_S, Store
 
 BATCH_SIZE = 250
 MAX_JOBS_PER_WALK = 2_500
 """This limits the time of a scan, and the number of events that it emits."""
 
 _PROGRESS_ENTRY = "positions"
+_POSITIONS = ("frontier", "recheck", "running", "code", "beside_pause")
 _GUARDED_KEYS = ("version", "since", "due", "paused", "schedule", "removed", LAST_WRITER_KEY)
 """An update is dropped if any of these has changed since the job was read."""
 
 
 class Position(NamedTuple):
-    """A place in a job index: a time, and the number of jobs to skip among those with exactly that time."""
+    """A place in a job index: after a job that has this time, or without a name, before all such jobs."""
 
     time_ms: int = MIN_TIME_MS
-    offset: int = 0
+    job: str = ""
 
 
 START = Position()
@@ -58,12 +61,19 @@ class ScanProgress:
     beside_pause: Position = START
     tidied_for: str = ""
 
+    def encode(self) -> str:
+        """Return the entry text. The names are separate, because release 0.3 expects a number after each time."""
+        positions: dict[str, Position] = {key: getattr(self, key) for key in _POSITIONS}
+        times = {key: [position.time_ms, 0] for key, position in positions.items()}
+        names = {key: position.job for key, position in positions.items()}
+        return json.dumps({"scanned_ms": self.scanned_ms, "tidied_for": self.tidied_for, **times, "after": names})
+
     @classmethod
     def decode(cls, entry: Entry) -> ScanProgress:
         """Parse an entry, or raise one of `DECODE_ERRORS`."""
         fields = json.loads(entry.text)
-        keys = ("frontier", "recheck", "running", "code", "beside_pause")
-        positions = {key: Position(*map(int, fields.get(key, START))) for key in keys}
+        names = fields.get("after", {})
+        positions = {key: Position(int(fields.get(key, START)[0]), str(names.get(key, ""))) for key in _POSITIONS}
         return cls(scanned_ms=int(fields["scanned_ms"]), tidied_for=str(fields["tidied_for"]), **positions)
 
 
@@ -108,7 +118,7 @@ class Scan:
 
     def save(self) -> None:
         """Store the progress for the next scan."""
-        self.store.send_request(PutEntry(EntryKind.OVERDUE_SCAN, _PROGRESS_ENTRY, json.dumps(asdict(self.progress))))
+        self.store.send_request(PutEntry(EntryKind.OVERDUE_SCAN, _PROGRESS_ENTRY, self.progress.encode()))
 
 
 def _conditional_update(job: DefinedJob, changes: dict[str, object]) -> UpdateJobMetadata:
@@ -125,31 +135,23 @@ class Walk:
 
     def __init__(self, scan: Scan, index_name: IndexName, start: Position, max_ms: int = MAX_TIME_MS) -> None:
         self._scan = scan
-        self._query = FindJobs(index_name, max_ms=max_ms, limit=BATCH_SIZE)
+        self._query = FindJobs(index_name, max_ms=max_ms)
         self.position = start
         self.finished = False
 
     def __iter__(self) -> Iterator[list[str]]:
-        for _ in range(MAX_JOBS_PER_WALK // BATCH_SIZE):
-            if self.finished or not self._scan.should_continue():
-                return
-            query = self._query._replace(min_ms=self.position.time_ms, offset=self.position.offset)
-            members = self._scan.store.send_request(query).jobs
-            if members:
-                yield [member.job for member in members]
+        if not self._scan.should_continue():
+            return
+        after = IndexedJob(*self.position)
+        members = walk_index(self._scan.store, self._query, DEFAULT_TIMEOUT_S, MAX_JOBS_PER_WALK, after)
+        count = 0
+        for batch in batched(members, BATCH_SIZE):
+            yield [member.job for member in batch]
             if not self._scan.should_continue():  # The batch may not have been handled.
                 return
-            self.finished = len(members) < BATCH_SIZE
-            if not self.finished:
-                # The batch may have taken jobs out of the index, so count those that are still there.
-                handled = set(members)
-                remaining = [member for member in self._scan.store.send_request(query).jobs if member in handled]
-                self._advance([member.time_ms for member in remaining])
-
-    def _advance(self, times_ms: list[int]) -> None:
-        if times_ms:
-            earlier = self.position.offset if times_ms[-1] == self.position.time_ms else 0
-            self.position = Position(times_ms[-1], earlier + times_ms.count(times_ms[-1]))
+            self.position = Position(*batch[-1])
+            count += len(batch)
+        self.finished = count < MAX_JOBS_PER_WALK
 
     def position_or_start(self) -> Position:
         """Return where the next walk begins if walks cycle through the index."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from itertools import dropwhile, takewhile
@@ -25,6 +26,8 @@ JOBS_PER_QUERY = 50
 COUNTED_RUNS = 100
 """How many recent runs `JobStatus.counts` covers."""
 NAMES_PER_PAGE = 500
+MAX_NAMES_PER_PAGE = 2_500
+"""The pages of a long walk grow up to this size."""
 
 
 class Storage(Protocol):
@@ -106,22 +109,28 @@ def handler_pause_reader(store: Storage, timeout: float, connection: Any) -> Cal
     return last_pause
 
 
-def walk_index(store: Storage, query: FindJobs, timeout: float) -> Iterator[IndexedJob]:
-    """Yield the members of an index range in order. Changes to other jobs cannot hide or repeat a member.
+def walk_index(
+    store: Storage, query: FindJobs, timeout: float, limit: int = sys.maxsize, after: IndexedJob | None = None
+) -> Iterator[IndexedJob]:
+    """Yield up to `limit` members of an index range in order, or those after a member.
 
-    Each page starts at the last member of the previous one.
+    Each page starts at the last member of the previous one, so changes to other jobs cannot hide or repeat a member.
     """
-    query = query._replace(limit=NAMES_PER_PAGE)
-    last: IndexedJob | None = None
-    while True:
-        page = store.send_request(query, timeout).jobs
-        yield from (member for member in page if last is None or member > last)
-        if len(page) < query.limit:
+    count = 0
+    overlap = 1  # How many members at the start of a page may have been seen before.
+    while count < limit:
+        if after is not None:
+            query = query._replace(min_ms=after.time_ms, min_name=after.job)
+        size = min(max(count, NAMES_PER_PAGE), MAX_NAMES_PER_PAGE, limit - count) + overlap
+        page = store.send_request(query._replace(offset=0, limit=size), timeout).jobs
+        members = [member for member in page if after is None or member > after][: limit - count]
+        yield from members
+        if len(page) < size:
             return
-        if last is not None and page[0] < last:  # A custom store may ignore `min_name` and start further back.
-            query = query._replace(limit=2 * query.limit)
-        last = page[-1] if last is None else max(last, page[-1])
-        query = query._replace(min_ms=last.time_ms, min_name=last.job)
+        if after is not None and page[0] < after:  # A custom store may ignore `min_name` and start further back.
+            overlap = 2 * size
+        count += len(members)
+        after = max(members, default=after)
 
 
 def names_with_prefix(store: Storage, index_name: IndexName, prefix: str, timeout: float) -> Iterator[str]:

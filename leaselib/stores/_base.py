@@ -54,7 +54,7 @@ from leaselib._operations.local_jobs import LocalJobs
 from leaselib._operations.manual_runs import ManualRuns
 from leaselib._operations.pauses import Pauses, check_pause_target
 from leaselib._operations.rescheduling import Rescheduling, SchedulePreview
-from leaselib._operations.storage import COUNTED_RUNS, JOBS_PER_QUERY
+from leaselib._operations.storage import COUNTED_RUNS, JOBS_PER_QUERY, walk_index
 from leaselib._operations.stored_jobs import Put, StoredJobs
 from leaselib._process import register_store
 from leaselib._util import clock
@@ -77,8 +77,6 @@ __all__ = ["DEFAULT_TIMEOUT_S", "Line", "Store"]
 T = TypeVar("T")
 
 DEFAULT_TIMEOUT_S = 10.0
-MIN_NAMES_PER_QUERY = 250
-MAX_NAMES_PER_QUERY = 5_000
 
 
 class Store:
@@ -650,15 +648,8 @@ class Store:
     def indexed_jobs(
         self, query: FindJobs, limit: int = MAX_SAFE_INTEGER, *, timeout: float = DEFAULT_TIMEOUT_S
     ) -> Iterator[str]:
-        """Yield up to `limit` names from a job index, in pages. Concurrent changes can shift a name between pages."""
-        offset = 0
-        while offset < limit:
-            size = min(max(offset, MIN_NAMES_PER_QUERY), MAX_NAMES_PER_QUERY, limit - offset)
-            members = self.send_request(query._replace(offset=offset, limit=size), timeout).jobs
-            yield from (member.job for member in members)
-            if len(members) < size:
-                return
-            offset += size
+        """Yield up to `limit` names from a job index, in pages."""
+        return (member.job for member in walk_index(self, query, timeout, limit))
 
     def _wait_for_instances(self, seconds: float) -> None:
         """Give the instances time to act on a request. A simulated store runs them instead."""

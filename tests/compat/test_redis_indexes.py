@@ -1,4 +1,4 @@
-"""The Redis indexes take in the data of release 0.1, and stay correct while release 0.2 writes to the same store."""
+"""The Redis indexes take in the data of earlier releases, and stay correct while release 0.3 writes too."""
 
 import os
 import subprocess
@@ -9,7 +9,6 @@ import pytest
 
 from leaselib._model import requests
 from leaselib._model.metadata import QUEUED_DEADLINE_MS
-from leaselib._util.clock import to_ms
 from leaselib.stores.redis import RedisStore
 from tests.support.claims import due, win
 from tests.support.redis_data import count, create_user, find, put_due_job, scan, update
@@ -20,6 +19,7 @@ pytestmark = pytest.mark.system
 
 RELEASES_WITHOUT_INDEXES = ["e676e59", "a793046"]
 RELEASE_WITH_INDEXES = "0cf6be3"
+PREVIOUS_RELEASE = "06d75f9"
 WRITE_PERMISSIONS = ["+set", "+hset", "+hdel", "+zadd", "+zrem", "+sadd", "+srem", "+del"]
 PRELUDE = """
 import datetime, os, sys
@@ -53,11 +53,14 @@ def store(deployment):
 @pytest.fixture(scope="module")
 def run_old(deployment, tmp_path_factory):
     folder = tmp_path_factory.mktemp("releases")
-    roots = {name: extract_release(name, folder) for name in (*RELEASES_WITHOUT_INDEXES, RELEASE_WITH_INDEXES)}
+    roots = {
+        name: extract_release(name, folder)
+        for name in (*RELEASES_WITHOUT_INDEXES, RELEASE_WITH_INDEXES, PREVIOUS_RELEASE)
+    }
 
     def run(release, code):
         root = roots[release]
-        imports = "from leaselib._model import requests\n" if release == RELEASE_WITH_INDEXES else ""
+        imports = "" if release in RELEASES_WITHOUT_INDEXES else "from leaselib._model import requests\n"
         command = [sys.executable, "-c", PRELUDE + imports + code, deployment.url()]
         subprocess.run(command, cwd=root, env={**os.environ, "PYTHONPATH": str(root)}, check=True, timeout=60)
 
@@ -86,7 +89,7 @@ def test_first_query_indexes_the_jobs_and_leases_of_an_earlier_release(store, re
 
 
 @pytest.mark.long
-def test_first_query_indexes_what_an_earlier_release_wrote_beside_the_previous_one(store, run_old):
+def test_first_query_indexes_what_an_earlier_release_wrote_beside_a_later_one(store, run_old):
     run_old("a793046", "store.claim('job', now, 't', 'old')")
     run_old(RELEASE_WITH_INDEXES, "assert store.send_request(requests.FindJobs('running')).jobs")
     run_old("a793046", "store.finish('job', store.runs('job')[0].slot, 't', 'success')\nstore.pause('job')")
@@ -109,25 +112,11 @@ store.pause('job')
 assert store.send_request(requests.FindJobs('paused')).jobs
 store.send_request(requests.Purge('job', False))
 """
-    run_old(RELEASE_WITH_INDEXES, code)
+    run_old(PREVIOUS_RELEASE, code)
     assert repr(added_metadata()) == repr(ADDED_METADATA)
     assert find(store, "lost") == find(store, "requested") == find(store, "paused") == ["job"]
     update(store, "job", lost=None, lost_at=None)
     assert find(store, "lost") == []
-
-
-def test_jobs_that_the_previous_release_removes_leave_the_lost_index(store, readers, run_old):
-    for job in ("deleted", "kept", "removed"):
-        update(store, job, version="v1", handler="send", since=1, lost_at=to_ms(store.now()))
-    assert count(store, "lost") == 3
-    code = """
-store.send_request(requests.UpdateJobMetadata.of('removed', {'removed': 1}))
-store.send_request(requests.UpdateJobMetadata.of('deleted', {'expires': 1}))
-assert store.send_request(requests.DeleteExpiredJob('deleted'))
-"""
-    run_old(RELEASE_WITH_INDEXES, code)
-    for reader in readers:
-        assert (count(reader, "lost"), find(reader, "lost")) == (1, ["kept"])
 
 
 def test_previous_release_finds_the_jobs_and_runs_of_this_one(store, run_old):
@@ -142,10 +131,10 @@ expected = dict(code=['code'], running=['abandoned', 'code'], abandoned=['abando
 found = {name: [job for _, job in store.send_request(requests.FindJobs(name, 'send')).jobs] for name in expected}
 assert found == expected, found
 """
-    run_old(RELEASE_WITH_INDEXES, code)
+    run_old(PREVIOUS_RELEASE, code)
 
 
-def test_both_releases_read_each_others_audit_entries(store, run_old):
+def test_audit_entries_that_an_earlier_release_wrote_last_are_found(store, run_old):
     def put(name):
         store.send_request(requests.PutEntry("acts", name, name, keep=100))
 
@@ -153,11 +142,7 @@ def test_both_releases_read_each_others_audit_entries(store, run_old):
         return [entry.name for entry in store.list_entries("acts", since_ms=1)]
 
     put("a")
-    code = """
-assert [entry.name for entry in store.list_entries('acts', since_ms=1)] == ['a']
-store.send_request(requests.PutEntry('acts', 'b', 'b', keep=1))
-"""
-    run_old(RELEASE_WITH_INDEXES, code)
+    run_old(RELEASE_WITH_INDEXES, "store.send_request(requests.PutEntry('acts', 'b', 'b', keep=1))")
     assert names() == ["a", "b"]
     put("c")
     assert names() == ["a", "b", "c"]

@@ -30,7 +30,7 @@ def test_entry_kinds():
     [
         ("resume", {}, {}),
         ("pause", {"until_ms": 1}, {"until": 1}),
-        ("run", {"slot_ms": 1, "deadline_ms": 2}, {"slot_ms": 1, "wanted_ms": 2}),
+        ("run", {"slot_ms": 1}, {"slot_ms": 1}),
         ("reschedule", {"schedule": "every 1 h"}, {"schedule": "every 1 h"}),
     ],
 )

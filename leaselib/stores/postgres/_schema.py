@@ -22,7 +22,7 @@ VERSION = 9
 """The schema version that this release requires."""
 
 OLDEST_CLIENT_VERSION = 8
-"""The schema version of the previous release, whose instances may keep running after an upgrade."""
+"""The oldest schema version whose functions the released migrations create."""
 
 DEFAULT_SCHEMA = "leaselib"
 MIGRATION_LOCK_TIMEOUT_S = 3

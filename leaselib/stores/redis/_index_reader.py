@@ -27,7 +27,6 @@ MAX_INSPECTION_S = 2.0
 """How long a frozen cluster node can delay a search."""
 
 _RUN_INDEXES = ("running", "abandoned")
-_INEXACT_INDEXES = {"abandoned", "lost"}  # On an unsharded server.
 _MALFORMED_JOB: Entries = {"all": 0, "code": 0, "listed": 0}  # It stays listed, so that an operator can find it.
 
 
@@ -50,7 +49,7 @@ class IndexReader:
         """Return whether a batch reads an index whose entries may be wrong. Otherwise its script call reads them."""
         names = {request.index_name for request in requests if type(request) is FindJobs}
         is_exact = self._cursors.is_migrated and not self._indexes.keyspace.sharded
-        return bool(names & _INEXACT_INDEXES if is_exact else names)
+        return "abandoned" in names or (bool(names) and not is_exact)
 
     def find(self, requests: Sequence[FindJobs], deadline: Deadline) -> list[FoundJobs | StoreError]:
         """Return a response or an error for each request. Without suspects or candidates, this is one round trip."""
@@ -113,8 +112,7 @@ class _Search:
                 found = self._correct_page(request, page)
                 is_skipping = request.index_name == "due" and self._unavailable
                 candidates = list(value_of(page)[0])[::2] if is_skipping else [job for _, job in found.jobs]
-                must_check = self._sharded or request.index_name in _INEXACT_INDEXES
-                if not must_check or not self.check(candidates):
+                if not self._sharded or not self.check(candidates):
                     return found
                 page = self._read_page(request)
             return self._correct_page(request, page)

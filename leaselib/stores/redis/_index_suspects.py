@@ -5,7 +5,6 @@ Each source of suspects covers one of the ways in which that happens:
 | source | reveals |
 | --- | --- |
 | `unindexed` | the jobs that release 0.1 left behind. Indexing them is the store's only migration. |
-| a window of `lost` | jobs that release 0.2, which does not know that index, has removed or deleted |
 | `marks` | announced and reported changes on a sharded store |
 | a window of `watched` | claims and finishes on a sharded store that have not been reported |
 """
@@ -22,7 +21,7 @@ from leaselib.stores.redis._codec import Operation
 from leaselib.stores.redis._executor import Result
 from leaselib.stores.redis._index_client import IndexClient, value_of
 
-WINDOW_SIZES = {"watched": 200, "marks": 1000, "lost": 100}
+WINDOW_SIZES = {"watched": 200, "marks": 1000}
 """How many members of each source one read inspects. The next read continues after them."""
 
 _CHANGED_BY_RUNS = {"running", "abandoned", "failed", "expires"}
@@ -60,7 +59,6 @@ class Suspects:
         self.expired_tokens: dict[str, list[str]] = {}
         is_needed = {
             "unindexed": not cursors.is_migrated,
-            "lost": "lost" in index_names,
             "marks": indexes.keyspace.sharded,
             "watched": indexes.keyspace.sharded and not _CHANGED_BY_RUNS.isdisjoint(index_names),
         }

@@ -50,7 +50,7 @@ INDEX_COLUMNS: dict[IndexName, str] = {
 """The columns of `leaselib_jobs` that hold the times of `rules.index_times`. NULL means that the job is no member."""
 INDEX_CONDITIONS: dict[IndexName, str] = {
     **{index_name: f"{column} NOT NULL" for index_name, column in INDEX_COLUMNS.items()},
-    # The previous release removes and restores jobs without updating `index_lost`, so that column ignores removal.
+    # Release 0.2 removed and restored jobs without updating `index_lost`, so that column ignores removal.
     "lost": "index_lost NOT NULL AND index_all NOT NULL",
 }
 """The SQL condition for membership in each index."""

@@ -89,7 +89,7 @@ _DELETE_ORPHANED_INPUTS = """DELETE FROM leaselib_run_inputs WHERE NOT EXISTS (
     SELECT 1 FROM leaselib_runs WHERE job_id = leaselib_run_inputs.job_id AND slot_ms = leaselib_run_inputs.slot_ms
 )"""
 
-# The previous release has a trigger that repeats a part of `rules.index_times`. It recreates it whenever it needs it.
+# Release 0.2 created a trigger that repeats a part of `rules.index_times`.
 _DROP_PAUSE_TRIGGER = "DROP TRIGGER IF EXISTS leaselib_reindex_pause"
 
 _CORE_OBJECTS = {"leaselib_meta", "leaselib_jobs", "leaselib_runs"}

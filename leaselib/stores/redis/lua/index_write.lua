@@ -5,7 +5,7 @@
 --
 -- The hash `entries` holds each job's current entries, so that a write touches only the ones that change:
 --   "<index> <job>"  the time in an index of HAS_OWN_FIELD. Runs change these entries without reading the others.
---                    `lost` is among them because the previous release drops unknown keys from the JSON object.
+--                    `lost` is among them because release 0.3 stores it there.
 --   "other <job>"    all other entries, as a JSON object
 
 local DUE_TIME_FORMAT = '%015.0f'
