@@ -290,8 +290,8 @@ class Scheduler(ForeignMethodHints):
             kwargs=kwargs,
             given={**self._defaults, **options},
             caller=Scheduler.add,
+            read_next_run=self._next_run_time,
         )
-        validated = validated.with_next_run(self._next_run_time)
         name = validated.job.name
         replace = check_bool("replace", replace)
         self._remove_from_other_schedulers(validated.job, replace=replace)

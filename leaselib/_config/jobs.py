@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import datetime
 from types import MappingProxyType
 from typing import Any, NamedTuple
@@ -52,10 +52,6 @@ class ValidatedJob(NamedTuple):
     options: JobOptions
     handler: Handler
 
-    def with_next_run(self, read: Callable[[Job], datetime | None]) -> ValidatedJob:
-        """Return a copy with the function that computes `Job.next_run_time`."""
-        return self._replace(job=replace(self.job, _read_next_run=read))
-
     def warnings(self, now_ms: int) -> list[str]:
         """Return a message for each likely mistake in the job's schedule."""
         schedule = self.job.schedule
@@ -75,6 +71,7 @@ def validate_job(
     kwargs: Mapping[str, Any] | None,
     given: dict[str, Any],
     caller: Callable[..., Any],
+    read_next_run: Callable[[Job], datetime | None],
 ) -> ValidatedJob:
     """Validate the arguments of `Scheduler.add`, or raise ConfigurationError. `given` holds the job options."""
     handler = handler_of(func, args, kwargs)
@@ -86,5 +83,7 @@ def validate_job(
     options = job_options(given, caller)
     if "ping" in given:
         given["ping"] = options.ping  # Its repr hides the URLs, which contain secrets.
-    job = Job(name, schedule, func, MappingProxyType(given), handler.args, MappingProxyType(handler.kwargs))
+    job = Job(
+        name, schedule, func, MappingProxyType(given), handler.args, MappingProxyType(handler.kwargs), read_next_run
+    )
     return ValidatedJob(job=job, options=options, handler=handler)

@@ -113,10 +113,6 @@ class Pause(NamedTuple):
         """Return whether the time is before the end of the pause."""
         return self.until_ms is None or time_ms < self.until_ms
 
-    def encode_change(self) -> str:
-        """Return the metadata update that stores this pause."""
-        return json.dumps({"paused": [self.until_ms, self.since_ms, self.actor, self.reason]})
-
     def encode(self) -> str:
         """Return the entry text for the pause of a handler."""
         return json.dumps(list(self))
@@ -135,10 +131,6 @@ class ScheduleOverride(NamedTuple):
     since_ms: int
     actor: str
     reason: str
-
-    def encode_change(self) -> str:
-        """Return the metadata update that stores this override."""
-        return json.dumps({"schedule": [self.schedule, self.since_ms, self.actor, self.reason]})
 
 
 class LastSkip(NamedTuple):

@@ -60,7 +60,7 @@ def disabled_reason() -> str | None:
         return "LEASELIB_DISABLED is set"
     if is_pool_worker() and not _is_called_by_pool_task():
         return "this process is a pool worker; call start() from a task or initializer to run jobs in it"
-    if _is_reloader_parent():
+    if is_reloader_parent():
         return "this process only watches files for a debug reloader"
     return None
 
@@ -99,11 +99,8 @@ def is_django_test() -> bool:
     """Return whether this is `manage.py test`, or a runner such as pytest-django has set up the test environment."""
     # `mail.outbox` is no evidence, because the in-memory email backend also creates it outside tests.
     test_state = getattr(loaded_module("django.test.utils"), "_TestState", None)
-    return hasattr(test_state, "saved_data") or is_django_test_command()
-
-
-def is_django_test_command() -> bool:
-    """Return whether the main thread is running Django's `test` command."""
+    if hasattr(test_state, "saved_data"):
+        return True
     if sys.argv[1:2] != ["test"]:
         return False
     return any(_function(frame) == _DJANGO_COMMAND for frame in _thread_stack(threading.main_thread()))
@@ -235,7 +232,8 @@ def is_reloader_child() -> bool:
     return "true" in (os.environ.get("WERKZEUG_RUN_MAIN"), os.environ.get("RUN_MAIN"))
 
 
-def _is_reloader_parent() -> bool:
+def is_reloader_parent() -> bool:
+    """Return whether this process only watches files, and restarts the one that serves."""
     if is_reloader_child():
         return False
     if sys.argv[1:2] in (["runserver"], ["runserver_plus"]) and "django" in sys.modules:

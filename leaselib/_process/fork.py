@@ -81,14 +81,9 @@ def reset_child() -> None:
     _fork_lock = threading.RLock()
     signals.remove_hooks()
     for store in registry.stores:
-        reset_store(store)
+        store.after_fork()
     for scheduler in registry.schedulers:
         scheduler._after_fork()
-
-
-def reset_store(store: registry.ManagedStore) -> None:
-    """Replace a store's locks and connections, after a fork or after gevent has patched the process."""
-    store.after_fork()
 
 
 def exit_after_application_threads() -> None:

@@ -148,7 +148,7 @@ class ProcessLauncher:
     def _sleep_and_start(self, delay_s: float, *, under_gevent: bool) -> None:
         clock.sleep(delay_s)
         if under_gevent:  # gevent has patched threading since the fork, so existing locks are of the wrong kind.
-            fork.reset_store(self.store)
+            self.store.after_fork()
             self.lock = threading.RLock()
         if detection.disabled_reason() is None:
             self.start_if_pending()

@@ -17,9 +17,6 @@ from leaselib._runtime.heartbeats import Heartbeats
 from leaselib._runtime.shard import Shard
 from leaselib._runtime.thread_group import ThreadGroup
 from leaselib._util import clock
-from leaselib._util.logs import get_logger
-
-_log = get_logger("leaselib.engine")
 
 
 class ThreadedExecutor(Executor):

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta
+from datetime import datetime
 
-SECOND = timedelta(seconds=1)
 _LARGE_UNITS_S = {"d": 86_400, "h": 3600, "min": 60}
 
 

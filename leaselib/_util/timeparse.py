@@ -13,8 +13,8 @@ from leaselib._util.parsing import ParseError, is_number, normalize, parse_durat
 from leaselib._util.validation import MAX_DURATION_MS, clean_text, explain
 from leaselib.errors import ConfigurationError
 
-_MONTHS = "january february march april may june july august september october november december".split()  # noqa: SIM905
-_WEEKDAYS = "monday tuesday wednesday thursday friday saturday sunday".split()  # noqa: SIM905
+MONTHS = "January February March April May June July August September October November December".split()  # noqa: SIM905
+WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
 _DAYS_FROM_TODAY = {"today": 0, "tomorrow": 1}
 _MAX_OFFSET = timedelta(hours=14)
 _FLAGS = re.ASCII | re.IGNORECASE
@@ -23,7 +23,7 @@ _RELATIVE = re.compile(r"(?:in |\+ ?)(.+)|(.+) from now", _FLAGS)
 _RANGE = re.compile(
     r"(?<![\dT:+-])\d\d?(?::\d\d| ?[ap]m)(?:-| - | ?\N{EN DASH} ?| to )\d\d?(?::\d\d)?(?: ?[ap]m)?$", _FLAGS
 )
-_WEEKDAY = re.compile(rf"({'|'.join(f'{name}|{name[:3]}' for name in _WEEKDAYS)}),? ", _FLAGS)
+_WEEKDAY = re.compile(rf"({'|'.join(f'{name}|{name[:3]}' for name in WEEKDAYS)}),? ", _FLAGS)
 _DATES = [
     re.compile(pattern + r"(?:$|T|,? (?:at )?)", _FLAGS)
     for pattern in (
@@ -178,8 +178,9 @@ def _parse_date_and_clock(typed: str, now: datetime | None) -> tuple[datetime, s
         raise ParseError("Add a time of day, as in 'tomorrow 9am'.")
     else:
         day = now.astimezone(_parse_zone(zone)).date() + timedelta(days=_DAYS_FROM_TODAY[word.lower()])
-    if weekday and not _WEEKDAYS[day.weekday()].startswith(weekday[1].lower()):
-        raise ParseError(f"{day} is a {_WEEKDAYS[day.weekday()].title()}.")
+    actual_weekday = WEEKDAYS[day.isoweekday() % 7]
+    if weekday and not actual_weekday.startswith(weekday[1].title()):
+        raise ParseError(f"{day} is a {actual_weekday}.")
     return datetime.combine(day, clock), zone
 
 
@@ -198,7 +199,7 @@ def _parse_time_of_day(typed: str, now: datetime, *, upcoming: bool) -> datetime
 def _parse_date(fields: dict[str, str]) -> date:
     if "first" in fields:
         month, day = sorted((int(fields["first"]), int(fields["second"])))
-        if month != day <= len(_MONTHS):
+        if month != day <= len(MONTHS):
             raise ParseError("The order of day and month is ambiguous; write the year first, as in 2026-12-24.")
     else:
         month, day = _parse_month(fields["month"].lower()), int(fields["day"])
@@ -211,8 +212,8 @@ def _parse_date(fields: dict[str, str]) -> date:
 def _parse_month(text: str) -> int:
     if text.isdigit():
         return int(text)
-    for number, name in enumerate(_MONTHS, start=1):
-        if name.startswith(text):
+    for number, name in enumerate(MONTHS, start=1):
+        if name.lower().startswith(text):
             return number
     raise ParseError(f"The month {text!r} is unknown.")
 

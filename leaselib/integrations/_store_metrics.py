@@ -11,6 +11,7 @@ from leaselib._model.requests import FindJobs
 from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.overview import overview, run_histories
 from leaselib._monitoring.views import JobView
+from leaselib._util.batching import batched
 from leaselib._util.clock import from_ms
 from leaselib.integrations._handler_metrics import HANDLER_GAUGES, LOSS_WINDOW_MS, handler_gauges
 from leaselib.schedules import parse_schedule
@@ -103,10 +104,8 @@ def _last_successes(store: Store, jobs: list[JobView], timeout_s: float) -> dict
 
 def _recent_runs(store: Store, jobs: list[str], limit: int, timeout_s: float) -> Iterator[Run]:
     """Yield up to `limit` runs of each job, newest first."""
-    batch_size = MAX_RUNS_PER_BATCH // limit
-    for offset in range(0, len(jobs), batch_size):
-        batch = jobs[offset : offset + batch_size]
-        for runs in run_histories(store, batch, limit, timeout=timeout_s).values():
+    for batch in batched(jobs, MAX_RUNS_PER_BATCH // limit):
+        for runs in run_histories(store, list(batch), limit, timeout=timeout_s).values():
             yield from runs
 
 

@@ -28,7 +28,6 @@ import click
 from flask import Flask, current_app, request, request_started
 from flask.cli import run_command
 from flask.ctx import AppContext
-from flask.helpers import get_debug_flag
 from werkzeug.serving import is_running_from_reloader
 
 from leaselib import ConfigurationError, MemoryStore, Schedule, Scheduler
@@ -276,10 +275,7 @@ def _is_known_server() -> bool:
     context = click.get_current_context(silent=True)
     if context is None or context.command is not run_command:
         return detection.is_web_server()
-    uses_reloader = context.params["reload"]
-    if uses_reloader is None:
-        uses_reloader = get_debug_flag()
-    return is_running_from_reloader() or not uses_reloader
+    return not detection.is_reloader_parent()
 
 
 def _app_context_after_loading(app: Flask) -> Callable[[], AppContext]:

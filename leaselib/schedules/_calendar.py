@@ -12,10 +12,11 @@ from functools import lru_cache
 from itertools import islice
 from typing import Any
 
+from leaselib._util.timeparse import WEEKDAYS
 from leaselib._util.validation import explain
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import _cron_parse as syntax
-from leaselib.schedules._cron_fields import LAST_OCCURRENCE, WEEKDAYS, CronFields, NthWeekday
+from leaselib.schedules._cron_fields import LAST_OCCURRENCE, CronFields, NthWeekday
 
 FieldValue = int | str | Iterable[int | str]
 

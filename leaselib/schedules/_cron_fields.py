@@ -25,21 +25,6 @@ ALL_DAYS = tuple(range(1, 32))
 ALL_MONTHS = tuple(range(1, 13))
 ALL_WEEKDAYS = tuple(range(7))
 LAST_OCCURRENCE = 6
-MONTHS = (
-    "January",
-    "February",
-    "March",
-    "April",
-    "May",
-    "June",
-    "July",
-    "August",
-    "September",
-    "October",
-    "November",
-    "December",
-)
-WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
 
 # The calendar, including weekdays, repeats every 400 years. Searches are shifted into one such cycle, which keeps
 # croniter's timestamps within the range that every platform supports.

@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from itertools import product
 
+from leaselib._util.timeparse import MONTHS, WEEKDAYS
 from leaselib.schedules._at import At
 from leaselib.schedules._base import Schedule
 from leaselib.schedules._bounds import Bounds
 from leaselib.schedules._cron import Cron
-from leaselib.schedules._cron_fields import ALL_DAYS, ALL_HOURS, ALL_MONTHS, ALL_WEEKDAYS, MONTHS, WEEKDAYS, CronFields
+from leaselib.schedules._cron_fields import ALL_DAYS, ALL_HOURS, ALL_MONTHS, ALL_WEEKDAYS, CronFields
 from leaselib.schedules._every import Every
 from leaselib.schedules._instants import explain_instant
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, Literal
@@ -36,20 +35,6 @@ class Finding:
 ok = partial(Finding, OK)
 warning = partial(Finding, WARNING)
 error = partial(Finding, ERROR)
-
-
-def evaluate(found: Mapping[str, str], problems: Iterable[tuple[str, Level, str]]) -> list[Finding]:
-    """Return one finding per setting.
-
-    Args:
-        found: The observed value of each setting.
-        problems: The setting, level and advice of each problem. Only the first problem of a setting is reported.
-    """
-    findings = {setting: ok(setting, value) for setting, value in found.items()}
-    for setting, level, advice in problems:
-        if findings[setting].level == OK:
-            findings[setting] = Finding(level=level, what=setting, found=found[setting], advice=advice)
-    return list(findings.values())
 
 
 def evaluate_network(found: str, *, is_local: bool, is_verified: bool, remedy: str) -> Finding:

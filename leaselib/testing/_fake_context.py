@@ -14,11 +14,11 @@ from leaselib._model.enums import AbortReason
 from leaselib._model.records import Record
 from leaselib._model.views import Run
 from leaselib._util.clock import from_ms, to_ms
-from leaselib._util.validation import check_choice
+from leaselib._util.validation import aware_ms, check_choice
 from leaselib.context import RunContext
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron
-from leaselib.testing._clock import DEFAULT_START, VirtualClock, instant_ms
+from leaselib.testing._clock import DEFAULT_START, VirtualClock
 from leaselib.testing._executor import VirtualExecutor
 from leaselib.testing._triggers import Point, Triggers
 
@@ -64,7 +64,7 @@ class FakeContext(Triggers, RunContext):
         self.finished: list[Any] = []
         self.slept = 0.0
         scheduled_job = CodeJob(name=job, schedule=Cron("@daily", tz), options=job_options({}))
-        self._attempt = _running_attempt(scheduled_job, instant_ms("slot", slot), attempt, resume)
+        self._attempt = _running_attempt(scheduled_job, aware_ms("slot", slot), attempt, resume)
         store = _AcceptingStore(_earlier_runs(self._attempt, previous, previous_result))
         Triggers.__init__(self)
         RunContext.__init__(self, _RecordingExecutor(self._attempt, store, self))
@@ -105,7 +105,7 @@ def _earlier_runs(attempt: ActiveAttempt, previous: Run | datetime | None, resul
     if previous is None:
         return []
     if not isinstance(previous, Run):
-        slot_ms = instant_ms("previous", previous)
+        slot_ms = aware_ms("previous", previous)
         payload = encode_payload(progress=None, result=encode_result(result))
         record = _running_attempt(attempt.job, slot_ms, 1, None).record
         previous = record._replace(status="success", ended_ms=slot_ms, checkpoint=payload).to_run()

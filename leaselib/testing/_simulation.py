@@ -6,12 +6,12 @@ import sys
 from datetime import datetime, timedelta
 
 from leaselib._util.clock import from_ms
-from leaselib._util.validation import Duration, check_bool, check_int, duration_ms
+from leaselib._util.validation import Duration, aware_ms, check_bool, check_int, duration_ms
 from leaselib.errors import ConfigurationError
 from leaselib.events import Event
 from leaselib.scheduler import Scheduler
 from leaselib.stores import MemoryStore
-from leaselib.testing._clock import DEFAULT_START, instant_ms
+from leaselib.testing._clock import DEFAULT_START
 from leaselib.testing._cluster import SimulatedCluster
 from leaselib.testing._instance import Killed, SimulatedInstance
 from leaselib.testing._loop import EventLoop
@@ -59,7 +59,7 @@ class Simulation(Triggers):
             scheduler._check_job(name)
         self._scheduler = scheduler
         self._initial_instances = check_int("instances", instances, minimum=0, maximum=100)
-        self._clock = EventLoop(instant_ms("at", at))
+        self._clock = EventLoop(aware_ms("at", at))
         self._cluster = SimulatedCluster(
             scheduler._application,
             self._clock,
@@ -119,7 +119,7 @@ class Simulation(Triggers):
         Raises:
             ConfigurationError: The time is naive or earlier than `now`.
         """
-        remaining_ms = instant_ms("instant", instant) - self._clock.now_ms
+        remaining_ms = aware_ms("instant", instant) - self._clock.now_ms
         if remaining_ms < 0:
             raise ConfigurationError(f"The clock cannot go back from {self.now} to {instant}.")
         self._cluster.advance(remaining_ms)

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from typing import Any
 
 from django.apps import AppConfig
 from django.core import checks
 from django.core.signals import request_started
-from django.utils.autoreload import DJANGO_AUTORELOAD_ENV
 from django.utils.module_loading import autodiscover_modules
 
 from leaselib._process import detection
@@ -40,7 +38,7 @@ class LeaselibConfig(AppConfig):
 def _is_known_server() -> bool:
     """Return whether this process is a known web server or the serving process of `runserver`."""
     if sys.argv[1:2] == ["runserver"]:
-        return "--noreload" in sys.argv or os.environ.get(DJANGO_AUTORELOAD_ENV) == "true"
+        return not detection.is_reloader_parent()
     return detection.is_web_server()
 
 

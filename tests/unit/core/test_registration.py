@@ -4,7 +4,7 @@ import pytest
 
 from leaselib._core.fleet.registrar import MAX_JOBS_PER_ROUND, MAX_WARNINGS
 from leaselib._model import registry
-from leaselib._model.metadata import EntryKind, ScheduleOverride
+from leaselib._model.metadata import EntryKind
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._monitoring.overdue import find_overdue
 from leaselib.errors import StoreError
@@ -266,8 +266,7 @@ def test_update_that_fails_for_one_job_is_retried_once_a_second_if_transient(tra
 
 def test_unreadable_override_stops_the_old_schedule_until_it_is_reset():
     def override(text):
-        change = ScheduleOverride(text, world.store_ms, "operator", "").encode_change()
-        world.store.send_request(UpdateJobMetadata("job", change))
+        world.store.send_request(UpdateJobMetadata.of("job", {"schedule": [text, world.store_ms, "operator", ""]}))
         a.decide(lambda _: a.coordinator.refresh_job("job"))
         world.advance(5 * MINUTE_MS)
 

@@ -146,7 +146,7 @@ def test_unusual_zone_names_are_accepted(zone: str) -> None:
 )
 def test_next_and_latest_require_an_aware_datetime(schedule: Schedule, instant: object) -> None:
     for method in (schedule.next, schedule.latest):
-        with pytest.raises(ConfigurationError, match=rf"{method.__name__}\(\) was given .*aware datetime"):
+        with pytest.raises(ConfigurationError, match=rf"{method.__name__}\(\) must be an aware datetime"):
             method(instant)
 
 
