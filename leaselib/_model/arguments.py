@@ -12,6 +12,7 @@ from leaselib.errors import ConfigurationError
 MAX_ARGUMENT_BYTES = 16 * 1024
 MAX_ARGUMENT_DEPTH = 50
 _MAX_INTEGER_BITS = 4096
+_COMPACT_JSON = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, check_circular=False)
 
 
 def check_arguments(kwargs: object) -> dict[str, Any]:
@@ -25,7 +26,7 @@ def check_arguments(kwargs: object) -> dict[str, Any]:
     _check_size(len(kwargs))  # Each key takes at least one byte, so a huge mapping is refused before it is copied.
     arguments = dict(kwargs)
     _measure(arguments, "kwargs", depth=0, size=0)
-    text = json.dumps(arguments, separators=(",", ":"), ensure_ascii=False)
+    text = _COMPACT_JSON.encode(arguments)
     _check_size(len(text.encode(errors="surrogatepass")))
     return dict(json.loads(text))
 

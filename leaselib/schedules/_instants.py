@@ -39,9 +39,11 @@ class GivenTime(NamedTuple):
 
     def warnings(self) -> list[str]:
         """Return a message if the clock never shows this time."""
+        if self.is_date or isinstance(self.aware.tzinfo, timezone):  # A fixed offset skips no time.
+            return []
         given = self.aware.replace(tzinfo=None)
         shown = self.aware.astimezone(timezone.utc).astimezone(self.aware.tzinfo).replace(tzinfo=None)
-        if shown == given or self.is_date:
+        if shown == given:
             return []
         message = (
             f"{self.what} {given} does not exist in {self.aware.tzinfo}, because a daylight saving time change skips "
