@@ -37,6 +37,9 @@ _log = get_logger("leaselib.engine")
 class AttemptHandle(CommandOwner, Protocol):
     """The operations on a running attempt that a context needs from its runtime. For internal use."""
 
+    may_hand_over: bool
+    """False makes every exception fail the run during `stop()`, for work that must never start twice."""
+
     @property
     def record(self) -> Record:
         """The run as it was claimed."""
@@ -54,6 +57,9 @@ class AttemptHandle(CommandOwner, Protocol):
 
     def should_stop(self) -> bool:
         """Return whether the handler should stop."""
+
+    def is_final(self, error: BaseException) -> bool:
+        """Return whether an exception of the handler fails the run although the scheduler is stopping."""
 
     def last_success(self, before: datetime) -> Run | None:
         """Read the job's last successful run before a slot, not counting reruns."""
@@ -246,8 +252,9 @@ class RunContext:
     ) -> subprocess.CompletedProcess[Any]:
         """Run a command as `subprocess.run` does, and kill it before another attempt can start.
 
-        The command and its children are also ended when the handler should stop. Output that is neither captured nor
-        redirected goes to the logger `leaselib.command` and to the run's log tail.
+        The command and its children are also ended when the handler should stop, except that `stop()` lets them finish
+        for most of its timeout. Output that is neither captured nor redirected goes to the logger `leaselib.command`
+        and to the run's log tail.
 
         Args:
             args: The program and its arguments or, with `shell`, a command line.

@@ -26,7 +26,7 @@ from leaselib._config.stored_job import PutArguments, StoredJob, put_arguments
 from leaselib._model.requests import RUN_REQUEST_TTL_MS
 from leaselib._model.views import Run
 from leaselib._operations.job_search import StoredJobState
-from leaselib._process import detection, register_scheduler, registry, signals
+from leaselib._process import detection, imports, register_scheduler, registry, signals
 from leaselib._runtime.health import Health
 from leaselib._runtime.interface import Application, Launcher
 from leaselib._runtime.launcher import ProcessLauncher
@@ -843,7 +843,8 @@ class Scheduler(ForeignMethodHints):
         """Stop claiming runs, signal all handlers to stop, and wait for them.
 
         A handler that raises is handed over to another instance. One that returns has succeeded. One that outlasts
-        the timeout is taken over when its lease expires. This method is idempotent. Handlers and listeners may call it.
+        the timeout is taken over when its lease expires. A running command of `ctx.run()` or `ctx.call()` may finish
+        for most of the timeout. This method is idempotent. Handlers and listeners may call it.
 
         Args:
             timeout: The longest wait for handlers; `stop_timeout` by default. Pending store requests, events and
@@ -863,6 +864,7 @@ class Scheduler(ForeignMethodHints):
 
     def run_forever(self) -> None:
         """Start the scheduler and block until it stops. In the main thread, SIGTERM and SIGINT stop it."""
+        imports.expose_modules_being_imported()
         with signals.catch_stop_signals() as signal_received:
             self.start()
             while self._is_started() and not signal_received():

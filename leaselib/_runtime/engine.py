@@ -366,6 +366,7 @@ class Engine:
         with self.lock:
             if self._group.stop_deadline_ms is not None:
                 return self._wait_for_first_stop(self._group.stop_deadline_ms, deadline_ms)
+            self._group.stop_timeout_ms = timeout_ms
             self._group.stop_deadline_ms = deadline_ms
             self.phase = Phase.DRAINING
             self._lookup.close()

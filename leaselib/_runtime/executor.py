@@ -69,7 +69,9 @@ class Executor(ABC):
         self.attempt = attempt
         self.thread = threading.current_thread()
         self.running_commands: list[threading.Event] = []
+        self.may_hand_over = True
         self._handler_ended = False
+        self._command_failed_while_stopping = False
         self._store = store
         self._clock = clock
         self._abort_raised = False
@@ -208,13 +210,15 @@ class Executor(ABC):
     def command_limits(self) -> Limits:
         attempt = self.attempt
         deadline_ms = attempt.deadline_ms
-        grace_ms: int | None = None
-        if self._handler_ended:
-            grace_ms = 0
-        elif self._must_stop():
-            holds_run = attempt.abort_reason in ("stopping", "timeout", "cancelled") and not attempt.lost
-            grace_ms = self._command_grace_ms() if holds_run else 0
-        return Limits(deadline_ms if attempt.is_expired(deadline_ms) else None, grace_ms)
+        stopping = self._handler_ended or self._must_stop()
+        grace_ms = self._command_grace_ms() if stopping else None
+        return Limits(deadline_ms if attempt.is_expired(deadline_ms) else None, grace_ms, stopping)
+
+    def note_failed_command(self) -> None:
+        self._command_failed_while_stopping = self.attempt.abort_reason == "stopping"
+
+    def is_final(self, error: BaseException) -> bool:
+        return not self.may_hand_over or (self._command_failed_while_stopping and not isinstance(error, Aborted))
 
     def _end_commands(self) -> None:
         """Kill the commands that other threads of an ended handler still run, before the run is given up."""
@@ -222,7 +226,11 @@ class Executor(ABC):
         for gone in self.running_commands.copy():
             gone.wait()
 
-    def _command_grace_ms(self) -> int:
+    def _command_grace_ms(self) -> int | None:
+        """Return how long the commands of an aborted attempt have after SIGTERM, or None if they may still finish."""
+        attempt = self.attempt
+        if self._handler_ended or attempt.lost or attempt.abort_reason not in ("stopping", "timeout", "cancelled"):
+            return 0
         return min(COMMAND_GRACE_MS, self.record.lease_ms // 2)  # After a whole lease the handler counts as hung.
 
     def expire(self) -> None:

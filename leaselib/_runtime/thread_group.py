@@ -24,6 +24,7 @@ class ThreadGroup:
         changed: Notified when runs make progress. `run_now()`, `stop()` and checkpoint flushes wait on it.
         internal_errors: The number of unexpected exceptions so far.
         stop_deadline_ms: When the first `stop()` gives up waiting for handlers. None until it is called.
+        stop_timeout_ms: The timeout of that call.
     """
 
     def __init__(self, settings: RuntimeSettings) -> None:
@@ -33,6 +34,7 @@ class ThreadGroup:
         self.changed = self.new_condition()
         self.internal_errors = 0
         self.stop_deadline_ms: int | None = None
+        self.stop_timeout_ms = 0
         self._pid = os.getpid()
         self._threads: list[threading.Thread] = []
 

@@ -11,7 +11,7 @@ from leaselib._model.enums import AbortReason
 from leaselib._process import fork
 from leaselib._process.failures import child_exit_marker, wait_for_pending_stop
 from leaselib._runtime.django_connections import close_stale_django_connections
-from leaselib._runtime.executor import Executor
+from leaselib._runtime.executor import COMMAND_GRACE_MS, Executor
 from leaselib._runtime.failures import Failure, capture_failure, exit_status, release_frames
 from leaselib._runtime.heartbeats import Heartbeats
 from leaselib._runtime.shard import Shard
@@ -41,6 +41,7 @@ class ThreadedExecutor(Executor):
             fork.exit_child(exit_status(failure.exception), failure.traceback)
         self._end_commands()
         if failure is not None:
+            self.attempt.error_is_final = self.is_final(failure.exception)
             release_frames(failure.exception)
             wait_for_pending_stop(failure.exception, marker, self._must_stop)
         close_stale_django_connections()
@@ -96,12 +97,15 @@ class ThreadedExecutor(Executor):
             while not (self._must_stop() or until()) and clock.SYSTEM.boot_ms() < end_ms:
                 self._group.changed.wait(min(clock.SYSTEM.seconds_until(end_ms), self._seconds_until_next_check()))
 
-    def _command_grace_ms(self) -> int:
+    def _command_grace_ms(self) -> int | None:
         grace_ms = super()._command_grace_ms()
-        stop_deadline_ms = self._group.stop_deadline_ms
-        if stop_deadline_ms is None:
+        group, now_ms = self._group, clock.SYSTEM.boot_ms()
+        if not grace_ms or group.stop_deadline_ms is None:
             return grace_ms
-        return min(grace_ms, (stop_deadline_ms - clock.SYSTEM.boot_ms()) // 2)  # Leave time for the hand-over.
+        timed_out_or_cancelled = self.attempt.grace_end_ms is not None
+        if now_ms < group.stop_deadline_ms - _ending_ms(group.stop_timeout_ms) and not timed_out_or_cancelled:
+            return None
+        return min(grace_ms, (group.stop_deadline_ms - now_ms) // 2)  # Leave time for the hand-over.
 
     def _lose(self, reason: AbortReason) -> None:
         with self._updating():
@@ -109,3 +113,8 @@ class ThreadedExecutor(Executor):
 
     def _must_stop(self) -> bool:
         return self._group.in_forked_child() or super()._must_stop()
+
+
+def _ending_ms(stop_timeout_ms: int) -> int:
+    """Return the last part of the stop timeout, in which running commands are ended and their runs handed over."""
+    return min(max(stop_timeout_ms // 4, 1_000), 2 * COMMAND_GRACE_MS)

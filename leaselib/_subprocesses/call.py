@@ -45,9 +45,13 @@ def call(commands: Commands, func: Callable[..., Any], args: Sequence[Any], kwar
         on_result=response.write,
         subject=subject,
     )
-    if not response.tell():
-        raise CommandError(0, arguments, subject=subject, error_tail="It ended before the function returned.")
-    return _unpack(_unpickle(response.getvalue()))
+    try:
+        if not response.tell():
+            raise CommandError(0, arguments, subject=subject, error_tail="It ended before the function returned.")
+        return _unpack(_unpickle(response.getvalue()))
+    except BaseException:
+        commands.owner.note_failed_command()
+        raise
 
 
 def call_in_process(

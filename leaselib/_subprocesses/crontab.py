@@ -9,11 +9,11 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import tzinfo
-from pathlib import Path
 from typing import Any, NamedTuple
 
-from leaselib._config.options import JobOptionsDict, job_options
+from leaselib._config.options import JobOptions, JobOptionsDict, job_options
 from leaselib._subprocesses import crontab_syntax as syntax
+from leaselib._subprocesses.crontab_user import can_enter, environment, is_current_user, native
 from leaselib._subprocesses.crontab_warnings import command_warnings, variable_warnings
 from leaselib._util.foreign_options import unknown_option
 from leaselib._util.validation import check_name
@@ -21,7 +21,6 @@ from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron, schedule_warnings
 from leaselib.schedules._zones import resolve_zone
 
-DEFAULT_SHELL = "/bin/sh"
 OPTION_NAMES = ("name", *(name for name in JobOptionsDict.__annotations__ if name != "around"))
 
 _SCRIPT = re.compile(r"(?:^|[\s/])([\w-]{1,40})\.(?:sh|py|php|rb|pl|js|bat|ps1)(?!\S)")
@@ -42,6 +41,7 @@ class CrontabJob:
         text: The command as written, including any `%`.
         variables: The variables that are set above it.
         options: The job options from its comment.
+        settings: The same options, validated and with their defaults.
     """
 
     name: str
@@ -50,6 +50,7 @@ class CrontabJob:
     text: str = field(repr=False)
     variables: Mapping[str, str] = field(repr=False)
     options: Mapping[str, Any] = field(repr=False)
+    settings: JobOptions = field(repr=False)
 
     def fingerprint(self) -> str:
         """Return a hash of the command and its variables. It is short, because they may contain passwords."""
@@ -58,19 +59,14 @@ class CrontabJob:
     def run_arguments(self) -> dict[str, Any]:
         """Return the arguments of `ctx.run` that start the command as cron does."""
         command, input_text = syntax.split_input(self.text)
-        env = {**os.environ, **{_native(name): _native(value) for name, value in self.variables.items()}}
+        env = environment(self.variables)
         home = env.get("HOME", "")
-        has_home = bool(self.variables.get("HOME")) or (bool(home) and Path(home).is_dir())
+        has_home = bool(self.variables.get("HOME")) or can_enter(home)  # The file's own HOME is never replaced.
         arguments = {"env": env, "cwd": home if has_home else None, "input": input_text.encode()}
         if os.name == "nt" and not self.variables.get("SHELL"):
             return {**arguments, "args": command, "shell": True}
-        env["SHELL"] = self.variables.get("SHELL") or DEFAULT_SHELL
-        return {**arguments, "args": [env["SHELL"], "-c", _native(command)]}
-
-
-def _native(text: str) -> str:
-    """Return the string that reaches a command as the file's own UTF-8, whatever this process's locale is."""
-    return os.fsdecode(text.encode())
+        env["SHELL"] = native(self.variables.get("SHELL") or syntax.DEFAULT_SHELL)
+        return {**arguments, "args": [env["SHELL"], "-c", native(command)]}
 
 
 class Problem(NamedTuple):
@@ -89,15 +85,18 @@ class Crontab:
     warnings: list[Problem] = field(default_factory=list)
 
 
-def parse_crontab(data: bytes, tz: str = "local", defaults: Mapping[str, Any] | None = None) -> Crontab:
+def parse_crontab(
+    data: bytes, tz: str = "local", defaults: Mapping[str, Any] | None = None, *, system: bool = False
+) -> Crontab:
     """Parse a file, and collect the problems of all its lines.
 
     Args:
         data: The file's contents.
         tz: The time zone of the jobs without `CRON_TZ`.
         defaults: The job options that a job's comment overrides.
+        system: Whether the jobs have a user column.
     """
-    reader = _Reader(tz, defaults or {})
+    reader = _Reader(tz, defaults or {}, system=system)
     try:
         lines = syntax.split_lines(data)
     except ConfigurationError as error:
@@ -117,7 +116,8 @@ def default_name(line: syntax.JobLine) -> str:
 class _Reader:
     """Applies variables and option comments to the jobs that follow them."""
 
-    def __init__(self, tz: str, defaults: Mapping[str, Any]) -> None:
+    def __init__(self, tz: str, defaults: Mapping[str, Any], *, system: bool) -> None:
+        self._system = system
         self._crontab = Crontab()
         self._default_tz = tz
         self._defaults = defaults
@@ -129,7 +129,7 @@ class _Reader:
 
     def read(self, number: int, line: str) -> None:
         try:
-            match syntax.parse_line(line):
+            match syntax.parse_line(line, system=self._system):
                 case syntax.Variable() as variable:
                     self._set_variable(number, variable)
                 case syntax.Options(values):
@@ -176,14 +176,20 @@ class _Reader:
         options, self._options = self._options, {}
         name = options.pop("name", None) or default_name(line)
         try:
-            job_options({**self._defaults, **options})
+            settings = job_options({**self._defaults, **options})
         except ConfigurationError as error:
             self._crontab.errors.append(Problem(self._options_line if options else number, str(error)))
+            settings = job_options({})  # The rest of the line is still checked.
         schedule = _schedule(line.expression, self._zone or _zone(self._default_tz))
         if line.text.startswith("-"):  # This follows the schedule's check, because a missing field looks the same.
             raise ConfigurationError(
                 "A command cannot start with a hyphen. Remove cron's flags, such as -n, -q and -s: leaselib sends no "
                 "mail, logs every run, and prevents overlapping runs by default."
+            )
+        if line.user is not None and not is_current_user(line.user):
+            raise ConfigurationError(
+                f"This job is for the user {line.user!r}, but commands run as the user of `leaselib cron`. Run it as "
+                f"{line.user!r}, with a file and a namespace for each user."
             )
         first_number = self._lines_by_name.setdefault(name, number)
         if first_number != number:
@@ -191,8 +197,10 @@ class _Reader:
                 f"The job on line {first_number} is also named {name!r}. Remove one, or give it a name of its own with "
                 "`# leaselib: name=NAME` on the line above."
             )
-        self._crontab.jobs.append(CrontabJob(name, number, schedule, line.text, self._variables.copy(), options))
-        self._warn(number, [*schedule_warnings(schedule), *command_warnings(line.text, self._variables)])
+        self._crontab.jobs.append(
+            CrontabJob(name, number, schedule, line.text, self._variables.copy(), options, settings)
+        )
+        self._warn(number, [*schedule_warnings(schedule), *command_warnings(line, self._variables)])
 
     def _warn(self, number: int, messages: Iterable[str]) -> None:
         self._crontab.warnings.extend(Problem(number, message) for message in messages)

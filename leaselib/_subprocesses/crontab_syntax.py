@@ -16,8 +16,10 @@ _INVISIBLE = "\ufeff\u200b\u200e\u200f\u2060\x1a"  # The last marks the end of a
 _VARIABLE = re.compile(r"""(?P<quote>["']?)(?P<name>[^\W\d][\w.-]*)(?P=quote)\s*=\s*(?P<value>.*)""")
 _OPTIONS = re.compile(r"#\s*leaselib\s*(?::|\s(?=\w+\s*=))(?P<options>.*)", re.IGNORECASE)
 _DISABLED_JOB = re.compile(r"#[#\s]*(?:@[a-z]+|[\d*][\d*,/-]*(?:\s+[\d*?][\w*,/-]*){2}\s+\S+\s+\S+)\s+\S.*")
-_TIME_FIELD = re.compile(r"[\d*?][\d*,/#-]*|(?:(?:sun|mon|tue|wed|thu|fri|sat)[,-]?)+", re.IGNORECASE)
+_TIME_FIELD = re.compile(r"[\d*?][\d*,/#L-]*|(?:(?:sun|mon|tue|wed|thu|fri|sat)(?:[,-]|[#/]\d)?)+", re.IGNORECASE)
 _STRAIGHT_QUOTES = str.maketrans("\u201c\u201d\u201e\u2018\u2019", '"""\'\'')
+DEFAULT_SHELL = "/bin/sh"
+USER_NAME = re.compile(r"[^\W\d][\w.@-]{0,31}")
 _EXAMPLE = "as in `0 6 * * * backup.sh`"
 
 
@@ -39,10 +41,11 @@ class DisabledJob(NamedTuple):
 
 
 class JobLine(NamedTuple):
-    """A schedule and a command. `text` is the command as written, including any `%`."""
+    """A schedule, a command as written, including any `%`, and the user column of a system crontab."""
 
     expression: str
     text: str
+    user: str | None = None
 
 
 def split_lines(data: bytes) -> list[str]:
@@ -56,7 +59,7 @@ def split_lines(data: bytes) -> list[str]:
     return [line.strip().strip(_INVISIBLE).strip() for line in re.split(r"\r\r\n|\r\n|\r|\n", text)]
 
 
-def parse_line(line: str) -> Variable | Options | DisabledJob | JobLine | None:
+def parse_line(line: str, *, system: bool) -> Variable | Options | DisabledJob | JobLine | None:
     """Parse a stripped line. Return None if it is empty or an ordinary comment, or raise ConfigurationError."""
     options = _OPTIONS.fullmatch(line)
     if not options and line[:1] in ("", "#"):
@@ -69,7 +72,7 @@ def parse_line(line: str) -> Variable | Options | DisabledJob | JobLine | None:
         return Variable(variable["name"], _unquote(variable["value"]))
     if re.match(r"export\s", line):
         raise ConfigurationError("A crontab is not a shell script. Remove `export` and write NAME=value.")
-    return _parse_job(line)
+    return _parse_job(line, system=system)
 
 
 def _unquote(value: str) -> str:
@@ -101,7 +104,7 @@ def _parse_options(text: str) -> dict[str, str]:
     return values
 
 
-def _parse_job(line: str) -> JobLine:
+def _parse_job(line: str, *, system: bool) -> JobLine:
     if not re.match(r"[\d*@~]", line):
         start = re.split(r"(?<=.)[\s:=]", line, maxsplit=1)[0]
         raise ConfigurationError(
@@ -116,12 +119,25 @@ def _parse_job(line: str) -> JobLine:
             "@reboot is not supported, because jobs are shared by all machines. Run the command from the machine's "
             "service manager, or give it a schedule and `# leaselib: run_on_start=true`."
         )
+    user = None
+    if system:
+        user, text = _split_user(text)
     if not split_input(text)[0] or text.startswith("#"):
         raise ConfigurationError(f"Expected five time fields or a word such as @daily, and then a command, {_EXAMPLE}.")
     if any("~" in field for field in fields[:-1]):
         raise ConfigurationError("Random times (~) are not supported, because all machines must agree. Choose a time.")
     _check_command(text)
-    return JobLine(" ".join(fields), text)
+    return JobLine(" ".join(fields), text, user)
+
+
+def _split_user(text: str) -> tuple[str, str]:
+    words = text.split(maxsplit=1)
+    if len(words) < 2 or not USER_NAME.fullmatch(words[0]):
+        raise ConfigurationError(
+            "With --system, a job has a schedule, a user and a command, as in `0 6 * * * root backup.sh`. Leave out "
+            "--system if the file has no user column."
+        )
+    return words[0], words[1]
 
 
 def _check_command(text: str) -> None:
@@ -132,10 +148,7 @@ def _check_command(text: str) -> None:
             "fields, without seconds or years, and a field contains no spaces."
         )
     if first_word in ("root", "www-data", "nobody"):
-        raise ConfigurationError(
-            f"The user column of a system crontab is not supported. Remove {first_word!r}, and run `leaselib cron` as "
-            "that user."
-        )
+        raise ConfigurationError(f"{first_word!r} looks like the user column of a system crontab. Pass --system.")
     if (len(text) - len(text.rstrip("\\"))) % 2:
         raise ConfigurationError("A crontab line cannot be continued with a backslash. Put the command on one line.")
     if _OPTIONS.search(text):

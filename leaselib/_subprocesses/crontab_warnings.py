@@ -4,12 +4,19 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 import shutil
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 
-from leaselib._subprocesses.crontab_syntax import Variable, split_input
+from leaselib._subprocesses.crontab_syntax import DEFAULT_SHELL, USER_NAME, JobLine, Variable, split_input
+from leaselib._subprocesses.crontab_user import can_enter, environment, native, user_id
 
+_SHELL_WORDS = re.compile(
+    r"[.:({\[]|\[\[|case|cd|command|echo|eval|exec|exit|export|false|for|if|kill|printf|read|set|source|test|time|trap|"
+    r"true|ulimit|umask|unset|until|while"
+)
+_LITERAL_TEXT = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|\$\(\(.*?\)\)|(?<!\S)#.*""")
+_BACKGROUND = re.compile(r"(?<![&<>|])&(?![&>])(?!.*\bwait\b)")
 _TYPOGRAPHIC = re.compile("[\xa0\u200b\u202f\u2018\u2019\u201c\u201d\u201e]|(?<= )[\u2013\u2014\u2212](?=\\w)")
 
 
@@ -20,6 +27,10 @@ def variable_warnings(variable: Variable) -> Iterator[str]:
         yield "MAILTO has no effect, because leaselib sends no mail. Use the log, the dashboard or a ping option."
     if name == "RANDOM_DELAY":
         yield "RANDOM_DELAY has no effect. Use the jitter option."
+    if name == "HOME" and value and not can_enter(native(value)):
+        yield "HOME is not a directory that this user can enter on this machine, so the commands below cannot start."
+    if name == "SHELL" and value and shutil.which(native(value)) is None:
+        yield "SHELL is not a program on this machine, so the commands below cannot start. It takes no arguments."
     if re.search(r"(?:^|:)(?:~/|\$[{(A-Z])", value):
         yield f"Variables are not expanded in a crontab, so {name} keeps its $ or ~. Write the value out."
     if re.search(r"\s#", value):
@@ -27,36 +38,51 @@ def variable_warnings(variable: Variable) -> Iterator[str]:
     yield from _typography_warnings(value)
 
 
-def command_warnings(text: str, variables: Mapping[str, str]) -> Iterator[str]:
+def command_warnings(job: JobLine, variables: Mapping[str, str]) -> Iterator[str]:
     """Yield a message for each problem with a command as it is written."""
-    command, input_text = split_input(text)
-    if input_text and (re.search(r"""\+["']?$""", command) or _has_open_quote(command)):
+    command, _ = split_input(job.text)
+    if "%" in re.sub(r"\\.", "", job.text):
         yield r"The command ends at the first %, and the rest is its input. For a literal percent sign, write \%."
     if "TZ" in variables and not variables.get("CRON_TZ"):
         yield "TZ applies only to the command. To set the schedule's time zone, use CRON_TZ."
-    first_word, *other_words = command.split()
-    may_precede_command = bool(other_words) and not other_words[0].startswith("-")
-    if may_precede_command and _is_user(first_word) and shutil.which(first_word, path=variables.get("PATH")) is None:
+    if os.name == "posix":
+        env = environment(variables)
+        yield from _background_warnings(command, variables.get("SHELL") or DEFAULT_SHELL)
+        if job.user is None:
+            yield from _user_column_warnings(command, env.get("PATH"))
+        if not env.get("HOME") and re.search(r"\$\{?HOME\b", command):
+            yield "$HOME is empty, because neither the environment nor the password file has it. Set HOME in the file."
+    yield from _typography_warnings(job.text)
+
+
+def _background_warnings(command: str, shell: str) -> Iterator[str]:
+    code = _LITERAL_TEXT.sub("_", command)
+    if _BACKGROUND.search(code):
         yield (
-            f"This machine has a user named {first_word!r}, but no such program. Install the program or, if this is "
-            "the user column of a system crontab, remove it."
+            "& starts a background process, which is killed when the command ends. Remove the &, end the command with "
+            "`wait`, or put the & in quotes if it is part of a URL."
         )
-    yield from _typography_warnings(text)
+    if "&>" in code and Path(os.path.realpath(shutil.which(native(shell)) or "")).name == "dash":
+        yield (
+            "This shell reads &> as & and >, so the command runs in the background and is killed. Write `> FILE 2>&1`, "
+            "or set SHELL=/bin/bash."
+        )
 
 
-def _has_open_quote(command: str) -> bool:
-    try:
-        shlex.split(command)
-    except ValueError:
-        return True
-    return False
+def _user_column_warnings(command: str, path: str | None) -> Iterator[str]:
+    def is_command(word: str) -> bool:
+        return bool(_SHELL_WORDS.fullmatch(word) or shutil.which(native(word), path=path))
+
+    first, second, *_ = *command.split(), "", ""
+    if not USER_NAME.fullmatch(first) or not re.match(r"[\w/.~$({\[\"']", second):
+        return
+    advice = "If it is the user column of a system crontab, pass --system."
+    if not is_command(first):
+        yield f"This machine has no program named {first!r} in PATH. {advice}"
+    elif user_id(first) is not None and not Path(second).suffix and is_command(second):  # Not `node /srv/job.js`.
+        yield f"{first!r} is both a program and a user on this machine. {advice}"
 
 
 def _typography_warnings(text: str) -> Iterator[str]:
     if match := _TYPOGRAPHIC.search(text):
         yield f"The shell does not treat the character {match[0]!a} as a space, quote or hyphen. Retype it if needed."
-
-
-def _is_user(word: str) -> bool:
-    home = f"~{word}"
-    return os.name == "posix" and "/" not in word and os.path.expanduser(home) != home  # noqa: PTH111

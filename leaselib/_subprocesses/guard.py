@@ -55,7 +55,7 @@ class Guard:
         """Leave it to the instance to stop the command if a service manager signals every process."""
         if sys.platform != "win32":
             # Unlike SIG_IGN, a handler is not inherited by the command.
-            for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+            for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR2):
                 signal.signal(number, self._on_stop_signal)
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If it is ignored, exit statuses are lost.
             signal.pthread_sigmask(signal.SIG_SETMASK, ())
@@ -124,7 +124,7 @@ class Guard:
                 return self._kill(group, self._cause_of_kill(), detached=True)
             self._sleep(min(self._remaining_ms(), POLL_INTERVAL_MS))
         if cause == "exited" and self._got_stop_signal and self._await_stop_order():
-            cause = "terminated"  # The signal reached the command before the order did, so status 0 is no success.
+            cause = "terminated"  # The signal probably reached the command too, so its status is not its own.
 
         # After SIGTERM a shell exits at once, while its children may use the whole grace period.
         leftovers_end_ms = clock.SYSTEM.boot_ms() + LEFTOVER_GRACE_MS
@@ -138,9 +138,9 @@ class Guard:
 
     def _await_stop_order(self) -> bool:
         give_up_ms = clock.SYSTEM.boot_ms() + STOP_ORDER_WAIT_MS
-        while not self._order.terminate and self._remaining_ms() > 0 and clock.SYSTEM.boot_ms() < give_up_ms:
+        while not self._order.stopping and self._remaining_ms() > 0 and clock.SYSTEM.boot_ms() < give_up_ms:
             self._sleep(min(self._remaining_ms(), EXIT_POLL_INTERVAL_MS))
-        return self._order.terminate
+        return self._order.stopping
 
     def _kill(self, group: ProcessGroup, cause: Cause, *, detached: bool) -> Ending:
         give_up_ms = clock.SYSTEM.boot_ms() + SURVIVOR_WAIT_MS

@@ -49,10 +49,12 @@ class Order(NamedTuple):
     Attributes:
         kill_at_ms: When to kill the command, on the boot clock, which all processes share. None means never.
         terminate: Whether to ask the command to exit now.
+        stopping: Whether the instance is stopping. That alone does not end the command.
     """
 
     kill_at_ms: int | None
     terminate: bool = False
+    stopping: bool = False
 
 
 Cause = Literal["exited", "terminated", "expired"]
@@ -63,7 +65,7 @@ class Ending(NamedTuple):
 
     Attributes:
         returncode: The exit status of its first process, as in `subprocess`.
-        cause: Whether it ended by itself, after an order to terminate, or because no order came in time.
+        cause: Whether it ended by itself, after a request to terminate, or because no order came in time.
         killed_leftovers: Whether it exited by itself and left processes behind.
         has_survivors: Whether some of its processes could not be killed.
     """

@@ -9,6 +9,7 @@ import logging
 from leaselib._model.diagnostics import LogLine
 from leaselib._subprocesses.supervisor import CommandOwner
 from leaselib._util import clock
+from leaselib._util.formatting import escape
 from leaselib._util.logs import get_logger
 
 MAX_LINE_LENGTH = 1_500
@@ -23,6 +24,11 @@ _log = get_logger(LOGGER_NAME)
 def default_encoding() -> str:
     """Return the encoding that `subprocess` uses for text."""
     return locale.getpreferredencoding(do_setlocale=False)
+
+
+def _printable(line: str) -> str:
+    """Escape control characters other than tabs, so that output cannot control a terminal or forge a log line."""
+    return line if line.isprintable() else "\t".join(map(escape, line.split("\t")))
 
 
 class OutputLog:
@@ -49,6 +55,7 @@ class OutputLog:
 
     def log(self, line: str) -> None:
         """Log one line, unless it is empty. It reaches the log tail whatever the logger's level is."""
+        line = _printable(line)
         for start in range(0, len(line), MAX_LINE_LENGTH):
             part = line[start : start + MAX_LINE_LENGTH]
             if _log.isEnabledFor(self._level):
@@ -73,5 +80,5 @@ class Tail:
 
     def text(self, encoding: str) -> str:
         """Return the end as text."""
-        text = self._data.decode(encoding, "replace").strip()
-        return f"...{text}" if self._is_cut else text
+        text = "\n".join(map(_printable, self._data.decode(encoding, "replace").strip().splitlines()))
+        return f"...{text[-ERROR_TAIL_BYTES:]}" if self._is_cut or len(text) > ERROR_TAIL_BYTES else text

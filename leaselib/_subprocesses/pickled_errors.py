@@ -7,19 +7,28 @@ classes that have a constructor of their own.
 from __future__ import annotations
 
 import pickle  # noqa: TID251
+import traceback
 from contextlib import suppress
 from typing import Any
 
+from leaselib.errors import LeaselibError
+
 
 def pickle_error(error: BaseException) -> bytes:
-    """Return the pickled exception, or no bytes if even its class cannot be pickled."""
+    """Return the pickled exception. If even its class cannot be pickled, a `LeaselibError` describes it."""
+    return pickle.dumps(_portable(error))
+
+
+def _portable(error: BaseException) -> object:
     with suppress(Exception):
-        pickled = pickle.dumps(error)
-        if str(pickle.loads(pickled)) == str(error):  # noqa: S301
-            return pickled
-    with suppress(Exception):
-        return pickle.dumps(_WithoutConstructor(error))
-    return b""
+        if not _is_group(type(error)) and str(pickle.loads(pickle.dumps(error))) == str(error):  # noqa: S301
+            return error
+    copy = _WithoutConstructor(error)
+    return copy if _can_be_pickled(copy) else LeaselibError("".join(traceback.format_exception_only(error)).strip())
+
+
+def _is_group(error_class: type[BaseException]) -> bool:
+    return _builtin_base(error_class).__name__ in ("ExceptionGroup", "BaseExceptionGroup")  # Python 3.10 has neither.
 
 
 class _WithoutConstructor:
@@ -29,16 +38,20 @@ class _WithoutConstructor:
         self._error = error
 
     def __reduce__(self) -> tuple[Any, ...]:
-        error = self._error
+        error: Any = self._error
         args = _builtin_base(type(error)).__reduce__(error)[1]  # Unlike `args`, this includes an OSError's file name.
-        portable_args = [arg if _can_be_pickled(arg) else repr(arg) for arg in args]
+        if _is_group(type(error)):
+            portable_args = [error.message, [_portable(member) for member in error.exceptions]]
+        else:
+            portable_args = [arg if _can_be_pickled(arg) else repr(arg) for arg in args]
         attributes = {name: value if _can_be_pickled(value) else None for name, value in vars(error).items()}
         return _rebuild, (type(error), portable_args, attributes)
 
 
 def _rebuild(error_class: type[BaseException], args: list[Any], attributes: dict[str, Any]) -> BaseException:
-    error = error_class.__new__(error_class, *args)
-    _builtin_base(error_class).__init__(error, *args)
+    base = _builtin_base(error_class)
+    error = (base if _is_group(error_class) else error_class).__new__(error_class, *args)
+    base.__init__(error, *args)
     vars(error).update(attributes)
     return error
 

@@ -74,7 +74,7 @@ class Commands:
     """
 
     def __init__(self, owner: CommandOwner, job: str, variables: Mapping[str, str]) -> None:
-        self._owner = owner
+        self.owner = owner
         self._job = job
         self._variables = variables
 
@@ -114,14 +114,14 @@ class Commands:
         )
         input_data = _encode_input(input, text, encoding, errors)
         timeout_ms = None if timeout is None else duration_ms("timeout", timeout, min_ms=0)
-        out = Stream("stdout", stdout, OutputLog(self._owner, self._job, logging.INFO, encoding))
-        error_log = OutputLog(self._owner, self._job, logging.WARNING, encoding)
+        out = Stream("stdout", stdout, OutputLog(self.owner, self._job, logging.INFO, encoding))
+        error_log = OutputLog(self.owner, self._job, logging.WARNING, encoding)
         err = Stream("stderr", None if spec.merge_stderr else stderr, error_log)
         sinks: dict[Kind, Sink] = {Kind.STDOUT: out.write, Kind.STDERR: err.write}
         if on_result is not None:
             sinks[Kind.RESULT] = on_result
         try:
-            ending = supervise(self._owner, spec, input_data, sinks, timeout_ms)
+            ending = supervise(self.owner, spec, input_data, sinks, timeout_ms)
         finally:
             out.log.close()
             err.log.close()

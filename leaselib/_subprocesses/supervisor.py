@@ -39,11 +39,13 @@ class Limits(NamedTuple):
 
     Attributes:
         deadline_ms: The lease deadline on the boot clock, or None if there is none to enforce.
-        grace_ms: Once the attempt must stop, the time between SIGTERM and SIGKILL. Until then, None.
+        grace_ms: Once the commands must end, the time between SIGTERM and SIGKILL. Until then, None.
+        stopping: Whether the handler has been told to stop. During `stop()`, that precedes the end of its commands.
     """
 
     deadline_ms: int | None
     grace_ms: int | None
+    stopping: bool = False
 
 
 class CommandOwner(Protocol):
@@ -60,6 +62,9 @@ class CommandOwner(Protocol):
 
     def expire(self) -> None:
         """Abort the attempt, because a guard saw its deadline pass."""
+
+    def note_failed_command(self) -> None:
+        """Let the failure of a command fail the run, even if the scheduler is stopping."""
 
     def aborted_error(self) -> Aborted:
         """Create the exception to raise in a handler that should stop."""
@@ -93,8 +98,10 @@ def supervise(
             _close(guard, sender)
     if ending.cause == "expired":
         owner.expire()
-    if ending.cause != "exited" and owner.command_limits().grace_ms is not None:
+    if ending.cause != "exited" and (not orders.timed_out or owner.command_limits().grace_ms is not None):
         raise owner.aborted_error()
+    if ending.cause != "exited" or ending.returncode != 0:
+        owner.note_failed_command()
     return ending
 
 
@@ -114,6 +121,7 @@ class _Orders:
 
     def __init__(self, owner: CommandOwner, timeout_ms: int | None) -> None:
         self.finished = threading.Event()
+        self.timed_out = False
         self._owner = owner
         self._timeout_at_ms = None if timeout_ms is None else clock.SYSTEM.boot_ms() + timeout_ms
         self._grace_end_ms: int | None = None
@@ -132,13 +140,14 @@ class _Orders:
             messages.send(pipe, Kind.ORDER, messages.encode(Order(kill_at_ms=0)))
 
     def _current_order(self) -> Order:
-        deadline_ms, grace_ms = self._owner.command_limits()
+        deadline_ms, grace_ms, stopping = self._owner.command_limits()
         now_ms = clock.SYSTEM.boot_ms()
         if self._timeout_at_ms is not None and now_ms >= self._timeout_at_ms:
+            self.timed_out = True
             grace_ms = 0  # As in subprocess.run().
         if grace_ms is not None:
             self._grace_end_ms = _earliest(self._grace_end_ms, now_ms + grace_ms)
-        return Order(_earliest(deadline_ms, self._grace_end_ms), terminate=self._grace_end_ms is not None)
+        return Order(_earliest(deadline_ms, self._grace_end_ms), self._grace_end_ms is not None, stopping)
 
 
 def _earliest(*times_ms: int | None) -> int | None:

@@ -45,7 +45,7 @@ def span(ctx: RunContext) -> Observation:
         if error is None:
             attempt_span.set_attribute("leaselib.outcome", _OUTCOME_IF_RETURNED.get(ctx.abort_reason, "success"))
         else:
-            outcome = _OUTCOME_IF_RAISED.get(ctx.abort_reason, "failed")
+            outcome = "failed" if ctx._handle.is_final(error) else _OUTCOME_IF_RAISED.get(ctx.abort_reason, "failed")
             attempt_span.set_attribute("leaselib.outcome", outcome)
             if outcome == "failed" or not isinstance(error, Aborted):
                 _record_error(attempt_span, error)

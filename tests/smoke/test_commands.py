@@ -19,7 +19,7 @@ INSTANCE = f"""
 import sys
 from leaselib import Scheduler
 
-scheduler = Scheduler("memory://", catch_up=0, jitter=0)
+scheduler = Scheduler("memory://", catch_up=0, jitter=0, stop_timeout=6)
 
 @scheduler.every(days=36500, run_on_start=True)
 def work(ctx):

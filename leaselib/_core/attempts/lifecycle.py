@@ -44,6 +44,8 @@ def choose_completion(attempt: ActiveAttempt, *, ran: bool) -> tuple[Completion,
             # The store refuses this failure if the handler's transaction did commit.
             return Completion.FAILURE, NOT_COMMITTED
         return Completion.SUCCESS, None
+    if attempt.abort_reason == "stopping" and attempt.error_is_final:
+        return Completion.FAILURE, attempt.error
     if attempt.abort_reason == "stopping" and not attempt.hung:
         return Completion.HAND_OVER, attempt.error
     if attempt.abort_reason in ("stopping", "unreachable") or attempt.error is None:

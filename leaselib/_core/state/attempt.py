@@ -93,6 +93,8 @@ class ActiveAttempt:
     result: str | None = None
     """The handler's return value as JSON."""
     error: str | None = None
+    error_is_final: bool = False
+    """Whether the error fails the run even if the instance is stopping, as a command's own exit status does."""
     trace: object = None
     """The runtime's description of the handler's exception. Its string form is the traceback."""
     logs: Sequence[LogLine] = ()

@@ -1,22 +1,25 @@
 """Run a crontab file.
 
 Start this command with the same file and store on several machines. Each scheduled run starts on one of them, and
-another takes over if that machine fails. It runs until SIGTERM or Ctrl-C, and creates the store if necessary.
+another takes over if that machine fails. It creates the store if necessary. After SIGTERM, Ctrl-C, SIGHUP, SIGQUIT or
+SIGUSR2, it lets running commands finish within --stop-timeout, and exits.
 
 Give each different crontab its own store or namespace, because identical lines in one store are one job.
 
 A comment above a job sets its name and options, as in `# leaselib: name=backup max_runtime=2h`.
 
-Exit codes: 0 after SIGTERM, Ctrl-C or a successful --check; 2 for an error in the file or a usage error.
+Exit codes: 0 after a stop signal or a successful --check; 2 for an error in the file or a usage error.
 """
 
 from __future__ import annotations
 
 import argparse
-import getpass
 import logging
+import os
 import re
-from collections.abc import Callable
+import signal
+import sys
+from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from itertools import islice
 from pathlib import Path
@@ -25,6 +28,8 @@ from typing import Any
 from leaselib._config.options import DEFAULT_LEASE_S, DEFAULT_STOP_TIMEOUT_S
 from leaselib._process import signals
 from leaselib._subprocesses.crontab import CrontabJob, parse_crontab
+from leaselib._subprocesses.crontab_syntax import split_input
+from leaselib._subprocesses.crontab_user import current_user
 from leaselib._util import clock
 from leaselib.cli import _arguments
 from leaselib.cli._commands.worker import LOG_FORMAT
@@ -32,7 +37,7 @@ from leaselib.cli._open_files import make_room_for_commands
 from leaselib.cli._output import ExitCode, print_error, print_lines
 from leaselib.cli._table import Row, format_table
 from leaselib.context import RunContext
-from leaselib.errors import ConfigurationError
+from leaselib.errors import Aborted, ConfigurationError, LeaselibError
 from leaselib.scheduler import Scheduler
 from leaselib.schedules._zones import resolve_zone
 from leaselib.stores import mask_url
@@ -43,6 +48,10 @@ LOG_TAIL = 100
 MIN_WORKERS = 32
 MAX_WORKERS = 4096
 LISTED_RUNS = 3
+ENDED_BY_SHUTDOWN = (
+    "A shutdown ended the command, and max_attempts=1 forbids starting it again. To let it finish, raise "
+    "--stop-timeout, and send the stop signal only to `leaselib cron` (in systemd: KillMode=mixed)."
+)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -50,7 +59,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("url", metavar="URL", nargs="?", help=url_help)
     parser.add_argument("file", metavar="FILE", help="The crontab file.")
     parser.add_argument(
-        "--check", action="store_true", help="List the jobs and their next runs, and exit. The store is not contacted."
+        "--check",
+        action="store_true",
+        help="Show how and when each job will run, and exit. The store is not contacted.",
+    )
+    parser.add_argument(
+        "--system", action="store_true", help="Read a user column, as in /etc/cron.d. It must name the current user."
     )
     parser.add_argument(
         "--tz", default="local", metavar="ZONE", help="Use this time zone without CRON_TZ (default: this machine's)."
@@ -67,7 +81,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=_arguments.seconds,
         default=DEFAULT_STOP_TIMEOUT_S,
         metavar="SECONDS",
-        help="End running commands within this time after SIGTERM (default: %(default)s).",
+        help="After SIGTERM, let commands finish, and end the rest within this time (default: %(default)s).",
     )
     parser.add_argument(
         "--max-workers",
@@ -84,7 +98,7 @@ def run(args: argparse.Namespace) -> ExitCode:
 
 def _run(args: argparse.Namespace) -> ExitCode:
     defaults: dict[str, Any] = {"lease": args.lease, "log_tail": LOG_TAIL}
-    crontab = parse_crontab(_read(args.file), _check_zone(args.tz), defaults)
+    crontab = parse_crontab(_read(args.file), _check_zone(args.tz), defaults, system=args.system)
     for line, message in crontab.warnings:
         print_error(f"{args.file}, line {line}: warning: {message}")
     for line, message in islice(crontab.errors, MAX_REPORTED_ERRORS):
@@ -95,6 +109,8 @@ def _run(args: argparse.Namespace) -> ExitCode:
         return ExitCode.USAGE
     if not crontab.jobs:
         raise ConfigurationError(f"{args.file} has no jobs. Add a line such as `0 6 * * * backup.sh`.")
+    if (args.max_workers or 0) > MAX_WORKERS:
+        raise ConfigurationError(f"--max-workers must be at most {MAX_WORKERS}, got {args.max_workers}.")
     if args.check:
         print_lines(format_table(["LINE", "JOB", "SCHEDULE", "TIME ZONE"], [_row(job) for job in crontab.jobs]))
         return ExitCode.SUCCESS
@@ -114,6 +130,9 @@ def _run(args: argparse.Namespace) -> ExitCode:
     for job in crontab.jobs:
         scheduler.add(_handler(job), job.schedule, name=job.name, **job.options)
     logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)
+    if sys.platform != "win32" and os.getpid() == 1:
+        # The first process of a container inherits the daemons that commands leave. This lets the kernel collect them.
+        signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     scheduler.run_forever()
     return ExitCode.SUCCESS
 
@@ -139,19 +158,20 @@ def _check_zone(name: str) -> str:
 
 def _handler(job: CrontabJob) -> Callable[[RunContext], None]:
     def run_crontab_command(ctx: RunContext) -> None:
-        ctx.run(**job.run_arguments())
+        arguments = job.run_arguments()
+        ctx.check()  # A command that has not started can always be handed over.
+        ctx._handle.may_hand_over = job.settings.max_attempts > 1
+        try:
+            ctx.run(**arguments)
+        except Aborted as error:
+            if error.reason == "stopping" and not ctx._handle.may_hand_over:
+                raise LeaselibError(ENDED_BY_SHUTDOWN) from None
+            raise
 
     # Instances compare function names, and warn if different jobs share a job name.
     run_crontab_command.__module__ = "crontab"
-    run_crontab_command.__qualname__ = f"{_user_name()}.{job.fingerprint()}"
+    run_crontab_command.__qualname__ = f"{current_user()}.{job.fingerprint()}"
     return run_crontab_command
-
-
-def _user_name() -> str:
-    try:
-        return getpass.getuser()
-    except (ImportError, KeyError, OSError):  # A container's user may have no name.
-        return "unknown"
 
 
 def _row(job: CrontabJob) -> Row:
@@ -162,5 +182,24 @@ def _row(job: CrontabJob) -> Row:
         times.append(f"{clock.from_ms(slot_ms).astimezone(schedule.tz):%Y-%m-%d %H:%M}")
         slot_ms = schedule.next_ms(slot_ms)
     cells = {"LINE": str(job.line), "JOB": job.name, "SCHEDULE": schedule.expression, "TIME ZONE": str(schedule.tz)}
-    command = re.sub(r"\w+://\S+@\S+", lambda match: mask_url(match[0]), job.text)
-    return Row(cells, [f"Command: {command}", f"Next runs: {', '.join(times)}"])
+    return Row(cells, [*_describe_command(job), *_describe_start(job), f"Next runs: {', '.join(times)}"])
+
+
+def _describe_command(job: CrontabJob) -> Iterator[str]:
+    arguments = job.run_arguments()
+    # Mask first, because a password may contain the % that ends the command.
+    command, input_text = split_input(re.sub(r"\w+://\S+@\S+", lambda url: mask_url(url[0]), job.text))
+    yield f"Command: {command}"
+    if input_text:
+        yield f"Input: {input_text}"
+    shell = "cmd" if arguments.get("shell") else arguments["args"][0]
+    yield f"Runs in: {Path(arguments['cwd'] or '').absolute()}, with {shell}"
+
+
+def _describe_start(job: CrontabJob) -> Iterator[str]:
+    now_ms = clock.SYSTEM.wall_ms()
+    latest_ms = job.schedule.latest_ms(now_ms)
+    if job.settings.run_on_start:
+        yield "At a start now: runs, because of run_on_start"
+    elif latest_ms is not None and now_ms - latest_ms < job.settings.catch_up_ms:
+        yield "At a start now: catches up on the latest slot, unless that has run"

@@ -1,7 +1,8 @@
 """Run a program's scheduler.
 
 Import MODULE from the current directory or the installed packages, and run the Scheduler called NAME until SIGTERM or
-Ctrl-C. NAME may also be a function without arguments that returns a Scheduler.
+Ctrl-C. NAME may also be a function without arguments that returns a Scheduler. SIGHUP, SIGQUIT and SIGUSR2 also stop
+it, unless the program handles them.
 
 Exit codes: 0 after SIGTERM or Ctrl-C; 1 if the program raises an exception while it is loaded; 2 for a usage error.
 """

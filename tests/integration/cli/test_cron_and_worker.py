@@ -17,7 +17,9 @@ def _in_tmp_path(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("url", [[], ["sqlite:///jobs.db"]])
 def test_check_lists_jobs_without_creating_a_store(cli, url):
-    Path("crontab").write_text("MAILTO=me\n# leaselib: name=dump\n30 4 * * * pg_dump postgres://u:secret@h/db\n")
+    Path("crontab").write_text(
+        "MAILTO=me\n# leaselib: name=dump\n30 4 * * * pg_dump postgres://u:secret%40secret@h/db\n"
+    )
     result = cli("cron", *url, "crontab", "--check", "--tz", "Asia/Tokyo")
     assert result.code == 0
     assert result.row("3").split() == ["3", "dump", "30", "4", "*", "*", "*", "Asia/Tokyo"]
@@ -25,6 +27,14 @@ def test_check_lists_jobs_without_creating_a_store(cli, url):
     assert "secret" not in result.out
     assert "crontab, line 1: warning: MAILTO" in result.err
     assert not Path("jobs.db").exists()
+
+
+def test_check_shows_the_input_and_runs_at_the_start(cli):
+    options = ["run_on_start=yes", "catch_up=400d", "catch_up=0"]
+    Path("crontab").write_text("".join(f"# leaselib: {each}\n@yearly cat%{each}%end\n" for each in options))
+    result = cli("cron", "crontab", "--check", "--tz=UTC")
+    assert re.findall(r"At a start now: (\w+)", result.out) == ["runs", "catches"]
+    assert "Command: cat\n    Input: catch_up=0\\nend\\n\n" in result.out
 
 
 def test_every_error_has_its_line_and_nothing_runs(cli):
@@ -40,6 +50,7 @@ def test_every_error_has_its_line_and_nothing_runs(cli):
     [
         (["crontab", "--tz=UTC"], "The store is missing"),
         (["crontab", "redis://:secret@host"], "Expected the crontab file last"),
+        (["--check", "crontab", "--tz=UTC", "--max-workers=5000"], "at most 4096"),
         (["--check", "missing"], "Cannot read missing"),
         (["--check", "."], "Cannot read ."),
         (["--check", "empty"], "empty has no jobs"),

@@ -31,7 +31,8 @@ def start_job():
             scheduler = Scheduler("sqlite:///jobs.db", handle_sigterm=False, catch_up=0, **options)
             scheduler.every(days=3000, name="work")(handler)
             stack.callback(scheduler.store.close)
-            stack.enter_context(scheduler).run_now("work")
+            stack.callback(scheduler.stop, 1)  # A longer timeout would let the commands finish.
+            scheduler.start().run_now("work")
             return scheduler
 
         yield start

@@ -64,6 +64,14 @@ def fail_with_a_local_class():
         pass
     raise Local("hidden")
 
+def fail_with_a_group():
+    class Local(Exception):
+        pass
+    with open(os.devnull, "rb") as response:
+        busy = urllib.error.HTTPError("/orders", 503, "Busy", {}, response)
+        inner = ExceptionGroup("Inner", [Local("hidden"), KeyError(1)])
+        raise ExceptionGroup("Orders", [busy, Prefixed("once"), inner])
+
 def extend(items):
     items.append((os.getcwd(), os.environ["LEASELIB_JOB"]))
     return items
@@ -193,6 +201,16 @@ def test_exception_that_cannot_be_rebuilt_is_described(ctx, application):
     with pytest.raises(LeaselibError, match="Local: hidden") as caught:
         ctx.call(application.fail_with_a_local_class)
     assert "in fail_with_a_local_class" in str(caught.value.__cause__)
+
+
+@in_both_places
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="Exception groups need Python 3.11.")
+def test_exception_group_keeps_its_members(ctx, application):
+    with pytest.raises(Exception, match="Orders") as caught:
+        ctx.call(application.fail_with_a_group)
+    busy, prefixed, inner = caught.value.exceptions
+    assert (busy.code, str(prefixed)) == (503, "Failed: once")
+    assert [type(member) for member in inner.exceptions] == [LeaselibError, KeyError]
 
 
 @in_both_places

@@ -1,7 +1,10 @@
 """`leaselib cron` and `leaselib worker` as processes."""
 
 import os
+import shutil
 import signal
+import subprocess
+import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -89,6 +92,63 @@ def test_worker_runs_until_sigterm_and_hands_over(start_python, target, last_lin
     assert worker.wait(20) == 0
     with closing(SQLiteStore("jobs.db")) as store:
         assert [run.released for run in store.runs("work")] == [True]
+
+
+ENDLESS_IMPORT = """
+from leaselib import Scheduler
+scheduler = Scheduler("sqlite:///jobs.db")
+
+class Total(int):
+    pass
+
+def double(number):
+    return Total(2 * number)
+
+@scheduler.every(days=3000, run_on_start=True, jitter=0)
+def work(ctx):
+    import app
+    return ctx.call(double, 21)
+
+scheduler.run_forever()
+"""
+
+
+@pytest.mark.long_except(arguments=["-m leaselib worker app"])
+@pytest.mark.parametrize("arguments", ["-m leaselib worker app", "-m leaselib worker outer", "outer.py"])
+def test_handlers_can_use_a_module_that_runs_forever_while_it_is_imported(start_python, arguments):
+    Path("app.py").write_text(ENDLESS_IMPORT)
+    Path("outer.py").write_text("from app import scheduler")
+    start_python(*arguments.split())
+    with closing(SQLiteStore("jobs.db")) as store:
+        assert ended_run(store).result == 42
+
+
+@pytest.mark.long
+@pytest.mark.skipif(sys.platform != "linux", reason="This needs Linux.")
+def test_crontab_as_pid_1_collects_daemons(start_python, tmp_path):
+    container = ["unshare", "--pid", "--fork", "--kill-child"]
+    if not shutil.which("unshare") or subprocess.run([*container, "true"], check=False).returncode != 0:
+        container = []  # Imitate PID 1 with a subreaper, which inherits orphans in the same way.
+    program = (
+        "import os, signal, sys; from leaselib.cli import main; from leaselib._subprocesses import posix\n"
+        "if os.getpid() != 1: posix._adopt_orphans(); os.getpid = lambda: 1\n"
+        "main(['cron', 'sqlite:///jobs.db', 'crontab', '--tz=UTC'])"
+    )
+    Path("daemon").write_text("echo $$ > daemon.pid; until [ -e go ]; do sleep 0.05; done")
+    Path("crontab").write_text(
+        f"HOME={tmp_path}\n# leaselib: name=work catch_up=400d\n@yearly setsid sh daemon > /dev/null 2>&1 & sleep 0.3\n"
+        "# leaselib: name=watch catch_up=400d\n"
+        "@yearly until [ -e go -a -s daemon.pid ] && ! kill -0 $(cat daemon.pid); do sleep 0.05; done\n"
+    )
+    start_python(
+        "-c", "import os, sys; os.execvp(sys.argv[1], sys.argv[1:])", *container, sys.executable, "-c", program
+    )
+    with closing(SQLiteStore("jobs.db")) as store:
+        try:
+            assert ended_run(store).status == "success"
+        finally:
+            Path("go").touch()
+        assert ended_run(store, "watch").status == "success"  # A zombie would still accept signals.
 
 
 @pytest.mark.long

@@ -1,5 +1,7 @@
 """In 100 crashes, freezes and partitions, the commands of two attempts never overlap.
 
+Half of the faults hit an instance that has been told to stop and is waiting for its command.
+
 Each command takes a file lock that its child inherits, so the next attempt sees any process that is left.
 """
 
@@ -7,6 +9,7 @@ import logging
 import multiprocessing
 import os
 import signal
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -38,10 +41,17 @@ wait
 
 def serve(url, job, instance, folder):
     logging.disable()
-    scheduler = Scheduler(url, lease=2, heartbeat=0.4, max_attempts=1000, catch_up=3650 * 86400, jitter=0)
+    options = {"lease": 2, "heartbeat": 0.4, "max_attempts": 1000, "catch_up": 3650 * 86400, "jitter": 0}
+    scheduler = Scheduler(url, stop_timeout=600, **options)
 
     @scheduler.every(days=3650, name=job)
     def work(ctx):
+        def report_stop():
+            ctx.signal.wait()
+            if ctx.abort_reason == "stopping":
+                Path(folder, f"{job}.{ctx.attempt}.stopping").touch()
+
+        threading.Thread(target=report_stop, daemon=True).start()
         ctx.run(COMMAND.format(instance=instance), shell=True, cwd=folder)
 
     scheduler.run_forever()
@@ -84,12 +94,24 @@ def journal(job):
     return [line.split() for line in read(f"{job}.journal").split("\n")[:-1]]
 
 
-def break_runner(job, instances, fault):
+def break_runner(job, instances, fault, *, while_stopping):
     """Inject a fault into the instance that runs the job, until the next attempt's command has started."""
     before = until(lambda: journal(job), "the first command has started")
-    repair = instances[int(before[-1][0])].inject(fault)
+    number, attempt, _ = before[-1]
+    instance = instances[int(number)]
+    if while_stopping:
+        instance.process.terminate()
+        until(
+            lambda: Path(f"{job}.{attempt}.stopping").exists() or len(journal(job)) > len(before),
+            "the instance is stopping, unless the load has already cost it the lease",
+        )
+    repair = instance.inject(fault)
     until(lambda: len(journal(job)) > len(before), f"the takeover after a {fault}")
     repair()
+    if while_stopping and fault != "kill":
+        instance.process.join(30)
+        assert instance.process.exitcode == 0
+        instance.start()
 
 
 def run_faults(url, index):
@@ -97,7 +119,7 @@ def run_faults(url, index):
     with ExitStack() as stack:
         instances = [stack.enter_context(closing(Instance(url, job, number))) for number in range(2)]
         for step in range(FAULTS_PER_JOB):
-            break_runner(job, instances, FAULTS[(index + step) % len(FAULTS)])
+            break_runner(job, instances, FAULTS[(index + step) % len(FAULTS)], while_stopping=step % 2 == 1)
     return journal(job)
 
 

@@ -114,7 +114,7 @@ def test_hand_over_waits_for_a_command_of_another_thread(start_job):
 
     scheduler = start_job(handler)
     pids = started_pids()
-    assert scheduler.stop()
+    assert scheduler.stop(600)
     assert existing(pids) == []
 
 

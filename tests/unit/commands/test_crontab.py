@@ -2,6 +2,7 @@
 
 import codecs
 import os
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, settings
@@ -9,6 +10,8 @@ from hypothesis import strategies as st
 
 from leaselib._subprocesses.crontab import parse_crontab
 from leaselib._subprocesses.crontab_syntax import split_input
+
+POSIX_ONLY = pytest.mark.skipif(os.name != "posix", reason="Windows has other shells and users.")
 
 SAMPLE = """\
 # Jobs für München
@@ -64,7 +67,7 @@ def test_variables_apply_to_later_lines_only():
     assert [str(job.schedule.tz) for job in (first, second, third)] == ["UTC", "Asia/Tokyo", "UTC"]
 
 
-@pytest.mark.skipif(os.name != "posix", reason="Windows has another default shell.")
+@POSIX_ONLY
 def test_commands_start_at_home_in_sh(monkeypatch, tmp_path):
     monkeypatch.setenv("SHELL", "/bin/zsh")
     monkeypatch.setenv("HOME", str(tmp_path))
@@ -99,6 +102,8 @@ def test_percent_signs(text, expected):
         ("0 0 31 2 * a", "never matches"),
         ("0 0 6 * * * a", "another time field"),
         ("0 0 6 * * MON-FRI a", "another time field"),
+        ("0 0 6 * * MON#2 a", "another time field"),
+        ("0 0 6 * * 5L a", "another time field"),
         ("0~30 6 * * * a", "Random times"),
         ("17 * * * * root run-parts", "user column"),
         ("0 6 * * * -n a", "cron's flags"),
@@ -137,7 +142,7 @@ def test_error_names_its_line_and_cause(line, message):
         ("PATH=$PATH:/opt", "not expanded"),
         ("DAYS=5 # a week", "part of the value"),
         ("TZ=Asia/Tokyo\n@daily a", "use CRON_TZ"),
-        ("@daily tar cf $(date +%F).tar", r"write \%"),
+        ("@daily tar -cf $(date +%F).tar", r"write \%"),
         ("@daily echo “hi”", r"\u201c"),
         ("* 5 * * * a", "every minute"),
     ],
@@ -148,10 +153,91 @@ def test_warnings(line, message):
     assert message in crontab.warnings[0].message
 
 
-def test_program_that_is_named_like_a_user(monkeypatch):
-    monkeypatch.setattr("leaselib._subprocesses.crontab_warnings._is_user", lambda word: word == "mail")
-    crontab = parse('PATH=/no/such/folder\n@daily mail -s "It\'s 10pm" joe%Hi\n@daily mail /usr/bin/clean')
-    assert [(line, "user column" in message) for line, message in crontab.warnings] == [(3, True)]
+@POSIX_ONLY
+@pytest.mark.parametrize(
+    ("command", "message"),
+    [
+        ("a -x 90%", "first %"),
+        ("/bin/curl http://host/a%20b", "first %"),
+        (r"/bin/date +\%F", None),
+        ("/bin/a > /dev/null 2>&1 &", "background"),
+        ("/bin/curl http://host/?a=1&b=2", "background"),
+        ("/bin/a & /bin/b & wait", None),
+        (r"""/bin/a '&' "\"&" \& $((1 & 2)) >&2 && b # c & d""", None),
+        ("deploy /srv/report", "no program named 'deploy'"),
+        ("deploy cd /srv; ls", "no program named 'deploy'"),
+        ("deploy [ -x a ] && a", "no program named 'deploy'"),
+        ("node cd /srv; ls", "both a program and a user"),
+        ("node tool --all", "both a program and a user"),
+        ("node ./job.js", None),
+        ("tool node", None),
+        ("cd /srv && a", None),
+        ("A=1 tool", None),
+    ],
+)
+def test_command_warnings(monkeypatch, tmp_path, command, message):
+    monkeypatch.setattr("leaselib._subprocesses.crontab_warnings.user_id", {"node": 1000}.get)
+    monkeypatch.chdir(tmp_path)
+    for program in ("node", "tool", "job.js"):
+        (tmp_path / program).touch(0o755)
+    warnings = parse(f"PATH={tmp_path}\n@daily {command}").warnings
+    assert [message in warning.message for warning in warnings] == ([True] if message else [])
+
+
+@POSIX_ONLY
+@pytest.mark.parametrize(("shell", "count"), [("dash", 1), ("bash", 0)])
+def test_redirection_that_only_some_shells_know(tmp_path, shell, count):
+    (tmp_path / shell).touch(0o755)
+    (tmp_path / "sh").symlink_to(shell)
+    assert len(parse(f"SHELL={tmp_path}/sh\n@daily /bin/a &> /dev/null").warnings) == count
+
+
+@POSIX_ONLY
+@pytest.mark.parametrize("line", ["HOME=/no/such/folder", "SHELL=/bin/sh -e"])
+def test_variable_that_fails_every_run_is_reported(line):
+    ((_, message),) = parse(line).warnings
+    assert "cannot start" in message
+
+
+@POSIX_ONLY
+def test_password_file_supplies_missing_variables(monkeypatch):
+    user = SimpleNamespace(pw_dir="/", pw_name="shop")
+    monkeypatch.setattr("pwd.getpwuid", lambda _: user)
+    monkeypatch.setenv("HOME", "")
+    monkeypatch.delenv("LOGNAME", raising=False)
+    monkeypatch.setenv("USER", "inherited")
+    arguments = jobs("@daily a")[0].run_arguments()
+    assert [arguments["cwd"], *map(arguments["env"].get, ["HOME", "LOGNAME", "USER"])] == [
+        "/",
+        "/",
+        "shop",
+        "inherited",
+    ]
+    monkeypatch.setattr("os.access", lambda *_: False)
+    assert jobs("@daily a")[0].run_arguments()["cwd"] is None
+    monkeypatch.setattr("pwd.getpwuid", {}.__getitem__)
+    assert "$HOME is empty" in parse("@daily /bin/rm -r $HOME/tmp").warnings[0].message
+
+
+@POSIX_ONLY
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("@daily other /bin/a", "for the user 'other'"),
+        ("@daily nosuchuser /bin/a", "for the user 'nosuchuser'"),
+        ("@daily /bin/a --all", "Leave out --system"),
+        ("@daily TOKEN=secret a", "Leave out --system"),
+        ("@daily me", "a user and a command"),
+        ("@daily me # note", "and then a command"),
+    ],
+)
+def test_system_crontab_accepts_only_the_current_user(monkeypatch, line, message):
+    monkeypatch.setenv("LOGNAME", "other")
+    monkeypatch.setattr("leaselib._subprocesses.crontab_user.user_id", {"me": os.geteuid(), "other": -5}.get)
+    crontab = parse_crontab(f"0 6 * * *\tme\tbackup.sh\n{line}".encode(), "UTC", system=True)
+    assert [job.name for job in crontab.jobs] == [jobs("0 6 * * * backup.sh")[0].name]
+    ((number, text),) = crontab.errors
+    assert (number, message in text, "secret" in text) == (2, True, False)
 
 
 @pytest.mark.parametrize(

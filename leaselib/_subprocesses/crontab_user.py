@@ -1,0 +1,56 @@
+"""The user who runs a crontab, and the environment and directory that cron would give their commands."""
+
+from __future__ import annotations
+
+import getpass
+import os
+import sys
+from collections.abc import Mapping
+from contextlib import suppress
+
+if sys.platform != "win32":
+    import pwd
+
+
+def current_user() -> str:
+    """Return the name of this process's user, preferably from the environment."""
+    try:
+        return getpass.getuser()
+    except (ImportError, KeyError, OSError):  # A container's user may have no name.
+        return "unknown"
+
+
+def user_id(name: str) -> int | None:
+    """Return the ID of a user, or None if this machine has no such user."""
+    if sys.platform != "win32":
+        with suppress(KeyError, ValueError):
+            return pwd.getpwnam(name).pw_uid
+    return None
+
+
+def is_current_user(name: str) -> bool:
+    """Return whether commands run as this user. The environment may be another user's, as after `su -m`."""
+    if sys.platform != "win32" and (uid := user_id(name)) is not None:
+        return uid == os.geteuid()
+    return name == current_user()
+
+
+def environment(variables: Mapping[str, str]) -> dict[str, str]:
+    """Return this process's environment with a file's variables. As in cron, the password file supplies defaults."""
+    env = dict(os.environ)
+    if sys.platform != "win32":
+        with suppress(KeyError):
+            user = pwd.getpwuid(os.geteuid())
+            for name, value in (("HOME", user.pw_dir), ("LOGNAME", user.pw_name), ("USER", user.pw_name)):
+                env[name] = env.get(name) or value
+    return {**env, **{native(name): native(value) for name, value in variables.items()}}
+
+
+def native(text: str) -> str:
+    """Return the string that reaches a command as the file's own UTF-8, whatever this process's locale is."""
+    return os.fsdecode(text.encode())
+
+
+def can_enter(path: str) -> bool:
+    """Return whether a command can start in a directory."""
+    return os.path.isdir(path) and os.access(path, os.X_OK)  # noqa: PTH112  Path.is_dir() may raise.
