@@ -6,7 +6,7 @@ The threaded runtime and the simulations drive the same objects. Three decisions
 | --- | --- |
 | Which slot is due? | `planner` |
 | Who gets the next worker? | `dispatcher` |
-| What became of a slot that no claim decided? | `jobs.skip_recorder` |
+| What became of a slot that no claim settled? | `_model.settling`, written by `jobs.skip_recorder` |
 
 A slot becomes a finished run in five steps:
 

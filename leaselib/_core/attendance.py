@@ -10,7 +10,6 @@ from collections.abc import Iterable, Mapping
 
 from leaselib._core.state.capacity import CODE_SOURCE
 from leaselib._model import registry
-from leaselib._model.fleet import is_earlier_release
 from leaselib._model.metadata import Entry, InstanceInfo, skip_invalid
 from leaselib._model.records import JobState
 
@@ -30,7 +29,6 @@ class Attendance:
         self._since_ms = 0
         self._last_contact_ms: int | None = None
         self._others: list[InstanceInfo] = []
-        self._seen_ms: dict[str, int] = {}
         self._watching_since_ms: dict[str, int] = {}
 
     def note_time(self, store_ms: int) -> None:
@@ -47,8 +45,7 @@ class Attendance:
 
     def learn(self, entries: Iterable[Entry], own_key: str, store_ms: int) -> None:
         """Remember the presence reports of the instances that are running, or were until recently."""
-        reports = list(skip_invalid(lambda entry: (InstanceInfo.decode(entry), entry.at_ms), entries))
-        self._seen_ms = {report.entry_name: seen_ms for report, seen_ms in reports}
+        reports = skip_invalid(lambda entry: (InstanceInfo.decode(entry), entry.at_ms), entries)
         self._others = [
             report
             for report, seen_ms in reports
@@ -70,12 +67,6 @@ class Attendance:
         registrations = registry.registrations_of(state.metadata) if self._others else {}
         holders = (other for other in self._others if registry.registration_of(other, registrations))
         return self._earliest(watching_since_ms, CODE_SOURCE, holders)
-
-    def is_run_by_earlier_release(self, state: JobState, store_ms: int) -> bool:
-        """Return whether an instance of the previous release is known to be running with a job in code."""
-        registrations = registry.registrations_of(state.metadata)
-        running = (other for other in self._others if other.is_alive(self._seen_ms[other.entry_name], store_ms))
-        return any(is_earlier_release(other) and registry.registration_of(other, registrations) for other in running)
 
     def _earliest(self, watching_since_ms: int, source: str, others: Iterable[InstanceInfo]) -> int:
         own_ms = max(self._since_ms, watching_since_ms)

@@ -6,11 +6,12 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-from leaselib._model.metadata import HANDLER_PREFIX, InstanceInfo, Pause
+from leaselib._model.metadata import HANDLER_PREFIX, Pause, short_digest
 from leaselib._model.registry import Registration, registrations_of
 from leaselib._model.views import Instance
 
-MAX_NAMED_INSTANCES = 3
+_EMPTY_GROUP = short_digest("[]")
+"""The group of the instances that started without jobs. They need have nothing in common."""
 
 
 class Holding(NamedTuple):
@@ -21,7 +22,7 @@ class Holding(NamedTuple):
 
 
 class WorkerCount(NamedTuple):
-    """The workers of some instances, as of their last reports. Those of the previous release never count as busy."""
+    """The workers of some instances, as of their last reports."""
 
     busy: int
     total: int
@@ -103,31 +104,6 @@ class Fleet:
         newer = (other for other in self.running if other.since > instance.since and not is_registering(other))
         return any(_same_application(instance, other) for other in newer)
 
-    def warnings(self, now_ms: int) -> list[str]:
-        """Return a message for each problem that running instances of earlier releases cause."""
-        messages = []
-        if too_old := [instance for instance in self.running if not instance.supported]:
-            messages.append(
-                f"Instances of a leaselib release that is too old to share this store are running: {_names(too_old)}. "
-                "Their jobs are not monitored. Stop or upgrade them, then run `leaselib repair`."
-            )
-        for handler in sorted(self.paused_handlers(now_ms)):
-            unaware = [one for one in self.with_handler(handler) if one.alive and is_earlier_release(one)]
-            if unaware:
-                messages.append(
-                    f"The handler {handler!r} is paused, but instances of the previous leaselib release still run its "
-                    f"jobs: {_names(unaware)}. Stop or upgrade them."
-                )
-        return messages
-
-    def rerun_warnings(self) -> list[str]:
-        """Return a message if running instances would start queued reruns that a pause should hold."""
-        unaware = [one for one in self.running if one.supported and is_earlier_release(one)]
-        if not unaware:
-            return []
-        problem = "Instances of the previous leaselib release start queued reruns even during a pause"
-        return [f"{problem}: {_names(unaware)}. Stop or upgrade them."]
-
 
 def count_workers(instances: list[Instance]) -> WorkerCount:
     """Add up the workers of some instances."""
@@ -140,23 +116,12 @@ def holders_of(instance: Instance) -> tuple[str, ...]:
     return () if report is None or report.group is None else (report.key, report.group)
 
 
-def is_earlier_release(instance: Instance | InstanceInfo) -> bool:
-    """Return whether an instance runs a release before 0.3, which is the first to report its busy workers."""
-    return instance.busy_workers is None
-
-
 def is_registering(instance: Instance) -> bool:
     """Return whether an instance has jobs whose records do not show it yet."""
     return instance.report is not None and instance.report.registering
 
 
 def _same_application(earlier: Instance, later: Instance) -> bool:
-    if earlier.report is None or later.report is None:
+    if earlier.report is None or later.report is None or earlier.report.group == _EMPTY_GROUP:
         return False
     return earlier.report.group in (later.report.group, *later.report.related_groups)
-
-
-def _names(instances: list[Instance]) -> str:
-    names = sorted(instance.name for instance in instances)
-    others = len(names) - MAX_NAMED_INSTANCES
-    return ", ".join(names[:MAX_NAMED_INSTANCES]) + (f" and {others} more" if others > 0 else "")

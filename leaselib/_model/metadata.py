@@ -46,7 +46,7 @@ class JobMetadata(TypedDict, total=False):
         local: The fields of a `LastLocalTime`.
         paused: The fields of a `Pause`.
         bulk_pause: If `paused` is part of a pause of all jobs, its start, then the fields of the job's own `Pause`.
-        paused_from: When the pause began. A resume and a further pause keep it until the paused slots are recorded.
+        paused_from: When the last pause began. A resume keeps it.
         schedule: The fields of a `ScheduleOverride`.
         since: When the job's current schedule was defined. Present if the job has a definition.
         due: The next slot that has been neither started nor refused with a reason. Absent if there is none.
@@ -61,7 +61,7 @@ class JobMetadata(TypedDict, total=False):
         startup: The slot that instances share for the `run_on_start` run. Stores do not interpret it.
         changed: When a job in code got its schedule in place of another, or was removed with `Scheduler.remove`.
         lost: The fields of the most recent `LostSlots`, oldest first.
-        lost_at: When `lost` last got an entry. Present only while it has one.
+        lost_at: When `lost` last got an entry, plus a millisecond for each removal. Present only while it has one.
         unrunnable: The fields of an `Unrunnable`.
 
     Each `RunRequest` has a key of its own. No store interprets any other key.
@@ -143,7 +143,8 @@ class LastSkip(NamedTuple):
 
 LOST_REASONS = ("busy", "missed", "late")
 """The reasons for a skip that nobody intended."""
-MAX_LOST_ENTRIES = 20
+MAX_LOST_ENTRIES = 100
+"""How many separate ranges of lost slots a job lists. The oldest are dropped first."""
 MAX_SKIP_COUNT = 1_000
 """Slots are counted up to this limit, so that a clock step of years costs no more than one of minutes."""
 
@@ -184,8 +185,8 @@ class LastLocalTime(NamedTuple):
 REQUEST_KEY_PREFIX = "request:"
 QUEUED_DEADLINE_MS = 9_000_000_000_000
 """The deadline of a run request that never expires."""
-ONE_OFF_RERUN_PREFIX = "once-"
-"""Begins the ID of a stored one-off's queued rerun. A new time voids it, even if the previous release leaves it."""
+LAST_REQUEST_KEY = "last_request"
+"""The ID of the newest request. Updating it conditionally makes the count of pending requests exact."""
 
 
 class RunRequest(NamedTuple):
@@ -389,7 +390,6 @@ class InstanceInfo(NamedTuple):
             "version": self.version,
             "workers": self.workers,
             "since": self.since_ms,
-            "jobs": "",  # The previous release ignores a report without this key.
         }
         optional = {
             "ended": self.stopped or None,

@@ -17,7 +17,7 @@ from typing import Literal, NamedTuple
 from leaselib._model.checkpoints import RunPayload, decode_payload
 from leaselib._model.enums import Outcome, Overlap, Reason, Status
 from leaselib._model.job_facts import JobFacts
-from leaselib._model.metadata import JobMetadata, last_skip_of, pause_of, schedule_override_of
+from leaselib._model.metadata import JobMetadata, Pause, last_skip_of, schedule_override_of
 from leaselib._model.run_input import RunInput
 from leaselib._model.views import Attempt, JobStatus, Override, Run, Skip
 from leaselib._util.clock import from_ms
@@ -171,7 +171,7 @@ class JobState(NamedTuple):
             unfinished=tuple(record.to_run() for record in self.unfinished),
             counts=self.counts,
             skipped=_last_skip(self.metadata),
-            paused=_active_pause(self.metadata, now_ms),
+            paused=pause_view(self.facts.active_pause(now_ms)),
             rescheduled=_active_schedule_override(self.metadata),
         )
 
@@ -183,9 +183,9 @@ def _last_skip(metadata: JobMetadata) -> Skip | None:
     return Skip(slot=from_ms(skip.slot_ms), reason=skip.reason, count=skip.streak)
 
 
-def _active_pause(metadata: JobMetadata, now_ms: int) -> Override | None:
-    pause = pause_of(metadata)
-    if pause is None or not pause.covers(now_ms):
+def pause_view(pause: Pause | None) -> Override | None:
+    """Convert a stored pause to its public form."""
+    if pause is None:
         return None
     return Override(
         since=from_ms(pause.since_ms), by=pause.actor, why=pause.reason, until=optional_time(pause.until_ms)

@@ -92,6 +92,14 @@ def schedule_in_code(metadata: Mapping[str, Any]) -> str | None:
     return text if isinstance(text, str) else None
 
 
+def schedules_in_code(metadata: Mapping[str, Any]) -> set[str]:
+    """Return the descriptions of all schedules with which a job in code is registered."""
+    registrations = registrations_of(metadata).values()
+    texts = {one.fields()["schedule"] for one in registrations if one.definition is not None}
+    imported = metadata.get(IMPORTED_SCHEDULE_KEY)
+    return {imported} if not texts and isinstance(imported, str) else texts
+
+
 def running_instances(entries: Iterable[Entry], now_ms: int) -> list[InstanceInfo]:
     """Decode presence reports, and return those of the instances that are running."""
     reports = skip_invalid(lambda entry: (InstanceInfo.decode(entry), entry.at_ms), entries)

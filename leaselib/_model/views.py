@@ -183,7 +183,7 @@ class AuditEntry:
         verb: The same as `action`.
         job: The name of the affected job, or `*` for a bulk action.
         why: The same as `reason`.
-        slot: The slot of the cancelled run, or the original slot of a rerun.
+        slot: The slot of the cancelled run, the original slot of a rerun, or the dismissed slot.
         until: The end of a timed pause.
         schedule: The new schedule override, or None for a reset.
         previous: The schedule that a change has replaced.
@@ -203,7 +203,7 @@ class AuditEntry:
 
     @property
     def action(self) -> str:
-        """One of `pause`, `resume`, `run`, `rerun`, `cancel`, `reschedule`, `purge`, `delete` and `import`."""
+        """One of `pause`, `resume`, `run`, `rerun`, `dismiss`, `cancel`, `reschedule`, `purge`, `delete`, `import`."""
         return self.verb
 
     @property

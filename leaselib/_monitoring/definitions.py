@@ -6,18 +6,18 @@ A `Holding` is one definition of a job together with the instances that have it.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import lru_cache
 from typing import Any, NamedTuple
 
 from leaselib._model.fleet import Fleet, Holding
 from leaselib._model.metadata import DECODE_ERRORS, HANDLER_PREFIX, EntryKind, Pause, handler_pauses
 from leaselib._model.records import JobState
 from leaselib._model.registry import DEFAULT_MAX_LATE_MS, OVERDUE_GRACE_MS, StoredDefinition, stored_definition_of
+from leaselib._model.slots import read_schedule
 from leaselib._model.views import Instance
 from leaselib._monitoring.views import JobDefinition
 from leaselib._util.clock import from_ms
-from leaselib.errors import ConfigurationError, StoreError
-from leaselib.schedules import Schedule, parse_schedule
+from leaselib.errors import StoreError
+from leaselib.schedules import Schedule
 from leaselib.stores import DEFAULT_TIMEOUT_S, Store
 
 MAX_FORMER_INSTANCES = 3
@@ -103,15 +103,6 @@ class DefinedJob(NamedTuple):
         """How long instances may take to start a slot, according to the job's options."""
         limits_ms: list[int] = [version.options.get("max_late_ms", DEFAULT_MAX_LATE_MS) for version in self.versions]
         return max(limits_ms, default=DEFAULT_MAX_LATE_MS) + OVERDUE_GRACE_MS
-
-
-@lru_cache(maxsize=256)
-def read_schedule(text: str | None) -> Schedule | None:
-    """Parse a built-in schedule. Return None for a custom schedule, which only its application knows."""
-    try:
-        return None if text is None else parse_schedule(text)
-    except ConfigurationError:
-        return None
 
 
 def read_fleet(store: Store, instances: list[Instance] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> Fleet:

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from leaselib._model.metadata import HANDLER_PREFIX
+from leaselib._model.records import pause_view
 from leaselib._model.requests import FindJobs, FoundJobs
 from leaselib._model.views import Override
 from leaselib._monitoring.conditions import missed_slots
 from leaselib._monitoring.listing import COUNT_LIMIT, SAMPLE_LIMIT, JobCount, JobListing
-from leaselib._monitoring.views import pause_view
 from leaselib._util.clock import from_ms
 
 MIN_COUNT_LIMIT = 1_000

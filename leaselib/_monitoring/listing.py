@@ -40,7 +40,7 @@ _MATCHES: dict[JobFilter, Callable[[DefinedJob, int], object]] = {
     "code": lambda job, _: job.stored is None,
     "failed": lambda job, _: conditions.has_failed(job),
     "overdue": conditions.missed_slots,
-    "lost": conditions.has_lost_recently,
+    "lost": lambda job, _: job.state.facts.lost,
     "blocked": conditions.blockage,
     "hung": lambda job, _: job.hung_instances,
     "running": lambda job, _: job.state.unfinished,
@@ -259,8 +259,6 @@ class JobListing:
                 return [FindJobs("paused", min_ms=self.now_ms + 1), *held]
             case "failed" | "running" if self._may_be_unindexed(job_filter):
                 return [FindJobs("code"), FindJobs(job_filter)]
-            case "lost":
-                return [FindJobs("lost", min_ms=self.now_ms - conditions.RECENT_LOSS_MS)]
             case "blocked":
                 return [FindJobs("running")]
             case "hung":

@@ -6,13 +6,14 @@ from collections.abc import Iterable
 from datetime import datetime, timedelta
 
 from leaselib._model.metadata import Progress, RunKey
-from leaselib._model.records import JobState, optional_time
+from leaselib._model.records import JobState, optional_time, pause_view
+from leaselib._model.slots import read_schedule
 from leaselib._model.views import Instance, JobStatus, Run
 from leaselib._monitoring import conditions
 from leaselib._monitoring.causes import overdue_cause
-from leaselib._monitoring.definitions import DefinedJob, define, read_fleet, read_schedule
+from leaselib._monitoring.definitions import DefinedJob, define, read_fleet
 from leaselib._monitoring.failures import JobFailure, count_queued_reruns, read_failures
-from leaselib._monitoring.views import JobView, LostSlotsView, ProgressView, pause_view
+from leaselib._monitoring.views import JobView, LostSlotsView, ProgressView
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.errors import StoreError
 from leaselib.stores import COUNTED_RUNS, Store

@@ -6,8 +6,6 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any
 
-from leaselib._model.metadata import Pause
-from leaselib._model.records import optional_time
 from leaselib._model.views import Override, Run, Skip
 from leaselib._util.clock import from_ms
 
@@ -195,10 +193,3 @@ class JobView:
     def override_changed_at(self) -> datetime | None:
         """The end of the last pause or the last schedule change, whichever is later. Earlier slots are not due."""
         return from_ms(self.steered_ms) if self.steered_ms else None
-
-
-def pause_view(pause: Pause | None) -> Override | None:
-    """Convert a stored pause to its public form."""
-    if pause is None:
-        return None
-    return Override(from_ms(pause.since_ms), by=pause.actor, why=pause.reason, until=optional_time(pause.until_ms))

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from datetime import datetime, timedelta
+from typing import cast
 
 from leaselib._model import registry
-from leaselib._model.fleet import is_earlier_release
 from leaselib._model.metadata import EntryKind, Pause
-from leaselib._model.records import optional_time
+from leaselib._model.records import pause_view
 from leaselib._model.requests import ListEntries, PutEntry
 from leaselib._model.views import Override
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.pause_plans import future_ms
 from leaselib._operations.storage import Storage, read_handler_pauses
-from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.clock import to_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.validation import check_name, suggest_name
 from leaselib.errors import ConfigurationError
@@ -28,7 +28,7 @@ class HandlerPauses(Action):
         _check_handler(self._store, handler)
         now_ms = self._now_ms()
         until_ms = None if until is None else future_ms(until, now_ms)
-        self._warn_about_instances(handler, now_ms)
+        self._warn_if_unknown(handler, now_ms)
         current = self._active_pause(handler, now_ms)
         since_ms = now_ms if current is None else current.since_ms
         self._write(handler, "pause", Pause(until_ms, since_ms, self._actor, self._reason))
@@ -55,32 +55,19 @@ class HandlerPauses(Action):
         until_ms = None if action == "resume" else pause.until_ms
         self._audit(self._record(ALL_JOBS, action)._replace(selection=f"handler {handler}", until_ms=until_ms))
 
-    def _warn_about_instances(self, handler: str, now_ms: int) -> None:
+    def _warn_if_unknown(self, handler: str, now_ms: int) -> None:
         running = registry.running_instances(self._send(ListEntries(EntryKind.INSTANCES)), now_ms)
         known = sorted({name for instance in running for name in instance.handlers})
         if known and handler not in known:
             _log.warning("No running instance has the paused handler %r. %s", handler, suggest_name(handler, known))
-        for instance in running:
-            if handler in instance.handlers and is_earlier_release(instance):
-                _log.warning(
-                    "Instance %r ignores the pause of handler %r, because it runs an earlier release of leaselib. "
-                    "Upgrade or stop it.",
-                    instance.name,
-                    handler,
-                )
 
 
 def paused_handlers(store: Storage, timeout: float) -> dict[str, Override]:
     """Return the active pause of each paused handler."""
     pauses = read_handler_pauses(store, timeout)
     now_ms = to_ms(store.now(timeout=timeout))
-    return {
-        handler: Override(
-            since=from_ms(pause.since_ms), by=pause.actor, why=pause.reason, until=optional_time(pause.until_ms)
-        )
-        for handler, pause in sorted(pauses.items())
-        if pause.is_active(now_ms)
-    }
+    views = {handler: pause_view(pause) for handler, pause in sorted(pauses.items()) if pause.is_active(now_ms)}
+    return cast("dict[str, Override]", views)
 
 
 def _check_handler(store: Storage, handler: str) -> None:

@@ -10,6 +10,7 @@ from typing import Any, Literal, NamedTuple, get_args
 from leaselib._config.stored_job import StoredJob
 from leaselib._model import registry
 from leaselib._model.metadata import DECODE_ERRORS, EntryKind, Pause, handler_pauses
+from leaselib._model.pauses import pause_end_ms
 from leaselib._model.records import JobState, optional_time
 from leaselib._model.requests import FindJobs, GetJobStates, ListEntries, Ping, Request
 from leaselib._model.rules.limits import MAX_TIME_MS
@@ -185,10 +186,9 @@ def _to_stored_job(state: JobState, moment: _Moment) -> StoredJob:
 
 def _next_run_ms(schedule: Schedule, due_ms: int | None, pauses: list[Pause], now_ms: int) -> int | None:
     """Apply pauses to the due slot. A last slot waits for their end, and other slots are skipped."""
-    for pause in pauses:
-        if due_ms is None or pause.until_ms is None:
-            return None
-        if pause.covers(due_ms):
-            last_slot_ms = pause.until_ms if pause.is_active(now_ms) else due_ms
-            due_ms = schedule.next_ms(pause.until_ms - 1) or last_slot_ms
-    return due_ms
+    end_ms = pause_end_ms(pauses, now_ms)
+    if due_ms is None or end_ms == MAX_TIME_MS:
+        return None
+    if end_ms <= due_ms:
+        return due_ms
+    return schedule.next_ms(end_ms - 1) or (end_ms if end_ms > now_ms else due_ms)

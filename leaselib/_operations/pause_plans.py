@@ -57,11 +57,8 @@ def bulk_pause_changes(pause: Pause, own: Pause | None) -> dict[str, object]:
 
 
 def _beginning(facts: JobFacts, pause: Pause) -> dict[str, object]:
-    """Return the change that notes when a pause begins, unless the slots of the previous one are still undecided."""
-    undecided_ms = pause.since_ms if facts.due_ms is None else min(facts.due_ms, pause.since_ms)
-    if facts.pause is not None and facts.pause.covers(undecided_ms):
-        return {}
-    return {"paused_from": pause.since_ms}
+    """Return the change that notes when a pause begins, unless it continues one that is in force."""
+    return {} if facts.active_pause(pause.since_ms) else {"paused_from": pause.since_ms}
 
 
 def _outlasts(current: Pause | None, pause: Pause) -> bool:

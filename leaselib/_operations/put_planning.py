@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from leaselib._model import registry
-from leaselib._model.metadata import DECODE_ERRORS, REQUEST_KEY_PREFIX
+from leaselib._model import lost_slots, registry
+from leaselib._model.metadata import DECODE_ERRORS, LAST_REQUEST_KEY, REQUEST_KEY_PREFIX
 from leaselib._model.records import JobState
 from leaselib._model.registry import REGISTRATION_KEY_PREFIX, STORED_DEFINITION_KEY, StoredDefinition
-from leaselib._operations.manual_runs import LAST_REQUEST_KEY
-from leaselib._operations.rerun_targets import schedule_of
+from leaselib._model.slots import has_slot, read_schedule, schedule_of
 from leaselib._operations.updates import Change
 from leaselib._util import randomness
 from leaselib.errors import ConfigurationError
@@ -72,9 +71,9 @@ def plan_put(
     if old is not None and old.schedule != definition.schedule and isinstance(schedule_of(state), At):
         # The new time replaces a queued rerun, and a lost slot that could be rerun. The one-off would run twice.
         if state.facts.lost:
-            changes.update(lost=None, lost_at=None)
+            changes |= lost_slots.replace_all(state.facts, [])
         changes.update(dict.fromkeys(state.facts.queued_reruns))
-        expected |= state.facts.expected(LAST_REQUEST_KEY, "lost_at")
+        expected |= state.facts.expected(*lost_slots.GUARDED_KEYS)
     return Change(changes, expected)
 
 
@@ -111,15 +110,13 @@ def put_warnings(state: JobState, definition: StoredDefinition, schedule: Schedu
 
 def shared_due_ms(old: str | None, due_ms: int | None, new: Schedule | None, now_ms: int) -> int | None:
     """Return a new recurring schedule's latest slot if it is waiting to run under the schedule `old` too."""
-    if old is None or due_ms is None or new is None or isinstance(new, At):
+    old_schedule = read_schedule(old)
+    if old_schedule is None or due_ms is None or new is None or isinstance(new, At):
         return None
     slot_ms = new.latest_ms(now_ms)
-    if slot_ms is None or slot_ms < due_ms:
+    if slot_ms is None or slot_ms < due_ms or not has_slot(old_schedule, slot_ms):
         return None
-    try:
-        return slot_ms if parse_schedule(old).latest_ms(slot_ms) == slot_ms else None
-    except ConfigurationError:
-        return None  # The old schedule is a custom one, or malformed.
+    return slot_ms
 
 
 def current_definition(state: JobState) -> StoredDefinition | None:

@@ -46,7 +46,7 @@ def encode_snapshot(snapshot: Snapshot, *, tokens: bool = False, limit: int | No
         "more_instances": len(omitted),
         "lost_slots": snapshot.lost_slots.value,
         "paused_handlers": snapshot.paused_handlers,
-        "warnings": snapshot.warnings,
+        "warnings": [],  # Programs written for 0.3 may read this key.
     }
 
 

@@ -53,8 +53,6 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
     lines = []
     for label, value in fields.items():
         lines.extend(wrap(label.ljust(LABEL_WIDTH) + value, LABEL_WIDTH))
-    for warning in snapshot.warnings:
-        lines.extend(colorize(line, Color.YELLOW) for line in wrap("warning".ljust(LABEL_WIDTH) + warning, LABEL_WIDTH))
     return [*lines, ""]
 
 

@@ -30,8 +30,7 @@ class Snapshot(NamedTuple):
         counts: The number of jobs in each state, regardless of the selection.
         has_more: Whether the limit has cut off the selection.
         search_incomplete: Whether the search gave up before it had examined every job.
-        lost_slots: The number of lost slots of the jobs that have lost one recently.
-        warnings: The problems that instances of earlier releases cause.
+        lost_slots: The number of lost slots.
     """
 
     clock: ClockReading
@@ -42,7 +41,6 @@ class Snapshot(NamedTuple):
     search_incomplete: bool = False
     lost_slots: JobCount = JobCount(0)
     paused_handlers: tuple[str, ...] = ()
-    warnings: tuple[str, ...] = ()
 
     @property
     def errors(self) -> list[str]:
@@ -116,7 +114,6 @@ def read_snapshot(
         search_incomplete=page.truncated,
         lost_slots=listing.count_lost_slots(),
         paused_handlers=tuple(sorted(listing.fleet.paused_handlers(listing.now_ms))),
-        warnings=tuple(listing.fleet.warnings(listing.now_ms)),
     )
 
 

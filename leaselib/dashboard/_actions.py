@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-from leaselib._model.fleet import Fleet
 from leaselib._model.records import JobState
 from leaselib._model.views import Run
 from leaselib._monitoring.display import pluralize
@@ -127,7 +126,6 @@ def _rerun_failed(store: Store, form: Submission) -> str | None:
 
 def _queue_reruns(store: Store, form: Submission, selection: Selection) -> str | None:
     """Queue the reruns. Return a report if any job was left out, or if the reruns need a warning."""
-    fleet = Fleet(store.instances())
     result = BulkActions(store, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S).rerun(selection)
     left_out = [f"{pluralize(count, 'job')} {LEFT_OUT.get(cause, cause)}" for cause, count in result.skipped.items()]
     try:
@@ -140,8 +138,6 @@ def _queue_reruns(store: Store, form: Submission, selection: Selection) -> str |
     notes = [f"Left out: {'; '.join(left_out)}."] if left_out else []
     if result.recurring:
         notes.append(OVERLAP_WARNING)
-    if result.runs:
-        notes += fleet.rerun_warnings()
     return " ".join([f"Queued {pluralize(result.runs, 'rerun')}.", *notes]) if notes else None
 
 

@@ -48,6 +48,7 @@ from leaselib._model.views import AuditEntry, Instance, JobStatus, Override, Run
 from leaselib._operations import job_search
 from leaselib._operations.cancel_and_purge import CancelAndPurge
 from leaselib._operations.creation_clock import CreationClock
+from leaselib._operations.dismissing import Dismissing
 from leaselib._operations.handler_pauses import HandlerPauses, paused_handlers
 from leaselib._operations.job_search import StoredJobState
 from leaselib._operations.local_jobs import LocalJobs
@@ -418,13 +419,13 @@ class Store:
         actor: str | None = None,
         timeout: float = DEFAULT_TIMEOUT_S,
     ) -> Run:
-        """Start a new manual run whose `ctx.slot` is the scheduled time of an earlier run. That run stays unchanged.
+        """Start a new manual run whose `ctx.slot` is an earlier slot. A lost slot stays listed until it succeeds.
 
         Args:
             job: The job's name.
-            slot: The slot of an ended run or of a missed one-off. The default is the most recent unsuccessful one
-                that no recent rerun has repaired. If that run is itself a rerun, the new run refers to the same
-                original.
+            slot: The slot of an ended run, or any past slot of the schedule that is no longer due. The default is the
+                most recent unsuccessful or lost one that no recent rerun has repaired. If that run is itself a rerun,
+                the new run refers to the same original.
             wait: How long to wait for the run to start, in seconds or as a timedelta.
             reason: The reason to record in the audit log.
             actor: Who performs the action. The default is `user@host`.
@@ -435,9 +436,35 @@ class Store:
 
         Raises:
             ConfigurationError: The job is unknown, or `slot` is not a time.
-            StoreError: There is no such ended run, or the new run cannot start, as for `run_now`.
+            StoreError: There is no such slot, or the new run cannot start, as for `run_now`.
         """
         return ManualRuns(self, actor=actor, reason=reason, timeout=timeout).rerun(job, slot, wait)
+
+    def dismiss(
+        self,
+        job: str,
+        slot: datetime | str | None = None,
+        *,
+        reason: str = "",
+        actor: str | None = None,
+        timeout: float = DEFAULT_TIMEOUT_S,
+    ) -> int:
+        """Take lost slots off a job's list without running them. A rerun that is already queued still runs.
+
+        Args:
+            job: The job's name.
+            slot: The slot to dismiss, or None for all of the job's lost slots.
+            reason: The reason to record in the audit log.
+            actor: Who performs the action. The default is `user@host`.
+            timeout: The time limit per round trip, in seconds.
+
+        Returns:
+            The number of dismissed slots. It is 0 if the slot is not listed as lost.
+
+        Raises:
+            ConfigurationError: The job is unknown, or `slot` is not a time.
+        """
+        return Dismissing(self, actor=actor, reason=reason, timeout=timeout).dismiss(job, slot)
 
     def cancel(
         store,

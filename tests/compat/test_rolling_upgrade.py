@@ -1,14 +1,12 @@
-"""The previous release works beside the current code in a rolling upgrade and a rollback. Earlier ones do no harm."""
+"""The previous release works beside the current code in a rolling upgrade and a rollback."""
 
 import subprocess
 import sys
 from contextlib import contextmanager
 
-import psycopg
 import pytest
 
 from leaselib import At, Every
-from leaselib.cli import main
 from tests.support.cluster import Cluster, assert_started_once, due_in, wall_ms
 from tests.support.programs import PROJECT_ROOT
 from tests.support.releases import FIRST_RELEASE, PREVIOUS_RELEASE, SECOND_RELEASE, extract_release
@@ -161,33 +159,6 @@ def test_each_stored_job_runs_once_across_an_upgrade_and_a_rollback(deployment):
     with instance(deployment.old_root) as old:
         create_and_await(old)
     assert sorted(started) == sorted([*created, "left-waiting"])
-
-
-@pytest.mark.parametrize("release", [FIRST_RELEASE, SECOND_RELEASE])
-def test_overlooked_instance_of_an_unsupported_release_starts_no_run_twice(deployment, release, backend, capsys):
-    cluster = deployment.cluster
-    if backend == "postgres":  # Let the old release create its own schema.
-        with psycopg.connect(cluster.url.partition("?")[0]) as connection:
-            connection.execute("DROP SCHEMA leaselib CASCADE")
-    held = {**LONG, "seconds": LEASE_S + 3, "every_ms": due_in(0.5)}
-    old = deployment.start_old(TICK, held, {**TICK, "name": "own"})
-    start = cluster.wait("start", TIMEOUT_S, job="long")
-    new = deployment.start_new(TICK, held)  # This upgrades the store while the old instance has a run.
-    cluster.wait("event", TIMEOUT_S, job="long", event="success", pid=old.pid)
-
-    def check_warns():
-        main(["check", cluster.url, "--json"])
-        return "too old to share this store" in capsys.readouterr().out
-
-    cluster.until(check_warns, "`leaselib check` names the old instance", TIMEOUT_S)
-    if release == SECOND_RELEASE:  # The first release does not report its presence.
-        main(["instances", cluster.url])
-        assert "too old to share this store" in capsys.readouterr().err
-    old.terminate()
-    old.wait_exit(TIMEOUT_S)
-    deployment.wait_for_ticks(new)
-    assert cluster.facts("start", job="long") == [start]
-    assert_started_once(cluster.facts(job="tick"))
 
 
 @pytest.mark.parametrize("release", [FIRST_RELEASE, SECOND_RELEASE])

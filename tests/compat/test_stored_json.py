@@ -43,7 +43,7 @@ def test_action_record(action, fields, stored_fields):
 
 def test_instance_info():
     info = InstanceInfo(name="api", version="1", workers=2, since_ms=3, stopped=True)
-    stored = {"name": "api", "version": "1", "workers": 2, "since": 3, "jobs": "", "ended": True}
+    stored = {"name": "api", "version": "1", "workers": 2, "since": 3, "ended": True}
     assert info.entry_name == "3 api"
     assert json.loads(info.encode()) == stored
     assert InstanceInfo.decode(Entry(name="3 api", at_ms=5, text=json.dumps(stored))) == info

@@ -5,7 +5,6 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, ConfigurationError, Every, StoreError
-from leaselib._model.metadata import LostSlots
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations import put_planning, rescheduling
 from leaselib._operations.bulk import BulkActions
@@ -119,8 +118,7 @@ def test_lost_slots_are_queued_oldest_first_up_to_a_limit(store):
     result = bulk(store).rerun(LOST)
     assert (result.runs, result.skipped) == (3 + MAX_QUEUED_RERUNS, {"limit": 1})
     assert (queued_slots(store, "few"), queued_slots(store, "many")) == (few, many[2:])
-    assert not {"lost", "lost_at"} & state_of(store, "few").metadata.keys()
-    assert state_of(store, "many").facts.lost == [LostSlots(many[0], many[1], "missed", 2)]
+    assert [lost[:4] for lost in state_of(store, "many").facts.lost] == [(many[0], many[-1], "missed", len(many))]
     assert bulk(store).rerun(LOST).runs == 0
 
 

@@ -8,10 +8,10 @@ from itertools import count, product
 import pytest
 
 from leaselib import At, Cron, Every, MemoryStore, Scheduler, StoreError
+from leaselib._model.lost_slots import newest_first
 from leaselib._model.requests import DeleteExpiredJob, Heartbeat, Release, UpdateJobMetadata
 from leaselib._model.run_input import RunInput
 from leaselib._operations.bulk import BulkActions
-from leaselib._operations.rerun_targets import lost_slots_ms
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import JOBS_PER_QUERY
 from leaselib._operations.transfer.codec import encode_line
@@ -274,7 +274,7 @@ def test_switch_changes_neither_the_lost_slots_nor_the_runs(change):
             world.store.resume("job")
         b = world.polling_instance(spec(every=30 if change == "deploy" else 60), name="b")
         world.advance(90_000)
-        return set(lost_slots_ms(state_of(world.store, "job"))), [event.slot_ms for event in b.events("start")]
+        return set(newest_first(state_of(world.store, "job"))), [event.slot_ms for event in b.events("start")]
 
     lost, started = day(switches=True)
     assert len(lost) >= 5
@@ -291,19 +291,7 @@ def test_rerun_that_is_superseded_after_the_switch_is_lost_again():
     assert load(world.store, text, force=True).imported == 0
     world.polling_instance(name="b").add_handler()
     world.advance(20_000)
-    assert list(lost_slots_ms(state_of(world.store, "job"))) == [SLOT_MS]
-
-
-@pytest.mark.parametrize("is_moved_before", [True, False])
-def test_one_off_that_the_previous_release_moves_loses_its_rerun(old, new, is_moved_before):
-    fill(old, to_ms(old.now()) - HOUR_MS)
-    move = UpdateJobMetadata.of("queued", {"due": FUTURE.slot_ms, "expires": None})
-    if is_moved_before:
-        old.send_request(move)
-    load(new, export(old))
-    new.send_request(move)
-    facts = state_of(new, "queued").facts
-    assert all(map(facts.is_void, facts.run_requests))
+    assert list(newest_first(state_of(world.store, "job"))) == [SLOT_MS]
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ import json
 from leaselib._model.metadata import EntryKind, RunKey, short_digest
 from leaselib._model.registry import newest_registration, registrations_of
 from leaselib._model.requests import PutEntry, UpdateJobMetadata
-from leaselib._monitoring.definitions import read_schedule
+from leaselib._model.slots import read_schedule
 from leaselib._util.clock import to_ms
 
 
@@ -35,12 +35,6 @@ def _register(store, job, definition, group, previous, since_ms):
         schedule = read_schedule(definition["schedule"])
         changes |= {"since": since_ms, "due": schedule and schedule.next_ms(since_ms - 1)}
     store.send_request(UpdateJobMetadata.of(job, changes), 5)
-
-
-def report_unsupported_instance(store, name):
-    """Store the report of an instance from before jobs were registered. It has no group."""
-    report = {"version": "0.1.0", "workers": 4, "since": to_ms(store.now()), "jobs": "digest"}
-    store.send_request(PutEntry(EntryKind.INSTANCES, name, json.dumps(report)), 5)
 
 
 def report_progress(store, job, slot, done, total, text="", *, runner_time_ms=0):

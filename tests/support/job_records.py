@@ -7,7 +7,7 @@ from leaselib import MemoryStore
 from leaselib._model.metadata import EntryKind, InstanceInfo, Pause
 from leaselib._model.registry import StoredDefinition
 from leaselib._model.requests import PutEntry, UpdateJobMetadata
-from leaselib._monitoring.definitions import read_schedule
+from leaselib._model.slots import read_schedule
 from leaselib._monitoring.overdue import find_overdue
 from leaselib._util.clock import from_ms, to_ms
 

@@ -14,7 +14,7 @@ from tests.support.store_registry import at_session_end
 
 FIRST_RELEASE = "e676e59"
 SECOND_RELEASE = "a793046"
-PREVIOUS_RELEASE = "0cf6be3"
+PREVIOUS_RELEASE = "06d75f9"
 """The only release whose instances may share a store with those of the current code."""
 
 

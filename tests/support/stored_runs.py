@@ -5,7 +5,7 @@ from leaselib._model.records import ClaimRequest
 from leaselib._model.registry import STORED_DEFINITION_KEY
 from leaselib._model.requests import Finish, Release
 from leaselib._model.run_input import RunInput
-from leaselib._operations.rerun_targets import schedule_of
+from leaselib._model.slots import schedule_of
 from leaselib._util.clock import to_ms
 
 

@@ -15,6 +15,7 @@ from leaselib._model.checkpoints import encode_payload
 from leaselib._model.enums import EventReason
 from leaselib._model.records import Record, truncate_error
 from leaselib._model.requests import AnyRequest, Finish, GetRun, HeartbeatResponse, Release
+from leaselib._model.run_input import RERUN_INPUT_PREFIX
 from leaselib.errors import StoreError
 
 NOT_COMMITTED = (
@@ -135,8 +136,11 @@ class AttemptLifecycle:
         self._shard.health.clear_job_error(attempt.job, attempt.record.token)
         if not run_finished:
             self._on_unfinished(attempt, now_ms)
-        elif (job := self._shard.jobs.get(attempt.job.name)) is not None:
+            return
+        if (job := self._shard.jobs.get(attempt.job.name)) is not None:
             self._shard.end_wait(job, now_ms)
+        if (attempt.record.run_input or "").startswith(RERUN_INPUT_PREFIX):
+            self._shard.load_job(attempt.job.name)  # This closes its request, and unlists a slot that was lost.
 
     def report_hand_over(self, attempt: ActiveAttempt) -> None:
         """Emit the event for an attempt whose lease was released."""

@@ -187,14 +187,14 @@ class SlotClaim(Claim):
             shard.emit_skip(self, response.outcome)
 
     def advance(self, now_ms: int, running_since_ms: int | None) -> None:
-        """Move on from a slot that has a recorded reason or a run. If the run is unfinished, pass its start."""
+        """Move on from a settled slot. If the run is unfinished, pass its start."""
         shard = self.shard
         job = self.job
         shard.withdraw_slot(job, now_ms)
         if self.slot_ms > rules.horizon_ms(shard.store_ms(now_ms)):  # The store's clock was set back.
             shard.replan(job, now_ms)
             return
-        job.open_from_ms = max(self.slot_ms + 1, job.open_from_ms or 0)
+        job.unsettled_from_ms = max(self.slot_ms + 1, job.unsettled_from_ms or 0)
         job.has_waited = False
         try:
             start = on_time(job.schedule, job.options, self.start.following_ms)

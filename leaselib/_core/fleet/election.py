@@ -18,9 +18,16 @@ class OverdueScanElection(InstancePoll[bool]):
     def first_delay_ms(self) -> int:
         return self._shard.jittered_ms(min(self._interval_ms, self._shard.timing.first_overdue_scan_ms))
 
+    def next_delay_ms(self) -> int:
+        """Return the jitter. `schedule_next` counts it from the next interval, so that none goes without a scan."""
+        return round(self._shard.random.uniform(0, self._interval_ms / 4))
+
+    def schedule_next(self, now_ms: int) -> None:
+        super().schedule_next(now_ms + self._interval_ms - self._shard.store_ms(now_ms) % self._interval_ms)
+
     def start_round(self, late_ms: int, now_ms: int) -> None:
         if late_ms > self._shard.timing.overdue_scan_max_delay_ms:
-            self.schedule_next(now_ms)
+            super().schedule_next(now_ms + self._interval_ms)
         else:
             super().start_round(late_ms, now_ms)
 

@@ -99,7 +99,9 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
         hung = instance.hung_keys()
         for handler in instance.handlers:
             pause = instance.handler_pauses.get(handler)
-            if HANDLER_PREFIX + handler in hung or (pause is not None and pause.covers(self._shard.store_ms(now_ms))):
+            if HANDLER_PREFIX + handler in hung or (
+                pause is not None and pause.is_active(self._shard.store_ms(now_ms))
+            ):
                 self._scans.pop(handler, None)
                 continue
             if handler not in self._scans:

@@ -44,13 +44,13 @@ class LoadedJob(abc.ABC):
 
     needs_plan: bool = field(default=True, init=False)
     """Whether the job's next slot is unknown until its stored state has been loaded."""
-    is_left_to_others: bool = field(default=False, init=False)
-    """Whether the planner has left the job's due slot undecided for now: to other instances, or until a run ends."""
+    awaits_review: bool = field(default=False, init=False)
+    """Whether the planner has left the job's due slot unsettled for now: to other instances, or until a run ends."""
     removed: bool = field(default=False, init=False)
     next_claim: Claim | None = field(default=None, init=False)
     """The claim for the next slot, until the store has responded to it."""
-    open_from_ms: int | None = field(default=None, init=False)
-    """The store time before which all slots are known to have a run or a recorded reason."""
+    unsettled_from_ms: int | None = field(default=None, init=False)
+    """The store time before which all slots are known to be settled."""
     refused_slot_ms: int | None = field(default=None, init=False)
     """A slot that the store will never let start, although it has left the slot due."""
     outdated_slot_ms: int | None = field(default=None, init=False)
@@ -81,7 +81,7 @@ class LoadedJob(abc.ABC):
     @property
     def awaits_plan(self) -> bool:
         """Whether the job is planned as soon as the store lets it."""
-        return self.needs_plan and not (self.is_left_to_others or self.retry_delay_ms is not None or self.removed)
+        return self.needs_plan and not (self.awaits_review or self.retry_delay_ms is not None or self.removed)
 
     @property
     @abc.abstractmethod

@@ -126,8 +126,7 @@ def _job_item(state: JobState, records: list[Record], now_ms: int) -> JobItem:
     by_slot = {record.slot_ms: record for record in records}
     own = facts.own_pause(now_ms)
     is_bulk_pause = own != facts.active_pause(now_ms)
-    valid = (request for request_id, request in facts.run_requests.items() if not facts.is_void(request_id))
-    requests = sorted(valid, key=lambda request: request.deadline_ms)
+    requests = sorted(facts.run_requests.values(), key=lambda request: request.deadline_ms)
     queued = [request.rerun_of_ms for request in requests if request.is_queued and request.is_pending(now_ms)]
     code_due_ms = None if facts.is_stored else facts.due_ms
     return JobItem(

@@ -23,15 +23,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from leaselib._config.options import DEFAULT_LEASE_S, HEARTBEATS_PER_LEASE
-from leaselib._monitoring.definitions import read_fleet
 from leaselib._monitoring.display import (
     FINDING_LABELS,
     pluralize,
     worst_first,
 )
 from leaselib._monitoring.store_clock import ClockReading, measure_s, read_clock
-from leaselib._monitoring.unknown_runners import unknown_runner_warning
-from leaselib._util.clock import to_ms
 from leaselib.cli import _arguments, _json
 from leaselib.cli._output import ExitCode, print_json, print_lines
 from leaselib.cli._store import open_existing_store
@@ -84,20 +81,11 @@ def _test_store(store: Store, timeout: float) -> list[Finding]:
         durations_s: list[float] = []
         while len(durations_s) < MAX_TEST_WRITES and sum(durations_s) < MAX_WRITE_TEST_S:
             durations_s.append(measure_s(lambda: store.probe(timeout=timeout)))
-        releases = _check_instances(store, to_ms(reading.now), timeout)
     except NotInitializedError as cause:
         return [Finding(WARNING, "writes", "this store has not been used yet", str(cause))]
     except StoreError as cause:
         return [Finding(ERROR, "writes", "a test write failed, so no job can start", f"{str(cause).rstrip('.')}.")]
-    return [check_write_latency(durations_s), check_clock(reading), *releases]
-
-
-def _check_instances(store: Store, now_ms: int, timeout: float) -> list[Finding]:
-    fleet = read_fleet(store, None, timeout)
-    findings = [Finding(ERROR, "instances", "an earlier release is running", text) for text in fleet.warnings(now_ms)]
-    if unknown := unknown_runner_warning(store, fleet, now_ms, timeout):
-        findings.append(Finding(WARNING, "instances", "an unknown instance is starting runs", unknown))
-    return findings
+    return [check_write_latency(durations_s), check_clock(reading)]
 
 
 def check_write_latency(durations_s: Sequence[float]) -> Finding:

@@ -22,7 +22,7 @@ from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_duration
 from leaselib.cli import _arguments, _json
 from leaselib.cli._describe import abbreviate_names, describe_pause, describe_workers
-from leaselib.cli._output import ExitCode, print_json, print_lines, print_text, print_warnings
+from leaselib.cli._output import ExitCode, print_json, print_lines, print_text
 from leaselib.cli._store import open_existing_store
 from leaselib.cli._table import Row, format_table
 
@@ -46,7 +46,6 @@ def run(args: argparse.Namespace) -> ExitCode:
     else:
         print_lines(format_table(COLUMNS, [_row(summary, now) for summary in summaries]))
         print_text(f"Online: {describe_workers(listing.fleet.running)}.")
-    print_warnings(listing.fleet.warnings(listing.now_ms))
     return ExitCode.SUCCESS
 
 

@@ -18,7 +18,7 @@ from leaselib._monitoring.listing import JobListing
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_duration, format_time
 from leaselib.cli import _arguments, _json
-from leaselib.cli._output import ExitCode, print_error, print_json, print_lines, print_text, print_warnings
+from leaselib.cli._output import ExitCode, print_error, print_json, print_lines, print_text
 from leaselib.cli._store import open_existing_store, select_jobs
 from leaselib.cli._table import Row, format_table
 from leaselib.stores import Store
@@ -52,7 +52,6 @@ def run(args: argparse.Namespace) -> ExitCode:
         print_lines(format_table(COLUMNS, [_row(instance, now) for instance in shown]))
         if len(shown) < len(instances):
             print_text(f"{len(instances) - len(shown)} more not shown. Increase --limit to see all.")
-    print_warnings(listing.fleet.warnings(listing.now_ms))
     return ExitCode.SUCCESS
 
 

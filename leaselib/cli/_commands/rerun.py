@@ -84,7 +84,6 @@ def run(args: argparse.Namespace) -> ExitCode:
                 print_warnings([OVERLAP_WARNING])
             if result.runs:
                 fleet = Fleet(store.instances(timeout=args.timeout))
-                print_warnings(fleet.rerun_warnings())
                 if not fleet.running:
                     print_warnings(["No instance is running. The reruns wait until one starts."])
             return report_errors(result.errors)

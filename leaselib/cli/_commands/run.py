@@ -14,7 +14,7 @@ from __future__ import annotations
 import argparse
 
 from leaselib._model.records import JobState
-from leaselib._operations.rerun_targets import is_waiting_one_off
+from leaselib._model.slots import is_waiting_one_off
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
 from leaselib.cli import _arguments

@@ -9,7 +9,6 @@ from urllib.parse import urlencode
 
 from leaselib._model.fleet import Fleet
 from leaselib._model.views import Override, Run
-from leaselib._monitoring.conditions import RECENT_LOSS_MS
 from leaselib._monitoring.display import (
     format_state,
     is_being_cancelled,
@@ -57,9 +56,9 @@ def worker_summary(fleet: Fleet) -> str | None:
     return f"{busy:,} of {pluralize(total, 'worker')} busy" if total else None
 
 
-def fleet_alerts(fleet: Fleet, now: datetime, *, has_stored_jobs: bool = False) -> list[Html]:
+def fleet_alerts(fleet: Fleet, *, has_stored_jobs: bool = False) -> list[Html]:
     """Return the problems that concern all jobs."""
-    messages = fleet.warnings(to_ms(now))
+    messages = []
     busy, total = fleet.workers
     if not fleet.running and (fleet.instances or has_stored_jobs):  # Some custom stores keep no instance reports.
         messages.append("No instance is running, so no job starts. Start the application or a worker.")
@@ -186,7 +185,7 @@ def job_badges(job: JobView, now: datetime) -> list[Html]:
         badges.append(badge("overdue", f"overdue {format_duration((now - job.overdue_since).total_seconds())}"))
     obstacles = {"blocked": job.blocked_since, "hung": job.hung_on}
     badges += [badge("warning", label) for label, applies in obstacles.items() if applies]
-    if job.lost_at and to_ms(now) - to_ms(job.lost_at) <= RECENT_LOSS_MS and not job.missed:
+    if job.lost and not job.missed:
         badges.append(badge("warning", pluralize(sum(lost.count for lost in job.lost), "lost slot")))
     if job.queued_reruns:
         badges.append(badge("waiting", "rerun queued"))

@@ -46,7 +46,7 @@ def handlers_page(
     content = join(
         confirmation,
         heading("Handlers", count=worker_summary(listing.fleet)),
-        *fleet_alerts(listing.fleet, now, has_stored_jobs=bool(rows)),
+        *fleet_alerts(listing.fleet, has_stored_jobs=bool(rows)),
         table("Handlers", columns, rows, "handlers") if rows else empty_state(empty),
         note("Counting stopped early where a figure ends in +, so there may be more.") if is_capped else None,
     )

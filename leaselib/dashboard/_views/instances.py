@@ -43,7 +43,7 @@ def instances_page(fleet: Fleet, page_number: int, now: datetime) -> Page:
         body = empty_state("No instances yet. Instances appear here when a scheduler starts.")
     content = join(
         heading("Instances", count=", ".join(filter(None, [f"{len(fleet.running):,} running", worker_summary(fleet)]))),
-        *fleet_alerts(fleet, now),
+        *fleet_alerts(fleet),
         body,
         pager(
             f"Page {page_number:,} of {page_count:,}",
@@ -65,7 +65,7 @@ def _row(instance: Instance, newest: Instance, now: datetime) -> Row:
         relative_time(instance.seen, now),
         _workers(instance),
         join(f"{instance.job_count:,}", _handlers(instance.handlers), warning),
-        join(instance.version, None if instance.supported else element("small", "too old to share this store")),
+        instance.version,
     ]
     return Row(key=f"{format_iso(instance.since)} {instance.name}", cells=cells)
 

@@ -50,7 +50,7 @@ def jobs_page(listing: JobList, now: datetime, confirmation: Html | None, *, det
     content = join(
         confirmation,
         heading("Jobs", _search_form(selection), count=worker_summary(listing.fleet)),
-        *fleet_alerts(listing.fleet, now, has_stored_jobs=listing.counts["all"] != listing.counts["code"]),
+        *fleet_alerts(listing.fleet, has_stored_jobs=listing.counts["all"] != listing.counts["code"]),
         filter_bar("Job filters", [_filter_link(listing, job_filter) for job_filter in listing.counts]),
         table("Jobs", COLUMNS, rows, "jobs") if rows else empty_state(_empty_message(selection)),
         note(notice) if listing.incomplete else None,

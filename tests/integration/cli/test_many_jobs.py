@@ -15,7 +15,7 @@ from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.formatting import format_iso
 from leaselib.cli import _interaction, _pages
 from tests.support.cli import HOSTILE_TEXT, TerminalInput, assert_no_control_characters
-from tests.support.instance_info import register_instance, report_unsupported_instance
+from tests.support.instance_info import register_instance
 from tests.support.stored_runs import queued_slots, run, run_queued, state_of
 from tests.support.waiting import until
 
@@ -90,14 +90,6 @@ def test_queued_reruns_without_an_instance_get_a_warning(cli, db):
     db.store.put_job("mail:1", "mail", At(db.store.now()))
     run(db.store, "mail:1", "failed")
     assert "No instance is running" in cli("rerun", db.url, "--failed").err
-
-
-@pytest.mark.parametrize("state", ["--failed", "--lost"])
-@pytest.mark.parametrize(("report", "warns"), [({}, True), ({"ended": True}, False), ({"busy": 0}, False)])
-def test_queued_reruns_get_a_warning_while_the_previous_release_runs(cli, db, url, state, report, warns):
-    register_instance(db.store, "api-2", {}, to_ms(db.store.now()), **report)
-    assert ("even during a pause: api-2." in cli("rerun", url, state).err) == warns
-    assert "even during a pause" not in cli("rerun", url, state).err, "nothing was queued"
 
 
 def test_cancelling_all_runs_drops_the_queued_reruns(cli, db, caplog):
@@ -281,13 +273,6 @@ def test_run_offers_to_move_a_waiting_one_off(cli, db, url, monkeypatch):
     monkeypatch.setattr(sys, "stdin", TerminalInput("y\n"))
     assert "Moved report:a to now" in cli("run", url, "report:a").out
     assert db.store.get_job("report:a").next_run_time <= db.store.now()
-
-
-def test_instances_that_are_too_old_are_reported(cli, db, url):
-    report_unsupported_instance(db.store, "old-1")
-    assert "old-1" in cli("status", url).row("warning")
-    assert "old-1" in cli("instances", url).err
-    assert "too old" in cli("check", url).out
 
 
 def test_lost_slot_can_be_rerun_singly(cli, db, url):

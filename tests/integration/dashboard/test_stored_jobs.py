@@ -9,7 +9,6 @@ from leaselib._monitoring import listing
 from leaselib.dashboard import dashboard
 from leaselib.dashboard._actions import ACTIONS
 from tests.support.dashboard import allow_all, fetch, hidden_fields
-from tests.support.instance_info import report_unsupported_instance
 from tests.support.job_records import HOUR, START, Records
 
 
@@ -61,13 +60,6 @@ def test_rerun_all_queues_its_jobs_once_with_one_audit_entry(app, store, url, po
     assert "Queued 0 reruns. Left out: " in fetch(app, "/act", form).text
     assert [(entry.action, entry.actor) for entry in store.audit_log()] == [("rerun", "ann")]
     assert "ann reran jobs ( failed" in fetch(app, "/audit").text
-
-
-@pytest.mark.usefixtures("failures")
-@pytest.mark.parametrize(("busy_workers", "warns"), [(None, True), (0, False)])
-def test_rerun_all_warns_while_the_previous_release_runs(app, store, busy_workers, warns):
-    store.add_current_instance(busy_workers=busy_workers)
-    assert ("even during a pause: api-1." in fetch(app, "/act", rerun_forms(app)[0]).text) == warns
 
 
 @pytest.mark.usefixtures("failures")
@@ -195,12 +187,6 @@ def test_jobs_in_code_come_first_and_have_their_own_filter(app, store):
     assert fetch(app, "/?filter=code").findall(r'<tr role="row" data-key="(\w+)"') == ["report"]
     pages = [fetch(app, f"/?page={number}").findall(r'<tr role="row" data-key="(\w+)"') for number in (1, 2)]
     assert pages[0] + pages[1] == ["report", *sorted(f"a{number}" for number in range(40))]
-
-
-@pytest.mark.parametrize("url", ["/", "/instances"])
-def test_running_instance_of_an_unsupported_release_is_named(app, store, url):
-    report_unsupported_instance(store, "ancient")
-    assert "too old to share this store are running: ancient" in fetch(app, url).text
 
 
 @pytest.mark.usefixtures("failures")

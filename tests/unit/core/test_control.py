@@ -215,4 +215,17 @@ def test_overdue_scan_waits_until_jobs_have_caught_up(event):
     world.advance(58_000)
     assert a.overdue_scans == 0
     world.advance(MINUTE_MS)
-    assert a.overdue_scans == 1
+    assert a.overdue_scans in (1, 2)  # These 60 seconds are part of two minutes.
+
+
+@pytest.mark.parametrize("share", [0.0, 0.5, 0.99])
+@pytest.mark.parametrize("start_ms", [0, 25_000, 55_000])
+def test_single_instance_scans_in_every_minute(share, start_ms):
+    world = World()
+    world.advance(start_ms)
+    a = world.instance(spec(), workers=InstanceState("a", WorkerCapacity(4)), share=share)
+    world.advance(2 * MINUTE_MS - start_ms - 1)
+    for _ in range(10):
+        before = a.overdue_scans
+        world.advance(MINUTE_MS)
+        assert a.overdue_scans == before + 1

@@ -4,7 +4,7 @@ import pytest
 
 from leaselib import At, Every
 from leaselib._config.options import job_options
-from leaselib._operations.rerun_targets import lost_slots_ms
+from leaselib._model.lost_slots import newest_first
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import HEARTBEAT_MS, MINUTE_MS, SLOT_MS, TAKEOVER_BOUND_MS, without_catch_up
 from tests.support.harness import START_MS, Delivery, JobSpec, Work, World, lost_response, spec
@@ -72,7 +72,7 @@ def test_slots_that_no_instance_could_run_are_recorded_and_reported_once(kind):
     for instance in instances:
         occupy(world, instance, 2 * MINUTE_MS)
     world.advance(3 * MINUTE_MS)
-    assert lost(world) == [(slot_ms, slot_ms, "busy", 1) for slot_ms in (SLOT_MS, SLOT_MS + MINUTE_MS)]
+    assert lost(world) == [(SLOT_MS, SLOT_MS + MINUTE_MS, "busy", 2)]
     assert sorted(skips(*instances)) == [(SLOT_MS, "busy", 1), (SLOT_MS + MINUTE_MS, "busy", 1)]
     assert world.run(SLOT_MS + 2 * MINUTE_MS).status == "success"
 
@@ -435,7 +435,7 @@ def test_pause_covers_only_the_waiting_slot_that_was_just_due(kind, target, max_
     world.advance(11_000)
     world.store.resume(target)
     world.advance(25_000)
-    assert sorted(lost_slots_ms(state_of(world.store, "job"))) == [START_MS + 6_000 * number for number in (1, 2, 3)]
+    assert sorted(newest_first(state_of(world.store, "job"))) == [START_MS + 6_000 * number for number in (1, 2, 3)]
     assert sum(count for _, reason, count in skips(a) if reason == "paused") == 3
 
 

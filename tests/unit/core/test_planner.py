@@ -165,7 +165,7 @@ RUN_EXAMPLES = {
     "newer slot was paused": (
         run(60, until=100),
         125,
-        {"owed": 180, "settled_ms": 125_000},
+        {"owed": 180, "skipped_until_ms": 125_000},
         ((180, "scheduled"), [], [60]),
     ),
 }
@@ -187,22 +187,22 @@ LIMITS = st.fixed_dictionaries({}, optional={"max_late": st.integers(0, 400), "c
 
 @given(st.integers(3_000, 600_000), LIMITS, st.lists(TIMES, min_size=5, max_size=5), st.booleans(), st.none() | TIMES)
 def test_every_owed_slot_is_claimed_skipped_or_reviewed(interval_ms, limits, times_ms, is_busy, lease_end_ms):
-    owed_ms, *earlier_ms, now_ms = sorted(times_ms)
-    owed_ms -= owed_ms % interval_ms
+    unsettled_ms, *earlier_ms, now_ms = sorted(times_ms)
+    unsettled_ms -= unsettled_ms % interval_ms
     attended_ms, watching_ms, busy_ms = earlier_ms
     options = job_options(limits)
-    unfinished = () if lease_end_ms is None else (run((owed_ms - interval_ms) / 1000, until=lease_end_ms / 1000),)
+    unfinished = () if lease_end_ms is None else (run((unsettled_ms - interval_ms) / 1000, until=lease_end_ms / 1000),)
     situation = Situation(now_ms, watching_ms, attended_ms, busy_ms if is_busy else None)
     result = plan(
-        Every(timedelta(milliseconds=interval_ms)), options, Account(owed_ms, unfinished=unfinished), situation
+        Every(timedelta(milliseconds=interval_ms)), options, Account(unsettled_ms, unfinished=unfinished), situation
     )
 
     if result.review_ms is not None:
         assert (result.start, result.skipped) == (None, ())
-        assert now_ms < result.review_ms <= owed_ms + interval_ms
+        assert now_ms < result.review_ms <= unsettled_ms + interval_ms
         return
     skipped = [slot for span in result.skipped for slot in range(span.first_ms, span.last_ms + 1, interval_ms)]
-    assert skipped == list(range(owed_ms, result.start.slot_ms, interval_ms))
+    assert skipped == list(range(unsettled_ms, result.start.slot_ms, interval_ms))
     assert sum(span.slot_count for span in result.skipped) == len(skipped)
     assert all(slot <= now_ms for slot in skipped)
     assert min(result.start.expires_ms, result.start.cutoff_ms) >= now_ms, "the claim would be planned again for ever"

@@ -1,16 +1,17 @@
-"""A queued rerun completes, is listed as lost again, or is replaced by a new time for its one-off."""
+"""A slot stays lost until its rerun has succeeded or an operator has dismissed it."""
 
 import pytest
 
-from leaselib import At, Every
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib import Every
+from leaselib._model.lost_slots import newest_first, rerun_of_ms
 from leaselib._operations.bulk import BulkActions
-from leaselib._operations.put_planning import current_definition, plan_put
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import MINUTE_MS, SLOT_MS
-from tests.support.harness import START_MS, Work, World, spec
+from tests.support.harness import Work, World, spec
 from tests.support.stored_runs import state_of
+
+both_kinds = pytest.mark.parametrize("kind", ["code", "stored"])
 
 
 def start(world, kind, name):
@@ -23,17 +24,27 @@ def queue_reruns(world, state):
     return BulkActions(world.store, actor="ann", reason="", timeout=1).rerun(Selection(state=state)).runs
 
 
-def rerun_of_a_lost_slot(kind, work):
-    """Return a world and an instance that has just started the rerun of `SLOT_MS`."""
+def lost(world):
+    return sorted(newest_first(state_of(world.store, "job")))
+
+
+def after_downtime(kind, minutes):
+    """Return a world and a new instance. The slots from `SLOT_MS` on are lost, except for the last."""
     world = World()
     if kind == "stored":
         world.store.put_job("job", "send", Every(60))
     first = start(world, kind, "first")
     world.advance(5_000)
     first.kill()
-    world.advance(2 * MINUTE_MS)
+    world.advance(minutes * MINUTE_MS)
     a = start(world, kind, "a")
     world.advance(5_000)
+    return world, a
+
+
+def rerun_of_a_lost_slot(kind, work):
+    """Return a world and an instance that has just started the rerun of `SLOT_MS`."""
+    world, a = after_downtime(kind, 2)
     world.work = lambda instance, attempt: work if instance is a else Work()
     assert queue_reruns(world, "lost") == 1
     world.advance(10_000)
@@ -41,55 +52,86 @@ def rerun_of_a_lost_slot(kind, work):
     return world, a
 
 
-@pytest.mark.parametrize("kind", ["code", "stored"])
+@both_kinds
 @pytest.mark.parametrize("ending", ["stop", "kill"])
 @pytest.mark.parametrize("downtime_ms", [0, MINUTE_MS], ids=["taken over", "superseded"])
-def test_interrupted_rerun_completes_or_is_lost_again(kind, ending, downtime_ms):
+def test_interrupted_rerun_completes_or_leaves_its_slot_lost(kind, ending, downtime_ms):
     world, a = rerun_of_a_lost_slot(kind, Work(60 * MINUTE_MS, abort_delay_ms=0))
     getattr(a, ending)()
     world.advance(downtime_ms)
     others = [start(world, kind, name) for name in "bc"]
     world.advance(39_000)
-    skips = [(event.slot_ms, event.reason) for one in others for event in one.events("skip")]
-    assert skips == [(SLOT_MS, "missed")] * bool(downtime_ms)
-    assert queue_reruns(world, "lost") == len(skips)
+    assert [event for one in others for event in one.events("skip")] == []
+    assert lost(world) == [SLOT_MS] * bool(downtime_ms)
+    assert queue_reruns(world, "lost") == bool(downtime_ms)
     world.advance(20_000)
     assert [run.rerun_of for run in world.store.runs("job", 20) if run.status == "success"].count(from_ms(SLOT_MS)) == 1
     facts = state_of(world.store, "job").facts
     assert (facts.lost, facts.run_requests) == ([], {})
 
 
-@pytest.mark.parametrize("kind", ["code", "stored"])
-def test_failed_rerun_is_not_lost(kind):
-    world, _ = rerun_of_a_lost_slot(kind, Work(error="ValueError"))
+@both_kinds
+def test_slot_stays_lost_while_its_rerun_runs_and_after_it_has_failed(kind):
+    world, _ = rerun_of_a_lost_slot(kind, Work(15_000, error="ValueError"))
+    assert (lost(world), queue_reruns(world, "lost")) == ([SLOT_MS], 0)
     world.advance(20_000)
-    facts = state_of(world.store, "job").facts
-    assert (facts.lost, facts.run_requests) == ([], {})
+    assert (lost(world), state_of(world.store, "job").facts.run_requests) == ([SLOT_MS], {})
+    assert queue_reruns(world, "lost") == 1
 
 
-@pytest.mark.parametrize("delay_ms", [0, 30_000])
-@pytest.mark.parametrize("is_loaded", [False, True])
-def test_one_off_that_the_previous_release_has_moved_runs_once(delay_ms, is_loaded):
-    world = World()
-    world.work = lambda instance, attempt: Work(20_000 if attempt.job.name == "long" else 0, error="ValueError")
-    world.store.put_job("job", "send", At(from_ms(START_MS)))
-    a = world.polling_instance(workers=1)
-    a.add_handler()
-    world.advance(1_000)
-    world.store.put_job("long", "send", At(from_ms(world.store_ms)))
-    world.advance(3_000)
-    assert queue_reruns(world, "failed") == 1
-    world.advance(10_000 * is_loaded)
+@both_kinds
+def test_slot_is_unlisted_as_soon_as_its_rerun_has_succeeded(kind):
+    world, a = rerun_of_a_lost_slot(kind, Work(15_000))
+    before = len(a.events("success"))
+    while len(a.events("success")) == before:
+        assert lost(world) == [SLOT_MS]
+        world.advance(10)
+    assert lost(world) == []
 
-    state = state_of(world.store, "job")
-    slot_ms = world.store_ms + delay_ms
-    moved = current_definition(state)._replace(schedule=At(from_ms(slot_ms)).describe())
-    changes = plan_put(state, moved, MINUTE_MS, "moved", world.store_ms).changes
-    world.store.send_request(
-        UpdateJobMetadata.of("job", {key: changes[key] for key in changes.keys() - state.facts.queued_reruns.keys()})
-    )
+
+@both_kinds
+def test_cancelling_queued_reruns_leaves_their_slots_lost(kind):
+    world, _ = after_downtime(kind, 4)
+    before = lost(world)
+    assert queue_reruns(world, "lost") == len(before) == 3
+    world.store.cancel_all()
     world.advance(MINUTE_MS)
-    assert [event.slot_ms for event in a.events("start") if event.job == "job"] == [START_MS, slot_ms]
+    assert lost(world) == before
+
+
+@both_kinds
+def test_slot_that_an_instance_of_release_0_3_has_rerun_is_not_repeated(kind, monkeypatch):
+    monkeypatch.setattr("leaselib._model.lost_slots.is_lost", lambda *_: False)  # It only deletes the request.
+    world, _ = rerun_of_a_lost_slot(kind, Work())
+    monkeypatch.undo()
+    assert (lost(world), state_of(world.store, "job").facts.run_requests) == ([SLOT_MS], {})
+    assert (queue_reruns(world, "lost"), lost(world)) == (0, [])
+
+
+@both_kinds
+def test_failing_reruns_do_not_keep_older_slots_waiting(kind):
+    world, _ = after_downtime(kind, 51)
+    failing = lost(world)[10:]
+    world.work = lambda _, attempt: Work(error="ValueError") if rerun_of_ms(attempt.record) in failing else Work()
+    for _ in range(2):
+        assert queue_reruns(world, "lost") == 40
+        world.advance(2 * MINUTE_MS)
+    assert lost(world) == failing
+
+
+@both_kinds
+def test_dismissed_slots_are_not_listed_or_rerun_again(kind):
+    world, a = after_downtime(kind, 5)
+    first, second, *others = lost(world)
+    assert [world.store.dismiss("job", from_ms(second), reason="stale") for _ in range(2)] == [1, 0]
+    assert lost(world) == [first, *others]
+    assert [world.store.dismiss("job") for _ in range(2)] == [3, 0]
+    entries = [(entry.action, entry.slot, entry.reason) for entry in world.store.audit_log()]
+    assert sorted(entries, key=lambda entry: entry[2]) == [("dismiss", None, ""), ("dismiss", from_ms(second), "stale")]
+    a.kill()
+    start(world, kind, "b")
+    world.advance(2 * MINUTE_MS)
+    assert (lost(world), queue_reruns(world, "lost")) == ([], 0)
 
 
 def test_deleting_a_job_drops_the_request_of_its_running_rerun():

@@ -2,15 +2,17 @@
 
 import pytest
 
-from leaselib._core.planner import settled_until_ms
+from leaselib import Every
+from leaselib._core.planner import skipped_until_ms
 from leaselib._model.job_facts import JobFacts
+from leaselib._model.pauses import paused_periods
 from leaselib._model.rules import EARLY_MS, MIN_TIME_MS
 
 NOW_MS = 1_000_000
 
 
 @pytest.mark.parametrize(
-    ("metadata", "settled_ms"),
+    ("metadata", "skipped_ms"),
     [
         pytest.param({}, MIN_TIME_MS, id="nothing skipped"),
         pytest.param({"skipped": [500, "overlap", 1]}, 500, id="overlap"),
@@ -25,5 +27,6 @@ NOW_MS = 1_000_000
         pytest.param({"skipped": [700, "overlap", 1], "paused": [500, 100, "ann", ""]}, 700, id="latest of several"),
     ],
 )
-def test_slots_are_settled_up_to_the_last_deliberate_skip(metadata, settled_ms):
-    assert settled_until_ms(JobFacts(metadata), NOW_MS) == settled_ms
+def test_time_of_the_last_deliberate_skip(metadata, skipped_ms):
+    facts = JobFacts(metadata)
+    assert skipped_until_ms(facts, paused_periods(facts, None, Every(1), NOW_MS), NOW_MS) == skipped_ms

@@ -9,7 +9,9 @@ from leaselib._model.metadata import QUEUED_DEADLINE_MS
 from leaselib._model.registry import registrations_of
 from leaselib._monitoring import housekeeping, scan
 from leaselib._monitoring.listing import job_page
+from leaselib._monitoring.overdue import find_overdue
 from tests.support.fast_polling import override_timing
+from tests.support.harness import World, spec
 from tests.support.job_records import HOUR, START
 from tests.support.waiting import until
 
@@ -172,6 +174,20 @@ def test_job_stays_listed_until_the_successor_has_registered_all_its_jobs(record
         assert listed(records) == expected
 
 
+def test_programs_that_start_without_jobs_do_not_drop_each_others_jobs():
+    world = World()
+    billing = world.polling_instance(name="billing")
+    world.advance(2_000)
+    billing.add(spec("invoices"))
+    world.advance(5_000)
+    billing.stop()
+    world.advance(1_000)
+    world.polling_instance(name="mail").add_handler()
+    world.advance(5 * 60_000)
+    assert [report.job for report in find_overdue(world.store, lambda: True)] == ["invoices"]
+    assert world.store.jobs() == ["invoices"]
+
+
 def test_finished_one_offs_are_deleted_after_their_retention(records, monkeypatch):
     monkeypatch.setattr(housekeeping, "BATCH_SIZE", 2)
     for name in "abc":  # The store refuses to delete these, and they come first in the index.
@@ -201,10 +217,6 @@ def test_queued_rerun_keeps_its_job_until_it_has_been_consumed(records):
     records.set_time(5)
     records.scan()
     assert "request:1" in records.metadata("job")
-    records.update("job", expires=None, **{"request:1": [QUEUED_DEADLINE_MS, records.wall_ms(), 0]})
-    records.set_time(6)
-    records.scan()
-    assert "request:1" not in records.metadata("job")
 
 
 def test_queued_rerun_without_success_is_left_to_the_instances(records):

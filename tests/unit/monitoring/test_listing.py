@@ -48,12 +48,12 @@ def test_failure_from_the_first_stored_formats_is_found_before_any_registration(
     assert job_page(records.store, "failed").names == ["job"]
 
 
-def test_lost_slots_are_counted_for_a_week_and_stay_with_the_job(records):
+def test_lost_slots_stay_listed_however_old_they_are(records):
     records.register("job")
     records.lose("job", START, "busy")
-    for hour, count in [(7 * 24, 1), (7 * 24 + 1, 0)]:
+    for hour in (1, 365 * 24):
         records.set_time(hour)
-        assert JobListing(records.store, None, 5).counts()["lost"].value == count
+        assert JobListing(records.store, None, 5).counts()["lost"].value == 1
         assert overview(records.store)[0].lost == (LostSlotsView(START, START, "busy", 1),)
 
 

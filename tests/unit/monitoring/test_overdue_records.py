@@ -10,7 +10,6 @@ from leaselib._monitoring import scan
 from leaselib._monitoring.listing import JobListing, job_page
 from leaselib._monitoring.overdue import find_blocked, find_overdue
 from leaselib._util.clock import to_ms
-from tests.support.instance_info import report_unsupported_instance
 from tests.support.job_records import HOUR, START
 
 
@@ -57,13 +56,13 @@ def test_simultaneous_scans_report_a_slot_once(records):
     assert rival == ["job 1:00:00"]
 
 
-def test_run_that_was_claimed_directly_corrects_the_due_slot(records):
+def test_run_that_was_claimed_directly_is_not_overdue_and_the_scan_moves_no_due_time_forward(records):
     records.register("job")
     records.set_time(1)
     records.run("job")
     records.set_time(1, 5)
     assert overdue_jobs(records) == []
-    assert records.metadata("job")["due"] == to_ms(START + 2 * HOUR)
+    assert records.metadata("job")["due"] == to_ms(START + HOUR)
 
 
 @pytest.mark.parametrize("change", ["deploy", "override", "pause"])
@@ -303,18 +302,3 @@ def test_jobs_of_a_resumed_handler_get_their_allowance_again(records):
     for minute, expected in [(-1, []), (1, []), (2, ["once"])]:
         records.set_time(2, minute)
         assert overdue_jobs(records) == expected
-
-
-def test_scan_warns_about_instances_of_earlier_releases_while_they_run(records, caplog):
-    report_unsupported_instance(records.store, "ancient")
-    records.start("previous", handlers=("remind",))
-    records.start("current", handlers=("remind",), busy_workers=0)
-    records.pause_handler("remind")
-    records.scan()
-    too_old, ignores_pause = caplog.messages
-    assert "too old to share this store are running: ancient." in too_old
-    assert "still run its jobs: previous." in ignores_pause
-    records.stop("previous")
-    records.set_time(0, 5)
-    records.scan()
-    assert len(caplog.messages) == 2

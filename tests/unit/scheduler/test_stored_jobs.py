@@ -265,13 +265,10 @@ def test_manual_run_of_a_waiting_one_off_says_that_it_will_run_again(caplog, sch
     assert ("will run again at its scheduled time" in caplog.text) is warns
 
 
-@pytest.mark.parametrize(
-    ("handler", "busy_workers", "message"),
-    [("send", 0, None), ("send", None, "ignores the pause"), ("sned", 0, "Did you mean 'send'")],
-)
-def test_handler_pause_warns_if_it_may_have_no_effect(caplog, handler, busy_workers, message):
+@pytest.mark.parametrize(("handler", "message"), [("send", None), ("sned", "Did you mean 'send'")])
+def test_handler_pause_warns_if_it_may_have_no_effect(caplog, handler, message):
     store = MemoryStore()
-    report = InstanceInfo("api-1", "0.1.0", 4, 0, group="group", handlers=("send",), busy_workers=busy_workers)
+    report = InstanceInfo("api-1", "0.1.0", 4, 0, group="group", handlers=("send",))
     store.send_request(PutEntry(EntryKind.INSTANCES, report.entry_name, report.encode()))
     store.pause(handler=handler)
     assert [message in logged for logged in caplog.messages] == ([] if message is None else [True])

@@ -1,0 +1,66 @@
+"""The schedule in a job's record, and checked access to its slots."""
+
+from __future__ import annotations
+
+import operator
+from functools import lru_cache
+
+from leaselib._model import registry
+from leaselib._model.metadata import DECODE_ERRORS
+from leaselib._model.records import JobState
+from leaselib.errors import ConfigurationError
+from leaselib.schedules import At, Schedule, parse_schedule
+
+
+@lru_cache(maxsize=256)
+def read_schedule(text: str | None) -> Schedule | None:
+    """Parse a built-in schedule. Return None for a custom schedule, which only its application knows."""
+    try:
+        return None if text is None else parse_schedule(text)
+    except ConfigurationError:
+        return None
+
+
+def schedule_text_of(state: JobState) -> str | None:
+    """Return the description of the schedule in force, or None if it is unknown or malformed."""
+    try:
+        stored = registry.stored_definition_of(state.metadata)
+    except DECODE_ERRORS:
+        return None
+    if stored is not None:
+        return stored.schedule
+    override = state.facts.override
+    if override is not None and override.schedule is not None:
+        return override.schedule
+    return registry.schedule_in_code(state.metadata)
+
+
+def schedule_of(state: JobState) -> Schedule | None:
+    """Return the schedule in force, or None if it is unknown, custom or malformed."""
+    return read_schedule(schedule_text_of(state))
+
+
+def is_waiting_one_off(state: JobState) -> bool:
+    """Return whether a job is a stored one-off whose run is still to come."""
+    return state.facts.is_stored and state.facts.due_ms is not None and isinstance(schedule_of(state), At)
+
+
+def has_slot(schedule: Schedule, time_ms: int) -> bool:
+    """Return whether a time is one of a schedule's slots."""
+    return latest_slot_ms(schedule, time_ms) == time_ms
+
+
+def next_slot_ms(schedule: Schedule, after_ms: int) -> int | None:
+    """Return the next slot. Reject a result that would corrupt the timetable or repeat a slot forever."""
+    slot_ms = schedule.next_ms(after_ms)
+    if slot_ms is None:
+        return None
+    if slot_ms <= after_ms:
+        raise ValueError(f"Schedule.next_ms({after_ms}) must return a later time, got {slot_ms}.")
+    return operator.index(slot_ms)
+
+
+def latest_slot_ms(schedule: Schedule, at_ms: int) -> int | None:
+    """Return the last slot at or before a time. Reject a result that is not an integer."""
+    slot_ms = schedule.latest_ms(at_ms)
+    return None if slot_ms is None else operator.index(slot_ms)

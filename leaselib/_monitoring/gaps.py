@@ -1,0 +1,93 @@
+"""Derive the slots that have no run from a job's schedule and history. Nothing stores them, so none is forgotten."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from typing import Literal, NamedTuple
+
+from leaselib._model import registry
+from leaselib._model.enums import SkipReason
+from leaselib._model.records import JobState
+from leaselib._model.rules import MAX_KEPT_FAILURES
+from leaselib._model.settling import first_unsettled_ms, give_reasons
+from leaselib._model.slots import schedule_of
+from leaselib._model.views import Run
+from leaselib._util.clock import to_ms
+from leaselib.schedules import Schedule
+
+GapKind = Literal["lost", "overlap", "skipped"]
+
+_OTHER_SURVIVORS = 2
+"""Besides the listed failures, trimming can leave the last success, and a failure that has just left that list."""
+CONTEXT_RUNS = MAX_KEPT_FAILURES + _OTHER_SURVIVORS + 1
+"""How many more runs than it shows a caller reads, so that `find_gaps` covers all those shown."""
+
+
+class Gap(NamedTuple):
+    """Consecutive slots without a run. `slot_count` stops at `MAX_SKIP_COUNT`.
+
+    The kind is `lost` if the job lists the slots as lost, and `overlap` if a run covered them. Otherwise it is
+    `skipped`, which people should read as "paused or skipped": the job was paused, or the slots were dismissed.
+    """
+
+    first_ms: int
+    last_ms: int
+    slot_count: int
+    kind: GapKind
+
+
+def find_gaps(state: JobState, runs: Sequence[Run], now_ms: int) -> list[Gap]:
+    """Return all lost slots, and the other gaps after the oldest of a job's most recent `runs`. The newest comes first.
+
+    The other gaps are known only for the current schedule, and not for a custom one. A slot that has been rerun
+    successfully is no gap.
+    """
+    gaps = [Gap(lost.first_ms, lost.last_ms, lost.slot_count, "lost") for lost in state.facts.lost]
+    schedule = schedule_of(state)
+    if schedule is not None:
+        gaps += _skipped(state, schedule, sorted(runs, key=lambda run: run.slot), now_ms)
+    return sorted(gaps, reverse=True)
+
+
+def _skipped(state: JobState, schedule: Schedule, runs: list[Run], now_ms: int) -> Iterator[Gap]:
+    facts = state.facts
+    since_ms = _complete_since_ms(state, runs)
+    if since_ms is None:
+        return
+    since_ms = max(since_ms, facts.changed_ms or 0)
+    if facts.is_stored:
+        since_ms = max(since_ms, facts.since_ms or 0)
+    if facts.override is not None:
+        since_ms = max(since_ms, facts.override.since_ms)
+    end_ms = now_ms + 1
+    if facts.active_pause(now_ms) is None:  # A slot that is not settled may still run.
+        end_ms = min(end_ms, first_unsettled_ms(state, schedule, now_ms) or end_ms)
+
+    lost = [range(entry.first_ms, entry.last_ms + 1) for entry in facts.lost]
+    repaired_ms = sorted(to_ms(run.rerun_of) for run in runs if run.rerun_of is not None and run.status == "success")
+    is_exclusive = not registry.allows_overlap(state.metadata)
+    running = range(0)
+    for run, next_run_ms in zip(runs, [*(to_ms(run.slot) for run in runs[1:]), end_ms], strict=True):
+        slot_ms = to_ms(run.slot)
+        if is_exclusive:
+            running = range(slot_ms, max(running.stop, (now_ms if run.ended_at is None else to_ms(run.ended_at)) + 1))
+        first_ms = schedule.next_ms(max(slot_ms, since_ms - 1))
+        before_ms = min(next_run_ms, end_ms)
+        if first_ms is None or first_ms >= before_ms:
+            continue
+        inside_ms = repaired_ms[bisect_left(repaired_ms, first_ms) : bisect_left(repaired_ms, before_ms)]
+        periods: list[tuple[range, SkipReason | None]] = [(times, None) for times in lost]
+        periods += [(range(time_ms, time_ms + 1), None) for time_ms in inside_ms]
+        for span in give_reasons(schedule, first_ms, before_ms - 1, [*periods, (running, "overlap")]):
+            kind: GapKind = "overlap" if span.reason == "overlap" else "skipped"
+            yield Gap(span.first_ms, span.last_ms, span.slot_count, kind)
+
+
+def _complete_since_ms(state: JobState, runs: list[Run]) -> int | None:
+    """Return the slot after which no run has been deleted, or None if that is not known of any of these runs."""
+    slots_ms = [to_ms(run.slot) for run in runs]
+    if state.facts.has_deleted_runs:
+        exempt_ms = {*state.facts.failure_slots, *(run.slot_ms for run in state.unfinished)}
+        slots_ms = [slot_ms for slot_ms in slots_ms if slot_ms not in exempt_ms][_OTHER_SURVIVORS:]
+    return min(slots_ms, default=None)

@@ -1,0 +1,142 @@
+"""A pause first settles the slots that were waiting, so that it hides none of them."""
+
+import pytest
+
+from leaselib import Every, Schedule
+from leaselib._monitoring.gaps import CONTEXT_RUNS, find_gaps
+from leaselib._monitoring.overdue import find_overdue
+from leaselib._util.clock import from_ms
+from tests.support.core_scenarios import MINUTE_MS
+from tests.support.harness import START_MS, Work, World, spec
+from tests.support.stored_runs import state_of
+
+
+class EveryMinute(Schedule):
+    """A custom schedule, whose slots only instances can compute."""
+
+    next_ms, latest_ms, count_ms = Every(60).next_ms, Every(60).latest_ms, Every(60).count_ms
+
+    def describe(self):
+        return "EveryMinute()"
+
+
+class Program:
+    """An application whose job is due every minute, and which has one worker."""
+
+    def __init__(self, kind, **options):
+        self.world = World()
+        self.store = self.world.store
+        self._jobs = [spec(**options)._replace(schedule=EveryMinute() if kind == "custom" else Every(60))]
+        self.advance_to(0.5)
+        if kind == "stored":
+            self._jobs = []
+            self.store.put_job("job", "send", Every(60), **options)
+        self.start()
+        self.advance_to(1.5)
+
+    def start(self):
+        self.instance = self.world.polling_instance(*self._jobs, name=f"i{len(self.world.instances)}", workers=1)
+        self.instance.add_handler()
+        self.world.advance(2_000)
+
+    def advance_to(self, minute):
+        self.world.advance(START_MS + round(minute * MINUTE_MS) - self.world.store_ms)
+
+    def pause(self, start, end, target="job"):
+        self.advance_to(start)
+        self.store.pause(target)
+        self.advance_to(end)
+        self.store.resume(target)
+
+    def lost(self):
+        entries = state_of(self.store, "job").facts.lost
+        return [minute for lost in entries for minute in range(minute_of(lost.first_ms), minute_of(lost.last_ms) + 1)]
+
+    def gaps(self, limit=100):
+        gaps = find_gaps(state_of(self.store, "job"), self.store.runs("job", limit), self.world.store_ms)
+        return [(minute_of(gap.first_ms), minute_of(gap.last_ms), gap.kind) for gap in reversed(gaps)]
+
+
+def minute_of(slot_ms):
+    return (slot_ms - START_MS) // MINUTE_MS
+
+
+every_kind = pytest.mark.parametrize("kind", ["code", "stored", "custom"])
+built_in = pytest.mark.parametrize("kind", ["code", "stored"])
+every_target = pytest.mark.parametrize("target", ["job", None], ids=["by name", "all jobs"])
+
+
+@every_kind
+@every_target
+def test_backlog_is_lost_if_a_worker_becomes_free_just_after_the_pause(kind, target, caplog):
+    program = Program(kind, max_late=600)
+    program.world.work = lambda _, attempt: Work(4 * MINUTE_MS + 1 if attempt.job.name == "long" else 0)
+    program.instance.add(spec("long", every=3_600, catch_up=3_600))
+    program.pause(5.5, 7.5, target)
+    program.advance_to(9.5)
+    assert program.lost() == [2, 3, 4, 5]
+    assert "now listed as lost" in caplog.text
+
+
+@every_kind
+@every_target
+def test_pause_covers_the_slot_that_was_just_due(kind, target, caplog):
+    program = Program(kind)
+    program.instance.kill()
+    program.pause(2.1, 3.5, target)
+    program.start()
+    assert (program.lost(), caplog.messages) == ([], [])
+
+
+@every_kind
+@every_target
+def test_slots_between_two_pauses_in_one_downtime_are_lost(kind, target):
+    program = Program(kind)
+    program.instance.kill()
+    program.pause(3.5, 5.5, target)
+    program.pause(8.5, 9.5, target)
+    program.advance_to(11.5)
+    program.start()
+    in_doubt = [4, 5] if kind == "custom" else []
+    assert program.lost() == [2, 3, *in_doubt, 6, 7, 8, 10]
+
+
+@built_in
+def test_another_programs_housekeeping_leaves_the_slots_before_a_pause(kind):
+    program = Program(kind)
+    program.instance.kill()
+    program.pause(5.5, 6.5)
+    program.advance_to(9.5)
+    list(find_overdue(program.store, lambda: True))
+    program.start()
+    assert program.lost() == [2, 3, 4, 5, 7, 8]
+
+
+@built_in
+def test_history_shows_every_slot(kind):
+    program = Program(kind)
+    program.world.work = lambda _, attempt: Work(150_000 if minute_of(attempt.record.slot_ms) == 2 else 0)
+    program.pause(5.5, 7.5)
+    program.advance_to(8.5)
+    program.instance.kill()
+    program.advance_to(12.5)
+    assert program.gaps() == [(3, 4, "overlap"), (6, 7, "skipped")]  # The others may still run.
+    program.start()
+    program.store.dismiss("job", from_ms(START_MS + 9 * MINUTE_MS))
+    program.store.pause("job")
+    program.advance_to(14.5)
+    expected = [(3, 4, "overlap"), (6, 7, "skipped"), (9, 9, "skipped"), (10, 11, "lost"), (13, 14, "skipped")]
+    assert program.gaps() == expected
+
+
+@built_in
+@pytest.mark.parametrize("failing", [{3}, set(range(2, 60, 2)), set(range(3, 70))], ids=["one", "many", "all"])
+def test_deleted_runs_are_no_gap(kind, failing):
+    program = Program(kind, history_size=30)
+    program.world.work = lambda _, one: Work(error="Error") if minute_of(one.record.slot_ms) in failing else Work()
+    for minute in range(2, 75):
+        program.advance_to(minute + 0.5)
+        assert program.gaps() == []
+    program.pause(75.5, 76.5)
+    program.advance_to(77.5)
+    assert program.gaps(2 + CONTEXT_RUNS) == [(76, 76, "skipped")]
