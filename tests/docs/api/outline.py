@@ -50,7 +50,6 @@ def items(module, names, **options):
 def words(text):
     return tuple(text.split())
 
-
 STORE_MEMBERS_FOR_USERS = words("""
     put_job put_jobs get_job find_jobs delete_job
     pause resume paused_handlers reschedule preview_reschedule run_now rerun cancel cancel_all purge
@@ -178,7 +177,7 @@ NAMED_DEFAULTS = {"prometheus_default_registry": prometheus_client.REGISTRY, "sy
 ALIASES = words("""
     Act ClaimAnswer Setting schedule_of
     Store.acts Store.examine Store.finish_inside Store.line Store.only_looks Store.places Store.scattered
-    PostgresStore.shown PostgresStore.make_schema MemoryStore.trip
+    PostgresStore.shown PostgresStore.make_schema MemoryStore.trip ProgressView.part Instance.blocked
 """)
 
 # Names that one of leaselib's packages exports only for its other packages.
