@@ -50,6 +50,7 @@ def items(module, names, **options):
 def words(text):
     return tuple(text.split())
 
+
 STORE_MEMBERS_FOR_USERS = words("""
     put_job put_jobs get_job find_jobs delete_job
     pause resume paused_handlers reschedule preview_reschedule run_now rerun cancel cancel_all purge
