@@ -53,7 +53,7 @@ def words(text):
 
 STORE_MEMBERS_FOR_USERS = words("""
     put_job put_jobs get_job find_jobs delete_job
-    pause resume paused_handlers reschedule preview_reschedule run_now rerun cancel cancel_all purge
+    pause resume paused_handlers reschedule preview_reschedule run_now rerun dismiss cancel cancel_all purge
     jobs has_job status runs recent_runs get unfinished instances instances_with_job audit_log
     now ping diagnose repair read_only close
 """)
