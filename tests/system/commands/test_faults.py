@@ -96,7 +96,7 @@ def journal(job):
 
 def break_runner(job, instances, fault, *, while_stopping):
     """Inject a fault into the instance that runs the job, until the next attempt's command has started."""
-    before = until(lambda: journal(job), "the first command has started")
+    before = until(lambda: journal(job), "all processes have started, and then the first command", within_s=60)
     number, attempt, _ = before[-1]
     instance = instances[int(number)]
     if while_stopping:
@@ -123,9 +123,11 @@ def run_faults(url, index):
     return journal(job)
 
 
+@pytest.mark.timeout(300)
 def test_commands_of_two_attempts_never_overlap(tmp_path):
     require_program("flock")
-    multiprocessing.set_forkserver_preload([__name__, "leaselib.stores.redis"])  # Saves an import per restart.
+    # This saves imports at each restart. The server cannot always find this module, so name the slow ones too.
+    multiprocessing.set_forkserver_preload([__name__, "pytest", "leaselib.stores.redis", "leaselib._runtime.engine"])
     with CLUSTER_STORES["redis"](tmp_path) as url, closing(open_store(url)) as store, ThreadPoolExecutor(JOBS) as pool:
         store.ping()
         journals = list(pool.map(run_faults, [url] * JOBS, range(JOBS)))
