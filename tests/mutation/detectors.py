@@ -14,7 +14,6 @@ import pytest
 from tests.model.explorer import Walk
 from tests.simulation import runner
 from tests.simulation.generator import LONG_RUN_SEEDS, make_plan
-from tests.simulation.managed.generator import MANAGED_SEEDS
 from tests.simulation.real_store import simulate_on
 from tests.simulation.workday.runner import run_day
 from tests.stress.checks import check_report, run_scenario
@@ -82,11 +81,6 @@ class Simulated:
     def detects(self, bug, request):
         with installed(bug):
             return self.find_plan() is not None
-
-
-def with_clients(invariant):
-    """Return a detector that simulates clusters with stored jobs and clients."""
-    return Simulated(invariant, seeds=MANAGED_SEEDS[:MAX_SEEDS])
 
 
 @dataclass(frozen=True)

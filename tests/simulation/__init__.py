@@ -5,7 +5,7 @@
   `real_store` sends the same requests to SQLite, Redis or PostgreSQL.
 - `monitor` checks each instance while it runs, and `checks` evaluates the finished history.
 - `runner` runs many seeds and shrinks failures, and `timeline` prints a history.
-- `managed` adds stored jobs and clients. `workday` is a separate simulation of real schedulers on virtual threads.
+- `workday` is a separate simulation of real schedulers on virtual threads, with stored jobs, clients and alerts.
 
 See `python -m tests.simulation --help`.
 """

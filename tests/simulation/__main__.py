@@ -12,7 +12,6 @@ import sys
 from tests.simulation import pairs, runner
 from tests.simulation.branches import BRANCHES
 from tests.simulation.generator import is_large_cluster, make_plan
-from tests.simulation.managed.generator import MANAGED_SEEDS
 from tests.simulation.timeline import format_timeline, relative_times
 
 MAX_SHRUNK_FAILURES = 3
@@ -24,7 +23,6 @@ def main():
     parser.add_argument("--first", type=int, metavar="SEED", help="Start here (default: 0, or random with --forever).")
     parser.add_argument("--jobs", type=int, default=2, metavar="N", help="Use N processes (default: 2).")
     parser.add_argument("--forever", action="store_true", help="Run until a seed fails or Ctrl-C is pressed.")
-    parser.add_argument("--managed", action="store_true", help="Run only the seeds with stored jobs and clients.")
     parser.add_argument("--seed", type=int, help="Replay one seed and print its timeline.")
     parser.add_argument("--faults", metavar="LIST", help="Replay only these faults, such as 0,3,7 or none.")
     parser.add_argument("--pairs", action="store_true", help="Try every pair of faults at every step of a run.")
@@ -42,8 +40,6 @@ def main():
 
 
 def _seeds(options):
-    if options.managed:
-        return MANAGED_SEEDS[options.first :][: None if options.forever else options.seeds]
     if options.forever:
         return itertools.count(random.randrange(10**6, 10**9) if options.first is None else options.first)
     first = options.first or 0

@@ -2,7 +2,6 @@
 
 from collections import Counter
 
-from tests.simulation.managed.generator import ACTIONS, DEFINITIONS
 from tests.simulation.plan import OPERATOR_ACTIONS
 
 BRANCHES = (
@@ -23,9 +22,6 @@ BRANCHES = (
     "abandoned", "removed", "unconfirmed claim", "unconfirmed finish", "stale claim", "stale heartbeat", "stale scan",
     "refused by the old primary",
     *(f"operator {action}" for action in OPERATOR_ACTIONS),
-    # Plans with clients
-    "one-off", "missed one-off", "stored takeover", "accepted expire", "overdue alert", "required alert",
-    *(f"client {kind}" for kind in dict.fromkeys((*DEFINITIONS, *ACTIONS))),
 )  # fmt: skip
 
 

@@ -31,7 +31,7 @@ def simulate(plan, store_factory=SimulatedStore):
         *_check_skip_reasons(cluster),
         *_check_catch_ups(cluster),
         *_check_progress(cluster),
-        *check_takeovers(cluster),
+        *_check_takeovers(cluster),
         *_check_stale_takeovers(cluster),
         *_check_overdue_reports(cluster),
     ]
@@ -188,7 +188,7 @@ def _dead_runs(cluster):
         yield dead_run(key, cluster.now_ms, cluster.store_ms)
 
 
-def check_takeovers(cluster):
+def _check_takeovers(cluster):
     """Check every dead run for which some instance had a free worker and the store, whether or not it saw the run."""
     for run in _dead_runs(cluster):
         job = cluster.plan.job(run.job)
@@ -198,7 +198,7 @@ def check_takeovers(cluster):
         if any(run.expired_ms <= at_ms <= run.resolved_ms for at_ms, _ in cluster.unstable_periods):
             continue  # A clock step or a data loss makes the time of the expiry unknown.
         backups = [member for member in cluster.members if not _hung_on(member, run)]
-        for since_ms, until_ms in undisturbed_parts(cluster, run.expired_ms, run.resolved_ms):
+        for since_ms, until_ms in _undisturbed_parts(cluster, run.expired_ms, run.resolved_ms):
             if any(member.monitor.could_claim(job.name, since_ms, until_ms, allowed_ms) for member in backups):
                 yield from guarantees.check_takeover(run, allowed_ms)
                 break
@@ -210,7 +210,7 @@ def _hung_on(member, run):
     return (run.job, run.slot_ms) in hung
 
 
-def undisturbed_parts(cluster, since_ms, until_ms):
+def _undisturbed_parts(cluster, since_ms, until_ms):
     """Yield the parts of a period in which no fault was active or could still have an effect."""
     for fault in cluster.faults_between(since_ms - AFTERMATH_MS, until_ms):
         yield since_ms, START_MS + fault.at_ms

@@ -73,13 +73,10 @@ class Cluster(World):
         """Stop all instances and let their handlers and requests end."""
         for member in self.live_members():
             member.stop()
-        self.advance(max(job.max_duration_ms for job in (*self.plan.jobs, *self.plan.handlers)) + 15_000)
-
-    def new_member(self, host, generation, *, upgraded):
-        return Member(self, host, generation, upgraded=upgraded)
+        self.advance(max(job.max_duration_ms for job in self.plan.jobs) + 15_000)
 
     def start_member(self, host, generation=0, *, upgraded=False):
-        member = self.new_member(host, generation, upgraded=upgraded)
+        member = Member(self, host, generation, upgraded=upgraded)
         if upgraded:
             self.counts["upgrade"] += 1
         self.members.append(member)

@@ -7,7 +7,6 @@ from dataclasses import replace
 from itertools import pairwise
 from random import Random
 
-from tests.simulation.managed.generator import MANAGED_SEEDS, make_managed_plan
 from tests.simulation.plan import (
     FAULTS,
     OPERATOR_ACTIONS,
@@ -39,8 +38,6 @@ def is_large_cluster(seed: int) -> bool:
 
 
 def make_plan(seed: int) -> Plan:
-    if seed in MANAGED_SEEDS:
-        return make_managed_plan(seed)
     rng = Random(f"plan-{seed}")
     if seed in LONG_RUN_SEEDS:
         return _long_runs(rng, seed)

@@ -7,7 +7,7 @@ from leaselib._model.metadata import REQUEST_KEY_PREFIX, ActionRecord, EntryKind
 from leaselib._model.requests import PutEntry, UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib.schedules import Every
-from tests.simulation.plan import CLIENT, OPERATOR_ACTIONS, RUNNER, SPLIT, WINDOW_FAULTS
+from tests.simulation.plan import OPERATOR_ACTIONS, RUNNER, SPLIT, WINDOW_FAULTS
 from tests.simulation.split_brain import OldPrimary
 from tests.support.harness import START_MS
 
@@ -27,7 +27,7 @@ class FaultInjector:
         plan = self._cluster.plan
         for fault in plan.faults:
             self._cluster.at(START_MS + fault.at_ms, None, partial(self._begin, fault))
-        if plan.has_operator and not plan.handlers:
+        if plan.has_operator:
             after_failovers = [fault.at_ms + fault.amount_ms + 1 for fault in plan.faults if fault.kind == "failover"]
             self._cluster.at(START_MS + max([plan.faults_end_ms, *after_failovers]), None, self._undo_actions)
 
@@ -48,8 +48,6 @@ class FaultInjector:
             fault = replace(fault, target=next(runners, cluster.plan.hosts[0]).name)
         if fault.kind in WINDOW_FAULTS:
             self._open_window(fault)
-        elif fault.target == CLIENT:
-            cluster.clients.begin(fault)
         elif fault.kind in OPERATOR_ACTIONS:
             self._perform_action(fault)
         elif fault.target is None:

@@ -23,11 +23,10 @@ class Member(Instance):
             starts. Random freezes rarely hit that moment.
     """
 
-    def __init__(self, cluster, host, generation, *, upgraded, timing=None):
+    def __init__(self, cluster, host, generation, *, upgraded):
         plan = cluster.plan
         name = f"{host.name}.{generation}" if generation else host.name
-        if timing is None:
-            timing = Timing(overdue_scan_interval_ms=None) if plan.has_operator else Timing().without_control()
+        timing = Timing(overdue_scan_interval_ms=None) if plan.has_operator else Timing().without_control()
         state = InstanceState(
             runner=name,
             capacity=WorkerCapacity(plan.workers),

@@ -35,7 +35,7 @@ class Monitor:
         self._is_saturated = False
         self._saturated_until_ms = -math.inf  # When handlers last occupied all of the member's workers.
         self._requests = []
-        # Each change in the set of jobs and handlers that the member could claim, as (time, jobs).
+        # Each change in the set of jobs that the member could claim, as (time, jobs).
         self._claimable = [(self._cluster.now_ms, frozenset())]
 
     def could_claim(self, job, since_ms, until_ms, min_duration_ms):
@@ -68,7 +68,7 @@ class Monitor:
         jobs = frozenset()
         if self._member.capacity.free > 0 and self._coordinator.main.backoff_ms is None:
             in_code = {name for name, job in self._coordinator.jobs.items() if job.stays_loaded}
-            jobs = in_code.union(self._coordinator.instance.handlers).difference(self._coordinator.hung_jobs())
+            jobs = in_code.difference(self._coordinator.hung_jobs())
         if jobs != self._claimable[-1][1]:
             self._claimable.append((self._cluster.now_ms, jobs))
         for attempt in attempts:

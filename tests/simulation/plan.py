@@ -35,8 +35,6 @@ DISTURBANCES = {*FAULTS, SPLIT} - {"crash", "stop", "run-now", "purge"}
 """Faults that can delay an instance that is still running."""
 RUNNER = "runner"
 """A fault target that stands for whichever instance is running an attempt."""
-CLIENT = "client"
-"""The host from which `Store` methods are called in a plan with handlers."""
 MAX_REQUEST_MS = 10_000
 RECONNECT_MS = 2_500
 """An instance notices within this time that the store is available again."""
@@ -111,7 +109,6 @@ class Fault:
         duration_ms: How long the fault lasts. For `crash` and `stop`, the time until the restart.
         amount_ms: The size of a clock step or delay, the writes lost by a `failover`, the time for which the old
             primary of a `split` accepts writes, or the interval of a `reschedule` (0 removes the override).
-            For a stored job, its interval or the time until it is due.
         job: The job, for kinds that affect only one.
         upgrade: Whether the restarted application has different job options.
     """
@@ -151,7 +148,6 @@ class Plan:
         faults_end_ms: After this time there are only operator actions and at most one permanent fault.
         settled_ms: From this time on, all liveness bounds must hold.
         shard: The shard name if the store behaves as a node of a cluster, whose errors and epochs are per job.
-        handlers: The handlers for stored jobs. A stored job is named `<handler>:<number>`.
     """
 
     seed: int
@@ -164,11 +160,10 @@ class Plan:
     end_ms: int
     faults: tuple[Fault, ...] = ()
     shard: str = ""
-    handlers: tuple[JobPlan, ...] = ()
 
     @property
     def has_operator(self) -> bool:
-        return bool(self.handlers) or any(fault.kind in OPERATOR_ACTIONS for fault in self.faults)
+        return any(fault.kind in OPERATOR_ACTIONS for fault in self.faults)
 
     @property
     def slot_count(self) -> int:
@@ -179,7 +174,7 @@ class Plan:
         return max(job.option_ms("lease") for job in self.jobs)
 
     def job(self, name: str) -> JobPlan:
-        return next(job for job in (*self.jobs, *self.handlers) if job.name == name.partition(":")[0])
+        return next(job for job in self.jobs if job.name == name)
 
     def keeping(self, indexes: Iterable[int]) -> Plan:
         """Return a copy with only the faults at these indexes."""

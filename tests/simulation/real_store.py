@@ -24,7 +24,7 @@ from leaselib._model.requests import (
 )
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
-from tests.simulation import runner
+from tests.simulation.checks import simulate
 from tests.simulation.plan import SPLIT
 from tests.simulation.store import SimulatedStore
 from tests.support.clock_shim import SteppedClock
@@ -41,7 +41,7 @@ def simulate_on(sut, plan):
     with contextlib.ExitStack() as cleanup:
         if isinstance(sut.clock, SteppedClock):
             cleanup.callback(freeze_clock, sut.clock.path, 0)
-        return runner.simulate(plan, partial(MirroredStore, sut, cleanup))
+        return simulate(plan, partial(MirroredStore, sut, cleanup))
 
 
 class MirroredStore(SimulatedStore):

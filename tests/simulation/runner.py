@@ -6,12 +6,10 @@ import traceback
 from collections import Counter
 from dataclasses import dataclass, field
 
-from tests.simulation import checks
 from tests.simulation.branches import BRANCHES, count_branches
+from tests.simulation.checks import simulate
 from tests.simulation.generator import make_plan
-from tests.simulation.managed import checks as managed_checks
 from tests.simulation.plan import Plan
-from tests.simulation.store import SimulatedStore
 from tests.simulation.timeline import relative_times
 from tests.support.history import Violation
 
@@ -49,11 +47,6 @@ class Summary:
         if self.histories < MIN_SEEDS_FOR_BRANCHES:
             return []
         return [branch for branch in BRANCHES if not self.branches[branch]]
-
-
-def simulate(plan, store_factory=SimulatedStore):
-    """Execute any plan, and return the cluster and the violations."""
-    return (managed_checks if plan.handlers else checks).simulate(plan, store_factory)
 
 
 def run_plan(plan):
@@ -113,7 +106,7 @@ def describe_failure(result):
     lines = [
         f"seed {plan.seed}: {len(result.violations)} violations",
         *(relative_times(str(violation)) for violation in result.violations[:5]),
-        *map(str, (*plan.jobs, *plan.handlers)),
+        *map(str, plan.jobs),
         f"instances={len(plan.hosts)} workers={plan.workers} shard={plan.shard!r} settled_ms={plan.settled_ms}",
         *(f"fault {index}: {plan.faults[index]}" for index in kept),
         f"replay: python -m tests.simulation --seed {plan.seed} --faults {','.join(map(str, kept)) or 'none'}",

@@ -4,7 +4,7 @@ import json
 from dataclasses import replace
 
 from leaselib._model.records import ClaimRequest, ClaimResponse
-from leaselib._model.requests import Cancel, DeleteExpiredJob, Finish, Heartbeat, Purge, Release, UpdateJobMetadata
+from leaselib._model.requests import Cancel, Finish, Heartbeat, Purge, Release, UpdateJobMetadata
 from leaselib.stores import execute_request
 from leaselib.stores._memory import MemoryData, MemoryStore, MemoryTable
 from tests.support.history import Entry
@@ -100,8 +100,6 @@ def _entry_fields(request):
             return {"op": "release", "checkpoint": request.checkpoint}
         case Purge():
             return {"op": "purge", "force": request.force}
-        case DeleteExpiredJob():
-            return {"op": "expire"}
         case Cancel():
             return {"op": "cancel", "error": request.error}
         case UpdateJobMetadata():

@@ -3,7 +3,6 @@
 import pytest
 
 from tests.simulation.generator import LONG_RUN_SEEDS, make_plan
-from tests.simulation.managed.generator import MANAGED_SEEDS
 from tests.simulation.real_store import simulate_on
 from tests.simulation.timeline import relative_times
 from tests.support.store_registry import STORES
@@ -35,9 +34,3 @@ def test_long_runs_survive_crashes_and_heartbeat_failures(real_store, effort):
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_invariants_hold_under_random_faults(real_store, effort):
     assert_no_violations(real_store, range(6, 6 + 5 * effort))
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("backend", BACKENDS)
-def test_invariants_hold_with_stored_jobs_and_clients(real_store, effort):
-    assert_no_violations(real_store, MANAGED_SEEDS[6 : 6 + effort])

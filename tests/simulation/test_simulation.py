@@ -9,18 +9,15 @@ from leaselib._core import Coordinator
 from leaselib._util.clock import from_ms
 from tests.simulation import pairs, runner, split_brain
 from tests.simulation.branches import BRANCHES
+from tests.simulation.checks import simulate
 from tests.simulation.generator import MIN_SLOTS, make_plan
-from tests.simulation.managed.generator import MANAGED_SEEDS
 from tests.simulation.plan import FAULTS, OPERATOR_ACTIONS, PERMANENT_FAULTS, SPLIT, Fault
-from tests.simulation.runner import simulate
 from tests.simulation.store import SimulatedStore
 from tests.simulation.timeline import format_timeline
 from tests.support.harness import START_MS, StoreClock, World
 
 DEFAULT_SEEDS = 4
 LONG_SEEDS = 160
-DEFAULT_MANAGED_SEEDS = 3
-LONG_MANAGED_SEEDS = 32
 PARTS = 4
 """Long searches are split, so that they can run in parallel."""
 
@@ -45,19 +42,6 @@ def test_invariants_hold(seed):
 @pytest.mark.parametrize("part", range(PARTS))
 def test_invariants_hold_with_more_seeds(part, effort):
     for seed in range(DEFAULT_SEEDS + part, LONG_SEEDS * effort, PARTS):
-        assert_seed_passes(seed)
-
-
-@pytest.mark.parametrize("seed", MANAGED_SEEDS[:DEFAULT_MANAGED_SEEDS])
-def test_invariants_hold_with_stored_jobs_and_clients(seed):
-    assert_seed_passes(seed)
-
-
-@pytest.mark.long
-@pytest.mark.timeout(1_200)
-@pytest.mark.parametrize("part", range(PARTS))
-def test_invariants_hold_with_stored_jobs_and_clients_for_more_seeds(part, effort):
-    for seed in MANAGED_SEEDS[DEFAULT_MANAGED_SEEDS + part : LONG_MANAGED_SEEDS * effort : PARTS]:
         assert_seed_passes(seed)
 
 
@@ -88,10 +72,8 @@ def test_plans_cover_every_kind_of_fault():
     assert kinds == {*FAULTS, SPLIT, *PERMANENT_FAULTS, *OPERATOR_ACTIONS}
 
 
-@pytest.mark.long_except(seeds=[(0, 1)])
-@pytest.mark.parametrize("seeds", [(0, 1), MANAGED_SEEDS[:2]], ids=["plain", "managed"])
-def test_seed_determines_the_history(seeds):
-    first, repeated, other = [simulate(make_plan(seed))[0].digest() for seed in (seeds[0], *seeds)]
+def test_seed_determines_the_history():
+    first, repeated, other = [simulate(make_plan(seed))[0].digest() for seed in (0, 0, 1)]
     assert first == repeated
     assert first != other
 

@@ -1,7 +1,6 @@
 """Run real threads on a virtual clock, with seeded delays at every lock operation.
 
 Only one thread runs at a time. When it blocks, the clock jumps to the earliest wake-up time and that thread continues.
-A `Kernel` can be used on its own, for threads that block only through it. For real schedulers, call `install()`.
 The standard library builds RLock, Condition, Event, Semaphore and queues from plain locks, so replacing the lock covers
 all of them. `install()` changes the whole process and cannot be undone; call it before importing the code under test.
 """

@@ -1,7 +1,7 @@
 """Deliberate bugs in the core."""
 
 from leaselib._core import AttemptState
-from tests.mutation.detectors import FailingTest, Simulated, Stress, Workday, with_clients
+from tests.mutation.detectors import FailingTest, Simulated, Stress, Workday
 from tests.mutation.plans import has_fault, has_hung_handlers, has_long_runs, has_restarts
 from tests.mutation.table import bug, edit, edit_source, wrapper
 from tests.simulation.generator import LONG_RUN_SEEDS
@@ -147,30 +147,30 @@ def successful_read_ends_a_write_outage(original, probe, now_ms):
     return original(probe, now_ms)._replace(write=False)
 
 
-@wrapper("_core.jobs.stored_jobs:LoadedStoredJob.for_run", with_clients("S36"))
+@wrapper("_core.jobs.stored_jobs:LoadedStoredJob.for_run", Workday("S36"))
 def takeover_gets_the_current_arguments(original, job, record):
     return job
 
 
-@wrapper("_core.jobs.stored_poll:StoredJobPoll.on_response", with_clients("L2"))
+@wrapper("_core.jobs.stored_poll:StoredJobPoll.on_response", Workday("L2"))
 def abandoned_stored_runs_are_ignored(original, poll, response, *args):
     original(poll, response._replace(jobs=()), *args)
 
 
-@wrapper("_core.planner:plan", with_clients("L18"))
+@wrapper("_core.planner:plan", Workday("L18"))
 def late_one_off_is_given_up(original, schedule, options, account, situation):
     if account.runs_however_late and account.owed_ms is not None and situation.now_ms - account.owed_ms > 5_000:
         account = account._replace(refused_ms=account.owed_ms)
     return original(schedule, options, account, situation)
 
 
-@wrapper("_core.jobs.due_scan:DueScan._on_page", with_clients("L18"))
+@wrapper("_core.jobs.due_scan:DueScan._on_page", Workday("L18"))
 def jobs_that_are_past_due_are_not_loaded(original, scan, cursor, room, limit, found, now_ms):
     upcoming = tuple(job for job in found.jobs if job.time_ms > scan._instance.host.store_ms(now_ms))
     original(scan, cursor, room, limit, found._replace(jobs=upcoming), now_ms)
 
 
-@wrapper("_core.claims.slots:SlotClaim.precedes_manual_run", with_clients("S37"))
+@wrapper("_core.claims.slots:SlotClaim.precedes_manual_run", Workday("S37"))
 def manual_run_goes_before_a_due_slot(original, *args):
     return False
 
@@ -180,11 +180,11 @@ edit(
     "_core.claims.manual:RequestedClaim.build_request",
     "self.run_request.rerun_of_ms",
     "None",
-    with_clients("S35"),
+    Workday("S35"),
 )
 
 
-@wrapper("_core.jobs.run_requests:RunRequests.apply", with_clients("L1"))
+@wrapper("_core.jobs.run_requests:RunRequests.apply", Workday("L1"))
 def run_requests_are_ignored(original, *args):
     pass
 

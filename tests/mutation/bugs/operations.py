@@ -2,34 +2,34 @@
 
 from leaselib._operations import put_planning
 from leaselib._util.clock import to_ms
-from tests.mutation.detectors import FailingTest, Workday, with_clients
+from tests.mutation.detectors import FailingTest, Workday
 from tests.mutation.table import edit, wrapper
 
 
-@wrapper("_operations.put_planning:plan_put", with_clients("S36"))
+@wrapper("_operations.put_planning:plan_put", Workday("S36"))
 def edit_of_the_arguments_is_dropped(original, state, definition, *args):
     old = put_planning.current_definition(state)
     is_edit = old is not None and old.schedule == definition.schedule
     return None if is_edit else original(state, definition, *args)
 
 
-@wrapper("_operations.manual_runs:ManualRuns._await_slot_ms", with_clients("S35"))
+@wrapper("_operations.manual_runs:ManualRuns._await_slot_ms", Workday("S35"))
 def caller_is_given_another_run(original, admin, job, *args):
     slot_ms = original(admin, job, *args)
     return slot_ms and min(to_ms(run.slot) for run in admin._store.runs(job, 2))
 
 
-@wrapper("_monitoring.overdue:_is_about_to_catch_up", with_clients("L19"))
+@wrapper("_monitoring.overdue:_is_about_to_catch_up", Workday("L19"))
 def alerts_wait_for_a_catch_up_forever(original, *args):
     return True
 
 
-@wrapper("_monitoring.overdue:_is_news", with_clients("L19"))
+@wrapper("_monitoring.overdue:_is_news", Workday("L19"))
 def every_scan_repeats_its_alerts(original, *args):
     return True
 
 
-@wrapper("_monitoring.conditions:missed_slots", with_clients("L19"))
+@wrapper("_monitoring.conditions:missed_slots", Workday("L19"))
 def pauses_do_not_suppress_alerts(original, job, now_ms):
     metadata = {key: value for key, value in job.state.metadata.items() if key != "paused"}
     return original(job._replace(state=job.state._replace(metadata=metadata)), now_ms)

@@ -8,19 +8,25 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from tests.simulation.workday import workers
-from tests.simulation.workday.day import START_UP_MS, source_of
-from tests.simulation.workday.plan import CODE, HEARTBEAT_MS, LEASE_MS, Definition
+from tests.simulation.workday.alert_checks import check_alerts
+from tests.simulation.workday.client_checks import check_clients
+from tests.simulation.workday.day import POLL_MS, START_UP_MS, source_of
+from tests.simulation.workday.ledger import check_ledger
+from tests.simulation.workday.plan import (
+    CODE,
+    DEFAULT_MAX_LATE_MS,
+    HEARTBEAT_MS,
+    JUST_DUE_MS,
+    LEASE_MS,
+    RECORDING_MS,
+    Definition,
+)
 from tests.support.history import Violation
 
 DEFAULT_CATCH_UP_MS = 300_000
-DEFAULT_MAX_LATE_MS = 60_000
 CUTOFF_MS = 1_000
 """A slot is no longer started this close to the next one."""
-RECORDING_MS = 10_000
-"""The time that an instance gets to record a slot that it has given up."""
 TAKEOVER_MS = 2 * HEARTBEAT_MS + 300
-JUST_DUE_MS = 10_000
-"""An edit replaces a slot that is at most this old without recording it."""
 HOLD_MS = 10_000
 """How long a job's slots may wait for a run that started after the following slot was due."""
 LOST_REASONS = ("busy", "missed", "late")
@@ -28,12 +34,16 @@ LOST_REASONS = ("busy", "missed", "late")
 
 @dataclass(frozen=True)
 class Slot:
-    """A due slot of a recurring job. An edit, a removal or a pause may withdraw it from `withdrawn_ms` on."""
+    """A due slot of a recurring job. An edit, a removal or a pause may withdraw it from `withdrawn_ms` on.
+
+    `held_as` is the definition that an instance needs to have the slot, or None if the store supplies the schedule.
+    """
 
     job: str
     at_ms: int
     definition: Definition
     withdrawn_ms: float
+    held_as: Definition | None = None
 
     @property
     def deadline_ms(self):
@@ -47,7 +57,7 @@ class Slot:
 def check_day(day):
     """Return the violations in a day."""
     violations = [Violation("crash", entry.text) for entry in day.entries("error")]
-    for slot in (*_code_slots(day), *_stored_slots(day)):
+    for slot in (*_code_slots(day), *_overriding_slots(day), *_stored_slots(day)):
         violations += _check_slot(day, slot)
     for job in day.editions:
         violations += _check_one_offs(day, job)
@@ -56,8 +66,12 @@ def check_day(day):
         violations += _check_skip_events(day, job)
         violations += _check_records(day, job)
         violations += _check_overlaps(day, job)
-        violations += _check_refusals(day, job)
+        violations += _check_pause_writers(day, job)
+        violations += check_ledger(day, job)
+        violations += check_clients(day, job)
+        violations += check_alerts(day, job)
     for job in day.holdings:
+        violations += _check_refusals(day, job)
         violations += _check_history(day, job)
         violations += _check_pauses(day, job)
     return [*violations, *_check_worker_limits(day)]
@@ -73,7 +87,18 @@ def _code_slots(day):
             first_ms = min((first_ms for _, first_ms, _ in attendances), default=day.end_ms)
             for slot_ms in definition.slots(first_ms, day.end_ms):
                 if withdrawn_ms := _withdrawal_in_code(day, job, definition, slot_ms):
-                    yield Slot(job, slot_ms, definition, min(withdrawn_ms, _next_pause_ms(day, job, slot_ms)))
+                    overridden_ms = [one.began_ms for one in day.overrides[job] if one.ended_ms >= slot_ms]
+                    withdrawn_ms = min(withdrawn_ms, _next_pause_ms(day, job, slot_ms), *overridden_ms)
+                    yield Slot(job, slot_ms, definition, withdrawn_ms, held_as=definition)
+
+
+def _overriding_slots(day):
+    for job, overrides in day.overrides.items():
+        removed_ms = min((one.until_ms for one in day.holdings[job] if one.removed), default=math.inf)
+        for override in (one for one in overrides if one.since_ms < one.until_ms):
+            for slot_ms in override.definition.slots(override.since_ms, override.until_ms):
+                withdrawn_ms = min(override.until_ms, removed_ms, _next_pause_ms(day, job, slot_ms))
+                yield Slot(job, slot_ms, override.definition, withdrawn_ms)
 
 
 def _withdrawal_in_code(day, job, definition, slot_ms):
@@ -99,7 +124,7 @@ def _withdrawal_in_code(day, job, definition, slot_ms):
 
 
 def _next_pause_ms(day, job, slot_ms):
-    return min((since_ms for since_ms, until_ms in day.pauses(job) if until_ms >= slot_ms), default=math.inf)
+    return min((since_ms for since_ms, until_ms in day.pauses(job) if until_ms + POLL_MS >= slot_ms), default=math.inf)
 
 
 def _stored_slots(day):
@@ -113,7 +138,7 @@ def _stored_slots(day):
             for slot_ms in edition.definition.slots(edition.since_ms + 1, last_ms):
                 ends_ms = [one.began_ms for one in later if not one.definition.has_slot(slot_ms)]
                 ends_ms += [at_ms for at_ms in deletions_ms if at_ms >= edition.since_ms]
-                yield Slot(job, slot_ms, edition.definition, min(ends_ms, default=math.inf))
+                yield Slot(job, slot_ms, edition.definition, min([*ends_ms, _next_pause_ms(day, job, slot_ms)]))
 
 
 # What became of them
@@ -144,7 +169,8 @@ def _check_slot(day, slot):
 
 def _overtaken_ms(day, slot):
     """Return when an instance with a denser schedule may give a slot up, because it catches up only its latest."""
-    denser = [one for one in day.holdings.get(slot.job, ()) if one.definition.interval_ms < slot.definition.interval_ms]
+    versions = (*day.holdings.get(slot.job, ()), *day.editions.get(slot.job, ()))
+    denser = [one for one in versions if 0 < one.definition.interval_ms < slot.definition.interval_ms]
     times_ms = [(max(one.since_ms, slot.at_ms + one.definition.interval_ms), one.until_ms) for one in denser]
     return min((from_ms for from_ms, until_ms in times_ms if from_ms < until_ms), default=math.inf)
 
@@ -162,7 +188,7 @@ def _attendances_of(day, slot):
     is_stored = source_of(slot.job) != CODE
     catch_up_until_ms = slot.at_ms + (slot.definition.limit_ms or DEFAULT_CATCH_UP_MS)
     attended_until_ms = slot.at_ms
-    attendances = day.attendances(slot.job, None if is_stored else slot.definition)
+    attendances = day.attendances(slot.job, slot.held_as)
     for instance, first_ms, last_ms in sorted(attendances, key=lambda attendance: attendance[1]):
         if last_ms > slot.at_ms and first_ms <= max(attended_until_ms, catch_up_until_ms):
             yield instance, first_ms, last_ms
@@ -175,7 +201,7 @@ def _witness(day, slot):
     definition = slot.definition
     is_stored = source_of(slot.job) != CODE
     given_up_ms = slot.at_ms + max(definition.interval_ms, definition.limit_ms or DEFAULT_MAX_LATE_MS)
-    for instance, first_ms, last_ms in day.attendances(slot.job, None if is_stored else definition):
+    for instance, first_ms, last_ms in day.attendances(slot.job, slot.held_as):
         until_ms = min(last_ms, slot.withdrawn_ms)
         if is_stored and until_ms < day.end_ms:
             continue  # A stored job in a backlog is loaded only when its turn comes.
@@ -199,7 +225,7 @@ def _check_one_offs(day, job):
         if edition.definition.interval_ms:
             continue
         subject = f"one-off {edition.number} of {job}, accepted at {edition.since_ms},"
-        calls = [call for call in day.entries("call", job) if call.edition == edition.number]
+        calls = [call for call in day.entries("call", job) if call.edition == edition.number and not call.is_manual]
         slots = {call.slot_ms for call in calls}
         if len(slots) > 1:
             yield Violation("L18", f"{subject} ran for the slots {sorted(slots)}")
@@ -210,10 +236,17 @@ def _check_one_offs(day, job):
         if chance := _chance_of_one_off(day, job, edition, started_ms):
             outcome = "never ran" if started_ms is None else f"waited until {started_ms}"
             yield Violation("L18" if started_ms is None else "L21", f"{subject} {outcome}; {chance}")
-        elif (
-            not calls and edition.until_ms == day.end_ms and not (edition.definition.limit_ms and day.lost_records(job))
-        ):
+        elif not calls and _had_to_run(day, job, edition):
             yield Violation("L18", f"{subject} neither ran nor was recorded as lost after its limit")
+
+
+def _had_to_run(day, job, edition):
+    if edition.until_ms < day.end_ms or not day.attendances(job) or _next_pause_ms(day, job, day.end_ms) < day.end_ms:
+        return False
+    slots_ms = {attempt.slot_ms for attempt in day.entries("attempt", job) if attempt.at_ms > edition.began_ms}
+    if any(run.slot_ms in slots_ms and "cancelled" in (run.error or "").lower() for run in day.entries("run", job)):
+        return False  # It was cancelled before its handler started.
+    return not (edition.definition.limit_ms and day.lost_records(job))
 
 
 def _chance_of_one_off(day, job, edition, started_ms):
@@ -224,10 +257,12 @@ def _chance_of_one_off(day, job, edition, started_ms):
     ends_ms += [call.ended_ms for call in day.entries("call", job) if call.at_ms < until_ms]
     free_ms = max([definition.start_ms, edition.since_ms, *(end_ms + 2 * HEARTBEAT_MS for end_ms in ends_ms)])
     slot_ms = max(definition.start_ms, edition.since_ms, *ends_ms)
-    for instance, first_ms, last_ms in day.attendances(job):
-        period = max(first_ms, free_ms), min(last_ms, until_ms)
-        if chance := workers.fair_chance(instance, source_of(job), slot_ms, *period):
-            return chance
+    resumes_ms = [resumed_ms + POLL_MS + 1 for _, resumed_ms in day.pauses(job) if free_ms <= resumed_ms + POLL_MS]
+    for from_ms in (free_ms, *resumes_ms):
+        for instance, first_ms, last_ms in day.attendances(job):
+            period = max(first_ms, from_ms), min(last_ms, until_ms, _next_pause_ms(day, job, from_ms))
+            if chance := workers.fair_chance(instance, source_of(job), slot_ms, *period):
+                return chance
     return None
 
 
@@ -280,7 +315,7 @@ def _check_skip_events(day, job):
 def _check_records(day, job):
     """Check that no slot both ran and is recorded as lost, and that no slot is caught up after an overlap."""
     for call in day.entries("call", job):
-        if call.attempt > 1 or call.reason == "manual":
+        if call.attempt > 1 or call.is_manual:
             continue
         if day.is_recorded_as_lost(job, call.slot_ms):
             yield Violation("S40", f"slot {call.slot_ms} of {job} ran at {call.at_ms}, but is recorded as lost")
@@ -305,11 +340,26 @@ def _check_refusals(day, job):
     """Check that a slot is skipped as paused only during a pause that a client has not ended."""
     for claim in day.entries("claim", job):
         if claim.outcome == "paused" and not any(
-            since_ms <= claim.at_ms and claim.slot_ms <= until_ms for since_ms, until_ms in day.pauses(job)
+            since_ms <= claim.at_ms and claim.slot_ms <= until_ms for since_ms, until_ms in _requested_pauses(day, job)
         ):
             if not _was_removed(day, job):  # A bulk resume does not reach a job that is not listed.
                 yield Violation("S41", f"slot {claim.slot_ms} of {job} was refused as paused after the resume")
             return
+
+
+def _requested_pauses(day, job):
+    """Yield the periods in which the calls of clients may have kept the job paused."""
+    calls = [call for call in day.entries("client") if call.job in (job, None)]
+    resumes = [call for call in calls if call.method == "resume" and not call.error]
+    for pause in (call for call in calls if call.method == "pause"):
+        ends_ms = [resume.ended_ms for resume in resumes if resume.at_ms > pause.ended_ms]
+        yield pause.at_ms, min([*ends_ms, pause.until_ms or math.inf])
+
+
+def _check_pause_writers(day, job):
+    for before, after in pairwise(day.entries("record", job)):
+        if before.pause != after.pause and after.sender in day.instances and after.request != "DeleteExpiredJob":
+            yield Violation("S41", f"{after.sender} changed the pause of {job} at {after.at_ms}")
 
 
 def _was_removed(day, job):
@@ -317,10 +367,11 @@ def _was_removed(day, job):
 
 
 def _check_pauses(day, job):
-    calls = day.entries("client")
-    for pause in (call for call in calls if call.method == "pause" and call.job == job and call.ended_ms):
-        resumes = [call for call in calls if call.method == "resume" and call.job in (job, None)]
-        resumed_ms = min((one.at_ms for one in resumes if (one.ended_ms or math.inf) > pause.at_ms), default=math.inf)
+    calls = [call for call in day.entries("client") if call.job in (job, None)]
+    for pause in (call for call in calls if call.method == "pause" and call.job == job and not call.error):
+        later = [call for call in calls if call.ended_ms > pause.at_ms]
+        ends_ms = [call.at_ms if call.method == "resume" else getattr(call, "until_ms", None) for call in later]
+        resumed_ms = min(filter(None, ends_ms), default=math.inf)
         for claim in day.entries("claim", job):
             is_new_run = day.first_win(job, claim.slot_ms) is claim and claim.reason != "manual"
             if is_new_run and pause.ended_ms < claim.at_ms < resumed_ms:

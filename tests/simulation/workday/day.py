@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from itertools import groupby
 from types import SimpleNamespace
 
 from tests.simulation.workday.plan import CODE, HEARTBEAT_MS, Definition
 
 START_UP_MS = 1_500
 """An instance has loaded and registered its jobs this long after it has started."""
+POLL_MS = 2_000
+"""Instances have seen an operator's action this long after it."""
 RECOVERY_MS = 3_500 + 2 * HEARTBEAT_MS
 """After an outage, an instance reconnects and then lets runners renew their leases before it claims."""
 
@@ -42,17 +45,28 @@ class Holding:
 
 @dataclass
 class Edition:
-    """A definition of a stored job. It is certainly in force from `since_ms` to `until_ms`."""
+    """A definition of a stored job, or an override. It is certainly in force from `since_ms` to `until_ms`."""
 
     number: int
     definition: Definition
     began_ms: int
     since_ms: int
     until_ms: int
+    ended_ms: float = math.inf
+    """For an override, when it is certainly no longer in force."""
 
 
 def source_of(job: str) -> str:
     return job.partition(":")[0] if ":" in job else CODE
+
+
+def _paused_periods(entries):
+    """Yield the periods that a series of stored pauses covers. Each lasts until its end or until it is replaced."""
+    changes = [next(same) for _, same in groupby(entries, lambda entry: entry.pause)]
+    for change, replaced_ms in zip(changes, [*(one.at_ms for one in changes[1:]), math.inf], strict=False):
+        until_ms, since_ms = change.pause or (0, 0)
+        if until_ms is None or until_ms > change.at_ms:
+            yield since_ms, min(until_ms or math.inf, replaced_ms)
 
 
 class Day:
@@ -61,6 +75,7 @@ class Day:
     Attributes:
         holdings: For each job in code, who had it when.
         editions: For each stored job, its definitions in order. A deletion has none.
+        overrides: For each job in code, the schedules that operators gave it. Each may be in force from `began_ms` on.
     """
 
     def __init__(self, journal):
@@ -74,8 +89,11 @@ class Day:
         self.instances: dict[str, Instance] = {}
         self.holdings: dict[str, list[Holding]] = defaultdict(list)
         self.editions: dict[str, list[Edition]] = defaultdict(list)
+        self.overrides: dict[str, list[Edition]] = defaultdict(list)
+        self._pauses = {}
         self._read_instances()
         self._read_editions()
+        self._read_overrides()
 
     def entries(self, kind, job=None):
         """Return the journal's entries of one kind, for one job or for all."""
@@ -93,7 +111,8 @@ class Day:
             elif entry.kind == "call":
                 entry.ended_ms = self.end_ms if entry.ended_ms is None else entry.ended_ms
                 fields = editions[entry.edition] if entry.edition else added[instance.name, entry.job]
-                entry.definition = Definition(**fields)
+                entry.definition = self._with_interval_in_force(Definition(**fields), entry)
+                entry.is_manual = self.first_win(entry.job, entry.slot_ms).reason == "manual"
                 instance.calls.append(entry)
             elif entry.kind == "claim" and entry.outcome == "rescheduled" and instance is not None:
                 instance.wasted_turns.append((entry.at_ms, source_of(entry.job)))
@@ -110,14 +129,34 @@ class Day:
         for holding in current.values():
             holding.until_ms = holding.instance.until_ms
 
+    def _with_interval_in_force(self, definition, call):
+        """Return the definition of a handler call, with the interval that an operator may have set."""
+        changes = [one for one in self.entries("client", call.job) if one.method in ("override", "reschedule")]
+        latest = next((one for one in reversed(changes) if one.ended_ms < call.at_ms and not one.error), None)
+        if latest is None:
+            return definition
+        interval_ms = latest.interval_ms if latest.method == "override" else latest.definition["interval_ms"]
+        return replace(definition, interval_ms=interval_ms or definition.interval_ms)
+
+    def _read_overrides(self):
+        for call in self.entries("client"):
+            if call.method == "override" and call.interval_ms and self.holdings.get(call.job):
+                definition = replace(self.holdings[call.job][0].definition, interval_ms=call.interval_ms)
+                since_ms = math.inf if call.error else call.ended_ms + POLL_MS
+                self.overrides[call.job].append(Edition(0, definition, call.at_ms, since_ms, self.end_ms))
+            elif call.method == "override" and not call.error:
+                for override in self.overrides[call.job]:
+                    override.until_ms = min(override.until_ms, call.at_ms)
+                    override.ended_ms = min(override.ended_ms, call.ended_ms + POLL_MS)
+
     def _read_editions(self):
         for call in self.entries("client"):
-            if call.method not in ("put_job", "delete_job"):
+            if call.method not in ("put_job", "reschedule", "delete_job") or call.error:
                 continue
             editions = self.editions[call.job]
             if editions:
                 editions[-1].until_ms = min(editions[-1].until_ms, call.at_ms)
-            if call.method == "put_job":
+            if call.method != "delete_job":
                 definition = Definition(**call.definition)
                 editions.append(Edition(call.edition, definition, call.at_ms, call.ended_ms, self.end_ms))
 
@@ -144,14 +183,26 @@ class Day:
             for first_ms, last_ms in self.healthy_parts(since_ms + START_UP_MS, until_ms)
         ]
 
+    def is_calm(self, job, since_ms, until_ms):
+        """Return whether a period had no outage, no pause of the job, and no instance that had just got the job."""
+        if any(began_ms <= until_ms and since_ms <= ended_ms + POLL_MS for began_ms, ended_ms in self.pauses(job)):
+            return False
+        if any(since_ms < first_ms <= until_ms + START_UP_MS for _, first_ms, _ in self.attendances(job)):
+            return False
+        return self.healthy_parts(since_ms, until_ms) == [(since_ms, until_ms)]
+
     def pauses(self, job):
-        """Return the periods in which the job may have been paused."""
-        resumes = [call for call in self.entries("client") if call.method == "resume" and call.job in (job, None)]
-        periods = []
-        for pause in (call for call in self.entries("client", job) if call.method == "pause" and call.ended_ms):
-            ends_ms = [resume.ended_ms or math.inf for resume in resumes if resume.at_ms > pause.ended_ms]
-            periods.append((pause.at_ms, min(ends_ms, default=math.inf)))
-        return periods
+        """Return the periods in which the store had a pause of the job or of its handler."""
+        if job not in self._pauses:
+            of_handler = [entry for entry in self.entries("handler_pause") if entry.handler == source_of(job)]
+            self._pauses[job] = [*_paused_periods(self.entries("record", job)), *_paused_periods(of_handler)]
+        return self._pauses[job]
+
+    def records_between(self, job, since_ms, until_ms):
+        """Return the states that the job's record had during a period."""
+        records = [record for record in self.entries("record", job) if record.at_ms <= until_ms]
+        earlier = [record for record in records if record.at_ms < since_ms]
+        return records[max(0, len(earlier) - 1) :]
 
     def lost_records(self, job):
         """Return (first slot, last slot, reason) for the slots that the store has shown as lost at any time."""
@@ -183,7 +234,8 @@ class Day:
         return any(0 <= slot_ms - event.slot_ms < event.count * interval_ms for interval_ms in intervals_ms)
 
     def definitions(self, job):
-        return {one.definition for one in (*self.holdings.get(job, ()), *self.editions.get(job, ()))}
+        sources = (self.holdings, self.editions, self.overrides)
+        return {one.definition for source in sources for one in source.get(job, ())}
 
     def first_win(self, job, slot_ms):
         """Return the claim with which the store started a slot, or None."""

@@ -7,6 +7,13 @@ from random import Random
 
 LEASE_MS = 9_000
 HEARTBEAT_MS = 2_000
+DEFAULT_MAX_LATE_MS = 60_000
+RECORDING_MS = 10_000
+"""The time that an instance gets to record a slot that it has given up."""
+JUST_DUE_MS = 10_000
+"""A new schedule or a pause may skip a slot that is at most this old without listing it."""
+REQUEST_WAIT_MS = 15_000
+"""How long a client waits for a requested run."""
 ACTIONS_END_MS = 240_000
 LONG_OUTAGE_MS = 400_000
 """Longer than the default `catch_up`."""
@@ -15,6 +22,12 @@ PROGRAM_CHANGES = (
     *("crash", "crash_program", "crash_program", "restart", "stop_program", "reboot", "reboot"),
     *("deploy", "replace", "remove"),
 )
+DEFINING_ACTIONS = ("put_job", "put_expiring_job", "delete_job", "reschedule")
+PAUSES = ("pause", "pause", "pause_until_bulk_resume", "timed_pause")
+HANDLER_PAUSES = ("pause_handler", "pause_handler", "timed_pause_of_handler")
+REPAIRS = ("rerun_lost", "rerun_lost", "rerun", "rerun", "dismiss")
+STEADY_JOBS = ("sync:steady", "mail:steady", "nobody:steady")
+"""Recurring stored jobs that last all day. No instance has the handler `nobody`."""
 DOWNTIMES_MS = (500, 5_000, LEASE_MS + 1_000, LEASE_MS + 3_000, 20_000, 60_000)
 CODE = "code"
 """The source to which all jobs in code belong. Each handler of stored jobs is another source."""
@@ -60,7 +73,7 @@ class Program:
 
 @dataclass(frozen=True)
 class Action:
-    """Something that happens during the day. Each kind is a method of `program.Actions`.
+    """Something that happens during the day. Each kind is a method of `program.Actions` or `clients.Clients`.
 
     Attributes:
         job: A job in code, or a stored job named `<handler>:<name>`.
@@ -105,11 +118,20 @@ def make_plan(seed: int) -> Plan:
         Program("batch", 1, rng.choice((1, 2)), batch_jobs, rng.choice(({}, {}, {"sync": None}))),
     )
     actions = [*_backlogs(rng, programs[0]), *_outages(rng)]
-    for number in range(6):
-        actions += _life_of_stored_job(rng, f"{rng.choice(('sync', 'sync', 'mail'))}:edited-{number}")
-    for _ in range(rng.choice((4, 8, 12))):
+    for job in STEADY_JOBS:
+        definition = Definition(rng.choice((10_000, 20_000, 60_000)), work_ms=rng.choice((100, 100, 8_000)))
+        actions.append(Action("put_job", rng.randrange(3_000), job=job, definition=definition))
+    for number in range(5):
+        handler = rng.choice(("sync", "sync", "mail", "nobody") if number == 0 else ("sync", "sync", "mail"))
+        actions += _life_of_stored_job(rng, f"{handler}:edited-{number}")
+    for _ in range(rng.choice((0, 4, 8, 12))):
         actions += _change_of_program(rng, programs)
-    actions += [_operator_action(rng, programs) for _ in range(rng.choice((0, 1, 3)))]
+    for _ in range(rng.choice((1, 3, 6))):
+        job = rng.choice((*rng.choice(programs).jobs, *STEADY_JOBS))
+        actions.append(_change_of_job(rng, job, _time(rng)))
+        actions.append(Action(rng.choice(("run_now", "run_now", "rerun", "cancel")), _time(rng), job=job))
+    if rng.random() < 3 / 4:
+        actions += _incident(rng, programs[0])
     return Plan(seed, programs, tuple(sorted(actions, key=lambda action: action.at_ms)))
 
 
@@ -145,7 +167,8 @@ def _backlogs(rng: Random, program: Program) -> list[Action]:
 def _outages(rng: Random) -> list[Action]:
     short = [Action("outage", _time(rng), duration_ms=rng.choice((1_000, 15_000, 50_000))) for _ in range(2)]
     long = Action("outage", rng.randrange(ACTIONS_END_MS - 40_000, ACTIONS_END_MS), duration_ms=LONG_OUTAGE_MS)
-    return short[: rng.choice((0, 0, 1, 2))] + [long] * (rng.random() < 1 / 5)
+    lossy = Action("lose_responses", _time(rng), duration_ms=rng.choice((8_000, 30_000)))
+    return short[: rng.choice((0, 0, 1, 2))] + [long] * (rng.random() < 1 / 5) + [lossy] * (rng.random() < 1 / 3)
 
 
 def _life_of_stored_job(rng: Random, name: str) -> list[Action]:
@@ -159,9 +182,24 @@ def _life_of_stored_job(rng: Random, name: str) -> list[Action]:
             definition = Definition(0, rng.choice((-5_000, -1_000, 0, 0, 2_000, 6_000)), work_ms)
         else:
             definition = Definition(rng.choice((5_000, 10_000, 30_000)), 0, min(work_ms, 2_000))
-        actions.append(Action("delete_job" if kind == "delete" else "put_job", at_ms, job=name, definition=definition))
+        kind = "delete_job" if kind == "delete" else rng.choice(("put_job", "put_job", "put_expiring_job"))
+        actions.append(Action(kind, at_ms, job=name, definition=definition))
+        actions += _coincidences(rng, name, at_ms + rng.randrange(3_000))
         at_ms += rng.choice((max(0, definition.start_ms) + rng.randrange(1_200), rng.randrange(30_000)))
     return actions
+
+
+def _coincidences(rng: Random, job: str, at_ms: int) -> list[Action]:
+    """Sometimes return actions that meet a new definition: run requests that wait for each other, a pause or a crash."""
+    return rng.choice(
+        [
+            [Action("run_now", at_ms + number, job=job) for number in range(3)],
+            [Action(rng.choice(PAUSES), at_ms, job=job, duration_ms=8_000)],
+            [Action(rng.choice(("cancel", "rerun")), at_ms, job=job)],
+            [Action("crash", at_ms, "web", duration_ms=rng.choice(DOWNTIMES_MS[:4]))],
+            *[[]] * 20,
+        ]
+    )
 
 
 def _change_of_program(rng: Random, programs: tuple[Program, ...]) -> list[Action]:
@@ -179,7 +217,32 @@ def _change_of_program(rng: Random, programs: tuple[Program, ...]) -> list[Actio
     return [replace(action, job=job if kind == "remove" else None)]
 
 
-def _operator_action(rng: Random, programs: tuple[Program, ...]) -> Action:
-    job = rng.choice(sorted(rng.choice(programs).jobs))
-    kind = rng.choice(("pause", "pause_until_bulk_resume", "run_now"))
-    return Action(kind, _time(rng), job=job, duration_ms=0 if kind == "run_now" else rng.choice((8_000, 70_000)))
+def _change_of_job(rng: Random, job: str, at_ms: int) -> Action:
+    """Return a pause of the job, of its handler or of all jobs, or a new schedule."""
+    kind = rng.choice((*PAUSES, "reschedule", "reschedule", "reschedule", *(HANDLER_PAUSES if ":" in job else ())))
+    action = Action(kind, at_ms, job=job, duration_ms=rng.choice((8_000, 8_000, 25_000, 70_000)))
+    if kind == "reschedule":
+        return replace(action, definition=Definition(rng.choice((20_000, 30_000, 60_000))))
+    return replace(action, job=None) if kind == "pause" and rng.random() < 1 / 4 else action
+
+
+def _incident(rng: Random, program: Program) -> list[Action]:
+    """Keep a program from running its jobs for minutes. Operators change two of them meanwhile, and repair them later."""
+    at_ms = rng.randrange(10_000, 60_000)
+    duration_ms = rng.choice((70_000, 130_000, 170_000))
+    kind = rng.choice(("put_batch", "put_batch", "stop_program", "crash_program", "outage"))
+    if kind == "put_batch":  # Each worker gets one long run.
+        long_run, count = Definition(0, work_ms=duration_ms), program.hosts * program.workers
+        actions = [Action(kind, at_ms, job="digest:long", definition=long_run, count=count)]
+    else:
+        actions = [Action(kind, at_ms, None if kind == "outage" else program.name, duration_ms=duration_ms)]
+    for job in (rng.choice(("tick", "tick", "report")), rng.choice(STEADY_JOBS[:2])):
+        for _ in range(rng.choice((0, 1, 2, 3))):
+            actions.append(_change_of_job(rng, job, at_ms + rng.randrange(15_000, duration_ms)))
+        repair_ms = at_ms + duration_ms
+        for _ in range(rng.choice((0, 1, 3))):
+            repair_ms += rng.randrange(-5_000, 25_000)
+            actions.append(Action(rng.choice(REPAIRS), repair_ms, job=job))
+            if rng.random() < 1 / 3:
+                actions.append(Action(rng.choice(("cancel", "cancel_all")), repair_ms + rng.randrange(4_000), job=job))
+    return actions

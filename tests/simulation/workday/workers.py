@@ -13,7 +13,7 @@ SHORT_MS = 10_000
 
 def fair_chance(instance, source, slot_ms, since_ms, until_ms, *, is_short=False):
     """Look for a worker that was idle, or that went to other jobs although it was this slot's turn."""
-    return _idle_worker(instance, source, since_ms, until_ms) or _passed_over(
+    return idle_worker(instance, source, since_ms, until_ms) or _passed_over(
         instance, source, slot_ms, since_ms + PICKUP_MS, until_ms, is_short
     )
 
@@ -25,7 +25,7 @@ def takeover_chance(instance, source, since_ms, until_ms):
     ]
     if len(starts) > MAX_STARTS_BEFORE_TAKEOVER:
         return f"{instance.name} started {len(starts)} new runs from {starts[0].at_ms}"
-    return _idle_worker(instance, source, since_ms, until_ms, min_idle_ms=500)
+    return idle_worker(instance, source, since_ms, until_ms, min_idle_ms=500)
 
 
 def running(instance, at_ms, source=None):
@@ -43,7 +43,7 @@ def _new_runs(instance, since_ms, until_ms):
     return [call for call in calls if call.attempt == 1 and call.reason != "manual"]
 
 
-def _idle_worker(instance, source, since_ms, until_ms, min_idle_ms=PICKUP_MS):
+def idle_worker(instance, source, since_ms, until_ms, min_idle_ms=PICKUP_MS):
     calls = [call for call in instance.calls if call.at_ms < until_ms and call.ended_ms > since_ms]
     changes = [(call.at_ms, 1, call.source) for call in calls] + [(call.ended_ms, -1, call.source) for call in calls]
     limit = instance.handlers.get(source) or instance.workers

@@ -62,6 +62,8 @@ INVARIANTS = {
     "S39": "A stored one-off starts only after every other run of its job has ended, so it supersedes none.",
     "S40": "A `skip` event follows from the store's record. A lost slot never ran, and only one instance reports it.",
     "S41": "Housekeeping and other programs neither delete a job's runs nor change whether it is paused.",
+    "S42": "A write that moves a job's due time past a slot holds its run, skip or loss, or is a named exemption.",
+    "S43": "A slot leaves the list of lost slots only when its rerun has succeeded or an operator has dismissed it.",
     "L1": "Every due slot promptly gets a run or a reported reason, and that reason is true.",
     "L2": "A run is taken over or closed within two heartbeats, plus request time, after its lease ends.",
     "L6": "Without the store, a handler is aborted within 250 ms after its local deadline or its process resumes.",
@@ -81,4 +83,6 @@ INVARIANTS = {
     "L19": "A job that stays overdue is reported. No slot is reported twice, or if it ran or was skipped on purpose.",
     "L20": "Every slot of a job that has an instance is started, or the store records why it was not.",
     "L21": "A slot waits only while no worker is idle and other sources have fewer runs or take turns with its own.",
+    "L22": "In the end, each slot has run, was skipped, is listed as lost, or was repaired or dismissed. A past slot "
+    "can be rerun, and a successful rerun takes it off the list.",
 }

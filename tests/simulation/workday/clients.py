@@ -1,0 +1,163 @@
+"""The actions of programs that define stored jobs, and of operators. Each call has a `client` entry in the journal."""
+
+import itertools
+from contextlib import closing
+from dataclasses import asdict, replace
+from random import Random
+
+from tests.simulation.workday.plan import REQUEST_WAIT_MS, Definition
+from tests.simulation.workday.world import from_ms, now_ms, options_of, sleep_ms, to_ms
+
+LATENCY_S = 0.3
+"""Clients are slow, so that runs often start between an edit's read and its write."""
+BATCH_LATENCY_S = 0.02
+SHORT_RETENTION_S = 20
+
+
+class Clients:
+    """One method per kind of action."""
+
+    def __init__(self, world):
+        self._world = world
+        self._numbers = itertools.count(1)
+        self._editions = {}
+
+    def _call(self, method, function, *, repeats=True, latency_s=LATENCY_S, job=None, **fields):
+        """Call a function with a store of its own. With `repeats`, try again until the store responds."""
+        from leaselib import ConfigurationError, StoreError
+
+        name = f"client-{next(self._numbers)}"
+        call = self._world.log("client", name=name, method=method, job=job, ended_ms=None, error=None, **fields)
+        with closing(self._world.connect(name, latency_s)) as store:
+            while call["ended_ms"] is None:
+                try:
+                    result = function(store)
+                    call.update(ended_ms=now_ms(), started_slot_ms=to_ms(getattr(result, "slot", None)))
+                except (ConfigurationError, StoreError) as error:
+                    if repeats and isinstance(error, StoreError):
+                        sleep_ms(5_000)
+                    else:
+                        call.update(ended_ms=now_ms(), error=str(error), refusal=getattr(error, "outcome", None))
+
+    # Definitions
+
+    def put_job(self, action):
+        self._put(action.job, _starting_now(action.definition))
+
+    def put_expiring_job(self, action):
+        self._put(action.job, _starting_now(action.definition), retention=SHORT_RETENTION_S)
+
+    def put_batch(self, action):
+        definition = _starting_now(action.definition)
+        for number in range(action.count):
+            self._world.batch_jobs.add(f"{action.job}{number}")
+            self._put(f"{action.job}{number}", definition, BATCH_LATENCY_S)
+
+    def _put(self, job, definition, latency_s=LATENCY_S, **options):
+        edition = next(self._numbers)
+        self._editions[job] = edition, definition
+        arguments = (job, job.partition(":")[0], self._world.schedule_of(definition))
+        options |= {"kwargs": {"work_ms": definition.work_ms, "edition": edition}, **options_of(definition)}
+        fields = {"job": job, "definition": asdict(definition), "edition": edition}
+        self._call("put_job", lambda store: store.put_job(*arguments, **options), latency_s=latency_s, **fields)
+
+    def delete_job(self, action):
+        self._editions.pop(action.job, None)
+        self._call("delete_job", lambda store: store.delete_job(action.job), job=action.job)
+
+    def reschedule(self, action):
+        """Give a recurring stored job another interval, or override the schedule of a job in code for a while."""
+        job = action.job
+        schedule = self._world.schedule_of(action.definition)
+        if ":" not in job:
+            interval_ms = action.definition.interval_ms
+            self._call("override", lambda store: store.reschedule(job, schedule), job=job, interval_ms=interval_ms)
+            sleep_ms(action.duration_ms)
+            self._call("override", lambda store: store.reschedule(job, None), job=job, interval_ms=None)
+        elif job in self._editions:
+            edition, old = self._editions[job]
+            fields = {"definition": asdict(replace(old, interval_ms=action.definition.interval_ms)), "edition": edition}
+            self._call("reschedule", lambda store: store.reschedule(job, schedule), job=job, **fields)
+
+    # Pauses
+
+    def pause(self, action):
+        """Pause a job, or all jobs."""
+        self._call("pause", lambda store: store.pause(action.job), job=action.job, until_ms=None)
+        sleep_ms(action.duration_ms)
+        self._call("resume", lambda store: store.resume(action.job), job=action.job)
+
+    def pause_until_bulk_resume(self, action):
+        self._call("pause", lambda store: store.pause(action.job), job=action.job, until_ms=None)
+        sleep_ms(action.duration_ms)
+        self._call("resume", lambda store: store.resume())
+
+    def timed_pause(self, action):
+        until_ms = now_ms() + action.duration_ms
+        until = from_ms(until_ms)
+        self._call("pause", lambda store: store.pause(action.job, until=until), job=action.job, until_ms=until_ms)
+        sleep_ms(until_ms - now_ms())
+
+    def pause_handler(self, action):
+        handler = action.job.partition(":")[0]
+        self._call("pause_handler", lambda store: store.pause(handler=handler))
+        sleep_ms(action.duration_ms)
+        self._call("resume_handler", lambda store: store.resume(handler=handler))
+
+    def timed_pause_of_handler(self, action):
+        handler, until_ms = action.job.partition(":")[0], now_ms() + action.duration_ms
+        self._call("pause_handler", lambda store: store.pause(handler=handler, until=from_ms(until_ms)))
+        sleep_ms(until_ms - now_ms())
+
+    # Runs and lost slots
+
+    def run_now(self, action):
+        wait = REQUEST_WAIT_MS / 1_000
+        job = action.job
+        self._call("run", lambda store: store.run_now(job, wait=wait), repeats=False, job=job, slot_ms=None)
+
+    def rerun(self, action):
+        """Rerun a lost slot or any other past one, whatever became of it."""
+        slots_ms = self._lost_slots_ms(action.job) + self._past_slots_ms(action.job)[-3:]
+        if slots_ms:
+            job, slot_ms, wait = action.job, Random(action.at_ms).choice(slots_ms), REQUEST_WAIT_MS / 1_000
+            slot = from_ms(slot_ms)
+            self._call("run", lambda store: store.rerun(job, slot, wait=wait), repeats=False, job=job, slot_ms=slot_ms)
+
+    def rerun_lost(self, action):
+        from leaselib.cli import run_command
+
+        url = "sqlite:///unused.db"
+        arguments = ["rerun", url, action.job, "--lost"]
+        self._call("rerun_lost", lambda store: run_command(arguments, url, store), job=action.job)
+
+    def cancel(self, action):
+        self._call("cancel", lambda store: store.cancel(action.job), job=action.job)
+
+    def cancel_all(self, action):
+        self._call("cancel", lambda store: store.cancel_all())
+
+    def dismiss(self, action):
+        """Dismiss one lost slot or all, unless the release under test cannot."""
+        if hasattr(self._world.shared.store, "dismiss"):
+            job, slot_ms = action.job, Random(action.at_ms).choice([None, *self._lost_slots_ms(action.job)])
+            slot = None if slot_ms is None else from_ms(slot_ms)
+            self._call("dismiss", lambda store: store.dismiss(job, slot), repeats=False, job=job, slot_ms=slot_ms)
+
+    def _lost_slots_ms(self, job):
+        """Return the ends of the ranges that the job's record lists."""
+        return [slot_ms for lost in self._world.records.get(job, {}).get("lost", ()) for slot_ms in lost[:2]]
+
+    def _past_slots_ms(self, job):
+        """Return the slots that have passed under the job's current schedule, and are no longer due."""
+        records = [entry for entry in self._world.journal if entry["kind"] == "record" and entry["job"] == job]
+        if not records or not records[-1]["schedule"] or not records[-1]["schedule"][0]:
+            return []
+        *_, first = itertools.takewhile(lambda record: record["schedule"] == records[-1]["schedule"], records[::-1])
+        return list(Definition(*first["schedule"]).slots(first["at_ms"], min(records[-1]["due_ms"] - 1, now_ms())))
+
+
+def _starting_now(definition):
+    if definition.interval_ms and not definition.start_ms:
+        return definition
+    return replace(definition, start_ms=now_ms() + definition.start_ms)

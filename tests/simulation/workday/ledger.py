@@ -1,0 +1,133 @@
+"""Follow each slot through the writes to its job's record, and check the promise about slots that did not run.
+
+A slot is promised if it belongs to the schedule that is in force at its time. It must run, or be skipped because of a
+pause or another run. Any other slot is lost, and stays listed until its rerun succeeds or an operator dismisses it.
+
+The exemptions are:
+
+- A deletion, which ends the promise. That includes the expiry of a stored job and the removal of a job in code.
+- A one-off that gets a new time. It is promised at that time instead.
+- A slot that was just due when a pause or a new schedule came.
+- A claim under an older schedule may pass the slots of the newest one. They must be accounted for by the end.
+"""
+
+from itertools import pairwise
+from types import SimpleNamespace
+
+from tests.simulation.workday.plan import DEFAULT_MAX_LATE_MS, JUST_DUE_MS, RECORDING_MS, Definition
+from tests.support.history import Violation
+
+WRITE_DELAY_MS = 1_000
+"""The time from reading the store's clock to writing a new schedule."""
+
+
+def check_ledger(day, job):
+    """Yield the violations of S42 and S43 by each write, and those of L22 by the last record."""
+    records = day.entries("record", job)
+    if not records:
+        return
+    ledger = _Ledger(day, job)
+    for before, after in pairwise([*records, SimpleNamespace(**{**vars(records[-1]), "at_ms": day.end_ms})]):
+        yield from ledger.check_write(before, after)
+    yield from ledger.check_end(records[-1])
+
+
+def listed_slots(record):
+    """Return the slots that a record lists as lost. The inner slots of a range follow from its schedule."""
+    slots_ms = set()
+    for first_ms, last_ms, _, schedule in record.lost:
+        slots_ms |= {first_ms, last_ms}
+        definition = Definition(*(schedule or record.schedule or [0]))
+        if definition.interval_ms and definition.has_slot(first_ms) and definition.has_slot(last_ms):
+            slots_ms.update(definition.slots(first_ms, last_ms))
+    return slots_ms
+
+
+class _Ledger:
+    def __init__(self, day, job):
+        self._day = day
+        self._job = job
+        self._open = set()  # Promised slots without a run, a reason or an exemption.
+        self._lost = set()  # Slots that have been listed, and have been neither repaired nor dismissed.
+
+    def check_write(self, before, after):
+        if after.schedule is None:  # A deletion.
+            self._open.clear()
+            self._lost.clear()
+            return
+        if before.schedule is None:
+            return
+        writer = f"the {after.request} of {after.sender} at {after.at_ms}"
+        listed = listed_slots(after)
+        self._open |= self._promised(before, after)
+        self._open -= {slot_ms for slot_ms in self._open if self._is_accounted_for(slot_ms, before, after)} | listed
+        passed = {slot_ms for slot_ms in self._open if _is_due(slot_ms, before) and not _is_due(slot_ms, after)}
+        if passed and after.claimed_under in (None, before.schedule):
+            yield Violation("S42", f"{writer} passed {self._describe(passed)} without a run, a skip or a loss")
+
+        unlisted = listed_slots(before) - listed
+        released = {slot_ms for slot_ms in unlisted if self._may_be_unlisted(slot_ms, before, after)}
+        self._lost = (self._lost | listed) - released
+        if unlisted - released:
+            subject = f"{writer} took {self._describe(unlisted - released)} off a list of {len(before.lost)} ranges"
+            yield Violation("S43", f"{subject} without a successful rerun or a dismissal")
+
+    def check_end(self, record):
+        end_ms = self._day.end_ms
+        listed = listed_slots(record)
+        interval_ms = record.schedule[0] if record.schedule else 0
+        decided_ms = end_ms - interval_ms - DEFAULT_MAX_LATE_MS - RECORDING_MS
+        if gone := {slot_ms for slot_ms in self._open if slot_ms < decided_ms and not _is_due(slot_ms, record)}:
+            yield Violation("L22", f"{self._describe(gone)} neither ran nor was skipped, and was never listed")
+        if gone := {slot_ms for slot_ms in self._lost - listed if not self._was_repaired(slot_ms, end_ms)}:
+            yield Violation("L22", f"{self._describe(gone)} was lost and not repaired, but is not listed at the end")
+        attended_ms = max((last_ms for _, _, last_ms in self._day.attendances(self._job)), default=0)
+        if stale := {slot_ms for slot_ms in listed if self._was_repaired(slot_ms, attended_ms - RECORDING_MS)}:
+            if record.schedule and attended_ms == end_ms:
+                yield Violation("L22", f"{self._describe(stale)} was rerun successfully, but is listed at the end")
+
+    def _promised(self, before, after):
+        definition = Definition(*before.schedule)
+        if definition.interval_ms:
+            return set(definition.slots(before.at_ms + 1, after.at_ms))
+        return {before.due_ms} if before.due_ms is not None and before.due_ms <= after.at_ms else set()
+
+    def _is_accounted_for(self, slot_ms, before, after):
+        day, job = self._day, self._job
+        win = day.first_win(job, slot_ms)
+        if win is not None and win.at_ms <= after.at_ms:
+            return True
+        if not before.schedule[0] and slot_ms == before.due_ms:  # A one-off waits for pauses and other runs.
+            return after.schedule != before.schedule or after.due_ms not in (None, slot_ms)
+        if after.schedule != before.schedule and after.at_ms - slot_ms <= JUST_DUE_MS + WRITE_DELAY_MS:
+            return True
+        for since_ms, until_ms in day.pauses(job):
+            if since_ms <= after.at_ms and since_ms - JUST_DUE_MS <= slot_ms < until_ms:
+                return True
+        if any(attempt.at_ms <= slot_ms <= attempt.ended_ms for attempt in day.entries("attempt", job)):
+            return True
+        claims = day.entries("claim", job)
+        return any(one.slot_ms == slot_ms and one.outcome == "overlap" and one.at_ms <= after.at_ms for one in claims)
+
+    def _may_be_unlisted(self, slot_ms, before, after):
+        if not before.schedule[0] and after.schedule != before.schedule:  # A one-off has got a new time.
+            return True
+        for call in self._day.entries("client", self._job):
+            if call.name == after.sender and call.method == "dismiss" and call.slot_ms in (None, slot_ms):
+                return True
+        return self._was_repaired(slot_ms, after.at_ms)
+
+    def _was_repaired(self, slot_ms, by_ms):
+        reruns = [attempt for attempt in self._day.entries("attempt", self._job) if attempt.rerun_of_ms == slot_ms]
+        return any(rerun.status == "success" and rerun.ended_ms <= by_ms for rerun in reruns)
+
+    def _describe(self, slots_ms):
+        others = f" (and {len(slots_ms) - 1} more, up to {max(slots_ms)})" if len(slots_ms) > 1 else ""
+        return f"slot {min(slots_ms)}{others} of {self._job}"
+
+
+def _is_due(slot_ms, record):
+    """Return whether an instance that loads this record would still deal with the slot."""
+    if record.due_ms is None or slot_ms < record.due_ms:
+        return False
+    return slot_ms == record.due_ms or Definition(*record.schedule).has_slot(slot_ms)

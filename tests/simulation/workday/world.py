@@ -1,0 +1,201 @@
+"""The store, the network and the journal of a day. The journal gets what each write did, read in the stored format."""
+
+import json
+import time
+from datetime import datetime, timezone
+from random import Random
+
+from tests.simulation.workday.plan import LEASE_MS
+from tests.support.virtual_stores import REAL_TIMEOUT_S, SharedStore
+from tests.support.virtual_threads import KERNEL, START_S
+
+START_MS = START_S * 1_000
+HISTORY_SIZE = 10_000
+RECORD_WRITES = ("ClaimRequest", "UpdateJobMetadata", "DeleteExpiredJob")
+"""The requests that can change what a `record` entry shows."""
+
+
+def now_ms():
+    return time.time_ns() // 1_000_000 - START_MS
+
+
+def to_ms(instant):
+    return None if instant is None else round(instant.timestamp() * 1_000) - START_MS
+
+
+def from_ms(time_ms):
+    return datetime.fromtimestamp((START_MS + time_ms) / 1_000, timezone.utc)
+
+
+def sleep_ms(duration_ms):
+    time.sleep(max(0, duration_ms) / 1_000)
+
+
+def options_of(definition):
+    return {} if definition.limit_ms is None else dict.fromkeys(("max_late", "catch_up"), definition.limit_ms / 1_000)
+
+
+class World:
+    """What the instances and clients share.
+
+    Attributes:
+        outages: The number of reasons for which no request reaches the store.
+        lossy_periods: The number of reasons for which half of the responses are lost.
+        records: The latest `record` entry of each job.
+        attempts: The `attempt` entry of each token that has won.
+    """
+
+    def __init__(self, seed, store_arguments):
+        self.seed = seed
+        self.journal = []
+        self.outages = 0
+        self.lossy_periods = 0
+        self.batch_jobs = set()
+        self.last_activity_ms = 0
+        self.shared = SharedStore(*store_arguments)
+        self.records = {}
+        self.attempts = {}
+        self._schedules = {}
+
+    def log(self, kind, **fields):
+        entry = {"kind": kind, "at_ms": now_ms(), **fields}
+        self.journal.append(entry)
+        return entry
+
+    def schedule_of(self, definition):
+        """Return a definition's schedule, and remember the text by which the store knows it."""
+        from leaselib import At, Every
+
+        start = from_ms(definition.start_ms)
+        if definition.interval_ms:
+            schedule = Every(definition.interval_ms / 1_000, start=start if definition.start_ms else None)
+        else:
+            schedule = At(start)
+        self._schedules[schedule.describe()] = [definition.interval_ms, definition.start_ms]
+        return schedule
+
+    def connect(self, name, latency_s, is_cut_off=lambda: False):
+        """Return a store whose requests cross the network."""
+        rng = Random(f"{self.seed}-{name}")
+
+        def transmit(requests, execute):
+            from leaselib import StoreError
+
+            if not (self.outages or is_cut_off()):
+                time.sleep(rng.uniform(0, latency_s / 2))
+                responses = []
+                for part in _split(requests):
+                    responses += self._observe(name, part, execute(part))
+                time.sleep(rng.uniform(0, latency_s / 2))
+                if not (self.outages or is_cut_off() or (self.lossy_periods and rng.random() < 1 / 2)):
+                    return responses
+            return [StoreError("The store is unreachable.", transient=True) for _ in requests]
+
+        return self.shared.connect(transmit)
+
+    def _observe(self, sender, requests, responses):
+        writers = {}
+        for request, response in zip(requests, responses, strict=True):
+            kind = type(request).__name__
+            if isinstance(response, Exception):
+                self.log("error", text=f"The store failed a {kind} of {sender}: {response}")
+                continue
+            if kind in RECORD_WRITES:
+                writers[request.job] = {"sender": sender, "request": kind}
+            if kind == "ClaimRequest":
+                self._observe_claim(sender, request, response)
+                writers[request.job]["claimed_under"] = self._schedules.get(request.schedule)
+            elif kind == "Heartbeat" and response:
+                self.attempts[request.token]["ended_ms"] = now_ms() + LEASE_MS
+            elif kind in ("Finish", "Release") and response and not self.attempts[request.token]["status"]:
+                self.attempts[request.token].update(ended_ms=now_ms(), status=getattr(request, "status", "released"))
+            elif kind == "UpdateJobMetadata" and response:
+                for key, value in json.loads(request.changes).items():
+                    if key.startswith("request:") and value:
+                        self.log("request", job=request.job, sender=sender, id=key.removeprefix("request:"))
+            elif kind == "PutEntry" and request.kind == "handler-pauses":
+                self.log("handler_pause", handler=request.name, pause=_times(json.loads(request.text)[:2]))
+        if writers:
+            self._observe_records(writers)
+        return responses
+
+    def _observe_claim(self, sender, request, response):
+        run = {"job": request.job, "slot_ms": request.slot_ms - START_MS}
+        claim = {"reason": request.reason, "request_id": request.request_id, "outcome": response.outcome}
+        self.log("claim", instance=sender, **run, **claim)
+        if response.outcome == "won":
+            if request.token not in self.attempts:
+                rerun_of_ms = to_ms(response.record.to_run().rerun_of)
+                self.attempts[request.token] = self.log("attempt", rerun_of_ms=rerun_of_ms, status=None, **run)
+            self.attempts[request.token]["ended_ms"] = now_ms() + LEASE_MS
+
+    def _observe_records(self, writers):
+        with KERNEL.without_delays():
+            states = self.shared.store.job_states(list(writers), 0, timeout=REAL_TIMEOUT_S)
+        for job, writer in writers.items():
+            record = self._read_record(states[job].metadata)
+            if not record.items() <= self.records.get(job, {}).items():
+                self.records[job] = self.log("record", job=job, **record, **{"claimed_under": None, **writer})
+
+    def _read_record(self, metadata):
+        """Return the fields of a `record` entry. A schedule is given by the first two fields of its `Definition`."""
+        text = _schedule_in_force(metadata)
+        skipped = metadata.get("skipped")
+        return {
+            "schedule": text and self._schedules[text],
+            "due_ms": _times([metadata.get("due")])[0],
+            "lost": [
+                [*_times(entry[:2]), entry[2], self._schedules[entry[4]] if entry[4:] else None]
+                for entry in metadata.get("lost", [])
+            ],
+            "skipped": skipped and [skipped[0] - START_MS, *skipped[1:]],
+            "pause": _times(metadata["paused"][:2]) if "paused" in metadata else None,
+            "is_hidden": "removed" in metadata or None,
+            "reported_ms": _times([metadata.get("reported")])[0],
+        }
+
+    def log_runs(self):
+        self.shared.set_server_clock()
+        self._observe_records({job: {"sender": "end", "request": None} for job in self.records})
+        for job in sorted({attempt["job"] for attempt in self.attempts.values()}):
+            for run in self.shared.store.runs(job, HISTORY_SIZE, timeout=REAL_TIMEOUT_S):
+                self.log(
+                    "run",
+                    job=job,
+                    slot_ms=to_ms(run.slot),
+                    status=run.status,
+                    error=run.error,
+                    attempts=[[to_ms(attempt.started_at), to_ms(attempt.ended_at)] for attempt in run.attempts],
+                    lease_end_ms=to_ms(run.lease_end),
+                    ended_ms=to_ms(run.ended_at),
+                )
+
+
+def _split(requests):
+    """Yield the parts of a batch in which no record is written twice, so that each write can be observed."""
+    part, jobs = [], set()
+    for request in requests:
+        if type(request).__name__ in RECORD_WRITES:
+            if request.job in jobs:
+                yield part
+                part, jobs = [], set()
+            jobs.add(request.job)
+        part.append(request)
+    yield part
+
+
+def _times(store_times_ms):
+    return [None if time_ms is None else time_ms - START_MS for time_ms in store_times_ms]
+
+
+def _schedule_in_force(metadata):
+    """Return the text of the stored definition's schedule, the override, or the schedule that was registered last."""
+    if "since" not in metadata:
+        return None
+    if "version" in metadata:
+        return json.loads(metadata["stored"])["schedule"]
+    if override := metadata.get("schedule", [None])[0]:
+        return override
+    registrations = [value for key, value in metadata.items() if key.startswith("registered:") and value[0]]
+    newest = max(registrations, key=lambda registration: registration[2], default=None)
+    return newest and json.loads(newest[0])["schedule"]

@@ -1,1 +1,0 @@
-"""Tests of the invariant checkers in `tests.support.history`."""
