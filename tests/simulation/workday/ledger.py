@@ -8,6 +8,7 @@ The exemptions are:
 - A deletion, which ends the promise. That includes the expiry of a stored job and the removal of a job in code.
 - A one-off that gets a new time. It is promised at that time instead.
 - A slot that was just due when a pause or a new schedule came.
+- A slot that overlapped a run: an earlier run had a live lease before the next slot was due, or the store said so.
 - A claim under an older schedule may pass the slots of the newest one. They must be accounted for by the end.
 """
 
@@ -81,10 +82,10 @@ class _Ledger:
             yield Violation("L22", f"{self._describe(gone)} neither ran nor was skipped, and was never listed")
         if gone := {slot_ms for slot_ms in self._lost - listed if not self._was_repaired(slot_ms, end_ms)}:
             yield Violation("L22", f"{self._describe(gone)} was lost and not repaired, but is not listed at the end")
-        attended_ms = max((last_ms for _, _, last_ms in self._day.attendances(self._job)), default=0)
-        if stale := {slot_ms for slot_ms in listed if self._was_repaired(slot_ms, attended_ms - RECORDING_MS)}:
-            if record.schedule and attended_ms == end_ms:
-                yield Violation("L22", f"{self._describe(stale)} was rerun successfully, but is listed at the end")
+        has_instance = any(last_ms == end_ms for _, _, last_ms in self._day.attendances(self._job))
+        stale = {slot_ms for slot_ms in listed if self._was_repaired(slot_ms, end_ms - RECORDING_MS)}
+        if stale and record.schedule and has_instance:
+            yield Violation("L22", f"{self._describe(stale)} was rerun successfully, but is listed at the end")
 
     def _promised(self, before, after):
         definition = Definition(*before.schedule)
@@ -104,8 +105,10 @@ class _Ledger:
         for since_ms, until_ms in day.pauses(job):
             if since_ms <= after.at_ms and since_ms - JUST_DUE_MS <= slot_ms < until_ms:
                 return True
-        if any(attempt.at_ms <= slot_ms <= attempt.ended_ms for attempt in day.entries("attempt", job)):
-            return True
+        latest_ms = min(slot_ms + before.schedule[0], after.at_ms)
+        for attempt in day.entries("attempt", job):
+            if attempt.slot_ms < slot_ms <= attempt.ended_ms and attempt.at_ms <= latest_ms:
+                return True
         claims = day.entries("claim", job)
         return any(one.slot_ms == slot_ms and one.outcome == "overlap" and one.at_ms <= after.at_ms for one in claims)
 

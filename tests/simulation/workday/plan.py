@@ -190,7 +190,7 @@ def _life_of_stored_job(rng: Random, name: str) -> list[Action]:
 
 
 def _coincidences(rng: Random, job: str, at_ms: int) -> list[Action]:
-    """Sometimes return actions that meet a new definition: run requests that wait for each other, a pause or a crash."""
+    """Sometimes return actions that meet a new definition, such as run requests that wait for each other."""
     return rng.choice(
         [
             [Action("run_now", at_ms + number, job=job) for number in range(3)],
@@ -227,17 +227,24 @@ def _change_of_job(rng: Random, job: str, at_ms: int) -> Action:
 
 
 def _incident(rng: Random, program: Program) -> list[Action]:
-    """Keep a program from running its jobs for minutes. Operators change two of them meanwhile, and repair them later."""
+    """Keep a program from running for minutes. Operators change two of its jobs meanwhile, and repair them later."""
     at_ms = rng.randrange(10_000, 60_000)
-    duration_ms = rng.choice((70_000, 130_000, 170_000))
+    duration_ms = rng.choice((70_000, 130_000, 220_000))
     kind = rng.choice(("put_batch", "put_batch", "stop_program", "crash_program", "outage"))
     if kind == "put_batch":  # Each worker gets one long run.
         long_run, count = Definition(0, work_ms=duration_ms), program.hosts * program.workers
         actions = [Action(kind, at_ms, job="digest:long", definition=long_run, count=count)]
     else:
         actions = [Action(kind, at_ms, None if kind == "outage" else program.name, duration_ms=duration_ms)]
-    for job in (rng.choice(("tick", "tick", "report")), rng.choice(STEADY_JOBS[:2])):
-        for _ in range(rng.choice((0, 1, 2, 3))):
+    stored_job = rng.choice(STEADY_JOBS[:2])
+    if rng.random() < 1 / 2:  # The waiting slots are claimed before the instances have seen this pause.
+        job = rng.choice((None, None, "report", stored_job))
+        actions.append(Action("pause", at_ms + duration_ms - rng.randrange(2_000), job=job, duration_ms=8_000))
+    if rng.random() < 1 / 3:  # A schedule changes while the slots on both sides of a pause are waiting.
+        pause = Action(rng.choice(HANDLER_PAUSES), at_ms + 20_000, job=stored_job, duration_ms=8_000)
+        actions += [pause, Action("reschedule", at_ms + duration_ms - 3_000, None, stored_job, Definition(30_000))]
+    for job in (rng.choice(("tick", "tick", "report")), stored_job):
+        for _ in range(rng.choice((0, 0, 1, 2, 3))):
             actions.append(_change_of_job(rng, job, at_ms + rng.randrange(15_000, duration_ms)))
         repair_ms = at_ms + duration_ms
         for _ in range(rng.choice((0, 1, 3))):
