@@ -110,7 +110,9 @@ class Plan:
 def make_plan(seed: int) -> Plan:
     rng = Random(f"workday-{seed}")
     shared = {"shared": _code_job(rng)}
-    web_jobs = {"tick": Definition(rng.choice((5_000, 10_000)), work_ms=200), "report": _long_job(rng), **shared}
+    limit_ms = 4_000 if seed % 3 == 0 else None  # With a short limit, each lost slot is recorded on its own.
+    tick = Definition(rng.choice((5_000, 10_000)), work_ms=200, limit_ms=limit_ms)
+    web_jobs = {"tick": tick, "report": _long_job(rng), **shared}
     batch_jobs = {"export": _code_job(rng), "cleanup": _code_job(rng), **shared}
     web_handlers = {"mail": rng.choice((None, None, None, 2)), "sync": None, "digest": None}
     programs = (
