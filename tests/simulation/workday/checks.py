@@ -258,10 +258,10 @@ def _chance_of_one_off(day, job, edition, started_ms):
     free_ms = max([definition.start_ms, edition.since_ms, *(end_ms + 2 * HEARTBEAT_MS for end_ms in ends_ms)])
     slot_ms = max(definition.start_ms, edition.since_ms, *ends_ms)
     resumes_ms = [resumed_ms + POLL_MS + 1 for _, resumed_ms in day.pauses(job) if free_ms <= resumed_ms + POLL_MS]
-    for from_ms in (free_ms, *resumes_ms):
+    for from_ms, ready_ms in [(free_ms, slot_ms), *((at_ms, at_ms) for at_ms in resumes_ms)]:
         for instance, first_ms, last_ms in day.attendances(job):
             period = max(first_ms, from_ms), min(last_ms, until_ms, _next_pause_ms(day, job, from_ms))
-            if chance := workers.fair_chance(instance, source_of(job), slot_ms, *period):
+            if chance := workers.fair_chance(instance, source_of(job), ready_ms, *period):
                 return chance
     return None
 
