@@ -24,6 +24,7 @@ from tests.support.store_registry import STORES
 from tests.support.virtual_programs import empty_stores
 
 MAX_SEEDS = 400
+MAX_DAYS = 40
 QUICK_WALKS = 400
 SLOW = (pytest.mark.long, pytest.mark.timeout(600))
 SLOW_PROCESSES = (*SLOW, pytest.mark.system)
@@ -116,15 +117,22 @@ class Stress:
 
 @dataclass(frozen=True)
 class Workday:
-    """A random busy day violates the invariant."""
+    """A busy day violates the invariant, and does not without the bug. `first` shortens the search."""
 
     invariant: str
-    seeds: range = range(40)
+    first: int = 0
     marks = SLOW_PROCESSES
 
+    def fails(self, seed):
+        return self.invariant in _ids(run_day(seed)[1])
+
     def detects(self, bug, request):
-        with installed(bug):
-            return any(self.invariant in _ids(run_day(seed)[1]) for seed in self.seeds)
+        for seed in range(self.first, self.first + MAX_DAYS):
+            with installed(bug):
+                caught = self.fails(seed)
+            if caught and not self.fails(seed):
+                return True
+        return False
 
 
 @dataclass(frozen=True)

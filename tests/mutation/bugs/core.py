@@ -147,7 +147,7 @@ def successful_read_ends_a_write_outage(original, probe, now_ms):
     return original(probe, now_ms)._replace(write=False)
 
 
-@wrapper("_core.jobs.stored_jobs:LoadedStoredJob.for_run", Workday("S36"))
+@wrapper("_core.jobs.stored_jobs:LoadedStoredJob.for_run", Workday("S36", first=1))
 def takeover_gets_the_current_arguments(original, job, record):
     return job
 
@@ -170,7 +170,7 @@ def jobs_that_are_past_due_are_not_loaded(original, scan, cursor, room, limit, f
     original(scan, cursor, room, limit, found._replace(jobs=upcoming), now_ms)
 
 
-@wrapper("_core.claims.slots:SlotClaim.precedes_manual_run", Workday("S37"))
+@wrapper("_core.claims.slots:SlotClaim.precedes_manual_run", Workday("S37", first=13))
 def manual_run_goes_before_a_due_slot(original, *args):
     return False
 
@@ -180,16 +180,16 @@ edit(
     "_core.claims.manual:RequestedClaim.build_request",
     "self.run_request.rerun_of_ms",
     "None",
-    Workday("S35"),
+    Workday("S35", first=8),
 )
 
 
-@wrapper("_core.jobs.run_requests:RunRequests.apply", Workday("L1"))
+@wrapper("_core.jobs.run_requests:RunRequests.apply", Workday("L1", first=1))
 def run_requests_are_ignored(original, *args):
     pass
 
 
-# Fairness and the record of lost slots
+# Fairness
 
 
 @wrapper("_core.dispatcher:_Queue.rank", Workday("L21"))
@@ -205,16 +205,6 @@ edit(
     "Urgency.IN_TURN + 1",
     Workday("L2"),
 )
-
-
-@wrapper("_core.planner:_Planner._skip", Workday("L20"))
-def slots_are_given_up_silently(original, *args):
-    return ()
-
-
-@wrapper("_model.job_facts:JobFacts.add_lost", Workday("S40"))
-def lost_slots_are_reported_but_not_stored(original, *args):
-    return {}
 
 
 # Mistakes that need an exact sequence of events

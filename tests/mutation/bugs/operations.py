@@ -13,7 +13,7 @@ def edit_of_the_arguments_is_dropped(original, state, definition, *args):
     return None if is_edit else original(state, definition, *args)
 
 
-@wrapper("_operations.manual_runs:ManualRuns._await_slot_ms", Workday("S35"))
+@wrapper("_operations.manual_runs:ManualRuns._await_slot_ms", Workday("S35", first=1))
 def caller_is_given_another_run(original, admin, job, *args):
     slot_ms = original(admin, job, *args)
     return slot_ms and min(to_ms(run.slot) for run in admin._store.runs(job, 2))
@@ -35,9 +35,9 @@ def pauses_do_not_suppress_alerts(original, job, now_ms):
     return original(job._replace(state=job.state._replace(metadata=metadata)), now_ms)
 
 
-@wrapper("_monitoring.housekeeping:corrections", Workday("S41", seeds=range(22, 62)))  # Few days reach this.
-def housekeeping_ends_pauses(original, *args):
-    return {**original(*args), "paused": None}
+@wrapper("_monitoring.scan:Scan.update", Workday("S41"))
+def housekeeping_ends_pauses(original, scan, updates):
+    return original(scan, [(job, {**changes, "paused": None}) for job, changes in updates])
 
 
 edit(

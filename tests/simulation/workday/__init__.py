@@ -2,9 +2,11 @@
 
 The instances are real `Scheduler` objects on virtual threads, so a day runs on any store and with any release.
 
-- `plan` derives the programs and actions from a seed, and `program` executes them in a child process.
-- `day` reads the child's journal: handler calls, events, clients' calls and what the store recorded.
-- `workers` decides when an instance could fairly have started a job, and `checks` evaluates the day.
+- `plan` derives the programs and actions from a seed.
+- `program` executes them in a child process, with the calls of `clients`. `world` has the store and writes the journal.
+- `day` reads the journal: handler calls, events, clients' calls and what each write did to a job's record.
+- `checks` evaluates the day, together with `ledger`, `client_checks` and `alert_checks`.
+- `workers` decides when an instance could fairly have started a job.
 
 See `python -m tests.simulation.workday --help`.
 """
