@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Literal
 
+from leaselib._model.metadata import LOST_REASONS, MAX_SKIP_COUNT
 from leaselib._model.views import Attempt, Run, Skip
 from leaselib._monitoring.views import JobView, LostSlotsView
+from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS
 from leaselib._util.formatting import format_duration, format_time
 from leaselib.stores import ERROR, OK, WARNING, WORST_FIRST, Finding
 
@@ -22,6 +24,20 @@ SKIP_REASONS = {
     "busy": "no worker was free in time",
     "repeated": "an instance with different time zone data had already run it",
 }
+LEFT_OUT = {
+    "queued": "a run is already queued",
+    "running": "a run has not finished",
+    "waiting": "the one-off has a new time, at which it runs anyway",
+    "deleted": "the failed run has been deleted",
+    "removed": "the job has been removed",
+    "earlier": "earlier failed slots. Rerun them one by one from the job's failed runs",
+    "limit": f"only {MAX_QUEUED_RERUNS} reruns of a job can wait. Repeat the action later for the older slots",
+    "schedule": (
+        "some slots cannot be determined, because the schedule is unknown, custom or has changed. They stay listed as "
+        "lost. After an import, start the application and repeat the action"
+    ),
+}
+"""Why a bulk rerun leaves out a job, or some of its slots."""
 FINDING_LABELS = {ERROR: "error", WARNING: "warning", OK: "ok"}
 
 
@@ -77,12 +93,29 @@ def format_skip_reason(skip: Skip) -> str:
     return SKIP_REASONS.get(skip.reason, skip.reason) + streak
 
 
+def last_harmless_skip(job: JobView) -> Skip | None:
+    """Return the latest skipped slot, unless it was lost. Only the list of lost slots says whether it still is."""
+    return None if job.skipped is None or job.skipped.reason in LOST_REASONS else job.skipped
+
+
 def format_lost(lost: LostSlotsView, now: datetime) -> str:
-    first = format_time(lost.first, now)
-    slots = (
-        f"slot {first}" if lost.count == 1 else f"{lost.count:,} slots from {first} to {format_time(lost.last, now)}"
-    )
-    return f"lost {slots}: {SKIP_REASONS.get(lost.reason, lost.reason)}"
+    return f"lost {format_slots(lost.first, lost.last, lost.count, now)}: {SKIP_REASONS.get(lost.reason, lost.reason)}"
+
+
+def format_slots(first: datetime, last: datetime, count: int, now: datetime) -> str:
+    if count == 1:
+        return f"slot {format_time(first, now)}"
+    return f"{format_slot_count(count)} from {format_time(first, now)} to {format_time(last, now)}"
+
+
+def format_slot_count(count: int) -> str:
+    """Return the length of a range of slots, which is counted only up to a limit."""
+    return f"{count:,}+ slots" if count >= MAX_SKIP_COUNT else pluralize(count, "slot")
+
+
+def describe_left_out(counts: Mapping[str, int]) -> list[str]:
+    """Return a sentence for each cause in `BulkResult.skipped`."""
+    return [f"Left out for {pluralize(count, 'job')}: {LEFT_OUT[cause]}." for cause, count in sorted(counts.items())]
 
 
 def format_run_duration(run: Run | Attempt) -> str:

@@ -18,7 +18,7 @@ STATE_FILTERS = {
     "overdue": "that are overdue",
     "running": "with an unfinished run",
     "paused": "that are paused",
-    "lost": "with a slot that nobody ran, in the last 7 days",
+    "lost": "with lost slots that are neither rerun nor dismissed",
     "blocked": "whose slots a long run keeps from starting",
     "hung": "that an instance does not start because too many calls are hung",
     "code": "that are defined in code",
@@ -76,7 +76,7 @@ def add_job_or_all(parser: ArgumentParser) -> None:
 
 
 def add_slot(parser: ArgumentParser, default: str) -> None:
-    help_text = f"The run's scheduled time, as `leaselib runs` shows it (default: {default})."
+    help_text = f"The scheduled time, as `leaselib runs` shows it (default: {default})."
     parser.add_argument("slot", metavar="SLOT", nargs="?", help=help_text)
 
 

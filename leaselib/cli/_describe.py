@@ -16,6 +16,7 @@ from leaselib._monitoring.display import (
     format_run_duration,
     format_skip,
     format_state,
+    last_harmless_skip,
     pluralize,
 )
 from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
@@ -100,8 +101,8 @@ def _describe_skips(job: JobView, now: datetime) -> dict[Condition, str]:
     if job.lost:
         earlier = sum(lost.count for lost in job.lost[1:])
         lines[Condition.LOST] = format_lost(job.lost[0], now) + (f"; and {earlier:,} earlier" if earlier else "")
-    if job.skipped and not any(lost.first <= job.skipped.slot <= lost.last for lost in job.lost):
-        lines[Condition.SKIPPED] = format_skip(job.skipped, now)
+    if skip := last_harmless_skip(job):
+        lines[Condition.SKIPPED] = format_skip(skip, now)
     return lines
 
 

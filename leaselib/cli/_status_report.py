@@ -47,7 +47,7 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
     }
     if snapshot.lost_slots.value:
         slots = snapshot.lost_slots.of("slot")
-        fields["lost"] = f"{slots} that nobody ran; see `leaselib status --lost` and `leaselib rerun --lost`"
+        fields["lost"] = f"{slots} that nobody ran; see `leaselib status --lost`, `rerun --lost` and `dismiss`"
     if snapshot.paused_handlers:
         fields["paused"] = f"handlers {', '.join(snapshot.paused_handlers):.500}"
     lines = []

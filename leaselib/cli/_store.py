@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import logging
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from typing import NamedTuple
@@ -17,6 +18,7 @@ from leaselib._operations.selection import Selection
 from leaselib._util.validation import check_name
 from leaselib.cli._arguments import DEFAULT_JOB_LIMIT, DEFAULT_JSON_JOB_LIMIT
 from leaselib.cli._bulk import read_selectors
+from leaselib.cli._output import print_warnings
 from leaselib.cli._pages import selected_page
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import MemoryStore, NotInitializedError, SQLiteStore, Store, mask_url, open_store, suggest_job
@@ -70,6 +72,23 @@ def open_existing_store(args: argparse.Namespace) -> Iterator[Store]:
         if isinstance(view, SQLiteStore):
             _reject_mistyped_path(view, args.timeout)
         yield view
+
+
+class _WarningPrinter(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        print_warnings([record.getMessage()])
+
+
+@contextmanager
+def store_warnings() -> Iterator[None]:
+    """Print the warnings of the store's operations, wherever the application's logging would send them."""
+    logger = logging.getLogger("leaselib.store")
+    printer = _WarningPrinter(logging.WARNING)
+    logger.addHandler(printer)
+    try:
+        yield
+    finally:
+        logger.removeHandler(printer)
 
 
 def _reject_mistyped_path(store: Store, timeout: float) -> None:

@@ -27,7 +27,10 @@ STATE_COLORS = {
 
 @dataclass
 class Row:
-    """A table row: unescaped cells by column title, and detail lines to print below them."""
+    """A table row: unescaped cells by column title, and detail lines to print below them.
+
+    A row without cells consists of its detail lines, which are then not indented.
+    """
 
     cells: dict[str, str]
     details: list[str] = field(default_factory=list)
@@ -40,9 +43,9 @@ def format_table(columns: Sequence[str], rows: Sequence[Row], optional: Sequence
     """
     escaped = [Row({column: column for column in columns})]
     for row in rows:
-        cells = {column: escape(row.cells.get(column, "-")) for column in columns}
+        cells = {column: escape(row.cells.get(column, "-")) for column in columns if row.cells}
         escaped.append(Row(cells, row.details))
-    widths = {column: max(display_width(row.cells[column]) for row in escaped) for column in columns}
+    widths = {column: max(display_width(row.cells.get(column, "")) for row in escaped) for column in columns}
     available = _output.terminal_width()
     if available is not None:
         _drop_optional_columns(widths, optional, available)
@@ -50,6 +53,9 @@ def format_table(columns: Sequence[str], rows: Sequence[Row], optional: Sequence
 
     lines = []
     for row in escaped:
+        if not row.cells:
+            lines += [line for detail in row.details for line in wrap(detail, DETAIL_INDENT)]
+            continue
         texts = [
             _format_cell(column, row.cells[column], width, on_terminal=available is not None)
             for column, width in widths.items()

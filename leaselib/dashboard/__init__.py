@@ -35,10 +35,10 @@ def dashboard(
     Args:
         store: A store or its URL.
         authorize: A function `authorize(environ, action, job)` that returns the user's name for the audit log, or a
-            false value to deny the action. The actions are `run`, `rerun`, `pause`, `resume`, `reschedule`, `cancel`,
-            `purge` and `delete`. To pause or resume a handler, `job` is `handler:NAME`. "Rerun all" asks for the job
-            `*`, and then for each job. The function is called before each action and to decide which forms to show.
-            Without it, the dashboard is read-only.
+            false value to deny the action. The actions are `run`, `rerun`, `dismiss`, `pause`, `resume`, `reschedule`,
+            `cancel`, `purge` and `delete`. To pause or resume a handler, `job` is `handler:NAME`. An action on many
+            jobs asks for the job `*`, and then for each job. The function is called before each action and to decide
+            which forms to show. Without it, the dashboard is read-only.
         details: Whether to show errors, tracebacks, logs, results, checkpoints, progress texts and the arguments of
             stored jobs.
         secret: The key that signs CSRF tokens. All processes must use the same one. By default, a key is generated

@@ -8,16 +8,16 @@ from datetime import datetime, timedelta
 
 from leaselib._model.records import JobState
 from leaselib._model.views import Run
-from leaselib._monitoring.display import pluralize
+from leaselib._monitoring.display import describe_left_out, pluralize
 from leaselib._monitoring.failures import cause_key, failure_groups, failure_of
 from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.overview import overview
-from leaselib._operations.bulk import BulkActions
-from leaselib._operations.queued_reruns import OVERLAP_WARNING
+from leaselib._operations.bulk import BulkActions, BulkResult
 from leaselib._operations.rescheduling import Rescheduling, SchedulePreview
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
+from leaselib._util.timeparse import parse_time
 from leaselib.dashboard._http import parse_int
 from leaselib.errors import StoreError
 from leaselib.stores import DEFAULT_TIMEOUT_S, RunRefusedError, Store
@@ -31,17 +31,7 @@ RUN_WAIT_S = 10.0
 HANDLER_PREFIX = "handler:"
 """An action on a handler is authorized for this prefix and the handler's name, in place of a job."""
 RERUN_PERMISSIONS = ("run", "rerun")
-LEFT_OUT = {
-    "queued": "already waiting for a rerun",
-    "running": "running",
-    "waiting": "about to run anyway",
-    "removed": "removed",
-    "deleted": "whose failed run has been deleted",
-    "earlier": "with earlier failed slots, which the job's page lists under Failed",
-    "limit": "with more lost slots than can be queued at once",
-    "schedule": "with slots that stay listed as lost, because the schedule is unknown, custom or has changed",
-}
-"""Why a bulk rerun leaves jobs out."""
+LOST_SLOTS_PAGE = "./?filter=lost"
 
 
 class ActionRejectedError(Exception):
@@ -85,13 +75,16 @@ def _run(store: Store, form: Submission) -> None:
 
 def _rerun(store: Store, form: Submission) -> Run:
     slot = _slot(form)
+    if "time" in form.fields:  # The user has chosen one slot of a gap.
+        slot = parse_time(form.fields["time"], store.now(), upcoming=False)
     try:
         return store.rerun(form.job, slot, wait=RUN_WAIT_S, reason=form.reason, actor=form.actor)
     except RunRefusedError:
         raise
     except StoreError as error:
         if not error.transient and store.get(form.job, slot) is None:
-            raise ActionRejectedError("The run has been deleted, so it cannot be rerun.") from error
+            message = "That time is not a past slot of this job, or its run has been deleted. Nothing was changed."
+            raise ActionRejectedError(message) from error
         raise
 
 
@@ -124,21 +117,51 @@ def _rerun_failed(store: Store, form: Submission) -> str | None:
     return _queue_reruns(store, form, Selection(state="failed", handler=handler, where=is_selected, label=label))
 
 
+def _rerun_all_lost(store: Store, form: Submission) -> str | None:
+    return _queue_reruns(store, form, _listed_as_lost(form))
+
+
+def _listed_as_lost(form: Submission) -> Selection:
+    """Select the jobs with lost slots that the list's search finds, and that the user may change one by one."""
+    search = form.fields.get("q", "")
+
+    def is_selected(state: JobState) -> bool:
+        return search.casefold() in state.job.casefold() and form.may_act_on(state.job)
+
+    return Selection(state="lost", where=is_selected, label=f"name contains {search!r:.100}" if search else "")
+
+
 def _queue_reruns(store: Store, form: Submission, selection: Selection) -> str | None:
-    """Queue the reruns. Return a report if any job was left out, or if the reruns need a warning."""
-    result = BulkActions(store, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S).rerun(selection)
-    left_out = [f"{pluralize(count, 'job')} {LEFT_OUT.get(cause, cause)}" for cause, count in result.skipped.items()]
+    """Queue the reruns. Return a report if anything was left out."""
+    result = _bulk_actions(store, form).rerun(selection)
+    return _report(result, "rerun", f"Queued {pluralize(result.runs, 'rerun')}.")
+
+
+def _dismiss(store: Store, form: Submission) -> None:
+    if not store.dismiss(form.job, reason=form.reason, actor=form.actor):
+        raise ActionRejectedError("This job has no lost slots any more. Nothing was changed.")
+
+
+def _dismiss_all(store: Store, form: Submission) -> str | None:
+    result = _bulk_actions(store, form).dismiss(_listed_as_lost(form))
+    return _report(result, "dismiss", f"Dismissed the lost slots of {pluralize(result.changed, 'job')}.")
+
+
+def _bulk_actions(store: Store, form: Submission) -> BulkActions:
+    return BulkActions(store, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S)
+
+
+def _report(result: BulkResult, verb: str, summary: str) -> str | None:
+    """Return what a bulk action has done and left out, or None if it has simply changed its jobs."""
+    left_out = describe_left_out(result.skipped)
     try:
-        result.raise_errors("rerun")
+        result.raise_errors(verb)
     except StoreError as error:
         _log.warning("%s", error)
-        left_out.append("jobs that could not be read or changed, which the server log names")
+        left_out.append("Some jobs could not be read or changed. The server log names them.")
     if not result.matched and not left_out:
-        raise ActionRejectedError("There is nothing left that you may rerun. Nothing was changed.")
-    notes = [f"Left out: {'; '.join(left_out)}."] if left_out else []
-    if result.recurring:
-        notes.append(OVERLAP_WARNING)
-    return " ".join([f"Queued {pluralize(result.runs, 'rerun')}.", *notes]) if notes else None
+        raise ActionRejectedError(f"There is nothing left that you may {verb}. Nothing was changed.")
+    return " ".join([summary, *left_out]) if left_out or not result.changed else None
 
 
 def _pause(store: Store, form: Submission) -> None:
@@ -274,7 +297,32 @@ ACTIONS = {
         permissions=RERUN_PERMISSIONS,
         title="Rerun lost slots",
         button="Queue the reruns",
-        confirmation="Reruns queued.",
+        confirmation="Reruns queued. Each slot stays listed until its rerun has succeeded.",
+    ),
+    "rerun_all_lost": Action(
+        perform=_rerun_all_lost,
+        permissions=RERUN_PERMISSIONS,
+        title="Rerun all lost slots",
+        button="Queue the reruns",
+        confirmation="Reruns queued. Each slot stays listed until its rerun has succeeded.",
+        page=LOST_SLOTS_PAGE,
+        is_bulk=True,
+    ),
+    "dismiss": Action(
+        perform=_dismiss,
+        permissions=("dismiss",),
+        title="Dismiss lost slots",
+        button="Dismiss the slots",
+        confirmation="Lost slots dismissed.",
+    ),
+    "dismiss_all": Action(
+        perform=_dismiss_all,
+        permissions=("dismiss",),
+        title="Dismiss all lost slots",
+        button="Dismiss the slots",
+        confirmation="Lost slots dismissed.",
+        page=LOST_SLOTS_PAGE,
+        is_bulk=True,
     ),
     "rerun_failed": Action(
         perform=_rerun_failed,

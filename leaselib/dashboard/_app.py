@@ -28,7 +28,7 @@ from leaselib.dashboard._views.failures import failures_page
 from leaselib.dashboard._views.forms import Forms, JobForms, confirmation
 from leaselib.dashboard._views.handlers import handlers_page
 from leaselib.dashboard._views.instances import instances_page
-from leaselib.dashboard._views.job import History, job_page
+from leaselib.dashboard._views.job import JobRuns, job_page
 from leaselib.dashboard._views.jobs import jobs_page
 from leaselib.dashboard._views.layout import Page, message_page, render_document
 from leaselib.dashboard._views.preview import preview_page
@@ -127,7 +127,9 @@ class Dashboard:
         now = self._queries.now()
         selection = Selection(job_filter, request.query.get("q", "").strip(), _page_number(request))
         listing = self._queries.job_list(selection, now)
-        return self._render(jobs_page(listing, now, _banner(request, REMOVING_ACTIONS), details=self._details), now)
+        banner = _banner(request, (*REMOVING_ACTIONS, "rerun_all_lost", "dismiss_all"))
+        forms = self._form_factory(request)(ALL_JOBS)
+        return self._render(jobs_page(listing, now, forms, banner, details=self._details), now)
 
     def _show_handlers(self, request: Request) -> Response:
         now = self._queries.now()
@@ -157,8 +159,8 @@ class Dashboard:
     def _show_job(self, request: Request) -> Response:
         now = self._queries.now()
         job = self._find_job(request.query.get("name", ""), now)
-        runs = self._queries.runs(job.name)
-        history = History(runs, self._queries.failures(job, runs), request.query.get("filter") == "failed")
+        recent = self._queries.history(job, now)
+        history = JobRuns(recent, self._queries.failures(job, recent.runs), request.query.get("filter") == "failed")
         return self._render(job_page(job, history, now, self._forms(request, job), details=self._details), now)
 
     def _show_run(self, request: Request) -> Response:
@@ -246,7 +248,7 @@ class Dashboard:
     def _url_after(self, action: str, job: str, rerun: Run | None) -> str:
         """Return the page that shows the result of an action."""
         if (page := ACTIONS[action].page) is not None:
-            return f"{page}?done={action}"
+            return f"{page}{'&' if '?' in page else '?'}done={action}"
         if action in REMOVING_ACTIONS and not self._store.has_job(job):
             return f"./?done={action}"
         return f"{job_url(job) if rerun is None else run_url(job, rerun.slot)}&done={action}"

@@ -18,7 +18,7 @@ from leaselib._monitoring.definitions import read_fleet
 from leaselib._monitoring.display import current_runs
 from leaselib._monitoring.failures import failure_groups
 from leaselib._monitoring.handlers import HandlerSummary, handler_summaries
-from leaselib._monitoring.history import failed_runs, reruns_by_slot, runs_at
+from leaselib._monitoring.history import History, failed_runs, read_history, reruns_by_slot, runs_at
 from leaselib._monitoring.listing import COUNT_LIMIT, JobCount, JobFilter, JobListing
 from leaselib._monitoring.overview import overview, run_histories
 from leaselib._monitoring.store_clock import ClockReading, measure_s, read_clock
@@ -27,7 +27,7 @@ from leaselib._monitoring.views import JobView
 from leaselib._util import clock
 from leaselib._util.clock import to_ms
 from leaselib._util.validation import check_name, closest_name
-from leaselib.errors import ConfigurationError
+from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import Finding, Store
 
 T = TypeVar("T")
@@ -78,6 +78,7 @@ class JobList:
     Attributes:
         selection: The selection, with the number of the page that was actually read.
         counts: The number of jobs that pass each filter, regardless of the search.
+        lost_slots: The number of lost slots, if the selection is that of the jobs which have them.
         page_count: The number of pages, if it is known.
         has_next: Whether another page can be requested.
         incomplete: Whether more jobs may match than the pages show.
@@ -88,6 +89,7 @@ class JobList:
 
     selection: Selection
     counts: dict[JobFilter, JobCount]
+    lost_slots: JobCount | None
     page_count: int | None
     has_next: bool
     incomplete: bool
@@ -193,8 +195,14 @@ class Queries:
         listing = self._new_listing()
         return closest_name(name, listing.page("all", "", 0, MAX_SUGGESTION_NAMES).names)
 
-    def runs(self, job: str, limit: int = HISTORY_RUNS) -> tuple[Run, ...]:
-        return run_histories(self._store, [job], limit, timeout=TIMEOUT_S)[job]
+    def history(self, job: JobView, now: datetime) -> History:
+        """Return a job's latest runs and gaps. A job with malformed records has none."""
+        try:
+            return read_history(self._store, job, HISTORY_RUNS, now, TIMEOUT_S)
+        except StoreError as error:
+            if error.job is None:
+                raise
+            return History(runs=())
 
     def failures(self, job: JobView, recent: Iterable[Run]) -> list[Run]:
         return failed_runs(self._store, job, recent, TIMEOUT_S)
@@ -205,7 +213,7 @@ class Queries:
             return None
         (run,) = found
         originals = runs_at(self._store, job.name, [run.rerun_of] if run.rerun_of else [], TIMEOUT_S)
-        recent = self.runs(job.name, RERUN_SEARCH_RUNS)
+        recent = run_histories(self._store, [job.name], RERUN_SEARCH_RUNS, timeout=TIMEOUT_S)[job.name]
         reruns = reruns_by_slot([*recent, *self.failures(job, recent)])[slot]
         return RunReport(run=run, original=next(iter(originals), None), reruns=reruns)
 
@@ -224,6 +232,7 @@ class Queries:
         return JobList(
             selection=selection._replace(page_number=page_number),
             counts=counts,
+            lost_slots=listing.count_lost_slots() if job_filter == "lost" else None,
             page_count=page_count,
             has_next=page.has_more and page_number < MAX_PAGES,
             incomplete=page.truncated or (page.has_more and page_number == MAX_PAGES),

@@ -126,10 +126,10 @@ def test_lost_slots_of_an_unknown_schedule_are_kept_until_it_is_known(store):
     slots_ms = add_lost(store, "sync", 12)
     store.reschedule("sync", "0 0 1 1 *")
     result = bulk(store).rerun(LOST)
-    assert (result.runs, result.recurring, result.skipped) == (0, 0, {"schedule": 1})
+    assert (result.runs, result.skipped) == (0, {"schedule": 1})
     store.reschedule("sync", "every 1 min")
     result = bulk(store).rerun(LOST)
-    assert (queued_slots(store, "sync"), result.recurring, result.skipped) == (slots_ms, 1, {})
+    assert (queued_slots(store, "sync"), result.skipped) == (slots_ms, {})
 
 
 REPLACEMENTS = {
@@ -145,7 +145,7 @@ REPLACEMENTS = {
 def test_new_time_or_deletion_drops_the_queued_rerun_of_a_one_off(store, replacement):
     add_failed(store, "job")
     result = bulk(store).rerun(FAILED)
-    assert (result.runs, result.recurring) == (1, 0)
+    assert result.runs == 1
     REPLACEMENTS[replacement](store)
     assert queued_slots(store, "job") == []
 

@@ -1,8 +1,8 @@
 """Show the audit log, newest first.
 
-The audit log records who paused, resumed, ran, reran, cancelled, rescheduled, purged, deleted or imported a job. The
-store keeps the last 100 entries. A bulk action is one entry, for the job `*` with its selection. For a job's results
-and errors, use `leaselib runs`.
+The audit log records who paused, resumed, ran, reran, cancelled, rescheduled, purged, deleted or imported a job, and
+who dismissed lost slots. The store keeps the last 100 entries. A bulk action is one entry, for the job `*` with its
+selection. For a job's results and errors, use `leaselib runs`.
 
 Exit codes: 0 on success; 1 if the store is unavailable.
 """
@@ -55,7 +55,7 @@ def _row(entry: AuditEntry, now: datetime) -> Row:
 def _describe_action(entry: AuditEntry, now: datetime) -> str:
     if entry.action == "reschedule":
         return f"reschedule: {entry.schedule or 'reset'}"
-    if entry.action in ("cancel", "rerun") and entry.slot is not None:
+    if entry.action in ("cancel", "rerun", "dismiss") and entry.slot is not None:
         return f"{entry.action} slot {format_time(entry.slot, now)}"
     if entry.until is not None:
         return f"{entry.action} until {format_time(entry.until, now)}"

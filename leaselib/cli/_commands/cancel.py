@@ -16,7 +16,7 @@ from leaselib._util.formatting import format_time
 from leaselib._util.timeparse import parse_time
 from leaselib.cli import _arguments, _json
 from leaselib.cli._output import ExitCode, print_json, print_text
-from leaselib.cli._store import open_existing_store, require_job
+from leaselib.cli._store import open_existing_store, require_job, store_warnings
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import Store
 
@@ -35,7 +35,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> ExitCode:
     if args.all == (args.job is not None):
         raise ConfigurationError("Give either JOB or --all.")
-    with open_existing_store(args) as store:
+    with open_existing_store(args) as store, store_warnings():
         now = store.now(timeout=args.timeout)
         cancelled = _cancel(store, args, now)
     if args.json:

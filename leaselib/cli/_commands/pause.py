@@ -1,7 +1,8 @@
 """Pause a job, a handler, or many jobs.
 
 No instance starts scheduled runs of a paused job, and slots that fall within the pause are not caught up later. A
-one-off waits until the pause ends. Active runs continue, and `leaselib run` can still start the job.
+one-off waits until the pause ends. Active runs continue, and `leaselib run` can still start the job. Slots that
+were already overdue are listed as lost, with a warning.
 
 --handler holds all of a handler's jobs, including those that are created later, within a few seconds. With --prefix, or
 without a selection, the command pauses the jobs that exist now, and never shortens an existing pause. On a terminal, it
@@ -22,7 +23,7 @@ from leaselib.cli import _arguments
 from leaselib.cli._bulk import JobNames, bulk_actions, describe_no_match, read_selectors, report_errors
 from leaselib.cli._interaction import agrees
 from leaselib.cli._output import ExitCode, print_json, print_text
-from leaselib.cli._store import open_existing_store, require_job
+from leaselib.cli._store import open_existing_store, require_job, store_warnings
 from leaselib.stores import Store
 
 
@@ -42,7 +43,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> ExitCode:
     selection = read_selectors(args)
-    with open_existing_store(args) as store:
+    with open_existing_store(args) as store, store_warnings():
         if args.job is not None:
             require_job(store, args.job, args.timeout)
         now = store.now(timeout=args.timeout)

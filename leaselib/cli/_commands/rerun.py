@@ -6,11 +6,12 @@ The handler receives the original scheduled time as `ctx.slot`. The original run
 With --failed, --lost, --handler, --prefix or --error, the command queues the reruns in the store and exits. They start
 as workers become free, also after a restart. Repeating the command does not queue a slot twice. While a job
 or its handler is paused, its queued reruns wait. Unless a recurring job has overlap="allow", it skips the slots that
-come due while one of its reruns is running.
+come due while one of its reruns is running. The command warns about this before it queues anything. On a terminal,
+--lost then asks whether to continue, unless you pass --yes. A slot stays listed as lost until its rerun succeeds.
 
 Exit codes: 0 if the reruns were queued, or the rerun succeeded or, with --detach, is running; 1 if it failed or did not
-start in time, if SLOT has no ended run and was not lost, if the store is unavailable or read-only, or if the job is
-unknown.
+start in time, if SLOT is not a past slot of the job, if the store is unavailable or read-only, if the job is unknown,
+or if you declined.
 """
 
 from __future__ import annotations
@@ -18,33 +19,22 @@ from __future__ import annotations
 import argparse
 from dataclasses import replace
 
-from leaselib._model.fleet import Fleet
-from leaselib._monitoring.display import pluralize
+from leaselib._monitoring.display import describe_left_out, pluralize
 from leaselib._monitoring.failures import has_error
+from leaselib._monitoring.listing import JobListing
 from leaselib._operations.bulk import BulkResult
-from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS, OVERLAP_WARNING
+from leaselib._operations.queued_reruns import OVERLAP_WARNING
 from leaselib._operations.selection import Selection
 from leaselib._util.formatting import format_time
 from leaselib.cli import _arguments
 from leaselib.cli._bulk import bulk_actions, describe_no_match, read_selectors, report_errors
 from leaselib.cli._follow import add_follow_arguments, follow_run
+from leaselib.cli._interaction import agrees
 from leaselib.cli._output import ExitCode, print_json, print_text, print_warnings
 from leaselib.cli._store import open_existing_store, require_job
 from leaselib.errors import ConfigurationError
-
-SKIP_CAUSES = {
-    "queued": "a run is already queued",
-    "running": "a run has not finished",
-    "waiting": "the one-off has a new time, at which it runs anyway",
-    "deleted": "the failed run has been deleted",
-    "removed": "removed",
-    "earlier": "earlier failed slots. `leaselib runs JOB --failed` lists them, and `leaselib rerun JOB` reruns one",
-    "limit": f"only {MAX_QUEUED_RERUNS} reruns of a job can wait; repeat the command later for the older slots",
-    "schedule": (
-        "some slots cannot be determined, because the schedule is unknown, custom or has changed. They stay listed as "
-        "lost. After an import, start the application and repeat the command"
-    ),
-}
+from leaselib.schedules import At
+from leaselib.stores import Store
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -68,6 +58,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="TEXT",
         help="Select the jobs whose error contains this text. A * stands for a value, as in `leaselib failures`.",
     )
+    _arguments.add_yes(parser)
     add_follow_arguments(parser)
 
 
@@ -77,16 +68,7 @@ def run(args: argparse.Namespace) -> ExitCode:
         if args.job is not None:
             require_job(store, args.job, args.timeout)
         if selection is not None:
-            with bulk_actions(store, args) as bulk:
-                result = bulk.rerun(selection)
-            _print_result(result, selection, as_json=args.json)
-            if result.recurring:
-                print_warnings([OVERLAP_WARNING])
-            if result.runs:
-                fleet = Fleet(store.instances(timeout=args.timeout))
-                if not fleet.running:
-                    print_warnings(["No instance is running. The reruns wait until one starts."])
-            return report_errors(result.errors)
+            return _queue_reruns(store, selection, args)
         started = store.rerun(
             args.job, args.slot, wait=args.wait, reason=args.reason, actor=args.actor, timeout=args.timeout
         )
@@ -94,6 +76,26 @@ def run(args: argparse.Namespace) -> ExitCode:
             original, slot = (format_time(one, started.started_at) for one in (started.rerun_of, started.slot))
             print_text(f"Rerunning slot {original} of {args.job} as slot {slot}.")
         return follow_run(store, started, args)
+
+
+def _queue_reruns(store: Store, selection: Selection, args: argparse.Namespace) -> ExitCode:
+    listing = JobListing(store, None, args.timeout)
+    if _may_skip_current_slots(listing, selection):
+        print_warnings([OVERLAP_WARNING])
+        if selection.state == "lost" and not agrees(args, "Queue the reruns?"):
+            return ExitCode.FAILURE
+    with bulk_actions(store, args) as bulk:
+        result = bulk.rerun(selection)
+    _print_result(result, selection, as_json=args.json)
+    if result.runs and not listing.fleet.running:
+        print_warnings(["No instance is running. The reruns wait until one starts."])
+    return report_errors(result.errors)
+
+
+def _may_skip_current_slots(listing: JobListing, selection: Selection) -> bool:
+    candidates = listing.read(selection.candidates(listing.store, listing.timeout))
+    selected = (job for job in candidates if selection.matches(job.state))
+    return any(not job.allows_overlap and not isinstance(job.schedule, At) for job in selected)
 
 
 def _read_selection(args: argparse.Namespace) -> Selection | None:
@@ -124,5 +126,5 @@ def _print_result(result: BulkResult, selection: Selection, *, as_json: bool) ->
         print_text(describe_no_match(selection))
     else:
         print_text(f"Queued {pluralize(result.runs, 'rerun')} of {pluralize(result.changed, 'job')}.")
-        for cause, count in sorted(result.skipped.items()):
-            print_text(f"Left out for {pluralize(count, 'job')}: {SKIP_CAUSES[cause]}.")
+        for text in describe_left_out(result.skipped):
+            print_text(text)

@@ -20,7 +20,7 @@ from leaselib._util.formatting import format_time
 from leaselib.cli import _arguments
 from leaselib.cli._interaction import agrees
 from leaselib.cli._output import ExitCode, print_json, print_text
-from leaselib.cli._store import open_existing_store, require_job
+from leaselib.cli._store import open_existing_store, require_job, store_warnings
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron, Schedule
 from leaselib.schedules._typed import parse_interval
@@ -54,7 +54,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> ExitCode:
     schedule = _parse_recurring(args)
-    with open_existing_store(args) as store:
+    with open_existing_store(args) as store, store_warnings():
         require_job(store, args.job, args.timeout)
         now = store.now(timeout=args.timeout)
         if args.at is not None:

@@ -1,7 +1,8 @@
 """Show a job's run history, newest first, or one run in full.
 
 Each row describes a run's latest attempt. SLOT is the time at which the run was due, and DELAY is the time from the
-slot to the start of the attempt. The most recently skipped slot and the lost slots follow the table.
+slot to the start of the attempt. Each gap, a range of slots without a run, is one line that says whether the slots
+were skipped or lost, and why.
 
 With SLOT or --attempts, the command also shows attempts, the traceback and logs. `expired` marks an attempt whose
 instance crashed or froze, and `handed-over` marks one whose instance shut down and released the run.
@@ -12,13 +13,12 @@ Exit codes: 0 on success; 1 if the store is unavailable, the job or slot is unkn
 from __future__ import annotations
 
 import argparse
-from collections import defaultdict
 from collections.abc import Mapping
 from datetime import datetime
 
 from leaselib._model.views import Run
-from leaselib._monitoring.display import format_lost, format_skip
-from leaselib._monitoring.history import failed_runs, reruns_by_slot
+from leaselib._monitoring.display import format_slots
+from leaselib._monitoring.history import GapView, History, failed_runs, read_history, reruns_by_slot
 from leaselib._monitoring.overview import overview
 from leaselib._monitoring.views import JobView
 from leaselib._util.formatting import format_iso
@@ -34,6 +34,8 @@ from leaselib.stores import Store
 
 SEARCHED_RUNS = 1_000
 """How many recent runs are searched for failures and reruns, unless --limit is higher."""
+RERUN_HINT = "To run a slot that has no run, use `leaselib rerun JOB SLOT`."
+LOST_HINT = f"{RERUN_HINT} For all lost slots, use `leaselib rerun JOB --lost` or `leaselib dismiss JOB`."
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -53,51 +55,62 @@ def run(args: argparse.Namespace) -> ExitCode:
     if args.failed and args.slot is not None:
         raise ConfigurationError("Give either SLOT or --failed, not both.")
     with open_existing_store(args) as store:
-        skipped = require_job_or_runs(store, args.job, args.timeout).skipped
+        require_job_or_runs(store, args.job, args.timeout)
         now = store.now(timeout=args.timeout)
         (job,) = overview(store, [args.job], now=now, timeout=args.timeout)
-        lost = job.lost
-        runs, reruns = _read_runs(store, job, args, now)
+        if args.failed or args.slot is not None:
+            recent = store.runs(args.job, max(args.limit, SEARCHED_RUNS), timeout=args.timeout)
+            history, reruns = History(_search(store, job, recent, args, now)), reruns_by_slot(recent)
+        else:
+            history = read_history(store, job, args.limit, now, args.timeout)
+            reruns = reruns_by_slot(history.runs)
     if args.json:
-        encoded = [_json.encode_run_detail(run, reruns[run.slot], now, tokens=args.tokens) for run in runs]
-        fields = {"job": args.job, "now": now, "skipped": _json.encode_skip(skipped), "runs": encoded}
-        print_json(fields | {"lost": [_json.encode_lost(slots) for slots in lost]})
+        runs = [_json.encode_run_detail(run, reruns[run.slot], now, tokens=args.tokens) for run in history.runs]
+        fields = {"job": args.job, "now": now, "skipped": _json.encode_skip(job.skipped), "runs": runs}
+        lost = [_json.encode_lost(slots) for slots in job.lost]
+        print_json(fields | {"lost": lost, "gaps": [_encode_gap(gap) for gap in history.gaps]})
         return ExitCode.SUCCESS
-    if runs:
-        print_lines(_format_runs(runs, reruns, now, tokens=args.tokens, full=args.attempts or args.slot is not None))
+    if history.runs:
+        print_lines(_format_history(history, reruns, now, args))
     else:
         print_text("No failed runs recorded." if args.failed else "No runs recorded.")
-    if args.slot is None:
-        if skipped is not None and not any(slots.first <= skipped.slot <= slots.last for slots in lost):
-            print_text(format_skip(skipped, now))
-        for slots in lost:
-            print_text(format_lost(slots, now))
+        for gap in history.gaps:
+            print_text(_format_gap(gap, now))
+    if history.gaps:
+        print_text(LOST_HINT if job.lost else RERUN_HINT)
     return ExitCode.SUCCESS
 
 
-def _read_runs(
-    store: Store, job: JobView, args: argparse.Namespace, now: datetime
-) -> tuple[list[Run], defaultdict[datetime, list[Run]]]:
-    """Return the runs to show, and the reruns by original slot."""
-    is_search = args.failed or args.slot is not None
-    recent = store.runs(args.job, max(args.limit, SEARCHED_RUNS) if is_search else args.limit, timeout=args.timeout)
-    reruns = reruns_by_slot(recent)
-    if args.slot is not None:
-        slot = parse_time(args.slot, now, upcoming=False)
-        if (found := store.get(args.job, slot, timeout=args.timeout)) is None:
-            raise StoreError(f"Job {args.job!r} has no run for slot {format_iso(slot)}. Omit SLOT to list its runs.")
-        return [found], reruns
+def _search(store: Store, job: JobView, recent: list[Run], args: argparse.Namespace, now: datetime) -> list[Run]:
+    """Return the runs that --failed or SLOT selects."""
     if args.failed:
-        return failed_runs(store, job, recent, args.timeout)[: args.limit], reruns
-    return recent, reruns
+        return failed_runs(store, job, recent, args.timeout)[: args.limit]
+    slot = parse_time(args.slot, now, upcoming=False)
+    if (found := store.get(args.job, slot, timeout=args.timeout)) is None:
+        raise StoreError(f"Job {args.job!r} has no run for slot {format_iso(slot)}. Omit SLOT to list its runs.")
+    return [found]
 
 
-def _format_runs(
-    runs: list[Run], reruns: Mapping[datetime, list[Run]], now: datetime, *, tokens: bool, full: bool
+def _format_history(
+    history: History, reruns: Mapping[datetime, list[Run]], now: datetime, args: argparse.Namespace
 ) -> list[str]:
     columns = ["SLOT", "STATE", "TOKEN", "ATTEMPT", "TRIGGER", "RUNNER", "DELAY", "DURATION"]
-    if not tokens:
+    if not args.tokens:
         columns.remove("TOKEN")
-    describe = describe_run if full else describe_links
-    rows = [Row(run_cells(run, now), list(describe(run, reruns[run.slot], now))) for run in runs]
-    return format_table(columns, rows) if full else format_table([*columns, "ERROR"], rows, optional=["DELAY"])
+    is_full = args.attempts or args.slot is not None
+    describe = describe_run if is_full else describe_links
+    rows = []
+    for entry in history.entries():
+        if isinstance(entry, Run):
+            rows.append(Row(run_cells(entry, now), list(describe(entry, reruns[entry.slot], now))))
+        else:
+            rows.append(Row({}, [_format_gap(entry, now)]))
+    return format_table(columns, rows) if is_full else format_table([*columns, "ERROR"], rows, optional=["DELAY"])
+
+
+def _format_gap(gap: GapView, now: datetime) -> str:
+    return f"{gap.label} {format_slots(gap.first, gap.last, gap.slot_count, now)}: {gap.explanation}"
+
+
+def _encode_gap(gap: GapView) -> dict[str, object]:
+    return {"first": gap.first, "last": gap.last, "count": gap.slot_count, "kind": gap.kind}

@@ -25,6 +25,7 @@ COLUMNS = ("Time", "Actor", "Action", "Reason")
 PHRASES = {
     "run": "ran",
     "rerun": "reran",
+    "dismiss": "dismissed lost slots of",
     "pause": "paused",
     "resume": "resumed",
     "reschedule": "rescheduled",
@@ -56,6 +57,8 @@ def _describe_action(entry: AuditEntry, now: datetime) -> Html:
         detail += f" (was {describe_schedule(entry.previous)})" if entry.previous else ""
     elif entry.action == "rerun" and entry.slot is not None:
         detail = join(": ", element("a", "view the original run", href=run_url(entry.job, entry.slot)))
+    elif entry.action == "dismiss" and entry.slot is not None:
+        detail = join(": the one due ", relative_time(entry.slot, now))
     elif entry.until is not None:
         detail = join(", ending ", relative_time(entry.until, now))
     return join(PHRASES.get(entry.action, entry.action), " ", _target(entry), detail)

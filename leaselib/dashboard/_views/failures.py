@@ -6,6 +6,7 @@ from datetime import datetime
 
 from leaselib._monitoring.display import pluralize
 from leaselib._monitoring.failures import FailureGroup, FailureReport
+from leaselib._operations.queued_reruns import OVERLAP_WARNING
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._views.components import Row, empty_state, heading, job_link, note, relative_time, table
 from leaselib.dashboard._views.forms import Forms, hidden, toolbar
@@ -14,7 +15,7 @@ from leaselib.dashboard._views.layout import Page
 COLUMNS = ("Error", "Handler", "Jobs", "Last failure", "Actions")
 MAX_GROUPS = 100
 MAX_NAMED_JOBS = 3
-RERUN_NOTE = "The reruns are queued and take turns with other jobs."
+RERUN_NOTE = f"The reruns are queued and take turns with other jobs. {OVERLAP_WARNING}"
 
 
 def failures_page(report: FailureReport, handler: str, now: datetime, forms: Forms, *, details: bool) -> Page:

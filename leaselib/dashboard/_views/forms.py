@@ -9,9 +9,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from leaselib._model.views import Run
+from leaselib._monitoring.history import GapView
 from leaselib._monitoring.overview import read_schedule
 from leaselib._monitoring.views import JobView
+from leaselib._operations.queued_reruns import OVERLAP_WARNING
 from leaselib._util.clock import to_ms
+from leaselib._util.formatting import format_iso
 from leaselib.dashboard._actions import ACTIONS, PAUSE_HOURS
 from leaselib.dashboard._html import Html, element
 from leaselib.dashboard._views.components import note
@@ -21,6 +24,7 @@ from leaselib.stores import MAX_REASON_LENGTH
 SCHEDULE_LABEL = "Schedule, such as “every 5 min” or “0 6 * * 1-5 Europe/Paris”."
 TIME_LABEL = "New time, such as “in 2h” or “tomorrow 09:00 Europe/Paris”."
 RESET_HINT = "Leave empty to use the schedule in code."
+DISMISS_NOTE = "The slots do not run, and no longer count as lost. Reruns that are already queued still run."
 EXTRA_RUN_NOTE = "This is an extra run: the one-off will still run at its time. To run it only once, use “Move to now”."
 
 
@@ -82,7 +86,8 @@ class JobForms(Forms):
             self.form("run", note(EXTRA_RUN_NOTE) if job.waiting_one_off else None),
             self._move_form() if job.waiting_one_off else None,
             None if missed is None else self.form("rerun", hidden("slot", to_ms(missed.slot))),
-            self.form("rerun_lost") if job.lost and missed is None else None,
+            self.form("rerun_lost", note(OVERLAP_WARNING)) if job.lost and missed is None else None,
+            self.form("dismiss", note(DISMISS_NOTE)) if job.lost else None,
             resume if job.has_own_pause else self.form("pause", duration_field()),
             self.form("reschedule", _schedule_field(job), button=preview),
             self.form("purge"),
@@ -92,6 +97,16 @@ class JobForms(Forms):
     def run_toolbar(self, run: Run) -> Html | None:
         """Return the forms that apply to a finished run."""
         return None if self.job.removed else toolbar(self.form("rerun", hidden("slot", to_ms(run.slot))))
+
+    def gap_form(self, gap: GapView) -> Html | None:
+        """Return the form that runs one slot of a gap. The toolbar has it for a missed one-off."""
+        if self.job.removed or self.job.missed:
+            return None
+        time = element("input", name="time", value=format_iso(gap.last), autocomplete="off", spellcheck="false")
+        label = f"Slot to run, from {format_iso(gap.first)} to {format_iso(gap.last)}"
+        return self.form(
+            "rerun", hidden("slot", to_ms(gap.last)), _labelled(label, time) if gap.slot_count > 1 else None
+        )
 
     def cancel_form(self, run: Run) -> Html | None:
         return self.form("cancel", hidden("slot", to_ms(run.slot)))

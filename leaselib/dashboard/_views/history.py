@@ -1,15 +1,13 @@
-"""The table of a job's runs."""
+"""The table of a job's runs and gaps."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
 from datetime import datetime
 
-from leaselib._model.views import Run, Skip
-from leaselib._monitoring.display import (
-    format_skip_reason,
-)
+from leaselib._model.views import Run
+from leaselib._monitoring.display import format_slot_count
+from leaselib._monitoring.history import GapView, History
 from leaselib._util.formatting import format_duration, format_iso
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._queries import HISTORY_RUNS
@@ -27,19 +25,21 @@ from leaselib.dashboard._views.components import (
     table,
     text_block,
 )
+from leaselib.dashboard._views.forms import JobForms
 
 COLUMNS = ("Scheduled for", "State", "Timeline", "Duration", "Runner")
 
 
-def run_history(runs: Sequence[Run], skipped: Skip | None, now: datetime, *, details: bool) -> Html:
-    """List the runs and the latest skipped slot, newest first."""
-    if not runs and skipped is None:
-        return empty_state("No runs recorded.")
+def run_history(history: History, now: datetime, forms: JobForms, *, details: bool) -> Html:
+    """List the runs and the gaps among them, newest first."""
+    runs = history.runs
     scale_s = graphics.timeline_scale_s(runs, now)
-    rows = [_run_row(run, now, scale_s, details=details) for run in runs]
-    if skipped is not None:
-        newer_runs = [run for run in runs if run.slot >= skipped.slot]
-        rows.insert(len(newer_runs), _skip_row(skipped, now))
+    rows = [
+        _run_row(entry, now, scale_s, details=details) if isinstance(entry, Run) else _gap_row(entry, now, forms)
+        for entry in history.entries()
+    ]
+    if not rows:
+        return empty_state("No runs recorded.")
     return join(
         table("Runs", COLUMNS, rows, "runs"),
         _legend() if any(len(run.attempts) > 1 for run in runs) else None,
@@ -53,9 +53,14 @@ def _legend() -> Html:
     return element("p", takeover, handover, class_="legend")
 
 
-def _skip_row(skip: Skip, now: datetime) -> Row:
-    state = join(graphics.badge("skipped"), element("small", format_skip_reason(skip)))
-    return Row(key=f"skip {format_iso(skip.slot)}", cells=[relative_time(skip.slot, now), state, None, None, None])
+def _gap_row(gap: GapView, now: datetime, forms: JobForms) -> Row:
+    slots = relative_time(gap.last, now)
+    if gap.slot_count > 1:
+        since = element("small", f"{format_slot_count(gap.slot_count)} since ", absolute_time("span", gap.first, now))
+        slots = join(slots, since)
+    badge = graphics.badge("warning" if gap.kind == "lost" else "skipped", gap.label)
+    state = join(badge, element("small", gap.explanation), forms.gap_form(gap))
+    return Row(key=f"gap {format_iso(gap.first)}", cells=[slots, state, None, None, None])
 
 
 def _run_row(run: Run, now: datetime, scale_s: float, *, details: bool) -> Row:

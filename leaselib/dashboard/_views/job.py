@@ -10,14 +10,14 @@ from typing import NamedTuple
 
 from leaselib._model.views import Run
 from leaselib._monitoring.display import (
-    SKIP_REASONS,
     is_being_cancelled,
     lease_left_s,
     lease_state,
     pluralize,
 )
+from leaselib._monitoring.history import History
 from leaselib._monitoring.overview import read_schedule
-from leaselib._monitoring.views import JobDefinition, JobView, LostSlotsView, ProgressView
+from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
 from leaselib._util.formatting import format_duration, format_iso
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._queries import SPARKLINE_RUNS
@@ -50,15 +50,15 @@ UPCOMING_SLOTS = 3
 MAX_NAMED_INSTANCES = 5
 
 
-class History(NamedTuple):
-    """A job's latest runs, its unsuccessful runs, and whether to list only the latter."""
+class JobRuns(NamedTuple):
+    """A job's latest runs and gaps, its unsuccessful runs, and whether to list only the latter."""
 
-    runs: Sequence[Run]
+    recent: History
     failures: Sequence[Run]
     failures_only: bool
 
 
-def job_page(job: JobView, history: History, now: datetime, forms: JobForms, *, details: bool) -> Page:
+def job_page(job: JobView, history: JobRuns, now: datetime, forms: JobForms, *, details: bool) -> Page:
     """Render a job. Without `details`, omit errors, results, checkpoints, progress texts and arguments."""
     active = [active_run(run, job.progress.get(run.slot), now, forms, details=details) for run in job.unfinished]
     content = join(
@@ -69,7 +69,7 @@ def job_page(job: JobView, history: History, now: datetime, forms: JobForms, *, 
         definition_list(_summary(job, history, now, details=details)),
         forms.toolbar(),
         element("h2", "Run history"),
-        _history(job, history, now, details=details),
+        _history(job, history, now, forms, details=details),
     )
     return Page(title=job.name, tab="./", content=content)
 
@@ -98,17 +98,17 @@ def _alerts(job: JobView, now: datetime, *, details: bool) -> Iterator[Html]:
         yield alert("handler", "This job cannot run until an instance registers the handler “", handler, "”.")
 
 
-def _history(job: JobView, history: History, now: datetime, *, details: bool) -> Html:
-    runs, failures, failures_only = history
+def _history(job: JobView, history: JobRuns, now: datetime, forms: JobForms, *, details: bool) -> Html:
+    recent, failures, failures_only = history
     url = job_url(job.name)
     links = [
         filter_link("Latest", None, url, selected=not failures_only),
         filter_link("Failed", len(failures), f"{url}&filter=failed", selected=failures_only),
     ]
-    if not failures_only:
-        rows = run_history(runs, job.skipped, now, details=details)
+    if failures_only and not failures:
+        rows = empty_state("No failures recorded.")
     else:
-        rows = run_history(failures, None, now, details=details) if failures else empty_state("No failures recorded.")
+        rows = run_history(History(failures) if failures_only else recent, now, forms, details=details)
     return join(filter_bar("Run filters", links) if failures or failures_only else None, rows)
 
 
@@ -149,7 +149,7 @@ def _format_amount(amount: float) -> str:
     return f"{round(amount, 3):,.15g}"
 
 
-def _summary(job: JobView, history: History, now: datetime, *, details: bool) -> Iterator[tuple[str, object]]:
+def _summary(job: JobView, history: JobRuns, now: datetime, *, details: bool) -> Iterator[tuple[str, object]]:
     override = join("; set ", attribution(job.rescheduled, now)) if job.rescheduled else None
     yield "Schedule", join(element("strong", describe_schedule(job.schedule)), override)
     if job.handler is not None:
@@ -169,8 +169,8 @@ def _summary(job: JobView, history: History, now: datetime, *, details: bool) ->
         failure = history.failures[0]
         error = element("bdi", error_summary(failure.error)) if details and failure.error else None
         yield "Last failure", join(run_link(failure, now), " ", error)
-    if history.runs:
-        yield "Recent runs", graphics.sparkline(history.runs[:SPARKLINE_RUNS], now)
+    if history.recent.runs:
+        yield "Recent runs", graphics.sparkline(history.recent.runs[:SPARKLINE_RUNS], now)
         yield "Success rate", success_rate(job)
     for definition in job.versions:
         yield "Defined as", _definition(definition, name_instances=job.definitions_differ)
@@ -183,14 +183,9 @@ def _missing_runs(job: JobView, now: datetime, *, details: bool) -> Iterator[tup
     if job.missed and job.skipped:
         yield "Missed", join("The run due ", relative_time(job.skipped.slot, now), " did not start within its limit.")
     elif job.lost:
-        yield "Lost slots", element("ul", *(_lost_slots(lost, now) for lost in job.lost), class_="lines")
-
-
-def _lost_slots(lost: LostSlotsView, now: datetime) -> Html:
-    slots = relative_time(lost.first, now)
-    if lost.count > 1:
-        slots = join(f"{lost.count:,} slots from ", slots, " to ", relative_time(lost.last, now))
-    return element("li", slots, f": {SKIP_REASONS.get(lost.reason, lost.reason)}")
+        count = pluralize(sum(lost.count for lost in job.lost), "slot")
+        queued = f" Queued: {pluralize(job.queued_reruns, 'rerun')}." if job.queued_reruns else None
+        yield "Lost slots", join(f"{count} without a successful run; see the history below.", queued)
 
 
 def _upcoming_slots(job: JobView) -> list[datetime]:

@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 from leaselib._model.views import Run
 from leaselib._monitoring.listing import JobFilter
 from leaselib._monitoring.views import JobView
+from leaselib._operations.queued_reruns import OVERLAP_WARNING
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._queries import JobList, Selection
 from leaselib.dashboard._views import graphics
@@ -33,6 +34,7 @@ from leaselib.dashboard._views.components import (
     table,
     worker_summary,
 )
+from leaselib.dashboard._views.forms import DISMISS_NOTE, Forms, hidden, toolbar
 from leaselib.dashboard._views.layout import Page
 
 COLUMNS = ("Job", "State", "Next run", "Recent runs", "Success rate", "Runner")
@@ -40,10 +42,10 @@ COLUMNS = ("Job", "State", "Next run", "Recent runs", "Success rate", "Runner")
 FILTER_CLASSES = {"failed": "failed", "overdue": "overdue", "lost": "overdue", "blocked": "overdue", "hung": "overdue"}
 """How each filter that finds trouble is highlighted."""
 FILTER_LABELS = {"lost": "With lost slots", "code": "In code"}
-FILTER_SUBJECTS = {"all": "jobs", "lost": "jobs with recently lost slots", "code": "jobs in code"}
+FILTER_SUBJECTS = {"all": "jobs", "lost": "jobs with lost slots", "code": "jobs in code"}
 
 
-def jobs_page(listing: JobList, now: datetime, confirmation: Html | None, *, details: bool) -> Page:
+def jobs_page(listing: JobList, now: datetime, forms: Forms, confirmation: Html | None, *, details: bool) -> Page:
     selection = listing.selection
     rows = [_row(job, listing.histories.get(job.name, ()), now, details=details) for job in listing.jobs]
     notice = "Only some of the jobs were examined. Search for a job's full name under All to find it."
@@ -52,11 +54,28 @@ def jobs_page(listing: JobList, now: datetime, confirmation: Html | None, *, det
         heading("Jobs", _search_form(selection), count=worker_summary(listing.fleet)),
         *fleet_alerts(listing.fleet, has_stored_jobs=listing.counts["all"] != listing.counts["code"]),
         filter_bar("Job filters", [_filter_link(listing, job_filter) for job_filter in listing.counts]),
+        _lost_slot_actions(listing, forms) if rows else None,
         table("Jobs", COLUMNS, rows, "jobs") if rows else empty_state(_empty_message(selection)),
         note(notice) if listing.incomplete else None,
         _pagination(listing),
     )
     return Page(title="Jobs", tab="./", content=content)
+
+
+def _lost_slot_actions(listing: JobList, forms: Forms) -> Html | None:
+    if listing.lost_slots is None:
+        return None
+    search = listing.selection.search
+    jobs = f"every job whose name contains “{search}”" if search else "every job"
+    scope = join(note(f"This covers {jobs}, on all pages."), hidden("q", search))
+    total = f"{listing.lost_slots.of('lost slot')} in total. Each stays listed until it is rerun or dismissed."
+    return join(
+        element("p", total, data_key="lost"),
+        toolbar(
+            forms.form("rerun_all_lost", scope, note(OVERLAP_WARNING)),
+            forms.form("dismiss_all", scope, note(DISMISS_NOTE)),
+        ),
+    )
 
 
 def _empty_message(selection: Selection) -> str:

@@ -61,7 +61,9 @@ def _summary(report: RunReport, now: datetime) -> Iterator[tuple[str, object]]:
         if report.original is None:
             yield (
                 "Rerun of",
-                join(relative_time(run.rerun_of, now), element("small", "It was missed, or has been deleted.")),
+                join(
+                    relative_time(run.rerun_of, now), element("small", "It had no run, or that run has been deleted.")
+                ),
             )
         else:
             yield "Rerun of", _related_runs([report.original], now)

@@ -206,7 +206,9 @@ def test_misspelled_job_gets_suggestion_and_changes_nothing(cli, db, command_lin
     assert db.store.audit_log() == []
 
 
-@pytest.mark.parametrize("command_line", ["pause", "resume", "run", "rerun", "cancel", "delete", "reschedule --reset"])
+@pytest.mark.parametrize(
+    "command_line", ["pause", "resume", "run", "rerun", "dismiss", "cancel", "delete", "reschedule --reset"]
+)
 def test_removed_job_is_unknown_although_its_runs_can_still_be_shown(cli, db, command_line):
     db.add_run("remind")
     db.store.put_job("remind", "send", leaselib.Every(days=1))

@@ -45,7 +45,8 @@ SNAPSHOTS = {
     "watch --count 1": {"": STATUS, "jobs": JOB},
     "instances": {"": "now instances more_instances", "instances": INSTANCE},
     "runs sync --tokens": {
-        "": "job now skipped runs lost",
+        "": "job now skipped runs lost gaps",
+        "gaps": "first last count kind",
         "runs": f"{RUN} token traceback logs reruns",
         "skipped": "slot reason count",
     },
@@ -62,6 +63,8 @@ SNAPSHOTS = {
     "upcoming": {"": "now runs more_runs", "runs": "at job handler schedule"},
     "failures": {"": "now groups more_groups more_jobs"},
     "rerun --failed": {"": "matched jobs queued skipped errors"},
+    "dismiss sync": {"": "job dismissed"},
+    "dismiss --all": {"": "jobs errors"},
     "delete --prefix to --yes": {"": "matched deleted"},
     "purge sync": {"": "job removed unfinished"},
     "check": {"": "store namespace troubles findings", "findings": "level what found advice"},

@@ -102,11 +102,6 @@ def test_cancelling_all_runs_drops_the_queued_reruns(cli, db, caplog):
     assert "Dropped the queued reruns of 1 " in result.err + caplog.text
 
 
-def test_queued_reruns_of_a_recurring_job_get_a_warning(cli, url):
-    assert "skips the slots" not in cli("rerun", url, "--failed").err
-    assert "skips the slots" in cli("rerun", url, "--lost").err
-
-
 def test_rerun_says_which_lost_slots_it_keeps(cli, db, url):
     db.store.send_request(UpdateJobMetadata.of("sync", {"lost": [[1_000, 12_000, "missed", 12]]}))
     assert "They stay listed as lost" in cli("rerun", url, "--lost").out
@@ -190,6 +185,8 @@ def test_rerun_of_failures_mentions_earlier_ones_until_they_are_repaired(cli, db
     [
         "rerun",
         "delete",
+        "dismiss",
+        "dismiss sync --handler mail",
         "pause sync --prefix a",
         "rerun sync 03:00 --lost",
         "rerun --lost --error x",
@@ -281,8 +278,8 @@ def test_lost_slot_can_be_rerun_singly(cli, db, url):
     with Scheduler(url) as scheduler:
         scheduler.add(lambda ctx: slots.append(to_ms(ctx.slot)), Every(hours=1), name="sync", catch_up=0)
         assert cli("rerun", url, "sync", format_iso(from_ms(lost.first_ms))).code == 0
+        until(lambda: state_of(db.store, "sync").facts.lost[0].first_ms == lost.last_ms, "the slot to be unlisted")
     assert lost.first_ms in slots
-    assert state_of(db.store, "sync").facts.lost[0].first_ms == lost.last_ms
 
 
 def test_bad_file_creates_no_store(cli, url, tmp_path):

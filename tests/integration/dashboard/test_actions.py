@@ -100,6 +100,9 @@ def test_run_request_outlasts_a_missed_poll():
         ({"act": "run"}, "No running instance has job"),
         ({"act": "pause", "hours": "2"}, "Unknown pause duration"),
         ({"act": "rerun", "slot": "1000"}, "has been deleted"),
+        ({"act": "rerun", "slot": "1000", "time": "soon"}, "Cannot parse 'soon'"),
+        ({"act": "dismiss"}, "no lost slots"),
+        ({"act": "dismiss_all"}, "nothing left"),
         ({"act": "rerun"}, "does not identify a run"),
         ({"act": "cancel", "slot": "x"}, "does not identify a run"),
     ],
@@ -160,6 +163,7 @@ def test_each_action_is_authorized_separately(store):
         ("reschedule", "move"),
         ("rerun", "rerun_failed"),
         ("run", "rerun_lost"),
+        ("run", "rerun_all_lost"),
     ],
 )
 def test_policy_that_denies_an_action_also_denies_the_one_that_implies_it(app, store, denied, action):

@@ -137,7 +137,7 @@ def test_missed_one_off_can_be_rerun(store):
     app = dashboard(store, authorize=allow_all)
     with scheduler:
         until(lambda: "Missed The run due" in fetch(app, "/job?name=stale").text, "the miss")
-        assert "It was missed" in submit(app, fetch(app, "/job?name=stale"), "rerun").text
+        assert "It had no run" in submit(app, fetch(app, "/job?name=stale"), "rerun").text
         assert until(lambda: slots, "the rerun") == [slot]
 
 

@@ -57,7 +57,7 @@ def test_rerun_all_queues_its_jobs_once_with_one_audit_entry(app, store, url, po
     form = rerun_forms(app, url)[position]
     assert fetch(app, "/act", form).headers["Location"] == "failures?done=rerun_failed"
     assert queued(store) == expected
-    assert "Queued 0 reruns. Left out: " in fetch(app, "/act", form).text
+    assert "Queued 0 reruns. Left out for " in fetch(app, "/act", form).text
     assert [(entry.action, entry.actor) for entry in store.audit_log()] == [("rerun", "ann")]
     assert "ann reran jobs ( failed" in fetch(app, "/audit").text
 
@@ -149,16 +149,6 @@ def test_job_with_hung_handlers_is_hung_and_not_blocked():
     text = fetch(dashboard(records.store), "/?filter=hung").text
     assert "Blocked 0 Hung 1" in text
     assert "sync" in text
-
-
-def test_lost_slots_are_shown_and_can_be_rerun(app, store):
-    store.add_instance({"report": "every 1 h"})
-    Records(store).lose("report", store.now().replace(minute=0, second=0, microsecond=0), "busy")
-    assert "1 lost slot" in fetch(app, "/?filter=lost").text
-    page = fetch(app, "/job?name=report")
-    assert "no worker was free in time" in page.text
-    assert "Queued 1 rerun. Unless a recurring job" in fetch(app, "/act", hidden_fields(page.body, "rerun_lost")).text
-    assert queued(store) == ["report"]
 
 
 def test_upcoming_runs_are_paged_in_time_order_from_any_start(app, store):

@@ -1,0 +1,89 @@
+"""Finding, rerunning and dismissing the slots that did not run."""
+
+import re
+from datetime import timedelta
+
+import pytest
+
+from leaselib import Every, Scheduler, overview
+from leaselib._util.clock import to_ms
+from leaselib._util.formatting import format_iso
+from leaselib.dashboard import dashboard
+from tests.support.dashboard import allow_all, fetch, hidden_fields
+from tests.support.fast_polling import override_timing
+from tests.support.job_records import HOUR, START, Records
+from tests.support.stored_runs import queued_slots
+from tests.support.waiting import until
+
+JOBS = ["mail:1", "sync:1", "sync:2"]
+
+
+@pytest.fixture
+def store():
+    """Return a store in which each job has lost the slots of 01:00, 02:00 and 03:00."""
+    records = Records()
+    for job in JOBS:
+        records.store.put_job(job, "work", Every(hours=1))
+    records.set_time(3, 30)
+    records.store.pause()
+    records.store.resume()
+    return records.store
+
+
+def repaired(store):
+    return [job.name for job in overview(store) if job.queued_reruns == 3 or not job.lost]
+
+
+def test_list_counts_jobs_and_slots_and_warns_before_a_rerun(store):
+    text = fetch(dashboard(store, authorize=allow_all), "/?filter=lost").text
+    assert "With lost slots 3" in text
+    assert "9 lost slots in total" in text
+    assert re.search("Rerun all lost slots .* it skips the slots .* Queue the reruns", text)
+
+
+@pytest.mark.parametrize("action", ["rerun_all_lost", "dismiss_all"])
+@pytest.mark.parametrize(
+    ("search", "denied", "expected"), [("", None, JOBS), ("SYNC", None, JOBS[1:]), ("", "sync:2", JOBS[:2])]
+)
+def test_bulk_action_covers_the_listed_jobs_that_the_user_may_change(store, action, search, denied, expected):
+    app = dashboard(store, authorize=lambda environ, action, job: job != denied and "ann")
+    form = hidden_fields(fetch(app, f"/?filter=lost&q={search}").body, action)
+    location = fetch(app, "/act", form).headers["Location"]
+    assert 'class="confirmation"' in fetch(app, location.removeprefix(".")).body
+    assert repaired(store) == expected
+    assert re.search(r"ann (reran|dismissed lost slots of) jobs \( lost", fetch(app, "/audit").text)
+
+
+@pytest.mark.parametrize("action", ["rerun_lost", "dismiss"])
+def test_lost_slots_of_one_job_can_be_rerun_or_dismissed(store, action):
+    app = dashboard(store, authorize=allow_all)
+    page = fetch(app, "/job?name=sync:1")
+    assert "3 slots since 01:00:00 UTC lost no instance started it in time" in page.text
+    assert fetch(app, "/act", hidden_fields(page.body, action)).status == 303
+    assert repaired(store) == ["sync:1"]
+
+
+def test_repeated_rerun_queues_nothing_and_says_so(store):
+    app = dashboard(store, authorize=allow_all)
+    form = hidden_fields(fetch(app, "/?filter=lost").body, "rerun_all_lost")
+    fetch(app, "/act", form)
+    assert "Queued 0 reruns." in fetch(app, "/act", form).text
+    assert queued_slots(store, "sync:1") == [to_ms(START + hours * HOUR) for hours in (1, 2, 3)]
+
+
+def test_any_slot_of_a_gap_can_be_rerun(tmp_path):
+    slots = []
+    scheduler = Scheduler(f"sqlite:///{tmp_path}/jobs.db")
+    override_timing(scheduler, action_poll_interval_ms=50)
+    scheduler.handler("work")(lambda ctx: slots.append(ctx.slot))
+    store = scheduler.store
+    store.put_job("sync", "work", Every(seconds=0.2))
+    app = dashboard(store, authorize=allow_all)
+    with scheduler:
+        until(lambda: slots, "the first run")
+        store.pause("sync")
+        until(lambda: re.search(r"([5-9]|\d\d) slots since", fetch(app, "/job?name=sync").text), "a gap")
+        form = hidden_fields(fetch(app, "/job?name=sync").findall('<details class="act rerun".*?</form>')[0], "rerun")
+        wanted = slots[-1] + timedelta(seconds=0.4)
+        assert fetch(app, "/act", form | {"time": format_iso(wanted)}).status == 303
+        until(lambda: slots[-1] == wanted, "the rerun")
