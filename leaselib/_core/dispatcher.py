@@ -125,6 +125,7 @@ class Dispatcher:
         heapq.heappush(queue.heap, _entry(lane, claim, claim.ticket))
         queue.size += 1
         queue.kinds[type(claim)] += not claim.keeps_failing
+        claim.is_short = claim.expects_short_run()
         if claim.is_short and not claim.keeps_failing:
             queue.short[claim] = None
 
@@ -151,6 +152,7 @@ class Dispatcher:
         if not self._has_worker_for(source):
             return False
         self.discard(lane, claim)
+        claim.is_short = claim.expects_short_run()
         self._reserve(claim, source)
         lane.granted.append(claim)
         return True

@@ -176,6 +176,7 @@ class ShardState:
 
     def __init__(self, name: str, instance: InstanceState, effects: Effects, random: RandomSource) -> None:
         self.name = name
+        self.is_sharded = name != ""
         self.instance = instance
         self.timing = instance.timing
         self.effects = effects
@@ -196,11 +197,6 @@ class ShardState:
         self.new_jobs: set[LoadedJob] = set()
         self.awake_since_ms = 0
         self.deferred_until_ms: int | None = None
-
-    @property
-    def is_sharded(self) -> bool:
-        """Whether the store is sharded."""
-        return self.name != ""
 
     @property
     def stopping(self) -> bool:

@@ -72,9 +72,8 @@ class SlotClaim(Claim):
         job = self.job
         return self is job.next_claim and self.token is None and not job.takeovers and not job.store_errors
 
-    @property
-    def is_short(self) -> bool:
-        """Whether the job recurs and its last run was short. Until it has run, its interval stands in for that."""
+    def expects_short_run(self) -> bool:
+        """Return whether the job recurs and its last run was short. Until it has run, its interval stands in."""
         following_ms = self.start.following_ms
         if following_ms is None:
             return False

@@ -28,9 +28,8 @@ class TakeoverClaim(Claim):
     was_deferred: bool = field(default=False, init=False)
     """Whether the claim has already been delayed to let the runner renew its lease first."""
 
-    @property
-    def run_job(self) -> LoadedJob:
-        return self.original_job
+    def __post_init__(self) -> None:
+        self.run_job = self.original_job
 
     def follow(self, record: Record) -> None:
         """Aim at the run's latest attempt. A token is valid for one attempt only, so it may have to be discarded."""

@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 
 from leaselib._config.options import JobOptions
 from leaselib._config.stored import BoundHandler
-from leaselib._core.state.capacity import Reservation
+from leaselib._core.state.capacity import CODE_SOURCE, Reservation
 from leaselib._model.enums import Reason
 from leaselib._model.records import ClaimRequest, ClaimResponse, Record
 from leaselib.errors import StoreError
@@ -41,6 +41,8 @@ class LoadedJob(abc.ABC):
     options: JobOptions
     handler: Any = None
     """Opaque to the core."""
+    source: str = field(default=CODE_SOURCE, kw_only=True)
+    """The name of the job's `Source`."""
 
     needs_plan: bool = field(default=True, init=False)
     """Whether the job's next slot is unknown until its stored state has been loaded."""
@@ -82,11 +84,6 @@ class LoadedJob(abc.ABC):
     def awaits_plan(self) -> bool:
         """Whether the job is planned as soon as the store lets it."""
         return self.needs_plan and not (self.awaits_review or self.retry_delay_ms is not None or self.removed)
-
-    @property
-    @abc.abstractmethod
-    def source(self) -> str:
-        """The name of the job's `Source`."""
 
     @property
     @abc.abstractmethod
@@ -145,6 +142,8 @@ class Claim(abc.ABC):
     reason: Reason
     urgency: Urgency
 
+    run_job: LoadedJob = field(init=False)
+    """The job whose handler and options apply to the run."""
     token: str | None = field(default=None, init=False)
     """Drawn for the first send and reused for resends, so that a claim whose response was lost wins again."""
     unconfirmed: bool = field(default=False, init=False)
@@ -157,21 +156,20 @@ class Claim(abc.ABC):
     """When the claim's timer expires, if it has one."""
     ticket: int | None = field(default=None, init=False)
     """Its serial number in the dispatcher, while it waits for a worker."""
+    is_short: bool = field(default=False, init=False)
+    """The result of `expects_short_run` when the claim reached the dispatcher."""
     reservation: Reservation | None = field(default=None, init=False)
 
-    @property
-    def run_job(self) -> LoadedJob:
-        """The job whose handler and options apply to the run."""
-        return self.job
+    def __post_init__(self) -> None:
+        self.run_job = self.job
 
     @property
     def is_sendable(self) -> bool:
         """Whether a claim that already has a worker can be sent."""
         return True
 
-    @property
-    def is_short(self) -> bool:
-        """Whether the run is expected to end within seconds."""
+    def expects_short_run(self) -> bool:
+        """Return whether the run is expected to end within seconds."""
         return False
 
     def release_worker(self) -> None:
