@@ -278,7 +278,7 @@ class Coordinator:
             self._claims.add_all(batch, now_ms)
         elif not batch.requests:
             # After an outage the first claim is sent alone, because a full disk may accept everything but claims.
-            added = self._claims.add_next(batch, now_ms)
+            added = self._claims.add(batch, now_ms, limit=1)
             if not added and now_ms >= self._recovery_end_ms(now_ms):
                 self.health.record_healthy(self.main)
 
@@ -384,8 +384,7 @@ def _find_outage(batch: Batch, responses: Sequence[RawResponse | StoreError], *,
         if sharded and pending.uses_metadata_table:
             continue
         request_count += 1
-        error = _error_of(response)
-        if error is None:
+        if not isinstance(response, (StoreError, list)) or (error := _error_of(response)) is None:
             continue
         if error.job is None or (error.transient and isinstance(pending, Probe)):
             return error

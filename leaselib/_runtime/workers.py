@@ -128,9 +128,8 @@ class Workers:
 
     def _end(self, attempt: ActiveAttempt, error: str | None = None, failure: Failure | None = None) -> None:
         now_ms = clock.SYSTEM.boot_ms()
-        coordinator = self._shards[attempt.shard].coordinator
-        coordinator.end_attempt(attempt, now_ms, error, failure)
+        self._shards[attempt.shard].coordinator.end_attempt(attempt, now_ms, error, failure)
         for shard in self._shards.values():  # Any shard may have been waiting for a free worker.
             shard.reschedule(now_ms)
-        if coordinator.stopping:
+        if self._group.stop_deadline_ms is not None:  # stop() waits for handlers.
             self._group.changed.notify_all()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 from leaselib._core.attempts.lifecycle import AttemptLifecycle
 from leaselib._core.claims.previews import Contention
 from leaselib._core.claims.slots import SlotClaim
@@ -47,11 +49,11 @@ class ClaimSender:
         """Make the due claims ready, and give up those that have waited too long."""
         shard = self._shard
         store_ms = shard.store_ms(now_ms)
-        while (claim := shard.timetable.pop_due(store_ms)) is not None:
+        for claim in shard.timetable.pop_due(store_ms):
             if not claim.withdrawn and not claim.expire(store_ms, now_ms):
                 claim.job.has_waited = True
                 shard.make_ready(claim)
-        while (claim := shard.claim_timers.pop_due(now_ms)) is not None:
+        for claim in shard.claim_timers.pop_due(now_ms):
             if claim.withdrawn or claim.due_ms is None or claim.due_ms > now_ms:
                 continue
             if claim.on_timer(now_ms - claim.due_ms, now_ms):
@@ -67,26 +69,26 @@ class ClaimSender:
     def add_all(self, batch: Batch, now_ms: int) -> None:
         """Add a claim for each worker that this shard can have."""
         self._contention.shuffle_if_losing()
-        claim_count = 0
-        while self.add_next(batch, now_ms):
-            claim_count += 1
+        claim_count = self.add(batch, now_ms)
         if claim_count:
             self._dispatcher.note_shortages(self._shard.lane, now_ms)
             self._contention.add_preview(batch, claim_count)
 
-    def add_next(self, batch: Batch, now_ms: int) -> bool:
-        """Add one claim to the batch. Return False if none can be sent."""
+    def add(self, batch: Batch, now_ms: int, limit: float = math.inf) -> int:
+        """Add claims to the batch while any can be sent, and return their number."""
         shard = self._shard
-        while (claim := self._dispatcher.take(shard.lane, now_ms)) is not None:
+        count = 0
+        while count < limit and (claim := self._dispatcher.take(shard.lane, now_ms)) is not None:
             try:
                 if not claim.withdrawn and claim.admit(now_ms):
                     batch.add(SentClaim(self, claim, claim.build_request(shard.random.token, now_ms)))
-                    return True
+                    count += 1
+                    continue
             except Exception as error:
                 shard.suspend(claim.job, error, now_ms)
             if claim not in shard.lane.granted:
                 claim.release_worker()
-        return False
+        return count
 
     def on_outage(self, error: StoreError, now_ms: int) -> None:
         """Fail the manual claims. If only this shard is down, report that for each job that is kept waiting."""

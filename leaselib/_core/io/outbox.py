@@ -169,8 +169,7 @@ class Outbox:
 
     def tick(self, now_ms: int) -> None:
         """Queue the delayed requests that are due."""
-        while (pending := self.delayed.pop_due(now_ms)) is not None:
-            self.send(pending)
+        self._channel.queue.extend(self.delayed.pop_due(now_ms))
 
     def drain(self) -> None:
         """Queue the delayed requests at once. These include outcomes that await a retry."""

@@ -28,11 +28,12 @@ class TimerQueue(Generic[T]):
         """Return the earliest due time, or None if the queue is empty."""
         return self._heap[0][0] if self._heap else None
 
-    def pop_due(self, time_ms: int) -> T | None:
-        """Remove and return the first item if it is due."""
-        if self._heap and self._heap[0][0] <= time_ms:
-            return heapq.heappop(self._heap)[2]
-        return None
+    def pop_due(self, time_ms: int) -> list[T]:
+        """Remove and return the items that are due."""
+        items = []
+        while self._heap and self._heap[0][0] <= time_ms:
+            items.append(heapq.heappop(self._heap)[2])
+        return items
 
     def peek(self, limit: int, is_obsolete: Callable[[T], bool]) -> list[T]:
         """Return the first items without removing them. Obsolete items among them are discarded."""

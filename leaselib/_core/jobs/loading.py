@@ -53,7 +53,7 @@ class JobLoader(PendingRequest[list[JobState | StoreError]]):
     def tick(self, now_ms: int) -> None:
         """Queue a query for the next group of stale jobs, and unload the stored jobs that have become idle."""
         shard = self._shard
-        while (name := shard.reload_timers.pop_due(now_ms)) is not None:
+        for name in shard.reload_timers.pop_due(now_ms):
             shard.mark_stale([name])
         if self._refresh_due_ms is None or now_ms >= self._refresh_due_ms:
             self._refresh_all(now_ms)
