@@ -50,7 +50,7 @@ class _Queue:
 
     def first(self) -> Claim:
         while True:
-            *_, ticket, claim = self.heap[0]
+            ticket, claim = self.heap[0][-2:]
             if claim.ticket == ticket:
                 return claim
             heapq.heappop(self.heap)
@@ -116,7 +116,8 @@ class Dispatcher:
 
     def add(self, lane: Lane, claim: Claim) -> None:
         """Let a claim wait for a worker."""
-        self.discard(lane, claim)
+        if claim.ticket is not None:
+            self.discard(lane, claim)
         name = claim.run_job.source
         queue = lane.queues.get(name)
         if queue is None:
@@ -175,13 +176,16 @@ class Dispatcher:
 
     def take(self, lane: Lane, now_ms: int) -> Claim | None:
         """Return the shard's next claim with a worker reserved, unless no worker is free or it is another shard's."""
-        if (claim := _first_granted(lane)) is not None:
+        if lane.granted and (claim := _first_granted(lane)) is not None:
             lane.granted.remove(claim)
-        elif (queue := self._next_queue(lane, now_ms)) is not None:
-            is_extra_turn = queue.has_short_turn() and not self._has_regular_turn(queue, now_ms)
-            claim = next(iter(queue.short)) if is_extra_turn else queue.first()
-            self.discard(lane, claim)
-            self._reserve(claim, queue.source, is_extra_turn=is_extra_turn)
+            return claim
+        queue = self._next_queue(lane, now_ms)
+        if queue is None:
+            return None
+        is_extra_turn = queue.has_short_turn() and not self._has_regular_turn(queue, now_ms)
+        claim = next(iter(queue.short)) if is_extra_turn else queue.first()
+        self.discard(lane, claim)
+        self._reserve(claim, queue.source, is_extra_turn=is_extra_turn)
         return claim
 
     def _has_regular_turn(self, queue: _Queue, now_ms: int) -> bool:
@@ -192,7 +196,8 @@ class Dispatcher:
         return rank[0] < Urgency.IN_TURN or all(rank <= rival.regular_rank() for rival in rivals)
 
     def _next_queue(self, lane: Lane, now_ms: int) -> _Queue | None:
-        if not lane.queues or not self._capacity.free:
+        free = self._capacity.free
+        if not lane.queues or not free:
             return None
         queue = self._best_queue(lane)
         if queue is None:
@@ -202,7 +207,7 @@ class Dispatcher:
             if other is not lane and other.queues and other.is_responsive(now_ms):
                 rival = self._best_queue(other)
                 rivals += rival is not None and rival.rank() < queue.rank()
-        available = min(self._capacity.free, queue.source.limit - queue.source.running)
+        available = min(free, queue.source.limit - queue.source.running)
         return queue if rivals < available else None
 
     def _best_queue(self, lane: Lane) -> _Queue | None:

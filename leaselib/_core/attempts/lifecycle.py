@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum, auto
-from typing import Literal
 
 from leaselib._core.attempts.leases import LeaseKeeper, ProgressUpdate, heartbeat_request
 from leaselib._core.io.outbox import PendingRequest, Query
@@ -99,7 +98,10 @@ class AttemptLifecycle:
     def end(self, attempt: ActiveAttempt, now_ms: int, error: str | None = None, trace: object = None) -> None:
         """Free the worker and queue the outcome of a handler that returned, raised or never started."""
         ran = attempt.state is AttemptState.RUNNING
-        self._free_worker(attempt)
+        if attempt.reservation is not None:
+            attempt.reservation.release()
+        if attempt.hung:
+            self._shard.instance.count_hung(attempt.job, -1)
         attempt.state = AttemptState.COMPLETING
         attempt.deadline_check_ms = None
         attempt.timeout_ms = None
@@ -122,12 +124,6 @@ class AttemptLifecycle:
                 self.close(attempt, now_ms, run_finished=False)
                 return
         self._shard.outbox.send(CompletionRequest(self._shard, self._leases, self, attempt, completion))
-
-    def _free_worker(self, attempt: ActiveAttempt) -> None:
-        if attempt.reservation is not None:
-            attempt.reservation.release()
-        if attempt.hung:
-            self._shard.instance.count_hung(attempt.job, -1)
 
     def close(self, attempt: ActiveAttempt, now_ms: int, *, run_finished: bool) -> None:
         """Forget an attempt that has nothing left to send."""
@@ -181,28 +177,19 @@ class CompletionRequest(PendingRequest[bool | HeartbeatResponse]):
         attempt = self._attempt
         if attempt.state is AttemptState.CLOSED:
             return None
-        if self._completion is Completion.SUCCESS:
-            return self._finish_request("success", None)
-        if self._completion is Completion.FAILURE:
-            return self._finish_request("failed", attempt.error)
+        record = attempt.record
         if self._completion is Completion.EXPIRE:
             # A final heartbeat saves the checkpoint, and is refused if the handler's transaction committed.
             return heartbeat_request(attempt)
-        record = attempt.record
-        return Release(
-            job=record.job, slot_ms=record.slot_ms, token=record.token, checkpoint=attempt.unsaved_checkpoint()
-        )
-
-    def _finish_request(self, status: Literal["success", "failed"], error: str | None) -> Finish:
-        attempt = self._attempt
-        record = attempt.record
+        if self._completion is Completion.HAND_OVER:
+            return Release(record.job, record.slot_ms, record.token, attempt.unsaved_checkpoint())
         traceback = None if attempt.trace is None else str(attempt.trace)
         payload = encode_payload(
             progress=attempt.progress, result=attempt.result, traceback=traceback, logs=attempt.logs
         )
-        return Finish(
-            job=record.job, slot_ms=record.slot_ms, token=record.token, status=status, error=error, payload=payload
-        )
+        if self._completion is Completion.SUCCESS:
+            return Finish(record.job, record.slot_ms, record.token, "success", None, payload)
+        return Finish(record.job, record.slot_ms, record.token, "failed", attempt.error, payload)
 
     def on_response(self, response: bool | HeartbeatResponse, sent_ms: int, now_ms: int) -> None:
         attempt = self._attempt

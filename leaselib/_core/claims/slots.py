@@ -157,6 +157,10 @@ class SlotClaim(Claim):
             return
         if self.reason != "catch-up":
             shard.instance.last_claim_late_s = (response.now_ms - self.slot_ms) / 1000
+        if outcome in ("won", "running"):
+            run = response.record
+            self.advance(now_ms, None if run is None else rules.first_start_ms(run))
+            return
         stays_due = job.stays_due_if_refused(self.start.following_ms)
         if stays_due and outcome == "overlap":
             # Stay ahead of requested runs. Their slots are later, so they would overtake this one.
@@ -172,8 +176,7 @@ class SlotClaim(Claim):
             job.outdated_slot_ms = self.slot_ms
         else:
             self._report_refusal(response)
-            run = response.record if outcome in ("won", "running") else None
-            self.advance(now_ms, None if run is None else rules.first_start_ms(run))
+            self.advance(now_ms, None)
 
     def _report_refusal(self, response: ClaimResponse) -> None:
         shard = self.shard

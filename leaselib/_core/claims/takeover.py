@@ -194,7 +194,8 @@ class Takeovers:
 
     def forget_run(self, job: LoadedJob, slot_ms: int) -> None:
         """Stop watching a run that has ended, or that this instance has won."""
-        _drop(self._shard, job, slot_ms)
+        if slot_ms in job.takeovers:
+            _drop(self._shard, job, slot_ms)
         slots = self.live_runs.get(job.name)
         if slots is not None:
             slots.discard(slot_ms)
