@@ -88,12 +88,13 @@ def first_start_ms(run: Record) -> int:
     return run.past[0].started_ms if run.past else run.started_ms
 
 
-def running_times(run: Record, now_ms: int) -> range:
-    """Return the times after its slot at which an unfinished run is known to have been running."""
+def running_times(run: Record, now_ms: int) -> list[range]:
+    """Return the times after its slot at which each attempt of an unfinished run is known to have held it."""
     if run.live(now_ms):
         last_alive_ms = now_ms
     elif run.released:
         last_alive_ms = run.lease_end_ms
     else:
         last_alive_ms = run.lease_end_ms - run.lease_ms  # The last heartbeat.
-    return range(max(first_start_ms(run), run.slot_ms) + 1, last_alive_ms + 1)
+    attempts = [*((past.started_ms, past.ended_ms) for past in run.past), (run.started_ms, last_alive_ms)]
+    return [range(max(started_ms, run.slot_ms) + 1, ended_ms + 1) for started_ms, ended_ms in attempts]

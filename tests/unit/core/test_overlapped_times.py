@@ -31,17 +31,15 @@ FIRST_ATTEMPT = PastAttempt(number=1, runner="a", started_ms=2_000, ended_ms=32_
         pytest.param(RUN, 90_000, 2_001, 50_000, id="dead run until its last heartbeat"),
         pytest.param(RUN._replace(released=True), 90_000, 2_001, 80_000, id="released run until its release"),
         pytest.param(RUN._replace(started_ms=500), 60_000, 1_001, 60_000, id="early start from its slot"),
-        pytest.param(
-            RUN._replace(attempt=2, started_ms=40_000, past=(FIRST_ATTEMPT,)),
-            60_000,
-            2_001,
-            60_000,
-            id="takeover from the first attempt",
-        ),
     ],
 )
 def test_run_blocks_slots_while_it_is_known_to_be_alive(run, store_ms, first_ms, last_ms):
-    assert overlapped_times(spec().options, run, store_ms) == range(first_ms, last_ms + 1)
+    assert overlapped_times(spec().options, run, store_ms) == [range(first_ms, last_ms + 1)]
+
+
+def test_run_blocks_nothing_between_its_attempts():
+    run = RUN._replace(attempt=2, started_ms=40_000, past=(FIRST_ATTEMPT,))
+    assert overlapped_times(spec().options, run, 60_000) == [range(2_001, 32_001), range(40_001, 60_001)]
 
 
 def test_run_blocks_nothing_if_overlaps_are_allowed():
