@@ -11,7 +11,7 @@ import os
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -19,7 +19,7 @@ import pytest
 
 from leaselib import Scheduler, open_store
 from tests.support.cluster import CLUSTER_STORES
-from tests.support.programs import require_program
+from tests.support.programs import PROJECT_ROOT, require_program
 from tests.support.proxy import Proxy
 from tests.support.waiting import until
 from tests.system.commands.helpers import POSIX_ONLY, read
@@ -78,14 +78,18 @@ class Instance:
         self.kill()
         self.proxy.close()
 
+    def send(self, number):
+        with suppress(ProcessLookupError):  # A stopping instance exits if the load has cost it the lease.
+            os.kill(self.process.pid, number)
+
     def inject(self, fault):
         """Start a fault, and return the function that ends it."""
         if fault == "kill":
             self.kill()
             return self.start
         if fault == "freeze":
-            os.kill(self.process.pid, signal.SIGSTOP)
-            return lambda: os.kill(self.process.pid, signal.SIGCONT)
+            self.send(signal.SIGSTOP)
+            return lambda: self.send(signal.SIGCONT)
         self.proxy.hold()
         return self.proxy.go_on
 
@@ -124,10 +128,10 @@ def run_faults(url, index):
 
 
 @pytest.mark.timeout(300)
-def test_commands_of_two_attempts_never_overlap(tmp_path):
+def test_commands_of_two_attempts_never_overlap(tmp_path, monkeypatch):
     require_program("flock")
-    # This saves imports at each restart. The server cannot always find this module, so name the slow ones too.
-    multiprocessing.set_forkserver_preload([__name__, "pytest", "leaselib.stores.redis", "leaselib._runtime.engine"])
+    monkeypatch.setenv("PYTHONPATH", str(PROJECT_ROOT))  # The server preloads modules, so that restarts are fast.
+    multiprocessing.set_forkserver_preload([__name__, "leaselib.stores.redis", "leaselib._runtime.engine"])
     with CLUSTER_STORES["redis"](tmp_path) as url, closing(open_store(url)) as store, ThreadPoolExecutor(JOBS) as pool:
         store.ping()
         journals = list(pool.map(run_faults, [url] * JOBS, range(JOBS)))
