@@ -17,8 +17,8 @@ from leaselib.stores.postgres import VERSION, _codec, _schema, schema_sql
 MIGRATION_CHECKSUMS = {
     1: "20aba37714c9fc7f",
     7: "5788a86814df6232",
-    8: "6e8d309ea43c4c2d",  # As released, less the entry points for clients of versions 1 to 7.
-    9: "5136c19c5560f4fb",
+    8: "09fe33c837c48aa3",  # As released, less what only clients of versions 1 to 8 call.
+    9: "93508f19cbce9180",  # As released, plus the creation of the triggers, which a version 8 schema skips.
 }
 
 PACKAGE = Path(_schema.__file__).parent
@@ -112,17 +112,14 @@ def test_every_migration_is_pinned_and_the_last_defines_the_entry_point():
     assert f"FUNCTION {{schema}}.execute_batch_{VERSION}(" in migrations[VERSION]
 
 
-def test_current_code_calls_no_function_that_has_a_newer_form():
-    """The functions of version 8 that remain in use must not lead back to the rules that version 9 replaced."""
-    definitions = re.findall(r'FUNCTION "leaselib"\.(\w+)\((.*?\$function\$.*?)\$function\$', normalize(schema_sql()))
-    calls = {name: set(re.findall(r'"leaselib"\.(\w+_\d+)\(', body)) for name, body in definitions}
-    replaced = {name for name in calls if name.endswith("_8") and f"{name[:-1]}9" in calls}
-    assert {"claim_8", "must_wait_8"} < replaced
-    used = {name for name in calls if name.endswith("_9")}
-    delegate = "execute_request_8"  # It receives only the operations that version 9 does not handle.
-    while unseen := set().union(*(calls[name] for name in used)) - used - {delegate}:
-        used |= unseen
-    assert used & replaced == set()
+def test_migrations_create_exactly_the_functions_that_are_called():
+    """PostgreSQL resolves a call only when it runs, so it would accept a call of a function that was pruned."""
+    sql = normalize(schema_sql())
+    defined = re.findall(r'REPLACE FUNCTION "leaselib"\.(\w+)\(', sql)
+    called = set(re.findall(r'(?<!REPLACE FUNCTION )"leaselib"\.(\w+_\d+)\(', sql))
+    for module in PACKAGE.glob("*.py"):
+        called.update(re.findall(r'"([a-z_]+_\d+)"', module.read_text("utf-8")))
+    assert sorted(defined) == sorted({*called, f"execute_batch_{VERSION}"})
 
 
 def test_sql_constants_match_the_rules():

@@ -1,11 +1,9 @@
 """Install the schemas of earlier releases, and describe a schema so that two can be compared."""
 
-from unittest import mock
-
-from leaselib.stores.postgres import _schema
 from tests.support.programs import PROJECT_ROOT
 
 RELEASED_SCRIPTS = {1: "postgres_version_2/0001*.sql", 2: "postgres_version_2/*.sql", 7: "postgres_version_7/*.sql"}
+VERSION_8_DUMP = PROJECT_ROOT / "tests/compat/samples/4/postgres/data.sql"
 
 _DESCRIBE = """
     SELECT 'relation ' || relname, relacl::text FROM pg_class WHERE relnamespace = %(schema)s::regnamespace
@@ -23,10 +21,11 @@ _DESCRIBE = """
 
 def run_released_script(connection, version):
     """Run the setup script of an earlier schema version on the schema `leaselib`."""
-    if version not in RELEASED_SCRIPTS:  # The package still has the migrations of this version.
-        migrations = {number: sql for number, sql in _schema.load_migrations().items() if number <= version}
-        with mock.patch.multiple(_schema, VERSION=version, load_migrations=lambda: migrations):
-            connection.execute(_schema.schema_sql())
+    if version == 8:  # The dump has data and session settings, and lacks the script's privileges.
+        connection.execute(VERSION_8_DUMP.read_bytes())
+        connection.execute("RESET ALL")
+        connection.execute("TRUNCATE leaselib.jobs, leaselib.runs, leaselib.namespaces")
+        connection.execute("REVOKE ALL ON ALL FUNCTIONS IN SCHEMA leaselib FROM PUBLIC")
         return
     files = sorted((PROJECT_ROOT / "tests/compat").glob(RELEASED_SCRIPTS[version]))
     script = "\n".join(file.read_text("utf-8") for file in files)

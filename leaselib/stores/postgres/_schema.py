@@ -21,8 +21,8 @@ from leaselib.errors import ConfigurationError
 VERSION = 9
 """The schema version that this release requires."""
 
-OLDEST_CLIENT_VERSION = 8
-"""The oldest schema version whose functions the released migrations create."""
+OLDEST_CLIENT_VERSION = 9
+"""The oldest schema version for whose clients the migrations create all functions."""
 
 DEFAULT_SCHEMA = "leaselib"
 MIGRATION_LOCK_TIMEOUT_S = 3

@@ -8,12 +8,11 @@ import pytest
 
 from leaselib._model import requests
 from leaselib._util.clock import to_ms
-from leaselib.stores.postgres import VERSION, _codec, _schema, _setup, grants_sql
+from leaselib.stores.postgres import VERSION, _schema, _setup, grants_sql
 from tests.support.postgres_schemas import RELEASED_SCRIPTS, describe_schema, run_released_script
 from tests.support.sql_stores import (
     MS,
     background_load,
-    claim_request,
     find_jobs,
     raises_permanent,
     raises_transient,
@@ -54,13 +53,10 @@ def complete_legacy_run(connection, version, slot_ms):
 
 
 @pytest.mark.long_except(client=[8])
-@pytest.mark.parametrize(("client", "installed"), [(2, 2), (7, 7), (8, 8), (8, VERSION)])
-def test_running_old_client_completes_each_run_once_across_the_upgrade(server, admin, make_store, client, installed):
+@pytest.mark.parametrize("client", [2, 7, 8])
+def test_running_old_client_completes_each_run_once_across_the_upgrade(server, admin, make_store, client):
     store = make_store(server.url())
-    if installed == VERSION:
-        store.create_schema()
-    else:
-        run_released_script(admin, installed)
+    run_released_script(admin, client)
     ((first_slot,),) = server.sql("SELECT date_trunc('second', now())")
     outcomes = set()
 
@@ -80,7 +76,7 @@ def test_running_old_client_completes_each_run_once_across_the_upgrade(server, a
     runs = store.runs("job", limit=10**6)
     assert {(run.status, run.attempt) for run in runs} == {("success", 1)}
     assert server.sql("SELECT kept FROM leaselib.jobs") == [(len(runs),)]
-    assert server.sql("SELECT version, serves FROM leaselib.schema_version") == [(VERSION, [8, VERSION])]
+    assert server.sql("SELECT version, serves FROM leaselib.schema_version") == [(VERSION, [VERSION])]
 
 
 @pytest.mark.parametrize("version", RELEASED_SCRIPTS)
@@ -101,20 +97,16 @@ def test_setup_of_an_unsupported_release_asks_for_an_upgrade_and_changes_nothing
     assert describe_schema(admin) == before
 
 
-def test_previous_release_keeps_its_rules_and_maintains_the_new_index(store, admin):
-    slot_ms = to_ms(start_run(store))
-    assert store.send_request(requests.Finish("job", slot_ms, "t1", "success"))
-    store.send_request(requests.UpdateJobMetadata.of("job", {"version": "v1", "due": slot_ms - 1, "lost_at": 5}))
-    one_off = json.loads(_codec.encode_request(claim_request("job", slot_ms - 1, "t2", version="v1", sets_due=True)))
-    assert send_legacy(admin, 8, *one_off)[0] == "superseded"
-    assert "due" not in store.send_request(requests.GetJobStates(("job",)))[0].metadata, "it would retry for ever"
-    assert send_legacy(admin, 8, "Steer", "job", '{"removed": 1}')
-    assert find_jobs(store, "lost") == {}
-    assert send_legacy(admin, 8, "Steer", "job", '{"removed": null}')
+def test_upgrade_from_version_8_drops_nothing_and_adds_the_index_of_lost_slots(server, admin, make_store):
+    run_released_script(admin, 8)
+    before = describe_schema(admin)
+    store = make_store(server.url())
+    store.send_request(requests.UpdateJobMetadata.of("job", {"lost_at": 5}))
     assert find_jobs(store, "lost") == {"job": 5}
+    assert before.keys() < describe_schema(admin).keys()
 
 
-@pytest.mark.parametrize("version", RELEASED_SCRIPTS)
+@pytest.mark.parametrize("version", [*RELEASED_SCRIPTS, 8])
 def test_upgrade_indexes_existing_jobs(server, admin, make_store, version):
     run_released_script(admin, version)
     ((slot,),) = server.sql("SELECT date_trunc('second', now())")

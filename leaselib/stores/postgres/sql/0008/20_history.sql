@@ -63,51 +63,6 @@ BEGIN
 END
 $function$;
 
--- Delete a few of the oldest ended runs beyond the history size, provided that no claim can still request them.
-CREATE OR REPLACE FUNCTION {schema}.trim_history_8(request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8)
-RETURNS void LANGUAGE plpgsql AS $function$
-DECLARE
-    c_late_tolerance_ms CONSTANT bigint := 10000;
-    c_trim_margin_ms CONSTANT bigint := 60000;
-    c_trim_batch CONSTANT bigint := 16;
-    c_min_gap_ms CONSTANT bigint := 60000;
-    v_before_ms CONSTANT bigint := snapshot.now_ms - request.keep_ms - c_late_tolerance_ms - c_trim_margin_ms;
-    v_kept_failures CONSTANT bigint[] := {schema}.kept_failures_8(request.history_size, snapshot.metadata);
-    v_excess CONSTANT bigint := snapshot.kept - snapshot.running_count - request.history_size;
-    v_limit CONSTANT bigint := least(c_trim_batch + cardinality(v_kept_failures), v_excess);
-    v_slots bigint[];
-BEGIN
-    -- Match by ctid: matching by slot would make the planner read the job's whole history.
-    WITH deleted AS (
-        DELETE FROM {schema}.runs r
-        WHERE r.ctid = ANY (ARRAY(
-            SELECT oldest.ctid FROM {schema}.runs oldest
-            WHERE oldest.namespace = request.namespace AND oldest.job = request.job
-                AND oldest.status <> 'running' AND oldest.slot_ms < v_before_ms
-            ORDER BY oldest.slot_ms LIMIT v_limit))
-            AND r.slot_ms <> ALL (v_kept_failures)
-        RETURNING r.slot_ms
-    )
-    SELECT array_agg(deleted.slot_ms ORDER BY deleted.slot_ms) INTO v_slots FROM deleted;
-    IF v_slots IS NULL THEN
-        RETURN;
-    END IF;
-    DELETE FROM {schema}.run_inputs i
-    WHERE i.namespace = request.namespace AND i.job = request.job
-        AND i.slot_ms BETWEEN v_slots[1] AND v_slots[cardinality(v_slots)] AND i.slot_ms = ANY (v_slots);
-
-    IF v_slots[1] > snapshot.floor_ms AND v_slots[cardinality(v_slots)] <= snapshot.floor_ms + c_min_gap_ms THEN
-        -- The slots continue the last range, so raising the watermark is enough.
-        UPDATE {schema}.jobs j
-        SET kept = j.kept - cardinality(v_slots), floor_ms = v_slots[cardinality(v_slots)]
-        WHERE j.namespace = request.namespace AND j.job = request.job;
-    ELSE
-        PERFORM {schema}.record_trimmed_8(
-            request.namespace, request.job, {schema}.trimmed_ranges_8(snapshot.metadata, snapshot.floor_ms), v_slots);
-    END IF;
-END
-$function$;
-
 -- Return whether a job without runs can be forgotten: it has no definition or override, and no late claim can arrive.
 CREATE OR REPLACE FUNCTION {schema}.forgettable_8(p_job {schema}.jobs) RETURNS boolean LANGUAGE plpgsql AS $function$
 DECLARE

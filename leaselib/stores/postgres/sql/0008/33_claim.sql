@@ -7,38 +7,3 @@ RETURNS boolean LANGUAGE sql IMMUTABLE AS $function$
         OR (p_decision = 'start_run' AND snapshot.running_count > 0)
         OR p_decision IN ('start_attempt', 'renew', 'close_cancelled', 'close_superseded', 'close_max_attempts')
 $function$;
-
--- Claim a run or its next attempt. Return [outcome, now_ms, slots of the superseded runs, run].
---
--- For the outcome 'overlap', `run` is the blocking run. For a new run it is just the fence, because the client knows
--- the other fields. It is null if there is no run.
---
--- Pass 1 takes no lock, so a refused claim never waits. If its snapshot turns out to be out of date, it has usually
--- lost to another claim, and pass 2 finds that without a lock. Later passes hold the job's lock, and a decision that
--- needs the lock skips the unlocked retry. Pass 4 is needed only if the job's row was created concurrently.
---
--- `p_has_waited` says that this request has already waited for the job's locks once. See lock_dead_run_8.
-CREATE OR REPLACE FUNCTION {schema}.claim_8(request {schema}.claim_request_8, p_has_waited boolean) RETURNS json
-LANGUAGE plpgsql AS $function$
-DECLARE
-    snapshot {schema}.claim_snapshot_8;
-    v_job_locked boolean := false;
-    v_decision text;
-    v_response json;
-BEGIN
-    FOR v_pass IN 1..4 LOOP
-        snapshot := {schema}.load_claim_8(request, v_job_locked, p_has_waited);
-        v_decision := {schema}.decide_claim_8(request, snapshot);
-        IF v_job_locked OR NOT {schema}.needs_job_lock_8(snapshot, v_decision) THEN
-            v_response := {schema}.apply_claim_8(request, snapshot, v_decision);
-            IF v_response IS NOT NULL THEN
-                RETURN v_response;
-            END IF;
-            CONTINUE WHEN v_pass = 1;
-        END IF;
-        PERFORM {schema}.lock_job_8(request.namespace, request.job);
-        v_job_locked := true;
-    END LOOP;
-    RAISE lock_not_available USING MESSAGE = 'The job was modified repeatedly during the claim';
-END
-$function$;

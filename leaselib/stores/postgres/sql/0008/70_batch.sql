@@ -1,35 +1,12 @@
--- The entry point for clients. A request is a JSON array: [operation, arguments...]. See postgres/_codec.py.
+-- The operations that execute_request_9 passes on, and helpers of execute_batch_9.
 
--- Execute one request and return its response as JSON text.
+-- Execute one request and return its response as JSON text. A repair replaces this function in an upgraded schema, so
+-- it keeps 'Finish' for an instance that was overlooked in a deploy.
 CREATE OR REPLACE FUNCTION {schema}.execute_request_8(
     p_namespace text, request jsonb, p_now_ms bigint, p_has_waited boolean
 ) RETURNS text LANGUAGE plpgsql AS $function$
 BEGIN
     CASE request ->> 0
-    WHEN 'ClaimRequest' THEN
-        RETURN {schema}.claim_8(ROW(
-            p_namespace,
-            request ->> 1,           -- job
-            request -> 2,            -- slot_ms
-            request ->> 3,           -- token
-            request ->> 4,           -- runner
-            request -> 5,            -- lease_ms
-            request -> 6,            -- max_attempts
-            request ->> 7 = 'skip',  -- skip_overlap
-            request -> 8,            -- max_late_ms
-            request -> 9,            -- keep_ms
-            request -> 10,           -- history_size
-            request ->> 11,          -- reason
-            request ->> 12,          -- takeover_of
-            request ->> 13,          -- local_time
-            request ->> 14,          -- schedule
-            request ->> 15 IS NOT DISTINCT FROM 'true',  -- overridden
-            request ->> 16 IS NOT DISTINCT FROM 'true',  -- sets_due
-            request ->> 17,          -- next_slot_ms
-            request ->> 18,          -- version
-            request ->> 19,          -- request_id
-            request ->> 20           -- run_input
-        )::{schema}.claim_request_8, p_has_waited);
     WHEN 'Finish' THEN
         RETURN {schema}.finish_8(
             p_namespace, p_job => request ->> 1, p_slot_ms => (request -> 2)::bigint, p_token => request ->> 3,
@@ -62,11 +39,6 @@ BEGIN
         RETURN {schema}.update_metadata_8(
             p_namespace, p_job => request ->> 1, p_changes => (request ->> 2)::jsonb,
             p_expected => (request ->> 3)::jsonb);
-    WHEN 'FindJobs' THEN
-        RETURN {schema}.find_jobs_8(
-            p_namespace, p_index_name => request ->> 1, p_handler => request ->> 2,
-            p_min_ms => (request -> 3)::bigint, p_max_ms => (request -> 4)::bigint, p_offset => (request -> 5)::bigint,
-            p_limit => (request -> 6)::bigint, p_count_limit => (request -> 7)::bigint, p_now_ms => p_now_ms);
     WHEN 'DeleteExpiredJob' THEN
         RETURN {schema}.delete_expired_job_8(p_namespace, p_job => request ->> 1);
     WHEN 'Post' THEN
@@ -101,84 +73,4 @@ LANGUAGE sql SET lock_timeout = '1s' AS $function$
     VALUES (p_namespace, {schema}.now_ms_8() || '-' || replace(gen_random_uuid()::text, '-', ''))
     ON CONFLICT (namespace) DO UPDATE SET epoch = n.epoch
     RETURNING n.epoch
-$function$;
-
--- Wait up to p_wait_ms for the locks on a job and its unfinished runs.
-CREATE OR REPLACE FUNCTION {schema}.wait_for_job_8(p_namespace text, p_job text, p_wait_ms integer) RETURNS void
-LANGUAGE plpgsql AS $function$
-BEGIN
-    PERFORM set_config('lock_timeout', p_wait_ms::text, true);
-    PERFORM {schema}.lock_job_8(p_namespace, p_job);
-    PERFORM FROM {schema}.runs r WHERE r.namespace = p_namespace AND r.job = p_job AND r.status = 'running'
-    FOR NO KEY UPDATE;
-EXCEPTION WHEN lock_not_available THEN
-    NULL;  -- The request may not need these locks. If it does, it reports the error itself.
-END
-$function$;
-
--- Execute requests, sorted by job, in one transaction. Return [epoch, responses...]. A request that fails is rolled
--- back alone, and its response is {"sqlstate": ..., "message": ...}.
---
--- With p_read_only, a missing namespace is not created.
---
--- The client first passes p_wait_ms = 0, so that one locked job cannot delay the others. If a job stays locked for
--- longer than a typical commit, its request and its later requests fail with lock_not_available. The client then sends
--- them again individually, with a positive p_wait_ms.
-CREATE OR REPLACE FUNCTION {schema}.execute_batch_8(
-    p_namespace text, p_requests jsonb, p_read_only boolean, p_wait_ms integer
-) RETURNS text LANGUAGE plpgsql
-SET search_path = pg_catalog, pg_temp
-SET plan_cache_mode = force_generic_plan
-SET enable_seqscan = off
-SET lock_timeout = '5ms'
-AS $function$
-DECLARE
-    v_now_ms CONSTANT bigint := {schema}.now_ms_8();
-    v_epoch text;
-    v_request jsonb;
-    v_job text;
-    v_locked_job text;
-    v_response text;
-    v_output text[];
-BEGIN
-    IF pg_is_in_recovery() THEN
-        -- Reads are refused too, because a standby's data may be stale.
-        RAISE read_only_sql_transaction USING MESSAGE = 'This server is a standby';
-    END IF;
-    IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
-        PERFORM set_config('synchronous_commit', 'on', true);
-    END IF;
-    IF current_setting('client_min_messages') NOT IN ('notice', 'warning') THEN
-        -- The client must receive the warning that reports a cancelled wait for a synchronous standby.
-        PERFORM set_config('client_min_messages', 'warning', true);
-    END IF;
-
-    SELECT n.epoch INTO v_epoch FROM {schema}.namespaces n WHERE n.namespace = p_namespace;
-    IF v_epoch IS NULL AND NOT p_read_only THEN
-        v_epoch := {schema}.create_namespace_8(p_namespace);
-    END IF;
-    v_output := ARRAY[to_json(v_epoch)::text];
-
-    FOR v_position IN 0..jsonb_array_length(p_requests) - 1 LOOP
-        BEGIN
-            v_request := p_requests -> v_position;
-            v_job := v_request ->> 1;
-            IF v_job = v_locked_job THEN
-                RAISE lock_not_available USING MESSAGE = 'An earlier request for this job is waiting for a lock';
-            ELSIF p_wait_ms > 0 THEN
-                PERFORM {schema}.wait_for_job_8(p_namespace, v_job, p_wait_ms);
-            END IF;
-            v_response := {schema}.execute_request_8(p_namespace, v_request, v_now_ms, p_has_waited => p_wait_ms > 0);
-        EXCEPTION WHEN OTHERS THEN
-            v_response := json_build_object('sqlstate', SQLSTATE, 'message', SQLERRM);
-            IF SQLSTATE = '55P03' AND p_wait_ms = 0 THEN  -- lock_not_available
-                v_locked_job := v_job;
-                -- The batch has waited once. Do not wait that long again for each further job.
-                PERFORM set_config('lock_timeout', '1ms', true);
-            END IF;
-        END;
-        v_output := array_append(v_output, v_response);
-    END LOOP;
-    RETURN '[' || array_to_string(v_output, ',', 'null') || ']';
-END
 $function$;

@@ -1,8 +1,8 @@
--- Version 9 contains only what differs from version 8. Clients of version 8 keep calling the functions of that version.
+-- The job indexes, continued from the file of the same name in version 8.
 --
 -- The shortcut in index_changed_job_8 saves 17% of the server's CPU time per run of a job in code, in batches of ten.
 
--- The triggers maintain the new index `lost` for clients of both versions, so this function is replaced in place.
+-- The triggers of a version 8 schema call this function by name, so it is replaced in place to add the index `lost`.
 --
 -- Return the index entries that follow from a job's metadata. An entry without a time is not in its index.
 CREATE OR REPLACE FUNCTION {schema}.index_times_8(p_namespace text, p_job text, p_metadata jsonb)
@@ -44,6 +44,25 @@ BEGIN
     ]::{schema}.job_indexes[];
 END
 $function$;
+
+-- Triggers also cover the functions of older versions and an operator's own statements. Creating one blocks writes to
+-- `jobs` until the migration commits, so no job is missed.
+IF NOT EXISTS (
+    SELECT FROM pg_trigger WHERE tgrelid = to_regclass('{schema}.jobs') AND tgname = 'index_changed_job'
+) THEN
+    -- A WHEN clause would be parsed again for each statement, which costs more than it saves.
+    CREATE TRIGGER index_changed_job AFTER UPDATE OF notes, namespace, job ON {schema}.jobs FOR EACH ROW
+    EXECUTE FUNCTION {schema}.index_changed_job_8();
+    CREATE TRIGGER index_added_or_deleted_job AFTER INSERT OR DELETE ON {schema}.jobs FOR EACH ROW
+    EXECUTE FUNCTION {schema}.index_added_or_deleted_job_8();
+    CREATE TRIGGER clear_indexes AFTER TRUNCATE ON {schema}.jobs
+    EXECUTE FUNCTION {schema}.index_added_or_deleted_job_8();
+
+    DELETE FROM {schema}.job_indexes;
+    INSERT INTO {schema}.job_indexes (namespace, index_key, time_ms, job)
+    SELECT entry.* FROM {schema}.jobs j, unnest({schema}.index_times_8(j.namespace, j.job, j.notes)) AS entry
+    WHERE entry.time_ms IS NOT NULL;
+END IF;
 
 -- Return the jobs in the index `running` or, with p_abandoned, in the index `abandoned`.
 CREATE OR REPLACE FUNCTION {schema}.jobs_with_unfinished_runs_9(
