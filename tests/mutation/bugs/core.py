@@ -152,7 +152,7 @@ def takeover_gets_the_current_arguments(original, job, record):
     return job
 
 
-@wrapper("_core.jobs.stored_poll:StoredJobPoll.on_response", Workday("L2"))
+@wrapper("_core.jobs.stored_poll:StoredJobPoll.on_response", Workday("L2", first=38))
 def abandoned_stored_runs_are_ignored(original, poll, response, *args):
     original(poll, response._replace(jobs=()), *args)
 
@@ -170,7 +170,7 @@ def jobs_that_are_past_due_are_not_loaded(original, scan, cursor, room, limit, f
     original(scan, cursor, room, limit, found._replace(jobs=upcoming), now_ms)
 
 
-@wrapper("_core.claims.slots:SlotClaim.precedes_manual_run", Workday("S37", first=13))
+@wrapper("_core.claims.slots:SlotClaim.precedes_manual_run", Workday("S37", first=38))
 def manual_run_goes_before_a_due_slot(original, *args):
     return False
 

@@ -6,14 +6,14 @@ from tests.mutation.detectors import FailingTest, Workday
 from tests.mutation.table import edit, wrapper
 
 
-@wrapper("_operations.put_planning:plan_put", Workday("S36"))
+@wrapper("_operations.put_planning:plan_put", Workday("S36", first=34))
 def edit_of_the_arguments_is_dropped(original, state, definition, *args):
     old = put_planning.current_definition(state)
     is_edit = old is not None and old.schedule == definition.schedule
     return None if is_edit else original(state, definition, *args)
 
 
-@wrapper("_operations.manual_runs:ManualRuns._await_slot_ms", Workday("S35", first=1))
+@wrapper("_operations.manual_runs:ManualRuns._await_slot_ms", Workday("S35", first=29))
 def caller_is_given_another_run(original, admin, job, *args):
     slot_ms = original(admin, job, *args)
     return slot_ms and min(to_ms(run.slot) for run in admin._store.runs(job, 2))
@@ -29,13 +29,13 @@ def every_scan_repeats_its_alerts(original, *args):
     return True
 
 
-@wrapper("_monitoring.conditions:missed_slots", Workday("L19"))
+@wrapper("_monitoring.conditions:missed_slots", Workday("L19", first=10))
 def pauses_do_not_suppress_alerts(original, job, now_ms):
     metadata = {key: value for key, value in job.state.metadata.items() if key != "paused"}
     return original(job._replace(state=job.state._replace(metadata=metadata)), now_ms)
 
 
-@wrapper("_monitoring.scan:Scan.update", Workday("S41"))
+@wrapper("_monitoring.scan:Scan.update", Workday("S41", first=8))
 def housekeeping_ends_pauses(original, scan, updates):
     return original(scan, [(job, {**changes, "paused": None}) for job, changes in updates])
 

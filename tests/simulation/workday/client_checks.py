@@ -36,12 +36,13 @@ def _check_displaced_slots(day, job):
     """Check that an instance does not start a manual run while it has a slot of the job to start."""
     wins = [claim for claim in day.entries("claim", job) if claim.outcome == "won" and claim.reason == "manual"]
     for win in wins:
-        records = day.records_between(job, win.at_ms - workers.PICKUP_MS * 2, win.at_ms - 1)
-        due_ms = records[-1].due_ms
+        record = next(iter(day.records_between(job, win.at_ms - 1, win.at_ms - 1)), None)
+        due_ms = record and record.due_ms
         if due_ms is None or due_ms >= win.slot_ms or day.is_recorded_as_lost(job, due_ms):
             continue
-        is_unchanged = all(record.schedule == records[0].schedule for record in records)
-        is_steady = is_unchanged and day.is_calm(job, due_ms - workers.PICKUP_MS, win.at_ms)
+        since_ms = due_ms - workers.PICKUP_MS
+        is_unchanged = all(one.schedule == record.schedule for one in day.records_between(job, since_ms, win.at_ms))
+        is_steady = is_unchanged and day.is_calm(job, since_ms, win.at_ms)
         claims = [one for one in day.entries("claim", job) if one.slot_ms == due_ms and one.at_ms >= win.at_ms]
         if is_steady and claims and claims[0].outcome in ("overlap", "superseded"):
             yield Violation("S37", f"the manual run {win.slot_ms} of {job} displaced slot {due_ms}")

@@ -9,7 +9,9 @@ The exemptions are:
 - A one-off that gets a new time. It is promised at that time instead.
 - A slot that was just due when a pause or a new schedule came.
 - A slot that overlapped a run: an earlier run had a live lease before the next slot was due, or the store said so.
-- A claim under an older schedule may pass the slots of the newest one. They must be accounted for by the end.
+- While running instances disagree, one with another schedule may pass the slots that only the newest schedule has.
+  If no instance with the newest one is running, a claim may pass them too, but they must be accounted for by the end.
+- The oldest ranges of a full list.
 """
 
 from itertools import pairwise
@@ -20,6 +22,7 @@ from tests.support.history import Violation
 
 WRITE_DELAY_MS = 1_000
 """The time from reading the store's clock to writing a new schedule."""
+MAX_LOST_RANGES = 100
 
 
 def check_ledger(day, job):
@@ -102,6 +105,8 @@ class _Ledger:
             return after.schedule != before.schedule or after.due_ms not in (None, slot_ms)
         if after.schedule != before.schedule and after.at_ms - slot_ms <= JUST_DUE_MS + WRITE_DELAY_MS:
             return True
+        if self._is_passed_by_rival(slot_ms, before, after):
+            return True
         for since_ms, until_ms in day.pauses(job):
             if since_ms <= after.at_ms and since_ms - JUST_DUE_MS <= slot_ms < until_ms:
                 return True
@@ -112,7 +117,20 @@ class _Ledger:
         claims = day.entries("claim", job)
         return any(one.slot_ms == slot_ms and one.outcome == "overlap" and one.at_ms <= after.at_ms for one in claims)
 
+    def _is_passed_by_rival(self, slot_ms, before, after):
+        """Return whether an instance whose schedule lacks the slot has started or recorded a later one of its own."""
+        day, job = self._day, self._job
+        if _is_due(slot_ms, after) or any(one.began_ms <= after.at_ms <= one.ended_ms for one in day.overrides[job]):
+            return False
+        if after.request != "ClaimRequest" and (after.lost, after.skipped) == (before.lost, before.skipped):
+            return False
+        running = [one for one in day.holdings.get(job, ()) if one.since_ms <= after.at_ms and slot_ms <= one.until_ms]
+        is_rival = any(one.instance.name == after.sender and not one.definition.has_slot(slot_ms) for one in running)
+        return is_rival and any(one.definition.has_slot(slot_ms) for one in running)
+
     def _may_be_unlisted(self, slot_ms, before, after):
+        if len(after.lost) == MAX_LOST_RANGES and slot_ms < after.lost[0][0]:
+            return True
         if not before.schedule[0] and after.schedule != before.schedule:  # A one-off has got a new time.
             return True
         for call in self._day.entries("client", self._job):

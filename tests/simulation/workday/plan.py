@@ -134,6 +134,8 @@ def make_plan(seed: int) -> Plan:
         actions.append(Action(rng.choice(("run_now", "run_now", "rerun", "cancel")), _time(rng), job=job))
     if rng.random() < 3 / 4:
         actions += _incident(rng, programs[0])
+    if rng.random() < 1 / 2:
+        actions += _held_one_offs(rng)
     return Plan(seed, programs, tuple(sorted(actions, key=lambda action: action.at_ms)))
 
 
@@ -202,6 +204,17 @@ def _coincidences(rng: Random, job: str, at_ms: int) -> list[Action]:
             *[[]] * 20,
         ]
     )
+
+
+def _held_one_offs(rng: Random) -> list[Action]:
+    """Return a one-off that comes due among several run requests, and one that becomes overdue during a pause."""
+    at_ms = rng.randrange(2_000, 10_000)
+    return [
+        Action("put_job", at_ms, job="sync:requested", definition=Definition(0, 5_000, work_ms=4_000)),
+        *(Action("run_now", at_ms + 1_000 + number, job="sync:requested") for number in range(3)),
+        Action("put_job", at_ms, job="nobody:paused", definition=Definition(0, limit_ms=4_000)),
+        Action("pause", at_ms + 2_000, job="nobody:paused", duration_ms=130_000),
+    ]
 
 
 def _change_of_program(rng: Random, programs: tuple[Program, ...]) -> list[Action]:
