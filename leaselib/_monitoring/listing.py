@@ -18,7 +18,7 @@ from leaselib._monitoring.definitions import DefinedJob, define, read_fleet
 from leaselib._monitoring.overdue_queries import has_many_paused_due_jobs, unpaused_due_queries
 from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms
-from leaselib.stores import DEFAULT_TIMEOUT_S, Store
+from leaselib.stores import Store
 
 JobFilter = Literal["all", "failed", "overdue", "running", "paused", "lost", "blocked", "hung", "code"]
 JOB_FILTERS: tuple[JobFilter, ...] = get_args(JobFilter)
@@ -84,20 +84,6 @@ class JobPage(NamedTuple):
     truncated: bool = False
 
 
-def job_page(
-    store: Store,
-    job_filter: JobFilter = "all",
-    *,
-    search: str = "",
-    offset: int = 0,
-    limit: int = 100,
-    instances: list[Instance] | None = None,
-    timeout: float = DEFAULT_TIMEOUT_S,
-) -> JobPage:
-    """Return one page of the jobs that pass a filter and whose names contain `search`, ignoring case."""
-    return JobListing(store, instances, timeout).page(job_filter, search, offset, limit)
-
-
 class JobListing:
     """The jobs of a store at one point in time."""
 
@@ -109,7 +95,7 @@ class JobListing:
         self._samples: dict[FindJobs, Sample] = {}
 
     def page(self, job_filter: JobFilter, search: str, offset: int, limit: int) -> JobPage:
-        """See `job_page`."""
+        """Return one page of the jobs that pass a filter and whose names contain `search`, ignoring case."""
         queries = self._queries(job_filter)
         if job_filter == "all" and not search:  # Stored jobs must not bury those in code.
             end = offset + limit

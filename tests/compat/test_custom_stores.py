@@ -8,13 +8,13 @@ from types import SimpleNamespace
 import pytest
 
 from leaselib import Every, MemoryStore, Scheduler, SQLiteStore, Store, StoreError
-from leaselib._monitoring.listing import job_page
 from leaselib._monitoring.overdue import find_overdue
 from leaselib.stores import protocol
 from leaselib.stores._base import Line
 from leaselib.stores._memory import MemoryData, MemoryTable
 from leaselib.stores._table import carry_out
 from tests.support.claims import due, win
+from tests.support.job_records import job_page
 
 
 class HookStore(Store):

@@ -19,8 +19,8 @@ import pytest
 
 from leaselib import open_store, overview
 from leaselib._model.metadata import EntryKind, LostSlots, handler_pauses
-from leaselib._monitoring.listing import job_page
 from leaselib.stores.postgres._schema import migration
+from tests.support.job_records import job_page
 from tests.support.postgres_servers import postgres_server
 from tests.support.programs import PROJECT_ROOT
 from tests.support.redis_servers import RedisServer

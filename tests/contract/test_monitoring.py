@@ -5,13 +5,12 @@ import re
 from leaselib import At
 from leaselib._model.metadata import EntryKind, Progress, RunKey
 from leaselib._model.requests import PutEntry
-from leaselib._monitoring.listing import job_page
 from leaselib._monitoring.overdue import find_overdue
 from leaselib.dashboard import dashboard
 from leaselib.stores import NotInitializedError
 from tests.support.dashboard import fetch
 from tests.support.instance_info import register_instance
-from tests.support.job_records import HOUR, Records
+from tests.support.job_records import HOUR, Records, job_page
 
 
 def test_overdue_slot_is_reported_by_only_one_of_two_concurrent_scans(driver):

@@ -8,12 +8,18 @@ from leaselib._model.metadata import EntryKind, InstanceInfo, Pause
 from leaselib._model.registry import StoredDefinition
 from leaselib._model.requests import PutEntry, UpdateJobMetadata
 from leaselib._model.slots import read_schedule
+from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.overdue import find_overdue
 from leaselib._util.clock import from_ms, to_ms
 
 START = datetime(2026, 3, 2, tzinfo=timezone.utc)
 HOUR = timedelta(hours=1)
 HOURLY = "every 1 h"
+
+
+def job_page(store, job_filter="all", *, search="", offset=0, limit=100):
+    """Return one page of the job list, as the CLI and the dashboard read it."""
+    return JobListing(store, None, timeout=10).page(job_filter, search, offset, limit)
 
 
 class Records:

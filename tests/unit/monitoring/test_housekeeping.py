@@ -8,11 +8,10 @@ from leaselib import At, Every, MemoryStore, Scheduler, overview
 from leaselib._model.metadata import QUEUED_DEADLINE_MS
 from leaselib._model.registry import registrations_of
 from leaselib._monitoring import housekeeping, scan
-from leaselib._monitoring.listing import job_page
 from leaselib._monitoring.overdue import find_overdue
 from tests.support.fast_polling import override_timing
 from tests.support.harness import World, spec
-from tests.support.job_records import HOUR, START
+from tests.support.job_records import HOUR, START, job_page
 from tests.support.waiting import until
 
 

@@ -9,10 +9,10 @@ from leaselib import At, ConfigurationError, overview
 from leaselib._model.metadata import EntryKind
 from leaselib._model.requests import GetJobStates, ListEntries, ListJobs
 from leaselib._monitoring import listing
-from leaselib._monitoring.listing import JobListing, JobPage, job_page
+from leaselib._monitoring.listing import JobListing, JobPage
 from leaselib._monitoring.views import LostSlotsView
 from leaselib._util.clock import to_ms
-from tests.support.job_records import HOUR, HOURLY, START, Records
+from tests.support.job_records import HOUR, HOURLY, START, Records, job_page
 
 
 def test_each_filter_finds_its_jobs(records):

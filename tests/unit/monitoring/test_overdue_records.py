@@ -7,10 +7,10 @@ import pytest
 
 from leaselib import At, Every, overview
 from leaselib._monitoring import scan
-from leaselib._monitoring.listing import JobListing, job_page
+from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.overdue import find_blocked, find_overdue
 from leaselib._util.clock import to_ms
-from tests.support.job_records import HOUR, START
+from tests.support.job_records import HOUR, START, job_page
 
 
 def overdue_jobs(records):

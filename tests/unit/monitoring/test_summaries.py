@@ -14,7 +14,7 @@ from leaselib._monitoring.handlers import handler_summaries
 from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.upcoming import upcoming_runs
 from leaselib._util.clock import to_ms
-from tests.support.job_records import HOUR, START
+from tests.support.job_records import HOUR, START, job_page
 
 
 def jobs_of(records):
@@ -208,4 +208,4 @@ def test_paused_backlog_does_not_hide_overdue_jobs_that_no_instance_has(records)
     records.put("orphan", At(START + 2 * HOUR), handler="sms")
     records.pause_handler("mail")
     records.set_time(3)
-    assert listing.job_page(records.store, "overdue").names == ["orphan"]
+    assert job_page(records.store, "overdue").names == ["orphan"]
