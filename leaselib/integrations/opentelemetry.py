@@ -9,8 +9,8 @@ from opentelemetry import trace
 from opentelemetry.context import Context
 
 from leaselib import Aborted, RunContext, __version__
+from leaselib._model.registry import handler_name_of
 from leaselib._util.observers import Observation, observer
-from leaselib.integrations._attempts import stored_handler_name
 
 # The outcome of an aborted attempt, by abort reason. Outcomes are named after the corresponding events.
 _OUTCOME_IF_RAISED: dict[str | None, str] = {"stopping": "interrupted", "refused": "lost", "unreachable": "lost"}
@@ -37,7 +37,7 @@ def span(ctx: RunContext) -> Observation:
         "leaselib.runner": ctx.runner,
     }
     name = ctx.job
-    if (handler := stored_handler_name(ctx)) is not None:
+    if (handler := handler_name_of(ctx._handle.record)) is not None:
         name = attributes["leaselib.handler"] = handler
     tracer = trace.get_tracer("leaselib", __version__)
     with tracer.start_as_current_span(name, context=Context(), attributes=attributes) as attempt_span:

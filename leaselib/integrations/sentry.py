@@ -11,8 +11,8 @@ import sentry_sdk
 from sentry_sdk.scope import add_global_event_processor
 
 from leaselib import Aborted, RunContext
+from leaselib._model.registry import handler_name_of
 from leaselib._util.observers import Observation, observer
-from leaselib.integrations._attempts import stored_handler_name
 
 if TYPE_CHECKING:
     from sentry_sdk.types import Event, Hint
@@ -38,7 +38,7 @@ def scope(ctx: RunContext) -> Observation:
         for inherited in (attempt_scope, sentry_sdk.Scope.get_current_scope()):
             inherited.set_new_propagation_context()
 
-        attempt_scope.set_transaction_name(stored_handler_name(ctx) or ctx.job, source="task")
+        attempt_scope.set_transaction_name(handler_name_of(ctx._handle.record) or ctx.job, source="task")
         attempt_scope.set_tag("leaselib.job", ctx.job)
         attempt_scope.set_context(
             "leaselib",
