@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import NamedTuple
 
 from leaselib._model.enums import IndexName
 from leaselib._model.metadata import Entry, EntryKind, skip_invalid
@@ -29,14 +28,8 @@ _GUARDED_KEYS = ("version", "since", "due", "paused", "schedule", "removed", LAS
 """An update is dropped if any of these has changed since the job was read."""
 
 
-class Position(NamedTuple):
-    """A place in a job index: after a job that has this time, or without a name, before all such jobs."""
-
-    time_ms: int = MIN_TIME_MS
-    job: str = ""
-
-
-START = Position()
+START = IndexedJob(MIN_TIME_MS, "")
+"""A position in an index is the member that precedes it. Without a name, it is before all jobs of that time."""
 
 
 @dataclass
@@ -54,16 +47,16 @@ class ScanProgress:
     """
 
     scanned_ms: int = 0
-    frontier: Position = START
-    recheck: Position = START
-    running: Position = START
-    code: Position = START
-    beside_pause: Position = START
+    frontier: IndexedJob = START
+    recheck: IndexedJob = START
+    running: IndexedJob = START
+    code: IndexedJob = START
+    beside_pause: IndexedJob = START
     tidied_for: str = ""
 
     def encode(self) -> str:
         """Return the entry text. The names are separate, because release 0.3 expects a number after each time."""
-        positions: dict[str, Position] = {key: getattr(self, key) for key in _POSITIONS}
+        positions: dict[str, IndexedJob] = {key: getattr(self, key) for key in _POSITIONS}
         times = {key: [position.time_ms, 0] for key, position in positions.items()}
         names = {key: position.job for key, position in positions.items()}
         return json.dumps({"scanned_ms": self.scanned_ms, "tidied_for": self.tidied_for, **times, "after": names})
@@ -73,7 +66,7 @@ class ScanProgress:
         """Parse an entry, or raise one of `DECODE_ERRORS`."""
         fields = json.loads(entry.text)
         names = fields.get("after", {})
-        positions = {key: Position(int(fields.get(key, START)[0]), str(names.get(key, ""))) for key in _POSITIONS}
+        positions = {key: IndexedJob(int(fields.get(key, START)[0]), str(names.get(key, ""))) for key in _POSITIONS}
         return cls(scanned_ms=int(fields["scanned_ms"]), tidied_for=str(fields["tidied_for"]), **positions)
 
 
@@ -133,7 +126,7 @@ class Walk:
         finished: Whether the walk has reached the end.
     """
 
-    def __init__(self, scan: Scan, index_name: IndexName, start: Position, max_ms: int = MAX_TIME_MS) -> None:
+    def __init__(self, scan: Scan, index_name: IndexName, start: IndexedJob, max_ms: int = MAX_TIME_MS) -> None:
         self._scan = scan
         self._query = FindJobs(index_name, max_ms=max_ms)
         self.position = start
@@ -142,17 +135,16 @@ class Walk:
     def __iter__(self) -> Iterator[list[str]]:
         if not self._scan.should_continue():
             return
-        after = IndexedJob(*self.position)
-        members = walk_index(self._scan.store, self._query, DEFAULT_TIMEOUT_S, MAX_JOBS_PER_WALK, after)
+        members = walk_index(self._scan.store, self._query, DEFAULT_TIMEOUT_S, MAX_JOBS_PER_WALK, self.position)
         count = 0
         for batch in batched(members, BATCH_SIZE):
             yield [member.job for member in batch]
             if not self._scan.should_continue():  # The batch may not have been handled.
                 return
-            self.position = Position(*batch[-1])
+            self.position = batch[-1]
             count += len(batch)
         self.finished = count < MAX_JOBS_PER_WALK
 
-    def position_or_start(self) -> Position:
+    def position_or_start(self) -> IndexedJob:
         """Return where the next walk begins if walks cycle through the index."""
         return START if self.finished else self.position
