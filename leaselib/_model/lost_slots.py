@@ -30,6 +30,8 @@ def add(facts: JobFacts, lost: Sequence[LostSlots], schedule: Schedule, now_ms: 
 
 
 def _continues(earlier: LostSlots, later: LostSlots, schedule: Schedule) -> bool:
+    if read_schedule(later.schedule) is None:
+        return False  # Operators could not rerun the inner slots of a custom schedule.
     is_alike = earlier.reason == later.reason and earlier.schedule in (None, later.schedule)
     return is_alike and _follows(earlier, schedule) and schedule.next_ms(earlier.last_ms) == later.first_ms
 

@@ -150,12 +150,12 @@ def stored_definition_of(metadata: Mapping[str, Any]) -> StoredDefinition | None
     return StoredDefinition.decode(metadata[STORED_DEFINITION_KEY])
 
 
-def allows_overlap(metadata: Mapping[str, Any]) -> bool:
-    """Return whether a job's definition sets `overlap="allow"`. A handler's options are known only to instances."""
+def overlap_of(metadata: Mapping[str, Any]) -> str | None:
+    """Return a job's `overlap` option. None means that it comes from the handler, which only instances know."""
     if (stored := stored_definition_of(metadata)) is not None:
-        return stored.options.get("overlap") == "allow"
+        return stored.options.get("overlap")
     newest = newest_registration(registrations_of(metadata).values())
-    return newest is not None and newest.fields().get("overlap") == "allow"
+    return "skip" if newest is None else str(newest.fields().get("overlap", "skip"))
 
 
 def handler_name_of(record: Record) -> str | None:

@@ -66,7 +66,7 @@ def _skipped(state: JobState, schedule: Schedule, runs: list[Run], now_ms: int) 
 
     lost = [range(entry.first_ms, entry.last_ms + 1) for entry in facts.lost]
     repaired_ms = sorted(to_ms(run.rerun_of) for run in runs if run.rerun_of is not None and run.status == "success")
-    is_exclusive = not registry.allows_overlap(state.metadata)
+    is_exclusive = registry.overlap_of(state.metadata) != "allow"
     running = range(0)
     for run, next_run_ms in zip(runs, [*(to_ms(run.slot) for run in runs[1:]), end_ms], strict=True):
         slot_ms = to_ms(run.slot)

@@ -101,6 +101,23 @@ def test_slots_between_two_pauses_in_one_downtime_are_lost(kind, target):
     assert program.lost() == [2, 3, *in_doubt, 6, 7, 8, 10]
 
 
+def test_backlog_behind_a_run_is_lost_if_only_the_handler_allows_overlaps():
+    program = Program("stored", max_late=600)
+    program.instance.add_handler(overlap="allow")
+    program.world.work = lambda _, attempt: Work(60 * MINUTE_MS)
+    program.pause(5.5, 6.5)
+    assert program.lost() == [3, 4, 5]
+
+
+def test_second_pause_invents_no_slot_of_a_custom_schedule():
+    program = Program("custom")
+    program.instance.kill()
+    program.pause(2.5, 2.6)
+    assert program.store.dismiss("job") == 1
+    program.pause(2.7, 2.8)
+    assert program.lost() == []
+
+
 @built_in
 def test_another_programs_housekeeping_leaves_the_slots_before_a_pause(kind):
     program = Program(kind)
