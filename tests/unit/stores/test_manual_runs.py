@@ -146,19 +146,19 @@ def test_pending_requests_are_limited_and_withdrawn_after_the_wait():
 
 def test_submission_that_arrives_after_its_error_starts_nothing(monkeypatch):
     store, delayed = MemoryStore(), []
-    send = store.send_request
+    send = store.send_batch
 
-    def delay_submission(request, timeout=5):
-        if isinstance(request, UpdateJobMetadata) and "request:" in request.changes and not delayed:
-            delayed.append(request)
+    def delay_submission(requests, timeout=5):
+        if isinstance(requests[0], UpdateJobMetadata) and "request:" in requests[0].changes and not delayed:
+            delayed.extend(requests)
             raise StoreError("timed out", transient=True)
-        return send(request, timeout)
+        return send(requests, timeout)
 
     with worker(store, {"job": lambda: None}):
-        monkeypatch.setattr(store, "send_request", delay_submission)
+        monkeypatch.setattr(store, "send_batch", delay_submission)
         with pytest.raises(StoreError, match="timed out"):
             store.run_now("job")
-        assert send(delayed[0]) is False
+        assert send(delayed) == [False]
 
 
 def test_scheduler_that_is_not_started_sends_a_request():
