@@ -236,6 +236,7 @@ class Dashboard:
             result = ACTIONS[action].perform(self._store, submission)
         except (ActionRejectedError, ConfigurationError, RunRefusedError) as error:
             raise HttpError(HTTPStatus.CONFLICT, str(error), job_to_link) from error
+        self._queries = Queries(self._store)  # A cached count would hide what the action has done.
         if isinstance(result, str):
             return self._render(message_page(ACTIONS[action].title, result, job_to_link))
         return Response(HTTPStatus.SEE_OTHER, headers={"Location": self._url_after(action, job, result)})

@@ -79,6 +79,7 @@ class JobList:
         selection: The selection, with the number of the page that was actually read.
         counts: The number of jobs that pass each filter, regardless of the search.
         lost_slots: The number of lost slots, if the selection is that of the jobs which have them.
+        first_overdue: The first of the overdue jobs, regardless of the selection.
         page_count: The number of pages, if it is known.
         has_next: Whether another page can be requested.
         incomplete: Whether more jobs may match than the pages show.
@@ -90,6 +91,7 @@ class JobList:
     selection: Selection
     counts: dict[JobFilter, JobCount]
     lost_slots: JobCount | None
+    first_overdue: JobView | None
     page_count: int | None
     has_next: bool
     incomplete: bool
@@ -229,10 +231,12 @@ class Queries:
         if page.truncated and job_filter == "all" and search not in page.names:  # The search may have missed it.
             exact_match = self.job(search, now)
             jobs += [exact_match] if exact_match else []
+        overdue, _ = listing.sample("overdue")
         return JobList(
             selection=selection._replace(page_number=page_number),
             counts=counts,
             lost_slots=listing.count_lost_slots() if job_filter == "lost" else None,
+            first_overdue=self.job(overdue[0].state.job, now) if overdue else None,
             page_count=page_count,
             has_next=page.has_more and page_number < MAX_PAGES,
             incomplete=page.truncated or (page.has_more and page_number == MAX_PAGES),

@@ -102,11 +102,11 @@ class JobForms(Forms):
         """Return the form that runs one slot of a gap. The toolbar has it for a missed one-off."""
         if self.job.removed or self.job.missed:
             return None
-        time = element("input", name="time", value=format_iso(gap.last), autocomplete="off", spellcheck="false")
-        label = f"Slot to run, from {format_iso(gap.first)} to {format_iso(gap.last)}"
-        return self.form(
-            "rerun", hidden("slot", to_ms(gap.last)), _labelled(label, time) if gap.slot_count > 1 else None
-        )
+        slot = hidden("slot", to_ms(gap.first))  # The last slot would change under the user while a gap grows.
+        if gap.slot_count == 1:
+            return self.form("rerun", slot)
+        time = element("input", name="time", value=format_iso(gap.first), autocomplete="off", spellcheck="false")
+        return self.form("rerun", slot, _labelled("Slot to run: the first of this gap, or any later one", time))
 
     def cancel_form(self, run: Run) -> Html | None:
         return self.form("cancel", hidden("slot", to_ms(run.slot)))

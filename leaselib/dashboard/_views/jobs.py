@@ -15,6 +15,7 @@ from leaselib.dashboard._queries import JobList, Selection
 from leaselib.dashboard._views import graphics
 from leaselib.dashboard._views.components import (
     Row,
+    alert,
     describe_schedule,
     empty_state,
     filter_bar,
@@ -53,6 +54,7 @@ def jobs_page(listing: JobList, now: datetime, forms: Forms, confirmation: Html 
         confirmation,
         heading("Jobs", _search_form(selection), count=worker_summary(listing.fleet)),
         *fleet_alerts(listing.fleet, has_stored_jobs=listing.counts["all"] != listing.counts["code"]),
+        _overdue_alert(listing, details=details),
         filter_bar("Job filters", [_filter_link(listing, job_filter) for job_filter in listing.counts]),
         _lost_slot_actions(listing, forms) if rows else None,
         table("Jobs", COLUMNS, rows, "jobs") if rows else empty_state(_empty_message(selection)),
@@ -60,6 +62,15 @@ def jobs_page(listing: JobList, now: datetime, forms: Forms, confirmation: Html 
         _pagination(listing),
     )
     return Page(title="Jobs", tab="./", content=content)
+
+
+def _overdue_alert(listing: JobList, *, details: bool) -> Html | None:
+    """Explain one overdue job, because a backlog may be on no visible row. Without instances, the cause is known."""
+    job = listing.first_overdue
+    cause = overdue_cause(job, details=details) if job and listing.fleet.running else None
+    if job is None or cause is None:
+        return None
+    return alert("overdue", "Job ", job_link(job.name), " is overdue. ", cause)
 
 
 def _lost_slot_actions(listing: JobList, forms: Forms) -> Html | None:

@@ -5,13 +5,13 @@ from importlib import resources
 
 import pytest
 
-from leaselib import At, Every
+from leaselib import At, Every, overview
 from leaselib._util.clock import to_ms
 from leaselib.dashboard._actions import ACTIONS
 from tests.support.browser import DESKTOP, PHONE, expect, launch_browser, open_page, serve_dashboard
 from tests.support.dashboard import allow_all
 from tests.support.instance_info import report_progress
-from tests.support.job_records import Records
+from tests.support.job_records import HOUR, START, Records
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 HOSTILE_MARKUP = "<img src=x onerror=\"document.title='hit'\"><script>document.title='hit'</script>'\" &amp;"
@@ -303,7 +303,7 @@ def test_action_is_refused_once_permission_is_withdrawn(page, store, action):
     if action == "resume_handler":
         store.pause(handler="remind")
     route = f"run?job=sync&slot={to_ms(finished.slot)}" if action == "rerun" else "job?name=sync"
-    route = ACTIONS[action].page or route
+    route = (ACTIONS[action].page or route).removeprefix("./")
     allowed = True
 
     def snapshot():
@@ -320,7 +320,7 @@ def test_action_is_refused_once_permission_is_withdrawn(page, store, action):
         expect(page.get_by_text("You do not have permission")).to_be_visible()
         assert snapshot() == before
         assert page.goto(url + route).status == 200
-        expect(page.locator("form")).to_have_count(0)
+        expect(page.locator("form[method=post]")).to_have_count(0)
 
 
 def test_stored_job_can_be_deleted(page, store, url):
@@ -338,7 +338,7 @@ def test_job_can_be_paused_by_keyboard(page, store, url):
     page.keyboard.press("Tab")
     expect(page.get_by_role("link", name="Skip to content")).to_be_focused()
     page.keyboard.press("Enter")
-    for _ in range(11):  # The search field, its button and eight filters come before the first job.
+    for _ in range(12):  # The search field, its button and nine filters come before the first job.
         page.keyboard.press("Tab")
     expect(page.get_by_role("link", name="sync")).to_be_focused()
     page.keyboard.press("Enter")
@@ -362,3 +362,38 @@ def test_handler_is_paused_and_its_failures_are_rerun_by_cause(page, store, url)
     submit(row, "rerun_failed")
     expect(row).to_contain_text("5 queued for a rerun")
     expect(page.get_by_role("row", name="ValueError")).not_to_contain_text("queued for a rerun")
+
+
+def store_after_a_bad_night():
+    """Return a store with 3,000 jobs that a downtime has cost three slots each, failures, a hang and a backlog."""
+    records = Records()
+    store = records.store
+    store.put_jobs((f"sync:{number}", "sync", Every(hours=1)) for number in range(3000))
+    records.set_time(3, 10)
+    store.pause()  # This lists the slots as lost, as the first instance would.
+    store.resume()
+    records.start("worker-1", handlers=("sync", "zip"), busy_workers=3)
+    records.register("poll feed", "every 1 s")
+    records.run("poll feed", None, lease=10_000)
+    for number in range(20):
+        records.run(f"zip:failed:{number}", "failed", error="HTTP 503")
+        store.put_job(f"zip:late:{number}", "zip", At(START + 3.2 * HOUR))
+    records.set_time(3, 30)
+    return store
+
+
+@pytest.mark.parametrize(("viewport", "action"), [(DESKTOP, "rerun_all_lost"), (PHONE, "dismiss_all")])
+def test_first_screen_shows_each_problem_and_one_form_repairs_all_lost_slots(page, viewport, action):
+    store = store_after_a_bad_night()
+    page.set_viewport_size(viewport)
+    with serve_dashboard(store, allow_all) as url:
+        page.goto(url)
+        for name in ("Failed 20", "Overdue 20", "Blocked 1", "With lost slots 3,000"):
+            expect(page.get_by_role("link", name=name)).to_be_in_viewport()
+        expect(page.get_by_text("It is waiting for a worker").first).to_be_in_viewport()
+        page.get_by_role("link", name="With lost slots").click()
+        assert_accessible(page)
+        page.reload()
+        submit(page, action)
+        expect(page.get_by_text(ACTIONS[action].confirmation)).to_be_in_viewport(timeout=60_000)
+    assert [job.name for job in overview(store) if sum(lost.count for lost in job.lost) != job.queued_reruns] == []

@@ -103,7 +103,7 @@ def test_backlog_and_shortage_of_workers_are_shown():
         text = fetch(app, url).text
         assert "4 of 4 workers busy" in text
         assert "Every worker is busy" in text
-    for url in ("/", "/job?name=due"):
+    for url in ("/?q=later", "/job?name=due"):
         assert "It is waiting for a worker" in fetch(app, url).text
 
 
