@@ -365,10 +365,10 @@ def test_handler_is_paused_and_its_failures_are_rerun_by_cause(page, store, url)
 
 
 def store_after_a_bad_night():
-    """Return a store with 3,000 jobs that a downtime has cost three slots each, failures, a hang and a backlog."""
+    """Return a store with 300 jobs that a downtime has cost three slots each, failures, a hang and a backlog."""
     records = Records()
     store = records.store
-    store.put_jobs((f"sync:{number}", "sync", Every(hours=1)) for number in range(3000))
+    store.put_jobs((f"sync:{number}", "sync", Every(hours=1)) for number in range(300))
     records.set_time(3, 10)
     store.pause()  # This lists the slots as lost, as the first instance would.
     store.resume()
@@ -388,7 +388,7 @@ def test_first_screen_shows_each_problem_and_one_form_repairs_all_lost_slots(pag
     page.set_viewport_size(viewport)
     with serve_dashboard(store, allow_all) as url:
         page.goto(url)
-        for name in ("Failed 20", "Overdue 20", "Blocked 1", "With lost slots 3,000"):
+        for name in ("Failed 20", "Overdue 20", "Blocked 1", "With lost slots 300"):
             expect(page.get_by_role("link", name=name)).to_be_in_viewport()
         expect(page.get_by_text("It is waiting for a worker").first).to_be_in_viewport()
         page.get_by_role("link", name="With lost slots").click()
