@@ -56,7 +56,6 @@ class Coordinator:
     def __init__(self, instance: InstanceState, effects: Effects, random: RandomSource, shard: str = "") -> None:
         state = ShardState(shard, instance, effects, random)
         self.instance = instance
-        self.shard_name = shard
         self.jobs = state.jobs
         self.attempts = state.attempts
         self.health = state.health

@@ -61,6 +61,8 @@ class Registration(NamedTuple):
 def registrations_of(metadata: Mapping[str, Any]) -> dict[str, Registration]:
     """Return a job's registrations by holder, oldest first. Malformed ones are left out."""
     items = [item for item in metadata.items() if item[0].startswith(REGISTRATION_KEY_PREFIX)]
+    if not items:
+        return {}
     decoded = skip_invalid(_decode_registration, items)
     return dict(sorted(decoded, key=lambda item: (item[1].registered_ms, item[0])))
 
