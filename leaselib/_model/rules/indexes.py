@@ -20,17 +20,20 @@ A store updates its indexes whenever it writes a job.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from operator import methodcaller
 
 from leaselib._model.enums import IndexName
 from leaselib._model.metadata import REQUEST_KEY_PREFIX, JobMetadata, pause_of
 from leaselib._model.records import Record
 from leaselib._model.rules.limits import MAX_TIME_MS
 
+_is_request_key = methodcaller("startswith", REQUEST_KEY_PREFIX)
+
 
 def index_times(metadata: JobMetadata) -> dict[IndexName, int]:
     """Return a job's time in each index that follows from its metadata and contains it."""
     times = {} if "removed" in metadata else _listed_job_times(metadata)
-    if any(key.startswith(REQUEST_KEY_PREFIX) for key in metadata):
+    if any(map(_is_request_key, metadata)):
         times["requested"] = 0
     if "expires" in metadata:
         times["expires"] = metadata["expires"]
