@@ -16,7 +16,6 @@ import tenacity
 from leaselib._model.checkpoints import encode_checkpoint, has_non_string_key
 from leaselib._model.enums import AbortReason
 from leaselib._model.records import Record
-from leaselib._model.run_input import RunInput
 from leaselib._model.views import Run
 from leaselib._subprocesses.call import call, call_in_process
 from leaselib._subprocesses.run import Argument, Commands, Redirect
@@ -141,7 +140,7 @@ class RunContext:
         self._handle = execution
         record = execution.record
         self.job = record.job
-        rerun_of_ms = RunInput.decode(record.run_input).rerun_of_ms
+        rerun_of_ms = record.rerun_of_ms
         self.slot: datetime = from_ms(record.slot_ms if rerun_of_ms is None else rerun_of_ms)
         self.attempt = record.attempt
         self.token = record.token

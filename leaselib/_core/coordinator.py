@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from leaselib._config.options import JobOptions
 from leaselib._core.attempts.leases import TOO_MANY_HUNG, LeaseKeeper
 from leaselib._core.attempts.lifecycle import AttemptLifecycle
 from leaselib._core.claims import manual
@@ -73,6 +74,7 @@ class Coordinator:
         self._startup = StartupRuns(state)
         self._expired_scan = ExpiredLeaseScan(state, self._takeovers, self._clock_sync)
         self._predecessors = Predecessors()
+        self._last_options: JobOptions | None = None
         self._last_tick_ms: int | None = None  # On the store's clock.
         if not instance.shards:
             instance.polls = _create_polls(instance, self._clock_sync)
@@ -123,9 +125,11 @@ class Coordinator:
             if attempt.job.name == job.name:
                 # A removed job of this name is still running. Report a store error once for both.
                 job.store_errors = attempt.job.store_errors
-        self._clock_sync.job_added(job)
-        for request in (self._expired_scan, *self.instance.polls):
-            request.job_added(job)
+        if job.options is not self._last_options:  # A handler's jobs mostly share their options.
+            self._last_options = job.options
+            self._clock_sync.job_added(job)
+            for request in (self._expired_scan, *self.instance.polls):
+                request.job_added(job)
 
     def refresh_job(self, name: str) -> None:
         """Reload a job's stored state."""

@@ -18,7 +18,7 @@ from leaselib._model.checkpoints import RunPayload, decode_payload
 from leaselib._model.enums import Outcome, Overlap, Reason, Status
 from leaselib._model.job_facts import JobFacts
 from leaselib._model.metadata import JobMetadata, Pause, last_skip_of, schedule_override_of
-from leaselib._model.run_input import RunInput
+from leaselib._model.run_input import RERUN_INPUT_PREFIX, RunInput
 from leaselib._model.views import Attempt, JobStatus, Override, Run, Skip
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
@@ -85,6 +85,13 @@ class Record(NamedTuple):
         """The JSON text from which the next attempt of this unfinished run resumes."""
         return self.checkpoint if self.status == "running" else None
 
+    @property
+    def rerun_of_ms(self) -> int | None:
+        """For a rerun, the slot of the original run."""
+        if self.run_input is None or not self.run_input.startswith(RERUN_INPUT_PREFIX):
+            return None
+        return RunInput.decode(self.run_input).rerun_of_ms
+
     def payload(self) -> RunPayload:
         """Decode the checkpoint, final progress and result."""
         if self.checkpoint is None:
@@ -108,7 +115,6 @@ class Record(NamedTuple):
             outcome=None if self.status == "running" else self.status,
         )
         payload = self.payload()
-        run_input = RunInput.decode(self.run_input)
         return Run(
             job=self.job,
             slot=from_ms(self.slot_ms),
@@ -131,7 +137,7 @@ class Record(NamedTuple):
             result=payload.result,
             traceback=payload.traceback,
             logs=payload.logs,
-            rerun_of=optional_time(run_input.rerun_of_ms),
+            rerun_of=optional_time(self.rerun_of_ms),
         )
 
 
