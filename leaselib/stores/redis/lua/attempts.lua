@@ -23,11 +23,11 @@ end
 
 -- Do what `save_ended` does for a job's only unfinished run, if the metadata does not change.
 -- Without this shortcut, a run of a job in code costs the server and the client 20 to 30% more CPU time.
-local function save_plain_success(runs_key, field, run, payload, has_inputs)
+local function save_plain_success(runs_key, field, run, payload, checkpoint, has_inputs)
   index_plain_end(runs_key, has_inputs)
   if payload == null then
     call('HSET', runs_key, field, encode(run), 'running', '')
-    call('HDEL', runs_key, field .. ':checkpoint')
+    if checkpoint then call('HDEL', runs_key, field .. ':checkpoint') end
   else
     call('HSET', runs_key, field, encode(run), 'running', '', field .. ':checkpoint', payload)
   end
@@ -47,8 +47,8 @@ function operations.heartbeat(runs_key, _, field, token, lease, checkpoint)
 end
 
 function operations.finish(runs_key, _, field, token, status, message, payload)
-  local version, text, running, metadata_text, swept = unpack(call(
-    'HMGET', runs_key, 'version', field, 'running', 'notes', 'swept'
+  local version, text, running, metadata_text, swept, checkpoint = unpack(call(
+    'HMGET', runs_key, 'version', field, 'running', 'notes', 'swept', field .. ':checkpoint'
   ))
   check_layout(version)
   local run = text and decode_run(text, field)
@@ -64,7 +64,7 @@ function operations.finish(runs_key, _, field, token, status, message, payload)
   local may_have_failed = string.find(metadata_text or '', '"failed"', 1, true)
   if status == 'success' and running == field and not may_have_failed then
     local has_inputs = swept -- The field exists once any run of the job has had an input.
-    save_plain_success(runs_key, field, run, payload, has_inputs)
+    save_plain_success(runs_key, field, run, payload, checkpoint, has_inputs)
   else
     save_ended(runs_key, field, run, payload)
   end

@@ -51,9 +51,9 @@ local function run_index_times(times, runs_key, job, unsaved)
   times.running = 0
   if not job.has_inputs then return end
   for _, field in ipairs(split_running(job.running)) do
-    local text, input = unpack(call('HMGET', runs_key, field, field .. ':input'))
-    if input or unsaved[field .. ':input'] then
-      times.abandoned = math.min(times.abandoned or MAX_TIME_MS, decode(unsaved[field] or text).lease_end)
+    if unsaved[field .. ':input'] or call('HGET', runs_key, field .. ':input') then
+      local run = decode(unsaved[field] or call('HGET', runs_key, field))
+      times.abandoned = math.min(times.abandoned or MAX_TIME_MS, run.lease_end)
     end
   end
 end

@@ -123,6 +123,7 @@ end
 local function index_plain_end(runs_key, has_inputs)
   if sharded then return end
   local name = job_name(runs_key)
-  remove_entry('running', name)
-  if has_inputs then remove_entry('abandoned', name) end
+  call('ZREM', index_keys.running, name)
+  if has_inputs then call('ZREM', index_keys.abandoned, name) end
+  call('HDEL', index_keys.entries, 'running ' .. name, 'abandoned ' .. name)
 end
