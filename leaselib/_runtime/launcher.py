@@ -138,12 +138,16 @@ class ProcessLauncher:
             self._start_engine()
             return
         self.start_pending = True
-        if spawn_greenlet := detection.gevent_spawner():
-            spawn_greenlet(partial(self._sleep_and_start, delay_s, under_gevent=True))
+        spawn_greenlet = detection.gevent_spawner()
+        start_later = partial(self._sleep_and_start, delay_s, under_gevent=spawn_greenlet is not None)
+        if spawn_greenlet is not None:
+            spawn_greenlet(start_later)
+        elif detection.has_gevent_threads():
+            # gevent's subprocess module forks in Python, so this code also runs in a child that is about to call exec.
+            # Waiting for the new thread would let gevent switch to the parent's greenlets, and run them a second time.
+            threads.spawn_without_waiting("delayed-start", start_later)
         else:
-            # gevent's Popen gets here between fork and exec, where waiting would run the parent's greenlets again.
-            spawn = threads.spawn_without_waiting if detection.has_gevent_threads() else threads.spawn
-            spawn("delayed-start", partial(self._sleep_and_start, delay_s, under_gevent=False))
+            threads.spawn("delayed-start", start_later)
 
     def _sleep_and_start(self, delay_s: float, *, under_gevent: bool) -> None:
         clock.sleep(delay_s)

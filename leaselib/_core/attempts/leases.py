@@ -56,17 +56,19 @@ class LeaseKeeper:
                 self._queue_heartbeat(attempt)
 
     def _detect_stall(self, attempt: ActiveAttempt, now_ms: int) -> None:
-        """Blame the process if it attends to an attempt late although no heartbeat has failed."""
-        if not attempt.heartbeat_failed and is_due(attempt.due_ms(), now_ms - attempt.job.options.margin_ms):
+        """Note whether this process has stalled, so that the loss of a lease is not blamed on the store."""
+        is_attended_late = is_due(attempt.due_ms(), now_ms - attempt.job.options.margin_ms)
+        if is_attended_late and not attempt.heartbeat_failed:
             attempt.stalled = True
 
     def _enforce_deadline(self, attempt: ActiveAttempt, now_ms: int) -> None:
         attempt.deadline_check_ms = None
         if attempt.job.options.on_store_loss == "abort":
             self.lose(attempt, "unreachable", now_ms)
+        elif attempt.stalled:
+            self.emit("store_error", attempt, reason="unreachable", error=STALLED)
         else:
-            message = STALLED if attempt.stalled else CONTINUING
-            self.emit("store_error", attempt, reason="unreachable", error=message)
+            self.emit("store_error", attempt, reason="unreachable", error=CONTINUING)
 
     def _queue_heartbeat(self, attempt: ActiveAttempt) -> None:
         queue = self._shard.health.heartbeat.queue
@@ -86,8 +88,13 @@ class LeaseKeeper:
         instance.count_hung(attempt.job, +1)
         if attempt.reservation is not None:
             attempt.reservation.release()
-        message = f"{HUNG} {TOO_MANY_HUNG}" if instance.is_hung(attempt.job) else HUNG
-        self.report_lost(attempt, "timeout" if attempt.cancel_message is None else "cancelled", message)
+        message = HUNG
+        if instance.is_hung(attempt.job):
+            message = f"{HUNG} {TOO_MANY_HUNG}"
+        if attempt.cancel_message is None:
+            self.report_lost(attempt, "timeout", message)
+        else:
+            self.report_lost(attempt, "cancelled", message)
 
     def abort(self, attempt: ActiveAttempt, reason: AbortReason) -> None:
         """Signal the handler to stop. The first reason is kept."""
@@ -105,8 +112,10 @@ class LeaseKeeper:
         """Abort an attempt because another attempt holds the run, or soon may."""
         self._detect_stall(attempt, now_ms)
         self.abort(attempt, reason)
-        stalled = attempt.stalled and reason == "unreachable"
-        self.report_lost(attempt, reason, STALLED if stalled else attempt.error)
+        if attempt.stalled and reason == "unreachable":
+            self.report_lost(attempt, reason, STALLED)
+        else:
+            self.report_lost(attempt, reason, attempt.error)
 
     def report_lost(self, attempt: ActiveAttempt, reason: AbortReason | None, error: str | None) -> None:
         """Emit `lost`, at most once per attempt."""
@@ -117,8 +126,10 @@ class LeaseKeeper:
 
     def emit(self, name: str, attempt: ActiveAttempt, *, reason: EventReason | None = None, **details: Any) -> None:
         """Emit an event about an attempt."""
+        duration_ms = None
+        if attempt.state is AttemptState.COMPLETING:
+            duration_ms = attempt.duration_ms
         if not attempt.silent:
-            duration_ms = attempt.duration_ms if attempt.state is AttemptState.COMPLETING else None
             self._shard.effects.emit(name, attempt.record, reason=reason, duration_ms=duration_ms, **details)
 
 
@@ -160,7 +171,9 @@ class PendingHeartbeat(PendingRequest[HeartbeatResponse]):
         if response.cancel_request is not None and attempt.cancel_message is None:
             attempt.cancel_message = response.cancel_request
             self._leases.abort_with_grace(attempt, "cancelled", now_ms)
-        if attempt.state is not AttemptState.COMPLETING:  # A finish can keep failing while heartbeats work.
+        # Once the handler has ended, the error may be that of the request that stores its outcome. A heartbeat that
+        # gets through does not show that this request works again.
+        if attempt.state is not AttemptState.COMPLETING:
             self._shard.health.clear_job_error(attempt.job, attempt.record.token)
         if response.renewed:
             self._on_renewed(sent_ms, now_ms)
@@ -174,14 +187,16 @@ class PendingHeartbeat(PendingRequest[HeartbeatResponse]):
         if attempt.heartbeat_requested:
             attempt.heartbeat_due_ms = now_ms
         if self._written_transaction == attempt.transaction_serial:
-            # The run is still open after the latest ctx.finish returned, so that transaction was rolled back.
+            # This heartbeat was sent after ctx.finish had returned. A commit would have ended the run, and the store
+            # would have refused the heartbeat. The handler's transaction was therefore rolled back.
             attempt.transaction = TransactionState.NONE
 
     def _on_refused(self, now_ms: int) -> None:
         attempt = self._attempt
         if attempt.in_transaction:
-            # Before the deadline no takeover is possible, so the transaction has committed. After the deadline the
-            # cause is unknown: the handler must stop, and the completion request finds out.
+            # The handler has called ctx.finish, so there are two possible causes: its transaction has committed, or
+            # another instance has taken over. Only the first is possible before the deadline, so the handler may
+            # continue. After the deadline it must stop, and the response to its completion request shows the cause.
             attempt.transaction = TransactionState.UNRENEWABLE
             attempt.deadline_check_ms = None
             if now_ms >= attempt.deadline_ms:
@@ -217,8 +232,11 @@ class ProgressUpdate(PendingRequest[bool]):
     def build(self, now_ms: int) -> PutEntry:
         attempt = self._attempt
         key = RunKey(job=attempt.record.job, slot_ms=attempt.record.slot_ms)
-        progress = attempt.progress if attempt.state is AttemptState.RUNNING else None
-        return PutEntry(kind=EntryKind.PROGRESS, name=key.encode(), text="" if progress is None else progress.encode())
+        progress = attempt.progress
+        text = ""  # An empty text deletes the entry.
+        if progress is not None and attempt.state is AttemptState.RUNNING:
+            text = progress.encode()
+        return PutEntry(kind=EntryKind.PROGRESS, name=key.encode(), text=text)
 
     def on_response(self, response: bool, sent_ms: int, now_ms: int) -> None:
         """Ignore the response."""
