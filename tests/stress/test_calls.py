@@ -1,0 +1,18 @@
+"""The work for a scheduled run, a one-off and `put_job` does not creep up. Unlike a time, a count of calls is exact."""
+
+import pytest
+
+from tests.support.virtual_programs import run_program
+
+pytestmark = pytest.mark.system
+
+MAX_CALLS = {"scheduled run": 208, "one-off": 385, "put_job": 236}
+"""On SQLite. Each limit is about 3% above the count. Lower it after a gain."""
+
+
+def test_calls_stay_within_their_limits(tmp_path):
+    report = run_program("tests.stress.calls", [tmp_path])
+    for work, limit in MAX_CALLS.items():
+        by_file = {file: round(calls, 1) for file, calls in sorted(report[work].items())}
+        assert limit / 2 < sum(report[work].values()) <= limit, f"Calls per {work}: {by_file}"
+    assert report["runs per batch"] >= 6.5, "With 10 workers, short runs must share a round trip to the store."
