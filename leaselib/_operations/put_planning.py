@@ -36,8 +36,9 @@ def plan_put(
 
     A caller that has the definition's `schedule` passes it, so that it is not parsed again.
     """
+    facts = state.facts
     old = current_definition(state)
-    if old is not None and old.is_same_as(definition) and state.facts.retention_ms == retention_ms:
+    if old is not None and old.is_same_as(definition) and facts.retention_ms == retention_ms:
         return None
 
     schedule = schedule or parse_schedule(definition.schedule)
@@ -51,29 +52,29 @@ def plan_put(
         "overdue_after": overdue_after_ms,
         "removed": None,
     }
-    if not state.facts.is_stored:
+    if not facts.is_stored:
         inherited = [key for key in state.metadata if key in _OUTCOME_KEYS or key.startswith(REGISTRATION_KEY_PREFIX)]
         changes.update(dict.fromkeys(inherited))
 
     if old is None or old.schedule != definition.schedule:
-        due_ms = shared_due_ms(None if old is None else old.schedule, state.facts.due_ms, schedule, now_ms)
+        due_ms = shared_due_ms(None if old is None else old.schedule, facts.due_ms, schedule, now_ms)
         if due_ms is None:
             due_ms = _first_slot_ms(schedule, state, now_ms)
             changes["overdue_after"] = overdue_after_ms + max(0, now_ms - due_ms)  # Do not count the time before now.
         changes.update(since=now_ms, due=due_ms, expires=None, schedule=None)
-    elif state.facts.expires_ms is not None:
+    elif facts.expires_ms is not None:
         changes["expires"] = now_ms + retention_ms
 
     # Without "removed", a delayed copy of the update that created a job would create it again after its deletion.
-    expected = state.facts.expected("version", "since", "removed")
+    expected = facts.expected("version", "since", "removed")
     if isinstance(schedule, At):
-        expected["due"] = state.facts.due_ms  # A run that starts meanwhile changes which slot the one-off can have.
+        expected["due"] = facts.due_ms  # A run that starts meanwhile changes which slot the one-off can have.
     if old is not None and old.schedule != definition.schedule and isinstance(schedule_of(state), At):
         # The new time replaces a queued rerun, and a lost slot that could be rerun. The one-off would run twice.
-        if state.facts.lost:
-            changes |= lost_slots.replace_all(state.facts, [])
-        changes.update(dict.fromkeys(state.facts.queued_reruns))
-        expected |= state.facts.expected(*lost_slots.GUARDED_KEYS)
+        if facts.lost:
+            changes |= lost_slots.replace_all(facts, [])
+        changes.update(dict.fromkeys(facts.queued_reruns))
+        expected |= facts.expected(*lost_slots.GUARDED_KEYS)
     return Change(changes, expected)
 
 

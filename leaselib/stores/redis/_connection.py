@@ -136,7 +136,7 @@ class RedisConnection:
             raise self._executor.store_error(error) from error
 
     def _execute(self, requests: Sequence[AnyRequest], deadline: Deadline) -> list[Any]:
-        if self._config.sharded:
+        if self._keyspace.sharded:
             responses = self._upkeep.execute(requests, self._execute_on_jobs, deadline)
         else:
             responses = self._execute_on_jobs(requests, deadline)
@@ -147,7 +147,7 @@ class RedisConnection:
         }
         if searches:
             # The responses to claims and heartbeats must not wait long for the node that holds the indexes.
-            if self._config.sharded and has_lease_requests(requests):
+            if self._keyspace.sharded and has_lease_requests(requests):
                 deadline = brief_deadline(deadline)
             for position, found in zip(searches, self._reader.find(list(searches.values()), deadline), strict=True):
                 responses[position] = found
@@ -236,7 +236,7 @@ class RedisConnection:
             return malformed_data_error(str(error), job=keys.job, key=keys.first.decode())
         except StoreError as error:  # The epoch is invalid.
             return self._executor.store_error(error, keys.job)
-        if keys.job is None and isinstance(request, Ping) and self._config.sharded:
+        if keys.job is None and isinstance(request, Ping) and self._keyspace.sharded:
             self._shared.epoch = response.epoch
         return response
 
@@ -246,7 +246,7 @@ class RedisConnection:
             return self._scanner.complete(request, result, result.epoch or self._shared.epoch, deadline)
         jobs = sorted(set(result.value))
         # A listing must not wait for every shard.
-        return jobs if self._config.sharded else self._only_listed(jobs, deadline)
+        return jobs if self._keyspace.sharded else self._only_listed(jobs, deadline)
 
     def _only_listed(self, jobs: list[str], deadline: Deadline) -> list[str]:
         """Remove purged jobs from a listing. Malformed jobs stay listed."""

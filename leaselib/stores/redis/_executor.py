@@ -55,6 +55,7 @@ class ScriptExecutor:
     def __init__(self, config: RedisConfig, keyspace: Keyspace, router: Router) -> None:
         self._config = config
         self._router = router
+        self._sharded = config.sharded
         names = () if config.sharded else (EPOCH, LEASE_INDEX)
         self._namespace_keys = [keyspace.for_namespace(name).first for name in names]
         self._job_set = keyspace.for_namespace(JOB_SET)
@@ -74,7 +75,7 @@ class ScriptExecutor:
         """Return a result or an error for each operation. Operations on the same job run in order."""
         if not operations:
             return []
-        if not self._config.sharded:
+        if not self._sharded:
             return self._run_calls(_split(operations), access, deadline)
         groups = _group_by_hash_slot(operations)
         results = self._run_calls([[operations[index] for index in group] for group in groups], access, deadline)
@@ -102,7 +103,7 @@ class ScriptExecutor:
     def store_error(self, error: Exception, job: str | None = None, node: Node = None) -> StoreError:
         """Translate an error. A shard's failure affects only its jobs, and is transient because it may fail over."""
         translated = to_store_error(error, self._describe(node))
-        if self._config.sharded and job is not None:
+        if self._sharded and job is not None:
             return StoreError(str(translated), transient=True, job=job)
         return translated
 
@@ -117,13 +118,13 @@ class ScriptExecutor:
         return list(chain.from_iterable(map(self._parse_reply, commands, calls)))
 
     def _build_command(self, operations: Sequence[Operation], access: Access) -> Command:
-        has_indexes = not self._config.sharded or any(operation.keys == self._job_set for operation in operations)
+        has_indexes = not self._sharded or any(operation.keys == self._job_set for operation in operations)
         keys = self._namespace_keys + (self._index_keys if has_indexes else [])
         for operation in operations:
             keys += (operation.keys.first, operation.keys.second)
         epoch_suffix = "" if access is Access.READ else randomness.SYSTEM.token()
         batch = [operation.arguments for operation in operations]
-        fields = [self._config.sharded, has_indexes, epoch_suffix, access is Access.WRITE, batch]
+        fields = [self._sharded, has_indexes, epoch_suffix, access is Access.WRITE, batch]
         if self._ignores_memory_limit:
             fields.append(True)
         argument = _encode_json(fields)

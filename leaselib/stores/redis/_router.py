@@ -111,7 +111,9 @@ class Router:
                 by_node[command.node].append(command)
             for index, (node, pipeline) in enumerate(by_node.items()):
                 # A frozen node must not use up the time of the remaining nodes.
-                self._send_pipeline(node, pipeline, Deadline(deadline.left() / (len(by_node) - index)))
+                nodes_left = len(by_node) - index
+                share = deadline if nodes_left == 1 else Deadline(deadline.left() / nodes_left)
+                self._send_pipeline(node, pipeline, share)
             for command in commands:
                 if command.asking and isinstance(command.reply, TryAgainError):
                     self._run_on_importing_node(command, slot_map[command.hash_slot], deadline)
