@@ -7,12 +7,12 @@ from datetime import datetime
 from leaselib._model import registry
 from leaselib._model.fleet import Fleet
 from leaselib._model.records import JobState
-from leaselib._model.requests import Cancel, FindJobs, Purge, UpdateJobMetadata
+from leaselib._model.requests import Cancel, FindJobs, Purge
 from leaselib._model.views import Run
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.queued_reruns import plan_drop
 from leaselib._operations.storage import JOBS_PER_QUERY, send_all, walk_index
-from leaselib._operations.updates import update_jobs
+from leaselib._operations.updates import Change, update_job, update_jobs
 from leaselib._util.batching import batched
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.logs import get_logger
@@ -82,17 +82,19 @@ class CancelAndPurge(Action):
 
     def _unlist_if_unused(self, job: str) -> None:
         """Remove a purged job that nothing defines any more. If that fails, the purge has still succeeded."""
-        try:
-            state = self._read(job)
+
+        def plan(state: JobState, now_ms: int) -> Change | None:
             if not state.metadata or state.newest is not None or state.facts.is_stored or state.facts.is_removed:
-                return
+                return None
             holders = Fleet(self._store.instances(timeout=self._timeout)).with_job(state.metadata)
             if self._is_in_this_process(job) or any(instance.alive for instance in holders):
-                return
-            # An instance that registers the job meanwhile changes one of these keys.
-            expected = state.facts.expected("version", "since", registry.LAST_WRITER_KEY)
-            update = UpdateJobMetadata.of(job, registry.removal(state.metadata, self._now_ms()), expected)
-            self._send(update)
+                return None
+            # An instance that registers, starts or hides the job meanwhile changes one of these keys.
+            expected = state.facts.expected("version", "since", "due", "removed", registry.LAST_WRITER_KEY)
+            return Change(registry.removal(state.metadata, now_ms), expected)
+
+        try:
+            update_job(self._store, job, plan, timeout=self._timeout)
         except StoreError as error:
             _log.warning("Job %r was purged, but it may still be listed: %s", job, error)
 

@@ -13,13 +13,12 @@ from leaselib.stores.redis import RedisStore
 from tests.support.claims import due, win
 from tests.support.redis_data import count, create_user, find, put_due_job, scan, update
 from tests.support.redis_servers import RedisCluster, RedisServer
-from tests.support.releases import extract_release
+from tests.support.releases import PREVIOUS_RELEASE, extract_release
 
 pytestmark = pytest.mark.system
 
 RELEASES_WITHOUT_INDEXES = ["e676e59", "a793046"]
 RELEASE_WITH_INDEXES = "0cf6be3"
-PREVIOUS_RELEASE = "06d75f9"
 WRITE_PERMISSIONS = ["+set", "+hset", "+hdel", "+zadd", "+zrem", "+sadd", "+srem", "+del"]
 PRELUDE = """
 import datetime, os, sys

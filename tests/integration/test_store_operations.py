@@ -66,6 +66,8 @@ CHANGES = DELETIONS | {
     "run_now": lambda store, **kw: store.run_now("failed", **kw),
     "rerun": lambda store, **kw: store.rerun("failed", **kw),
     "rerun in bulk": lambda store, **kw: bulk(store, **kw).rerun(Selection(state="lost")).raise_errors("rerun"),
+    "dismiss": lambda store, **kw: store.dismiss("lost", **kw),
+    "dismiss in bulk": lambda store, **kw: bulk(store, **kw).dismiss(Selection(state="lost")).raise_errors("dismiss"),
     "cancel": lambda store, **kw: store.cancel("running", **kw),
     "cancel a dead run": lambda store, **kw: store.cancel("dead", **kw),
     "cancel_all": lambda store, **kw: store.cancel_all(**kw),
