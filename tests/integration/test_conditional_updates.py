@@ -336,7 +336,7 @@ def _no_wait_for_registration(monkeypatch):
 
 
 @pytest.mark.parametrize("actor", UPDATERS)
-def test_rival_between_read_and_write_has_the_effect_of_coming_before_or_after(actor):
+def test_rival_in_between_acts_as_if_it_came_before_or_after(actor):
     assert list(anomalies(actor)) == []
 
 

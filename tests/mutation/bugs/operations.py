@@ -54,3 +54,36 @@ edit(
     "None",
     FailingTest("integration/dashboard/test_actions.py::test_cancel_affects_only_the_chosen_run"),
 )
+
+# Guards of conditional updates
+
+RACE = "integration/test_conditional_updates.py::test_rival_in_between_acts_as_if_it_came_before_or_after"
+
+edit(
+    "bulk_rerun_does_not_expect_the_last_request",
+    "_operations.queued_reruns:RerunPlanner.plan",
+    "*lost_slots.GUARDED_KEYS",
+    '"lost_at"',
+    FailingTest(f"{RACE}[rerun lost]"),
+)
+edit(
+    "recorder_does_not_expect_the_list_of_lost_slots",
+    "_model.settling:settle",
+    "*_GUARDED_KEYS",
+    '*set(_GUARDED_KEYS) - {"lost_at"}',
+    FailingTest(f"{RACE}[worker]"),
+)
+edit(
+    "housekeeping_does_not_expect_the_pause",
+    "_monitoring.scan:_conditional_update",
+    "*_GUARDED_KEYS",
+    '*set(_GUARDED_KEYS) - {"paused"}',
+    FailingTest(f"{RACE}[scan]"),
+)
+edit(
+    "export_ignores_a_cancellation",
+    "_operations.transfer.exporting:_run_item",
+    " or record.cancel_request is not None",
+    "",
+    FailingTest("integration/test_transfer.py::test_cancelled_run_does_not_continue_in_the_other_store"),
+)
