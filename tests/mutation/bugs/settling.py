@@ -41,7 +41,7 @@ edit(
     "_model.settling:settle_before_change",
     "paused_periods(facts, handler_pause,",
     "paused_periods(facts, handler_pause and handler_pause._replace(until_ms=None),",
-    Workday("L22", first=10),
+    Workday("L22", first=49),
 )
 edit(
     "slot_of_any_age_counts_as_just_due",
