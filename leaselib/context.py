@@ -36,8 +36,8 @@ _log = get_logger("leaselib.engine")
 class AttemptHandle(CommandOwner, Protocol):
     """The operations on a running attempt that a context needs from its runtime. For internal use."""
 
-    may_hand_over: bool
-    """False makes every exception fail the run during `stop()`, for work that must never start twice."""
+    errors_are_final: bool
+    """Whether exceptions other than `Aborted` fail the run during `stop()`, instead of handing it over."""
 
     @property
     def record(self) -> Record:

@@ -69,9 +69,8 @@ class Executor(ABC):
         self.attempt = attempt
         self.thread = threading.current_thread()
         self.running_commands: list[threading.Event] = []
-        self.may_hand_over = True
+        self.errors_are_final = False
         self._handler_ended = False
-        self._command_failed_while_stopping = False
         self._store = store
         self._clock = clock
         self._abort_raised = False
@@ -215,10 +214,11 @@ class Executor(ABC):
         return Limits(deadline_ms if attempt.is_expired(deadline_ms) else None, grace_ms, stopping)
 
     def note_failed_command(self) -> None:
-        self._command_failed_while_stopping = self.attempt.abort_reason == "stopping"
+        if self.attempt.abort_reason == "stopping":
+            self.errors_are_final = True
 
     def is_final(self, error: BaseException) -> bool:
-        return not self.may_hand_over or (self._command_failed_while_stopping and not isinstance(error, Aborted))
+        return self.errors_are_final and not isinstance(error, Aborted)
 
     def _end_commands(self) -> None:
         """Kill the commands that other threads of an ended handler still run, before the run is given up."""

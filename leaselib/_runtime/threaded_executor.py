@@ -103,7 +103,9 @@ class ThreadedExecutor(Executor):
         if not grace_ms or group.stop_deadline_ms is None:
             return grace_ms
         timed_out_or_cancelled = self.attempt.grace_end_ms is not None
-        if now_ms < group.stop_deadline_ms - _ending_ms(group.stop_timeout_ms) and not timed_out_or_cancelled:
+        # The last part of the stop timeout is reserved for ending the commands and handing their runs over.
+        reserved_ms = min(max(group.stop_timeout_ms // 4, 1_000), 2 * COMMAND_GRACE_MS)
+        if now_ms < group.stop_deadline_ms - reserved_ms and not timed_out_or_cancelled:
             return None
         return min(grace_ms, (group.stop_deadline_ms - now_ms) // 2)  # Leave time for the hand-over.
 
@@ -113,8 +115,3 @@ class ThreadedExecutor(Executor):
 
     def _must_stop(self) -> bool:
         return self._group.in_forked_child() or super()._must_stop()
-
-
-def _ending_ms(stop_timeout_ms: int) -> int:
-    """Return the last part of the stop timeout, in which running commands are ended and their runs handed over."""
-    return min(max(stop_timeout_ms // 4, 1_000), 2 * COMMAND_GRACE_MS)

@@ -49,7 +49,7 @@ class Order(NamedTuple):
     Attributes:
         kill_at_ms: When to kill the command, on the boot clock, which all processes share. None means never.
         terminate: Whether to ask the command to exit now.
-        stopping: Whether the instance is stopping. That alone does not end the command.
+        stopping: Whether the handler has been told to stop. That alone does not end the command.
     """
 
     kill_at_ms: int | None

@@ -64,7 +64,7 @@ class CommandOwner(Protocol):
         """Abort the attempt, because a guard saw its deadline pass."""
 
     def note_failed_command(self) -> None:
-        """Let the failure of a command fail the run, even if the scheduler is stopping."""
+        """If the scheduler is stopping, let the exception that follows fail the run instead of handing it over."""
 
     def aborted_error(self) -> Aborted:
         """Create the exception to raise in a handler that should stop."""
@@ -98,7 +98,8 @@ def supervise(
             _close(guard, sender)
     if ending.cause == "expired":
         owner.expire()
-    if ending.cause != "exited" and (not orders.timed_out or owner.command_limits().grace_ms is not None):
+    ended_by_timeout = orders.timed_out and owner.command_limits().grace_ms is None
+    if ending.cause != "exited" and not ended_by_timeout:
         raise owner.aborted_error()
     if ending.cause != "exited" or ending.returncode != 0:
         owner.note_failed_command()

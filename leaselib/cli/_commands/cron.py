@@ -160,11 +160,11 @@ def _handler(job: CrontabJob) -> Callable[[RunContext], None]:
     def run_crontab_command(ctx: RunContext) -> None:
         arguments = job.run_arguments()
         ctx.check()  # A command that has not started can always be handed over.
-        ctx._handle.may_hand_over = job.settings.max_attempts > 1
+        ctx._handle.errors_are_final = job.settings.max_attempts == 1
         try:
             ctx.run(**arguments)
         except Aborted as error:
-            if error.reason == "stopping" and not ctx._handle.may_hand_over:
+            if error.reason == "stopping" and job.settings.max_attempts == 1:
                 raise LeaselibError(ENDED_BY_SHUTDOWN) from None
             raise
 
