@@ -40,7 +40,6 @@ from leaselib.context import RunContext
 from leaselib.errors import Aborted, ConfigurationError, LeaselibError
 from leaselib.scheduler import Scheduler
 from leaselib.schedules._zones import resolve_zone
-from leaselib.stores import mask_url
 
 MAX_FILE_BYTES = 4 * 1024 * 1024
 MAX_REPORTED_ERRORS = 20
@@ -48,6 +47,7 @@ LOG_TAIL = 100
 MIN_WORKERS = 32
 MAX_WORKERS = 4096
 LISTED_RUNS = 3
+URL_PASSWORD = re.compile(r"(://[^\s/:]*:)(?!\d+/)\S+@")  # A number before a slash is a port.
 ENDED_BY_SHUTDOWN = (
     "A shutdown ended the command, and max_attempts=1 forbids starting it again. To let it finish, raise "
     "--stop-timeout, and send the stop signal only to `leaselib cron` (in systemd: KillMode=mixed)."
@@ -188,7 +188,7 @@ def _row(job: CrontabJob) -> Row:
 def _describe_command(job: CrontabJob) -> Iterator[str]:
     arguments = job.run_arguments()
     # Mask first, because a password may contain the % that ends the command.
-    command, input_text = split_input(re.sub(r"\w+://\S+@\S+", lambda url: mask_url(url[0]), job.text))
+    command, input_text = split_input(URL_PASSWORD.sub(r"\1***@", job.text))
     yield f"Command: {command}"
     if input_text:
         yield f"Input: {input_text}"
@@ -200,6 +200,6 @@ def _describe_start(job: CrontabJob) -> Iterator[str]:
     now_ms = clock.SYSTEM.wall_ms()
     latest_ms = job.schedule.latest_ms(now_ms)
     if job.settings.run_on_start:
-        yield "At a start now: runs, because of run_on_start"
+        yield "If started now: runs immediately, because of run_on_start"
     elif latest_ms is not None and now_ms - latest_ms < job.settings.catch_up_ms:
-        yield "At a start now: catches up on the latest slot, unless that has run"
+        yield "If started now: catches up on the latest slot, unless it has already run"

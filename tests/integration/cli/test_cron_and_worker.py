@@ -29,11 +29,27 @@ def test_check_lists_jobs_without_creating_a_store(cli, url):
     assert not Path("jobs.db").exists()
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        'curl "https://host/notify?to=ops@example.com&key=1" -o out',
+        "curl http://host:8080/@shop/feed?page=2;echo done",
+        "git pull ssh://git@host:22/shop",
+        "psql 'postgresql://app:PASSWORD@db/shop?sslmode=require'|cat",
+        "redis-cli -u redis://:PASSWORD@host:6379/0 ping",
+        "curl ftp://ops@example.com:PASSWORD@host/file",
+    ],
+)
+def test_check_hides_only_the_password_of_a_url(cli, command):
+    Path("crontab").write_text("@daily " + command.replace("PASSWORD", "1a/b@c:d?"))
+    assert f"Command: {command.replace('PASSWORD', '***')}\n" in cli("cron", "crontab", "--check", "--tz=UTC").out
+
+
 def test_check_shows_the_input_and_runs_at_the_start(cli):
     options = ["run_on_start=yes", "catch_up=400d", "catch_up=0"]
     Path("crontab").write_text("".join(f"# leaselib: {each}\n@yearly cat%{each}%end\n" for each in options))
     result = cli("cron", "crontab", "--check", "--tz=UTC")
-    assert re.findall(r"At a start now: (\w+)", result.out) == ["runs", "catches"]
+    assert re.findall(r"If started now: (\w+)", result.out) == ["runs", "catches"]
     assert "Command: cat\n    Input: catch_up=0\\nend\\n\n" in result.out
 
 

@@ -1,6 +1,7 @@
 """The spans that real runs export through the OpenTelemetry SDK."""
 
 import contextlib
+import sys
 import threading
 
 import pytest
@@ -98,6 +99,26 @@ def test_hand_over_is_not_an_error(scheduler, exporter):
     assert attempt.attributes["leaselib.outcome"] == "interrupted"
     assert attempt.status.status_code is trace.StatusCode.UNSET
     assert attempt.events == ()
+
+
+@pytest.mark.parametrize(("check", "outcome"), [(True, "failed"), (False, "interrupted")])
+def test_command_that_fails_during_stop_has_the_outcome_of_its_run(scheduler, exporter, tmp_path, check, outcome):
+    started, go = tmp_path / "started", tmp_path / "go"
+    program = "import os, time; os.mkdir('started')\nwhile not os.path.exists('go'): time.sleep(0.02)\nexit(3)"
+
+    @scheduler.every(days=1)
+    def work(ctx):
+        threading.Thread(target=lambda: (ctx.signal.wait(), go.touch())).start()
+        ctx.run([sys.executable, "-c", program], cwd=tmp_path, check=check)
+        ctx.check()
+
+    events = []
+    scheduler.on(outcome, events.append)
+    scheduler.run_now("work")
+    until(started.exists, "the command has started")
+    scheduler.stop(60)
+    (attempt,) = wait_for_spans(exporter, 1)
+    assert (attempt.attributes["leaselib.outcome"], attempt.status.is_ok, len(events)) == (outcome, not check, 1)
 
 
 def test_span_is_current_inside_other_context_managers(scheduler, exporter):
