@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 import locale
 import logging
+import re
 
 from leaselib._model.diagnostics import LogLine
 from leaselib._subprocesses.supervisor import CommandOwner
@@ -19,6 +20,8 @@ ERROR_TAIL_BYTES = 1_300
 
 LOGGER_NAME = "leaselib.command"
 _log = get_logger(LOGGER_NAME)
+# Control characters other than the tab, Unicode line breaks, and the characters that override the text direction.
+_CONTROL = re.compile(r"[\0-\x08\n-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 
 
 def default_encoding() -> str:
@@ -27,8 +30,8 @@ def default_encoding() -> str:
 
 
 def _printable(line: str) -> str:
-    """Escape control characters other than tabs, so that output cannot control a terminal or forge a log line."""
-    return line if line.isprintable() else "\t".join(map(escape, line.split("\t")))
+    """Escape control characters, so that output cannot control a terminal or forge a log line."""
+    return _CONTROL.sub(lambda match: escape(match[0]), line)
 
 
 class OutputLog:

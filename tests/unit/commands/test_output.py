@@ -27,6 +27,13 @@ def test_chunk_boundaries_do_not_matter(lines, newline, size):
     assert messages == lines
 
 
+def test_spaces_and_joiners_of_other_languages_are_not_escaped():
+    line = "1\u202f000\xa0€ 完了\u3000済み می\u200cشود 👩\u200d💻"
+    log, messages = logged_messages()
+    log.write(f"{line}\n".encode())
+    assert messages == [line]
+
+
 def test_endless_line_is_logged_as_it_arrives():
     log, messages = logged_messages()
     for count in range(1, 20):
