@@ -10,6 +10,7 @@ from __future__ import annotations
 from functools import partial
 
 from leaselib._core.io.outbox import Query
+from leaselib._core.jobs.due_scan import Cursor
 from leaselib._core.shard import InstanceState
 from leaselib._model.requests import FindJobs, FoundJobs, IndexedJob
 
@@ -48,7 +49,5 @@ class StoredJobRewind:
         if len(found.jobs) < PAGE_SIZE:
             del self._queries[0]
             return
-        last_ms = found.jobs[-1].time_ms
-        earlier_ties = query.offset if last_ms == query.min_ms else 0
-        ties = sum(job.time_ms == last_ms for job in found.jobs)
-        self._queries[0] = query._replace(min_ms=last_ms, offset=earlier_ties + ties)
+        following = Cursor(query.min_ms, query.offset).after(found.jobs)
+        self._queries[0] = query._replace(min_ms=following.min_ms, offset=following.offset)

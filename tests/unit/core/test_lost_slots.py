@@ -5,6 +5,8 @@ import pytest
 from leaselib import At, Every
 from leaselib._config.options import job_options
 from leaselib._model.lost_slots import newest_first
+from leaselib._model.metadata import QUEUED_DEADLINE_MS
+from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import HEARTBEAT_MS, MINUTE_MS, SLOT_MS, TAKEOVER_BOUND_MS, without_catch_up
 from tests.support.harness import START_MS, Delivery, JobSpec, Work, World, lost_response, spec
@@ -352,6 +354,7 @@ def test_job_in_code_leaves_the_record_of_a_stored_job_of_its_name_alone(schedul
     world = World()
     world.inject(Delivery(out_ms=5, back_ms=5))
     world.store.put_job("job", "send", schedule)
+    world.store.send_request(UpdateJobMetadata.of("job", {"request:rerun": [QUEUED_DEADLINE_MS, None, START_MS]}))
     before = world.metadata()
     a = world.polling_instance(spec())
     world.advance(10_000)
