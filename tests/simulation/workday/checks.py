@@ -149,7 +149,7 @@ def _check_slot(day, slot):
     refusals = day.refusals(slot.job, slot.at_ms)
     settled_ms = min(win.at_ms if win else day.end_ms, refusals[0][0] if refusals else day.end_ms)
     is_short = all(map(workers.is_certainly_short, day.definitions(slot.job)))
-    ready_ms = max(slot.at_ms, _end_of_hold_ms(day, slot))
+    ready_ms = max(slot.at_ms, _end_of_hold_ms(day, slot), _end_of_one_off_ms(day, slot))
     deadline_ms = min(slot.deadline_ms, _overtaken_ms(day, slot))
     for instance, first_ms, last_ms in _attendances_of(day, slot):
         until_ms = min(last_ms, settled_ms, deadline_ms, slot.withdrawn_ms)
@@ -181,6 +181,13 @@ def _end_of_hold_ms(day, slot):
     wins = [claim for claim in day.entries("claim", slot.job) if claim.outcome == "won" and claim.slot_ms < slot.at_ms]
     late_ms = [win.at_ms for win in wins if win.reason == "scheduled" and win.at_ms >= win.slot_ms + interval_ms]
     return max(late_ms, default=-math.inf) + min(interval_ms, HOLD_MS)
+
+
+def _end_of_one_off_ms(day, slot):
+    """Return when the last run ended that the job had started as a one-off. No slot may supersede such a run."""
+    calls = [call for call in day.entries("call", slot.job) if not call.definition.interval_ms and not call.is_manual]
+    slots_ms = {call.slot_ms for call in calls if call.slot_ms < slot.at_ms}
+    return max((_end_of_run(day, run) for run in day.entries("run", slot.job) if run.slot_ms in slots_ms), default=0)
 
 
 def _attendances_of(day, slot):
