@@ -31,6 +31,7 @@ RUN_WAIT_S = 10.0
 HANDLER_PREFIX = "handler:"
 """An action on a handler is authorized for this prefix and the handler's name, in place of a job."""
 RERUN_PERMISSIONS = ("run", "rerun")
+DISMISS_PERMISSIONS = ("purge", "dismiss")
 LOST_SLOTS_PAGE = "./?filter=lost"
 
 
@@ -310,14 +311,14 @@ ACTIONS = {
     ),
     "dismiss": Action(
         perform=_dismiss,
-        permissions=("dismiss",),
+        permissions=DISMISS_PERMISSIONS,
         title="Dismiss lost slots",
         button="Dismiss the slots",
         confirmation="Lost slots dismissed.",
     ),
     "dismiss_all": Action(
         perform=_dismiss_all,
-        permissions=("dismiss",),
+        permissions=DISMISS_PERMISSIONS,
         title="Dismiss all lost slots",
         button="Dismiss the slots",
         confirmation="Lost slots dismissed.",

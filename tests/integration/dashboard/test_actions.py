@@ -159,6 +159,8 @@ def test_each_action_is_authorized_separately(store):
     [
         ("run", "rerun"),
         ("purge", "delete"),
+        ("purge", "dismiss"),
+        ("purge", "dismiss_all"),
         ("run", "move"),
         ("reschedule", "move"),
         ("rerun", "rerun_failed"),
