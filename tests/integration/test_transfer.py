@@ -9,6 +9,7 @@ import pytest
 
 from leaselib import At, Cron, Every, MemoryStore, Scheduler, StoreError
 from leaselib._model.lost_slots import newest_first
+from leaselib._model.metadata import MAX_LOST_ENTRIES
 from leaselib._model.requests import DeleteExpiredJob, Heartbeat, Release, UpdateJobMetadata
 from leaselib._model.run_input import RunInput
 from leaselib._operations.bulk import BulkActions
@@ -307,6 +308,18 @@ def old(clock):
 @pytest.fixture
 def new(clock):
     return MemoryStore(clock=clock)
+
+
+def test_lost_slots_move_although_their_range_has_been_split_many_times(old, new, clock):
+    old.put_job("sync", "sync", Every(hours=1))
+    clock.advance((2 * MAX_LOST_ENTRIES + 10) * 3600)
+    old.pause("sync")
+    for slot_ms in list(newest_first(state_of(old, "sync")))[::2]:
+        old.dismiss("sync", from_ms(slot_ms))
+    lost = state_of(old, "sync").facts.lost
+    assert len(lost) > MAX_LOST_ENTRIES
+    load(new, export(old))
+    assert state_of(new, "sync").facts.lost == lost
 
 
 def test_second_import_does_not_bring_back_jobs_that_ran_and_expired(old, new):

@@ -30,6 +30,8 @@ from leaselib.schedules import parse_schedule
 from leaselib.schedules._instants import format_instant
 
 FORMAT = 1
+MAX_LOST_RANGES = 10 * MAX_LOST_ENTRIES
+"""A job can list more than `MAX_LOST_ENTRIES` ranges, because rerunning or dismissing a slot splits its range."""
 
 JsonObject = dict[str, Any]
 
@@ -201,7 +203,7 @@ def _decode_job(fields: Fields, *, is_stored: bool) -> JobItem:
         runs=tuple(sorted(fields.each("runs", _RUN_KEYS, _decode_run), key=lambda run: run.slot_ms)),
         failed=fields.optional("failed", bool, False),
         skipped=_decode_skip(fields) if "skipped" in fields else None,
-        lost=fields.each("lost", ("first", "last", "reason", "count", "schedule"), _decode_lost, MAX_LOST_ENTRIES),
+        lost=fields.each("lost", ("first", "last", "reason", "count", "schedule"), _decode_lost, MAX_LOST_RANGES),
         reruns=fields.each("reruns", ("slot",), lambda rerun: rerun.time_ms("slot"), MAX_PENDING_REQUESTS),
         hidden_until_ms=fields.optional_time_ms("hidden_until"),
         code_due_ms=None if is_stored else fields.optional_time_ms("due"),
