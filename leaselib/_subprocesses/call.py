@@ -62,11 +62,11 @@ def call_in_process(
     if mock is not None and isinstance(func, mock.Mock):  # The test has replaced the function itself.
         return func(*args, **kwargs)
     func, args, kwargs = _unpickle(_pickle_call(func, args, kwargs, _describe_process()))
-    try:
-        with _environment(variables):
+    with _environment(variables):
+        try:
             outcome = CallResult(pickle.dumps(func(*args, **kwargs)))
-    except Exception as error:  # noqa: BLE001  Ctrl-C and pytest.fail() propagate unchanged.
-        outcome = CallResult.of_error(error)
+        except Exception as error:  # noqa: BLE001  Ctrl-C and pytest.fail() propagate unchanged.
+            outcome = CallResult.of_error(error)
     return _unpack(outcome)
 
 

@@ -18,7 +18,7 @@ from tests.system.commands.helpers import ended_run, started_pids
 pytestmark = pytest.mark.system
 
 APPLICATION = """
-import os, threading, time, urllib.error
+import dataclasses, os, threading, time, urllib.error
 from leaselib import Scheduler
 
 scheduler = Scheduler("memory://").start()
@@ -31,6 +31,10 @@ class Awkward(Exception):
 class Prefixed(Exception):
     def __init__(self, text):
         super().__init__(f"Failed: {text}")
+
+@dataclasses.dataclass(frozen=True)
+class Frozen(Exception):
+    code: int
 
 class Missing(FileNotFoundError):
     def __init__(self, *, path):
@@ -186,6 +190,8 @@ def test_exception_with_its_own_constructor_keeps_its_type_and_message(ctx, appl
         ctx.call(application.fail, application.Prefixed, "once")
     with pytest.raises(application.Missing, match=r"^\[Errno 2\] Not there: 'a.csv'$"):
         ctx.call(application.fail, application.Missing, path="a.csv")
+    with pytest.raises(application.Frozen, match=r"^402$"):
+        ctx.call(application.fail, application.Frozen, 402)
 
 
 @in_both_places
