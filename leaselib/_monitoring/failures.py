@@ -28,7 +28,10 @@ _INTERRUPTIONS = {
 }
 _VALUE = re.compile(r"""('[^']*'|"[^"]*"|[^\s@]+@\S+|\b[0-9a-f]{8}-[0-9a-f-]{27}\b|\b\w*\d\w*\b|\*)""")
 """What tends to differ between errors with one cause: quoted values, addresses, IDs and numbers."""
-_HTTP_STATUS = re.compile(r"(?:http ?(?:error)?|status(?:.code)?|error code)[ :=']{1,3}([1-5]\d\d)\b", re.IGNORECASE)
+_HTTP_STATUS = re.compile(
+    r"(?:http ?(?:error)?|status(?:.code)?|error code|(?:client|server|response) ?error)[ :=']{1,3}([1-5]\d\d)\b",
+    re.IGNORECASE,
+)
 """A number that does name the cause: a rerun may help after a 503, but not after a 404."""
 
 

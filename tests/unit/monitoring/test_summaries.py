@@ -174,6 +174,8 @@ def test_failures_are_grouped_by_handler_and_cause(records):
         ("Error: HTTP 503 for order 1", "Error: HTTP 404 for order 1", False),
         ("HTTPError: HTTP Error 502: Failed", "HTTPError: HTTP Error 401: Failed", False),
         ("ApiError: status_code=429", "ApiError: status_code=400", False),
+        ("HTTPStatusError: Client error '404 Not Found'", "HTTPStatusError: Client error '401 Unauthorized'", False),
+        ("ClientResponseError: 503, message='Unavailable'", "ClientResponseError: 404, message='Not Found'", False),
         ("KeyError: 404", "KeyError: 503", True),
         ("Http404: order 1", "Http500: order 1", False),
     ],
