@@ -112,7 +112,7 @@ class Scheduler(ForeignMethodHints):
         self._defaults: dict[str, Any] = dict(options)
         job_options(self._defaults, Scheduler.__init__)
         self._jobs: dict[str, ValidatedJob] = {}
-        self._misspelled_handlers: set[str] = set()
+        self._unknown_handlers: set[str] = set()
         self._snapshot: Mapping[str, Job] | None = None
         self._application = Application(
             max_workers=check_int("max_workers", max_workers, minimum=1, maximum=4096),
@@ -495,9 +495,10 @@ class Scheduler(ForeignMethodHints):
 
     def _warn_if_misspelled(self, handler: str) -> None:
         """Warn once about a name close to a registered one. It is no error, because another program may have it."""
-        closest = closest_name(handler, list(self._application.handlers))
-        if closest is not None and handler not in self._misspelled_handlers:
-            self._misspelled_handlers.add(handler)
+        if handler in self._unknown_handlers:
+            return
+        self._unknown_handlers.add(handler)
+        if closest := closest_name(handler, list(self._application.handlers)):
             _log.warning(
                 "This scheduler has no handler %r, so the job waits for an instance that has one. Did you mean %r?",
                 handler,

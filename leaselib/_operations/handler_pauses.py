@@ -39,7 +39,8 @@ class HandlerPauses(Action):
         now_ms = self._now_ms()
         pause = self._active_pause(handler, now_ms)
         if pause is None:
-            if self._store.wait_replicas:  # The caller may be repeating a resume that they have not confirmed.
+            # The caller may be repeating a resume that the replicas lack. Touching the entry waits for them.
+            if self._store.wait_replicas:
                 self._send(PutEntry(EntryKind.HANDLER_PAUSES, handler, None))
             return []
         # The start is kept, so that a slot which was already waiting then can still run.

@@ -117,18 +117,18 @@ def walk_index(
     Each page starts at the last member of the previous one, so changes to other jobs cannot hide or repeat a member.
     """
     count = 0
-    overlap = 1  # How many members at the start of a page may have been seen before.
+    max_repeated = 1  # How many members at the start of a page may have been seen before.
     while count < limit:
         if after is not None:
             query = query._replace(min_ms=after.time_ms, min_name=after.job)
-        size = min(max(count, NAMES_PER_PAGE), MAX_NAMES_PER_PAGE, limit - count) + overlap
+        size = min(max(count, NAMES_PER_PAGE), MAX_NAMES_PER_PAGE, limit - count) + max_repeated
         page = store.send_request(query._replace(offset=0, limit=size), timeout).jobs
         members = [member for member in page if after is None or member > after][: limit - count]
         yield from members
         if len(page) < size:
             return
         if after is not None and page[0] < after:  # A custom store may ignore `min_name` and start further back.
-            overlap = 2 * size
+            max_repeated = 2 * size
         count += len(members)
         after = max(members, default=after)
 

@@ -100,7 +100,7 @@ def _try_once(store: Storage, plans: Mapping[str, Plan], timeout: float, connect
         outcomes[name] = False
         if state.metadata and (connection is not None or store.wait_replicas):
             # The caller relies on this state. In a transaction, an empty update locks the job until the commit. With
-            # replicas, it waits for them, because the caller may be repeating a change that they have not confirmed.
+            # replicas, it waits for them, because the caller may be repeating a change that the replicas still lack.
             changes[name] = Change({}, state.facts.expected(*_LOCK_GUARD_KEYS))
     for name, written in write_changes(store, changes, timeout, connection).items():
         if written is not True or name not in outcomes:

@@ -112,7 +112,7 @@ def describe_pause(pause: Override, now: datetime) -> str:
 
 
 def describe_workers(running: list[Instance]) -> str:
-    """Count the running instances and their workers. The previous release does not report busy workers."""
+    """Count the running instances and their workers. Reports from before release 0.3 lack the busy ones."""
     busy, total = count_workers(running)
     instances = pluralize(len(running), "instance")
     if all(instance.busy_workers is None for instance in running):

@@ -36,7 +36,10 @@ def is_restored(job: JobItem, state: JobState, now_ms: int) -> bool:
 
 
 def _comparable(job: JobItem, now_ms: int) -> JobItem:
-    """Remove what may differ between two copies of a job: older ended runs, and when it was created or expires."""
+    """Remove what may differ between two copies of a job: older ended runs, and when it was created or expires.
+
+    Of `hidden_until_ms`, only its presence is kept.
+    """
     has_own_pause = job.own_pause is not None and job.own_pause.is_active(now_ms)
     return job._replace(
         stored=job.stored and job.stored._replace(since_ms=0, expires_ms=None),

@@ -60,7 +60,7 @@ def run(args: argparse.Namespace) -> ExitCode:
         report_errors(result.errors)
         print_error(
             "The export is incomplete, so it has no end line and replaces no file. To move only the other jobs, export "
-            "to standard output and delete the first line."
+            "to standard output and delete the first line. A file without that header needs no end line."
         )
         return ExitCode.FAILURE
     print_error(

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from leaselib._model.slots import read_schedule
 from leaselib._model.views import Run
 from leaselib._monitoring.history import GapView
-from leaselib._monitoring.overview import read_schedule
 from leaselib._monitoring.views import JobView
 from leaselib._operations.queued_reruns import OVERLAP_WARNING
 from leaselib._util.clock import to_ms

@@ -124,9 +124,7 @@ class ScriptExecutor:
             keys += (operation.keys.first, operation.keys.second)
         epoch_suffix = "" if access is Access.READ else randomness.SYSTEM.token()
         batch = [operation.arguments for operation in operations]
-        fields = [self._sharded, has_indexes, epoch_suffix, access is Access.WRITE, batch]
-        if self._ignores_memory_limit:
-            fields.append(True)
+        fields = (self._sharded, has_indexes, epoch_suffix, access is Access.WRITE, batch, self._ignores_memory_limit)
         argument = _encode_json(fields)
         return script_command(keys, argument.encode(errors="surrogatepass"), operations[0].keys.hash_slot)
 

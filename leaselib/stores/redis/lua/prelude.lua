@@ -5,8 +5,8 @@
 --   KEYS     Unless the store is sharded: the namespace's epoch and lease index.
 --            If the call can reach them: the job set and the keys of INDEX_NAMES.
 --            Then two keys per operation, usually <job>:runs and <job>:slots.
---   ARGV[1]  JSON: [sharded, has indexes, epoch suffix, require writable, [[operation name, argument, ...], ...]]
---            A further element, true, lets the operations write although the server is full.
+--   ARGV[1]  JSON: [sharded, has indexes, epoch suffix, require writable, [[operation name, argument, ...], ...],
+--                   whether the operations may write although the server is full]
 -- Output
 --   JSON: [now, epoch, result, ...]. The result of a failed operation is {"error": ..., "key": ...}.
 --
