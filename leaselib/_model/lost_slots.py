@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from leaselib._model.job_facts import JobFacts
 from leaselib._model.metadata import LAST_REQUEST_KEY, MAX_LOST_ENTRIES, MAX_SKIP_COUNT, LostSlots
 from leaselib._model.records import JobState, Record
-from leaselib._model.run_input import RunInput
 from leaselib._model.slots import has_slot, read_schedule, schedule_text_of
 from leaselib.schedules import Schedule
 
@@ -74,14 +73,9 @@ def is_lost(state: JobState, slot_ms: int) -> bool:
     return any(_contains(lost, slot_ms, schedule) for lost, schedule in _ranges(state))
 
 
-def rerun_of_ms(run: Record) -> int | None:
-    """Return the slot that a run repeats, or None if it is not a rerun."""
-    return RunInput.decode(run.run_input).rerun_of_ms
-
-
 def repaired_slots_ms(runs: Iterable[Record]) -> set[int]:
     """Return the slots of which one of these runs is a successful rerun."""
-    slots_ms = (rerun_of_ms(run) for run in runs if run.status == "success")
+    slots_ms = (run.rerun_of_ms for run in runs if run.status == "success")
     return {slot_ms for slot_ms in slots_ms if slot_ms is not None}
 
 

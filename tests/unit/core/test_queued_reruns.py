@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import Every
-from leaselib._model.lost_slots import newest_first, rerun_of_ms
+from leaselib._model.lost_slots import newest_first
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
@@ -112,7 +112,7 @@ def test_slot_that_an_instance_of_release_0_3_has_rerun_is_not_repeated(kind, mo
 def test_failing_reruns_do_not_keep_older_slots_waiting(kind):
     world, _ = after_downtime(kind, 51)
     failing = lost(world)[10:]
-    world.work = lambda _, attempt: Work(error="ValueError") if rerun_of_ms(attempt.record) in failing else Work()
+    world.work = lambda _, attempt: Work(error="ValueError") if attempt.record.rerun_of_ms in failing else Work()
     for _ in range(2):
         assert queue_reruns(world, "lost") == 40
         world.advance(2 * MINUTE_MS)
