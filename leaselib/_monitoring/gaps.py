@@ -12,7 +12,7 @@ from leaselib._model.records import JobState
 from leaselib._model.rules import MAX_KEPT_FAILURES
 from leaselib._model.settling import first_unsettled_ms, give_reasons
 from leaselib._model.slots import schedule_of
-from leaselib._model.views import Run
+from leaselib._model.views import Attempt, Run
 from leaselib._util.clock import to_ms
 from leaselib.schedules import Schedule
 
@@ -67,21 +67,24 @@ def _skipped(state: JobState, schedule: Schedule, runs: list[Run], now_ms: int) 
     lost = [range(entry.first_ms, entry.last_ms + 1) for entry in facts.lost]
     repaired_ms = sorted(to_ms(run.rerun_of) for run in runs if run.rerun_of is not None and run.status == "success")
     is_exclusive = registry.overlap_of(state.metadata) != "allow"
-    running = range(0)
     for run, next_run_ms in zip(runs, [*(to_ms(run.slot) for run in runs[1:]), end_ms], strict=True):
-        slot_ms = to_ms(run.slot)
-        if is_exclusive:
-            running = range(slot_ms, max(running.stop, (now_ms if run.ended_at is None else to_ms(run.ended_at)) + 1))
-        first_ms = schedule.next_ms(max(slot_ms, since_ms - 1))
+        first_ms = schedule.next_ms(max(to_ms(run.slot), since_ms - 1))
         before_ms = min(next_run_ms, end_ms)
         if first_ms is None or first_ms >= before_ms:
             continue
         inside_ms = repaired_ms[bisect_left(repaired_ms, first_ms) : bisect_left(repaired_ms, before_ms)]
         periods: list[tuple[range, SkipReason | None]] = [(times, None) for times in lost]
         periods += [(range(time_ms, time_ms + 1), None) for time_ms in inside_ms]
-        for span in give_reasons(schedule, first_ms, before_ms - 1, [*periods, (running, "overlap")]):
+        if is_exclusive:
+            periods += [(_times_of(attempt, now_ms), "overlap") for attempt in run.attempts]
+        for span in give_reasons(schedule, first_ms, before_ms - 1, periods):
             kind: GapKind = "overlap" if span.reason == "overlap" else "skipped"
             yield Gap(span.first_ms, span.last_ms, span.slot_count, kind)
+
+
+def _times_of(attempt: Attempt, now_ms: int) -> range:
+    end_ms = now_ms if attempt.ended_at is None else to_ms(attempt.ended_at)
+    return range(to_ms(attempt.started_at), end_ms + 1)
 
 
 def _complete_since_ms(state: JobState, runs: list[Run]) -> int | None:
