@@ -7,7 +7,7 @@ from datetime import datetime, timedelta, timezone
 
 import pytest
 
-from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Scheduler
+from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Scheduler, overview
 from leaselib._model.arguments import MAX_ARGUMENT_BYTES, check_arguments
 from leaselib._model.metadata import EntryKind, InstanceInfo
 from leaselib._model.requests import PutEntry
@@ -329,8 +329,10 @@ def test_slots_that_were_missed_before_a_pause_are_lost(target, pause_count):
         simulation.store.resume(**target)
         simulation.start()
         simulation.advance(seconds=10)
-    skips = [(e.reason, e.slot - START, e.count) for e in simulation.events if (e.name, e.job) == ("skip", job)]
-    assert skips == [("missed", timedelta(minutes=20), 3), ("paused", timedelta(minutes=50), 2)]
+        (view,) = overview(simulation.store, [job])
+    assert [(lost.reason, lost.first - START, lost.count) for lost in view.lost] == [
+        ("missed", timedelta(minutes=20), 3)
+    ]
 
 
 @pytest.mark.parametrize("ending", ["resume", "until"])
