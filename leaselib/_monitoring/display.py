@@ -89,7 +89,7 @@ def format_skip(skip: Skip, now: datetime) -> str:
 
 
 def format_skip_reason(skip: Skip) -> str:
-    streak = f" ({skip.count} slots in a row)" if skip.count > 1 else ""
+    streak = f" ({skip.count} slots in a row did not run)" if skip.count > 1 else ""
     return SKIP_REASONS.get(skip.reason, skip.reason) + streak
 
 

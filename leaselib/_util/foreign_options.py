@@ -38,7 +38,7 @@ _APSCHEDULER = {
 _CELERY = {
     "autoretry_for": _RETRY,
     "day_of_month": "Use day.",
-    "expires": "Use max_late.",
+    "expires": "Use max_late and catch_up.",
     "max_retries": _RETRY,
     "month_of_year": "Use month.",
     "retry_backoff": _RETRY,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+# Name resolution would import this codec in a background thread. A child that is forked meanwhile could not import it.
+import encodings.idna  # noqa: F401
 import os
 import threading
 from collections.abc import Callable

@@ -3,10 +3,12 @@
 import os
 import subprocess
 import sys
+import uuid
 
 import pytest
 
 import leaselib
+from tests.support import postgres_servers, redis_servers
 from tests.support.programs import PROJECT_ROOT
 
 LOADED_BY_START = ("leaselib._core", "leaselib._runtime.engine", "leaselib._monitoring", "leaselib._subprocesses")
@@ -76,6 +78,14 @@ def test_program_that_only_stores_jobs_loads_no_runtime(tmp_path):
 def test_background_threads_import_nothing(url, tmp_path):
     """A child that is forked during such an import would block when it imports the same module."""
     assert run_program(RUNNING_PROGRAM, tmp_path, url) == []
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("servers", [redis_servers, postgres_servers], ids=["redis", "postgres"])
+def test_background_threads_import_nothing_to_reach_a_server(servers, tmp_path):
+    url = servers.session_url().replace("127.0.0.1", "localhost")
+    separator = "&" if "?" in url else "?"
+    assert run_program(RUNNING_PROGRAM, tmp_path, f"{url}{separator}namespace={uuid.uuid4().hex}") == []
 
 
 def test_first_use_can_be_at_interpreter_exit(tmp_path):

@@ -46,9 +46,14 @@ def _comparable(job: JobItem, now_ms: int) -> JobItem:
         is_bulk_pause=False,
         own_pause=job.own_pause if has_own_pause else None,
         runs=(*(run for run in job.runs[:-1] if not run.has_ended), *job.runs[-1:]),
-        failed=job.failed or any(run.status == "failed" for run in job.runs[-1:]),
+        failed=_has_failed(job),
         hidden_until_ms=job.hidden_until_ms and 1,
     )
+
+
+def _has_failed(job: JobItem) -> bool:
+    """Return whether a job counts as failed. That includes a cancelled run that no instance has closed yet."""
+    return job.failed or any(run.status == "failed" for run in job.runs[-1:])
 
 
 def check_missing(job: JobItem, state: JobState) -> None:
@@ -133,7 +138,7 @@ def plan_restore(job: JobItem, state: JobState, now_ms: int) -> Change:
         changes["paused_from"] = job.paused_from_ms
     if job.override is not None:
         changes["schedule"] = list(job.override)
-    if job.failed:
+    if _has_failed(job):
         changes["failed"] = True
     if job.skipped is not None:
         changes["skipped"] = list(job.skipped)

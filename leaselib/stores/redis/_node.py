@@ -27,6 +27,9 @@ from leaselib.stores.redis._errors import DRIVER_ERRORS
 
 _REDIRECTS = {"ASK": AskError, "MOVED": MovedError, "TRYAGAIN": TryAgainError}
 
+# The first connection object makes redis-py import more modules. A fork must not find a background thread doing that.
+redis.Connection()
+
 
 class NodeConnection:
     """An open connection to one server, used by one thread at a time.

@@ -6,6 +6,8 @@ import functools
 import hashlib
 from importlib import resources
 
+_LUA_FOLDER = resources.files("leaselib.stores.redis") / "lua"
+
 SOURCE_FILES = (
     "prelude.lua",
     "runs.lua",
@@ -37,8 +39,7 @@ SOURCE_FILES = (
 @functools.cache
 def text_and_digest() -> tuple[bytes, bytes]:
     """Return the script and its SHA-1 digest for EVALSHA."""
-    directory = resources.files("leaselib.stores.redis") / "lua"
     # Text mode normalizes line endings, so a checkout with CRLF produces the same script.
-    sources = [(directory / name).read_text(encoding="utf-8") for name in SOURCE_FILES]
+    sources = [(_LUA_FOLDER / name).read_text(encoding="utf-8") for name in SOURCE_FILES]
     text = "\n".join(sources).encode()
     return text, hashlib.sha1(text, usedforsecurity=False).hexdigest().encode()
