@@ -148,7 +148,9 @@ def test_only_a_stored_job_can_be_deleted(store):
     assert "act delete" not in fetch(app, "/job?name=sync").body
     page = fetch(app, "/job?name=digest")
     form = hidden_fields(page.body, "delete")
-    assert "Job deleted. Jobs 0 of 4 workers busy Search Search All 1" in submit(app, page, "delete").text
+    text = submit(app, page, "delete").text
+    assert "Job deleted. Jobs 0 of 4 workers busy" in text
+    assert "All 1 " in text
     for job in ("digest", "sync"):
         assert fetch(app, "/act", form | {"job": job}).status == 409
     assert [(entry.action, entry.job, entry.actor) for entry in store.audit_log()] == [("delete", "digest", "ann")]

@@ -39,6 +39,9 @@ class FakeTime:
     def boot_ns(self):
         return self.now_ns
 
+    def boot_ms(self):
+        return self.now_ns // 1_000_000
+
     def advance(self, seconds):
         self.now_ns += math.ceil(seconds * 1e9)
 

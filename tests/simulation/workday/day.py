@@ -29,7 +29,7 @@ class Instance:
     until_ms: int
     calls: list[SimpleNamespace] = field(default_factory=list)
     wasted_turns: list[tuple[int, str]] = field(default_factory=list)
-    """When a source's turn went to the claim of a job that had been edited meanwhile, and which source it was."""
+    """When a source's turn went to a claim whose job or request had changed meanwhile, and which source it was."""
 
 
 @dataclass
@@ -114,7 +114,7 @@ class Day:
                 entry.definition = self._with_interval_in_force(Definition(**fields), entry)
                 entry.is_manual = self.first_win(entry.job, entry.slot_ms).reason == "manual"
                 instance.calls.append(entry)
-            elif entry.kind == "claim" and entry.outcome == "rescheduled" and instance is not None:
+            elif entry.kind == "claim" and entry.outcome in ("rescheduled", "gone") and instance is not None:
                 instance.wasted_turns.append((entry.at_ms, source_of(entry.job)))
             elif entry.kind == "down":
                 instance.until_ms = entry.at_ms

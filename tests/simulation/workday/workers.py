@@ -63,12 +63,9 @@ def idle_worker(instance, source, since_ms, until_ms, min_idle_ms=PICKUP_MS):
 def _passed_over(instance, source, slot_ms, since_ms, until_ms, is_short):
     """Look for consecutive starts of younger slots of the same source, or of sources that had at least as many runs."""
     passed = []
-    turns_ms = [at_ms for at_ms, one in instance.wasted_turns if one == source]
-    # A queued rerun of an older slot takes its source's turn, as any older slot does.
-    reruns = (call for call in instance.calls if call.reason == "manual" and call.source == source)
-    turns_ms += [call.at_ms for call in reruns if call.seen_slot_ms < slot_ms]
+    wasted_ms = [at_ms for at_ms, one in instance.wasted_turns if one == source]
     for call in _new_runs(instance, since_ms, until_ms):
-        if passed and any(passed[-1].at_ms <= at_ms <= call.at_ms for at_ms in turns_ms):
+        if passed and any(passed[-1].at_ms <= at_ms <= call.at_ms for at_ms in wasted_ms):
             passed.clear()
         if call.source == source and call.slot_ms <= slot_ms + PICKUP_MS:
             passed.clear()
