@@ -28,7 +28,7 @@ from leaselib.stores.redis._errors import DRIVER_ERRORS
 _REDIRECTS = {"ASK": AskError, "MOVED": MovedError, "TRYAGAIN": TryAgainError}
 
 # The first connection object makes redis-py import more modules. A fork must not find a background thread doing that.
-redis.Connection()
+redis.Connection()  # type: ignore[no-untyped-call]
 
 
 class NodeConnection:
