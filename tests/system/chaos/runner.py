@@ -45,6 +45,7 @@ JOBS: list[Mapping[str, Any]] = [
     {"name": "failing", "do": "work_and_fail", "seconds": 0.1, "every_ms": 900},
     {"name": "saving", "do": "work_and_save", "seconds": 1.2, "every_ms": 2000},
 ]
+SHORT_JOBS = [job for job in JOBS if "overlap" not in job and job["every_ms"] < 1000]
 MANUAL_JOB: Mapping[str, Any] = {"name": "manual", "do": "work", "seconds": 1.0, "every_ms": 10**10, "catch_up": 0}
 """A job that is run manually just before its process is killed."""
 LOCAL_TIME_JOB: Mapping[str, Any] = {"name": "local", "do": "record_local_time", "cron": "*/2 * * 1-31 * 1"}
@@ -218,6 +219,7 @@ def _inject_and_check(
     if result.store != SENTINEL:
         stored.wait_for_outcomes()
     healthy_until_ms = wall_ms() + ahead_ms - 1000
+    _wait_for_backlogs(cluster, healthy_until_ms)
     for member in injector.members:
         injector.release_hung_handlers(member)
     cluster.stop_all(within_s=8)
@@ -260,16 +262,27 @@ def _check_recovery(result: Result, cluster: Cluster, healed: float, stalls: Sta
     return problems
 
 
+def _wait_for_backlogs(cluster: Cluster, until_ms: int) -> None:
+    """Let the short jobs reach a time. After a forward step of the clock, they run their late slots in order."""
+    end = time.monotonic() + TIMEOUT_S
+    for job in SHORT_JOBS:
+        while time.monotonic() < end:
+            if cluster.facts(
+                "start", job=job["name"], slot=lambda slot_ms: 0 <= slot_ms - until_ms <= TIMEOUT_S * 1000
+            ):
+                break
+            time.sleep(0.1)
+
+
 def _check_slots(facts: list[Fact], first_ms: int, last_ms: int) -> list[history.Violation]:
     """Check that short jobs start in every slot after recovery, except for a few reported skips."""
     problems = []
-    for job in JOBS:
-        if "overlap" not in job and job["every_ms"] < 1000:
-            try:
-                slots = slots_between(job["every_ms"], first_ms, last_ms)
-                assert_all_started(facts, job["name"], slots, max_skipped=max(2, len(slots) // 10))
-            except AssertionError as error:
-                problems.append(history.Violation("L1", str(error)))
+    for job in SHORT_JOBS:
+        try:
+            slots = slots_between(job["every_ms"], first_ms, last_ms)
+            assert_all_started(facts, job["name"], slots, max_skipped=max(2, len(slots) // 10))
+        except AssertionError as error:
+            problems.append(history.Violation("L1", str(error)))
     return problems
 
 
