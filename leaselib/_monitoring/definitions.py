@@ -1,11 +1,10 @@
-"""Work out which definitions a job has, which of them is in force, and who can run it.
-
-A `Holding` is one definition of a job together with the instances that have it.
-"""
+"""Work out which definitions a job has, which of them is in force, and who can run it."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from datetime import datetime
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from leaselib._model.fleet import Fleet, Holding
@@ -14,7 +13,6 @@ from leaselib._model.records import JobState
 from leaselib._model.registry import DEFAULT_MAX_LATE_MS, OVERDUE_GRACE_MS, StoredDefinition, stored_definition_of
 from leaselib._model.slots import read_schedule
 from leaselib._model.views import Instance
-from leaselib._monitoring.views import JobDefinition
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from leaselib.schedules import Schedule
@@ -23,6 +21,14 @@ from leaselib.stores import DEFAULT_TIMEOUT_S, Store
 MAX_FORMER_INSTANCES = 3
 """The maximum number of stopped or dead instances listed for a definition. Each restart would otherwise add one."""
 _DURATION_OPTIONS = ("lease", "heartbeat", "jitter", "catch_up", "max_late", "max_runtime")
+
+
+class Version(NamedTuple):
+    """One definition of a job, with the instances that have it. `fields` has the schedule, function and options."""
+
+    fields: Mapping[str, Any]
+    instances: list[Instance]
+    defined_at: datetime
 
 
 class DefinedJob(NamedTuple):
@@ -39,7 +45,7 @@ class DefinedJob(NamedTuple):
     """
 
     state: JobState
-    versions: tuple[JobDefinition, ...]
+    versions: list[Version]
     instances: list[Instance]
     since_ms: int
     dropped: bool = False
@@ -75,7 +81,7 @@ class DefinedJob(NamedTuple):
         override = self.state.facts.override
         if override is not None and override.schedule is not None:
             return override.schedule
-        return self.versions[0].schedule if self.versions else None
+        return self.versions[0].fields["schedule"] if self.versions else None
 
     @property
     def schedule(self) -> Schedule | None:
@@ -85,7 +91,7 @@ class DefinedJob(NamedTuple):
     @property
     def options(self) -> Mapping[str, Any]:
         """The options in force that differ from their defaults."""
-        return self.versions[0].options if self.versions else {}
+        return self.versions[0].fields if self.versions else {}
 
     @property
     def allows_overlap(self) -> bool:
@@ -101,7 +107,7 @@ class DefinedJob(NamedTuple):
     @property
     def allowance_ms(self) -> int:
         """How long instances may take to start a slot, according to the job's options."""
-        limits_ms: list[int] = [version.options.get("max_late_ms", DEFAULT_MAX_LATE_MS) for version in self.versions]
+        limits_ms: list[int] = [version.fields.get("max_late_ms", DEFAULT_MAX_LATE_MS) for version in self.versions]
         return max(limits_ms, default=DEFAULT_MAX_LATE_MS) + OVERDUE_GRACE_MS
 
 
@@ -132,7 +138,7 @@ def _define_stored(state: JobState, stored: StoredDefinition, fleet: Fleet) -> D
     since_ms = state.facts.since_ms or 0
     return DefinedJob(
         state=state,
-        versions=(_build_definition({**options, "schedule": stored.schedule}, instances, since_ms),),
+        versions=[Version({**options, "schedule": stored.schedule}, instances, from_ms(since_ms))],
         instances=instances,
         since_ms=since_ms,
         stored=stored,
@@ -141,50 +147,29 @@ def _define_stored(state: JobState, stored: StoredDefinition, fleet: Fleet) -> D
 
 
 def _define_in_code(state: JobState, fleet: Fleet) -> DefinedJob:
-    holdings = sorted(_merge_equal(fleet.holdings(state.metadata)), key=_precedence, reverse=True)
-    instances = [instance for holding in holdings for instance in holding.instances]
-    last = max(instances, key=lambda instance: (instance.alive, instance.seen, instance.stopped), default=None)
+    versions = _distinct_versions(fleet.holdings(state.metadata))
+    instances = [instance for version in versions for instance in version.instances]
+    last = max(instances, key=attrgetter("alive", "seen", "stopped"), default=None)
     is_replaced = last is not None and last.stopped and fleet.has_successor(last)
     is_hidden = state.facts.is_removed and not (last is not None and last.alive)
-    versions = [
-        _build_definition(registration.fields(), holders, registration.registered_ms)
-        for registration, holders in holdings
-    ]
     return DefinedJob(
         state=state,
-        versions=tuple(versions),
+        versions=versions,
         instances=instances,
         since_ms=state.facts.since_ms or 0,
         dropped=is_replaced or is_hidden,
     )
 
 
-def _merge_equal(holdings: list[Holding]) -> list[Holding]:
-    """Merge the holdings that have the same definition, and keep the newest registration of each."""
-    merged: dict[str | None, Holding] = {}
+def _distinct_versions(holdings: list[Holding]) -> list[Version]:
+    """Merge the holdings that have the same definition. Those of running instances come first, newest first."""
+    versions: dict[str | None, Version] = {}
     for registration, instances in holdings:
-        earlier = merged.get(registration.definition)
-        merged[registration.definition] = Holding(registration, (earlier.instances if earlier else []) + instances)
-    return list(merged.values())
+        earlier = versions.get(registration.definition)
+        holders = earlier.instances + instances if earlier else instances
+        versions[registration.definition] = Version(registration.fields(), holders, from_ms(registration.registered_ms))
+    return sorted(versions.values(), key=_precedence, reverse=True)
 
 
-def _precedence(holding: Holding) -> tuple[bool, int]:
-    return any(instance.alive for instance in holding.instances), holding.registration.registered_ms
-
-
-def _build_definition(fields: Mapping[str, Any], instances: list[Instance], defined_ms: int) -> JobDefinition:
-    options = dict(sorted(fields.items()))
-    schedule = options.pop("schedule")
-    function = options.pop("function", None)
-    running = sorted(instance.name for instance in instances if instance.alive)
-    former = sorted((instance for instance in instances if not instance.alive), key=lambda instance: instance.seen)
-    return JobDefinition(
-        schedule=schedule,
-        options=options,
-        instances=(*running, *sorted(instance.name for instance in former[-MAX_FORMER_INSTANCES:])),
-        alive=len(running),
-        since=min((instance.since for instance in instances), default=from_ms(defined_ms)),
-        until=max((instance.seen for instance in instances), default=from_ms(defined_ms)),
-        stopped=bool(instances) and all(instance.stopped for instance in instances),
-        function=function,
-    )
+def _precedence(version: Version) -> tuple[bool, datetime]:
+    return any(instance.alive for instance in version.instances), version.defined_at

@@ -11,9 +11,9 @@ from leaselib._model.slots import read_schedule
 from leaselib._model.views import Instance, JobStatus, Run
 from leaselib._monitoring import conditions
 from leaselib._monitoring.causes import overdue_cause
-from leaselib._monitoring.definitions import DefinedJob, define, read_fleet
+from leaselib._monitoring.definitions import MAX_FORMER_INSTANCES, DefinedJob, Version, define, read_fleet
 from leaselib._monitoring.failures import JobFailure, count_queued_reruns, read_failures
-from leaselib._monitoring.views import JobView, LostSlotsView, ProgressView
+from leaselib._monitoring.views import JobDefinition, JobView, LostSlotsView, ProgressView
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.errors import StoreError
 from leaselib.stores import COUNTED_RUNS, Store
@@ -62,7 +62,7 @@ def overview(
     views = []
     for name, job in jobs.items():
         if isinstance(job, StoreError):
-            unreadable = DefinedJob(state=JobState(name), versions=(), instances=[], since_ms=0)
+            unreadable = DefinedJob(state=JobState(name), versions=[], instances=[], since_ms=0)
             views.append(_build_view(unreadable, JobStatus(name, error=str(job)), reports, None, now))
         else:
             views.append(_build_view(job, job.state.to_status(read_ms), reports, failures.get(name), now))
@@ -100,7 +100,7 @@ def _build_view(
         next=optional_time(conditions.next_slot_ms(job, now_ms)),
         overdue=from_ms(missed.latest_ms) if missed else None,
         overdue_since=from_ms(missed.first_ms) if missed else None,
-        versions=job.versions,
+        versions=tuple(_definition_view(version) for version in job.versions),
         last=status.last,
         unfinished=status.unfinished,
         progress=_progress_by_slot(status.unfinished, reports, now),
@@ -132,6 +132,25 @@ def _build_view(
         handler_paused=handler_paused,
         waiting_one_off=conditions.waits_for_last_slot(job),
         blocked_on=tuple(sorted(instance.name for instance in job.hung_instances)),
+    )
+
+
+def _definition_view(version: Version) -> JobDefinition:
+    fields, instances, defined_at = version
+    options = dict(sorted(fields.items()))
+    schedule = options.pop("schedule")
+    function = options.pop("function", None)
+    running = sorted(instance.name for instance in instances if instance.alive)
+    former = sorted((instance for instance in instances if not instance.alive), key=lambda instance: instance.seen)
+    return JobDefinition(
+        schedule=schedule,
+        options=options,
+        instances=(*running, *sorted(instance.name for instance in former[-MAX_FORMER_INSTANCES:])),
+        alive=len(running),
+        since=min((instance.since for instance in instances), default=defined_at),
+        until=max((instance.seen for instance in instances), default=defined_at),
+        stopped=bool(instances) and all(instance.stopped for instance in instances),
+        function=function,
     )
 
 
