@@ -43,7 +43,10 @@ class Fleet:
         self.handler_pauses = handler_pauses or {}
         self._by_holder: dict[str, list[Instance]] = defaultdict(list)
         self._by_handler: dict[str, list[Instance]] = defaultdict(list)
+        self._by_key: dict[str, list[Instance]] = defaultdict(list)
         for instance in self.instances:
+            if instance.report is not None and instance.supported:
+                self._by_key[instance.report.key].append(instance)
             for holder in holders_of(instance):
                 self._by_holder[holder].append(instance)
             for handler in instance.handlers:
@@ -86,18 +89,13 @@ class Fleet:
     def holdings(self, metadata: Mapping[str, Any]) -> list[Holding]:
         """Return the definitions of a job that is defined in code, oldest first."""
         registrations = registrations_of(metadata)
-        own = {id(instance) for holder in registrations for instance in self._with_key(holder)}
+        own = {id(instance) for holder in registrations for instance in self._by_key.get(holder, [])}
         holdings = []
         for holder, registration in registrations.items():
             if registration.definition is not None:
                 group = [instance for instance in self.with_holder(holder) if id(instance) not in own]
-                holdings.append(Holding(registration, self._with_key(holder) or group))
+                holdings.append(Holding(registration, self._by_key.get(holder) or group))
         return holdings
-
-    def _with_key(self, holder: str) -> list[Instance]:
-        instances = self.with_holder(holder)
-        is_group = any(instance.report and instance.report.group == holder for instance in instances[:1])
-        return [] if is_group else instances
 
     def has_successor(self, instance: Instance) -> bool:
         """Return whether a newer instance of the same application is running and has registered all its jobs."""
