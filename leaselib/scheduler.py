@@ -23,7 +23,10 @@ from leaselib._config.options import (
 )
 from leaselib._config.stored import DEFAULT_RETENTION_S, StoredHandler
 from leaselib._config.stored_job import PutArguments, StoredJob, put_arguments
+from leaselib._model.pauses import pause_end_ms
+from leaselib._model.records import optional_time
 from leaselib._model.requests import RUN_REQUEST_TTL_MS
+from leaselib._model.rules import MAX_TIME_MS
 from leaselib._model.views import Run
 from leaselib._operations.job_search import StoredJobState
 from leaselib._process import detection, imports, register_scheduler, registry, signals
@@ -32,7 +35,7 @@ from leaselib._runtime.interface import Application, Launcher
 from leaselib._runtime.launcher import ProcessLauncher
 from leaselib._runtime.listeners import Listeners, check_event_name
 from leaselib._util import clock
-from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.clock import to_ms
 from leaselib._util.foreign_options import ForeignMethodHints
 from leaselib._util.logs import get_logger
 from leaselib._util.validation import (
@@ -571,7 +574,7 @@ class Scheduler(ForeignMethodHints):
         runtime = self._launcher.runtime
         if runtime is not None and name in self._jobs:
             return runtime.run_now(name, forward=lambda: self._forward_run(name, runtime.runner))
-        if runtime is not None and not self._is_stored_job(name):
+        if runtime is not None and self.store.get_job(name) is None:
             self._check_job(name)
         try:
             self.store.run_now(name, wait=self._wait_s(REQUESTED_RUN_TIMEOUT_S), actor=self.runner)
@@ -800,25 +803,18 @@ class Scheduler(ForeignMethodHints):
         is_defined = name in self._jobs if handler is None else handler in self._application.handlers
         return is_defined and self._launcher.runtime is not None
 
-    def _is_stored_job(self, name: str) -> bool:
-        state = self.store.job_states([check_name("job", name)], 0)[name]
-        if isinstance(state, StoreError):
-            raise state
-        return state.facts.is_stored
-
     def _next_run_time(self, job: Job) -> datetime | None:
         state = self.store.job_states([job.name], 0)[job.name]
         if isinstance(state, StoreError):
             raise state
-        after_ms = to_ms(self.store.now())
-        if pause := state.to_status(after_ms).paused:
-            if pause.until is None:
-                return None
-            after_ms = to_ms(pause.until) - 1  # A slot exactly at the end of the pause runs.
-        override = state.facts.override
-        schedule = job.schedule if override is None or override.schedule is None else parse_schedule(override.schedule)
-        slot_ms = schedule.next_ms(after_ms)
-        return None if slot_ms is None else from_ms(slot_ms)
+        now_ms = to_ms(self.store.now())
+        end_ms = pause_end_ms([state.facts.pause], now_ms)
+        if end_ms == MAX_TIME_MS:
+            return None
+        override = state.facts.override_schedule
+        schedule = job.schedule if override is None else parse_schedule(override)
+        after_ms = max(now_ms, end_ms - 1)  # A slot exactly at the end of a pause runs.
+        return optional_time(schedule.next_ms(after_ms))
 
     # Starting and stopping
 

@@ -29,9 +29,8 @@ def schedule_text_of(state: JobState) -> str | None:
         return None
     if stored is not None:
         return stored.schedule
-    override = state.facts.override
-    if override is not None and override.schedule is not None:
-        return override.schedule
+    if state.facts.is_overridden:
+        return state.facts.override_schedule
     return registry.schedule_in_code(state.metadata)
 
 
