@@ -10,9 +10,9 @@ from itertools import islice
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from leaselib._config.handlers import is_defined_anew, qualified_name, unbound_handler
+from leaselib._config.handlers import handler_of, is_defined_anew, name_of, qualified_name, unbound_handler
 from leaselib._config.jobs import Job as Job  # noqa: PLC0414  It is public here.
-from leaselib._config.jobs import ValidatedJob, validate_job
+from leaselib._config.jobs import ValidatedJob
 from leaselib._config.options import (
     DEFAULT_STOP_TIMEOUT_S,
     RELOAD_STOP_TIMEOUT_S,
@@ -285,19 +285,28 @@ class Scheduler(ForeignMethodHints):
         Raises:
             ConfigurationError: An argument is invalid, or the name is taken.
         """
-        validated = validate_job(
-            func,
+        handler = handler_of(func, args, kwargs)
+        name = check_name("job name", name_of(func) if name is None else name)
+        if not isinstance(schedule, Schedule):
+            raise ConfigurationError(
+                f"schedule must be a leaselib.Every, Cron or At, such as Every(minutes=5), got {schedule!r:.100}."
+            )
+        given: dict[str, Any] = {**self._defaults, **options}
+        combined = job_options(given, Scheduler.add)
+        if "ping" in given:
+            given["ping"] = combined.ping  # Its repr hides the URLs, which contain secrets.
+        job = Job(
+            name,
             self._in_own_zone(schedule),
-            name=name,
-            args=args,
-            kwargs=kwargs,
-            given={**self._defaults, **options},
-            caller=Scheduler.add,
-            read_next_run=self._next_run_time,
+            func,
+            MappingProxyType(given),
+            handler.args,
+            MappingProxyType(handler.kwargs),
+            self._next_run_time,
         )
-        name = validated.job.name
+        validated = ValidatedJob(job, combined, handler)
         replace = check_bool("replace", replace)
-        self._remove_from_other_schedulers(validated.job, replace=replace)
+        self._remove_from_other_schedulers(job, replace=replace)
         with self._process.lock:
             previous = self._jobs.get(name)
             if previous is not None:

@@ -1,17 +1,14 @@
-"""Validate a job that is defined in code."""
+"""A job that is defined in code."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from types import MappingProxyType
 from typing import Any, NamedTuple
 
-from leaselib._config.handlers import Handler, handler_of, name_of
-from leaselib._config.options import JobOptions, job_options
-from leaselib._util.validation import check_name
-from leaselib.errors import ConfigurationError
+from leaselib._config.handlers import Handler
+from leaselib._config.options import JobOptions
 from leaselib.schedules import At, Cron, Every, Schedule, schedule_warnings
 
 
@@ -60,30 +57,3 @@ class ValidatedJob(NamedTuple):
         if is_built_in and schedule.next_ms(now_ms - self.options.catch_up_ms) is None:
             messages.append(f"The schedule ({schedule.describe()}) has no further slots. Change or remove the job.")
         return messages
-
-
-def validate_job(
-    func: Callable[..., Any],
-    schedule: Schedule,
-    *,
-    name: str | None,
-    args: Sequence[Any] | None,
-    kwargs: Mapping[str, Any] | None,
-    given: dict[str, Any],
-    caller: Callable[..., Any],
-    read_next_run: Callable[[Job], datetime | None],
-) -> ValidatedJob:
-    """Validate the arguments of `Scheduler.add`, or raise ConfigurationError. `given` holds the job options."""
-    handler = handler_of(func, args, kwargs)
-    name = check_name("job name", name_of(func) if name is None else name)
-    if not isinstance(schedule, Schedule):
-        raise ConfigurationError(
-            f"schedule must be a leaselib.Every, Cron or At, such as Every(minutes=5), got {schedule!r:.100}."
-        )
-    options = job_options(given, caller)
-    if "ping" in given:
-        given["ping"] = options.ping  # Its repr hides the URLs, which contain secrets.
-    job = Job(
-        name, schedule, func, MappingProxyType(given), handler.args, MappingProxyType(handler.kwargs), read_next_run
-    )
-    return ValidatedJob(job=job, options=options, handler=handler)
