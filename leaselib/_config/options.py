@@ -63,6 +63,18 @@ class JobOptionsDict(StoredOptionsDict, total=False):
 
 
 _OPTION_NAMES = tuple(JobOptionsDict.__annotations__)
+_STORED_KEYS = (
+    "lease_ms",
+    "heartbeat_ms",
+    "max_attempts",
+    "overlap",
+    "jitter_ms",
+    "catch_up_ms",
+    "max_late_ms",
+    "history_size",
+    "max_runtime_ms",
+    "on_store_loss",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,22 +125,7 @@ class JobOptions:
 
     def unusual(self) -> dict[str, Any]:
         """Return the options that differ from their defaults. The keys are stored, so they must never change."""
-        defaults = _DEFAULTS._stored_values()
-        return {key: value for key, value in self._stored_values().items() if value != defaults[key]}
-
-    def _stored_values(self) -> dict[str, Any]:
-        return {
-            "lease_ms": self.lease_ms,
-            "heartbeat_ms": self.heartbeat_ms,
-            "max_attempts": self.max_attempts,
-            "overlap": self.overlap,
-            "jitter_ms": self.jitter_ms,
-            "catch_up_ms": self.catch_up_ms,
-            "max_late_ms": self.max_late_ms,
-            "history_size": self.history_size,
-            "max_runtime_ms": self.max_runtime_ms,
-            "on_store_loss": self.on_store_loss,
-        }
+        return {key: getattr(self, key) for key in _STORED_KEYS if getattr(self, key) != getattr(_DEFAULTS, key)}
 
     def jitter(self, gap_ms: int) -> int:
         """Return the maximum random delay before a claim, given the time between two slots.

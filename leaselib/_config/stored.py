@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from leaselib._config.handlers import Handler
 from leaselib._config.options import Around, JobOptions, StoredOptionsDict, job_options
@@ -15,10 +14,6 @@ from leaselib._util.foreign_options import unknown_option
 from leaselib._util.validation import check_name
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import At, Schedule, parse_schedule
-
-if TYPE_CHECKING:
-    from leaselib._config.handlers import JobContext
-
 
 DEFAULT_RETENTION_S = 7 * 86_400
 
@@ -32,7 +27,7 @@ class BoundHandler(NamedTuple):
     """A handler with the arguments of one stored job."""
 
     name: str
-    call: Callable[[JobContext], Any]
+    call: Handler
     around: Around | None
 
 
@@ -68,8 +63,8 @@ class StoredHandler:
     _combined: dict[str, JobOptions] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def bind(self, definition: StoredDefinition) -> BoundHandler:
-        """Return the call that runs a job."""
-        return BoundHandler(self.name, partial(self.handler, kwargs=definition.kwargs), self.options.around)
+        """Return the call that runs a job, or raise ConfigurationError if its arguments do not fit."""
+        return BoundHandler(self.name, self.handler.with_kwargs(definition.kwargs), self.options.around)
 
     def prepare(self, definition: StoredDefinition) -> RunnableDefinition:
         """Parse a definition and apply the handler's options, or raise ConfigurationError."""

@@ -66,9 +66,9 @@ def test_unsuitable_arguments_are_refused_without_showing_them(arguments: dict[s
 
 def test_keyword_arguments_can_differ_by_call() -> None:
     handler = unbound_handler(lambda ctx, user: (ctx, user))
-    assert [handler(CTX, {"user": user}) for user in (1, 2)] == [(CTX, 1), (CTX, 2)]
+    assert [handler.with_kwargs({"user": user})(CTX) for user in (1, 2)] == [(CTX, 1), (CTX, 2)]
     with pytest.raises(ConfigurationError, match="user"):
-        handler(CTX, {})
+        handler.with_kwargs({})
 
 
 @pytest.mark.long
