@@ -19,7 +19,6 @@ from leaselib._util.clock import from_ms
 from leaselib.errors import Aborted, StoreError
 from leaselib.events import Event
 from leaselib.stores import MemoryStore
-from leaselib.testing._clock import VirtualClock
 from leaselib.testing._instance import Killed, SimulatedInstance
 from leaselib.testing._loop import EventLoop
 from leaselib.testing._triggers import Point
@@ -30,29 +29,21 @@ T = TypeVar("T")
 class SimulatedStore(MemoryStore):
     """A memory store that accepts any connection in `ctx.confirm()`, `ctx.finish()` and `put_job()`."""
 
-    def __init__(
-        self,
-        clock: VirtualClock,
-        on_job_change: Callable[[str], None],
-        poll: Callable[[], None],
-        run_due: Callable[[], None],
-    ) -> None:
-        super().__init__(clock=clock)
-        self._on_job_change = on_job_change
-        self._poll = poll
-        self._run_due = run_due
+    def __init__(self, cluster: SimulatedCluster) -> None:
+        super().__init__(clock=cluster.clock)
+        self._cluster = cluster
 
     def _wait_for_instances(self, seconds: float) -> None:  # noqa: ARG002
-        self._run_due()
+        self._cluster.advance(0)
 
     def execute(self, calls: Sequence[AnyRequest], timeout: float) -> list[RawResponse | StoreError]:
         """Execute a batch, and notify the instances of changed jobs, because they do not poll for changes."""
         responses = super().execute(calls, timeout)
         for request in calls:
             if isinstance(request, UpdateJobMetadata):
-                self._on_job_change(request.job)
+                self._cluster.refresh_job(request.job)
             elif isinstance(request, PutEntry) and request.kind == EntryKind.HANDLER_PAUSES:
-                self._poll()
+                self._cluster.poll_stored_jobs()
         return responses
 
     def _send_in_transaction(self, connection: Any, request: Request[T]) -> T:  # noqa: ARG002
@@ -81,7 +72,7 @@ class SimulatedCluster:
         record_event: Callable[[Event], None],
     ) -> None:
         self.clock = clock
-        self.store: MemoryStore = SimulatedStore(clock, self._refresh_job, self._poll, lambda: self.advance(0))
+        self.store: MemoryStore = SimulatedStore(self)
         self.fire_triggers = fire_triggers
         self._record_event = record_event
         self._application = application
@@ -120,11 +111,13 @@ class SimulatedCluster:
         for job in jobs:
             job.options = original_options[job.name]
 
-    def _poll(self) -> None:
+    def poll_stored_jobs(self) -> None:
+        """Make every instance look for due stored jobs."""
         for instance in self.running_instances():
             instance.poll_stored_jobs()
 
-    def _refresh_job(self, name: str) -> None:
+    def refresh_job(self, name: str) -> None:
+        """Make every instance that can run a job read it again."""
         for instance in self.running_instances():
             instance.poll_stored_jobs()
             if name in instance.coordinator.jobs or instance.coordinator.instance.handlers:

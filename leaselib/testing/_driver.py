@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
-from leaselib._core import ActiveAttempt, Batch, Channel, Coordinator, InstanceState
-from leaselib._model.records import Record
+from leaselib._core import ActiveAttempt, Batch, Channel, Coordinator, Effects, InstanceState
 from leaselib._model.requests import RawResponse
 from leaselib._util.randomness import RandomSource
 from leaselib.errors import StoreError
@@ -16,7 +15,7 @@ from leaselib.testing._loop import Action, EventLoop
 T = TypeVar("T")
 
 
-class CoreDriver(ABC):
+class CoreDriver(Effects):
     """A coordinator and its `Effects`. Subclasses say how batches reach the store and how handlers run.
 
     Attributes:
@@ -130,20 +129,11 @@ class CoreDriver(ABC):
     def route_stored_job(self, name: str) -> None:
         self._later(0, lambda: self.decide(lambda _: self.coordinator.refresh_job(name)))
 
-    def abort_attempt(self, attempt: ActiveAttempt) -> None:  # noqa: B027
+    def abort_attempt(self, attempt: ActiveAttempt) -> None:
         """Do nothing: the handler can read `attempt.abort_reason`."""
 
-    def manual_claim_resolved(self, claim: Any) -> None:  # noqa: B027
+    def manual_claim_resolved(self, claim: Any) -> None:
         """Do nothing: the caller can read `claim.outcome`."""
 
-    def start_overdue_scan(self) -> None:  # noqa: B027
+    def start_overdue_scan(self) -> None:
         """Do nothing: the scan is not part of the core."""
-
-    @abstractmethod
-    def warn(self, message: str) -> None: ...
-
-    @abstractmethod
-    def report_error(self, message: str, error: Exception) -> None: ...
-
-    @abstractmethod
-    def emit(self, name: str, record: Record | None = None, **details: Any) -> None: ...
