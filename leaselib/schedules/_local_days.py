@@ -5,13 +5,10 @@ from __future__ import annotations
 from bisect import bisect_left
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone, tzinfo
-from typing import TYPE_CHECKING
+from zoneinfo import ZoneInfo
 
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.schedules._base import END_MS
-
-if TYPE_CHECKING:
-    from zoneinfo import ZoneInfo
 
 DAY_MS = 86_400_000
 
