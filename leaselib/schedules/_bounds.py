@@ -18,15 +18,6 @@ class Bounds:
     start_ms: int | None = None
     end_ms: int | None = None
 
-    @classmethod
-    def of(cls, start: GivenTime | None, end: GivenTime | None) -> Bounds:
-        """Return the period between two times, or raise ConfigurationError."""
-        if start is not None and end is not None and end.ms < start.ms:
-            raise ConfigurationError(
-                f"end ({format_instant(end.ms)}) is before start ({format_instant(start.ms)}). Swap or correct them."
-            )
-        return cls(None if start is None else start.ms, None if end is None else end.ms)
-
     def not_before_start(self, at_ms: int) -> int:
         """Return the time from which to search forward."""
         return at_ms if self.start_ms is None else max(at_ms, self.start_ms)
@@ -71,8 +62,12 @@ class BoundedSchedule(Schedule):
     _warnings: tuple[str, ...] = ()  # Likely mistakes in the arguments, which the description no longer shows.
 
     def _set_bounds(self, start: GivenTime | None, end: GivenTime | None) -> None:
-        """Limit a new schedule that is otherwise complete."""
-        bounds = Bounds.of(start, end)
+        """Limit a new schedule that is otherwise complete, or raise ConfigurationError."""
+        if start is not None and end is not None and end.ms < start.ms:
+            raise ConfigurationError(
+                f"end ({format_instant(end.ms)}) is before start ({format_instant(start.ms)}). Swap or correct them."
+            )
+        bounds = Bounds(None if start is None else start.ms, None if end is None else end.ms)
         object.__setattr__(self, "_bounds", Bounds(start_ms=bounds.start_ms))
         if end is not None and end.is_date and self._is_due_later_that_day(end):
             day = end.aware.date()

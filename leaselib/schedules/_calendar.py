@@ -16,7 +16,7 @@ from leaselib._util.timeparse import WEEKDAYS
 from leaselib._util.validation import explain
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import _cron_parse as syntax
-from leaselib.schedules._cron_fields import LAST_OCCURRENCE, CronFields, NthWeekday
+from leaselib.schedules._cron_fields import CronFields, NthWeekday
 
 FieldValue = int | str | Iterable[int | str]
 
@@ -33,9 +33,9 @@ FIELDS = {
 }
 _WEEKDAY_NAMES = [name[:3].lower() for name in WEEKDAYS]
 _WEEKDAY = "|".join(_WEEKDAY_NAMES)
-_WEEKDAY_RANGE = re.compile(rf"\*|(?:{_WEEKDAY})(?:-(?:{_WEEKDAY}))?")
+_WEEKDAY_ITEM = re.compile(rf"\*|(?:{_WEEKDAY})(?:-(?:{_WEEKDAY})|#[1-5]|#last)?")
 _WEEKDAY_STEP = re.compile(rf"\b({_WEEKDAY})-({_WEEKDAY})/([1-7])\b")
-_NTH_WEEKDAY = re.compile(rf"({_WEEKDAY})#([1-5]|last)")
+_LAST_WEEKDAY = re.compile(rf"({_WEEKDAY})#last")
 _ORDINAL_WEEKDAY = re.compile(rf"\b(?:([1-5])(?:st|nd|rd|th)|(last)) ({_WEEKDAY})\b")
 
 
@@ -143,15 +143,11 @@ def _parse_values(name: str, column: str) -> tuple[int, ...]:
 def _parse_weekdays(column: str) -> tuple[tuple[int, ...], tuple[NthWeekday, ...]]:
     """Return the plain weekdays and the nth weekdays, or raise ValueError."""
     items = column.split(",")
-    if all(_NTH_WEEKDAY.fullmatch(item) for item in items):
-        days = {
-            NthWeekday(LAST_OCCURRENCE if nth == "last" else int(nth), syntax.WEEKDAY.parse_value(name.upper()))
-            for name, nth in (item.split("#") for item in items)
-        }
-        return (), tuple(sorted(days))
-    if all(_WEEKDAY_RANGE.fullmatch(item) for item in items):
-        return syntax.parse_items(syntax.WEEKDAY, column.upper().split(",")), ()
-    raise ValueError(column)
+    if not all(_WEEKDAY_ITEM.fullmatch(item) for item in items):
+        raise ValueError(column)
+    # Cron text writes `fri#last` as `L5`.
+    text = _LAST_WEEKDAY.sub(lambda day: f"L{_WEEKDAY_NAMES.index(day[1])}", column)
+    return syntax.parse_weekdays(text.upper().split(","))
 
 
 def _field_error(name: str, value: object, cause: str = "") -> ConfigurationError:

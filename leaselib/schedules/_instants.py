@@ -79,11 +79,6 @@ def read_instant(what: str, value: object, zone: tzinfo | None) -> GivenTime:
     return GivenTime(what, instant, is_date)
 
 
-def instant_ms(what: str, value: object, zone: tzinfo | None) -> int:
-    """Convert a time to milliseconds, as `read_instant` reads it."""
-    return read_instant(what, value, zone).ms
-
-
 def _to_datetime(value: object) -> datetime | None:
     if isinstance(value, datetime):
         return value

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from leaselib._util.validation import check_name, duration_ms, suggest_name
 from leaselib.errors import ConfigurationError
-from leaselib.schedules._instants import INSTANT_PATTERN, instant_ms
+from leaselib.schedules._instants import INSTANT_PATTERN, read_instant
 
 T = TypeVar("T")
 
@@ -90,7 +90,7 @@ class Fields:
         try:
             # The general parser is much slower for the form that exports use.
             instant = datetime.fromisoformat(f"{text[:-1]}+00:00") if _EXPORTED_TIME.fullmatch(text) else text
-            return instant_ms(key, instant, None)
+            return read_instant(key, instant, None).ms
         except ValueError:
             raise ConfigurationError(
                 f"{self._prefix}{key} must be a time with an offset, such as 2026-01-31T09:00:00Z, got {text!r:.100}."
