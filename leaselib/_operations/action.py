@@ -6,7 +6,6 @@ Actions need only a store, not a running scheduler. An action on one job reads o
 from __future__ import annotations
 
 import functools
-import getpass
 import socket
 from itertools import islice
 from typing import Any, TypeVar
@@ -16,6 +15,7 @@ from leaselib._model.metadata import ActionRecord, EntryKind
 from leaselib._model.records import JobRecord, JobState
 from leaselib._model.requests import MAX_AUDIT_ENTRIES, FindJobs, GetJobStates, Ping, PutEntry, Request
 from leaselib._operations.storage import Storage, send_all
+from leaselib._process.detection import current_user
 from leaselib._util import randomness
 from leaselib._util.clock import to_ms
 from leaselib._util.logs import get_logger
@@ -36,11 +36,7 @@ _log = get_logger("leaselib.store")
 @functools.cache
 def default_actor() -> str:
     """Return `user@host` for this process."""
-    try:
-        user = getpass.getuser()
-    except (OSError, KeyError, ImportError):  # In a container, the user ID may have no name.
-        user = "unknown"
-    return f"{user}@{socket.gethostname()}"[:MAX_NAME_LENGTH]
+    return f"{current_user()}@{socket.gethostname()}"[:MAX_NAME_LENGTH]
 
 
 def audit_request(record: ActionRecord) -> PutEntry:

@@ -5,6 +5,7 @@ All inspection of call stacks and `sys.modules` is confined to this module. Any 
 
 from __future__ import annotations
 
+import getpass
 import math
 import os
 import sys
@@ -49,6 +50,14 @@ _log = get_logger("leaselib.scheduler")
 def loaded_module(name: str) -> ModuleType | None:
     """Return a module if the application has imported it. Never import it."""
     return sys.modules.get(name)
+
+
+def current_user() -> str:
+    """Return the name of this process's user, preferably from the environment."""
+    try:
+        return getpass.getuser()
+    except (ImportError, KeyError, OSError):  # A container's user may have no name.
+        return "unknown"
 
 
 # Whether and when jobs run

@@ -19,10 +19,6 @@ class ManagedStore(Protocol):
 class ManagedScheduler(Protocol):
     """The part of `Scheduler` that lower layers may use."""
 
-    @property
-    def store(self) -> object:
-        """The scheduler's store."""
-
     def stop(self) -> bool:
         """Stop the scheduler and hand its runs over."""
 

@@ -36,17 +36,10 @@ def stop_all_schedulers() -> None:
     """Stop all schedulers concurrently, so that one slow handler does not delay the other hand-overs."""
     schedulers = list(registry.schedulers)
     for scheduler in schedulers[1:]:
-        _stop_in_background(scheduler)
+        with contextlib.suppress(RuntimeError):  # Without threads, the loop below stops the schedulers one by one.
+            threads.spawn("stop", scheduler.stop)
     for scheduler in schedulers:
         scheduler.stop()
-
-
-def _stop_in_background(scheduler: registry.ManagedScheduler) -> None:
-    def stop() -> None:
-        scheduler.stop()
-
-    with contextlib.suppress(RuntimeError):  # Without threads, the caller stops the schedulers one by one.
-        threads.spawn("stop", stop)
 
 
 def stop_at_exit(stop: Callable[[], object]) -> None:

@@ -2,22 +2,15 @@
 
 from __future__ import annotations
 
-import getpass
 import os
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
 
+from leaselib._process.detection import current_user
+
 if sys.platform != "win32":
     import pwd
-
-
-def current_user() -> str:
-    """Return the name of this process's user, preferably from the environment."""
-    try:
-        return getpass.getuser()
-    except (ImportError, KeyError, OSError):  # A container's user may have no name.
-        return "unknown"
 
 
 def user_id(name: str) -> int | None:

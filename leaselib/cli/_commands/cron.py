@@ -27,9 +27,9 @@ from typing import Any
 
 from leaselib._config.options import DEFAULT_LEASE_S, DEFAULT_STOP_TIMEOUT_S
 from leaselib._process import signals
+from leaselib._process.detection import current_user
 from leaselib._subprocesses.crontab import CrontabJob, parse_crontab
 from leaselib._subprocesses.crontab_syntax import split_input
-from leaselib._subprocesses.crontab_user import current_user
 from leaselib._util import clock
 from leaselib.cli import _arguments
 from leaselib.cli._commands.worker import LOG_FORMAT
