@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 
@@ -69,7 +69,9 @@ def export_lines(store: Storage, result: ExportResult, timeout: float) -> Iterat
         now_ms = to_ms(store.now(timeout=timeout))
         for name, state in states.items():
             try:
-                job = _read_job(store, state, now_ms, timeout)
+                if isinstance(state, StoreError):
+                    raise state
+                job = job_item(state, now_ms, _older_runs(store, state, timeout))
             except StoreError as error:
                 if error.job is None:
                     raise
@@ -85,15 +87,9 @@ def export_lines(store: Storage, result: ExportResult, timeout: float) -> Iterat
         yield End()
 
 
-def _read_job(store: Storage, state: JobState | StoreError, now_ms: int, timeout: float) -> JobItem:
-    if isinstance(state, StoreError):
-        raise state
-    records = [record for record in (state.newest, *state.unfinished) if record is not None]
-    return job_item(state, records + _older_runs(store, state, timeout), now_ms)
-
-
-def job_item(state: JobState, records: list[Record], now_ms: int) -> JobItem:
-    """Return a job with these runs as an export holds it. Raise StoreError if it is malformed."""
+def job_item(state: JobState, now_ms: int, older_runs: Sequence[Record] = ()) -> JobItem:
+    """Return a job with its newest and unfinished runs as an export holds it. Raise StoreError if it is malformed."""
+    records = [record for record in (state.newest, *state.unfinished, *older_runs) if record is not None]
     try:
         return _job_item(state, records, now_ms)
     except DECODE_ERRORS:

@@ -7,7 +7,7 @@ import io
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import IO, NamedTuple, cast
+from typing import NamedTuple, cast
 
 from leaselib._operations.transfer.codec import decode_line, encode_line
 from leaselib._operations.transfer.items import End, Header, Item
@@ -67,11 +67,8 @@ def read_export(source: io.BufferedReader, progress: Callable[[int], None] | Non
                 if progress is not None:
                     progress(count)
         spool.seek(0)
-        yield CheckedExport(_load(spool), count, digest.hexdigest())
-
-
-def _load(spool: IO[bytes]) -> Iterator[Item]:
-    return (cast("Item", decode_line(line.decode())) for line in spool)
+        items = (cast("Item", decode_line(text.decode())) for text in spool)
+        yield CheckedExport(items, count, digest.hexdigest())
 
 
 def _checked_lines(source: io.BufferedReader) -> Iterator[Header | Item]:

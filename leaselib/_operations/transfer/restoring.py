@@ -31,8 +31,7 @@ class ConflictError(ConfigurationError):
 
 def is_restored(job: JobItem, state: JobState, now_ms: int) -> bool:
     """Return whether the store has a job in the exported state."""
-    records = [record for record in (state.newest, *state.unfinished) if record is not None]
-    return _comparable(job_item(state, records, now_ms), now_ms) == _comparable(job, now_ms)
+    return _comparable(job_item(state, now_ms), now_ms) == _comparable(job, now_ms)
 
 
 def _comparable(job: JobItem, now_ms: int) -> JobItem:
