@@ -7,13 +7,14 @@ or a cron expression.
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from datetime import datetime
 
 from leaselib._util.timeparse import parse_time
 from leaselib._util.validation import clean_text
 from leaselib.errors import ConfigurationError
-from leaselib.schedules import At, Every, Schedule
-from leaselib.schedules._typed import parse_typed_schedule
+from leaselib.schedules import At, Schedule
+from leaselib.schedules._typed import parse_interval, parse_typed_schedule
 
 MIN_CRON_FIELDS = 5
 
@@ -41,18 +42,12 @@ def parse_schedule_input(text: str, now: datetime, *, is_one_off: bool) -> Sched
         if is_one_off and len(typed.split()) < MIN_CRON_FIELDS:
             raise
         return parse_typed_schedule(typed)
-    return moment if is_one_off else _interval_only(typed)
-
-
-def _interval_only(typed: str) -> Every:
-    """Parse text that is a valid time as an interval. A time of day such as `09:00:00` is not taken for one."""
-    try:
-        schedule = None if ":" in typed else parse_typed_schedule(typed)
-    except ConfigurationError:
-        schedule = None
-    if not isinstance(schedule, Every):
-        raise ConfigurationError(
-            f"{typed!r:.100} is a time, but the job repeats. Write {'at ' + typed!r:.110} to run it only once, or give "
-            "an interval such as 'every 2h' or a cron expression such as '0 9 * * *'."
-        )
-    return schedule
+    if is_one_off:
+        return moment
+    if ":" not in typed:  # A time of day such as `09:00:00` is not taken for an interval.
+        with suppress(ConfigurationError):
+            return parse_interval(typed)
+    raise ConfigurationError(
+        f"{typed!r:.100} is a time, but the job repeats. Write {'at ' + typed!r:.110} to run it only once, or give "
+        "an interval such as 'every 2h' or a cron expression such as '0 9 * * *'."
+    )
