@@ -30,7 +30,7 @@ class Cluster(World):
     def _record_start(self, instance, attempt):
         bound = attempt.bound_handler
         record = attempt.record
-        self.starts.append((instance.name, record.job, record.slot_ms, bound.name, bound.call.keywords["kwargs"]))
+        self.starts.append((instance.name, record.job, record.slot_ms, bound.name, bound.call.kwargs))
         return Work(self.work_ms, abort_delay_ms=0)
 
     def worker(self, name="a", handlers=("send",), workers=4, **options):
