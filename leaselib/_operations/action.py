@@ -7,18 +7,20 @@ from __future__ import annotations
 
 import functools
 import socket
+from datetime import datetime, timedelta
 from itertools import islice
 from typing import Any, TypeVar
 
 from leaselib._model import rules
-from leaselib._model.metadata import ActionRecord, EntryKind
+from leaselib._model.metadata import ActionRecord, EntryKind, Pause
 from leaselib._model.records import JobRecord, JobState
 from leaselib._model.requests import MAX_AUDIT_ENTRIES, FindJobs, GetJobStates, Ping, PutEntry, Request
 from leaselib._operations.storage import Storage, send_all
 from leaselib._process.detection import current_user
 from leaselib._util import randomness
-from leaselib._util.clock import to_ms
+from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.logs import get_logger
+from leaselib._util.timeparse import to_datetime
 from leaselib._util.validation import MAX_NAME_LENGTH, check_name, closest_name, suggest_name
 from leaselib.errors import ConfigurationError, StoreError
 
@@ -37,12 +39,6 @@ _log = get_logger("leaselib.store")
 def default_actor() -> str:
     """Return `user@host` for this process."""
     return f"{current_user()}@{socket.gethostname()}"[:MAX_NAME_LENGTH]
-
-
-def audit_request(record: ActionRecord) -> PutEntry:
-    """Return the request that appends an action to the audit log."""
-    name = randomness.SYSTEM.token()[:_ENTRY_NAME_LENGTH]
-    return PutEntry(kind=EntryKind.AUDIT, name=name, text=record.encode(), keep=MAX_AUDIT_ENTRIES)
 
 
 def suggest_job(store: Storage, job: str, timeout: float) -> str:
@@ -76,19 +72,30 @@ class Action:
     def _now_ms(self) -> int:
         return to_ms(self._send(Ping()).now)
 
+    def _new_pause(self, until: datetime | timedelta | str | None) -> Pause:
+        """Return a pause that begins now, or raise ConfigurationError if its end is not in the future."""
+        now_ms = self._now_ms()
+        if until is None:
+            return Pause(None, now_ms, self._actor, self._reason)
+        now = from_ms(now_ms)
+        until = to_datetime("until", until, now)
+        if to_ms(until) <= now_ms:
+            raise ConfigurationError(f"until must be in the future, got {until}. The store's time is {now}.")
+        return Pause(to_ms(until), now_ms, self._actor, self._reason)
+
     def _record(self, job: str, action: str) -> ActionRecord:
         return ActionRecord(job=job, action=action, actor=self._actor, reason=self._reason)
 
     def _audit(self, record: ActionRecord) -> None:
-        request = audit_request(record)
+        """Append an action to the audit log. A full store rejects the entry, but freeing space must still succeed."""
+        name = randomness.SYSTEM.token()[:_ENTRY_NAME_LENGTH]
         # An eviction in the caller's transaction would lock old entries, and hold up all other actions.
-        self._send(request if self._connection is None else request._replace(keep=0))
-
-    def _audit_deletion(self, record: ActionRecord) -> None:
-        """Record a deletion if possible. A full store rejects the entry, but freeing space must still succeed."""
+        keep = MAX_AUDIT_ENTRIES if self._connection is None else 0
         try:
-            self._audit(record)
+            self._send(PutEntry(EntryKind.AUDIT, name, record.encode(), keep))
         except StoreError as error:
+            if record.action not in ("delete", "purge"):
+                raise
             _log.warning("The %s could not be written to the audit log: %s", record.action, error)
 
     def _await_replicas(self, job: str = "") -> None:

@@ -11,7 +11,6 @@ from leaselib._model.records import pause_view
 from leaselib._model.requests import ListEntries, PutEntry
 from leaselib._model.views import Override
 from leaselib._operations.action import ALL_JOBS, Action
-from leaselib._operations.pause_plans import future_ms
 from leaselib._operations.storage import Storage, read_handler_pauses
 from leaselib._util.clock import to_ms
 from leaselib._util.logs import get_logger
@@ -26,12 +25,11 @@ class HandlerPauses(Action):
 
     def pause(self, handler: str, until: datetime | timedelta | str | None) -> list[str]:
         _check_handler(self._store, handler)
-        now_ms = self._now_ms()
-        until_ms = None if until is None else future_ms(until, now_ms)
-        self._warn_if_unknown(handler, now_ms)
-        current = self._active_pause(handler, now_ms)
-        since_ms = now_ms if current is None else current.since_ms
-        self._write(handler, "pause", Pause(until_ms, since_ms, self._actor, self._reason))
+        pause = self._new_pause(until)
+        self._warn_if_unknown(handler, pause.since_ms)
+        if current := self._active_pause(handler, pause.since_ms):
+            pause = pause._replace(since_ms=current.since_ms)
+        self._write(handler, "pause", pause)
         return [handler]
 
     def resume(self, handler: str) -> list[str]:

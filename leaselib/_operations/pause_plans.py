@@ -2,15 +2,10 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta
-
 from leaselib._model import registry
 from leaselib._model.job_facts import JobFacts
 from leaselib._model.metadata import Pause
 from leaselib._operations.updates import Change
-from leaselib._util.clock import from_ms, to_ms
-from leaselib._util.timeparse import to_datetime
-from leaselib.errors import ConfigurationError
 
 
 def plan_pause(facts: JobFacts, pause: Pause) -> Change:
@@ -65,12 +60,3 @@ def _outlasts(current: Pause | None, pause: Pause) -> bool:
     if current is None:
         return False
     return current.until_ms is None or (pause.until_ms is not None and pause.until_ms <= current.until_ms)
-
-
-def future_ms(until: datetime | timedelta | str, now_ms: int) -> int:
-    """Return the end of a pause, or raise ConfigurationError if it is not in the future."""
-    now = from_ms(now_ms)
-    until = to_datetime("until", until, now)
-    if to_ms(until) <= now_ms:
-        raise ConfigurationError(f"until must be in the future, got {until}. The store's time is {now}.")
-    return to_ms(until)
