@@ -1,14 +1,15 @@
-"""The objects in `--json` output. Scripts depend on these keys, so they are spelled out and never renamed."""
+"""The objects in `--json` output. Scripts depend on these keys, so they are never renamed."""
 
 from __future__ import annotations
 
+from dataclasses import fields
 from datetime import datetime
 from typing import Any
 
-from leaselib._model.views import Attempt, AuditEntry, Instance, Override, Run, Skip
+from leaselib._model.views import Instance, Run
 from leaselib._monitoring.display import age_s, lease_left_s, lease_state
 from leaselib._monitoring.handlers import HandlerSummary
-from leaselib._monitoring.views import JobDefinition, JobView, LostSlotsView, ProgressView
+from leaselib._monitoring.views import JobView, ProgressView
 from leaselib._util.clock import to_ms
 from leaselib.cli._store import Snapshot
 from leaselib.stores import Store, mask_url
@@ -16,6 +17,11 @@ from leaselib.stores import Store, mask_url
 JsonObject = dict[str, Any]
 
 DEFAULT_FORMER_INSTANCES = 20
+
+
+def encode_view(view: Any, *omitted: str) -> JsonObject:
+    """Encode a dataclass whose field names are the keys. Unlike `asdict`, do not descend into users' values."""
+    return {field.name: getattr(view, field.name) for field in fields(view) if field.name not in omitted}
 
 
 def encode_location(url: str, store: Store) -> JsonObject:
@@ -60,13 +66,13 @@ def _encode_job(job: JobView, now: datetime, *, tokens: bool) -> JsonObject:
         "next": job.next,
         "overdue": job.overdue,
         "overdue_since": job.overdue_since,
-        "versions": [_encode_definition(definition) for definition in job.versions],
+        "versions": [encode_view(definition) for definition in job.versions],
         "last": encode(job.last) if job.last else None,
         "unfinished": [encode(run) for run in job.unfinished],
         "counts": {status: job.counts.get(status, 0) for status in ("running", "success", "failed", "interrupted")},
-        "skipped": encode_skip(job.skipped),
-        "paused": _encode_override(job.paused),
-        "rescheduled": _encode_override(job.rescheduled),
+        "skipped": job.skipped and encode_view(job.skipped),
+        "paused": job.paused and encode_view(job.paused),
+        "rescheduled": job.rescheduled and encode_view(job.rescheduled),
         "error": job.error,
         "counted": sum(job.counts.values()),
         "failed": job.failed,
@@ -79,14 +85,10 @@ def _encode_job(job: JobView, now: datetime, *, tokens: bool) -> JsonObject:
         "finished": job.finished,
         "last_error": job.last_error,
         "overdue_cause": job.overdue_cause,
-        "lost": [encode_lost(lost) for lost in job.lost],
+        "lost": [encode_view(lost) for lost in job.lost],
         "queued_reruns": job.queued_reruns,
-        "handler_paused": _encode_override(job.handler_paused),
+        "handler_paused": job.handler_paused and encode_view(job.handler_paused),
     }
-
-
-def encode_lost(lost: LostSlotsView) -> JsonObject:
-    return {"first": lost.first, "last": lost.last, "reason": lost.reason, "count": lost.count}
 
 
 def encode_handler(summary: HandlerSummary) -> JsonObject:
@@ -96,7 +98,7 @@ def encode_handler(summary: HandlerSummary) -> JsonObject:
         **{name: count.value for name, count in counts.items()},
         "counts_capped": [name for name, count in counts.items() if count.capped],
         "oldest_due": summary.oldest_due,
-        "paused": _encode_override(summary.paused),
+        "paused": summary.paused and encode_view(summary.paused),
         "instances": summary.instances,
         "hung_on": summary.hung_on,
         "blocked_on": summary.hung_on,
@@ -106,26 +108,8 @@ def encode_handler(summary: HandlerSummary) -> JsonObject:
 def encode_run(run: Run, now: datetime, progress: ProgressView | None = None, *, tokens: bool = False) -> JsonObject:
     """Encode a run. The token is omitted by default, because anyone who has it can end the run."""
     lease = lease_state(run, now)
-    encoded = {
-        "job": run.job,
-        "slot": run.slot,
-        "status": run.status,
-        "attempt": run.attempt,
-        "handovers": run.handovers,
-        "runner": run.runner,
-        "fence": run.fence,
-        "lease": run.lease,
-        "lease_end": run.lease_end,
-        "released": run.released,
-        "reason": run.reason,
-        "started_at": run.started_at,
-        "ended_at": run.ended_at,
-        "error": run.error,
-        "checkpoint": run.checkpoint,
-        "attempts": [_encode_attempt(attempt) for attempt in run.attempts],
-        "progress": run.progress,
-        "result": run.result,
-        "rerun_of": run.rerun_of,
+    encoded = encode_view(run, "token", "traceback", "logs") | {
+        "attempts": [encode_view(attempt) for attempt in run.attempts],
         "lease_state": lease,
         "lease_left": round(lease_left_s(run, now), 3) if lease else None,
         "age": round(age_s(run, now), 3),
@@ -142,50 +126,9 @@ def encode_run_detail(run: Run, reruns: list[Run], now: datetime, *, tokens: boo
     """Encode a run with its traceback, its logs and the runs that repeat it."""
     return encode_run(run, now, tokens=tokens) | {
         "traceback": run.traceback,
-        "logs": [{"at": log.at, "level": log.level, "logger": log.logger, "message": log.message} for log in run.logs],
+        "logs": [encode_view(log) for log in run.logs],
         "reruns": [{"slot": rerun.slot, "status": rerun.status} for rerun in reruns],
     }
-
-
-def _encode_attempt(attempt: Attempt) -> JsonObject:
-    return {
-        "number": attempt.number,
-        "runner": attempt.runner,
-        "started_at": attempt.started_at,
-        "ended_at": attempt.ended_at,
-        "outcome": attempt.outcome,
-    }
-
-
-def _encode_definition(definition: JobDefinition) -> JsonObject:
-    return {
-        "schedule": definition.schedule,
-        "options": definition.options,
-        "instances": definition.instances,
-        "alive": definition.alive,
-        "since": definition.since,
-        "until": definition.until,
-        "stopped": definition.stopped,
-        "function": definition.function,
-    }
-
-
-def _encode_override(override: Override | None) -> JsonObject | None:
-    if override is None:
-        return None
-    return {
-        "since": override.since,
-        "by": override.actor,
-        "why": override.reason,
-        "until": override.until,
-        "schedule": override.schedule,
-    }
-
-
-def encode_skip(skip: Skip | None) -> JsonObject | None:
-    if skip is None:
-        return None
-    return {"slot": skip.slot, "reason": skip.reason, "count": skip.count}
 
 
 def encode_instance(instance: Instance) -> JsonObject:
@@ -202,19 +145,4 @@ def encode_instance(instance: Instance) -> JsonObject:
         "busy_workers": instance.busy_workers,
         "hung": instance.hung,
         "blocked": instance.hung,
-    }
-
-
-def encode_audit_entry(entry: AuditEntry) -> JsonObject:
-    return {
-        "at": entry.at,
-        "by": entry.actor,
-        "verb": entry.action,
-        "job": entry.job,
-        "why": entry.reason,
-        "slot": entry.slot,
-        "until": entry.until,
-        "schedule": entry.schedule,
-        "previous": entry.previous,
-        "selection": entry.selection,
     }

@@ -16,7 +16,7 @@ from leaselib._monitoring.failures import FailureGroup, failure_groups
 from leaselib._monitoring.listing import JobListing
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
-from leaselib.cli import _arguments
+from leaselib.cli import _arguments, _json
 from leaselib.cli._describe import abbreviate_names
 from leaselib.cli._output import ExitCode, print_json, print_lines, print_text
 from leaselib.cli._store import open_existing_store
@@ -41,7 +41,7 @@ def run(args: argparse.Namespace) -> ExitCode:
     shown = report.groups[: args.limit]
     omitted = len(report.groups) - len(shown)
     if args.json:
-        groups = [_encode(group) for group in shown]
+        groups = [_json.encode_view(group, "key") for group in shown]
         print_json({"now": now, "groups": groups, "more_groups": omitted, "more_jobs": report.capped})
         return ExitCode.SUCCESS
     if shown:
@@ -53,16 +53,6 @@ def run(args: argparse.Namespace) -> ExitCode:
     if report.capped:
         print_text(f"This covers the first {report.examined:,} of {total} failed jobs. `leaselib rerun` covers all.")
     return ExitCode.SUCCESS
-
-
-def _encode(group: FailureGroup) -> dict[str, object]:
-    return {
-        "handler": group.handler,
-        "error": group.error,
-        "jobs": group.jobs,
-        "latest": group.latest,
-        "queued": group.queued,
-    }
 
 
 def _row(group: FailureGroup, now: datetime) -> Row:

@@ -66,8 +66,9 @@ def run(args: argparse.Namespace) -> ExitCode:
             reruns = reruns_by_slot(history.runs)
     if args.json:
         runs = [_json.encode_run_detail(run, reruns[run.slot], now, tokens=args.tokens) for run in history.runs]
-        fields = {"job": args.job, "now": now, "skipped": _json.encode_skip(job.skipped), "runs": runs}
-        lost = [_json.encode_lost(slots) for slots in job.lost]
+        skipped = job.skipped and _json.encode_view(job.skipped)
+        fields = {"job": args.job, "now": now, "skipped": skipped, "runs": runs}
+        lost = [_json.encode_view(slots) for slots in job.lost]
         print_json(fields | {"lost": lost, "gaps": [_encode_gap(gap) for gap in history.gaps]})
         return ExitCode.SUCCESS
     if history.runs:
