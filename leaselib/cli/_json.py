@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 from dataclasses import fields
 from datetime import datetime
 from typing import Any
@@ -11,7 +12,9 @@ from leaselib._monitoring.display import age_s, lease_left_s, lease_state
 from leaselib._monitoring.handlers import HandlerSummary
 from leaselib._monitoring.views import JobView, ProgressView
 from leaselib._util.clock import to_ms
-from leaselib.cli._store import Snapshot
+from leaselib.cli._output import print_json
+from leaselib.cli._store import Snapshot, read_selection
+from leaselib.errors import StoreError
 from leaselib.stores import Store, mask_url
 
 JsonObject = dict[str, Any]
@@ -28,11 +31,19 @@ def encode_location(url: str, store: Store) -> JsonObject:
     return {"store": mask_url(url), "namespace": store.namespace}
 
 
-def encode_unreachable(error: Exception) -> JsonObject:
-    return {"reachable": False, "error": str(error)}
+def print_status(store: Store, args: argparse.Namespace, *, tokens: bool = False) -> bool:
+    """Read and print the selected jobs, or why the store cannot be read. Return whether all of them could be read."""
+    location = encode_location(args.url, store)
+    try:
+        snapshot = read_selection(store, args)
+    except StoreError as error:
+        print_json(location | {"reachable": False, "error": str(error)})
+        return False
+    print_json(location | _encode_snapshot(snapshot, tokens=tokens, limit=args.limit))
+    return not snapshot.errors
 
 
-def encode_snapshot(snapshot: Snapshot, *, tokens: bool = False, limit: int | None = None) -> JsonObject:
+def _encode_snapshot(snapshot: Snapshot, *, tokens: bool, limit: int | None) -> JsonObject:
     """Encode a snapshot, with all running instances and up to `limit` others."""
     clock = snapshot.clock
     former = [instance for instance in snapshot.instances if not instance.alive]

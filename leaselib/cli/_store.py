@@ -14,7 +14,6 @@ from leaselib._monitoring.overview import overview
 from leaselib._monitoring.store_clock import ClockReading, read_clock
 from leaselib._monitoring.views import JobView
 from leaselib._operations.manual_runs import await_registration
-from leaselib._operations.selection import Selection
 from leaselib._util.validation import check_name
 from leaselib.cli._arguments import DEFAULT_JOB_LIMIT, DEFAULT_JSON_JOB_LIMIT
 from leaselib.cli._bulk import read_selectors
@@ -103,24 +102,14 @@ def _reject_mistyped_path(store: Store, timeout: float) -> None:
 def read_selection(store: Store, args: argparse.Namespace) -> Snapshot:
     """Read the jobs that the arguments of `add_job_selection` ask for."""
     limit = args.limit or (DEFAULT_JSON_JOB_LIMIT if args.json else DEFAULT_JOB_LIMIT)
-    return read_snapshot(store, args.timeout, args.job, state=args.state, limit=limit, selection=read_selectors(args))
-
-
-def read_snapshot(
-    store: Store,
-    timeout: float,
-    job_filter: str | None = None,
-    *,
-    state: JobFilter = "all",
-    limit: int = DEFAULT_JOB_LIMIT,
-    selection: Selection | None = None,
-) -> Snapshot:
+    selection = read_selectors(args)
+    timeout = args.timeout
     instances = store.instances(timeout=timeout)  # Read these first, so that connecting does not skew the clock offset.
     listing = JobListing(store, instances, timeout)
     if selection is None:
-        page = select_jobs(store, listing, job_filter, state, limit, timeout)
+        page = select_jobs(listing, args.job, args.state, limit)
     else:
-        page = selected_page(listing, selection, state, limit)
+        page = selected_page(listing, selection, args.state, limit)
     counts = listing.counts()
     clock = read_clock(store, timeout)
     jobs = overview(store, page.names, instances, clock.now, timeout=timeout)
@@ -149,17 +138,15 @@ def require_job_or_runs(store: Store, name: str, timeout: float) -> JobStatus:
     return require_job(store, name, timeout) if status.last is None and status.error is None else status
 
 
-def select_jobs(
-    store: Store, listing: JobListing, job_filter: str | None, state: JobFilter, limit: int, timeout: float
-) -> JobPage:
+def select_jobs(listing: JobListing, job_filter: str | None, state: JobFilter, limit: int) -> JobPage:
     """Return the exact match, or else the jobs whose names contain the filter. Raise StoreError if no name matches."""
     if job_filter is None:
         return listing.page(state, "", 0, limit)
-    if _is_job(store, job_filter, timeout):
+    if _is_job(listing.store, job_filter, listing.timeout):
         return JobPage([job_filter] if listing.matches(job_filter, state) else [], has_more=False)
     page = listing.page(state, job_filter, 0, limit)
     if not page.names and not page.truncated and state == "all":
-        raise _unknown_job(store, job_filter, timeout)
+        raise _unknown_job(listing.store, job_filter, listing.timeout)
     return page
 
 

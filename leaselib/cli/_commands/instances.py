@@ -56,7 +56,7 @@ def run(args: argparse.Namespace) -> ExitCode:
 
 
 def _with_matching_job(store: Store, listing: JobListing, args: argparse.Namespace) -> list[Instance]:
-    page = select_jobs(store, listing, args.job, "all", MAX_MATCHED_JOBS, args.timeout)
+    page = select_jobs(listing, args.job, "all", MAX_MATCHED_JOBS)
     if page.has_more or page.truncated:
         print_error(f"Only the first {len(page.names)} matching jobs were considered. Give a more exact name.")
     matches: set[int] = set()

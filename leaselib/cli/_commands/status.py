@@ -18,10 +18,9 @@ from __future__ import annotations
 import argparse
 
 from leaselib.cli import _arguments, _json
-from leaselib.cli._output import ExitCode, print_json, print_lines
+from leaselib.cli._output import ExitCode, print_lines
 from leaselib.cli._status_report import format_header, format_jobs
 from leaselib.cli._store import open_existing_store, read_selection
-from leaselib.errors import StoreError
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -33,16 +32,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store:
-        location = _json.encode_location(args.url, store)
-        try:
-            snapshot = read_selection(store, args)
-        except StoreError as error:
-            if not args.json:
-                raise
-            print_json(location | _json.encode_unreachable(error))
-            return ExitCode.FAILURE
-    if args.json:
-        print_json(location | _json.encode_snapshot(snapshot, tokens=args.tokens, limit=args.limit))
-    else:
-        print_lines(format_header(args.url, store.namespace, snapshot) + format_jobs(snapshot, tokens=args.tokens))
+        if args.json:
+            return ExitCode.SUCCESS if _json.print_status(store, args, tokens=args.tokens) else ExitCode.FAILURE
+        snapshot = read_selection(store, args)
+    print_lines(format_header(args.url, store.namespace, snapshot) + format_jobs(snapshot, tokens=args.tokens))
     return ExitCode.FAILURE if snapshot.errors else ExitCode.SUCCESS

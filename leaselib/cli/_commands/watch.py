@@ -20,7 +20,7 @@ from leaselib._util import clock
 from leaselib._util.formatting import format_time
 from leaselib.cli import _arguments, _json
 from leaselib.cli._changes import snapshot_changes
-from leaselib.cli._output import ExitCode, Redraw, live_display, print_error, print_json, print_lines, print_text
+from leaselib.cli._output import ExitCode, Redraw, live_display, print_error, print_lines, print_text
 from leaselib.cli._status_report import format_header, format_jobs
 from leaselib.cli._store import Snapshot, open_existing_store, read_selection
 from leaselib.cli._table import paginate
@@ -50,7 +50,7 @@ def run(args: argparse.Namespace) -> ExitCode:
         with open_existing_store(args) as store, live_display(plain=args.plain or args.json) as redraw:
             watcher = _Watcher(store, args, redraw)
             for index in itertools.count():
-                succeeded = watcher.poll_as_json() if args.json else watcher.poll_as_text(index)
+                succeeded = _json.print_status(store, args) if args.json else watcher.poll(index)
                 if index + 1 == args.count:
                     break
                 clock.sleep(args.interval)
@@ -60,7 +60,7 @@ def run(args: argparse.Namespace) -> ExitCode:
 
 
 class _Watcher:
-    """Polls a store and prints the results. Each poll returns whether all jobs could be read."""
+    """Polls a store and prints the results as text. Each poll returns whether all jobs could be read."""
 
     def __init__(self, store: Store, args: argparse.Namespace, redraw: Redraw | None) -> None:
         self._store = store
@@ -69,17 +69,7 @@ class _Watcher:
         self._previous: Snapshot | None = None
         self._last_error: str | None = None
 
-    def poll_as_json(self) -> bool:
-        location = _json.encode_location(self._args.url, self._store)
-        try:
-            snapshot = read_selection(self._store, self._args)
-        except StoreError as error:
-            print_json(location | _json.encode_unreachable(error))
-            return False
-        print_json(location | _json.encode_snapshot(snapshot, limit=self._args.limit))
-        return not snapshot.errors
-
-    def poll_as_text(self, index: int) -> bool:
+    def poll(self, index: int) -> bool:
         changes = [] if self._last_error is None else ["the store is available again"]
         try:
             snapshot = read_selection(self._store, self._args)
