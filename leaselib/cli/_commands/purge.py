@@ -24,8 +24,8 @@ from leaselib._monitoring.display import (
     pluralize,
 )
 from leaselib.cli import _arguments
-from leaselib.cli._interaction import confirm, is_interactive
-from leaselib.cli._output import ExitCode, print_error, print_json, print_text
+from leaselib.cli._interaction import agrees
+from leaselib.cli._output import ExitCode, print_json, print_text
 from leaselib.cli._store import open_existing_store, require_job_or_runs
 from leaselib.errors import StoreError
 
@@ -45,9 +45,7 @@ def run(args: argparse.Namespace) -> ExitCode:
         unfinished = [] if isinstance(state, StoreError) else [record.to_run() for record in state.unfinished]
         if not isinstance(state, StoreError) and not state.metadata:  # An unlisted job can be purged again.
             require_job_or_runs(store, args.job, args.timeout)
-        must_confirm = args.force and unfinished and not args.yes and is_interactive()
-        if must_confirm and not _confirm(unfinished, store.now(timeout=args.timeout)):
-            print_error("Nothing was deleted.")
+        if args.force and unfinished and not agrees(args, _question(unfinished, store.now(timeout=args.timeout))):
             return ExitCode.FAILURE
         removed = store.purge_and_log(
             args.job, force=args.force, reason=args.reason, actor=args.actor, timeout=args.timeout
@@ -63,6 +61,6 @@ def run(args: argparse.Namespace) -> ExitCode:
     return ExitCode.SUCCESS
 
 
-def _confirm(unfinished: Sequence[Run], now: datetime) -> bool:
+def _question(unfinished: Sequence[Run], now: datetime) -> str:
     live = [run for run in unfinished if lease_state(run, now) == "live"]
-    return confirm(f"Delete {pluralize(len(unfinished), 'unfinished run')} ({len(live)} with a live lease)?")
+    return f"Delete {pluralize(len(unfinished), 'unfinished run')} ({len(live)} with a live lease)?"

@@ -11,15 +11,12 @@ Exit codes: 0 on success; 1 if the store is unavailable or some jobs are malform
 from __future__ import annotations
 
 import argparse
-import sys
 
 from leaselib._monitoring.display import pluralize
-from leaselib._util import clock
 from leaselib.cli import _arguments
+from leaselib.cli._interaction import Progress
 from leaselib.cli._output import ExitCode, print_json, print_text
 from leaselib.cli._store import open_existing_store
-
-PROGRESS_INTERVAL_NS = 2_000_000_000
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -28,18 +25,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> ExitCode:
-    started_ns = reported_ns = clock.SYSTEM.boot_ns()
-
-    def report_progress(done: int) -> None:
-        nonlocal reported_ns
-        now_ns = clock.SYSTEM.boot_ns()
-        if now_ns - reported_ns >= PROGRESS_INTERVAL_NS:
-            reported_ns = now_ns
-            elapsed_s = (now_ns - started_ns) / 1e9
-            print(f"Repairing: {pluralize(done, 'job')} indexed, {elapsed_s:.0f} s", file=sys.stderr, flush=True)
-
-    with open_existing_store(args) as store:
-        jobs = store.repair(progress=report_progress, timeout=args.timeout)
+    with open_existing_store(args) as store, Progress() as progress:
+        jobs = store.repair(
+            progress=lambda done: progress.show(f"Repairing: {pluralize(done, 'job')} indexed"), timeout=args.timeout
+        )
     if args.json:
         print_json({"jobs": jobs})
     elif jobs:

@@ -7,8 +7,7 @@ import pytest
 
 from leaselib import StoreError
 from leaselib._model import requests
-from leaselib.cli import main
-from leaselib.cli._commands import repair
+from leaselib.cli import _interaction, main
 from leaselib.stores.redis import _repair
 from leaselib.stores.redis._errors import ACL_RULES, REPAIR_ACL_RULES
 from tests.support.claims import due, win
@@ -119,7 +118,7 @@ def test_missing_permission_is_named(primary, connect):
 
 
 def test_command_restores_the_stored_jobs_after_the_loss_of_the_index_node(cluster, connect, capsys, monkeypatch):
-    monkeypatch.setattr(repair, "PROGRESS_INTERVAL_NS", 0)
+    monkeypatch.setattr(_interaction, "LOG_INTERVAL_MS", 0)
     store = connect(cluster.url())
     index_node = cluster.owner(JOB_SET_KEY)
     job = job_on(cluster, cluster.other_node(index_node))
