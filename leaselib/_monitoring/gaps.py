@@ -4,16 +4,19 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 from typing import Literal, NamedTuple
 
 from leaselib._model import registry
 from leaselib._model.enums import SkipReason
+from leaselib._model.metadata import LostSlots
 from leaselib._model.records import JobState
 from leaselib._model.rules import MAX_KEPT_FAILURES
-from leaselib._model.settling import first_unsettled_ms, give_reasons
+from leaselib._model.settling import Skipped, first_unsettled_ms, give_reasons
 from leaselib._model.slots import schedule_of
 from leaselib._model.views import Attempt, Run
-from leaselib._util.clock import to_ms
+from leaselib._monitoring.display import SKIP_REASONS
+from leaselib._util.clock import from_ms, to_ms
 from leaselib.schedules import Schedule
 
 GapKind = Literal["lost", "overlap", "skipped"]
@@ -31,10 +34,16 @@ class Gap(NamedTuple):
     `skipped`, which people should read as "paused or skipped": the job was paused, or the slots were dismissed.
     """
 
-    first_ms: int
-    last_ms: int
+    first: datetime
+    last: datetime
     slot_count: int
     kind: GapKind
+    explanation: str
+
+    @property
+    def label(self) -> str:
+        """`lost` or `skipped`."""
+        return "lost" if self.kind == "lost" else "skipped"
 
 
 def find_gaps(state: JobState, runs: Sequence[Run], now_ms: int) -> list[Gap]:
@@ -43,7 +52,7 @@ def find_gaps(state: JobState, runs: Sequence[Run], now_ms: int) -> list[Gap]:
     The other gaps are known only for the current schedule, and not for a custom one. A slot that has been rerun
     successfully is no gap.
     """
-    gaps = [Gap(lost.first_ms, lost.last_ms, lost.slot_count, "lost") for lost in state.facts.lost]
+    gaps = [_gap(lost, "lost", lost.reason) for lost in state.facts.lost]
     schedule = schedule_of(state)
     if schedule is not None:
         gaps += _skipped(state, schedule, sorted(runs, key=lambda run: run.slot), now_ms)
@@ -79,7 +88,12 @@ def _skipped(state: JobState, schedule: Schedule, runs: list[Run], now_ms: int) 
             periods += [(_times_of(attempt, now_ms), "overlap") for attempt in run.attempts]
         for span in give_reasons(schedule, first_ms, before_ms - 1, periods):
             kind: GapKind = "overlap" if span.reason == "overlap" else "skipped"
-            yield Gap(span.first_ms, span.last_ms, span.slot_count, kind)
+            yield _gap(span, kind, kind)
+
+
+def _gap(span: LostSlots | Skipped, kind: GapKind, reason: str) -> Gap:
+    explanation = SKIP_REASONS.get(reason, "paused, dismissed or otherwise skipped")
+    return Gap(from_ms(span.first_ms), from_ms(span.last_ms), span.slot_count, kind, explanation)
 
 
 def _times_of(attempt: Attempt, now_ms: int) -> range:

@@ -9,38 +9,23 @@ from typing import NamedTuple
 
 from leaselib._model.requests import GetRun
 from leaselib._model.views import Run
-from leaselib._monitoring.display import SKIP_REASONS, format_skip_reason, last_harmless_skip
+from leaselib._monitoring.display import format_skip_reason, last_harmless_skip
 from leaselib._monitoring.gaps import CONTEXT_RUNS, Gap, GapKind, find_gaps
 from leaselib._monitoring.views import JobView
-from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
 from leaselib.stores import Store
-
-
-class GapView(NamedTuple):
-    """Consecutive slots without a run, and why they have none."""
-
-    first: datetime
-    last: datetime
-    slot_count: int
-    kind: GapKind
-    explanation: str
-
-    @property
-    def label(self) -> str:
-        """`lost` or `skipped`."""
-        return "lost" if self.kind == "lost" else "skipped"
 
 
 class History(NamedTuple):
     """A job's latest runs and its gaps, both newest first. Only lost slots can be older than the oldest run."""
 
     runs: Sequence[Run]
-    gaps: Sequence[GapView] = ()
+    gaps: Sequence[Gap] = ()
 
-    def entries(self) -> list[Run | GapView]:
+    def entries(self) -> list[Run | Gap]:
         """Return the runs and the gaps in one list, newest first."""
-        entries: list[Run | GapView] = [*self.runs, *self.gaps]
+        entries: list[Run | Gap] = [*self.runs, *self.gaps]
         return sorted(entries, key=lambda entry: entry.slot if isinstance(entry, Run) else entry.last, reverse=True)
 
 
@@ -50,27 +35,17 @@ def read_history(store: Store, job: JobView, limit: int, now: datetime, timeout:
     if isinstance(state, StoreError):
         raise state
     runs = store.runs(job.name, limit + CONTEXT_RUNS, timeout=timeout)  # Read last, so that no new run is a gap.
-    gaps = [_gap_view(gap, job) for gap in find_gaps(state, runs, to_ms(now))]
+    gaps = find_gaps(state, runs, to_ms(now))
     skip = last_harmless_skip(job)
     if skip is not None and not _is_accounted_for(skip.slot, runs, gaps):  # As for a custom schedule.
         kind: GapKind = "overlap" if skip.reason == "overlap" else "skipped"
-        gaps.append(GapView(skip.slot, skip.slot, 1, kind, format_skip_reason(skip)))
+        gaps.append(Gap(skip.slot, skip.slot, 1, kind, format_skip_reason(skip)))
     if len(runs) > limit:
         gaps = [gap for gap in gaps if gap.kind == "lost" or gap.last > runs[limit - 1].slot]
     return History(runs[:limit], sorted(gaps, reverse=True))
 
 
-def _gap_view(gap: Gap, job: JobView) -> GapView:
-    first, last = from_ms(gap.first_ms), from_ms(gap.last_ms)
-    reason: str = gap.kind
-    if gap.kind == "lost":
-        reason = next((lost.reason for lost in job.lost if lost.first <= first <= lost.last), "missed")
-    return GapView(
-        first, last, gap.slot_count, gap.kind, SKIP_REASONS.get(reason, "paused, dismissed or otherwise skipped")
-    )
-
-
-def _is_accounted_for(slot: datetime, runs: Sequence[Run], gaps: Sequence[GapView]) -> bool:
+def _is_accounted_for(slot: datetime, runs: Sequence[Run], gaps: Sequence[Gap]) -> bool:
     has_run = any(run.slot == slot or (run.rerun_of == slot and run.status == "success") for run in runs)
     return has_run or any(gap.first <= slot <= gap.last for gap in gaps)
 

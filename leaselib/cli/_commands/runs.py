@@ -18,7 +18,8 @@ from datetime import datetime
 
 from leaselib._model.views import Run
 from leaselib._monitoring.display import format_slots
-from leaselib._monitoring.history import GapView, History, failed_runs, read_history, reruns_by_slot
+from leaselib._monitoring.gaps import Gap
+from leaselib._monitoring.history import History, failed_runs, read_history, reruns_by_slot
 from leaselib._monitoring.overview import overview
 from leaselib._monitoring.views import JobView
 from leaselib._util.formatting import format_iso
@@ -109,9 +110,9 @@ def _format_history(
     return format_table(columns, rows) if is_full else format_table([*columns, "ERROR"], rows, optional=["DELAY"])
 
 
-def _format_gap(gap: GapView, now: datetime) -> str:
+def _format_gap(gap: Gap, now: datetime) -> str:
     return f"{gap.label} {format_slots(gap.first, gap.last, gap.slot_count, now)}: {gap.explanation}"
 
 
-def _encode_gap(gap: GapView) -> dict[str, object]:
+def _encode_gap(gap: Gap) -> dict[str, object]:
     return {"first": gap.first, "last": gap.last, "count": gap.slot_count, "kind": gap.kind}

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from leaselib._model.slots import read_schedule
 from leaselib._model.views import Run
-from leaselib._monitoring.history import GapView
+from leaselib._monitoring.gaps import Gap
 from leaselib._monitoring.views import JobView
 from leaselib._operations.queued_reruns import OVERLAP_WARNING
 from leaselib._util.clock import to_ms
@@ -98,7 +98,7 @@ class JobForms(Forms):
         """Return the forms that apply to a finished run."""
         return None if self.job.removed else toolbar(self.form("rerun", hidden("slot", to_ms(run.slot))))
 
-    def gap_form(self, gap: GapView) -> Html | None:
+    def gap_form(self, gap: Gap) -> Html | None:
         """Return the form that runs one slot of a gap. The toolbar has it for a missed one-off."""
         if self.job.removed or self.job.missed:
             return None

@@ -7,7 +7,8 @@ from datetime import datetime
 
 from leaselib._model.views import Run
 from leaselib._monitoring.display import format_slot_count
-from leaselib._monitoring.history import GapView, History
+from leaselib._monitoring.gaps import Gap
+from leaselib._monitoring.history import History
 from leaselib._util.formatting import format_duration, format_iso
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._queries import HISTORY_RUNS
@@ -53,7 +54,7 @@ def _legend() -> Html:
     return element("p", takeover, handover, class_="legend")
 
 
-def _gap_row(gap: GapView, now: datetime, forms: JobForms) -> Row:
+def _gap_row(gap: Gap, now: datetime, forms: JobForms) -> Row:
     slots = relative_time(gap.last, now)
     if gap.slot_count > 1:
         since = element("small", f"{format_slot_count(gap.slot_count)} since ", absolute_time("span", gap.first, now))

@@ -5,7 +5,7 @@ import pytest
 from leaselib import Every, Schedule
 from leaselib._monitoring.gaps import CONTEXT_RUNS, find_gaps
 from leaselib._monitoring.overdue import find_overdue
-from leaselib._util.clock import from_ms
+from leaselib._util.clock import from_ms, to_ms
 from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import START_MS, Work, World, spec
 from tests.support.stored_runs import state_of
@@ -54,7 +54,7 @@ class Program:
 
     def gaps(self, limit=100):
         gaps = find_gaps(state_of(self.store, "job"), self.store.runs("job", limit), self.world.store_ms)
-        return [(minute_of(gap.first_ms), minute_of(gap.last_ms), gap.kind) for gap in reversed(gaps)]
+        return [(minute_of(to_ms(gap.first)), minute_of(to_ms(gap.last)), gap.kind) for gap in reversed(gaps)]
 
 
 def minute_of(slot_ms):
