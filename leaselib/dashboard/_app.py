@@ -19,7 +19,7 @@ from leaselib._util.timeparse import parse_time
 from leaselib.dashboard._actions import ACTIONS, ActionRejectedError, Submission, preview_schedule
 from leaselib.dashboard._assets import CONTENT_TYPES, serve_asset
 from leaselib.dashboard._csrf import TokenSigner, is_same_origin
-from leaselib.dashboard._html import Html
+from leaselib.dashboard._html import join
 from leaselib.dashboard._http import HttpError, Request, Response, parse_int
 from leaselib.dashboard._queries import MAX_PAGES, Queries, Selection, UpcomingSelection
 from leaselib.dashboard._views.audit import audit_page
@@ -68,19 +68,17 @@ class Dashboard:
         self._allowed_hosts = None if hosts is None else frozenset(hosts)
         self._store_label = f"{type(store).__name__.removesuffix('Store')}, namespace {store.namespace}"
         self._next_outage_log_ms = clock.SYSTEM.boot_ms()
-        self._routes: dict[tuple[str, str], Callable[[Request], Response]] = {
-            ("GET", ""): self._show_jobs,
-            ("GET", "job"): self._show_job,
-            ("GET", "run"): self._show_run,
-            ("GET", "handlers"): self._show_handlers,
-            ("GET", "upcoming"): self._show_upcoming,
-            ("GET", "failures"): self._show_failures,
-            ("GET", "instances"): self._show_instances,
-            ("GET", "store"): self._show_store,
-            ("GET", "audit"): self._show_audit_log,
-            ("GET", "log"): self._show_audit_log,
-            ("POST", "act"): self._perform_action,
-            **{("GET", name): serve_asset for name in CONTENT_TYPES},
+        self._pages: dict[str, Callable[[Request, datetime], Page]] = {
+            "": self._show_jobs,
+            "job": self._show_job,
+            "run": self._show_run,
+            "handlers": self._show_handlers,
+            "upcoming": self._show_upcoming,
+            "failures": self._show_failures,
+            "instances": self._show_instances,
+            "store": self._show_store,
+            "audit": self._show_audit_log,
+            "log": self._show_audit_log,
         }
 
     def __call__(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> list[bytes]:
@@ -110,35 +108,39 @@ class Dashboard:
         mount_point = request.environ.get("SCRIPT_NAME")
         if mount_point and not request.path:  # Relative links need the trailing slash.
             return Response(HTTPStatus.PERMANENT_REDIRECT, headers={"Location": f"{mount_point.rpartition('/')[2]}/"})
-        method = "GET" if request.method == "HEAD" else request.method
-        handler = self._routes.get((method, request.route))
-        if handler is not None:
-            return handler(request)
-        if method == "GET":
-            raise HttpError(HTTPStatus.NOT_FOUND, "This page does not exist.")
-        response = self._error(HTTPStatus.METHOD_NOT_ALLOWED, "This page accepts only GET and HEAD requests.")
-        return replace(response, headers={"Allow": "GET, HEAD"})
+        if request.method == "POST" and request.route == "act":
+            return self._perform_action(request)
+        if request.method not in ("GET", "HEAD"):
+            response = self._error(HTTPStatus.METHOD_NOT_ALLOWED, "This page accepts only GET and HEAD requests.")
+            return replace(response, headers={"Allow": "GET, HEAD"})
+        return serve_asset(request) if request.route in CONTENT_TYPES else self._serve_page(request)
 
-    def _show_jobs(self, request: Request) -> Response:
+    def _serve_page(self, request: Request) -> Response:
+        """Render a page, with the confirmation of the action that redirected to it."""
+        if request.route not in self._pages:
+            raise HttpError(HTTPStatus.NOT_FOUND, "This page does not exist.")
+        now = self._queries.now()
+        page = self._pages[request.route](request, now)
+        action = request.query.get("done", "")
+        if self._authorize and action in ACTIONS:
+            page = replace(page, content=join(confirmation(action), page.content))
+        return self._render(page, now)
+
+    def _show_jobs(self, request: Request, now: datetime) -> Page:
         job_filter = request.query.get("filter") or "all"
         if job_filter not in JOB_FILTERS:
             message = f"Unknown filter {job_filter!r:.100}. Use one of {', '.join(JOB_FILTERS)}."
             raise HttpError(HTTPStatus.BAD_REQUEST, message)
-        now = self._queries.now()
         selection = Selection(job_filter, request.query.get("q", "").strip(), _page_number(request))
         listing = self._queries.job_list(selection, now)
-        banner = _banner(request, (*REMOVING_ACTIONS, "rerun_all_lost", "dismiss_all"))
         forms = self._form_factory(request)(ALL_JOBS)
-        return self._render(jobs_page(listing, now, forms, banner, details=self._details), now)
+        return jobs_page(listing, now, forms, details=self._details)
 
-    def _show_handlers(self, request: Request) -> Response:
-        now = self._queries.now()
-        banner = _banner(request, ("pause_handler", "resume_handler"))
+    def _show_handlers(self, request: Request, now: datetime) -> Page:
         forms_for = self._form_factory(request)
-        return self._render(handlers_page(self._queries.handlers(), now, forms_for, banner), now)
+        return handlers_page(self._queries.handlers(), now, forms_for)
 
-    def _show_upcoming(self, request: Request) -> Response:
-        now = self._queries.now()
+    def _show_upcoming(self, request: Request, now: datetime) -> Page:
         query = request.query
         page_number = min(_page_number(request), MAX_PAGES)
         selection = UpcomingSelection(query.get("handler", ""), query.get("from", "").strip(), page_number)
@@ -147,31 +149,27 @@ class Dashboard:
             page = self._queries.upcoming(selection, after)
         except ConfigurationError as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from error
-        return self._render(upcoming_page(selection, page, now), now)
+        return upcoming_page(selection, page, now)
 
-    def _show_failures(self, request: Request) -> Response:
-        now = self._queries.now()
+    def _show_failures(self, request: Request, now: datetime) -> Page:
         report = self._queries.failure_report()
         forms = self._form_factory(request)(ALL_JOBS)
-        page = failures_page(report, request.query.get("handler", ""), now, forms, details=self._details)
-        return self._render(page, now)
+        return failures_page(report, request.query.get("handler", ""), now, forms, details=self._details)
 
-    def _show_job(self, request: Request) -> Response:
-        now = self._queries.now()
+    def _show_job(self, request: Request, now: datetime) -> Page:
         job = self._find_job(request.query.get("name", ""), now)
         recent = self._queries.history(job, now)
         history = JobRuns(recent, self._queries.failures(job, recent.runs), request.query.get("filter") == "failed")
-        return self._render(job_page(job, history, now, self._forms(request, job), details=self._details), now)
+        return job_page(job, history, now, self._forms(request, job), details=self._details)
 
-    def _show_run(self, request: Request) -> Response:
-        now = self._queries.now()
+    def _show_run(self, request: Request, now: datetime) -> Page:
         job = self._find_job(request.query.get("job", ""), now)
         slot_ms = parse_int(request.query.get("slot", ""))
         report = None if slot_ms is None else self._queries.run_report(job, from_ms(slot_ms))
         if report is None:
             message = "This run does not exist or cannot be read. Old runs are deleted as newer ones are added."
             raise HttpError(HTTPStatus.NOT_FOUND, message, job.name)
-        return self._render(run_page(report, now, self._forms(request, job), details=self._details), now)
+        return run_page(report, now, self._forms(request, job), details=self._details)
 
     def _find_job(self, name: str, now: datetime) -> JobView:
         job = self._queries.job(name, now)
@@ -190,25 +188,23 @@ class Dashboard:
                 user = self._authorized_user(request, action, target)
                 return None if user is None else sign(user)
 
-            return Forms(target, cache(token_for), request.query.get("done", ""))
+            return Forms(target, cache(token_for))
 
         return forms_for
 
     def _forms(self, request: Request, job: JobView) -> JobForms:
         forms = self._form_factory(request)(job.name)
-        return JobForms(forms.target, forms.token_for, forms.completed_action, job)
+        return JobForms(forms.target, forms.token_for, job)
 
-    def _show_instances(self, request: Request) -> Response:
-        now = self._queries.now()
-        return self._render(instances_page(self._queries.fleet(), _page_number(request), now), now)
+    def _show_instances(self, request: Request, now: datetime) -> Page:
+        return instances_page(self._queries.fleet(), _page_number(request), now)
 
-    def _show_store(self, _request: Request) -> Response:
+    def _show_store(self, _request: Request, _now: datetime) -> Page:
         report = self._queries.store_report()
-        return self._render(store_page(self._store_label, report), report.clock.now)
+        return store_page(self._store_label, report)
 
-    def _show_audit_log(self, _request: Request) -> Response:
-        now = self._queries.now()
-        return self._render(audit_page(self._queries.audit_log(), now), now)
+    def _show_audit_log(self, _request: Request, now: datetime) -> Page:
+        return audit_page(self._queries.audit_log(), now)
 
     def _perform_action(self, request: Request) -> Response:
         fields = request.read_form()
@@ -282,12 +278,6 @@ class Dashboard:
 
     def _render(self, page: Page, now: datetime | None = None, status: HTTPStatus = HTTPStatus.OK) -> Response:
         return Response(status, render_document(page, self._store_label, now).encode("utf-8", "replace"))
-
-
-def _banner(request: Request, actions: Iterable[str]) -> Html | None:
-    """Return the confirmation of the action that redirected here, if it is one of those given."""
-    action = request.query.get("done", "")
-    return confirmation(action) if action in actions else None
 
 
 def _page_number(request: Request) -> int:

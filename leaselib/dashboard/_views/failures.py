@@ -31,7 +31,6 @@ def failures_page(report: FailureReport, handler: str, now: datetime, forms: For
     rerun_all = forms.form("rerun_failed", scope, hidden("handler", handler), title="Rerun all failed jobs")
     capped = f"Only the first {report.examined:,} failed jobs were examined. A rerun also covers the others."
     content = join(
-        forms.confirmation(),
         heading(
             join("Failures of ", element("bdi", handler)) if handler else "Failures",
             count=f"{'at least ' if report.capped else ''}{pluralize(total, 'job')}",

@@ -34,13 +34,9 @@ class Forms:
 
     target: str
     token_for: Callable[[str], str | None]  # Returns a CSRF token if the user may perform the action.
-    completed_action: str  # The action that redirected to this page, if any.
 
     def allows(self, name: str) -> bool:
-        return name in ACTIONS and self.token_for(name) is not None
-
-    def confirmation(self) -> Html | None:
-        return confirmation(self.completed_action) if self.allows(self.completed_action) else None
+        return self.token_for(name) is not None
 
     def form(self, name: str, *fields: Html | None, title: str = "", button: Html | None = None) -> Html | None:
         """Return a form if the action is permitted. It starts collapsed, so that no single click changes anything."""

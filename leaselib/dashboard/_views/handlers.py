@@ -31,9 +31,7 @@ COLUMNS = ("Handler", "State", "Waiting", "Due now", "Oldest due", "Running", "F
 PAUSE_NOTE = "One-offs wait and recurring slots are skipped, also for jobs that are created during the pause."
 
 
-def handlers_page(
-    listing: HandlerList, now: datetime, forms_for: Callable[[str], Forms], confirmation: Html | None
-) -> Page:
+def handlers_page(listing: HandlerList, now: datetime, forms_for: Callable[[str], Forms]) -> Page:
     handlers = listing.handlers
     forms = [_form(handler, forms_for(HANDLER_PREFIX + handler.name)) for handler in handlers]
     columns = COLUMNS if any(forms) else COLUMNS[:-1]
@@ -44,7 +42,6 @@ def handlers_page(
     is_capped = any(count.capped for one in handlers for count in (one.waiting, one.running, one.failed))
     empty = "No handlers yet. A handler is a function that runs stored jobs."
     content = join(
-        confirmation,
         heading("Handlers", count=worker_summary(listing.fleet)),
         *fleet_alerts(listing.fleet, has_stored_jobs=bool(rows)),
         table("Handlers", columns, rows, "handlers") if rows else empty_state(empty),

@@ -62,7 +62,6 @@ def job_page(job: JobView, history: JobRuns, now: datetime, forms: JobForms, *, 
     """Render a job. Without `details`, omit errors, results, checkpoints, progress texts and arguments."""
     active = [active_run(run, job.progress.get(run.slot), now, forms, details=details) for run in job.unfinished]
     content = join(
-        forms.confirmation(),
         heading(element("bdi", job.name), *job_badges(job, now)),
         *_alerts(job, now, details=details),
         element("section", *active, aria_label="Active runs", data_key="active") if active else None,

@@ -46,12 +46,11 @@ FILTER_LABELS = {"lost": "With lost slots", "code": "In code"}
 FILTER_SUBJECTS = {"all": "jobs", "lost": "jobs with lost slots", "code": "jobs in code"}
 
 
-def jobs_page(listing: JobList, now: datetime, forms: Forms, confirmation: Html | None, *, details: bool) -> Page:
+def jobs_page(listing: JobList, now: datetime, forms: Forms, *, details: bool) -> Page:
     selection = listing.selection
     rows = [_row(job, listing.histories.get(job.name, ()), now, details=details) for job in listing.jobs]
     notice = "Only some of the jobs were examined. Search for a job's full name under All to find it."
     content = join(
-        confirmation,
         heading("Jobs", _search_form(selection), count=worker_summary(listing.fleet)),
         *fleet_alerts(listing.fleet, has_stored_jobs=listing.counts["all"] != listing.counts["code"]),
         _overdue_alert(listing, details=details),

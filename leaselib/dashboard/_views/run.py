@@ -40,7 +40,6 @@ def run_page(report: RunReport, now: datetime, forms: JobForms, *, details: bool
     run = report.run
     is_active = run.status == "running"
     content = join(
-        forms.confirmation(),
         heading(join("Run of ", job_link(run.job)), run_badge(run, now)),
         active_run(run, forms.job.progress.get(run.slot), now, forms, details=details) if is_active else None,
         definition_list(_summary(report, now)),
