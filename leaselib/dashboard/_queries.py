@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Generic, NamedTuple, TypeVar
+from urllib.parse import urlencode
 
 from leaselib._model.fleet import Fleet
 from leaselib._model.views import AuditEntry, Run
@@ -55,6 +56,10 @@ class Selection(NamedTuple):
     search: str = ""
     page_number: int = 1
 
+    def url(self, page_number: int) -> str:
+        job_filter = "" if self.job_filter == "all" else self.job_filter
+        return _list_url("./", {"filter": job_filter, "q": self.search}, page_number)
+
 
 class UpcomingSelection(NamedTuple):
     """The part of the upcoming runs that a viewer has asked for. `start` is a time as they typed it."""
@@ -62,6 +67,16 @@ class UpcomingSelection(NamedTuple):
     handler: str = ""
     start: str = ""
     page_number: int = 1
+
+    def url(self, page_number: int) -> str:
+        return _list_url("upcoming", {"handler": self.handler, "from": self.start}, page_number)
+
+
+def _list_url(route: str, fields: dict[str, str], page_number: int) -> str:
+    """Return the address of one page of a list. Empty fields and the first page number are left out."""
+    page = "" if page_number == 1 else str(page_number)
+    query = urlencode({name: value for name, value in {**fields, "page": page}.items() if value})
+    return f"{route}?{query}" if query else route
 
 
 class HandlerList(NamedTuple):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from typing import NamedTuple
 from urllib.parse import urlencode
@@ -87,14 +87,15 @@ def filter_bar(label: str, links: Iterable[Html]) -> Html:
     return element("nav", element("ul", *links), class_="filters", aria_label=label, data_key="filters")
 
 
-def pager(label: str, previous_url: str | None, next_url: str | None) -> Html | None:
-    if previous_url is None and next_url is None:
+def pager(number: int, count: int | None, url_for: Callable[[int], str], *, has_next: bool) -> Html | None:
+    """Link to the neighbors of a page. `count` is the number of pages, if it is known."""
+    if number == 1 and not has_next:
         return None
     return element(
         "nav",
-        element("a", "Previous", href=previous_url, rel="prev"),
-        element("span", label),
-        element("a", "Next", href=next_url, rel="next"),
+        element("a", "Previous", href=url_for(number - 1) if number > 1 else None, rel="prev"),
+        element("span", f"Page {number:,} of {count:,}" if count else f"Page {number:,}"),
+        element("a", "Next", href=url_for(number + 1) if has_next else None, rel="next"),
         class_="pager",
         aria_label="Pagination",
     )

@@ -45,11 +45,7 @@ def instances_page(fleet: Fleet, page_number: int, now: datetime) -> Page:
         heading("Instances", count=", ".join(filter(None, [f"{len(fleet.running):,} running", worker_summary(fleet)]))),
         *fleet_alerts(fleet),
         body,
-        pager(
-            f"Page {page_number:,} of {page_count:,}",
-            f"instances?page={page_number - 1}" if page_number > 1 else None,
-            f"instances?page={page_number + 1}" if page_number < page_count else None,
-        ),
+        pager(page_number, page_count, lambda number: f"instances?page={number}", has_next=page_number < page_count),
     )
     return Page(title="Instances", tab="instances", content=content)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime
-from urllib.parse import urlencode
 
 from leaselib._model.views import Run
 from leaselib._monitoring.listing import JobFilter
@@ -58,7 +57,7 @@ def jobs_page(listing: JobList, now: datetime, forms: Forms, *, details: bool) -
         _lost_slot_actions(listing, forms) if rows else None,
         table("Jobs", COLUMNS, rows, "jobs") if rows else empty_state(_empty_message(selection)),
         note(notice) if listing.incomplete else None,
-        _pagination(listing),
+        pager(selection.page_number, listing.page_count, selection.url, has_next=listing.has_next),
     )
     return Page(title="Jobs", tab="./", content=content)
 
@@ -104,7 +103,7 @@ def _filter_link(listing: JobList, job_filter: JobFilter) -> Html:
     return filter_link(
         FILTER_LABELS.get(job_filter, job_filter.capitalize()),
         count,
-        _list_url(Selection(job_filter, listing.selection.search)),
+        Selection(job_filter, listing.selection.search).url(1),
         selected=job_filter == listing.selection.job_filter,
         css_class=FILTER_CLASSES.get(job_filter) if count.value else None,
     )
@@ -157,18 +156,3 @@ def _next_run(job: JobView, now: datetime) -> str | None:
     if not job.has_instance:
         return "no running instance"
     return None
-
-
-def _pagination(listing: JobList) -> Html | None:
-    number = listing.selection.page_number
-    return pager(
-        f"Page {number:,} of {listing.page_count:,}" if listing.page_count else f"Page {number:,}",
-        _list_url(listing.selection._replace(page_number=number - 1)) if number > 1 else None,
-        _list_url(listing.selection._replace(page_number=number + 1)) if listing.has_next else None,
-    )
-
-
-def _list_url(selection: Selection) -> str:
-    fields = zip(("filter", "q", "page"), selection, Selection(), strict=True)
-    query = urlencode({name: value for name, value, default in fields if value != default})
-    return f"./?{query}" if query else "./"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from datetime import datetime
-from urllib.parse import urlencode
 
 from leaselib._monitoring.listing import SAMPLE_LIMIT
 from leaselib._monitoring.upcoming import UpcomingPage, UpcomingRun
@@ -37,11 +36,7 @@ def upcoming_page(selection: UpcomingSelection, page: UpcomingPage, now: datetim
         None if selection.handler else note("Jobs that are already due are counted under Handlers."),
         note(f"Only the first {SAMPLE_LIMIT:,} jobs in code were considered.") if page.truncated else None,
         note("More runs follow. Enter a later start to see them.") if page.has_more and is_last_page else None,
-        pager(
-            f"Page {number:,}",
-            _url(selection._replace(page_number=number - 1)) if number > 1 else None,
-            _url(selection._replace(page_number=number + 1)) if page.has_more and not is_last_page else None,
-        ),
+        pager(number, None, selection.url, has_next=page.has_more and not is_last_page),
     )
     return Page(title="Upcoming runs", tab="upcoming", content=content)
 
@@ -72,8 +67,3 @@ def _row(run: UpcomingRun, now: datetime) -> Row:
     if run.handler is not None:
         handler = element("a", element("bdi", run.handler), href=handler_url("upcoming", run.handler))
     return Row(run.job, [job_link(run.job), relative_time(run.at, now), handler, describe_schedule(run.schedule)])
-
-
-def _url(selection: UpcomingSelection) -> str:
-    fields = zip(("handler", "from", "page"), selection, UpcomingSelection(), strict=True)
-    return f"upcoming?{urlencode({name: value for name, value, default in fields if value != default})}"
