@@ -7,7 +7,6 @@ from datetime import datetime, timedelta
 
 from leaselib._model.metadata import Progress, RunKey
 from leaselib._model.records import JobState, optional_time, pause_view
-from leaselib._model.slots import read_schedule
 from leaselib._model.views import Instance, JobStatus, Run
 from leaselib._monitoring import conditions
 from leaselib._monitoring.causes import overdue_cause
@@ -17,8 +16,6 @@ from leaselib._monitoring.views import JobDefinition, JobView, LostSlotsView, Pr
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.errors import StoreError
 from leaselib.stores import COUNTED_RUNS, Store
-
-__all__ = ["overview", "read_schedule", "run_histories"]
 
 MAX_PROGRESS_TEXT_LENGTH = 200
 

@@ -13,7 +13,7 @@ from leaselib._monitoring.failures import cause_key, failure_groups, failure_of
 from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.overview import overview
 from leaselib._operations.bulk import BulkActions, BulkResult
-from leaselib._operations.rescheduling import Rescheduling, SchedulePreview
+from leaselib._operations.rescheduling import Rescheduling
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
@@ -48,6 +48,11 @@ class Submission:
     reason: str
     fields: Mapping[str, str]
     may_act_on: Callable[[str], bool]
+
+    @property
+    def schedule(self) -> str | None:
+        """The new schedule as the user typed it, or None to restore the one in code."""
+        return self.fields.get("schedule", "").strip() or None
 
 
 @dataclass(frozen=True)
@@ -195,16 +200,7 @@ def _resume(store: Store, form: Submission) -> None:
 
 
 def _reschedule(store: Store, form: Submission) -> None:
-    store.reschedule(form.job, _schedule_text(form), reason=form.reason, actor=form.actor)
-
-
-def preview_schedule(store: Store, form: Submission) -> SchedulePreview:
-    """Return what submitting the form for `reschedule` would change."""
-    return store.preview_reschedule(form.job, _schedule_text(form))
-
-
-def _schedule_text(form: Submission) -> str | None:
-    return form.fields.get("schedule", "").strip() or None
+    store.reschedule(form.job, form.schedule, reason=form.reason, actor=form.actor)
 
 
 def _move(store: Store, form: Submission) -> str | None:

@@ -16,7 +16,7 @@ from leaselib._util import clock
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.timeparse import parse_time
-from leaselib.dashboard._actions import ACTIONS, ActionRejectedError, Submission, preview_schedule
+from leaselib.dashboard._actions import ACTIONS, ActionRejectedError, Submission
 from leaselib.dashboard._assets import CONTENT_TYPES, serve_asset
 from leaselib.dashboard._csrf import TokenSigner, is_same_origin
 from leaselib.dashboard._html import join
@@ -138,7 +138,7 @@ class Dashboard:
 
     def _show_handlers(self, request: Request, now: datetime) -> Page:
         forms_for = self._form_factory(request)
-        return handlers_page(self._queries.handlers(), now, forms_for)
+        return handlers_page(self._queries.handlers(), self._queries.fleet(), now, forms_for)
 
     def _show_upcoming(self, request: Request, now: datetime) -> Page:
         query = request.query
@@ -238,7 +238,7 @@ class Dashboard:
         return Response(HTTPStatus.SEE_OTHER, headers={"Location": self._url_after(action, job, result)})
 
     def _show_preview(self, request: Request, submission: Submission) -> Response:
-        preview = preview_schedule(self._store, submission)
+        preview = self._store.preview_reschedule(submission.job, submission.schedule)
         now = self._queries.now()
         return self._render(preview_page(preview, submission, now, self._form_factory(request)(submission.job)), now)
 

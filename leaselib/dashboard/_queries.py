@@ -18,7 +18,7 @@ from leaselib._model.views import AuditEntry, Run
 from leaselib._monitoring.definitions import read_fleet
 from leaselib._monitoring.display import current_runs
 from leaselib._monitoring.failures import failure_groups
-from leaselib._monitoring.handlers import HandlerSummary, handler_summaries
+from leaselib._monitoring.handlers import handler_summaries
 from leaselib._monitoring.history import History, failed_runs, read_history, reruns_by_slot, runs_at
 from leaselib._monitoring.listing import COUNT_LIMIT, JobCount, JobFilter, JobListing
 from leaselib._monitoring.overview import overview, run_histories
@@ -77,13 +77,6 @@ def _list_url(route: str, fields: dict[str, str], page_number: int) -> str:
     page = "" if page_number == 1 else str(page_number)
     query = urlencode({name: value for name, value in {**fields, "page": page}.items() if value})
     return f"{route}?{query}" if query else route
-
-
-class HandlerList(NamedTuple):
-    """The handlers, and the instances that run their jobs."""
-
-    handlers: list[HandlerSummary]
-    fleet: Fleet
 
 
 @dataclass(frozen=True)
@@ -176,7 +169,7 @@ class Queries:
         self._store = store.read_only()
         self.instances = _CachedQuery(lambda: self._store.instances(timeout=TIMEOUT_S), ttl_ms=1000)
         self._listing = _CachedQuery(self._count_jobs, ttl_ms=0)  # Cached only while it is slow.
-        self.handlers = _CachedQuery(self._list_handlers, ttl_ms=0)
+        self.handlers = _CachedQuery(lambda: handler_summaries(self._new_listing()), ttl_ms=0)
         self.failure_report = _CachedQuery(lambda: failure_groups(self._new_listing()), ttl_ms=0)
         self._findings = _CachedQuery(lambda: self._store.diagnose(timeout=TIMEOUT_S), ttl_ms=30_000)
         self._histories: dict[str, _CachedHistory] = {}
@@ -268,10 +261,6 @@ class Queries:
 
     def _new_listing(self) -> JobListing:
         return JobListing(self._store, self.instances(), TIMEOUT_S)
-
-    def _list_handlers(self) -> HandlerList:
-        listing = self._new_listing()
-        return HandlerList(handler_summaries(listing), listing.fleet)
 
     def _count_jobs(self) -> tuple[JobListing, dict[JobFilter, JobCount]]:
         listing = self._new_listing()

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from urllib.parse import urlencode
 
 from leaselib._model.fleet import Fleet
+from leaselib._model.slots import read_schedule
 from leaselib._model.views import Override, Run
 from leaselib._monitoring.display import (
     format_state,
@@ -16,15 +17,12 @@ from leaselib._monitoring.display import (
     lease_state,
     pluralize,
 )
-from leaselib._monitoring.overview import read_schedule
 from leaselib._monitoring.views import JobView
 from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_duration, format_iso
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._views.graphics import badge
 from leaselib.schedules import explain_schedule
-
-MAX_ERROR_SUMMARY_LENGTH = 120
 
 
 class Row(NamedTuple):
@@ -143,10 +141,6 @@ def run_url(job: str, slot: datetime) -> str:
 
 def run_link(run: Run, now: datetime) -> Html:
     return element("a", relative_time(run.slot, now), href=run_url(run.job, run.slot), class_="run-link")
-
-
-def error_summary(error: str) -> str:
-    return error.strip().partition("\n")[0][:MAX_ERROR_SUMMARY_LENGTH]
 
 
 def runner_name(name: str) -> Html:

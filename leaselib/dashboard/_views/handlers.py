@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import datetime
 
+from leaselib._model.fleet import Fleet
 from leaselib._monitoring.handlers import HandlerSummary
 from leaselib._monitoring.listing import JobCount
 from leaselib._util.formatting import format_duration
 from leaselib.dashboard._actions import HANDLER_PREFIX
 from leaselib.dashboard._html import Html, element, join
-from leaselib.dashboard._queries import HandlerList
 from leaselib.dashboard._views.components import (
     Row,
     attribution,
@@ -31,8 +31,9 @@ COLUMNS = ("Handler", "State", "Waiting", "Due now", "Oldest due", "Running", "F
 PAUSE_NOTE = "One-offs wait and recurring slots are skipped, also for jobs that are created during the pause."
 
 
-def handlers_page(listing: HandlerList, now: datetime, forms_for: Callable[[str], Forms]) -> Page:
-    handlers = listing.handlers
+def handlers_page(
+    handlers: list[HandlerSummary], fleet: Fleet, now: datetime, forms_for: Callable[[str], Forms]
+) -> Page:
     forms = [_form(handler, forms_for(HANDLER_PREFIX + handler.name)) for handler in handlers]
     columns = COLUMNS if any(forms) else COLUMNS[:-1]
     rows = [
@@ -42,8 +43,8 @@ def handlers_page(listing: HandlerList, now: datetime, forms_for: Callable[[str]
     is_capped = any(count.capped for one in handlers for count in (one.waiting, one.running, one.failed))
     empty = "No handlers yet. A handler is a function that runs stored jobs."
     content = join(
-        heading("Handlers", count=worker_summary(listing.fleet)),
-        *fleet_alerts(listing.fleet, has_stored_jobs=bool(rows)),
+        heading("Handlers", count=worker_summary(fleet)),
+        *fleet_alerts(fleet, has_stored_jobs=bool(rows)),
         table("Handlers", columns, rows, "handlers") if rows else empty_state(empty),
         note("Counting stopped early where a figure ends in +, so there may be more.") if is_capped else None,
     )

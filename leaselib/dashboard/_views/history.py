@@ -7,6 +7,7 @@ from datetime import datetime
 
 from leaselib._model.views import Run
 from leaselib._monitoring.display import format_slot_count
+from leaselib._monitoring.failures import error_line
 from leaselib._monitoring.gaps import Gap
 from leaselib._monitoring.history import History
 from leaselib._util.formatting import format_duration, format_iso
@@ -17,7 +18,6 @@ from leaselib.dashboard._views.components import (
     Row,
     absolute_time,
     empty_state,
-    error_summary,
     relative_time,
     run_badge,
     run_link,
@@ -94,7 +94,7 @@ def _expandable_details(run: Run, now: datetime, *, details: bool) -> Html | Non
             if value is not None:
                 blocks.append(text_block(f"{name}: {json.dumps(value, ensure_ascii=False)}"))
         if run.error:
-            summary = error_summary(run.error)
+            summary = error_line(run.error)
             blocks.append(text_block(run.error))
         if run.traceback:
             blocks.append(element("a", "View the traceback", href=run_url(run.job, run.slot)))

@@ -8,6 +8,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import NamedTuple
 
+from leaselib._model.slots import read_schedule
 from leaselib._model.views import Run
 from leaselib._monitoring.display import (
     is_being_cancelled,
@@ -15,8 +16,8 @@ from leaselib._monitoring.display import (
     lease_state,
     pluralize,
 )
+from leaselib._monitoring.failures import error_line
 from leaselib._monitoring.history import History
-from leaselib._monitoring.overview import read_schedule
 from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
 from leaselib._util.formatting import format_duration, format_iso
 from leaselib.dashboard._html import Html, element, join
@@ -28,7 +29,6 @@ from leaselib.dashboard._views.components import (
     definition_list,
     describe_schedule,
     empty_state,
-    error_summary,
     filter_bar,
     filter_link,
     heading,
@@ -166,7 +166,7 @@ def _summary(job: JobView, history: JobRuns, now: datetime, *, details: bool) ->
         yield "Kept until", relative_time(job.expires, now)
     if history.failures:
         failure = history.failures[0]
-        error = element("bdi", error_summary(failure.error)) if details and failure.error else None
+        error = element("bdi", error_line(failure.error)) if details and failure.error else None
         yield "Last failure", join(run_link(failure, now), " ", error)
     if history.recent.runs:
         yield "Recent runs", graphics.sparkline(history.recent.runs[:SPARKLINE_RUNS], now)

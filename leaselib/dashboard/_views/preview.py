@@ -22,7 +22,7 @@ from leaselib.dashboard._views.layout import Page
 
 def preview_page(preview: SchedulePreview, submission: Submission, now: datetime, forms: Forms) -> Page:
     """Render a change. Its form submits the previewed schedule, so that a time such as `2h` does not move again."""
-    is_reset = not submission.fields.get("schedule", "").strip()
+    is_reset = submission.schedule is None
     slots = [element("li", relative_time(slot, now)) for slot in preview.next_runs]
     summary = [
         ("Current", describe_schedule(preview.old)),
