@@ -6,7 +6,6 @@ A manual run has the current time as its slot, so it would supersede a due slot.
 from __future__ import annotations
 
 import abc
-from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from leaselib._core.claims.slots import RETRY_MS, SlotClaim, describe_overlap
@@ -50,10 +49,10 @@ class ManualClaim(Claim):
         """Give way to a due slot for good."""
         self.resolve("overlap", now_ms)
 
-    def admit(self, now_ms: int) -> bool:
+    def admit(self, store_ms: int, now_ms: int) -> bool:
         shard = self.shard
         job = self.job
-        self.slot_ms = self.choose_slot(shard.store_ms(now_ms))
+        self.slot_ms = self.choose_slot(store_ms)
         is_deferred = shard.deferral_end_ms(job, now_ms, is_new_run=True) is not None
         if is_deferred or job.is_loading or shard.instance.is_hung(job):
             self.resolve("busy", now_ms)
@@ -95,10 +94,8 @@ class RunNowClaim(ManualClaim):
     def is_sendable(self) -> bool:
         return not self.job.is_loading  # Only then is the job's due slot known.
 
-    def build_request(self, new_token: Callable[[], str], now_ms: int) -> ClaimRequest:
-        fields = self.job.claim_fields(is_new_run=True)
-        runner = self.shard.instance.runner
-        return self._request(new_token, runner, self.job.options.max_late_ms, takeover_of=None, **fields)
+    def build_request(self, token: str, runner: str, store_ms: int) -> ClaimRequest:
+        return self._request(token, runner, self.job.options.max_late_ms, **self.job.claim_fields(is_new_run=True))
 
     def yield_to_slot(self, now_ms: int) -> None:
         self.shard.emit_skip(self, "overlap", SLOT_IS_DUE)
@@ -138,18 +135,12 @@ class RequestedClaim(ManualClaim):
         self.job.run_requests.pop(self.request_id, None)
         return True
 
-    def admit(self, now_ms: int) -> bool:
-        return not self.expire(self.shard.store_ms(now_ms), now_ms) and ManualClaim.admit(self, now_ms)
+    def admit(self, store_ms: int, now_ms: int) -> bool:
+        return not self.expire(store_ms, now_ms) and ManualClaim.admit(self, store_ms, now_ms)
 
-    def build_request(self, new_token: Callable[[], str], now_ms: int) -> ClaimRequest:
-        return self._request(
-            new_token,
-            self.shard.instance.runner,
-            self.job.options.max_late_ms,
-            takeover_of=None,
-            request_id=self.request_id,
-            **self.job.claim_fields(is_new_run=True, rerun_of_ms=self.run_request.rerun_of_ms),
-        )
+    def build_request(self, token: str, runner: str, store_ms: int) -> ClaimRequest:
+        fields = self.job.claim_fields(is_new_run=True, rerun_of_ms=self.run_request.rerun_of_ms)
+        return self._request(token, runner, self.job.options.max_late_ms, request_id=self.request_id, **fields)
 
     def resolve(self, outcome: str | StoreError, now_ms: int) -> None:
         """Try again, or forget the request. If it is still pending, the next poll finds it again."""

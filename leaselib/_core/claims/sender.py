@@ -77,11 +77,13 @@ class ClaimSender:
     def add(self, batch: Batch, now_ms: int, limit: float = math.inf) -> int:
         """Add claims to the batch while any can be sent, and return their number."""
         shard = self._shard
+        store_ms = shard.store_ms(now_ms)
         count = 0
         while count < limit and (claim := self._dispatcher.take(shard.lane, now_ms)) is not None:
             try:
-                if not claim.withdrawn and claim.admit(now_ms):
-                    batch.add(SentClaim(self, claim, claim.build_request(shard.random.token, now_ms)))
+                if not claim.withdrawn and claim.admit(store_ms, now_ms):
+                    token = claim.token = claim.token or shard.random.token()
+                    batch.add(SentClaim(self, claim, claim.build_request(token, shard.instance.runner, store_ms)))
                     count += 1
                     continue
             except Exception as error:

@@ -6,7 +6,6 @@ possible, as when the claim has become late, the job is planned again. So no cla
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from leaselib._core.planner import SHORT_RUN_MS, Start, held_until_ms, on_time
@@ -109,10 +108,10 @@ class SlotClaim(Claim):
         self.job.next_claim = claim
         return True
 
-    def admit(self, now_ms: int) -> bool:
+    def admit(self, store_ms: int, now_ms: int) -> bool:
         shard = self.shard
         job = self.job
-        if self.expire(shard.store_ms(now_ms), now_ms):
+        if self.expire(store_ms, now_ms):
             return False
         if job.waits_for_one_off and not job.stays_due_if_refused(self.start.following_ms):
             # A recurring slot would supersede that run if its runner has left. The plan records an overlap instead.
@@ -130,19 +129,18 @@ class SlotClaim(Claim):
         shard.claim_at(self, due_ms)
         return False
 
-    def build_request(self, new_token: Callable[[], str], now_ms: int) -> ClaimRequest:
+    def build_request(self, token: str, runner: str, store_ms: int) -> ClaimRequest:
         job = self.job
         options = job.options
         max_late_ms = self.slack_ms + (options.catch_up_ms if self.reason == "catch-up" else options.max_late_ms)
-        age_ms = self.shard.store_ms(now_ms) - self.slot_ms
+        age_ms = store_ms - self.slot_ms
         if age_ms > max_late_ms:
             # The slot has waited here. The store must still refuse a claim that is delayed on its way.
             max_late_ms = age_ms + options.max_late_ms
         return self._request(
-            new_token,
-            self.shard.instance.runner,
+            token,
+            runner,
             max_late_ms,
-            takeover_of=None,
             local=job.schedule.local(self.slot_ms),
             sets_due=True,
             next_slot_ms=self.start.following_ms,

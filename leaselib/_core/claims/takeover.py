@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import ClassVar
 
@@ -53,7 +53,7 @@ class TakeoverClaim(Claim):
             return False
         return True
 
-    def admit(self, now_ms: int) -> bool:
+    def admit(self, store_ms: int, now_ms: int) -> bool:
         shard = self.shard
         if shard.instance.is_hung(self.run_job):
             shard.claim_after_backup_delay(self, now_ms)
@@ -65,12 +65,9 @@ class TakeoverClaim(Claim):
         shard.claim_at(self, due_ms)
         return False
 
-    def build_request(self, new_token: Callable[[], str], now_ms: int) -> ClaimRequest:
-        runner = self.shard.instance.runner
+    def build_request(self, token: str, runner: str, store_ms: int) -> ClaimRequest:
         fields = self.job.claim_fields(is_new_run=False)
-        return self._request(
-            new_token, runner, self.run_job.options.max_late_ms, takeover_of=self.takeover_of, **fields
-        )
+        return self._request(token, runner, self.run_job.options.max_late_ms, self.takeover_of, **fields)
 
     def on_response(self, response: ClaimResponse, now_ms: int) -> None:
         if response.outcome == "overlap" and not self.withdrawn:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import abc
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum, IntEnum, auto
 from typing import Any, ClassVar
@@ -187,11 +186,11 @@ class Claim(abc.ABC):
         return False
 
     @abc.abstractmethod
-    def admit(self, now_ms: int) -> bool:
+    def admit(self, store_ms: int, now_ms: int) -> bool:
         """Return whether to send the claim now that it has a worker. If not, it has postponed or ended itself."""
 
     @abc.abstractmethod
-    def build_request(self, new_token: Callable[[], str], now_ms: int) -> ClaimRequest:
+    def build_request(self, token: str, runner: str, store_ms: int) -> ClaimRequest:
         """Return the request for one send."""
 
     @abc.abstractmethod
@@ -205,21 +204,22 @@ class Claim(abc.ABC):
     def on_outage(self, error: StoreError, now_ms: int) -> None:  # noqa: B027
         """React to an outage or a shutdown that finds the claim unsent. By default the claim keeps waiting."""
 
-    def _request(self, new_token: Callable[[], str], runner: str, max_late_ms: int, **fields: Any) -> ClaimRequest:
+    def _request(
+        self, token: str, runner: str, max_late_ms: int, takeover_of: int | None = None, **fields: Any
+    ) -> ClaimRequest:
         options = self.run_job.options
-        if self.token is None:
-            self.token = new_token()
         return ClaimRequest(
-            job=self.job.name,
-            slot_ms=self.slot_ms,
-            token=self.token,
-            runner=runner,
-            lease_ms=options.lease_ms,
-            max_attempts=options.max_attempts,
-            overlap=options.overlap,
-            max_late_ms=max_late_ms,
-            keep_ms=options.keep_ms,
-            history_size=options.kept_runs,
-            reason=self.reason,
+            self.job.name,
+            self.slot_ms,
+            token,
+            runner,
+            options.lease_ms,
+            options.max_attempts,
+            options.overlap,
+            max_late_ms,
+            options.keep_ms,
+            options.kept_runs,
+            self.reason,
+            takeover_of,
             **fields,
         )
