@@ -50,13 +50,13 @@ class _Queue:
 
     def first(self) -> Claim:
         while True:
-            ticket, claim = self.heap[0][-2:]
+            _, _, _, _, ticket, claim = self.heap[0]
             if claim.ticket == ticket:
                 return claim
             heapq.heappop(self.heap)
 
     def claims(self) -> list[Claim]:
-        return [claim for *_, ticket, claim in self.heap if claim.ticket == ticket]
+        return [claim for _, _, _, _, ticket, claim in self.heap if claim.ticket == ticket]
 
     def rank(self) -> _Rank:
         """Return the better of the ranks for a regular turn and for a short job's extra turn."""
@@ -211,8 +211,11 @@ class Dispatcher:
         return queue if rivals < available else None
 
     def _best_queue(self, lane: Lane) -> _Queue | None:
-        queues = [queue for queue in lane.queues.values() if queue.source.running < queue.source.limit]
-        return queues[0] if len(queues) == 1 else min(queues, key=_Queue.rank, default=None)
+        best = None
+        for queue in lane.queues.values():
+            if queue.source.running < queue.source.limit and (best is None or queue.rank() < best.rank()):
+                best = queue
+        return best
 
     def _has_worker_for(self, source: Source) -> bool:
         return self._capacity.free > 0 and source.running < source.limit
@@ -233,7 +236,7 @@ class Dispatcher:
 
     def waiting(self, lane: Lane) -> list[Claim]:
         """Return all of a shard's unsent claims."""
-        return [*lane.granted, *(claim for queue in lane.queues.values() for claim in queue.claims())]
+        return list(itertools.chain(lane.granted, *map(_Queue.claims, lane.queues.values())))
 
     def upcoming(self, lane: Lane, limit: int) -> list[Claim]:
         """Return about `limit` claims that are likely to be sent next."""
