@@ -50,7 +50,7 @@ class Query(PendingRequest[T]):
     def __init__(
         self,
         request: Request[T],
-        on_response: Callable[[T, int], None],
+        on_response: Callable[[T, int], None] | None = None,
         on_error: Callable[[StoreError, int], None] | None = None,
         *,
         uses_metadata_table: bool = False,
@@ -66,7 +66,8 @@ class Query(PendingRequest[T]):
         return cast("AnyRequest", self._request)
 
     def on_response(self, response: T, sent_ms: int, now_ms: int) -> None:
-        self._on_response(response, now_ms)
+        if self._on_response is not None:
+            self._on_response(response, now_ms)
 
     def on_error(self, error: StoreError, now_ms: int) -> None:
         if self._on_error is not None:

@@ -184,7 +184,7 @@ class JobLoader(PendingRequest[list[JobState | StoreError]]):
         if state.facts.unrunnable_cause is None:
             changes = {"unrunnable": list(Unrunnable(version, cause))}
             update = UpdateJobMetadata.of(state.job, changes, {"version": version})
-            self._shard.outbox.send(Query(update, lambda updated, now_ms: None, uses_metadata_table=True))
+            self._shard.outbox.send(Query(update, uses_metadata_table=True))
 
     def _set_aside(self, name: str, problem: str, now_ms: int) -> None:
         """Leave a stored job alone for a while, and warn once about each of the first such jobs."""
