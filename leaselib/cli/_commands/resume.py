@@ -13,7 +13,7 @@ import argparse
 
 from leaselib._operations.selection import Selection
 from leaselib.cli import _arguments
-from leaselib.cli._bulk import JobNames, bulk_actions, describe_no_match, read_selectors, report_errors
+from leaselib.cli._bulk import MAX_LISTED_JOBS, JobNames, bulk_actions, describe_no_match, read_selectors, report_errors
 from leaselib.cli._interaction import agrees
 from leaselib.cli._output import ExitCode, print_json, print_text, print_warnings
 from leaselib.cli._store import open_existing_store, require_job
@@ -60,7 +60,7 @@ def _resume_job(store: Store, args: argparse.Namespace) -> ExitCode:
     if args.json:
         print_json({"resumed": jobs})
     elif jobs:
-        print_text(f"Resumed {args.job}.")
+        _print_resumed(store, jobs, args.timeout)
     else:
         print_text("No bulk pause is in effect." if args.bulk_only else f"Job {args.job} is not paused.")
     return ExitCode.SUCCESS
@@ -85,10 +85,20 @@ def _resume_many(store: Store, args: argparse.Namespace, selection: Selection) -
         result = bulk.resume(selection, bulk_only=args.bulk_only)
     if args.json:
         print_json({"resumed": sorted(names.changed)})
+    elif result.changed > MAX_LISTED_JOBS:
+        names.print_changed("Ended the bulk pause of" if args.bulk_only else "Resumed", result)
     elif result.changed:
-        names.print_changed("Resumed", result)
+        _print_resumed(store, sorted(names.changed), args.timeout)
     elif args.bulk_only:
         print_text("No bulk pause is in effect.")
     else:
         print_text(describe_no_match(selection, "paused jobs") if selection.describe() else "No jobs are paused.")
     return report_errors(result.errors)
+
+
+def _print_resumed(store: Store, jobs: list[str], timeout: float) -> None:
+    for status in store.status(jobs, timeout=timeout):
+        if status.paused:
+            print_text(f"Ended the bulk pause of {status.job}. It stays paused, because it has a pause of its own.")
+        else:
+            print_text(f"Resumed {status.job}.")
