@@ -80,7 +80,8 @@ def export_lines(store: Storage, result: ExportResult, timeout: float) -> Iterat
                 continue
             if job != JobItem(name, hidden_until_ms=job.hidden_until_ms):  # Otherwise there is nothing to move.
                 result.stored_jobs += job.stored is not None
-                result.code_jobs += job.stored is None
+                is_deleted = job.hidden_until_ms is not None and job.code_due_ms is None
+                result.code_jobs += job.stored is None and not is_deleted
                 result.active_runs += sum(run.error == STILL_RUNNING for run in job.runs)
                 yield job
     if not unreadable:
