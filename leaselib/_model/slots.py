@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import operator
+from datetime import datetime
 from functools import lru_cache
 
 from leaselib._model import registry
 from leaselib._model.metadata import DECODE_ERRORS
 from leaselib._model.records import JobState
+from leaselib._util.clock import from_ms
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import At, Schedule, parse_schedule
 
@@ -63,3 +65,12 @@ def latest_slot_ms(schedule: Schedule, at_ms: int) -> int | None:
     """Return the last slot at or before a time. Reject a result that is not an integer."""
     slot_ms = schedule.latest_ms(at_ms)
     return None if slot_ms is None else operator.index(slot_ms)
+
+
+def slots_from(schedule: Schedule, slot_ms: int | None, count: int) -> tuple[datetime, ...]:
+    """Return up to `count` consecutive slots, beginning with the given one."""
+    slots: list[datetime] = []
+    while slot_ms is not None and len(slots) < count:
+        slots.append(from_ms(slot_ms))
+        slot_ms = schedule.next_ms(slot_ms)
+    return tuple(slots)

@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import Any
 
 from leaselib._config.options import DEFAULT_LEASE_S, DEFAULT_STOP_TIMEOUT_S
+from leaselib._model.slots import slots_from
 from leaselib._process import signals
 from leaselib._process.detection import current_user
 from leaselib._subprocesses.crontab import CrontabJob, parse_crontab
@@ -176,11 +177,8 @@ def _handler(job: CrontabJob) -> Callable[[RunContext], None]:
 
 def _row(job: CrontabJob) -> Row:
     schedule = job.schedule
-    times: list[str] = []
-    slot_ms = schedule.next_ms(clock.SYSTEM.wall_ms())
-    while slot_ms is not None and len(times) < LISTED_RUNS:
-        times.append(f"{clock.from_ms(slot_ms).astimezone(schedule.tz):%Y-%m-%d %H:%M}")
-        slot_ms = schedule.next_ms(slot_ms)
+    slots = slots_from(schedule, schedule.next_ms(clock.SYSTEM.wall_ms()), LISTED_RUNS)
+    times = [f"{slot.astimezone(schedule.tz):%Y-%m-%d %H:%M}" for slot in slots]
     cells = {"LINE": str(job.line), "JOB": job.name, "SCHEDULE": schedule.expression, "TIME ZONE": str(schedule.tz)}
     return Row(cells, [*_describe_command(job), *_describe_start(job), f"Next runs: {', '.join(times)}"])
 

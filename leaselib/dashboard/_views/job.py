@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from datetime import datetime
 from typing import NamedTuple
 
-from leaselib._model.slots import read_schedule
+from leaselib._model.slots import read_schedule, slots_from
 from leaselib._model.views import Run
 from leaselib._monitoring.display import (
     is_being_cancelled,
@@ -19,6 +18,7 @@ from leaselib._monitoring.display import (
 from leaselib._monitoring.failures import error_line
 from leaselib._monitoring.history import History
 from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
+from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_duration, format_iso
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._queries import SPARKLINE_RUNS
@@ -159,7 +159,8 @@ def _summary(job: JobView, history: JobRuns, now: datetime, *, details: bool) ->
     if job.paused and job.has_own_pause:
         end = join("; resumes ", relative_time(job.paused.until, now)) if job.paused.until else None
         yield "Paused", join(attribution(job.paused, now), end)
-    if slots := _upcoming_slots(job):
+    if job.next is not None and (schedule := read_schedule(job.schedule)) is not None:
+        slots = slots_from(schedule, to_ms(job.next), UPCOMING_SLOTS)
         yield "Next runs", element("ul", *(element("li", relative_time(slot, now)) for slot in slots), class_="slots")
     yield from _missing_runs(job, now, details=details)
     if job.expires:
@@ -185,17 +186,6 @@ def _missing_runs(job: JobView, now: datetime, *, details: bool) -> Iterator[tup
         count = pluralize(sum(lost.count for lost in job.lost), "slot")
         queued = f" Queued: {pluralize(job.queued_reruns, 'rerun')}." if job.queued_reruns else None
         yield "Lost slots", join(f"{count} without a successful run; see the history below.", queued)
-
-
-def _upcoming_slots(job: JobView) -> list[datetime]:
-    schedule = read_schedule(job.schedule)
-    if job.next is None or schedule is None:
-        return []
-    slots = [job.next]
-    with suppress(OverflowError):  # The schedule has no further slots.
-        while len(slots) < UPCOMING_SLOTS:
-            slots.append(schedule.next(slots[-1]))
-    return slots
 
 
 def _definition(definition: JobDefinition, *, name_instances: bool) -> Html:

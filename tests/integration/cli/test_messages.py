@@ -1,0 +1,69 @@
+"""What a command says about its result must be true of every job that it names or counts."""
+
+from datetime import datetime, timedelta
+
+import pytest
+
+from leaselib import At, Every
+from leaselib.cli import _bulk
+from leaselib.cli._commands import resume
+
+
+@pytest.fixture
+def paused(db):
+    """Pause all jobs. The job `charge` also has a shorter pause of its own."""
+    db.add_run("charge")
+    db.add_run("report")
+    db.store.pause("charge", until="2h")
+    db.store.pause(None)
+
+
+@pytest.mark.usefixtures("paused")
+@pytest.mark.parametrize("selection", [[], ["charge"], ["--prefix", "ch"]])
+def test_resume_does_not_call_a_job_resumed_that_keeps_its_own_pause(cli, db, selection):
+    first, *others = cli("resume", db.url, "--bulk-only", *selection).out.splitlines()
+    assert first.startswith("Ended the bulk pause of charge. It stays paused")
+    assert others == ([] if selection else ["Resumed report."])
+
+
+@pytest.mark.usefixtures("paused")
+def test_total_of_a_bulk_only_resume_does_not_say_that_the_jobs_run_again(cli, db, monkeypatch):
+    for module in (_bulk, resume):
+        monkeypatch.setattr(module, "MAX_LISTED_JOBS", 1)
+    assert cli("resume", db.url, "--bulk-only").out.startswith("Ended the bulk pause of 2 jobs.")
+
+
+@pytest.mark.parametrize("state", ["running", "success"])
+def test_export_does_not_count_a_deleted_job_as_one_in_code(cli, db, state):
+    db.add_instance("api-1", {"sync": "every 5 min"})
+    db.add_run("sync")
+    db.add_run("gone", state)
+    db.store.put_job("gone", "remind", At(db.store.now() + timedelta(days=1)))
+    assert db.store.delete_job("gone")
+    assert "Exported 0 stored jobs, the state of 1 job in code" in cli("export", db.url).err
+
+
+def put_hourly(db):
+    """Store a job whose first slot was two and a half hours ago."""
+    first = db.store.now().replace(microsecond=0) - timedelta(hours=2.5)
+    with db.clock.frozen(ago=3 * 3600):
+        db.store.put_job("sync", "sync", Every(hours=1, start=first))
+
+
+@pytest.mark.parametrize("selection", [[], ["sync"]])
+def test_repeated_rerun_of_lost_slots_says_that_they_are_queued(cli, db, selection):
+    put_hourly(db)
+    db.store.pause("sync")
+    assert cli("rerun", db.url, "--lost", *selection).out == "Queued 3 reruns of 1 job.\n"
+    assert "already queued" in cli("rerun", db.url, "--lost", *selection).out
+
+
+@pytest.mark.parametrize("target", [{"handler": "sync"}, {"job": "sync"}])
+@pytest.mark.parametrize("options", [["--every", "1h"], ["--every", "2h"], ["--every", "2h", "--dry-run"]])
+def test_reschedule_previews_no_past_slot_that_a_pause_has_skipped(cli, db, target, options):
+    with db.clock.frozen(ago=5 * 3600):
+        db.store.put_job("sync", "sync", Every(hours=1))
+        db.store.pause(**target)
+    before = db.store.now()
+    next_runs = cli("reschedule", db.url, "sync", *options, "--json").json()["next_runs"]
+    assert [datetime.fromisoformat(slot.replace("Z", "+00:00")) > before for slot in next_runs] == [True] * 3
