@@ -412,7 +412,7 @@ class Engine:
             self.emit("stopped")
             busy_threads = self._workers.busy_threads()
         try:
-            self.events.close(self._settings.flush_ms)
+            self.events.flush(self._settings.flush_ms)
             self._pings.close(self._settings.flush_ms)
             self._group.join(exclude=busy_threads)
         finally:
@@ -424,7 +424,7 @@ class Engine:
         if deadline_ms >= first_deadline_ms:
             deadline_ms += 3 * self._settings.flush_ms  # For requests, events and pings.
         # The first stop() waits for handlers and listeners, so they must not wait for it.
-        if not (self.events.in_listener() or threading.current_thread() in self._workers.busy_threads()):
+        if not (self.events.in_own_thread() or threading.current_thread() in self._workers.busy_threads()):
             self._group.wait_for(lambda: self.phase is Phase.STOPPED, deadline_ms)
         return self.phase is Phase.STOPPED and self.handlers_ended
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import threading
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -9,7 +11,7 @@ from typing import Any, cast
 
 from leaselib._model.records import Record
 from leaselib._model.registry import handler_name_of
-from leaselib._runtime.background_queue import BackgroundQueue
+from leaselib._runtime.consumer import Consumer
 from leaselib._runtime.django_connections import close_stale_django_connections
 from leaselib._runtime.event_log import EventLog, is_logged
 from leaselib._runtime.failures import Failure
@@ -49,19 +51,20 @@ def build_event(
     )
 
 
-class EventDelivery:
-    """Delivers one instance's events in order. Events may be queued with any lock held."""
+class EventDelivery(Consumer[Callable[[], None]]):
+    """Delivers one instance's events in order. Events may be queued with any lock held.
+
+    Attributes:
+        dropped: The number of events dropped because the queue was full.
+    """
 
     def __init__(self, listeners: Listeners, settings: RuntimeSettings = DEFAULT_SETTINGS) -> None:
+        super().__init__("events", settings)
+        self.dropped = 0
         self._listeners = listeners
-        self._queue = BackgroundQueue("events", self._run, QUEUE_SIZE, settings)
+        self._queue: deque[Callable[[], None]] = deque(maxlen=QUEUE_SIZE)
         self._drops_reported = 0
         self._event_log = EventLog()
-
-    @property
-    def dropped(self) -> int:
-        """The number of events dropped because the queue was full."""
-        return self._queue.dropped
 
     def is_wanted(self, name: str, reason: str | None = None, error: str | None = None) -> bool:
         """Return whether such an event has a listener or would be logged."""
@@ -72,21 +75,29 @@ class EventDelivery:
         self.call_soon(partial(self._deliver, event, failure))
 
     def call_soon(self, callback: Callable[[], None]) -> None:
-        """Queue a call for the event thread."""
-        self._queue.put(callback)
+        """Queue a call for the event thread. A full queue drops its oldest."""
+        with self._changed:
+            if len(self._queue) == self._queue.maxlen:
+                self.dropped += 1
+            self._queue.append(callback)
+            self.wake()
 
-    def in_listener(self) -> bool:
-        """Return whether the calling thread is the one that runs listeners."""
-        return self._queue.in_consumer_thread()
+    def flush(self, timeout_ms: int) -> None:
+        """Close the queue and wait for its events to be delivered. Return at once when called from a listener."""
+        with self._changed:
+            self.close()
+            has_thread = self._thread is not None
+            self._thread = self._thread or threading.current_thread()
+        if not has_thread:  # None could be started, so the caller delivers the events.
+            self._run()
+        self.join(timeout_ms / 1000)
 
-    def close(self, timeout_ms: int) -> None:
-        """Wait for queued events to be delivered. Return at once when called from a listener."""
-        self._queue.close()
-        self._queue.drain_if_unattended()
-        self._queue.join(timeout_ms / 1000)
+    def _take(self) -> Callable[[], None] | None:
+        self._changed.wait_for(lambda: self._queue or self._closed)
+        return self._queue.popleft() if self._queue else None
 
-    def _run(self, callback: Callable[[], None]) -> None:
-        callback()
+    def _consume(self, item: Callable[[], None]) -> None:
+        item()
         if self.dropped > self._drops_reported:
             self._drops_reported = self.dropped
             _log.warning("Listeners are too slow: %d events have been dropped so far.", self._drops_reported)

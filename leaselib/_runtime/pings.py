@@ -8,16 +8,15 @@ Ping URLs contain secrets. Log messages name only the host.
 
 from __future__ import annotations
 
-import threading
-from contextlib import suppress
 from urllib.parse import urlsplit
 
 from leaselib._config.ping_services import slugify
 from leaselib._config.ping_urls import PingURLs
+from leaselib._runtime.consumer import Consumer
 from leaselib._runtime.ping_backlog import CheckIn, PingBacklog
 from leaselib._runtime.ping_request import PingError, RateLimitError, TransientPingError, send_ping
 from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
-from leaselib._util import clock, threads
+from leaselib._util import clock
 from leaselib._util.logs import get_logger
 
 PING_EVENTS = ("start", "success", "failed")
@@ -50,7 +49,7 @@ class Pings:
                 sender.put(CheckIn(job=job, slot_ms=slot_ms, event=event, url=url, templates=urls))
             else:
                 # The run may end during interpreter shutdown, when threads can no longer be started.
-                sender.start()
+                sender.wake()
 
     def close(self, timeout_ms: int) -> None:
         """Wait for queued pings to be sent, and drop those that remain after the timeout."""
@@ -69,43 +68,28 @@ class Pings:
         return self._senders[host]
 
 
-class HostSender:
-    """Sends the pings for one host, on a thread that starts on demand. Thread-safe."""
+class HostSender(Consumer[CheckIn]):
+    """Sends the pings for one host. Thread-safe."""
 
     def __init__(self, host: str, settings: RuntimeSettings) -> None:
+        super().__init__("pings", settings)
         self._host = host
         self._settings = settings
-        self._changed = settings.condition_factory(settings.lock_factory())
         self._backlog = PingBacklog(QUEUE_SIZE)
         self._reporter = _Reporter(host)
-        self._thread: threading.Thread | None = None
-        self._closed = False
         self._abandoned = False
 
     def put(self, ping: CheckIn) -> None:
         """Queue a ping without blocking."""
         with self._changed:
             self._backlog.add(ping, clock.SYSTEM.boot_ms())
-            self._changed.notify_all()
-        self.start()
-
-    def start(self) -> None:
-        """Start the thread unless it is running. If that fails, the next `put` tries again."""
-        with self._changed, suppress(RuntimeError):
-            if self._thread is None:
-                self._thread = threads.spawn("pings", self._run)
+            self.wake()
 
     def close(self) -> None:
-        """Shorten the retry delays, and make the thread exit whenever the backlog is empty."""
+        """Shorten the retry delays too."""
         with self._changed:
-            self._closed = True
             self._backlog.max_delay_ms = self._settings.ping_closing_delay_s * 1000
-            self._changed.notify_all()
-
-    def join(self, timeout_s: float) -> None:
-        """Wait for the thread to exit after `close`."""
-        with self._changed:
-            self._changed.wait_for(lambda: self._thread is None, timeout_s)
+            super().close()
 
     def abandon(self) -> None:
         """Drop the queued pings. Later pings are tried only once."""
@@ -116,33 +100,24 @@ class HostSender:
         if count:
             _log.warning("%d pings to %s were not sent before the scheduler stopped.", count, self._host)
 
-    def _run(self) -> None:
-        while (ping := self._next_ping()) is not None:
-            with suppress(BaseException):  # Only a failing log handler can raise here.
-                self._deliver(ping)
-                self._reporter.check_slug(ping)
-                if self._backlog.overflowed:
-                    self._reporter.overflowed()
+    def _take(self) -> CheckIn | None:
+        while self._backlog or not self._closed:
+            if ping := self._backlog.take(clock.SYSTEM.boot_ms()):
+                return ping
+            due_ms = self._backlog.next_due_ms()
+            self._changed.wait(None if due_ms is None else clock.SYSTEM.seconds_until(int(due_ms) + 1))
+        return None
 
-    def _next_ping(self) -> CheckIn | None:
-        """Wait until a ping is due. Return None when the thread should exit."""
-        with self._changed:
-            while self._backlog or not self._closed:
-                if ping := self._backlog.take(clock.SYSTEM.boot_ms()):
-                    return ping
-                due_ms = self._backlog.next_due_ms()
-                self._changed.wait(None if due_ms is None else clock.SYSTEM.seconds_until(int(due_ms) + 1))
-            self._thread = None
-            self._changed.notify_all()
-            return None
-
-    def _deliver(self, ping: CheckIn) -> None:
+    def _consume(self, item: CheckIn) -> None:
         try:
-            send_ping(ping.url, self._settings.ping_timeout_s)
+            send_ping(item.url, self._settings.ping_timeout_s)
         except PingError as error:
-            self._handle_failure(ping, error)
+            self._handle_failure(item, error)
         else:
-            self._reporter.delivered(ping)
+            self._reporter.delivered(item)
+        self._reporter.check_slug(item)
+        if self._backlog.overflowed:
+            self._reporter.overflowed()
 
     def _handle_failure(self, ping: CheckIn, error: PingError) -> None:
         delay_s = _retry_delay_s(error, ping.retries, self._settings.ping_retry_delays_s)

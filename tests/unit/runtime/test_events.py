@@ -53,7 +53,7 @@ def records():
 def emit(delivery, event, failure=None):
     """Deliver one event and wait for it."""
     delivery.put(event, failure)
-    delivery.close(10000)
+    delivery.flush(10000)
 
 
 def test_event_names_are_stable():
@@ -211,7 +211,7 @@ def test_slow_listener_causes_the_oldest_events_to_be_dropped(listeners, monkeyp
         delivery.put(event(attempt=n))
     assert (received, delivery.dropped, records) == ([], 2, [])
     release.set()
-    delivery.close(10000)
+    delivery.flush(10000)
     assert received == [0, 3, 4, 5]
     assert [r.getMessage() for r in records if "too slow" in r.getMessage()] == [
         "Listeners are too slow: 2 events have been dropped so far."
@@ -247,14 +247,14 @@ def test_close_from_a_listener_does_not_deadlock(listeners):
     delivery = EventDelivery(listeners)
 
     def close(_):
-        assert delivery.in_listener()
-        delivery.close(60000)
+        assert delivery.in_own_thread()
+        delivery.flush(60000)
         closed.set()
 
     listeners.add("success", close)
     delivery.put(event())
     assert closed.wait(10)
-    assert not delivery.in_listener()
+    assert not delivery.in_own_thread()
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,69 @@
+"""A thread for queued work that must never delay a run: events and pings."""
+
+from __future__ import annotations
+
+import threading
+from abc import ABC, abstractmethod
+from contextlib import suppress
+from typing import Generic, TypeVar
+
+from leaselib._runtime.settings import RuntimeSettings
+from leaselib._util import threads
+
+Item = TypeVar("Item")
+
+
+class Consumer(ABC, Generic[Item]):
+    """Consumes items one at a time, on a thread that starts on demand. A subclass keeps them under `_changed`."""
+
+    def __init__(self, name: str, settings: RuntimeSettings) -> None:
+        self._name = name
+        self._changed = settings.condition_factory(settings.lock_factory())
+        self._thread: threading.Thread | None = None
+        self._closed = False
+
+    @abstractmethod
+    def _take(self) -> Item | None:
+        """Wait on `_changed` for the next item. Return None if the consumer is closed and has none."""
+
+    @abstractmethod
+    def _consume(self, item: Item) -> None:
+        """Handle an item, without the lock."""
+
+    def wake(self) -> None:
+        """Make the thread look for items. If it cannot be started, the next call tries again."""
+        with self._changed, suppress(RuntimeError):
+            self._changed.notify_all()
+            if self._thread is None:
+                self._thread = threads.spawn(self._name, self._run)
+
+    def in_own_thread(self) -> bool:
+        """Return whether the caller is running inside `_consume`."""
+        return self._thread is threading.current_thread()
+
+    def close(self) -> None:
+        """Make the thread exit whenever there is no item. Later items are still consumed."""
+        with self._changed:
+            self._closed = True
+            self._changed.notify_all()
+
+    def join(self, timeout_s: float) -> None:
+        """Wait for the thread to exit after `close`, unless the caller is that thread."""
+        if not self.in_own_thread():
+            with self._changed:
+                self._changed.wait_for(lambda: self._thread is None, timeout_s)
+
+    def _run(self) -> None:
+        while (item := self._next()) is not None:
+            # Consumers log their own errors, so an exception here means that logging itself has failed.
+            with suppress(BaseException):
+                self._consume(item)
+            del item  # Do not keep it alive while waiting.
+
+    def _next(self) -> Item | None:
+        with self._changed:
+            item = self._take()
+            if item is None:
+                self._thread = None
+                self._changed.notify_all()
+            return item
