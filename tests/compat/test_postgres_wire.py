@@ -47,7 +47,7 @@ CLAIM = ClaimRequest(
 RELEASED_CLAIM = ["ClaimRequest", "job", 1, "token", "runner", 2, 3, "skip", 4, 5, 6, "manual", 7, "local", "schedule"]
 ENCODED_REQUESTS = [
     (CLAIM, [*RELEASED_CLAIM, True, False, 8, "version", "request", "{}"]),
-    (requests.Heartbeat(**ATTEMPT, lease_ms=2, checkpoint="[]"), ["Heartbeat", "job", 1, "token", 2, "[]", True]),
+    (requests.Heartbeat(**ATTEMPT, lease_ms=2, checkpoint="[]"), ["Heartbeat", "job", 1, "token", 2, "[]"]),
     (
         requests.Finish(**ATTEMPT, status="failed", error="error", payload="{}"),
         ["Finish", "job", 1, "token", "failed", "error", "{}"],

@@ -1,14 +1,14 @@
 """The JSON wire format between the client and the SQL functions.
 
-Instances of different releases share one schema, so operation names and element positions must never change. Append
-new elements at the end, and let the SQL accept their absence.
+A request or a run is an array of its fields, in order. Instances of different releases share one schema, so operation
+names and element positions must never change. Append new fields at the end, and let the SQL accept their absence.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Any
 
 from leaselib._model import requests
@@ -24,87 +24,51 @@ from leaselib.stores.postgres._errors import DATA_CORRUPTED, server_error, store
 # string never matches a stored one by accident.
 _UNSTORABLE = re.compile("[\0\ud800-\udfff]")
 _REPLACEMENT = "\x7f"
-_ACCEPTS_CANCEL_REQUEST = True
-_RUN_LENGTH_WITHOUT_INPUT = 17
 
 _to_json = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 
-
-def _encode_claim(claim: ClaimRequest) -> list[object]:
-    return [
-        "ClaimRequest",
-        claim.job,
-        claim.slot_ms,
-        claim.token,
-        claim.runner,
-        claim.lease_ms,
-        claim.max_attempts,
-        claim.overlap,
-        claim.max_late_ms,
-        claim.keep_ms,
-        claim.history_size,
-        claim.reason,
-        claim.takeover_of,
-        claim.local,
-        claim.schedule,
-        claim.overridden,
-        claim.sets_due,
-        claim.next_slot_ms,
-        claim.version,
-        claim.request_id,
-        claim.run_input,
-    ]
-
-
-def _encode_heartbeat(beat: requests.Heartbeat) -> list[object]:
-    return ["Heartbeat", beat.job, beat.slot_ms, beat.token, beat.lease_ms, beat.checkpoint, _ACCEPTS_CANCEL_REQUEST]
-
-
-def _encode_finish(finish: requests.Finish) -> list[object]:
-    error = None if finish.error is None else truncate_error(finish.error)
-    return ["Finish", finish.job, finish.slot_ms, finish.token, finish.status, error, finish.payload]
-
-
-def _encode_preview(preview: requests.PreviewClaims) -> list[object]:
-    return ["PreviewClaims", [job for job, _ in preview.slots], [slot_ms for _, slot_ms in preview.slots]]
-
-
-def _encode_find_jobs(find: requests.FindJobs) -> list[object]:
-    page = [find.offset, find.limit]
-    return ["FindJobs", find.index_name, find.handler, find.min_ms, find.max_ms, *page, find.count_limit, find.min_name]
-
-
-_ENCODERS: dict[type, Callable[[Any], list[object]]] = {
-    ClaimRequest: _encode_claim,
-    requests.Heartbeat: _encode_heartbeat,
-    requests.Finish: _encode_finish,
-    requests.Release: lambda request: ["Release", request.job, request.slot_ms, request.token, request.checkpoint],
-    requests.Cancel: lambda request: ["Cancel", request.job, request.slot_ms, truncate_error(request.error)],
-    requests.UpdateJobMetadata: lambda request: ["Steer", request.job, request.changes, request.expected],
-    requests.PutEntry: lambda request: ["Post", request.kind, request.name, request.text, request.keep],
-    requests.ListEntries: lambda request: ["Board", request.kind, request.since_ms],
-    requests.GetJobStates: lambda request: ["Glances", request.jobs, request.counted],
-    requests.GetRun: lambda request: ["Get", request.job, request.slot_ms],
-    requests.PreviewClaims: _encode_preview,
-    requests.ListRuns: lambda request: ["Runs", request.job, request.limit],
-    requests.ListJobs: lambda _: ["Jobs"],
-    requests.FindJobs: _encode_find_jobs,
-    requests.DeleteExpiredJob: lambda request: ["DeleteExpiredJob", request.job],
-    requests.Purge: lambda request: ["Purge", request.job, request.force],
-    requests.Ping: lambda request: ["Ping", request.write, request.job],
-    # The scan covers the whole namespace, so the list of jobs is not sent.
-    requests.ScanExpired: lambda request: ["Look", request.since_ms, []],
+_OPERATIONS: dict[type, str] = {
+    ClaimRequest: "ClaimRequest",
+    requests.Heartbeat: "Heartbeat",
+    requests.Finish: "Finish",
+    requests.Release: "Release",
+    requests.Cancel: "Cancel",
+    requests.UpdateJobMetadata: "Steer",
+    requests.PutEntry: "Post",
+    requests.ListEntries: "Board",
+    requests.GetJobStates: "Glances",
+    requests.GetRun: "Get",
+    requests.PreviewClaims: "PreviewClaims",
+    requests.ListRuns: "Runs",
+    requests.ListJobs: "Jobs",
+    requests.FindJobs: "FindJobs",
+    requests.DeleteExpiredJob: "DeleteExpiredJob",
+    requests.Purge: "Purge",
+    requests.Ping: "Ping",
+    requests.ScanExpired: "Look",
 }
 
 
 def encode_batch(batch: Iterable[AnyRequest]) -> str:
     """Encode requests as a JSON array of `[operation, arguments...]` arrays."""
-    return _to_storable_json([_ENCODERS[type(request)](request) for request in batch])
+    return _to_storable_json([_to_array(request) for request in batch])
 
 
 def encode_request(request: AnyRequest) -> str:
     """Encode a request as the JSON array `[operation, arguments...]`."""
-    return _to_storable_json(_ENCODERS[type(request)](request))
+    return _to_storable_json(_to_array(request))
+
+
+def _to_array(request: AnyRequest) -> list[object]:
+    operation = _OPERATIONS[type(request)]
+    match request:
+        case requests.Finish() | requests.Cancel() if request.error is not None:
+            request = request._replace(error=truncate_error(request.error))
+        case requests.PreviewClaims(slots):
+            return [operation, [job for job, _ in slots], [slot_ms for _, slot_ms in slots]]
+        case requests.ScanExpired():
+            request = request._replace(jobs=())  # The scan covers the whole namespace.
+    return [operation, *request]
 
 
 def _to_storable_json(value: object) -> str:
@@ -166,31 +130,9 @@ def _decode_success(request: AnyRequest, value: Any, epoch: str, display_url: st
 
 def decode_run(values: list[Any]) -> Record:
     """Decode a run. Raise TypeError or ValueError if it is malformed."""
-    past = [
-        PastAttempt(number=number, runner=runner, started_ms=started_ms, ended_ms=ended_ms, outcome=outcome)
-        for number, runner, started_ms, ended_ms, outcome in values[16]
-    ]
-    record = Record(
-        job=values[0],
-        slot_ms=values[1],
-        status=values[2],
-        attempt=values[3],
-        handovers=values[4],
-        token=values[5],
-        runner=values[6],
-        fence=values[7],
-        lease_ms=values[8],
-        lease_end_ms=values[9],
-        released=values[10],
-        reason=values[11],
-        started_ms=values[12],
-        ended_ms=values[13],
-        error=values[14],
-        checkpoint=values[15],
-        past=tuple(past),
-        run_input=values[17] if len(values) > _RUN_LENGTH_WITHOUT_INPUT else None,
-    )
-    return validate_record(record)
+    record = Record(*values[: len(Record._fields)])
+    past = tuple(PastAttempt(*attempt) for attempt in record.past)
+    return validate_record(record._replace(past=past))
 
 
 def _decode_job_state(job: str, values: list[Any], display_url: str) -> JobState | StoreError:
