@@ -83,16 +83,11 @@ def _sanitize(value: object) -> object:
     return _UNSTORABLE.sub(_REPLACEMENT, value) if isinstance(value, str) else value
 
 
-def sqlstate_of(value: Any) -> str | None:
-    """Return the SQLSTATE if an encoded response is an error. Only errors are encoded as JSON objects."""
-    return value["sqlstate"] if isinstance(value, dict) else None
-
-
 def decode_response(request: AnyRequest, value: Any, epoch: str, display_url: str) -> RawResponse | StoreError:
     """Decode the response to one request. Errors are returned, so that the rest of the batch is unaffected."""
     job = getattr(request, "job", None)
-    if sqlstate := sqlstate_of(value):
-        return store_error(server_error(sqlstate, value["message"]), display_url, job)
+    if isinstance(value, dict):  # Only errors are encoded as JSON objects.
+        return store_error(server_error(value["sqlstate"], value["message"]), display_url, job)
     try:
         return _decode_success(request, value, epoch, display_url)
     except (TypeError, ValueError) as error:

@@ -59,8 +59,9 @@ class PostgresConnection:
         """Return a response or an error for each request."""
         batch = _Batch(requests=requests, deadline=Deadline(timeout))
         positions = range(len(requests))
+        jobs = [str(getattr(request, "job", "")) for request in requests]
         # Every instance locks jobs in the same order, which prevents deadlocks.
-        by_job = sorted(positions, key=lambda position: str(getattr(requests[position], "job", "")))
+        by_job = sorted(positions, key=jobs.__getitem__)
         failure = None
         try:
             blocked = self._send(batch, by_job)
@@ -68,7 +69,7 @@ class PostgresConnection:
         except StoreError as error:
             failure = error
         except (Error, ValueError) as error:
-            self._discard_session(getattr(error, "sqlstate", None))
+            self._discard_session(error)
             failure = _errors.store_error(error, self._config.display_url)
         return [batch.responses.get(position, failure) for position in positions]
 
@@ -115,13 +116,14 @@ class PostgresConnection:
 
         blocked = []
         for position, request, value in zip(positions, requests, values, strict=True):
-            sqlstate = _codec.sqlstate_of(value)
-            if sqlstate == _errors.LOCK_NOT_AVAILABLE and wait_ms == 0:
-                blocked.append(position)
-                continue
-            if sqlstate == _errors.READ_ONLY_TRANSACTION:
-                self._discard_session(sqlstate)
-            batch.responses[position] = _codec.decode_response(request, value, epoch or "", self._config.display_url)
+            response = _codec.decode_response(request, value, epoch or "", self._config.display_url)
+            if isinstance(response, StoreError):
+                if response.locked and wait_ms == 0:
+                    blocked.append(position)
+                    continue
+                if _is_read_only(response.__cause__):
+                    self._discard_session(response.__cause__)
+            batch.responses[position] = response
         return blocked
 
     def _call_function(self, requests: Sequence[AnyRequest], wait_ms: int, deadline: Deadline) -> list[Row]:
@@ -148,11 +150,15 @@ class PostgresConnection:
             self._session = self._connector.connect(deadline)
         return self._session
 
-    def _discard_session(self, sqlstate: str | None) -> None:
+    def _discard_session(self, error: BaseException | None) -> None:
         """Close the session after an error. If the server is read-only, prefer another address from now on."""
-        if self._session is not None and sqlstate == _errors.READ_ONLY_TRANSACTION:
+        if self._session is not None and _is_read_only(error):
             self._connector.mark_failed(self._session.address)
         self.close()
+
+
+def _is_read_only(error: BaseException | None) -> bool:
+    return isinstance(error, Error) and error.sqlstate == _errors.READ_ONLY_TRANSACTION
 
 
 def _is_locked(response: RawResponse | StoreError) -> bool:
