@@ -17,24 +17,7 @@ from leaselib._model.records import JobRecord, PastAttempt, Record
 from leaselib.stores._validation import MAX_SAFE_INTEGER, validate_metadata, validate_record
 
 JOB_COLUMNS = ("id", "fence", "floor_ms", "ended", "notes")
-RUN_COLUMNS = (
-    "slot_ms",
-    "status",
-    "attempt",
-    "handovers",
-    "token",
-    "runner",
-    "fence",
-    "lease_ms",
-    "lease_end_ms",
-    "released",
-    "reason",
-    "started_ms",
-    "ended_ms",
-    "error",
-    "checkpoint",
-    "past",
-)
+RUN_COLUMNS = tuple(name for name in Record._fields if name not in ("job", "run_input"))
 
 INDEX_COLUMNS: dict[IndexName, str] = {
     "all": "index_all",
@@ -102,33 +85,12 @@ def encode_run(run: Record) -> tuple[object, ...]:
 
 def decode_run(job: str, values: Sequence[Any]) -> Record:
     """Decode the values of RUN_COLUMNS, followed by the run's input."""
-    record = Record(
-        job=job,
-        slot_ms=values[0],
-        status=values[1],
-        attempt=values[2],
-        handovers=values[3],
-        token=values[4],
-        runner=values[5],
-        fence=values[6],
-        lease_ms=values[7],
-        lease_end_ms=values[8],
-        released=_BOOLEANS.get(values[9], values[9]),
-        reason=values[10],
-        started_ms=values[11],
-        ended_ms=values[12],
-        error=values[13],
-        checkpoint=values[14],
-        past=_decode_past(values[15]),
-        run_input=values[16],
-    )
-    return validate_record(record)
+    stored = Record(job, *values)
+    released = _BOOLEANS.get(stored.released, stored.released)
+    return validate_record(stored._replace(released=released, past=_decode_past(stored.past)))
 
 
-def _decode_past(text: str) -> tuple[PastAttempt, ...]:
+def _decode_past(text: Any) -> tuple[PastAttempt, ...]:
     if text == _EMPTY_LIST:
         return ()
-    return tuple(
-        PastAttempt(number=number, runner=runner, started_ms=started_ms, ended_ms=ended_ms, outcome=outcome)
-        for number, runner, started_ms, ended_ms, outcome in json.loads(text)
-    )
+    return tuple(PastAttempt(*attempt) for attempt in json.loads(text))
