@@ -16,7 +16,6 @@ from leaselib._model.metadata import JobMetadata
 from leaselib._model.records import JobRecord, PastAttempt, Record
 from leaselib.stores._validation import MAX_SAFE_INTEGER, validate_metadata, validate_record
 
-JOB_COLUMNS = ("id", "fence", "floor_ms", "ended", "notes")
 RUN_COLUMNS = tuple(name for name in Record._fields if name not in ("job", "run_input"))
 
 INDEX_COLUMNS: dict[IndexName, str] = {

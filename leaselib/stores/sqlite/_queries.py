@@ -8,9 +8,9 @@ INDEXED BY prevents the planner from scanning a job's whole history.
 # ruff: noqa: S608
 
 from leaselib._model.run_input import RERUN_INPUT_PREFIX
-from leaselib.stores.sqlite._codec import INDEX_COLUMNS, INDEX_CONDITIONS, JOB_COLUMNS, RUN_COLUMNS
+from leaselib.stores.sqlite._codec import INDEX_COLUMNS, INDEX_CONDITIONS, RUN_COLUMNS
 
-_JOB = ", ".join(f"j.{column}" for column in JOB_COLUMNS)
+_JOB = "j.id, j.fence, j.floor_ms, j.ended, j.notes"
 _RUN_INPUT = "(SELECT text FROM leaselib_run_inputs WHERE job_id = r.job_id AND slot_ms = r.slot_ms)"
 _RUN = ", ".join([*(f"r.{column}" for column in RUN_COLUMNS), _RUN_INPUT])
 
@@ -67,25 +67,16 @@ LIST_JOB_INDEXES = f"""
 """
 DELETE_JOB = "DELETE FROM leaselib_jobs WHERE id = ?"
 
-# A job with some of its runs. If no run matches, there is one row whose run columns are NULL.
+# Runs
 
+# This also reads the job. If it has no such run, the run's columns are NULL.
 GET_RUN = f"""
     SELECT {_JOB}, {_RUN}
     FROM leaselib_jobs AS j
     LEFT JOIN leaselib_runs AS r ON r.job_id = j.id AND r.slot_ms = :slot_ms
     WHERE j.namespace = :namespace AND j.name = :job
 """
-LIST_NEWEST_RUNS = f"""
-    SELECT {_JOB}, {_RUN}
-    FROM leaselib_jobs AS j
-    LEFT JOIN leaselib_runs AS r ON r.job_id = j.id
-    WHERE j.namespace = :namespace AND j.name = :job
-    ORDER BY r.slot_ms DESC
-    LIMIT :limit
-"""
-
-# Runs
-
+LIST_NEWEST_RUNS = f"SELECT {_RUN} FROM leaselib_runs AS r WHERE r.job_id = ? ORDER BY r.slot_ms DESC LIMIT ?"
 LIST_UNFINISHED_RUNS = f"""
     SELECT {_RUN} FROM leaselib_runs AS r INDEXED BY leaselib_runs_running
     WHERE r.job_id = ? AND r.status = 'running'

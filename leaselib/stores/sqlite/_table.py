@@ -20,7 +20,7 @@ from leaselib.stores.sqlite._errors import file_error, is_malformed_data
 
 _NO_LIMIT = -1
 _EMPTY_JOB = JobRecord()
-_JOB_COLUMN_COUNT = len(_codec.JOB_COLUMNS)
+_NO_SUMMARY = (None, False)
 _SLOT_KEYS = {"due": None, "local": None, "ran": None, "keep": None}
 """The metadata keys that an ordinary start changes. They affect no index but `overdue` and `due`."""
 
@@ -143,8 +143,10 @@ class SQLiteTable:
             return self._malformed_data_error(error)
 
     def get_run(self, job: str, slot_ms: int) -> Record | None:
-        runs = self._query_runs(job, _queries.GET_RUN, slot_ms=slot_ms)
-        return runs[0] if runs else None
+        columns = self._query_job(job, _queries.GET_RUN, slot_ms=slot_ms)
+        if not columns or columns[0] is None:
+            return None
+        return self._decode_run(columns)
 
     def put_run(self, run: Record) -> None:
         job = self._job
@@ -158,9 +160,8 @@ class SQLiteTable:
         self._cursor.executemany(_queries.DELETE_RUN, [(self._job.row_id, slot_ms) for slot_ms in slots])
 
     def list_runs(self, job: str, limit: int) -> list[Record]:
-        runs = self._query_runs(job, _queries.LIST_NEWEST_RUNS, limit=limit)
-        runs.reverse()
-        return runs
+        self.load_job(job)
+        return self._query_runs(_queries.LIST_NEWEST_RUNS, limit)
 
     def list_slots(self, job: str, *, ended_only: bool) -> tuple[int, ...]:
         self.load_job(job)
@@ -234,7 +235,7 @@ class SQLiteTable:
         state = JobState(job, tuple(unfinished.values()), self._job.record.metadata)
         if not counted or self._job.row_id is None:
             return state
-        newest = self.list_runs(job, limit=1)
+        newest = self._query_runs(_queries.LIST_NEWEST_RUNS, limit=1)
         if not newest:
             return state
         counts = dict(self._cursor.execute(_queries.COUNT_BY_STATUS, (self._job.row_id, counted)))
@@ -242,14 +243,11 @@ class SQLiteTable:
 
     def _load_unfinished(self, job: str, horizon_ms: int, limit: int) -> tuple[int | None, dict[int, Record]]:
         """Load a job. Return its newest slot up to the horizon, and its unfinished runs by slot, oldest first."""
-        rows = self._query_job(job, _queries.GET_JOB_SUMMARY, horizon_ms=horizon_ms)
-        if not rows:
-            return None, {}
-        newest_ms, has_unfinished = rows[0][_JOB_COLUMN_COUNT:]
+        newest_ms, has_unfinished = self._query_job(job, _queries.GET_JOB_SUMMARY, horizon_ms=horizon_ms) or _NO_SUMMARY
         if not has_unfinished:
             return newest_ms, {}
-        rows = self._cursor.execute(_queries.LIST_UNFINISHED_RUNS, (self._job.row_id, limit)).fetchall()
-        return newest_ms, {run.slot_ms: run for run in self._decode_runs(rows)}
+        runs = self._query_runs(_queries.LIST_UNFINISHED_RUNS, limit)
+        return newest_ms, {run.slot_ms: run for run in sorted(runs, key=lambda run: run.slot_ms)}
 
     def _is_listed(self, columns: list[Any], has_runs: bool) -> bool:
         """Apply `rules.is_listed`. Malformed and empty rows stay listed so that an operator can find them."""
@@ -260,34 +258,33 @@ class SQLiteTable:
         return record == _EMPTY_JOB or rules.is_listed(record, has_runs, self.now_ms)
 
     def _query_job(self, name: str, query: str, **parameters: int | str) -> list[Any]:
-        """Run a query whose rows start with the job's columns, and make that job the loaded one."""
+        """Load a job with a query that starts with its columns. Return the other columns, or none if it has no row."""
         job = _LoadedJob(name)
         self._job = job
         parameters["namespace"] = self._namespace
         parameters["job"] = name
         try:
-            rows = self._cursor.execute(query, parameters).fetchall()
+            rows: list[tuple[Any, ...]] = self._cursor.execute(query, parameters).fetchall()
         except UnicodeEncodeError:  # No stored job can have this name.
             return []
-        if rows:
-            job.row_id, fence, floor_ms, ended, metadata_json = rows[0][:_JOB_COLUMN_COUNT]
-            job.record = _codec.decode_job(fence, floor_ms, ended, metadata_json)
-        return rows
-
-    def _query_runs(self, job: str, query: str, **parameters: int) -> list[Record]:
-        """Run a query for a job with some of its runs. Load the job and return the runs, oldest first."""
-        rows = self._query_job(job, query, **parameters)
-        if not rows or rows[0][_JOB_COLUMN_COUNT] is None:
+        if not rows:
             return []
-        return self._decode_runs([row[_JOB_COLUMN_COUNT:] for row in rows])
+        job.row_id, fence, floor_ms, ended, metadata_json, *other_columns = rows[0]
+        job.record = _codec.decode_job(fence, floor_ms, ended, metadata_json)
+        return other_columns
 
-    def _decode_runs(self, rows: list[Any]) -> list[Record]:
-        """Decode the loaded job's runs, oldest first, and add their fences to its record. `rows` must not be empty."""
-        runs = [_codec.decode_run(self._job.name, row) for row in rows]
-        highest_fence = max(run.fence for run in runs)
-        if highest_fence > self._job.record.fence:
-            self._job.record = self._job.record._replace(fence=highest_fence)
-        return sorted(runs, key=lambda run: run.slot_ms)
+    def _query_runs(self, query: str, limit: int) -> list[Record]:
+        """Read runs of the loaded job."""
+        rows = self._cursor.execute(query, (self._job.row_id, limit)).fetchall()
+        return [self._decode_run(row) for row in rows]
+
+    def _decode_run(self, columns: list[Any]) -> Record:
+        """Decode a run of the loaded job, and add its fence to the job's record."""
+        job = self._job
+        run = _codec.decode_run(job.name, columns)
+        if run.fence > job.record.fence:
+            job.record = job.record._replace(fence=run.fence)
+        return run
 
     def _query_slots(self, before_ms: int, *, ended_only: bool, limit: int) -> tuple[int, ...]:
         parameters = {"job_id": self._job.row_id, "before_ms": before_ms, "ended_only": ended_only, "limit": limit}
