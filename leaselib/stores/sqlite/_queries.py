@@ -50,8 +50,9 @@ INSERT_INDEXED_JOB = f"""
         (namespace, name, fence, floor_ms, ended, notes, handler, {", ".join(INDEX_COLUMNS.values())})
     VALUES (?, ?, ?, ?, ?, ?, ?, {", ".join("?" for _ in INDEX_COLUMNS)})
 """
-UPDATE_JOB = "UPDATE leaselib_jobs SET fence = ?, floor_ms = ?, ended = ?, notes = ? WHERE id = ?"
-UPDATE_JOB_INDEXES = f"UPDATE leaselib_jobs SET handler = ?, {' = ?, '.join(INDEX_COLUMNS.values())} = ? WHERE id = ?"
+_SET_INDEXES = ", ".join(f"{column} = ?" for column in ("handler", *INDEX_COLUMNS.values()))
+UPDATE_JOB = f"UPDATE leaselib_jobs SET fence = ?, floor_ms = ?, ended = ?, notes = ?, {_SET_INDEXES} WHERE id = ?"
+UPDATE_JOB_INDEXES = f"UPDATE leaselib_jobs SET {_SET_INDEXES} WHERE id = ?"
 # SQLite rewrites the index entries of every assigned column, so the usual claim assigns only those that it changes.
 UPDATE_JOB_AND_DUE_TIME = """
     UPDATE leaselib_jobs SET fence = ?, floor_ms = ?, ended = ?, notes = ?, index_overdue = ?, index_due = ?
@@ -114,7 +115,7 @@ DELETE_RUN = "DELETE FROM leaselib_runs WHERE job_id = ? AND slot_ms = ?"
 # This applies only to a success that leaves the job's metadata unchanged.
 # The comparisons with 1e15 exclude malformed values, which COUNT_FINISHED_RUN would otherwise compute with.
 FINISH_RUN = """
-    UPDATE leaselib_runs SET status = ?, ended_ms = ?, error = ?, checkpoint = ?
+    UPDATE leaselib_runs SET status = 'success', ended_ms = ?, error = NULL, checkpoint = ?
     WHERE job_id = (
             SELECT id FROM leaselib_jobs
             WHERE namespace = ? AND name = ? AND ended < 1e15 AND fence < 1e15 AND NOT instr(notes, '"failed"')

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from leaselib._model import rules
-from leaselib._model.records import ClaimRequest, JobRecord, JobState, Record, check_epoch, truncate_error
+from leaselib._model.records import ClaimRequest, JobRecord, JobState, Record, check_epoch
 from leaselib._model.requests import AnyRequest, FindJobs, Finish, FoundJobs, IndexedJob, RawResponse
 from leaselib.errors import StoreError
 from leaselib.stores._table import execute_request
@@ -57,7 +57,7 @@ class SQLiteTable:
     def execute(self, request: AnyRequest) -> RawResponse:
         """Execute one request. If its job's data is malformed, raise StoreError and leave the data unchanged."""
         try:
-            if isinstance(request, Finish) and request.status == "success" and self._try_finish_directly(request):
+            if isinstance(request, Finish) and self._try_finish_directly(request):
                 return True
             return execute_request(self, request)
         except Exception as error:
@@ -113,8 +113,7 @@ class SQLiteTable:
             due_times = (times.get("overdue"), times.get("due"))
             self._cursor.execute(_queries.UPDATE_JOB_AND_DUE_TIME, (*columns, *due_times, job.row_id))
         else:
-            self._cursor.execute(_queries.UPDATE_JOB, (*columns, job.row_id))
-            self._cursor.execute(_queries.UPDATE_JOB_INDEXES, (*_codec.encode_indexes(record.metadata), job.row_id))
+            self._cursor.execute(_queries.UPDATE_JOB, (*columns, *_codec.encode_indexes(record.metadata), job.row_id))
 
     def delete_job(self, _job: str, /) -> None:
         self._cursor.execute(_queries.DELETE_JOB, (self._job.row_id,))
@@ -222,8 +221,9 @@ class SQLiteTable:
 
         This saves about a quarter of the CPU time of a scheduler that runs hundreds of empty jobs per second.
         """
-        error = None if request.error is None else truncate_error(request.error)
-        new_values = (request.status, self.now_ms, error, request.payload)
+        if request.status != "success" or request.error is not None:
+            return False
+        new_values = (self.now_ms, request.payload)
         attempt_key = (self._namespace, request.job, request.slot_ms, request.token)
         if self._cursor.execute(_queries.FINISH_RUN, new_values + attempt_key).rowcount != 1:
             return False
