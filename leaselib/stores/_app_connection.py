@@ -3,19 +3,27 @@
 from __future__ import annotations
 
 import inspect
-from typing import Any
+from typing import Any, TypeVar
 
 from leaselib.errors import ConfigurationError
 
+T = TypeVar("T")
 
-def unwrap(connection: Any) -> object:
-    """Return the driver's connection, which Django wraps once and SQLAlchemy twice."""
+
+def unwrap(connection: Any, driver_type: type[T], driver_name: str) -> T:
+    """Return the driver's connection, which Django wraps once and SQLAlchemy twice, or raise ConfigurationError."""
     _refuse_asynchronous(connection)
     if hasattr(connection, "ensure_connection"):
         connection.ensure_connection()  # Django connects on first use.
     inner = getattr(connection, "connection", connection)
     driver_connection = getattr(inner, "driver_connection", inner)
     _refuse_asynchronous(driver_connection)  # SQLAlchemy's run_sync() only hides an asynchronous driver.
+    if not isinstance(driver_connection, driver_type):
+        raise ConfigurationError(
+            f"Expected a {driver_type.__module__}.Connection, or a Django or SQLAlchemy connection that uses "
+            f"{driver_name}, got {type(connection).__module__}.{type(connection).__qualname__}. "
+            "For a SQLAlchemy Session, pass session.connection()."
+        )
     return driver_connection
 
 

@@ -119,15 +119,7 @@ def _execute(
 
 
 def _unwrap(connection: Any) -> psycopg.Connection[Any]:
-    """Return the psycopg connection, or raise ConfigurationError."""
-    inner = _app_connection.unwrap(connection)
-    if not isinstance(inner, psycopg.Connection):
-        raise ConfigurationError(
-            "Expected a psycopg.Connection, or a Django or SQLAlchemy connection that uses psycopg 3 "
-            f"(postgresql+psycopg://), got {type(connection).__module__}.{type(connection).__qualname__}. "
-            "For a SQLAlchemy Session, pass session.connection()."
-        )
-    return inner
+    return _app_connection.unwrap(connection, psycopg.Connection, "psycopg 3 (postgresql+psycopg://)")
 
 
 def _require_transaction(connection: Any, driver_connection: psycopg.Connection[Any]) -> None:

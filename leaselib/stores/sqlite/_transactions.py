@@ -85,22 +85,10 @@ def _is_in_autocommit_mode(db: sqlite3.Connection) -> bool:
 
 def _open_cursor(connection: Any, config: SQLiteConfig) -> sqlite3.Cursor:
     require_supported_library(config.path)
-    cursor = _unwrap(connection).cursor()
+    cursor = _app_connection.unwrap(connection, sqlite3.Connection, "SQLite").cursor()
     cursor.row_factory = None  # Return tuples regardless of the caller's row factory.
     paths = {name: path for _, name, path in cursor.execute("PRAGMA database_list")}
     path = paths.get("main", "")
     if os.path.realpath(path) != os.path.realpath(config.path):
         raise ConfigurationError(f"The connection uses the file {path!r}. Use a connection to {config.path!r}.")
     return cursor
-
-
-def _unwrap(connection: Any) -> sqlite3.Connection:
-    """Return the sqlite3 connection, or raise ConfigurationError."""
-    inner = _app_connection.unwrap(connection)
-    if not isinstance(inner, sqlite3.Connection):
-        raise ConfigurationError(
-            "Expected a sqlite3.Connection, or a Django or SQLAlchemy connection that uses SQLite, "
-            f"got {type(connection).__module__}.{type(connection).__qualname__}. "
-            "For a SQLAlchemy Session, pass session.connection()."
-        )
-    return inner
