@@ -66,7 +66,7 @@ from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Schedule
 from leaselib.stores._connection import Connection, ConnectionPool
 from leaselib.stores._finding import Finding
-from leaselib.stores._instances import Registry, build_instances, decode_reports
+from leaselib.stores._instances import Registry, build_instances
 from leaselib.stores._legacy import HookConnection, Line, flag_alias, link_renamed_members, returning_line
 from leaselib.stores._validation import MAX_SAFE_INTEGER, check_slot
 
@@ -651,7 +651,7 @@ class Store:
 
     def instances(store, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Instance]:
         """Return the running and recently stopped instances, most recently seen first."""
-        reports = decode_reports(store.list_entries(EntryKind.INSTANCES, timeout=timeout))
+        reports = store.list_entries(EntryKind.INSTANCES, timeout=timeout)
         registry = Registry(
             list_names=lambda: store.indexed_jobs(FindJobs("code"), timeout=timeout),
             read=lambda jobs: store._metadata(jobs, timeout),

@@ -68,29 +68,24 @@ class RegisteredJobs(Mapping[str, Mapping[str, Any]]):
         return dict, (dict(self),)
 
 
-def decode_reports(entries: list[Entry]) -> list[tuple[InstanceInfo, int]]:
-    """Return each valid presence report with its time, most recent first."""
-    return list(skip_invalid(lambda entry: (InstanceInfo.decode(entry), entry.at_ms), reversed(entries)))
+def build_instances(entries: list[Entry], registry: Registry, now_ms: int) -> list[Instance]:
+    """Combine the valid presence reports with the registry. Return the most recent one first."""
 
-
-def build_instances(reports: list[tuple[InstanceInfo, int]], registry: Registry, now_ms: int) -> list[Instance]:
-    """Combine presence reports with the registry."""
-
-    def build(report: tuple[InstanceInfo, int]) -> Instance:
-        info, seen_ms = report
+    def build(entry: Entry) -> Instance:
+        info = InstanceInfo.decode(entry)
         return Instance(
             name=info.name,
             version=info.version,
             workers=info.workers,
             since=from_ms(info.since_ms),
-            seen=from_ms(seen_ms),
-            alive=info.is_alive(seen_ms, now_ms),
+            seen=from_ms(entry.at_ms),
+            alive=info.is_alive(entry.at_ms, now_ms),
             jobs={} if info.group is None else RegisteredJobs(info, registry),
             stopped=info.stopped,
             report=info,
         )
 
-    return _mark_restarted(list(skip_invalid(build, reports)))
+    return _mark_restarted(list(skip_invalid(build, reversed(entries))))
 
 
 def _mark_restarted(instances: list[Instance]) -> list[Instance]:
