@@ -10,8 +10,6 @@ _LUA_FOLDER = resources.files("leaselib.stores.redis") / "lua"
 
 SOURCE_FILES = (
     "prelude.lua",
-    "runs.lua",
-    "lease_index.lua",
     "metadata.lua",
     "job_record.lua",
     "index_entries.lua",
@@ -20,11 +18,18 @@ SOURCE_FILES = (
     "job_update.lua",
     "batch.lua",
     "early_exit.lua",  # A batch of updates, such as that of `put_job`, ends here.
+    "runs.lua",
+    "lease_index.lua",
+    "job_outcome.lua",
+    "index_shortcuts.lua",
+    "attempts.lua",
+    "ping.lua",
+    "early_exit.lua",  # A batch of heartbeats and completions ends here.
+    "trimming.lua",
     "claim_load.lua",
     "claim_decide.lua",
     "claim_apply.lua",
-    "attempts.lua",
-    "early_exit.lua",  # A batch of claims, heartbeats and completions ends here.
+    "early_exit.lua",  # A batch with claims ends here.
     "index_marks.lua",
     "index_read.lua",
     "index_repair.lua",

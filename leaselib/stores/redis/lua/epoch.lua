@@ -1,4 +1,4 @@
--- Pings and the namespace's epoch. A new epoch shows clients that the server lost its data.
+-- The namespace's epoch. A new epoch shows clients that the server lost its data.
 
 -- Return the epoch. Create it if it is missing and the client supplied a suffix.
 --
@@ -11,16 +11,4 @@ local function load_epoch(key)
     call('SET', key, epoch, 'NX')
   end
   return epoch or ''
-end
-
-function operations.ping(key, _, write)
-  local epoch = load_epoch(key)
-  if write then call('SET', key, epoch) end
-  return encode(epoch)
-end
-
--- Check the shard that holds a job. The namespace's epoch is out of reach, so return an empty one.
-function operations.ping_shard(runs_key, _, write)
-  if write then call('HSET', runs_key, 'version', LAYOUT_VERSION) end
-  return encode('')
 end

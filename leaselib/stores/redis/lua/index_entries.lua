@@ -77,7 +77,3 @@ local function job_entries(runs_key, job, unsaved)
   end
   return entries
 end
-
-function operations.inspect_job(runs_key)
-  return encode(job_entries(runs_key, load_job(runs_key), {}))
-end

@@ -82,6 +82,10 @@ function operations.read_marks(_, _, offset, limit)
   return encode(call('ZRANGEBYSCORE', index_keys.marks, '-inf', '+inf', 'WITHSCORES', 'LIMIT', offset, limit))
 end
 
+function operations.inspect_job(runs_key)
+  return encode(job_entries(runs_key, load_job(runs_key), {}))
+end
+
 function operations.read_entries(_, _, name)
   return encode(load_indexed(name))
 end

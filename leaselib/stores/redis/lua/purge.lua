@@ -68,6 +68,18 @@ function operations.purge(runs_key, slots_key, force)
   return #purged
 end
 
+-- Return whether the job and its runs can be deleted without letting a late claim repeat one of them.
+local function has_expired(runs_key, job)
+  local metadata = job.metadata
+  if not metadata.expires or now < metadata.expires then return false end
+  local unfinished = split_running(job.running)
+  if metadata.version then return #unfinished == 0 end
+  for _, field in ipairs(unfinished) do
+    if is_live(load_run(runs_key, field)) then return false end
+  end
+  return forgettable(job.fence, job.watermark, metadata)
+end
+
 -- Delete the job and all its runs if it has expired. Return 1 if it was deleted.
 function operations.delete_expired_job(runs_key, slots_key)
   local job = load_job(runs_key)

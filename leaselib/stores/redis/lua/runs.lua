@@ -1,11 +1,5 @@
 -- Helpers for reading and ending runs.
 
-local function check_layout(version)
-  if version and version ~= LAYOUT_VERSION then
-    error('unsupported layout version ' .. version, 0)
-  end
-end
-
 local function decode_run(text, field)
   local run = decode(text)
   if run.slot ~= tonumber(field) then
@@ -24,16 +18,6 @@ end
 -- Return the four stored fields of a run, unparsed, for the client to decode.
 local function load_row(runs_key, field)
   return call('HMGET', runs_key, field, field .. ':checkpoint', field .. ':past', field .. ':input')
-end
-
--- Split a job's `running` field into a list, optionally leaving out one slot.
-local function split_running(running, excluded_field)
-  local fields = {}
-  if not running or running == '' or running == excluded_field then return fields end
-  for field in string.gmatch(running, '%S+') do
-    if field ~= excluded_field then fields[#fields + 1] = field end
-  end
-  return fields
 end
 
 local function to_set(list)
