@@ -171,8 +171,10 @@ def test_stored_layout_of_a_stored_job():
 
 
 def test_index_keys_match_the_script_and_share_the_hash_slot_of_the_job_set():
-    listed = re.search(r"INDEX_NAMES = \{(.*?)\}", _script.text_and_digest()[0].decode(), re.DOTALL)[1]
-    assert tuple(re.findall(r"\w+", listed)) == INDEX_NAMES
+    script = _script.text_and_digest()[0].decode()
+    positions = [(int(position), name) for name, position in re.findall(r"(\w+) = keys\[n \+ (\d+)\]", script)]
+    assert positions == list(enumerate(INDEX_NAMES, 1))
+    assert f"next_key = n + {len(INDEX_NAMES) + 1}\n" in script
     keys = Keyspace("{a}", sharded=True).index_keys()
     assert keys[:2] == [b"leaselib:%7Ba%7D:jobs", b"leaselib:%7Ba%7D:index:entries:{leaselib:%7Ba%7D:jobs}"]
     assert len(set(map(key_slot, keys))) == 1

@@ -3,7 +3,7 @@
 --
 -- Input
 --   KEYS     Unless the store is sharded: the namespace's epoch and lease index.
---            If the call can reach them: the job set and the keys of INDEX_NAMES.
+--            If the call can reach them: the job set and the keys of the job indexes.
 --            Then two keys per operation, usually <job>:runs and <job>:slots.
 --   ARGV[1]  JSON: [sharded, has indexes, epoch suffix, require writable, [[operation name, argument, ...], ...],
 --                   whether the operations may write although the server is full]
@@ -48,10 +48,6 @@ local MIN_ENTRY_AGE_MS = 120000
 local LAYOUT_VERSION = '1'
 local REQUEST_KEY_PREFIX = 'request:'
 local RERUN_INPUT_PREFIX = '{"rerun_of":'
-local INDEX_NAMES = {
-  'entries', 'all', 'code', 'failed', 'paused', 'overdue', 'due', 'requested', 'expires', 'running', 'abandoned',
-  'listed', 'legacy', 'watched', 'marks', 'lost',
-}
 
 local encode = cjson.encode
 local decode = cjson.decode
@@ -71,16 +67,34 @@ if #ARGV > 1 then
 end
 
 local next_key = 1
-local epoch_key, lease_index_key, job_set_key
-local index_keys = {}
+local epoch_key, lease_index_key, job_set_key, index_keys
 if not sharded then
   epoch_key, lease_index_key = keys[1], keys[2]
   next_key = 3
 end
 if has_indexes then
-  job_set_key = keys[next_key]
-  for i, name in ipairs(INDEX_NAMES) do index_keys[name] = keys[next_key + i] end
-  next_key = next_key + #INDEX_NAMES + 1
+  local n = next_key
+  job_set_key = keys[n]
+  -- A constructor allocates the table once. Filling it in a loop would resize it five times.
+  index_keys = {
+    entries = keys[n + 1],
+    all = keys[n + 2],
+    code = keys[n + 3],
+    failed = keys[n + 4],
+    paused = keys[n + 5],
+    overdue = keys[n + 6],
+    due = keys[n + 7],
+    requested = keys[n + 8],
+    expires = keys[n + 9],
+    running = keys[n + 10],
+    abandoned = keys[n + 11],
+    listed = keys[n + 12],
+    legacy = keys[n + 13],
+    watched = keys[n + 14],
+    marks = keys[n + 15],
+    lost = keys[n + 16],
+  }
+  next_key = n + 17
 end
 
 -- Each operation takes its two keys and its arguments, and returns JSON text or a number.
