@@ -129,16 +129,6 @@ def encode_index_read(request: requests.FindJobs, keyspace: Keyspace) -> Operati
     return Operation(keyspace.for_namespace(JOB_SET), arguments)
 
 
-def encode_scan_job(keys: KeyPair, since_ms: int, slots: list[str]) -> Operation:
-    """Return the operation that checks which of a job's runs have expired."""
-    return Operation(keys.first_only(), ("scan_job", since_ms, slots))
-
-
-def encode_is_listed(keys: KeyPair) -> Operation:
-    """Return the operation that checks whether a job belongs in listings."""
-    return Operation(keys.first_only(), ("is_listed",))
-
-
 def decode_response(request: requests.AnyRequest, job: str, value: Any, now_ms: int, epoch: str) -> Any:
     """Decode one operation's result. Raise one of `DECODE_ERRORS` if it contains malformed data."""
     match request:

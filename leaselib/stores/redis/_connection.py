@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain
 from typing import Any
@@ -36,14 +35,13 @@ from leaselib.stores.redis import _codec
 from leaselib.stores.redis._config import RedisConfig
 from leaselib.stores.redis._errors import DRIVER_ERRORS, is_full_server, malformed_data_error
 from leaselib.stores.redis._executor import Access, Result, ScriptExecutor
-from leaselib.stores.redis._index_client import IndexClient
 from leaselib.stores.redis._index_reader import IndexReader
 from leaselib.stores.redis._index_suspects import Cursors
 from leaselib.stores.redis._index_upkeep import ChangedJobs, IndexUpkeep, brief_deadline, has_lease_requests
 from leaselib.stores.redis._keys import KeyPair, Keyspace
 from leaselib.stores.redis._repair import IndexRepair
 from leaselib.stores.redis._router import Router
-from leaselib.stores.redis._scan import ExpiredLeaseScanner
+from leaselib.stores.redis._scan import complete_scan
 from leaselib.stores.redis._topology import create_topology
 
 RECLAIMED_JOBS = 500
@@ -91,12 +89,9 @@ class RedisConnection:
         self._shared = shared
         self._read_only = read_only
         self._keyspace = shared.keyspace
-        self._router = Router(shared.topology)
-        self._executor = ScriptExecutor(config, self._keyspace, self._router)
-        self._scanner = ExpiredLeaseScanner(self._keyspace, self._router, self._executor)
-        self._indexes = IndexClient(self._keyspace, self._router, self._executor)
-        self._upkeep = IndexUpkeep(self._indexes, shared.changed_jobs)
-        self._reader = IndexReader(self._indexes, shared.cursors, read_only=read_only)
+        self._executor = ScriptExecutor(config, self._keyspace, Router(shared.topology))
+        self._upkeep = IndexUpkeep(self._executor, shared.changed_jobs)
+        self._reader = IndexReader(self._executor, shared.cursors, read_only=read_only)
 
     def execute(self, requests: Sequence[AnyRequest], timeout: float, /) -> list[RawResponse | StoreError]:
         """Return a response or an error for each request."""
@@ -117,21 +112,16 @@ class RedisConnection:
 
     def close(self) -> None:
         """Close the sockets. The next batch opens new ones."""
-        self._router.close()
+        self._executor.router.close()
 
     def shards(self, jobs: Sequence[str], timeout: float) -> list[str]:
         """Return the address of each job's cluster node, or an empty string if it has none."""
-        try:
-            slot_map = self._shared.topology.slot_map(Deadline(timeout))
-        except DRIVER_ERRORS as error:
-            raise self._executor.store_error(error) from error
-        nodes = [slot_map[self._keyspace.for_job(job).hash_slot] for job in jobs]
-        return ["" if node is None else str(node) for node in nodes]
+        return ["" if node is None else str(node) for node in self._executor.nodes_of(jobs, Deadline(timeout))]
 
     def repair(self, progress: Callable[[int], None] | None, timeout: float) -> int:
         """Rebuild the indexes, and return the number of jobs."""
         try:
-            return IndexRepair(self._indexes, self._router, self._executor, timeout).run(progress or (lambda _: None))
+            return IndexRepair(self._executor, timeout).run(progress or (lambda _: None))
         except DRIVER_ERRORS as error:
             raise self._executor.store_error(error) from error
 
@@ -159,12 +149,11 @@ class RedisConnection:
         if now_ns < self._shared.reclaim_after_ns:
             return
         self._shared.reclaim_after_ns = now_ns + RECLAIM_INTERVAL_NS
-        with suppress(*DRIVER_ERRORS):  # The caller reports that the server is full.
-            (found,) = self._execute([FindJobs("expires", limit=RECLAIMED_JOBS)], deadline)
-            if isinstance(found, StoreError):
-                return
-            if True in self._execute([DeleteExpiredJob(member.job) for member in found.jobs], deadline):
-                self._shared.reclaim_after_ns = 0
+        (found,) = self._execute([FindJobs("expires", limit=RECLAIMED_JOBS)], deadline)
+        if isinstance(found, StoreError):
+            return  # The caller reports that the server is full.
+        if True in self._execute([DeleteExpiredJob(member.job) for member in found.jobs], deadline):
+            self._shared.reclaim_after_ns = 0
 
     def _resend_deletions(self, requests: Sequence[AnyRequest], responses: list[Any], deadline: Deadline) -> None:
         """Replace the responses of the deletions that a full server has refused. They free more than they write."""
@@ -194,7 +183,7 @@ class RedisConnection:
             [] if type(request) is deferred else _codec.encode_request(request, self._keyspace) for request in requests
         ]
         all_operations = list(chain.from_iterable(encoded))
-        results = iter(self._executor.run(all_operations, self._required_access(requests), deadline))
+        results = iter(self._executor.run(all_operations, deadline, self._required_access(requests)))
         responses: list[Any] = []
         executed = []
         for request, operations in zip(requests, encoded, strict=True):
@@ -243,15 +232,14 @@ class RedisConnection:
     def _complete(self, request: ScanExpired | ListJobs, result: Result, deadline: Deadline) -> Any:
         """Finish a request that needs keys which its first operation could not declare."""
         if isinstance(request, ScanExpired):
-            return self._scanner.complete(request, result, result.epoch or self._shared.epoch, deadline)
+            return complete_scan(self._executor, request, result, result.epoch or self._shared.epoch, deadline)
         jobs = sorted(set(result.value))
         # A listing must not wait for every shard.
         return jobs if self._keyspace.sharded else self._only_listed(jobs, deadline)
 
     def _only_listed(self, jobs: list[str], deadline: Deadline) -> list[str]:
         """Remove purged jobs from a listing. Malformed jobs stay listed."""
-        operations = [_codec.encode_is_listed(self._keyspace.for_job(job)) for job in jobs]
-        results = self._executor.run(operations, Access.READ, deadline)
+        results = self._executor.run([self._executor.on_job(job, "is_listed") for job in jobs], deadline)
         if failure := _find_store_failure(results):
             raise failure
         pairs = zip(jobs, results, strict=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 import json
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import chain
 from typing import Any, NamedTuple, TypeVar
@@ -15,11 +15,12 @@ import redis
 from leaselib._util import randomness
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
+from leaselib.stores.redis import _script
 from leaselib.stores.redis._codec import Operation, decode_json
 from leaselib.stores.redis._config import RedisConfig
 from leaselib.stores.redis._errors import DRIVER_ERRORS, malformed_data_error, to_store_error
 from leaselib.stores.redis._keys import EPOCH, JOB_SET, LEASE_INDEX, KeyPair, Keyspace
-from leaselib.stores.redis._router import Command, Router, script_command
+from leaselib.stores.redis._router import Command, Router
 from leaselib.stores.redis._topology import Node
 
 T = TypeVar("T")
@@ -33,7 +34,7 @@ _encode_json = json.JSONEncoder(ensure_ascii=False, check_circular=False, separa
 
 
 class Access(enum.Enum):
-    """What a script call does before it runs its operations."""
+    """What a script call does before it runs its operations, which may write in any case."""
 
     READ = enum.auto()  # Read the namespace's epoch.
     INITIALIZE = enum.auto()  # Also create the epoch if it is missing.
@@ -50,11 +51,12 @@ class Result(NamedTuple):
 
 
 class ScriptExecutor:
-    """Runs script operations through a router."""
+    """Builds script operations and runs them through a router."""
 
     def __init__(self, config: RedisConfig, keyspace: Keyspace, router: Router) -> None:
         self._config = config
-        self._router = router
+        self.keyspace = keyspace
+        self.router = router
         self._sharded = config.sharded
         names = () if config.sharded else (EPOCH, LEASE_INDEX)
         self._namespace_keys = [keyspace.for_namespace(name).first for name in names]
@@ -71,7 +73,17 @@ class ScriptExecutor:
         finally:
             self._ignores_memory_limit = False
 
-    def run(self, operations: Sequence[Operation], access: Access, deadline: Deadline) -> list[Result | StoreError]:
+    def on_indexes(self, *arguments: object) -> Operation:
+        """Return an operation on the index keys, which are declared together with the job set."""
+        return Operation(self._job_set, arguments)
+
+    def on_job(self, job: str, *arguments: object) -> Operation:
+        """Return an operation on a job's hash."""
+        return Operation(self.keyspace.for_job(job).first_only(), arguments)
+
+    def run(
+        self, operations: Sequence[Operation], deadline: Deadline, access: Access = Access.READ
+    ) -> list[Result | StoreError]:
         """Return a result or an error for each operation. Operations on the same job run in order."""
         if not operations:
             return []
@@ -82,6 +94,14 @@ class ScriptExecutor:
         by_position = dict(zip(chain.from_iterable(groups), results, strict=True))
         return [by_position[index] for index in range(len(operations))]
 
+    def nodes_of(self, jobs: Iterable[str], deadline: Deadline) -> list[Node]:
+        """Return each job's cluster node, or raise StoreError."""
+        try:
+            slot_map = self.router.topology.slot_map(deadline)
+        except DRIVER_ERRORS as error:
+            raise self.store_error(error) from error
+        return [slot_map[self.keyspace.for_job(job).hash_slot] for job in jobs]
+
     def wait_for_replicas(self, node: Node, deadline: Deadline) -> None:
         """Raise StoreError unless `wait_replicas` replicas confirm this connection's writes to a node."""
         required = self._config.wait_replicas
@@ -89,7 +109,7 @@ class ScriptExecutor:
             return
         wait_s = min(self._config.wait_timeout_s, deadline.left() * REPLICA_WAIT_SHARE)
         try:
-            confirmed = self._router.wait_for_replicas(node, required, wait_s, deadline)
+            confirmed = self.router.wait_for_replicas(node, required, wait_s, deadline)
             if confirmed < required:
                 raise StoreError(
                     f"{self._describe(node)}: {confirmed} of {required} replicas confirmed the write within "
@@ -97,7 +117,7 @@ class ScriptExecutor:
                     transient=True,
                 )
         except (*DRIVER_ERRORS, StoreError) as cause:
-            self._router.discard(node)  # It may be an isolated primary that has been replaced.
+            self.router.discard(node)  # It may be an isolated primary that has been replaced.
             raise self.store_error(cause, node=node) from None
 
     def store_error(self, error: Exception, job: str | None = None, node: Node = None) -> StoreError:
@@ -114,7 +134,11 @@ class ScriptExecutor:
         self, calls: Sequence[Sequence[Operation]], access: Access, deadline: Deadline
     ) -> list[Result | StoreError]:
         commands = [self._build_command(operations, access) for operations in calls]
-        self._router.send(commands, deadline)
+        try:
+            self.router.send(commands, deadline)
+        except DRIVER_ERRORS as error:  # No node has supplied the slot map.
+            self.router.close()
+            return [self.store_error(error) for _ in chain.from_iterable(calls)]
         return list(chain.from_iterable(map(self._parse_reply, commands, calls)))
 
     def _build_command(self, operations: Sequence[Operation], access: Access) -> Command:
@@ -125,8 +149,9 @@ class ScriptExecutor:
         epoch_suffix = "" if access is Access.READ else randomness.SYSTEM.token()
         batch = [operation.arguments for operation in operations]
         fields = (self._sharded, has_indexes, epoch_suffix, access is Access.WRITE, batch, self._ignores_memory_limit)
-        argument = _encode_json(fields)
-        return script_command(keys, argument.encode(errors="surrogatepass"), operations[0].keys.hash_slot)
+        argument = _encode_json(fields).encode(errors="surrogatepass")
+        _, digest = _script.text_and_digest()
+        return Command([b"EVALSHA", digest, b"%d" % len(keys), *keys, argument], operations[0].keys.hash_slot)
 
     def _parse_reply(self, command: Command, operations: Sequence[Operation]) -> list[Result | StoreError]:
         try:
@@ -134,7 +159,7 @@ class ScriptExecutor:
                 raise command.reply
             now_ms, epoch, *values = decode_json(str(command.reply, "utf-8", "surrogateescape"))
         except (*DRIVER_ERRORS, TypeError) as error:
-            self._router.discard(command.node)
+            self.router.discard(command.node)
             return [self.store_error(error, operation.keys.job, command.node) for operation in operations]
         results: list[Result | StoreError] = []
         for operation, value in zip(operations, values, strict=True):
@@ -153,6 +178,13 @@ class ScriptExecutor:
             if not is_own_key:
                 return StoreError(f"Key {rejected_key!r} has the wrong type. Check whether another program uses it.")
         return malformed_data_error(message, job=keys.job, key=keys.first.decode())
+
+
+def value_of(result: Result | StoreError) -> Any:
+    """Return an operation's value, or raise its error."""
+    if isinstance(result, StoreError):
+        raise result
+    return result.value
 
 
 def _split(items: Sequence[T]) -> list[Sequence[T]]:

@@ -15,9 +15,9 @@ from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores._index import select_range
 from leaselib.stores.redis._codec import Operation, decode_index_rows, encode_index_read
-from leaselib.stores.redis._executor import Result
-from leaselib.stores.redis._index_client import Entries, IndexClient, value_of
+from leaselib.stores.redis._executor import Result, ScriptExecutor, value_of
 from leaselib.stores.redis._index_suspects import Cursors, Suspects
+from leaselib.stores.redis._index_upkeep import Entries, inspect_jobs
 
 MAX_PAGE_READS = 8
 """How often a page is read at most. After that, it may contain jobs that have not been checked."""
@@ -40,28 +40,28 @@ class _Correction(NamedTuple):
 class IndexReader:
     """Executes FindJobs requests."""
 
-    def __init__(self, indexes: IndexClient, cursors: Cursors, *, read_only: bool) -> None:
-        self._indexes = indexes
+    def __init__(self, executor: ScriptExecutor, cursors: Cursors, *, read_only: bool) -> None:
+        self._executor = executor
         self._cursors = cursors
         self._read_only = read_only
 
     def is_needed(self, requests: Sequence[AnyRequest]) -> bool:
         """Return whether a batch reads an index whose entries may be wrong. Otherwise its script call reads them."""
         names = {request.index_name for request in requests if type(request) is FindJobs}
-        is_exact = self._cursors.is_migrated and not self._indexes.keyspace.sharded
+        is_exact = self._cursors.is_migrated and not self._executor.keyspace.sharded
         return "abandoned" in names or (bool(names) and not is_exact)
 
     def find(self, requests: Sequence[FindJobs], deadline: Deadline) -> list[FoundJobs | StoreError]:
         """Return a response or an error for each request. Without suspects or candidates, this is one round trip."""
-        self._indexes.forget_failed_nodes()
-        suspects = Suspects(self._indexes, self._cursors, {request.index_name for request in requests})
-        search = _Search(self._indexes, suspects, deadline, read_only=self._read_only)
+        self._executor.router.failed_nodes.clear()
+        suspects = Suspects(self._executor, self._cursors, {request.index_name for request in requests})
+        search = _Search(self._executor, suspects, deadline, read_only=self._read_only)
         pages = [search.encode_page(request) for request in requests]
-        results = self._indexes.run([*pages, *suspects.operations], deadline)
+        results = self._executor.run([*pages, *suspects.operations], deadline)
         try:
             suspects.collect(results[len(pages) :])
             if search.check(suspects.jobs):
-                results = self._indexes.run([search.encode_page(request) for request in requests], deadline)
+                results = self._executor.run([search.encode_page(request) for request in requests], deadline)
             if search.has_indexed(suspects.unindexed):
                 self._cursors.is_migrated = True
         except StoreError as error:
@@ -73,12 +73,12 @@ class IndexReader:
 class _Search:
     """The state of one batch of requests."""
 
-    def __init__(self, indexes: IndexClient, suspects: Suspects, deadline: Deadline, *, read_only: bool) -> None:
-        self._indexes = indexes
+    def __init__(self, executor: ScriptExecutor, suspects: Suspects, deadline: Deadline, *, read_only: bool) -> None:
+        self._executor = executor
         self._suspects = suspects
         self._deadline = deadline
         self._read_only = read_only
-        self._sharded = indexes.keyspace.sharded
+        self._sharded = executor.keyspace.sharded
         self._actual: dict[str, Entries] = {}
         self._corrections: dict[str, _Correction] = {}
         self._unavailable: set[str] = set()
@@ -95,11 +95,11 @@ class _Search:
     def encode_page(self, request: FindJobs) -> Operation:
         """Return the operation that reads enough of the index to answer the request."""
         if request.index_name in _RUN_INDEXES:
-            return self._indexes.on_indexes("read_members", request.index_name, 0, -1)
+            return self._executor.on_indexes("read_members", request.index_name, 0, -1)
         if margin := 2 * len(self._excluded(request)):  # Doubling skips a failed node's jobs in few reads.
             limit, count_limit = request.offset + request.limit, request.count_limit
             request = request._replace(offset=0, limit=limit + margin, count_limit=count_limit and count_limit + margin)
-        return encode_index_read(request, self._indexes.keyspace)
+        return encode_index_read(request, self._executor.keyspace)
 
     def answer(self, request: FindJobs, page: Result | StoreError) -> FoundJobs | StoreError:
         """Return the response, given the result of `encode_page`."""
@@ -127,10 +127,13 @@ class _Search:
         return any(outdated)
 
     def _check_jobs(self, candidates: list[str]) -> bool:
-        self._unavailable.update(self._indexes.on_failed_nodes(candidates, self._deadline))
+        failed_nodes = self._executor.router.failed_nodes
+        if self._sharded and failed_nodes:
+            nodes = zip(candidates, self._executor.nodes_of(candidates, self._deadline), strict=True)
+            self._unavailable.update(job for job, node in nodes if node in failed_nodes)
         jobs = [job for job in candidates if job not in self._unavailable]
         # A stamp must be read before its job is inspected.
-        stored = self._indexes.run([self._indexes.on_indexes("read_entries", job) for job in jobs], self._deadline)
+        stored = self._executor.run([self._executor.on_indexes("read_entries", job) for job in jobs], self._deadline)
         indexed = {job: dict(value_of(result)) for job, result in zip(jobs, stored, strict=True)}
         stamps = {job: entries.pop("stamp", "") for job, entries in indexed.items()}
         self._inspect(indexed)
@@ -144,7 +147,7 @@ class _Search:
 
     def _inspect(self, indexed: Mapping[str, Entries]) -> None:
         deadline = Deadline(min(self._deadline.left() / 2, MAX_INSPECTION_S)) if self._sharded else self._deadline
-        for job, entries in zip(indexed, self._indexes.inspect(indexed, deadline), strict=True):
+        for job, entries in zip(indexed, inspect_jobs(self._executor, indexed, deadline), strict=True):
             if not isinstance(entries, StoreError):
                 self._actual[job] = entries
             elif entries.job is None:
@@ -159,18 +162,18 @@ class _Search:
         if self._read_only:
             return set()
         operations = [self._encode_repair(job, stamp) for job, stamp in stamps.items()]
-        results = self._indexes.run(operations, self._deadline)
+        results = self._executor.run(operations, self._deadline)
         return {job for job, result in zip(stamps, results, strict=True) if isinstance(result, Result) and result.value}
 
     def _encode_repair(self, job: str, stamp: str) -> Operation:
         if not self._sharded:
-            return self._indexes.on_job(job, "reindex_job")
+            return self._executor.on_job(job, "reindex_job")
         tokens = self._suspects.expired_tokens.get(job, [])
         new_stamp = randomness.SYSTEM.token()
-        return self._indexes.on_indexes("store_entries", job, stamp, new_stamp, self._actual[job], tokens, False)
+        return self._executor.on_indexes("store_entries", job, stamp, new_stamp, self._actual[job], tokens, False)
 
     def _read_page(self, request: FindJobs) -> Result | StoreError:
-        return self._indexes.run([self.encode_page(request)], self._deadline)[0]
+        return self._executor.run([self.encode_page(request)], self._deadline)[0]
 
     def _excluded(self, request: FindJobs) -> set[str]:
         """Return the jobs whose entries are ignored. Those of a failed node must not fill the head of `due`."""
@@ -204,7 +207,7 @@ class _Search:
         """Inspect every job for a user who may list jobs but lacks ZRANGEBYSCORE. Otherwise, return the error."""
         if "denied permission" not in str(error) or request.index_name in ("due", "abandoned"):
             return error
-        (listing,) = self._indexes.run([self._indexes.on_indexes("list_jobs")], self._deadline)
+        (listing,) = self._executor.run([self._executor.on_indexes("list_jobs")], self._deadline)
         try:
             self._inspect({job: {} for job in value_of(listing) if job not in self._actual})
         except StoreError:

@@ -18,8 +18,7 @@ from typing import Any
 from leaselib._model.enums import IndexName
 from leaselib.errors import StoreError
 from leaselib.stores.redis._codec import Operation
-from leaselib.stores.redis._executor import Result
-from leaselib.stores.redis._index_client import IndexClient, value_of
+from leaselib.stores.redis._executor import Result, ScriptExecutor, value_of
 
 WINDOW_SIZES = {"watched": 200, "marks": 1000}
 """How many members of each source one read inspects. The next read continues after them."""
@@ -51,7 +50,7 @@ class Suspects:
         expired_tokens: For each job, the tokens of its marks that may be removed.
     """
 
-    def __init__(self, indexes: IndexClient, cursors: Cursors, index_names: Collection[IndexName]) -> None:
+    def __init__(self, executor: ScriptExecutor, cursors: Cursors, index_names: Collection[IndexName]) -> None:
         self._cursors = cursors
         self.jobs: set[str] = set()
         self.damaged: set[str] = set()
@@ -59,19 +58,19 @@ class Suspects:
         self.expired_tokens: dict[str, list[str]] = {}
         is_needed = {
             "unindexed": not cursors.is_migrated,
-            "marks": indexes.keyspace.sharded,
-            "watched": indexes.keyspace.sharded and not _CHANGED_BY_RUNS.isdisjoint(index_names),
+            "marks": executor.keyspace.sharded,
+            "watched": executor.keyspace.sharded and not _CHANGED_BY_RUNS.isdisjoint(index_names),
         }
         self._sources = [source for source, needed in is_needed.items() if needed]
-        self.operations = [self._encode(indexes, source) for source in self._sources]
+        self.operations = [self._encode(executor, source) for source in self._sources]
 
-    def _encode(self, indexes: IndexClient, source: str) -> Operation:
+    def _encode(self, executor: ScriptExecutor, source: str) -> Operation:
         if source == "unindexed":
-            return indexes.on_indexes("find_unindexed")
+            return executor.on_indexes("find_unindexed")
         window = (self._cursors.offsets[source], WINDOW_SIZES[source])
         if source == "marks":
-            return indexes.on_indexes("read_marks", *window)
-        return indexes.on_indexes("read_members", source, *window)
+            return executor.on_indexes("read_marks", *window)
+        return executor.on_indexes("read_members", source, *window)
 
     def collect(self, results: Sequence[Result | StoreError]) -> None:
         """Take the suspects from the results, or raise the error that prevented reading the indexes."""

@@ -16,7 +16,7 @@ if the stamp is still the one that was read before the job was inspected.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from leaselib._model import requests
@@ -26,7 +26,7 @@ from leaselib._util import clock, randomness
 from leaselib._util.logs import get_logger
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
-from leaselib.stores.redis._index_client import IndexClient
+from leaselib.stores.redis._executor import Result, ScriptExecutor
 
 ANNOUNCEMENT_MARGIN_MS = 120_000
 """How long an announcement outlasts its request's deadline, in case the write is delayed in the network."""
@@ -40,6 +40,15 @@ _ANNOUNCED = (requests.UpdateJobMetadata, requests.Purge, requests.DeleteExpired
 _RUN_ENDINGS = (requests.Finish, requests.Release, requests.Cancel)
 _LEASE_REQUESTS = (ClaimRequest, requests.Heartbeat, requests.Finish, requests.Release)
 _log = get_logger("leaselib.store")
+
+Entries = dict[str, Any]
+"""A job's time in each index that contains it, and its `handler` if it is in `due`."""
+
+
+def inspect_jobs(executor: ScriptExecutor, jobs: Iterable[str], deadline: Deadline) -> list[Entries | StoreError]:
+    """Return the entries that each job should have."""
+    results = executor.run([executor.on_job(job, "inspect_job") for job in jobs], deadline)
+    return [result if isinstance(result, StoreError) else dict(result.value) for result in results]
 
 
 def has_lease_requests(batch: Sequence[AnyRequest]) -> bool:
@@ -105,8 +114,8 @@ class ChangedJobs:
 class IndexUpkeep:
     """Surrounds each batch of a sharded store with the index writes that it needs."""
 
-    def __init__(self, indexes: IndexClient, changed: ChangedJobs) -> None:
-        self._indexes = indexes
+    def __init__(self, executor: ScriptExecutor, changed: ChangedJobs) -> None:
+        self._executor = executor
         self._changed = changed
 
     def execute(
@@ -146,8 +155,14 @@ class IndexUpkeep:
         if is_urgent and (failure := self._changed.recent_failure()):
             return dict.fromkeys(jobs, failure)
         duration_ms = int(deadline.left() * 1000) + ANNOUNCEMENT_MARGIN_MS
-        operations = [self._indexes.on_indexes("announce_write", job, token, duration_ms) for job in jobs]
-        results = self._indexes.run_replicated(operations, brief_deadline(deadline) if is_urgent else _half(deadline))
+        operations = [self._executor.on_indexes("announce_write", job, token, duration_ms) for job in jobs]
+        deadline = brief_deadline(deadline) if is_urgent else Deadline(deadline.left() / 2)
+        results = self._executor.run(operations, deadline)
+        try:
+            for node in {result.node for result in results if isinstance(result, Result)}:
+                self._executor.wait_for_replicas(node, deadline)
+        except StoreError as error:
+            results = [error] * len(jobs)
         if failure := next((result for result in results if isinstance(result, StoreError)), None):
             self._changed.record_failure(failure)
         return {
@@ -171,20 +186,20 @@ class IndexUpkeep:
         if not jobs:
             return
         operations = []
-        for job, entries in zip(jobs, self._indexes.inspect(jobs, brief_deadline(deadline)), strict=True):
+        for job, entries in zip(jobs, inspect_jobs(self._executor, jobs, brief_deadline(deadline)), strict=True):
             if not isinstance(entries, StoreError):
                 self._changed.set_listed(job, is_listed="listed" in entries)
                 arguments = (job, stamps[job], token, entries, [token], True)
-                operations.append(self._indexes.on_indexes("store_entries", *arguments))
-        self._indexes.run(operations, brief_deadline(deadline))
+                operations.append(self._executor.on_indexes("store_entries", *arguments))
+        self._executor.run(operations, brief_deadline(deadline))
 
     def _mark_changed(self, deadline: Deadline, *, force: bool) -> None:
         jobs = self._changed.take(force=force)
         if not jobs:
             return
         stamp = randomness.SYSTEM.token()
-        operations = [self._indexes.on_indexes("mark_changed", job, stamp, started) for job, started in jobs.items()]
-        results = self._indexes.run(operations, brief_deadline(deadline))
+        operations = [self._executor.on_indexes("mark_changed", job, stamp, started) for job, started in jobs.items()]
+        results = self._executor.run(operations, brief_deadline(deadline))
         errors = {job: result for job, result in zip(jobs, results, strict=True) if isinstance(result, StoreError)}
         for job in errors:
             self._changed.add(job, is_started=jobs[job])
@@ -192,10 +207,6 @@ class IndexUpkeep:
             error = next(iter(errors.values()))
             self._changed.record_failure(error)
             _log.warning("Could not update the job list, so `leaselib status` may be out of date: %s", error)
-
-
-def _half(deadline: Deadline) -> Deadline:
-    return Deadline(deadline.left() / 2)
 
 
 def _refusal(request: AnyRequest, stamps: dict[str, str | StoreError]) -> StoreError | None:

@@ -15,10 +15,10 @@ from leaselib._util import randomness
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis._codec import Operation
-from leaselib.stores.redis._executor import Result, ScriptExecutor
-from leaselib.stores.redis._index_client import IndexClient, value_of
+from leaselib.stores.redis._executor import Result, ScriptExecutor, value_of
+from leaselib.stores.redis._index_upkeep import inspect_jobs
 from leaselib.stores.redis._keys import INDEX_NAMES, JOB_SET, LEASE_INDEX, parse_index_entry, parse_runs_key
-from leaselib.stores.redis._router import Command, Router
+from leaselib.stores.redis._router import Command
 
 PAGE_SIZE = 1000
 _DUE_TIME_DIGITS = 15
@@ -27,11 +27,9 @@ _DUE_TIME_DIGITS = 15
 class IndexRepair:
     """Rebuilds the indexes of one namespace."""
 
-    def __init__(self, indexes: IndexClient, router: Router, executor: ScriptExecutor, timeout: float) -> None:
-        self._indexes = indexes
-        self._keyspace = indexes.keyspace
-        self._router = router
+    def __init__(self, executor: ScriptExecutor, timeout: float) -> None:
         self._executor = executor
+        self._keyspace = executor.keyspace
         self._timeout = timeout
         self._index_slot = self._keyspace.for_namespace(JOB_SET).hash_slot
         self._job_set, *keys = self._keyspace.index_keys()
@@ -59,7 +57,7 @@ class IndexRepair:
 
     def _scan_jobs(self) -> Iterator[list[str]]:
         """Yield the names of all jobs that have a key, node by node."""
-        slot_map = self._router.slot_map(Deadline(self._timeout))
+        slot_map = self._executor.router.topology.slot_map(Deadline(self._timeout))
         slot_by_node = {node: slot for slot, node in enumerate(slot_map) if node or not self._keyspace.sharded}
         for hash_slot in slot_by_node.values():
             for keys in self._scan([b"SCAN"], hash_slot, [b"MATCH", self._keyspace.runs_key_pattern()]):
@@ -77,7 +75,7 @@ class IndexRepair:
             if index not in ("entries", "marks"):
                 for page in self._scan([b"ZSCAN", key], self._index_slot):
                     jobs = {member: _job_of_due(member) if index == "due" else member for member in page[::2]}
-                    yield [self._indexes.on_indexes("prune_member", index, *item) for item in jobs.items()]
+                    yield [self._executor.on_indexes("prune_member", index, *item) for item in jobs.items()]
         if not self._keyspace.sharded:
             for page in self._scan([b"ZSCAN", self._keyspace.for_namespace(LEASE_INDEX).first], self._index_slot):
                 runs = skip_invalid(parse_index_entry, page[::2])
@@ -105,25 +103,25 @@ class IndexRepair:
     def _reindex(self, jobs: list[str]) -> list[StoreError]:
         """Write all entries of the jobs, and return the errors of the malformed ones."""
         if not self._keyspace.sharded:
-            return _job_errors(self._run([self._indexes.on_job(job, "reindex_job") for job in jobs]))
+            return _job_errors(self._run([self._executor.on_job(job, "reindex_job") for job in jobs]))
         # A stamp must be read before its job is inspected. See `_index_upkeep`.
-        stored = self._run([self._indexes.on_indexes("read_entries", job) for job in jobs])
+        stored = self._run([self._executor.on_indexes("read_entries", job) for job in jobs])
         stamps = [dict(value_of(result)).get("stamp", "") for result in stored]
-        inspected = self._indexes.inspect(jobs, Deadline(self._timeout))
+        inspected = inspect_jobs(self._executor, jobs, Deadline(self._timeout))
         token = randomness.SYSTEM.token()
         operations = [
-            self._indexes.on_indexes("store_entries", job, stamp, token, entries, [], True)
+            self._executor.on_indexes("store_entries", job, stamp, token, entries, [], True)
             for job, stamp, entries in zip(jobs, stamps, inspected, strict=True)
             if not isinstance(entries, StoreError)
         ]
         return _job_errors([*inspected, *self._run(operations)])
 
     def _run(self, operations: Sequence[Operation]) -> list[Result | StoreError]:
-        return self._indexes.run(operations, Deadline(self._timeout))
+        return self._executor.run(operations, Deadline(self._timeout))
 
     def _send(self, commands: list[Command]) -> list[Any]:
         """Return the replies. A job's key of the wrong type is left to `_reindex`, which has reported it."""
-        self._router.send(commands, Deadline(self._timeout))
+        self._executor.router.send(commands, Deadline(self._timeout))
         for command in commands:
             is_malformed_job = command.arguments[0] == b"HGET" and "WRONGTYPE" in str(command.reply)
             if isinstance(command.reply, Exception) and not is_malformed_job:

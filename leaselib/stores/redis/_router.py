@@ -37,12 +37,6 @@ class Command:
     reply: Any = None  # The server's reply, or an exception.
 
 
-def script_command(keys: Sequence[bytes], argument: bytes, hash_slot: int) -> Command:
-    """Build a call of the Lua script."""
-    _, digest = _script.text_and_digest()
-    return Command(arguments=[b"EVALSHA", digest, b"%d" % len(keys), *keys, argument], hash_slot=hash_slot)
-
-
 class Router:
     """Holds one connection per node. Used by one thread at a time.
 
@@ -51,13 +45,9 @@ class Router:
     """
 
     def __init__(self, topology: Topology) -> None:
-        self._topology = topology
+        self.topology = topology
         self._connections: dict[Node, NodeConnection] = {}
         self.failed_nodes: set[Node] = set()
-
-    def slot_map(self, deadline: Deadline) -> Sequence[Node]:
-        """Return the node for each hash slot, or raise one of `DRIVER_ERRORS`."""
-        return self._topology.slot_map(deadline)
 
     def send(self, commands: Sequence[Command], deadline: Deadline) -> None:
         """Set each command's `reply`. Raise one of `DRIVER_ERRORS` only if the slot map cannot be loaded."""
@@ -78,7 +68,7 @@ class Router:
 
     def discard(self, node: Node) -> None:
         """Close the connection to a failed node, so that the next command rediscovers its server."""
-        self._topology.report_failure(node)
+        self.topology.report_failure(node)
         if node in self._connections:
             self._connections.pop(node).close()
 
@@ -102,7 +92,7 @@ class Router:
             commands = _to_try_again(commands)
 
     def _deliver(self, commands: Sequence[Command], deadline: Deadline) -> None:
-        slot_map = self._topology.slot_map(deadline)
+        slot_map = self.topology.slot_map(deadline)
         for command in commands:
             command.node, command.asking = slot_map[command.hash_slot], False
         for _ in range(MAX_SENDS):
@@ -124,10 +114,10 @@ class Router:
     def _connection_to(self, node: Node, deadline: Deadline) -> NodeConnection:
         connection = self._connections.get(node)
         if connection is not None:
-            if connection.is_usable(deadline) and self._topology.is_current(connection, deadline):
+            if connection.is_usable(deadline) and self.topology.is_current(connection, deadline):
                 return connection
             self._connections.pop(node).close()
-        connection = self._topology.connect(node, deadline)
+        connection = self.topology.connect(node, deadline)
         self._connections[node] = connection
         return connection
 
@@ -158,7 +148,7 @@ class Router:
             return False
         moved = isinstance(reply, MovedError)
         if moved:
-            self._topology.report_failure(command.node)
+            self.topology.report_failure(command.node)
         command.asking = not moved
         command.node = announced_address(reply.host, reply.port, command.node)
         return True

@@ -16,65 +16,57 @@ from leaselib._model.requests import ExpiredRuns, ScanExpired
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis import _codec
-from leaselib.stores.redis._executor import Access, Result, ScriptExecutor
-from leaselib.stores.redis._keys import Keyspace, parse_index_entry
-from leaselib.stores.redis._router import Command, Router
+from leaselib.stores.redis._executor import Result, ScriptExecutor
+from leaselib.stores.redis._keys import parse_index_entry
+from leaselib.stores.redis._router import Command
 
 
-class ExpiredLeaseScanner:
-    """Completes ScanExpired requests."""
+def complete_scan(
+    executor: ScriptExecutor, request: ScanExpired, first_step: Result, epoch: str, deadline: Deadline
+) -> ExpiredRuns:
+    """Finish a scan whose first operation has run.
 
-    def __init__(self, keyspace: Keyspace, router: Router, executor: ScriptExecutor) -> None:
-        self._keyspace = keyspace
-        self._router = router
-        self._executor = executor
+    Malformed jobs are left out, because their own requests report them. Any other failure is raised, so that the
+    caller repeats the scan for the same period.
+    """
+    if executor.keyspace.sharded:
+        candidates = _read_running_slots(executor, request.jobs, deadline)
+        running = sum(len(slots) for slots in candidates.values())
+        idle = tuple(job for job in request.jobs if job not in candidates)
+    else:
+        running, entries = first_step.value
+        candidates = defaultdict(list)
+        for job, slot in skip_invalid(parse_index_entry, entries):
+            candidates[job].append(slot)
+        idle = ()
+    expired = _find_expired(executor, candidates, request.since_ms, deadline)
+    return ExpiredRuns(now_ms=first_step.now_ms, epoch=epoch, running=running, expired=expired, idle=idle)
 
-    def complete(self, request: ScanExpired, first_step: Result, epoch: str, deadline: Deadline) -> ExpiredRuns:
-        """Finish a scan whose first operation has run.
 
-        Malformed jobs are left out, because their own requests report them. Any other failure is raised, so that the
-        caller repeats the scan for the same period.
-        """
-        if self._keyspace.sharded:
-            candidates = self._read_running_slots(request.jobs, deadline)
-            running = sum(len(slots) for slots in candidates.values())
-            idle = tuple(job for job in request.jobs if job not in candidates)
-        else:
-            running, entries = first_step.value
-            candidates = defaultdict(list)
-            for job, slot in skip_invalid(parse_index_entry, entries):
-                candidates[job].append(slot)
-            idle = ()
-        expired = self._find_expired(candidates, request.since_ms, deadline)
-        return ExpiredRuns(now_ms=first_step.now_ms, epoch=epoch, running=running, expired=expired, idle=idle)
+def _read_running_slots(executor: ScriptExecutor, jobs: Sequence[str], deadline: Deadline) -> dict[str, list[str]]:
+    """Return the running slots of the jobs that have any. HGET is much cheaper than a script call per job."""
+    job_keys = map(executor.keyspace.for_job, jobs)
+    commands = [Command([b"HGET", keys.first, b"running"], keys.hash_slot) for keys in job_keys]
+    executor.router.send(commands, deadline)
+    slots = {}
+    for job, command in zip(jobs, commands, strict=True):
+        if isinstance(command.reply, Exception):
+            if "WRONGTYPE" not in str(command.reply):
+                executor.router.discard(command.node)
+                raise executor.store_error(command.reply, job, command.node)
+        elif command.reply:
+            slots[job] = command.reply.decode(errors="replace").split()
+    return slots
 
-    def _read_running_slots(self, jobs: Sequence[str], deadline: Deadline) -> dict[str, list[str]]:
-        """Return the running slots of the jobs that have any. HGET is much cheaper than a script call per job."""
-        commands = [
-            Command(arguments=[b"HGET", keys.first, b"running"], hash_slot=keys.hash_slot)
-            for keys in map(self._keyspace.for_job, jobs)
-        ]
-        self._router.send(commands, deadline)
-        slots = {}
-        for job, command in zip(jobs, commands, strict=True):
-            if isinstance(command.reply, Exception):
-                if "WRONGTYPE" not in str(command.reply):
-                    self._router.discard(command.node)
-                    raise self._executor.store_error(command.reply, job, command.node)
-            elif command.reply:
-                slots[job] = command.reply.decode(errors="replace").split()
-        return slots
 
-    def _find_expired(
-        self, candidates: Mapping[str, list[str]], since_ms: int, deadline: Deadline
-    ) -> tuple[Record, ...]:
-        operations = [
-            _codec.encode_scan_job(self._keyspace.for_job(job), since_ms, slots) for job, slots in candidates.items()
-        ]
-        rows = []
-        for job, result in zip(candidates, self._executor.run(operations, Access.READ, deadline), strict=True):
-            if not isinstance(result, StoreError):
-                rows += [(job, *row) for row in result.value]
-            elif result.transient or result.job is None:
-                raise result
-        return tuple(skip_invalid(lambda row: _codec.decode_record(*row), rows))
+def _find_expired(
+    executor: ScriptExecutor, candidates: Mapping[str, list[str]], since_ms: int, deadline: Deadline
+) -> tuple[Record, ...]:
+    operations = [executor.on_job(job, "scan_job", since_ms, slots) for job, slots in candidates.items()]
+    rows = []
+    for job, result in zip(candidates, executor.run(operations, deadline), strict=True):
+        if not isinstance(result, StoreError):
+            rows += [(job, *row) for row in result.value]
+        elif result.transient or result.job is None:
+            raise result
+    return tuple(skip_invalid(lambda row: _codec.decode_record(*row), rows))

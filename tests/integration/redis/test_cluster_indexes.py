@@ -10,7 +10,6 @@ from leaselib import At, StoreError
 from leaselib._model import requests
 from leaselib.stores.redis import _index_reader, _index_suspects, _index_upkeep
 from leaselib.stores.redis._executor import ScriptExecutor
-from leaselib.stores.redis._index_client import IndexClient
 from tests.support.claims import due, win
 from tests.support.redis_data import JOB_SET_KEY, count, find, job_on, put_due_job, update
 from tests.support.redis_servers import RedisCluster
@@ -182,8 +181,8 @@ def test_search_waits_for_a_frozen_node_only_once(cluster, store, monkeypatch):
     for job in (*blocked, available):
         put_due_job(store, job)
     inspected = []
-    inspect = IndexClient.inspect
-    monkeypatch.setattr(IndexClient, "inspect", lambda *args: inspected.extend(args[1]) or inspect(*args))
+    inspect = _index_reader.inspect_jobs
+    monkeypatch.setattr(_index_reader, "inspect_jobs", lambda *args: inspected.extend(args[1]) or inspect(*args))
     frozen.freeze()
     try:
         assert find(store, "due", limit=2) == [blocked[0], available]
