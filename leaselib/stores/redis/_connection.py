@@ -35,7 +35,7 @@ from leaselib.stores.redis import _codec
 from leaselib.stores.redis._config import RedisConfig
 from leaselib.stores.redis._errors import DRIVER_ERRORS, is_full_server, malformed_data_error
 from leaselib.stores.redis._executor import Access, Result, ScriptExecutor
-from leaselib.stores.redis._index_reader import IndexReader
+from leaselib.stores.redis._index_reader import IndexSearch, needs_search
 from leaselib.stores.redis._index_suspects import Cursors
 from leaselib.stores.redis._index_upkeep import ChangedJobs, IndexUpkeep, brief_deadline, has_lease_requests
 from leaselib.stores.redis._keys import KeyPair, Keyspace
@@ -91,7 +91,6 @@ class RedisConnection:
         self._keyspace = shared.keyspace
         self._executor = ScriptExecutor(config, self._keyspace, Router(shared.topology))
         self._upkeep = IndexUpkeep(self._executor, shared.changed_jobs)
-        self._reader = IndexReader(self._executor, shared.cursors, read_only=read_only)
 
     def execute(self, requests: Sequence[AnyRequest], timeout: float, /) -> list[RawResponse | StoreError]:
         """Return a response or an error for each request."""
@@ -139,7 +138,9 @@ class RedisConnection:
             # The responses to claims and heartbeats must not wait long for the node that holds the indexes.
             if self._keyspace.sharded and has_lease_requests(requests):
                 deadline = brief_deadline(deadline)
-            for position, found in zip(searches, self._reader.find(list(searches.values()), deadline), strict=True):
+            queries = list(searches.values())
+            search = IndexSearch(self._executor, self._shared.cursors, queries, deadline, read_only=self._read_only)
+            for position, found in zip(searches, search.run(), strict=True):
                 responses[position] = found
         return responses
 
@@ -178,7 +179,7 @@ class RedisConnection:
 
     def _run_operations(self, requests: Sequence[AnyRequest], deadline: Deadline) -> tuple[list[Any], list[_Executed]]:
         """Return the preliminary responses, and the requests that may need a further step."""
-        deferred = FindJobs if self._reader.is_needed(requests) else None
+        deferred = FindJobs if needs_search(requests, self._shared.cursors, sharded=self._keyspace.sharded) else None
         encoded = [
             [] if type(request) is deferred else _codec.encode_request(request, self._keyspace) for request in requests
         ]

@@ -37,45 +37,31 @@ class _Correction(NamedTuple):
     actual: Entries
 
 
-class IndexReader:
-    """Executes FindJobs requests."""
+def needs_search(requests: Sequence[AnyRequest], cursors: Cursors, *, sharded: bool) -> bool:
+    """Return whether a batch reads an index whose entries may be wrong. Otherwise its script call reads them."""
+    is_exact = cursors.is_migrated and not sharded
+    for request in requests:
+        if type(request) is FindJobs and (request.index_name == "abandoned" or not is_exact):
+            return True
+    return False
 
-    def __init__(self, executor: ScriptExecutor, cursors: Cursors, *, read_only: bool) -> None:
+
+class IndexSearch:
+    """Answers one batch of FindJobs requests."""
+
+    def __init__(
+        self,
+        executor: ScriptExecutor,
+        cursors: Cursors,
+        requests: Sequence[FindJobs],
+        deadline: Deadline,
+        *,
+        read_only: bool,
+    ) -> None:
         self._executor = executor
         self._cursors = cursors
-        self._read_only = read_only
-
-    def is_needed(self, requests: Sequence[AnyRequest]) -> bool:
-        """Return whether a batch reads an index whose entries may be wrong. Otherwise its script call reads them."""
-        names = {request.index_name for request in requests if type(request) is FindJobs}
-        is_exact = self._cursors.is_migrated and not self._executor.keyspace.sharded
-        return "abandoned" in names or (bool(names) and not is_exact)
-
-    def find(self, requests: Sequence[FindJobs], deadline: Deadline) -> list[FoundJobs | StoreError]:
-        """Return a response or an error for each request. Without suspects or candidates, this is one round trip."""
-        self._executor.router.failed_nodes.clear()
-        suspects = Suspects(self._executor, self._cursors, {request.index_name for request in requests})
-        search = _Search(self._executor, suspects, deadline, read_only=self._read_only)
-        pages = [search.encode_page(request) for request in requests]
-        results = self._executor.run([*pages, *suspects.operations], deadline)
-        try:
-            suspects.collect(results[len(pages) :])
-            if search.check(suspects.jobs):
-                results = self._executor.run([search.encode_page(request) for request in requests], deadline)
-            if search.has_indexed(suspects.unindexed):
-                self._cursors.is_migrated = True
-        except StoreError as error:
-            results = [error] * len(requests)
-        search.begin_pages()
-        return [search.answer(request, result) for request, result in zip(requests, results, strict=False)]
-
-
-class _Search:
-    """The state of one batch of requests."""
-
-    def __init__(self, executor: ScriptExecutor, suspects: Suspects, deadline: Deadline, *, read_only: bool) -> None:
-        self._executor = executor
-        self._suspects = suspects
+        self._requests = requests
+        self._suspects = Suspects(executor, cursors, {request.index_name for request in requests})
         self._deadline = deadline
         self._read_only = read_only
         self._sharded = executor.keyspace.sharded
@@ -84,15 +70,23 @@ class _Search:
         self._unavailable: set[str] = set()
         self._are_pages_current = True
 
-    def has_indexed(self, jobs: set[str]) -> bool:
-        """Return whether the indexes are now correct for these jobs, which have been checked."""
-        return jobs.isdisjoint(self._corrections) and jobs.isdisjoint(self._unavailable)
+    def run(self) -> list[FoundJobs | StoreError]:
+        """Return a response or an error for each request. Without suspects or candidates, this is one round trip."""
+        self._executor.router.failed_nodes.clear()
+        requests, suspects = self._requests, self._suspects
+        pages = self._executor.run([*map(self._encode_page, requests), *suspects.operations.values()], self._deadline)
+        try:
+            suspects.collect(pages[len(requests) :])
+            if self._check(suspects.jobs):
+                pages = self._executor.run(list(map(self._encode_page, requests)), self._deadline)
+            if suspects.unindexed.isdisjoint([*self._corrections, *self._unavailable]):
+                self._cursors.is_migrated = True
+        except StoreError as error:
+            pages = [error] * len(requests)
+        self._are_pages_current = True  # Until the check of one request finds a wrong entry.
+        return list(map(self._answer, requests, pages))
 
-    def begin_pages(self) -> None:
-        """Note that the pages have been read after all checks so far."""
-        self._are_pages_current = True
-
-    def encode_page(self, request: FindJobs) -> Operation:
+    def _encode_page(self, request: FindJobs) -> Operation:
         """Return the operation that reads enough of the index to answer the request."""
         if request.index_name in _RUN_INDEXES:
             return self._executor.on_indexes("read_members", request.index_name, 0, -1)
@@ -101,8 +95,8 @@ class _Search:
             request = request._replace(offset=0, limit=limit + margin, count_limit=count_limit and count_limit + margin)
         return encode_index_read(request, self._executor.keyspace)
 
-    def answer(self, request: FindJobs, page: Result | StoreError) -> FoundJobs | StoreError:
-        """Return the response, given the result of `encode_page`."""
+    def _answer(self, request: FindJobs, page: Result | StoreError) -> FoundJobs | StoreError:
+        """Return the response, given the result of `_encode_page`."""
         try:
             if not self._are_pages_current:
                 page = self._read_page(request)
@@ -112,14 +106,14 @@ class _Search:
                 found = self._correct_page(request, page)
                 is_skipping = request.index_name == "due" and self._unavailable
                 candidates = list(value_of(page)[0])[::2] if is_skipping else [job for _, job in found.jobs]
-                if not self._sharded or not self.check(candidates):
+                if not self._sharded or not self._check(candidates):
                     return found
                 page = self._read_page(request)
             return self._correct_page(request, page)
         except StoreError as error:
             return self._answer_without_indexes(request, error)
 
-    def check(self, candidates: Iterable[str]) -> bool:
+    def _check(self, candidates: Iterable[str]) -> bool:
         """Compare the jobs with their entries and repair these. Return whether pages must be read again."""
         jobs = sorted({job for job in candidates if job not in self._actual and job not in self._unavailable})
         starts = range(0, len(jobs), JOBS_PER_CHECK)
@@ -173,7 +167,7 @@ class _Search:
         return self._executor.on_indexes("store_entries", job, stamp, new_stamp, self._actual[job], tokens, False)
 
     def _read_page(self, request: FindJobs) -> Result | StoreError:
-        return self._executor.run([self.encode_page(request)], self._deadline)[0]
+        return self._executor.run([self._encode_page(request)], self._deadline)[0]
 
     def _excluded(self, request: FindJobs) -> set[str]:
         """Return the jobs whose entries are ignored. Those of a failed node must not fill the head of `due`."""
@@ -196,7 +190,7 @@ class _Search:
         """Check every candidate, because runs end and leases are renewed without an index update."""
         if isinstance(page, StoreError):
             raise page
-        self.check(page.value)
+        self._check(page.value)
         jobs = self._unavailable.intersection(page.value)
         for job, entries in self._actual.items():
             if entries.get(request.index_name, MAX_TIME_MS) <= page.now_ms:

@@ -33,6 +33,10 @@ class Cursors:
     is_migrated: bool = False
     offsets: dict[str, int] = field(default_factory=lambda: dict.fromkeys(WINDOW_SIZES, 0))
 
+    def window(self, source: str) -> tuple[int, int]:
+        """Return the offset and the size of the next read."""
+        return self.offsets[source], WINDOW_SIZES[source]
+
     def advance(self, source: str, window: Sequence[str]) -> None:
         """Move past a window, or return to the start if it was the last one."""
         has_more = len(window) >= WINDOW_SIZES[source]
@@ -43,7 +47,7 @@ class Suspects:
     """One search for suspects.
 
     Attributes:
-        operations: The operations whose results `collect` needs.
+        operations: The operations whose results `collect` needs, by source.
         jobs: The suspects.
         damaged: The suspects that must be indexed again even if their stored entries are correct.
         unindexed: The suspects that the migration has to index.
@@ -56,25 +60,17 @@ class Suspects:
         self.damaged: set[str] = set()
         self.unindexed: set[str] = set()
         self.expired_tokens: dict[str, list[str]] = {}
-        is_needed = {
-            "unindexed": not cursors.is_migrated,
-            "marks": executor.keyspace.sharded,
-            "watched": executor.keyspace.sharded and not _CHANGED_BY_RUNS.isdisjoint(index_names),
-        }
-        self._sources = [source for source, needed in is_needed.items() if needed]
-        self.operations = [self._encode(executor, source) for source in self._sources]
-
-    def _encode(self, executor: ScriptExecutor, source: str) -> Operation:
-        if source == "unindexed":
-            return executor.on_indexes("find_unindexed")
-        window = (self._cursors.offsets[source], WINDOW_SIZES[source])
-        if source == "marks":
-            return executor.on_indexes("read_marks", *window)
-        return executor.on_indexes("read_members", source, *window)
+        self.operations: dict[str, Operation] = {}
+        if not cursors.is_migrated:
+            self.operations["unindexed"] = executor.on_indexes("find_unindexed")
+        if executor.keyspace.sharded:
+            self.operations["marks"] = executor.on_indexes("read_marks", *cursors.window("marks"))
+            if not _CHANGED_BY_RUNS.isdisjoint(index_names):
+                self.operations["watched"] = executor.on_indexes("read_members", "watched", *cursors.window("watched"))
 
     def collect(self, results: Sequence[Result | StoreError]) -> None:
         """Take the suspects from the results, or raise the error that prevented reading the indexes."""
-        for source, result in zip(self._sources, results, strict=True):
+        for source, result in zip(self.operations, results, strict=True):
             members = list(value_of(result))
             if source == "marks" and isinstance(result, Result):
                 members = self._collect_marked(members, result.now_ms)
