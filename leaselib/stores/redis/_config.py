@@ -5,7 +5,6 @@ from __future__ import annotations
 import enum
 import re
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol
 from urllib.parse import parse_qsl, unquote
@@ -18,8 +17,8 @@ from leaselib.stores.redis._driver_options import InvalidURLError
 
 _DEFAULT_PORT = 6379
 _DEFAULT_SENTINEL_PORT = 26379
-_NUMERIC_DEFAULTS = {"wait_replicas": 0, "wait_timeout": 1.0, "max_connections": 64}
-_COMMON_PARAMETERS = ("namespace", *_NUMERIC_DEFAULTS, "db", "username", "password")
+_STORE_DEFAULTS = {"namespace": "default", "wait_replicas": 0, "wait_timeout": 1.0, "max_connections": 64}
+_COMMON_PARAMETERS = (*_STORE_DEFAULTS, "db", "username", "password")
 _SENTINEL_PARAMETERS = ("sentinel_username", "sentinel_password")
 _URL_FORMS = (
     "redis://[user:password@]host[:port][/db], rediss:// for TLS, unix:///path/to/socket[?db=N], "
@@ -117,7 +116,8 @@ def _parse(url: str, provider: CredentialProvider | None, overrides: Mapping[str
     addresses = _parse_addresses(mode, hosts, parts["path"])
     master_name, database = _parse_path(mode, parts["path"])
     transport_options = _driver_options.transport_options(query, tls=tls)
-    options = _store_options(query, overrides)
+    given = {name: value for name, value in overrides.items() if value is not None}
+    options = {**_STORE_DEFAULTS, **query, **given}
     return RedisConfig(
         masked_url=mask_url(url),
         mode=mode,
@@ -212,18 +212,3 @@ def _login_options(credentials: str, query: Mapping[str, str], provider: Credent
     if any(options.values()):
         raise InvalidURLError("contains a username or password. Remove it, because credential_provider supplies both.")
     return {"credential_provider": provider}
-
-
-def _store_options(query: Mapping[str, str], overrides: Mapping[str, object]) -> dict[str, Any]:
-    options: dict[str, Any] = {"namespace": query.get("namespace", "default")}
-    for name, default in _NUMERIC_DEFAULTS.items():
-        options[name] = _parse_number(query[name]) if name in query else default
-    return options | {name: value for name, value in overrides.items() if value is not None}
-
-
-def _parse_number(text: str) -> float | str:
-    """Convert text to a number. Leave other text for the option's validator to reject."""
-    for number_type in (int, float):
-        with suppress(ValueError):
-            return number_type(text)
-    return text
