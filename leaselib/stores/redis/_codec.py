@@ -134,11 +134,11 @@ def decode_response(request: requests.AnyRequest, job: str, value: Any, now_ms: 
     match request:
         case ClaimRequest():
             return _decode_claim(request, value, now_ms, epoch)
-        case requests.Finish() | requests.Release() | requests.Cancel():
+        case requests.Finish() | requests.UpdateJobMetadata() | requests.Release() | requests.Cancel():
             return value == 1
         case requests.Heartbeat():
             return value if isinstance(value, str) else value == 1
-        case requests.UpdateJobMetadata() | requests.DeleteExpiredJob() | requests.PutEntry():
+        case requests.DeleteExpiredJob() | requests.PutEntry():
             return value == 1
         case requests.ListEntries():
             return sorted(map(tuple, value), key=lambda entry: entry[1:])  # By time, then by text.
@@ -153,7 +153,7 @@ def decode_response(request: requests.AnyRequest, job: str, value: Any, now_ms: 
         case requests.FindJobs():
             rows, total = value
             return requests.FoundJobs(jobs=tuple(decode_index_rows(rows)), total=min(total, request.count_limit))
-    return value  # The connection completes ListJobs and ScanExpired with further commands.
+    return value  # The number of purged runs.
 
 
 def decode_index_rows(rows: Iterable[Any]) -> list[requests.IndexedJob]:

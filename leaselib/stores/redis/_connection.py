@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections import defaultdict
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
 from itertools import chain
 from typing import Any
 
@@ -42,14 +40,15 @@ from leaselib.stores.redis._keys import KeyPair, Keyspace
 from leaselib.stores.redis._repair import IndexRepair
 from leaselib.stores.redis._router import Router
 from leaselib.stores.redis._scan import complete_scan
-from leaselib.stores.redis._topology import create_topology
+from leaselib.stores.redis._topology import Node, create_topology
 
 RECLAIMED_JOBS = 500
 """How many expired jobs are deleted when a full server has refused a write."""
 RECLAIM_INTERVAL_NS = 5_000_000_000
 """How long a process waits before it looks again, if a full server had no expired job."""
 
-_TWO_STEP_REQUESTS = (ScanExpired, ListJobs)
+_TWO_STEP_REQUESTS = frozenset((ScanExpired, ListJobs, FindJobs))
+"""The requests that may need keys which the batch's script call cannot declare."""
 
 
 class SharedState:
@@ -69,16 +68,6 @@ class SharedState:
         self.changed_jobs = ChangedJobs()
         self.cursors = Cursors()
         self.reclaim_after_ns = 0
-
-
-@dataclass(slots=True)
-class _Executed:
-    """A request whose operation the server has executed."""
-
-    position: int  # In the batch.
-    request: AnyRequest
-    job: str | None
-    result: Result
 
 
 class RedisConnection:
@@ -126,22 +115,11 @@ class RedisConnection:
 
     def _execute(self, requests: Sequence[AnyRequest], deadline: Deadline) -> list[Any]:
         if self._keyspace.sharded:
-            responses = self._upkeep.execute(requests, self._execute_on_jobs, deadline)
+            responses = self._upkeep.execute(requests, self._run_operations, deadline)
         else:
-            responses = self._execute_on_jobs(requests, deadline)
-        searches = {
-            position: request
-            for position, request in enumerate(requests)
-            if isinstance(request, FindJobs) and responses[position] is None
-        }
-        if searches:
-            # The responses to claims and heartbeats must not wait long for the node that holds the indexes.
-            if self._keyspace.sharded and has_lease_requests(requests):
-                deadline = brief_deadline(deadline)
-            queries = list(searches.values())
-            search = IndexSearch(self._executor, self._shared.cursors, queries, deadline, read_only=self._read_only)
-            for position, found in zip(searches, search.run(), strict=True):
-                responses[position] = found
+            responses = self._run_operations(requests, deadline)
+        if not _TWO_STEP_REQUESTS.isdisjoint(map(type, requests)):
+            self._run_second_steps(requests, responses, deadline)
         return responses
 
     def _reclaim_memory(self, deadline: Deadline) -> None:
@@ -164,21 +142,8 @@ class RedisConnection:
         for position, response in zip(positions, resent, strict=True):
             responses[position] = response
 
-    def _execute_on_jobs(self, requests: Sequence[AnyRequest], deadline: Deadline) -> list[Any]:
-        """Execute every request except those that need the index reader, whose response is None."""
-        responses, executed = self._run_operations(requests, deadline)
-        if self._config.wait_replicas:
-            self._confirm_replication(executed, responses, deadline)
-        for item in executed:
-            if isinstance(item.request, _TWO_STEP_REQUESTS):
-                try:
-                    responses[item.position] = self._complete(item.request, item.result, deadline)
-                except (*DRIVER_ERRORS, StoreError) as error:
-                    responses[item.position] = self._executor.store_error(error)
-        return responses
-
-    def _run_operations(self, requests: Sequence[AnyRequest], deadline: Deadline) -> tuple[list[Any], list[_Executed]]:
-        """Return the preliminary responses, and the requests that may need a further step."""
+    def _run_operations(self, requests: Sequence[AnyRequest], deadline: Deadline) -> list[Any]:
+        """Return the responses. A request that needs a second step gets its `Result` instead, and a search None."""
         deferred = FindJobs if needs_search(requests, self._shared.cursors, sharded=self._keyspace.sharded) else None
         encoded = [
             [] if type(request) is deferred else _codec.encode_request(request, self._keyspace) for request in requests
@@ -186,7 +151,7 @@ class RedisConnection:
         all_operations = list(chain.from_iterable(encoded))
         results = iter(self._executor.run(all_operations, deadline, self._required_access(requests)))
         responses: list[Any] = []
-        executed = []
+        written: dict[Node, dict[int, str | None]] = {}  # The jobs by their position in the batch.
         for request, operations in zip(requests, encoded, strict=True):
             if type(request) is GetJobStates:
                 states = [self._decode(request, operation.keys, next(results)) for operation in operations]
@@ -195,15 +160,19 @@ class RedisConnection:
                 previews = [next(results) for _ in operations]
                 outcomes = [preview.value if isinstance(preview, Result) else None for preview in previews]
                 responses.append(_find_store_failure(previews) or outcomes)
-            elif operations:
-                keys, result = operations[0].keys, next(results)
-                may_continue = self._config.wait_replicas or type(request) in _TWO_STEP_REQUESTS
-                if may_continue and isinstance(result, Result):
-                    executed.append(_Executed(len(responses), request, keys.job, result))
-                responses.append(self._decode(request, keys, result))
-            else:
+            elif type(request) is deferred:
                 responses.append(None)
-        return responses, executed
+            elif type(request) in (ScanExpired, ListJobs):
+                responses.append(next(results))
+            else:
+                keys, result = operations[0].keys, next(results)
+                response = self._decode(request, keys, result)
+                if self._config.wait_replicas and isinstance(result, Result) and _needs_replication(request, response):
+                    written.setdefault(result.node, {})[len(responses)] = keys.job
+                responses.append(response)
+        for node, jobs in written.items():
+            self._confirm_replication(node, jobs, responses, deadline)
+        return responses
 
     def _required_access(self, requests: Sequence[AnyRequest]) -> Access:
         access = Access.READ
@@ -230,36 +199,51 @@ class RedisConnection:
             self._shared.epoch = response.epoch
         return response
 
-    def _complete(self, request: ScanExpired | ListJobs, result: Result, deadline: Deadline) -> Any:
-        """Finish a request that needs keys which its first operation could not declare."""
-        if isinstance(request, ScanExpired):
-            return complete_scan(self._executor, request, result, result.epoch or self._shared.epoch, deadline)
-        jobs = sorted(set(result.value))
-        # A listing must not wait for every shard.
-        return jobs if self._keyspace.sharded else self._only_listed(jobs, deadline)
+    def _run_second_steps(self, requests: Sequence[AnyRequest], responses: list[Any], deadline: Deadline) -> None:
+        """Complete the responses of `_run_operations`."""
+        searches = {}
+        for position, (request, result) in enumerate(zip(requests, responses, strict=True)):
+            try:
+                if isinstance(request, FindJobs) and result is None:
+                    searches[position] = request
+                elif isinstance(request, ScanExpired) and isinstance(result, Result):
+                    epoch = result.epoch or self._shared.epoch
+                    responses[position] = complete_scan(self._executor, request, result, epoch, deadline)
+                elif isinstance(result, Result):
+                    responses[position] = self._only_listed(sorted(set(result.value)), deadline)
+            except (*DRIVER_ERRORS, StoreError) as error:
+                responses[position] = self._executor.store_error(error)
+        if not searches:
+            return
+        # The responses to claims and heartbeats must not wait long for the node that holds the indexes.
+        if self._keyspace.sharded and has_lease_requests(requests):
+            deadline = brief_deadline(deadline)
+        queries = list(searches.values())
+        search = IndexSearch(self._executor, self._shared.cursors, queries, deadline, read_only=self._read_only)
+        for position, found in zip(searches, search.run(), strict=True):
+            responses[position] = found
 
     def _only_listed(self, jobs: list[str], deadline: Deadline) -> list[str]:
         """Remove purged jobs from a listing. Malformed jobs stay listed."""
+        if self._keyspace.sharded:
+            return jobs  # A listing must not wait for every shard.
         results = self._executor.run([self._executor.on_job(job, "is_listed") for job in jobs], deadline)
         if failure := _find_store_failure(results):
             raise failure
         pairs = zip(jobs, results, strict=True)
         return [job for job, listed in pairs if isinstance(listed, StoreError) or listed.value]
 
-    def _confirm_replication(self, executed: list[_Executed], responses: list[Any], deadline: Deadline) -> None:
-        """Replace a response with an error if it must survive a failover and too few replicas confirm it."""
-        by_node = defaultdict(list)
-        for item in executed:
-            if _needs_replication(item.request, responses[item.position]):
-                by_node[item.result.node].append(item)
-        for node, items in by_node.items():
-            try:
-                self._executor.wait_for_replicas(node, deadline)
-            except StoreError as cause:
-                for item in items:
-                    error = self._executor.store_error(cause, item.job)
-                    error.unreplicated = True
-                    responses[item.position] = error
+    def _confirm_replication(
+        self, node: Node, jobs: Mapping[int, str | None], responses: list[Any], deadline: Deadline
+    ) -> None:
+        """Replace the responses at the jobs' positions with errors if too few replicas confirm a node's writes."""
+        try:
+            self._executor.wait_for_replicas(node, deadline)
+        except StoreError as cause:
+            for position, job in jobs.items():
+                error = self._executor.store_error(cause, job)
+                error.unreplicated = True
+                responses[position] = error
 
 
 def _find_store_failure(results: Sequence[object]) -> StoreError | None:
@@ -275,10 +259,6 @@ def _is_deletion(request: AnyRequest) -> bool:
     return not changes or changes.get("removed") is not None
 
 
-def _is_won_claim(response: object) -> bool:
-    return isinstance(response, ClaimResponse) and response.outcome == "won"
-
-
 def _needs_replication(request: AnyRequest, response: object) -> bool:
     """Return whether to wait for replicas. Heartbeats do not wait: losing one only shortens a lease."""
     if isinstance(request, Finish | UpdateJobMetadata | Cancel):
@@ -289,4 +269,4 @@ def _needs_replication(request: AnyRequest, response: object) -> bool:
         return request.kind == EntryKind.HANDLER_PAUSES
     if isinstance(request, Ping):
         return request.write
-    return _is_won_claim(response)
+    return isinstance(response, ClaimResponse) and response.outcome == "won"
