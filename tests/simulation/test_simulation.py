@@ -2,6 +2,7 @@
 
 import itertools
 import re
+from dataclasses import replace
 
 import pytest
 
@@ -15,6 +16,7 @@ from tests.simulation.plan import FAULTS, OPERATOR_ACTIONS, PERMANENT_FAULTS, SP
 from tests.simulation.store import SimulatedStore
 from tests.simulation.timeline import format_timeline
 from tests.support.harness import START_MS, StoreClock, World
+from tests.support.history import History, processes
 
 DEFAULT_SEEDS = 4
 LONG_SEEDS = 160
@@ -119,6 +121,29 @@ def test_split_brain_starts_a_slot_twice_unless_claims_wait_for_replicas(monkeyp
     monkeypatch.setattr(split_brain, "needs_replication", lambda request, response: False)
     _, violations = simulate(plan)
     assert any(violation.id == "S2" and "two tokens" in violation.text for violation in violations)
+
+
+def test_slot_that_comes_again_after_a_clock_step_may_be_caught_up_despite_its_overlap():
+    plan = pairs.base_plan()
+    job = replace(plan.jobs[0], interval_ms=3_000, min_duration_ms=4_000, max_duration_ms=4_000)
+    faults = [
+        Fault("store-step", 16_500, amount_ms=-156_000),  # Slot 15,000 has just been refused as an overlap.
+        Fault("crash", 23_000, target="i0", duration_ms=1_000),
+        Fault("store-step", 23_500, amount_ms=147_700),  # The instance restarts just after that slot.
+    ]
+    cluster, violations = simulate(replace(plan, jobs=(job,), hosts=plan.hosts[:1]).adding(faults))
+    assert violations == []
+    events = [(at_ms, event) for _, at_ms, event in cluster.events() if event.slot_ms == START_MS + 15_000]
+    assert [event.reason for _, event in events[:2]] == ["overlap", "catch-up"]
+
+    # The journal of real processes has no decisions of the store, and needs the clock steps instead.
+    refusal, start = [
+        {"t": at_ms, "pid": 1, "job": event.job, "slot": event.slot_ms, "reason": event.reason}
+        for at_ms, event in events[:2]
+    ]
+    facts = [{**refusal, "fact": "event", "event": "skip"}, {**start, "fact": "start", "resume": None}]
+    assert [violation.id for violation in processes.check(History(facts=facts), {})] == ["S31"]
+    assert not any(processes.check(History(facts=facts, unstable_periods=cluster.unstable_periods), {}))
 
 
 def test_exception_is_reported_with_a_replay_command(monkeypatch):

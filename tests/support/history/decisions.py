@@ -71,6 +71,7 @@ def _skip_jobs(entries: list[Entry]) -> set[tuple[str, str]]:
 def _check_entry(job: JobModel, entry: Entry) -> Problems:
     """Check one decision and apply it to the model."""
     job.lower_fence_after_loss(entry.now_ms)
+    job.forget_future_skip(entry.now_ms)
     if entry.request is not None:
         slot = job.slots[entry.slot_ms]
         slot.max_attempts = max(slot.max_attempts, entry.request.max_attempts)

@@ -224,6 +224,11 @@ class JobModel:
         self.tokens.setdefault(record.token, self.start_of(record))
         bisect.insort(self.started_slots, record.slot_ms)
 
+    def forget_future_skip(self, now_ms: int) -> None:
+        """Forget the last skip if the store's clock has been set back to before it. Its slot will be due again."""
+        if self.last_skip_ms > now_ms + EARLY_MS:
+            self.last_skip_ms, self.last_skip_reason = -math.inf, None
+
     def record_refusal(self, slot_ms: int, outcome: str) -> None:
         if outcome == "overlap":
             self.last_overlap_ms = max(self.last_overlap_ms, slot_ms)

@@ -314,11 +314,15 @@ def _check_local_times(history: History) -> Iterator[Violation]:
 
 
 def _check_catch_ups(history: History) -> Iterator[Violation]:
-    refused: set[tuple[str, int]] = set()
+    """Check each stable period alone. After the store's clock has been set back, a refused slot is due again."""
+    refused: set[tuple[str, int, int]] = set()
     for fact in history.facts if history.data_intact else ():
-        if fact["fact"] == "event" and (fact["event"], fact.get("reason")) == ("skip", "overlap"):
-            refused.add((fact["job"], fact["slot"]))
-        elif fact["fact"] == "start" and fact.get("reason") == "catch-up" and (fact["job"], fact["slot"]) in refused:
+        if fact.get("reason") not in ("overlap", "catch-up") or (period := history.stable_period(fact["t"])) is None:
+            continue
+        slot = fact["job"], fact["slot"], period
+        if fact["fact"] == "event" and (fact["event"], fact["reason"]) == ("skip", "overlap"):
+            refused.add(slot)
+        elif fact["fact"] == "start" and fact["reason"] == "catch-up" and slot in refused:
             yield Violation("S31", f"{dict(fact)} was caught up after it had been refused as an overlap")
 
 
