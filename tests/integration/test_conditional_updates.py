@@ -1,18 +1,19 @@
 """Every conditional update, with every rival writing between its read and its write.
 
 The outcome must be the same as if the rival had come before the read or after the write. Each actor below is tried on
-each kind of job, both as the one that is interrupted and as the rival. To cover a new update, add an actor or a history
-that leads to it.
+each kind of job, both as the one that is interrupted and as the rival. The guards in the source are then removed key by
+key, and some race must show the difference. To cover a new update, add an actor or a history that leads to it.
 """
 
+import contextlib
 import copy
 import functools
 import io
 import itertools
 import json
 from collections import Counter
-from datetime import timedelta
 from typing import NamedTuple
+from unittest import mock
 
 import pytest
 
@@ -27,23 +28,27 @@ from leaselib._operations.selection import Selection
 from leaselib._operations.transfer.importing import Importer
 from leaselib._operations.transfer.reading import read_export
 from leaselib._util.clock import from_ms
+from tests.support import guard_sites
 from tests.support.harness import START_MS, Delivery, World, spec
 from tests.support.store_registry import ManualClock
 from tests.support.stored_runs import claim, queued_slots, run, state_of
 
 JOB = "job"
 MINUTELY = Every(minutes=1)
+NEXT_HOUR = At(from_ms(START_MS + 3_600_000))
 
 
 class RacedStore(MemoryStore):
     """Lets a rival act before a certain request. Its clock stands still while an actor is at work."""
+
+    machine_clock = False  # As on a server, a put may then skip its read.
 
     def __init__(self):
         self.clock = ManualClock(START_MS + 30_000)
         super().__init__(clock=self.clock)
         self.requests = []
         self.interruptions = {}
-        self.unguarded = lambda _: False
+        self.failing_reads = 0
 
     def copy(self):
         other = RacedStore()
@@ -56,12 +61,13 @@ class RacedStore(MemoryStore):
 
     def _execute_one(self, request, timeout):
         if rival := self.interruptions.pop(len(self.requests), None):
-            rival()
+            with mock.patch.object(self, "failing_reads", 0):
+                rival()
         self.requests.append(request)
         assert len(self.requests) < 1_000, f"An endless loop: {self.requests[-4:]}"
-        if is_conditional(request):
-            expected = {key: value for key, value in json.loads(request.expected).items() if not self.unguarded(key)}
-            request = request._replace(expected=json.dumps(expected))
+        if self.failing_reads and isinstance(request, GetJobStates):
+            self.failing_reads -= 1
+            return [StoreError("A run is malformed.", job=JOB)]
         return super().execute([request], timeout)[0]
 
     def _wait_for_instances(self, _):
@@ -77,13 +83,13 @@ def is_conditional(request):
 # An actor is a function of the store and its own name. It returns what its caller learns.
 
 
-def start_instance(store, name, *specs):
+def start_instance(store, name, *specs, handler=lambda **kwargs: None):
     world = World(seed=name)
     world.store, world.now_ms = store, store.clock.wall_ms()
     world.inject(Delivery(back_ms=20))
     instance = world.polling_instance(*specs, name=name)
     if not specs:
-        instance.add_handler()
+        instance.add_handler(function=handler)
     world.advance(2_000)
     return instance
 
@@ -100,6 +106,47 @@ def remove_job(store, name):
     instance = start_instance(store, name, spec(catch_up=0))
     instance.remove()
     instance.world.advance(2_000)
+
+
+def run_on_start_and_stop(store, name):
+    instance = start_instance(store, name, spec(catch_up=0, run_on_start=True))
+    instance.stop()
+    instance.world.advance(2_000)
+
+
+def worker_that_needs_an_argument(store, name):
+    start_instance(store, name, handler=lambda *, by: None)
+
+
+def put_after_another_job(store, name):
+    """Put a one-off while the store's time is known, so that it is created without a read."""
+    store.put_job(f"new-{name}", "other", NEXT_HOUR)
+    return store.put_job(JOB, "send", At(from_ms(START_MS)), paused=False)
+
+
+def run_now_and_give_up(store, name):
+    polls = itertools.chain([None], itertools.repeat(StoreError("No instance responds.")))
+    with mock.patch.object(store, "_wait_for_instances", side_effect=polls):
+        return store.run_now(JOB, actor=name).reason
+
+
+def update(store, **changes):
+    store.send_request(UpdateJobMetadata.of(JOB, changes))
+
+
+def with_replicas(actor):
+    """Return an actor that writes even if it changes nothing, so that the replicas confirm what it has read."""
+
+    def act(store, name):
+        with mock.patch.object(store, "wait_replicas", 1):
+            return actor(store, name)
+
+    return act
+
+
+def reschedule_unreadable_job(store, name):
+    store.failing_reads = 2
+    return store.reschedule(JOB, Every(minutes=5), actor=name)
 
 
 def bulk(store, name):
@@ -130,22 +177,18 @@ def scan(store, _):
 
 
 def import_job(store, name):
-    due = next_hour(store).when.isoformat()
+    due = NEXT_HOUR.when.isoformat()
     line = {"type": "stored-job", "name": JOB, "handler": "other", "schedule": "every 1 h", "retention": 60}
     text = json.dumps(line | {"since": due, "due": due})
     with read_export(io.BufferedReader(io.BytesIO(text.encode()))) as export:
         return Importer(store, actor=name, reason="", timeout=10).run(export).imported
 
 
-def next_hour(store):
-    return At(from_ms(store.clock.wall_ms() // 3_600_000 * 3_600_000) + timedelta(hours=1))
-
-
 ACTORS = {
     "put": lambda store, name: store.put_job(JOB, "send", MINUTELY, kwargs={"by": name}),
     "put if missing": lambda store, name: store.put_job(JOB, "send", MINUTELY, kwargs={"by": name}, replace=False),
     "put a schedule": lambda store, _: store.put_job(JOB, "send", Every(minutes=7)),
-    "put a time": lambda store, _: store.put_job(JOB, "send", next_hour(store)),
+    "put a time": lambda store, _: store.put_job(JOB, "send", NEXT_HOUR),
     "put paused": lambda store, _: store.put_job(JOB, "send", MINUTELY, paused=True),
     "delete": lambda store, _: store.delete_job(JOB),
     "pause": lambda store, name: store.pause(JOB, actor=name),
@@ -174,6 +217,25 @@ ACTORS = {
     "scan": scan,
     "import": import_job,
 }
+RARE_ACTORS = {
+    "wait": lambda store, _: store.clock.advance(61),
+    "put now": lambda store, _: one_off(store),
+    "put unread": put_after_another_job,
+    "put denser": lambda store, _: store.put_job(JOB, "send", Every(30)),
+    "put a time paused": lambda store, _: store.put_job(JOB, "send", NEXT_HOUR, paused=True),
+    "put replicated": with_replicas(lambda store, _: store.put_job(JOB, "send", MINUTELY, catch_up=0)),
+    "resume replicated": with_replicas(ACTORS["resume"]),
+    "run now and give up": run_now_and_give_up,
+    "claim request": lambda store, _: start_requested_run(store, is_queued=False),
+    "claim late": lambda store, _: claim(store, JOB, START_MS + 240_000, max_late_ms=0).outcome,
+    "claim next": lambda store, _: claim(store, JOB, START_MS + 60_000).outcome,
+    "unlist as in 0.3": lambda store, name: update(store, lost=None, last_request=name),
+    "reschedule unreadable": reschedule_unreadable_job,
+    "picky worker": worker_that_needs_an_argument,
+    "run on start and stop": run_on_start_and_stop,
+}
+"""To save time, these take part only in `RARE_RACES`."""
+ALL_ACTORS = ACTORS | RARE_ACTORS
 
 
 def stored(store):
@@ -197,7 +259,11 @@ def deploy_without_the_job(store):
 
 
 def hide(store):
-    store.send_request(UpdateJobMetadata.of(JOB, registry.dropped({}, store.clock.wall_ms())))
+    update(store, **registry.dropped({}, store.clock.wall_ms()))
+
+
+def run_without_definition(store):
+    run(store, JOB, slot_ms=store.clock.wall_ms(), sets_due=False)
 
 
 def downtime(store):
@@ -205,7 +271,7 @@ def downtime(store):
 
 
 def does(actor):
-    return lambda store: ACTORS[actor](store, "first")
+    return lambda store: ALL_ACTORS[actor](store, "first")
 
 
 HISTORIES = {
@@ -224,6 +290,19 @@ HISTORIES = {
     "dropped": [deploy_without_the_job],
     "hidden": [in_code, hide],
 }
+RARE_HISTORIES = {
+    "overdue after a run": [stored, does("wait"), lambda store: run(store, JOB), downtime],
+    "finished one-off": [does("put a time"), lambda store: store.clock.advance(3_600), lambda store: run(store, JOB)],
+    "undefined": [run_without_definition],
+    "undefined and paused": [lambda store: update(store, paused=[None, START_MS, "first", ""])],
+    "due too late": [
+        in_code,
+        lambda store: update(store, due=NEXT_HOUR.slot_ms),
+        lambda store: store.clock.advance(29.9),
+    ],
+    "all paused": [stored, lambda store: store.pause(actor="first")],
+    "rerun ended": [one_off, lambda store: run(store, JOB, "failed"), does("rerun failed"), does("claim rerun")],
+}
 
 
 def describe(store):
@@ -233,13 +312,17 @@ def describe(store):
     now_ms = store.clock.wall_ms()
     pauses = facts.active_pause(now_ms), facts.own_pause(now_ms)
     return {
+        "exists": bool(state.metadata),
         "definition": state.metadata.get(registry.STORED_DEFINITION_KEY) or registry.schedule_in_code(state.metadata),
         "override": facts.override and facts.override.schedule,
         "pauses": [pause and (pause.actor, pause.until_ms and pause.until_ms // 1000) for pause in pauses],
         "due": facts.due_ms,
         "removed": facts.is_removed,
+        "unrunnable": facts.unrunnable_cause,
+        "startup run": "startup" in state.metadata and store.get(JOB, from_ms(state.metadata["startup"])) is not None,
         "expires": facts.expires_ms is not None,
         "lost": sorted(lost_slots.newest_first(state)),
+        "skipped": facts.last_skip and facts.last_skip.reason,
         "queued": sorted(queued_slots(store, JOB)),
         "followed": sorted(one.rerun_of_ms for one in facts.run_requests.values() if one.is_queued and one.slot_ms),
         "runs": Counter(one.rerun_of or one.reason == "manual" or one.slot for one in store.runs(JOB)),
@@ -249,10 +332,22 @@ def describe(store):
 @functools.cache
 def after(history):
     store = RacedStore()
-    for step in HISTORIES[history]:
+    for step in (HISTORIES | RARE_HISTORIES)[history]:
         step(store)
         store.clock.advance(0.001)
     return store
+
+
+def act(store, steps, name):
+    """Let one actor act, or several that are separated by commas, and return what they learn."""
+    results = []
+    for actor in steps.split(", "):
+        store.clock.advance(0.001)
+        try:
+            results.append(ALL_ACTORS[actor](store, name))
+        except LeaselibError:
+            results.append("refused")
+    return results
 
 
 class Race(NamedTuple):
@@ -260,66 +355,122 @@ class Race(NamedTuple):
     actor: str
     rival: str | None = None
 
-    def play(self, position=None, unguarded=lambda _: False):
+    def play(self, position=None):
         """Let the rival act before the actor's request at a position. Return the outcome and the requests."""
         store = after(self.history).copy()
         results = {}
 
-        def act(actor, name):
-            store.clock.advance(0.001)
-            try:
-                results[name] = ACTORS[actor](store, name)
-            except LeaselibError:
-                results[name] = "refused"
+        def interrupt():
+            results["rival"] = act(store, self.rival, "rival")
 
-        store.unguarded = unguarded
-        store.interruptions = {position: lambda: act(self.rival, "rival")}
-        act(self.actor, "actor")
+        store.interruptions = {position: interrupt}
+        results["actor"] = act(store, self.actor, "actor")
         requests = list(store.requests)
         if store.interruptions.pop(position, None) and self.rival:
-            act(self.rival, "rival")
+            interrupt()
         return describe(store) | results, requests
 
 
+@functools.cache
 def windows(history, actor):
-    """Yield the positions of each conditional update of an actor and of the read before it."""
+    """Return the position of each conditional update of an actor, and those at which a rival may seem to act.
+
+    They are before the read and after the update. An empty update confirms the read, so it allows only the first.
+    """
     _, requests = Race(history, actor).play()
+    found = []
     read = 0
     for position, request in enumerate(requests):
         if isinstance(request, GetJobStates) and JOB in request.jobs:
             read = position
         elif is_conditional(request):
-            yield read, position
+            found.append((position, [read] if request.changes == "{}" else [read, position + 1]))
+    return found
 
 
 def is_exempt(race):
     if race.actor == race.rival == "import":
         return True  # The rival would wait for the actor.
     if race.actor == "remove" and race.rival in ("instance", "run on start"):
-        return True  # An instance that finds its registration writes nothing. It registers a removed job again.
+        return True  # An instance that finds its registration writes nothing. It registers the job again; see below.
     if race == Race("dropped", "scan", "reschedule"):
         return True  # Housekeeping does not try again, so the job stays listed until its next pass.
     # Two instances may bring a job back at once with different schedules. Either definition may then be the newest.
     return race.history in ("dropped", "hidden") and "deploy" in race.actor and race.rival in ("instance", "remove")
 
 
-def anomalies(actor, unguarded=lambda _: False):
-    """Yield each race whose outcome neither order explains, with the differences from both orders."""
-    for history in HISTORIES:
-        for (read, write), rival in itertools.product(windows(history, actor), ACTORS):
-            race = Race(history, actor, rival)
-            if is_exempt(race):
-                continue
-            raced, _ = race.play(write, unguarded)
-            differences = []
-            for position in (read, write + 1):
-                ordered, _ = race.play(position)
-                if ordered == raced:
-                    break
-                differences.append({key: (raced[key], ordered[key]) for key in raced if raced[key] != ordered[key]})
-            else:
-                yield race, differences
+def anomalies(race, is_removed=None):
+    """Yield each outcome of a race that neither order explains, as its differences from both orders."""
+    for write, orders in () if is_exempt(race) else windows(race.history, race.actor):
+        with guard_sites.watched(is_removed) if is_removed else contextlib.nullcontext():
+            raced, _ = race.play(write)
+        differences = []
+        for position in orders:
+            ordered, _ = race.play(position)
+            if ordered == raced:
+                break
+            differences.append({key: (raced[key], ordered[key]) for key in raced if raced[key] != ordered[key]})
+        else:
+            yield differences
 
+
+@functools.cache
+def guards_of(history, actor):
+    """Return the keys that each site adds to the guards of an actor."""
+    after(history)
+    with guard_sites.watched() as added:
+        Race(history, actor).play()
+    return added
+
+
+@functools.cache
+def keys_changed_by(history, rival):
+    store = after(history).copy()
+    before = state_of(store, JOB).metadata
+    act(store, rival, "rival")
+    metadata = state_of(store, JOB).metadata
+    return {guard_sites.kind_of(key) for key in {*before, *metadata} if before.get(key) != metadata.get(key)}
+
+
+RARE_RACES = [
+    Race("all paused", "put paused", "pause"),
+    Race("due too late", "scan", "claim next"),
+    Race("finished one-off", "put a time paused", "delete"),
+    Race("in code", "run now and give up", "claim request"),
+    Race("lost", "dismiss one", "unlist as in 0.3"),
+    Race("lost one-off", "put unread", "delete"),
+    Race("one-off", "put denser", "claim"),
+    Race("overdue", "put replicated", "put"),
+    Race("overdue", "picky worker", "delete, wait, scan"),
+    Race("overdue after a run", "worker", "claim late"),
+    Race("overdue in code", "run on start", "reschedule unreadable"),
+    Race("queued", "worker", "unlist as in 0.3"),
+    Race("rerun ended", "worker", "delete"),
+    Race("undefined", "put unread", "dismiss"),
+    Race("undefined and paused", "put unread", "pause"),
+    Race("unknown", "import", "put now, claim"),
+    Race("unknown", "import", "reschedule unreadable"),
+    Race("unknown", "run on start and stop", "wait, run on start"),
+    Race("waiting", "reschedule unreadable", "put"),
+    Race("waiting", "resume replicated", "pause"),
+]
+"""The races that need a rare history or a rare actor."""
+
+SPARE_KEYS = {
+    "CancelAndPurge._unlist_if_unused": {"since", "version"},
+    "RerunPlanner.plan": {"expires", "failed", "removed", "version"},
+    "Rescheduling._plan_override": {"since"},
+    "RunRequests._close": {"request"},
+    "RunRequests._on_rerun": {"request"},
+    "_conditional_update": {"expires", "registered", "removed", "schedule", "since", "version"},
+    "_try_once": {"removed"},
+    "plan_put": {"due", "lost_at"},
+    "plan_registration": {"lost_at", "version"},
+    "plan_removal": {"version"},
+    "plan_restore": {"due", "paused", "removed"},
+    "settle": {"paused", "version"},
+}
+"""The keys that no race needs: their rivals change another key of the guard too, or may as well have come later."""
 
 VARIANTS = ("put paused", "pause briefly", "pause some", "dismiss one", "other deploy", "remove", "run on start")
 """These mostly repeat the updates of other actors, so the default suite uses them only as rivals."""
@@ -335,11 +486,54 @@ def _no_wait_for_registration(monkeypatch):
     monkeypatch.setattr(manual_runs, "REGISTRATION_DELAY_MS", 0)
 
 
+def unexplained(races):
+    return [(race, differences) for race in races for differences in anomalies(race)]
+
+
 @pytest.mark.parametrize("actor", UPDATERS)
 def test_rival_in_between_acts_as_if_it_came_before_or_after(actor):
-    assert list(anomalies(actor)) == []
+    assert unexplained(Race(history, actor, rival) for history in HISTORIES for rival in ACTORS) == []
 
 
-@pytest.mark.parametrize("actor", UPDATERS)
-def test_some_rival_shows_that_the_guard_is_needed(actor):
-    assert any(anomalies(actor, unguarded=lambda _: True))
+def test_rare_rival_acts_as_if_it_came_before_or_after():
+    assert unexplained(RARE_RACES) == []
+
+
+def scenes():
+    """Return each history with each actor that the races have for it."""
+    return [*(race[:2] for race in RARE_RACES), *itertools.product(HISTORIES, ACTORS)]
+
+
+def is_needed(site, key):
+    """Return whether some race goes wrong without one key of a guard."""
+    reaching = [scene for scene in scenes() if key in guards_of(*scene).get(site, ())]
+    races = itertools.chain(
+        (race for race in RARE_RACES if race[:2] in reaching),
+        (Race(*scene, rival) for scene in reaching for rival in ACTORS if key in keys_changed_by(scene[0], rival)),
+    )
+    return any(any(anomalies(race, lambda *one: one == (site, key))) and not any(anomalies(race)) for race in races)
+
+
+def test_every_guard_in_the_source_is_reached_and_each_of_its_keys_is_needed():
+    keys = {(site, key) for scene in scenes() for site, added in guards_of(*scene).items() for key in added}
+    reached = {site for scene in scenes() for site in guards_of(*scene)}
+    assert reached == set(guard_sites.sites_by_line().values())
+    spare = {(site, key) for site, key in keys if key in SPARE_KEYS.get(site.function, ())}
+    assert [(site, key) for site, key in sorted(keys - spare) if not is_needed(site, key)] == []
+    assert {(site.function, key) for site, key in spare} == {
+        (function, key) for function, names in SPARE_KEYS.items() for key in names
+    }
+
+
+def test_instance_that_starts_during_a_removal_registers_the_job_again():
+    world = World()
+    leaving = world.polling_instance(spec(), name="leaving")
+    world.advance(5_000)
+    world.inject(Delivery(out_ms=2_000), "update_metadata", of="leaving")
+    leaving.remove()
+    world.advance(50)
+    world.polling_instance(spec(), name="starting")
+    world.advance(3_000)
+    assert state_of(world.store, JOB).facts.is_removed
+    world.advance(30_000)
+    assert state_of(world.store, JOB).facts.is_defined
