@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from leaselib._model import rules
 from leaselib._model.records import ClaimRequest, JobRecord, JobState, Record, check_epoch
-from leaselib._model.requests import AnyRequest, FindJobs, Finish, FoundJobs, IndexedJob, RawResponse
+from leaselib._model.requests import AnyRequest, FindJobs, Finish, FoundJobs, GetRun, IndexedJob, RawResponse
 from leaselib.errors import StoreError
 from leaselib.stores._table import execute_request
 from leaselib.stores._validation import LAST_MS
@@ -171,13 +172,10 @@ class SQLiteTable:
         keys = self._cursor.execute(_queries.LIST_EXPIRED, (self._namespace, since_ms, self.now_ms)).fetchall()
         expired = []
         for name, slot_ms in keys:
-            try:
-                if run := self.get_run(name.decode(), slot_ms):
+            # A malformed run must not hide the others. The job's own requests report it.
+            with suppress(StoreError):
+                if run := self.execute(GetRun(_codec.decode_name(name), slot_ms)):
                     expired.append(run)
-            except Exception as error:
-                # A malformed run must not hide the others. The job's own requests report it.
-                if not is_malformed_data(error):
-                    raise
         return running_count, tuple(expired)
 
     def put_entry(self, kind: str, name: str, text: str | None, keep: int) -> bool:
