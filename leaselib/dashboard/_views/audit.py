@@ -11,7 +11,6 @@ from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._views.components import (
     Row,
     describe_schedule,
-    empty_state,
     heading,
     job_link,
     relative_time,
@@ -37,10 +36,8 @@ PHRASES = {
 
 
 def audit_page(entries: Sequence[AuditEntry], now: datetime) -> Page:
-    if entries:
-        body = table("Audit log", COLUMNS, [_row(entry, now) for entry in entries], "audit")
-    else:
-        body = empty_state("The audit log is empty. Actions such as pausing or cancelling a job appear here.")
+    empty = "The audit log is empty. Actions such as pausing or cancelling a job appear here."
+    body = table("Audit log", COLUMNS, [_row(entry, now) for entry in entries], "audit", empty)
     return Page(title="Audit log", tab="audit", content=join(heading("Audit log"), body))
 
 

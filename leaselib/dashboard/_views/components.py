@@ -103,8 +103,15 @@ def definition_list(items: Iterable[tuple[str, object]]) -> Html:
     return element("dl", *(element("div", element("dt", term), element("dd", value)) for term, value in items))
 
 
-def table(caption: str, columns: Sequence[str], rows: Iterable[Row], css_class: str) -> Html:
-    """Build a table. ARIA roles are explicit, because some browsers drop them in the narrow-screen layout."""
+def table(caption: str, columns: Sequence[str], rows: Sequence[Row], css_class: str, empty: str = "") -> Html:
+    """Build a table, or show `empty` if there are no rows. The column `Actions` is left out if it has no forms.
+
+    ARIA roles are explicit, because some browsers drop them in the narrow-screen layout.
+    """
+    if not rows:
+        return empty_state(empty)
+    if columns[-1] == "Actions" and not any(row.cells[-1] for row in rows):
+        columns = columns[:-1]
     headers = [element("th", column, scope="col", role="columnheader") for column in columns]
     return element(
         "table",
@@ -118,7 +125,7 @@ def table(caption: str, columns: Sequence[str], rows: Iterable[Row], css_class: 
 
 def _table_row(columns: Sequence[str], row: Row) -> Html:
     cells = [element("th", row.cells[0], scope="row", role="rowheader")]
-    for column, content in zip(columns[1:], row.cells[1:], strict=True):
+    for column, content in zip(columns[1:], row.cells[1 : len(columns)], strict=True):
         cells.append(element("td", content, role="cell", data_title=column))
     return element("tr", *cells, role="row", data_key=row.key)
 

@@ -7,8 +7,8 @@ from datetime import datetime
 from leaselib._monitoring.display import pluralize
 from leaselib._monitoring.failures import FailureGroup, FailureReport
 from leaselib._operations.queued_reruns import OVERLAP_WARNING
-from leaselib.dashboard._html import Html, element, join
-from leaselib.dashboard._views.components import Row, empty_state, heading, job_link, note, relative_time, table
+from leaselib.dashboard._html import element, join
+from leaselib.dashboard._views.components import Row, heading, job_link, note, relative_time, table
 from leaselib.dashboard._views.forms import Forms, hidden, toolbar
 from leaselib.dashboard._views.layout import Page
 
@@ -22,11 +22,7 @@ def failures_page(report: FailureReport, handler: str, now: datetime, forms: For
     """Render the groups of one handler, or all. Without `details`, omit the errors."""
     groups = [group for group in report.groups if not handler or group.handler == handler]
     total = sum(len(group.jobs) for group in groups)
-    columns = COLUMNS if forms.allows("rerun_failed") else COLUMNS[:-1]
-    rows = [
-        Row(group.key, [*_cells(group, now, details=details), _rerun_form(group, forms)][: len(columns)])
-        for group in groups[:MAX_GROUPS]
-    ]
+    rows = [_row(group, now, forms, details=details) for group in groups[:MAX_GROUPS]]
     scope = note(f"This covers every failed job{' of this handler' if handler else ''}. {RERUN_NOTE}")
     rerun_all = forms.form("rerun_failed", scope, hidden("handler", handler), title="Rerun all failed jobs")
     capped = f"Only the first {report.examined:,} failed jobs were examined. A rerun also covers the others."
@@ -36,27 +32,25 @@ def failures_page(report: FailureReport, handler: str, now: datetime, forms: For
             count=f"{'at least ' if report.capped else ''}{pluralize(total, 'job')}",
         ),
         toolbar(rerun_all) if rows or report.capped else None,
-        table("Failures", columns, rows, "failures") if rows else empty_state("No failed jobs found."),
+        table("Failures", COLUMNS, rows, "failures", "No failed jobs found."),
         note(f"Showing the {MAX_GROUPS} most common of {len(groups):,} causes.") if len(groups) > MAX_GROUPS else None,
         note(capped) if report.capped else None,
     )
     return Page(title="Failures", tab="failures", content=content)
 
 
-def _cells(group: FailureGroup, now: datetime, *, details: bool) -> list[object]:
+def _row(group: FailureGroup, now: datetime, forms: Forms, *, details: bool) -> Row:
     links = [element("li", job_link(name)) for name in group.jobs[:MAX_NAMED_JOBS]]
     others = len(group.jobs) - len(links)
     more = element("li", f"and {others:,} more", class_="muted") if others else None
     error = element("samp", group.error) if details else "This dashboard hides errors."
     queued = element("small", f"{group.queued:,} queued for a rerun") if group.queued else None
-    return [
+    scope = note(f"This covers every job that has failed with this cause. {RERUN_NOTE}")
+    cells = [
         join(error, element("ul", *links, more, class_="slots")),
         element("span", "in code", class_="muted") if group.handler is None else element("bdi", group.handler),
         join(f"{len(group.jobs):,}", queued),
         relative_time(group.latest, now),
+        forms.form("rerun_failed", scope, hidden("handler", group.handler or ""), hidden("cause", group.key)),
     ]
-
-
-def _rerun_form(group: FailureGroup, forms: Forms) -> Html | None:
-    scope = note(f"This covers every job that has failed with this cause. {RERUN_NOTE}")
-    return forms.form("rerun_failed", scope, hidden("handler", group.handler or ""), hidden("cause", group.key))
+    return Row(group.key, cells)

@@ -35,9 +35,6 @@ class Forms:
     target: str
     token_for: Callable[[str], str | None]  # Returns a CSRF token if the user may perform the action.
 
-    def allows(self, name: str) -> bool:
-        return self.token_for(name) is not None
-
     def form(self, name: str, *fields: Html | None, title: str = "", button: Html | None = None) -> Html | None:
         """Return a form if the action is permitted. It starts collapsed, so that no single click changes anything."""
         form = self.bare_form(name, *fields, button=button)

@@ -14,7 +14,6 @@ from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._views.components import (
     Row,
     attribution,
-    empty_state,
     fleet_alerts,
     handler_url,
     heading,
@@ -34,26 +33,21 @@ PAUSE_NOTE = "One-offs wait and recurring slots are skipped, also for jobs that 
 def handlers_page(
     handlers: list[HandlerSummary], fleet: Fleet, now: datetime, forms_for: Callable[[str], Forms]
 ) -> Page:
-    forms = [_form(handler, forms_for(HANDLER_PREFIX + handler.name)) for handler in handlers]
-    columns = COLUMNS if any(forms) else COLUMNS[:-1]
-    rows = [
-        Row(key=handler.name, cells=[*_cells(handler, now), form][: len(columns)])
-        for handler, form in zip(handlers, forms, strict=True)
-    ]
+    rows = [_row(handler, now, forms_for(HANDLER_PREFIX + handler.name)) for handler in handlers]
     is_capped = any(count.capped for one in handlers for count in (one.waiting, one.running, one.failed))
     empty = "No handlers yet. A handler is a function that runs stored jobs."
     content = join(
         heading("Handlers", count=worker_summary(fleet)),
         *fleet_alerts(fleet, has_stored_jobs=bool(rows)),
-        table("Handlers", columns, rows, "handlers") if rows else empty_state(empty),
+        table("Handlers", COLUMNS, rows, "handlers", empty),
         note("Counting stopped early where a figure ends in +, so there may be more.") if is_capped else None,
     )
     return Page(title="Handlers", tab="handlers", content=content)
 
 
-def _cells(handler: HandlerSummary, now: datetime) -> list[object]:
+def _row(handler: HandlerSummary, now: datetime, forms: Forms) -> Row:
     age = None if handler.oldest_due is None else format_duration((now - handler.oldest_due).total_seconds())
-    return [
+    cells = [
         element("bdi", handler.name),
         _state(handler, now),
         _count_link(handler.waiting, handler_url("upcoming", handler.name), f"waiting jobs of {handler.name}"),
@@ -61,7 +55,9 @@ def _cells(handler: HandlerSummary, now: datetime) -> list[object]:
         age or "–",
         handler.running,
         _count_link(handler.failed, handler_url("failures", handler.name), f"failed jobs of {handler.name}"),
+        _form(handler, forms),
     ]
+    return Row(key=handler.name, cells=cells)
 
 
 def _count_link(count: JobCount, url: str, subject: str) -> object:

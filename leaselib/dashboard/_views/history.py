@@ -17,7 +17,6 @@ from leaselib.dashboard._views import graphics
 from leaselib.dashboard._views.components import (
     Row,
     absolute_time,
-    empty_state,
     relative_time,
     run_badge,
     run_link,
@@ -31,7 +30,7 @@ from leaselib.dashboard._views.forms import JobForms
 COLUMNS = ("Scheduled for", "State", "Timeline", "Duration", "Runner")
 
 
-def run_history(history: History, now: datetime, forms: JobForms, *, details: bool) -> Html:
+def run_history(history: History, now: datetime, forms: JobForms, empty: str, *, details: bool) -> Html:
     """List the runs and the gaps among them, newest first."""
     runs = history.runs
     scale_s = graphics.timeline_scale_s(runs, now)
@@ -39,10 +38,8 @@ def run_history(history: History, now: datetime, forms: JobForms, *, details: bo
         _run_row(entry, now, scale_s, details=details) if isinstance(entry, Run) else _gap_row(entry, now, forms)
         for entry in history.entries()
     ]
-    if not rows:
-        return empty_state("No runs recorded.")
     return join(
-        table("Runs", COLUMNS, rows, "runs"),
+        table("Runs", COLUMNS, rows, "runs", empty),
         _legend() if any(len(run.attempts) > 1 for run in runs) else None,
         element("p", f"Showing the last {HISTORY_RUNS} runs.", class_="muted") if len(runs) == HISTORY_RUNS else None,
     )

@@ -13,7 +13,6 @@ from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._views import graphics
 from leaselib.dashboard._views.components import (
     Row,
-    empty_state,
     fleet_alerts,
     heading,
     pager,
@@ -37,14 +36,11 @@ def instances_page(fleet: Fleet, page_number: int, now: datetime) -> Page:
     page_number = min(page_number, page_count)
     start = (page_number - 1) * INSTANCES_PER_PAGE
     rows = [_row(instance, ordered[0], now) for instance in ordered[start : start + INSTANCES_PER_PAGE]]
-    if rows:
-        body = table("Instances", COLUMNS, rows, "instances")
-    else:
-        body = empty_state("No instances yet. Instances appear here when a scheduler starts.")
+    empty = "No instances yet. Instances appear here when a scheduler starts."
     content = join(
         heading("Instances", count=", ".join(filter(None, [f"{len(fleet.running):,} running", worker_summary(fleet)]))),
         *fleet_alerts(fleet),
-        body,
+        table("Instances", COLUMNS, rows, "instances", empty),
         pager(page_number, page_count, lambda number: f"instances?page={number}", has_next=page_number < page_count),
     )
     return Page(title="Instances", tab="instances", content=content)

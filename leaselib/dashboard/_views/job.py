@@ -28,7 +28,6 @@ from leaselib.dashboard._views.components import (
     attribution,
     definition_list,
     describe_schedule,
-    empty_state,
     filter_bar,
     filter_link,
     heading,
@@ -104,10 +103,10 @@ def _history(job: JobView, history: JobRuns, now: datetime, forms: JobForms, *, 
         filter_link("Latest", None, url, selected=not failures_only),
         filter_link("Failed", len(failures), f"{url}&filter=failed", selected=failures_only),
     ]
-    if failures_only and not failures:
-        rows = empty_state("No failures recorded.")
+    if failures_only:
+        rows = run_history(History(failures), now, forms, "No failures recorded.", details=details)
     else:
-        rows = run_history(History(failures) if failures_only else recent, now, forms, details=details)
+        rows = run_history(recent, now, forms, "No runs recorded.", details=details)
     return join(filter_bar("Run filters", links) if failures or failures_only else None, rows)
 
 

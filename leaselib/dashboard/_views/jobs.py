@@ -16,7 +16,6 @@ from leaselib.dashboard._views.components import (
     Row,
     alert,
     describe_schedule,
-    empty_state,
     filter_bar,
     filter_link,
     fleet_alerts,
@@ -55,7 +54,7 @@ def jobs_page(listing: JobList, now: datetime, forms: Forms, *, details: bool) -
         _overdue_alert(listing, details=details),
         filter_bar("Job filters", [_filter_link(listing, job_filter) for job_filter in listing.counts]),
         _lost_slot_actions(listing, forms) if rows else None,
-        table("Jobs", COLUMNS, rows, "jobs") if rows else empty_state(_empty_message(selection)),
+        table("Jobs", COLUMNS, rows, "jobs", _empty_message(selection)),
         note(notice) if listing.incomplete else None,
         pager(selection.page_number, listing.page_count, selection.url, has_next=listing.has_next),
     )

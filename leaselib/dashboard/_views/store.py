@@ -13,7 +13,6 @@ from leaselib.dashboard._views.components import (
     Row,
     absolute_time,
     definition_list,
-    empty_state,
     heading,
     table,
 )
@@ -29,10 +28,8 @@ def store_page(store_label: str, report: StoreReport) -> Page:
         ("Latency", f"{report.latency_ms:.2f} ms"),
         ("Clock", join(absolute_time("span", report.clock.now), f", {report.clock.describe_offset()}")),
     ]
-    if report.findings:
-        settings = table("Settings", COLUMNS, [_row(finding) for finding in worst_first(report.findings)], "findings")
-    else:
-        settings = empty_state("This store has no settings to check.")
+    rows = [_row(finding) for finding in worst_first(report.findings)]
+    settings = table("Settings", COLUMNS, rows, "findings", "This store has no settings to check.")
     content = join(heading("Store"), definition_list(summary), element("h2", "Settings"), settings)
     return Page(title="Store", tab="store", content=content)
 

@@ -11,7 +11,6 @@ from leaselib.dashboard._queries import MAX_PAGES, UpcomingSelection
 from leaselib.dashboard._views.components import (
     Row,
     describe_schedule,
-    empty_state,
     handler_url,
     heading,
     job_link,
@@ -32,7 +31,7 @@ def upcoming_page(selection: UpcomingSelection, page: UpcomingPage, now: datetim
     is_last_page = number >= MAX_PAGES
     content = join(
         heading(title, _start_form(selection)),
-        table("Upcoming runs", COLUMNS, rows, "upcoming") if rows else empty_state(_why_empty(selection)),
+        table("Upcoming runs", COLUMNS, rows, "upcoming", _why_empty(selection)),
         None if selection.handler else note("Jobs that are already due are counted under Handlers."),
         note(f"Only the first {SAMPLE_LIMIT:,} jobs in code were considered.") if page.truncated else None,
         note("More runs follow. Enter a later start to see them.") if page.has_more and is_last_page else None,
