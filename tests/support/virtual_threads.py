@@ -27,8 +27,10 @@ LOCK_COST_S = 0.00001
 class Task:
     """The scheduling state of one thread."""
 
-    def __init__(self, thread, wake_s):
+    def __init__(self, thread, wake_s, process=None):
         self.thread = thread
+        self.process = process
+        self.thaw_s = 0.0
         self.ident = None
         self.wake_s = wake_s
         self.turn = _thread.allocate_lock()
@@ -48,7 +50,7 @@ class Kernel:
 
     def spawn(self, function, thread=None, delay_s=0.0):
         """Return a task that calls a function in a new thread after a delay. An exception ends the process."""
-        task = Task(thread, wake_s=self.now_s + delay_s)
+        task = Task(thread, wake_s=self.now_s + delay_s, process=self.current.process)
         self.tasks.append(task)
 
         def run():
@@ -65,7 +67,23 @@ class Kernel:
 
     def wake(self, task):
         """End a task's sleep. It continues once the current thread sleeps."""
-        task.wake_s = self.now_s
+        task.wake_s = max(self.now_s, task.thaw_s)
+
+    @contextlib.contextmanager
+    def as_process(self, name):
+        """Give a name to the threads that the current one starts, and to all that they start in turn."""
+        self.current.process = name
+        try:
+            yield
+        finally:
+            self.current.process = None
+
+    def freeze(self, process, seconds):
+        """Suspend all threads with a name from `as_process`. The clock keeps running."""
+        for task in self.tasks:
+            if task.process == process:
+                task.thaw_s = self.now_s + seconds + self.random.uniform(0, MAX_DELAY_S)
+                task.wake_s = max(task.wake_s, task.thaw_s)
 
     def sleep(self, seconds):
         """Run other threads until the time has passed or a lock wakes this one."""

@@ -13,6 +13,12 @@ def edit_of_the_arguments_is_dropped(original, state, definition, *args):
     return None if is_edit else original(state, definition, *args)
 
 
+@wrapper("_operations.put_planning:plan_put", Workday("S36", first=1_000))
+def delayed_copy_of_a_put_applies_again(original, *args):
+    change = original(*args)
+    return change and change._replace(expected={})
+
+
 @wrapper("_operations.manual_runs:ManualRuns._await_slot_ms", Workday("S35", first=29))
 def caller_is_given_another_run(original, admin, job, *args):
     slot_ms = original(admin, job, *args)

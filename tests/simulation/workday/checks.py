@@ -237,7 +237,7 @@ def _check_one_offs(day, job):
         if len(slots) > 1:
             yield Violation("L18", f"{subject} ran for the slots {sorted(slots)}")
         for run in day.entries("run", job):
-            if run.slot_ms in slots and run.error == "superseded":
+            if run.slot_ms in slots and run.error == "superseded" and not _was_overtaken(day, run):
                 yield Violation("L18", f"{subject} was started, and then superseded at {run.ended_ms}")
         started_ms = calls[0].at_ms if calls else None
         if chance := _chance_of_one_off(day, job, edition, started_ms):
@@ -245,6 +245,16 @@ def _check_one_offs(day, job):
             yield Violation("L18" if started_ms is None else "L21", f"{subject} {outcome}; {chance}")
         elif not calls and _had_to_run(day, job, edition):
             yield Violation("L18", f"{subject} neither ran nor was recorded as lost after its limit")
+
+
+def _was_overtaken(day, run):
+    """Return whether `overlap="allow"` let a later run start. That supersedes a dead run, even that of a one-off."""
+    later = [call for call in day.entries("call", run.job) if call.slot_ms > run.slot_ms]
+    return any(
+        call.definition.may_overlap and (call.is_manual or call.definition.interval_ms)
+        for call in later
+        if day.first_win(run.job, call.slot_ms).at_ms <= run.ended_ms
+    )
 
 
 def _had_to_run(day, job, edition):
@@ -338,6 +348,8 @@ def _check_overlaps(day, job):
     for event in day.entries("event", job):
         if event.name != "skip" or event.reason != "overlap":
             continue
+        if day.may_overlap(job):
+            yield Violation("L1", f"slot {event.slot_ms} of {job} was skipped as an overlap, although that is allowed")
         earlier_slots = {win.slot_ms for win in wins if win.at_ms <= event.at_ms} - {event.slot_ms}
         if not any(ends_ms.get(slot_ms, math.inf) >= event.slot_ms for slot_ms in earlier_slots):
             yield Violation("L1", f"slot {event.slot_ms} of {job} was skipped as an overlap, but no run was unfinished")

@@ -19,15 +19,14 @@ def check_clients(day, job):
 def _check_definitions(day, job):
     """Check that no run starts after its definition was replaced, and that every attempt gets that definition."""
     changes = [call for call in day.entries("client", job) if call.method in ("put_job", "delete_job")]
+    changes = day.in_stored_order(changes)
     first_calls = {}
     for call in day.entries("call", job) if changes else ():
         if first_calls.setdefault(call.slot_ms, call).edition != call.edition:
             yield Violation("S36", f"attempt {call.attempt} of slot {call.slot_ms} of {job} got other arguments")
         put = next(change for change in changes if getattr(change, "edition", None) == call.edition)
         started_ms = day.first_win(job, call.slot_ms).at_ms
-        if started_ms < put.at_ms or any(
-            put.at_ms < change.at_ms and change.ended_ms < started_ms for change in changes
-        ):
+        if started_ms < put.at_ms or any(one.ended_ms < started_ms for one in changes[changes.index(put) + 1 :]):
             subject = f"slot {call.slot_ms} of {job} started at {started_ms}"
             yield Violation("S36", f"{subject}, when its edition {call.edition} was not in force")
 

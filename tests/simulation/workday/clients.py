@@ -1,6 +1,7 @@
 """The actions of programs that define stored jobs, and of operators. Each call has a `client` entry in the journal."""
 
 import itertools
+import threading
 from contextlib import closing
 from dataclasses import asdict, replace
 from random import Random
@@ -46,6 +47,16 @@ class Clients:
 
     def put_expiring_job(self, action):
         self._put(action.job, _starting_now(action.definition), retention=SHORT_RETENTION_S)
+
+    def racing_puts(self, action):
+        """Put a job while another client puts it too. Their times differ, because each time runs only once."""
+        interval_ms = Random(action.at_ms).choice((action.definition.interval_ms, 0, 10_000))
+        start_ms = 0 if interval_ms else action.definition.start_ms + 100
+        definition = _starting_now(replace(action.definition, interval_ms=interval_ms, start_ms=start_ms, work_ms=50))
+        rival = threading.Thread(target=self._put, args=(action.job, definition))
+        rival.start()
+        self.put_job(action)
+        rival.join()
 
     def put_batch(self, action):
         definition = _starting_now(action.definition)

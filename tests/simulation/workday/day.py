@@ -150,7 +150,7 @@ class Day:
                     override.ended_ms = min(override.ended_ms, call.ended_ms + POLL_MS)
 
     def _read_editions(self):
-        for call in self.entries("client"):
+        for call in self.in_stored_order(self.entries("client")):
             if call.method not in ("put_job", "reschedule", "delete_job") or call.error:
                 continue
             editions = self.editions[call.job]
@@ -160,10 +160,20 @@ class Day:
                 definition = Definition(**call.definition)
                 editions.append(Edition(call.edition, definition, call.at_ms, call.ended_ms, self.end_ms))
 
-    def healthy_parts(self, since_ms, until_ms):
-        """Return the parts of a period in which the store was reachable and instances had recovered from outages."""
+    def in_stored_order(self, calls):
+        """Sort clients' calls by time. Of two puts that race, the one that the store has applied last comes last."""
+        stored_ms = {entry.sender: entry.at_ms for entry in self.entries("definition")}
+        return sorted(calls, key=lambda call: min(stored_ms.get(call.name, call.at_ms), call.ended_ms))
+
+    def healthy_parts(self, since_ms, until_ms, instance=None):
+        """Return the parts of a period in which one instance, or every instance, had recovered from all outages.
+
+        A freeze is an outage of one instance.
+        """
         parts = []
         for outage in self.entries("outage"):
+            if instance is not None and outage.instance not in (None, instance.name):
+                continue
             parts.append((since_ms, min(until_ms, outage.at_ms)))
             since_ms = max(since_ms, outage.ended_ms + RECOVERY_MS)
         parts.append((since_ms, until_ms))
@@ -180,7 +190,7 @@ class Day:
         return [
             (instance, first_ms, last_ms)
             for instance, since_ms, until_ms in periods
-            for first_ms, last_ms in self.healthy_parts(since_ms + START_UP_MS, until_ms)
+            for first_ms, last_ms in self.healthy_parts(since_ms + START_UP_MS, until_ms, instance)
         ]
 
     def is_calm(self, job, since_ms, until_ms):
@@ -236,6 +246,10 @@ class Day:
     def definitions(self, job):
         sources = (self.holdings, self.editions, self.overrides)
         return {one.definition for source in sources for one in source.get(job, ())}
+
+    def may_overlap(self, job):
+        """Return whether all definitions of a job have `overlap="allow"`."""
+        return all(definition.may_overlap for definition in self.definitions(job))
 
     def first_win(self, job, slot_ms):
         """Return the claim with which the store started a slot, or None."""

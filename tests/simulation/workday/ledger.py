@@ -111,7 +111,7 @@ class _Ledger:
             if since_ms <= after.at_ms and since_ms - JUST_DUE_MS <= slot_ms < until_ms:
                 return True
         latest_ms = min(slot_ms + before.schedule[0], after.at_ms)
-        for attempt in day.entries("attempt", job):
+        for attempt in () if day.may_overlap(job) else day.entries("attempt", job):
             if attempt.slot_ms < slot_ms <= attempt.ended_ms and attempt.at_ms <= latest_ms:
                 return True
         claims = day.entries("claim", job)

@@ -22,7 +22,12 @@ PROGRAM_CHANGES = (
     *("crash", "crash_program", "crash_program", "restart", "stop_program", "reboot", "reboot"),
     *("deploy", "replace", "remove"),
 )
-DEFINING_ACTIONS = ("put_job", "put_expiring_job", "delete_job", "reschedule")
+DEFINING_ACTIONS = ("put_job", "put_expiring_job", "racing_puts", "delete_job", "reschedule")
+FIRST_ROUGH_SEED = 1_000
+"""From this seed on, days also have `ROUGH_FAULTS`, racing puts and stored jobs whose runs may overlap."""
+ROUGH_FAULTS = ("duplicate", "hold", "freeze")
+MAX_LAG_MS = 12_000
+"""A held or duplicated request reaches the store at most this late."""
 PAUSES = ("pause", "pause", "pause_until_bulk_resume", "timed_pause")
 HANDLER_PAUSES = ("pause_handler", "pause_handler", "timed_pause_of_handler")
 REPAIRS = ("rerun_lost", "rerun_lost", "rerun", "rerun", "dismiss")
@@ -42,12 +47,14 @@ class Definition:
         start_ms: The first slot.
         work_ms: How long the handler runs.
         limit_ms: The value of `max_late` and `catch_up`, or None to leave them unset.
+        may_overlap: Whether the job has `overlap="allow"`.
     """
 
     interval_ms: int
     start_ms: int = 0
     work_ms: int = 0
     limit_ms: int | None = None
+    may_overlap: bool = False
 
     def has_slot(self, time_ms: int) -> bool:
         if not self.interval_ms:
@@ -136,7 +143,30 @@ def make_plan(seed: int) -> Plan:
         actions += _incident(rng, programs[0])
     if rng.random() < 1 / 2:
         actions += _held_one_offs(rng)
+    if seed >= FIRST_ROUGH_SEED:
+        actions = _roughened(Random(f"rough-{seed}"), actions)
     return Plan(seed, programs, tuple(sorted(actions, key=lambda action: action.at_ms)))
+
+
+def _roughened(rng: Random, actions: list[Action]) -> list[Action]:
+    """Return the actions of a rough day. Its faults begin shortly before a stored job is changed."""
+    edits = [action for action in actions if action.kind in DEFINING_ACTIONS and ":edited-" in action.job]
+    overlapping = rng.sample(sorted({edit.job for edit in edits}), 2)
+    rough = [
+        Action("put_job", _time(rng), job="sync:overlapping", definition=Definition(10_000, 0, 12_000, None, True))
+    ]
+    for action in actions:
+        is_put = action in edits and action.kind != "delete_job"
+        kind = "racing_puts" if is_put and rng.random() < 1 / 3 else action.kind
+        if is_put and action.job in overlapping:
+            rough.append(replace(action, kind=kind, definition=replace(action.definition, may_overlap=True)))
+        else:
+            rough.append(replace(action, kind=kind))
+    for kind in rng.choices(ROUGH_FAULTS, k=6):
+        at_ms = max(3_000, rng.choice(edits).at_ms + rng.randrange(-3_000, 1_000))
+        duration_ms = rng.choice((3_000, LEASE_MS + 3_000, 30_000))
+        rough.append(Action(kind, at_ms, "web" if kind == "freeze" else None, duration_ms=duration_ms))
+    return rough
 
 
 def _time(rng: Random) -> int:

@@ -14,10 +14,11 @@ import sys
 import threading
 from collections import defaultdict
 from dataclasses import asdict, replace
+from functools import partialmethod
 from random import Random
 
 from tests.simulation.workday.clients import Clients
-from tests.simulation.workday.plan import CODE, DEFINING_ACTIONS, HEARTBEAT_MS, LEASE_MS, make_plan
+from tests.simulation.workday.plan import CODE, DEFINING_ACTIONS, HEARTBEAT_MS, LEASE_MS, MAX_LAG_MS, make_plan
 from tests.simulation.workday.world import HISTORY_SIZE, World, now_ms, options_of, sleep_ms, to_ms
 from tests.support import virtual_threads
 from tests.support.deliberate_bug import install_deliberate_bug
@@ -60,7 +61,8 @@ class Instance:
             self._scheduler.handler(handler, **limit)(self._handle)
         for event in EVENT_NAMES:
             self._scheduler.on(event, self._on_event)
-        self._scheduler.start()
+        with KERNEL.as_process(name):
+            self._scheduler.start()
 
     def add(self, job, definition):
         self._log("add", job=job, definition=asdict(definition))
@@ -153,19 +155,22 @@ class Actions:
 
     # The store
 
-    def outage(self, action):
-        self._world.log("outage", ended_ms=now_ms() + action.duration_ms)
-        self._world.outages += 1
+    def outage(self, action, lag_ms=0):
+        self._world.log("outage", instance=None, ended_ms=now_ms() + action.duration_ms + lag_ms)
+        self._world.faults[action.kind] += 1
         sleep_ms(action.duration_ms)
-        self._world.outages -= 1
+        self._world.faults[action.kind] -= 1
 
-    def lose_responses(self, action):
-        self._world.log("outage", ended_ms=now_ms() + action.duration_ms)
-        self._world.lossy_periods += 1
-        sleep_ms(action.duration_ms)
-        self._world.lossy_periods -= 1
+    lose_responses = outage
+    duplicate = hold = partialmethod(outage, lag_ms=MAX_LAG_MS)
 
     # Programs
+
+    def freeze(self, action):
+        name = self._instances[action.program][0].name
+        self._world.log("outage", instance=name, ended_ms=now_ms() + action.duration_ms)
+        KERNEL.freeze(name, action.duration_ms / 1_000)
+        sleep_ms(action.duration_ms)
 
     def crash(self, action):
         self._instances[action.program].pop(0).crash()

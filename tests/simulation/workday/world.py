@@ -1,11 +1,14 @@
 """The store, the network and the journal of a day. The journal gets what each write did, read in the stored format."""
 
 import json
+import threading
 import time
+from collections import Counter
+from contextlib import closing
 from datetime import datetime, timezone
 from random import Random
 
-from tests.simulation.workday.plan import LEASE_MS
+from tests.simulation.workday.plan import LEASE_MS, MAX_LAG_MS
 from tests.support.virtual_stores import REAL_TIMEOUT_S, SharedStore
 from tests.support.virtual_threads import KERNEL, START_S
 
@@ -32,15 +35,19 @@ def sleep_ms(duration_ms):
 
 
 def options_of(definition):
-    return {} if definition.limit_ms is None else dict.fromkeys(("max_late", "catch_up"), definition.limit_ms / 1_000)
+    options = {"overlap": "allow"} if definition.may_overlap else {}
+    if definition.limit_ms is not None:
+        options |= dict.fromkeys(("max_late", "catch_up"), definition.limit_ms / 1_000)
+    return options
 
 
 class World:
     """What the instances and clients share.
 
     Attributes:
-        outages: The number of reasons for which no request reaches the store.
-        lossy_periods: The number of reasons for which half of the responses are lost.
+        faults: How many faults of each kind affect the network. During an `outage` no request reaches the store. The
+            others affect half of the batches: `lose_responses`, `duplicate`, and `hold`, which delivers a batch after
+            its sender has given up.
         records: The latest `record` entry of each job.
         attempts: The `attempt` entry of each token that has won.
     """
@@ -48,8 +55,7 @@ class World:
     def __init__(self, seed, store_arguments):
         self.seed = seed
         self.journal = []
-        self.outages = 0
-        self.lossy_periods = 0
+        self.faults = Counter()
         self.batch_jobs = set()
         self.last_activity_ms = 0
         self.shared = SharedStore(*store_arguments)
@@ -78,16 +84,31 @@ class World:
         """Return a store whose requests cross the network."""
         rng = Random(f"{self.seed}-{name}")
 
+        def is_reachable():
+            return not (self.faults["outage"] or is_cut_off())
+
+        def is_hit_by(fault):
+            return self.faults[fault] and rng.random() < 1 / 2
+
+        def deliver(requests, execute):
+            return [response for part in _split(requests) for response in self._observe(name, part, execute(part))]
+
+        def deliver_late(requests):
+            sleep_ms(rng.uniform(0, rng.choice((1_000, MAX_LAG_MS))))
+            with closing(self.shared.connect(deliver)) as store:  # The sender may have closed its connection.
+                store.send_batch(requests)
+
         def transmit(requests, execute):
             from leaselib import StoreError
 
-            if not (self.outages or is_cut_off()):
+            is_held = is_hit_by("hold")
+            if is_reachable() and (is_held or is_hit_by("duplicate")):
+                threading.Thread(target=deliver_late, args=(requests,)).start()
+            if is_reachable() and not is_held:
                 time.sleep(rng.uniform(0, latency_s / 2))
-                responses = []
-                for part in _split(requests):
-                    responses += self._observe(name, part, execute(part))
+                responses = deliver(requests, execute)
                 time.sleep(rng.uniform(0, latency_s / 2))
-                if not (self.outages or is_cut_off() or (self.lossy_periods and rng.random() < 1 / 2)):
+                if is_reachable() and not is_hit_by("lose_responses"):
                     return responses
             return [StoreError("The store is unreachable.", transient=True) for _ in requests]
 
@@ -110,14 +131,19 @@ class World:
             elif kind in ("Finish", "Release") and response and not self.attempts[request.token]["status"]:
                 self.attempts[request.token].update(ended_ms=now_ms(), status=getattr(request, "status", "released"))
             elif kind == "UpdateJobMetadata" and response:
-                for key, value in json.loads(request.changes).items():
-                    if key.startswith("request:") and value:
-                        self.log("request", job=request.job, sender=sender, id=key.removeprefix("request:"))
+                self._observe_update(sender, request)
             elif kind == "PutEntry" and request.kind == "handler-pauses":
                 self.log("handler_pause", handler=request.name, pause=_times(json.loads(request.text)[:2]))
         if writers:
             self._observe_records(writers)
         return responses
+
+    def _observe_update(self, sender, request):
+        for key, value in json.loads(request.changes).items():
+            if key.startswith("request:") and value:
+                self.log("request", job=request.job, sender=sender, id=key.removeprefix("request:"))
+            elif key == "stored" and value:
+                self.log("definition", job=request.job, sender=sender)
 
     def _observe_claim(self, sender, request, response):
         run = {"job": request.job, "slot_ms": request.slot_ms - START_MS}
