@@ -6,13 +6,15 @@ CLOCK_STEP_MS = 100
 """A deviation that exceeds the measurement error by more than this means that a clock was set."""
 DRIFT_DIVISOR = 2_000
 """Two clocks are assumed to drift apart by at most one part in this many."""
+MAX_LEAD_MS = 500
+"""How far an estimate can be ahead of the store, however slow the round trip. A plan would give up future slots."""
 
 
 class StoreClock:
     """An estimate of the store's clock.
 
-    A sample's error is half its round trip, and grows with its age. The estimate uses the sample with the smallest
-    error, unless a newer sample contradicts it.
+    A sample is dated to the middle of its round trip, or near the end of a slow one. Its error grows with its age. The
+    estimate uses the sample with the smallest error, unless a newer sample contradicts it.
     """
 
     def __init__(self) -> None:
@@ -23,8 +25,9 @@ class StoreClock:
 
     def add_sample(self, sent_ms: int, now_ms: int, store_ms: int) -> int:
         """Add the time from a response. Return the size of the clock step that it reveals, or 0."""
-        offset_ms = store_ms - (sent_ms + now_ms) // 2
-        sample_error_ms = (now_ms - sent_ms) // 2 + 1
+        sampled_ms = max((sent_ms + now_ms) // 2, now_ms - MAX_LEAD_MS)
+        offset_ms = store_ms - sampled_ms
+        sample_error_ms = sampled_ms - sent_ms + 1
         current_error_ms = self._best_error_ms + (now_ms - self._best_sample_ms) // DRIFT_DIVISOR
         deviation_ms = 0 if self.offset_ms is None else offset_ms - self.offset_ms
         stepped = abs(deviation_ms) > sample_error_ms + current_error_ms + CLOCK_STEP_MS

@@ -2,7 +2,9 @@
 
 import pytest
 
-from leaselib._core.io.store_clock import StoreClock
+from leaselib._core.io.store_clock import MAX_LEAD_MS, StoreClock
+from tests.support.harness import Delivery, World, spec
+from tests.support.stored_runs import state_of
 
 
 def test_time_is_unknown_before_the_first_sample():
@@ -14,6 +16,27 @@ def test_sample_refers_to_the_middle_of_the_round_trip():
     clock = StoreClock()
     assert clock.add_sample(1_000, 1_100, 500_000) == 0
     assert clock.store_ms(1_050) == 500_000
+
+
+@pytest.mark.parametrize("round_trip_ms", [0, 999, 1_001, 60_000])
+@pytest.mark.parametrize("share_before_the_store", [0, 0.5, 1])
+def test_estimate_is_never_far_ahead_and_its_correction_is_no_step(round_trip_ms, share_before_the_store):
+    clock = StoreClock()
+    clock.add_sample(0, round_trip_ms, round(share_before_the_store * round_trip_ms))
+    assert clock.offset_ms <= MAX_LEAD_MS
+    assert clock.add_sample(70_000, 70_000, 70_000) == 0
+    assert clock.offset_ms == 0
+
+
+def test_freeze_during_the_first_request_loses_no_future_slot():
+    world = World()
+    old = world.polling_instance(spec(every=5, max_late=4, catch_up=4), name="old")
+    world.advance(11_000)
+    old.kill()
+    world.inject(Delivery(out_ms=60_000), times=1)
+    world.polling_instance(spec(every=5, max_late=4, catch_up=4), name="new")
+    world.advance(61_000)
+    assert max(lost.last_ms for lost in state_of(world.store, "job").facts.lost) <= world.store_ms
 
 
 def test_fastest_sample_is_used_until_it_ages():
