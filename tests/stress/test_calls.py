@@ -6,7 +6,7 @@ from tests.support.virtual_programs import run_program
 
 pytestmark = pytest.mark.system
 
-MAX_CALLS = {"scheduled run": 208, "one-off": 385, "put_job": 226}
+MAX_CALLS = {"scheduled run": 206, "one-off": 370, "put_job": 226}
 """On SQLite. Each limit is about 3% above the count. Lower it after a gain."""
 
 
