@@ -136,6 +136,8 @@ def decode_response(request: requests.AnyRequest, job: str, value: Any, now_ms: 
             return _decode_claim(request, value, now_ms, epoch)
         case requests.Finish() | requests.UpdateJobMetadata() | requests.Release() | requests.Cancel():
             return value == 1
+        case requests.GetJobStates():
+            return _decode_job_state(job, value)
         case requests.Heartbeat():
             return value if isinstance(value, str) else value == 1
         case requests.DeleteExpiredJob() | requests.PutEntry():
@@ -148,8 +150,6 @@ def decode_response(request: requests.AnyRequest, job: str, value: Any, now_ms: 
             return _decode_optional_row(job, value)
         case requests.ListRuns():
             return _decode_rows(job, value)
-        case requests.GetJobStates():
-            return _decode_job_state(job, value)
         case requests.FindJobs():
             rows, total = value
             return requests.FoundJobs(jobs=tuple(decode_index_rows(rows)), total=min(total, request.count_limit))

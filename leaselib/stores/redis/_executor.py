@@ -8,11 +8,12 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import chain
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import redis
 
 from leaselib._util import randomness
+from leaselib._util.batching import batched
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis import _script
@@ -22,8 +23,6 @@ from leaselib.stores.redis._errors import DRIVER_ERRORS, malformed_data_error, t
 from leaselib.stores.redis._keys import EPOCH, JOB_SET, LEASE_INDEX, KeyPair, Keyspace
 from leaselib.stores.redis._router import Command, Router
 from leaselib.stores.redis._topology import Node
-
-T = TypeVar("T")
 
 MAX_OPERATIONS_PER_CALL = 100
 """A script blocks the server. This many operations take a few milliseconds."""
@@ -88,7 +87,7 @@ class ScriptExecutor:
         if not operations:
             return []
         if not self._sharded:
-            return self._run_calls(_split(operations), access, deadline)
+            return self._run_calls(list(batched(operations, MAX_OPERATIONS_PER_CALL)), access, deadline)
         groups = _group_by_hash_slot(operations)
         results = self._run_calls([[operations[index] for index in group] for group in groups], access, deadline)
         by_position = dict(zip(chain.from_iterable(groups), results, strict=True))
@@ -187,14 +186,9 @@ def value_of(result: Result | StoreError) -> Any:
     return result.value
 
 
-def _split(items: Sequence[T]) -> list[Sequence[T]]:
-    """Return the items that go into each script call."""
-    return [items[start : start + MAX_OPERATIONS_PER_CALL] for start in range(0, len(items), MAX_OPERATIONS_PER_CALL)]
-
-
 def _group_by_hash_slot(operations: Sequence[Operation]) -> list[Sequence[int]]:
     """Return the positions of the operations that go into each script call."""
     by_hash_slot = defaultdict(list)
     for index, operation in enumerate(operations):
         by_hash_slot[operation.keys.hash_slot].append(index)
-    return [group for indexes in by_hash_slot.values() for group in _split(indexes)]
+    return [group for indexes in by_hash_slot.values() for group in batched(indexes, MAX_OPERATIONS_PER_CALL)]

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from leaselib._model.requests import AnyRequest, FindJobs, FoundJobs, IndexedJob
 from leaselib._model.rules import MAX_TIME_MS
 from leaselib._util import randomness
+from leaselib._util.batching import batched
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores._index import select_range
@@ -116,11 +117,10 @@ class IndexSearch:
     def _check(self, candidates: Iterable[str]) -> bool:
         """Compare the jobs with their entries and repair these. Return whether pages must be read again."""
         jobs = sorted({job for job in candidates if job not in self._actual and job not in self._unavailable})
-        starts = range(0, len(jobs), JOBS_PER_CHECK)
-        outdated = [self._check_jobs(jobs[start : start + JOBS_PER_CHECK]) for start in starts]
+        outdated = [self._check_jobs(batch) for batch in batched(jobs, JOBS_PER_CHECK)]
         return any(outdated)
 
-    def _check_jobs(self, candidates: list[str]) -> bool:
+    def _check_jobs(self, candidates: Sequence[str]) -> bool:
         failed_nodes = self._executor.router.failed_nodes
         if self._sharded and failed_nodes:
             nodes = zip(candidates, self._executor.nodes_of(candidates, self._deadline), strict=True)
