@@ -23,6 +23,7 @@ from leaselib._config.options import (
 )
 from leaselib._config.stored import DEFAULT_RETENTION_S, StoredHandler
 from leaselib._config.stored_job import PutArguments, StoredJob, put_arguments
+from leaselib._model.job_facts import JobFacts
 from leaselib._model.pauses import pause_end_ms
 from leaselib._model.records import optional_time
 from leaselib._model.requests import RUN_REQUEST_TTL_MS
@@ -583,7 +584,7 @@ class Scheduler(ForeignMethodHints):
         runtime = self._launcher.runtime
         if runtime is not None and name in self._jobs:
             return runtime.run_now(name, forward=lambda: self._forward_run(name, runtime.runner))
-        if runtime is not None and self.store.get_job(name) is None:
+        if runtime is not None and not self._facts_of(check_name("job", name)).is_stored:
             self._check_job(name)
         try:
             self.store.run_now(name, wait=self._wait_s(REQUESTED_RUN_TIMEOUT_S), actor=self.runner)
@@ -812,15 +813,19 @@ class Scheduler(ForeignMethodHints):
         is_defined = name in self._jobs if handler is None else handler in self._application.handlers
         return is_defined and self._launcher.runtime is not None
 
-    def _next_run_time(self, job: Job) -> datetime | None:
-        state = self.store.job_states([job.name], 0)[job.name]
+    def _facts_of(self, name: str) -> JobFacts:
+        state = self.store.job_states([name], 0)[name]
         if isinstance(state, StoreError):
             raise state
+        return state.facts
+
+    def _next_run_time(self, job: Job) -> datetime | None:
+        facts = self._facts_of(job.name)
         now_ms = to_ms(self.store.now())
-        end_ms = pause_end_ms([state.facts.pause], now_ms)
+        end_ms = pause_end_ms([facts.pause], now_ms)
         if end_ms == MAX_TIME_MS:
             return None
-        override = state.facts.override_schedule
+        override = facts.override_schedule
         schedule = job.schedule if override is None else parse_schedule(override)
         after_ms = max(now_ms, end_ms - 1)  # A slot exactly at the end of a pause runs.
         return optional_time(schedule.next_ms(after_ms))

@@ -10,6 +10,7 @@ import pytest
 
 from leaselib import ConfigurationError, Every, MemoryStore, Scheduler, StoreError
 from leaselib._model.records import ClaimRequest, ClaimResponse
+from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import SystemClock
 from tests.support.runtime import RARELY, WAIT_S, BlockingStore, EventRecorder, started
 from tests.support.values import replace
@@ -161,6 +162,15 @@ def test_concurrent_callers_do_not_wait_for_handlers():
             return app.run(lambda ctx: ctx.signal.wait(), f"job{number}")
 
         assert Counter(pool.map(request_run, range(8), timeout=WAIT_S)) == {"won": 2, "busy": 6}
+
+
+def test_stored_job_that_this_instance_cannot_read_is_left_to_the_others():
+    with started() as app:
+        store = app.scheduler.store
+        store.put_job("job", "send", Every(60))
+        store.send_request(UpdateJobMetadata.of("job", {"stored": "unreadable"}), 5)
+        with pytest.raises(ConfigurationError, match="No running instance has the handler 'send'"):
+            app.scheduler.run_now("job")
 
 
 def test_run_now_times_out_if_the_store_hangs():
