@@ -122,7 +122,8 @@ class Dashboard:
         now = self._queries.now()
         page = self._pages[request.route](request, now)
         action = request.query.get("done", "")
-        if self._authorize and action in ACTIONS:
+        job = request.query.get("name") or request.query.get("job")
+        if self._authorize and action in ACTIONS and (job is None or self._authorized_user(request, action, job)):
             page = replace(page, content=join(confirmation(action), page.content))
         return self._render(page, now)
 

@@ -41,6 +41,12 @@ def submit(app, form, **environ):
     return fetch(app, "/act", form, HTTP_SEC_FETCH_SITE="same-origin", **environ)
 
 
+def test_link_shows_no_confirmation_to_a_user_who_may_not_act(store):
+    store.add_run("sync")
+    app = dashboard(store, authorize=lambda environ, action, job: None)
+    assert "Job paused" not in fetch(app, "/job?name=sync&done=pause").text
+
+
 def test_pause_resume_and_reschedule_are_applied_and_audited(app, store):
     response = submit(app, load_form(app, "pause", hours="8", why="the supplier is down"))
     assert (response.status, response.headers["Location"]) == (303, "job?name=sync&done=pause")
