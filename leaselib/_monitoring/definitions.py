@@ -90,7 +90,7 @@ class DefinedJob(NamedTuple):
 
     @property
     def options(self) -> Mapping[str, Any]:
-        """The options in force that differ from their defaults."""
+        """The fields of the definition in force. They include only those options that differ from their defaults."""
         return self.versions[0].fields if self.versions else {}
 
     @property

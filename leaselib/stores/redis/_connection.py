@@ -209,7 +209,7 @@ class RedisConnection:
                 elif isinstance(request, ScanExpired) and isinstance(result, Result):
                     epoch = result.epoch or self._shared.epoch
                     responses[position] = complete_scan(self._executor, request, result, epoch, deadline)
-                elif isinstance(result, Result):
+                elif isinstance(request, ListJobs) and isinstance(result, Result):
                     responses[position] = self._only_listed(sorted(set(result.value)), deadline)
             except (*DRIVER_ERRORS, StoreError) as error:
                 responses[position] = self._executor.store_error(error)

@@ -75,7 +75,7 @@ end
 if has_indexes then
   local n = next_key
   job_set_key = keys[n]
-  -- A constructor allocates the table once. Filling it in a loop would resize it five times.
+  -- The order is that of `_keys.INDEX_NAMES`. A constructor allocates the table once, and a loop would five times.
   index_keys = {
     entries = keys[n + 1],
     all = keys[n + 2],
