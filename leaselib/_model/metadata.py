@@ -379,9 +379,14 @@ class InstanceInfo(NamedTuple):
         """A short identifier, under which the instance registers the jobs that it adds or removes after its start."""
         return short_digest(self.entry_name)
 
+    @property
+    def max_silence_ms(self) -> int:
+        """How long the instance counts as running after a report. This tolerates one lost report and the jitter."""
+        return 3 * self.interval_ms
+
     def is_alive(self, seen_ms: int, now_ms: int) -> bool:
-        """Return whether the instance counts as running. This tolerates one lost report and the jitter."""
-        return not self.stopped and now_ms - seen_ms < 3 * self.interval_ms
+        """Return whether the instance counts as running."""
+        return not self.stopped and now_ms - seen_ms < self.max_silence_ms
 
     def encode(self) -> str:
         """Return the entry text."""

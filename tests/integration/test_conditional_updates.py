@@ -525,15 +525,21 @@ def test_every_guard_in_the_source_is_reached_and_each_of_its_keys_is_needed():
     }
 
 
-def test_instance_that_starts_during_a_removal_registers_the_job_again():
+@pytest.mark.parametrize("scan_after_ms", [0, 10_000, 25_000])
+def test_instance_that_starts_during_a_removal_registers_the_job_again_and_keeps_its_history(scan_after_ms):
     world = World()
-    leaving = world.polling_instance(spec(), name="leaving")
+    daily = spec(every=86_400, catch_up=0)
+    leaving = world.polling_instance(daily, name="leaving")
     world.advance(5_000)
+    run(world.store, JOB, slot_ms=world.now_ms, reason="manual", sets_due=False)
+    world.advance(3_600_000)  # No late claim can arrive any more, so only the definition keeps the run.
     world.inject(Delivery(out_ms=2_000), "update_metadata", of="leaving")
     leaving.remove()
     world.advance(50)
-    world.polling_instance(spec(), name="starting")
-    world.advance(3_000)
+    world.polling_instance(daily, name="starting")
+    world.advance(3_000 + scan_after_ms)
     assert state_of(world.store, JOB).facts.is_removed
+    scan(world.store, "other program")
     world.advance(30_000)
     assert state_of(world.store, JOB).facts.is_defined
+    assert len(world.store.runs(JOB)) == 1
