@@ -122,10 +122,14 @@ class Dashboard:
         now = self._queries.now()
         page = self._pages[request.route](request, now)
         action = request.query.get("done", "")
-        job = request.query.get("name") or request.query.get("job")
-        if self._authorize and action in ACTIONS and (job is None or self._authorized_user(request, action, job)):
+        if action in ACTIONS and self._may_have_performed(request, action):
             page = replace(page, content=join(confirmation(action), page.content))
         return self._render(page, now)
+
+    def _may_have_performed(self, request: Request, action: str) -> bool:
+        """Check the permission for an action's target. The page after a deletion or a handler's pause names none."""
+        job = ALL_JOBS if ACTIONS[action].is_bulk else request.query.get("name") or request.query.get("job")
+        return bool(self._authorized_user(request, action, job) if job else self._authorize)
 
     def _show_jobs(self, request: Request, now: datetime) -> Page:
         job_filter = request.query.get("filter") or "all"

@@ -41,10 +41,13 @@ def submit(app, form, **environ):
     return fetch(app, "/act", form, HTTP_SEC_FETCH_SITE="same-origin", **environ)
 
 
-def test_link_shows_no_confirmation_to_a_user_who_may_not_act(store):
+@pytest.mark.parametrize("page", ["/job?name=sync&done=pause", "/failures?done=rerun_failed", "/?done=dismiss_all"])
+@pytest.mark.parametrize("user", [None, "ann"])
+def test_link_shows_a_confirmation_only_to_a_user_who_may_act(store, page, user):
     store.add_run("sync")
-    app = dashboard(store, authorize=lambda environ, action, job: None)
-    assert "Job paused" not in fetch(app, "/job?name=sync&done=pause").text
+    app = dashboard(store, authorize=lambda environ, action, job: user)
+    confirmation = ACTIONS[page.rpartition("=")[2]].confirmation
+    assert (confirmation in fetch(app, page).text) == (user is not None)
 
 
 def test_pause_resume_and_reschedule_are_applied_and_audited(app, store):
