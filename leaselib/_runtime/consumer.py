@@ -53,6 +53,14 @@ class Consumer(ABC, Generic[Item]):
             with self._changed:
                 self._changed.wait_for(lambda: self._thread is None, timeout_s)
 
+    def _consume_if_no_thread(self) -> None:
+        """After `close`, consume the remaining items on the caller's thread if no other could be started."""
+        with self._changed:
+            if self._thread is not None:
+                return
+            self._thread = threading.current_thread()
+        self._run()
+
     def _run(self) -> None:
         while (item := self._next()) is not None:
             # Consumers log their own errors, so an exception here means that logging itself has failed.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -84,12 +83,8 @@ class EventDelivery(Consumer[Callable[[], None]]):
 
     def flush(self, timeout_ms: int) -> None:
         """Close the queue and wait for its events to be delivered. Return at once when called from a listener."""
-        with self._changed:
-            self.close()
-            has_thread = self._thread is not None
-            self._thread = self._thread or threading.current_thread()
-        if not has_thread:  # None could be started, so the caller delivers the events.
-            self._run()
+        self.close()
+        self._consume_if_no_thread()
         self.join(timeout_ms / 1000)
 
     def _take(self) -> Callable[[], None] | None:

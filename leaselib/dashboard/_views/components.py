@@ -104,14 +104,12 @@ def definition_list(items: Iterable[tuple[str, object]]) -> Html:
 
 
 def table(caption: str, columns: Sequence[str], rows: Sequence[Row], css_class: str, empty: str = "") -> Html:
-    """Build a table, or show `empty` if there are no rows. The column `Actions` is left out if it has no forms.
+    """Build a table, or show `empty` if there are no rows.
 
     ARIA roles are explicit, because some browsers drop them in the narrow-screen layout.
     """
     if not rows:
         return empty_state(empty)
-    if columns[-1] == "Actions" and not any(row.cells[-1] for row in rows):
-        columns = columns[:-1]
     headers = [element("th", column, scope="col", role="columnheader") for column in columns]
     return element(
         "table",
@@ -121,6 +119,11 @@ def table(caption: str, columns: Sequence[str], rows: Sequence[Row], css_class: 
         class_=css_class,
         role="table",
     )
+
+
+def with_actions(columns: Sequence[str], rows: Sequence[Row]) -> Sequence[str]:
+    """Add a column for the last cells of the rows, unless none of them has a form."""
+    return [*columns, "Actions"] if any(row.cells[-1] for row in rows) else columns
 
 
 def _table_row(columns: Sequence[str], row: Row) -> Html:

@@ -8,11 +8,11 @@ from leaselib._monitoring.display import pluralize
 from leaselib._monitoring.failures import FailureGroup, FailureReport
 from leaselib._operations.queued_reruns import OVERLAP_WARNING
 from leaselib.dashboard._html import element, join
-from leaselib.dashboard._views.components import Row, heading, job_link, note, relative_time, table
+from leaselib.dashboard._views.components import Row, heading, job_link, note, relative_time, table, with_actions
 from leaselib.dashboard._views.forms import Forms, hidden, toolbar
 from leaselib.dashboard._views.layout import Page
 
-COLUMNS = ("Error", "Handler", "Jobs", "Last failure", "Actions")
+COLUMNS = ("Error", "Handler", "Jobs", "Last failure")
 MAX_GROUPS = 100
 MAX_NAMED_JOBS = 3
 RERUN_NOTE = f"The reruns are queued and take turns with other jobs. {OVERLAP_WARNING}"
@@ -32,7 +32,7 @@ def failures_page(report: FailureReport, handler: str, now: datetime, forms: For
             count=f"{'at least ' if report.capped else ''}{pluralize(total, 'job')}",
         ),
         toolbar(rerun_all) if rows or report.capped else None,
-        table("Failures", COLUMNS, rows, "failures", "No failed jobs found."),
+        table("Failures", with_actions(COLUMNS, rows), rows, "failures", "No failed jobs found."),
         note(f"Showing the {MAX_GROUPS} most common of {len(groups):,} causes.") if len(groups) > MAX_GROUPS else None,
         note(capped) if report.capped else None,
     )

@@ -20,13 +20,14 @@ from leaselib.dashboard._views.components import (
     note,
     relative_time,
     table,
+    with_actions,
     worker_summary,
 )
 from leaselib.dashboard._views.forms import Forms, duration_field
 from leaselib.dashboard._views.graphics import badge
 from leaselib.dashboard._views.layout import Page
 
-COLUMNS = ("Handler", "State", "Waiting", "Due now", "Oldest due", "Running", "Failed", "Actions")
+COLUMNS = ("Handler", "State", "Waiting", "Due now", "Oldest due", "Running", "Failed")
 PAUSE_NOTE = "One-offs wait and recurring slots are skipped, also for jobs that are created during the pause."
 
 
@@ -39,7 +40,7 @@ def handlers_page(
     content = join(
         heading("Handlers", count=worker_summary(fleet)),
         *fleet_alerts(fleet, has_stored_jobs=bool(rows)),
-        table("Handlers", COLUMNS, rows, "handlers", empty),
+        table("Handlers", with_actions(COLUMNS, rows), rows, "handlers", empty),
         note("Counting stopped early where a figure ends in +, so there may be more.") if is_capped else None,
     )
     return Page(title="Handlers", tab="handlers", content=content)
