@@ -211,11 +211,8 @@ class Dispatcher:
         return queue if rivals < available else None
 
     def _best_queue(self, lane: Lane) -> _Queue | None:
-        best = None
-        for queue in lane.queues.values():
-            if queue.source.running < queue.source.limit and (best is None or queue.rank() < best.rank()):
-                best = queue
-        return best
+        eligible = [queue for queue in lane.queues.values() if queue.source.running < queue.source.limit]
+        return eligible[0] if len(eligible) == 1 else min(eligible, key=_Queue.rank, default=None)
 
     def _has_worker_for(self, source: Source) -> bool:
         return self._capacity.free > 0 and source.running < source.limit

@@ -31,9 +31,7 @@ def schedule_text_of(state: JobState) -> str | None:
         return None
     if stored is not None:
         return stored.schedule
-    if state.facts.is_overridden:
-        return state.facts.override_schedule
-    return registry.schedule_in_code(state.metadata)
+    return state.facts.override_schedule or registry.schedule_in_code(state.metadata)
 
 
 def schedule_of(state: JobState) -> Schedule | None:
@@ -72,5 +70,5 @@ def slots_from(schedule: Schedule, slot_ms: int | None, count: int) -> tuple[dat
     slots: list[datetime] = []
     while slot_ms is not None and len(slots) < count:
         slots.append(from_ms(slot_ms))
-        slot_ms = schedule.next_ms(slot_ms)
+        slot_ms = next_slot_ms(schedule, slot_ms)
     return tuple(slots)

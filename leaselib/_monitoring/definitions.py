@@ -78,10 +78,7 @@ class DefinedJob(NamedTuple):
     @property
     def schedule_text(self) -> str | None:
         """The description of the schedule in force."""
-        override = self.state.facts.override
-        if override is not None and override.schedule is not None:
-            return override.schedule
-        return self.versions[0].fields["schedule"] if self.versions else None
+        return self.state.facts.override_schedule or (self.versions[0].fields["schedule"] if self.versions else None)
 
     @property
     def schedule(self) -> Schedule | None:
