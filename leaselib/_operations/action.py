@@ -19,6 +19,7 @@ from leaselib._operations.storage import Storage, send_all
 from leaselib._process.detection import current_user
 from leaselib._util import randomness
 from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.logs import get_logger
 from leaselib._util.timeparse import to_datetime
 from leaselib._util.validation import MAX_NAME_LENGTH, check_name, closest_name, suggest_name
 from leaselib.errors import ConfigurationError, StoreError
@@ -30,6 +31,8 @@ ALL_JOBS = "*"
 MAX_REASON_LENGTH = 500
 MAX_SUGGESTION_CANDIDATES = 1_000
 _ENTRY_NAME_LENGTH = 16
+
+_log = get_logger("leaselib.store")
 
 
 @functools.cache
@@ -84,11 +87,16 @@ class Action:
         return ActionRecord(job=job, action=action, actor=self._actor, reason=self._reason)
 
     def _audit(self, record: ActionRecord) -> None:
-        """Append an action to the audit log."""
+        """Append an action to the audit log. A full store rejects the entry, but freeing space must still succeed."""
         name = randomness.SYSTEM.token()[:_ENTRY_NAME_LENGTH]
         # An eviction in the caller's transaction would lock old entries, and hold up all other actions.
         keep = MAX_AUDIT_ENTRIES if self._connection is None else 0
-        self._send(PutEntry(EntryKind.AUDIT, name, record.encode(), keep))
+        try:
+            self._send(PutEntry(EntryKind.AUDIT, name, record.encode(), keep))
+        except StoreError as error:
+            if record.action not in ("delete", "purge"):
+                raise
+            _log.warning("The %s could not be written to the audit log: %s", record.action, error)
 
     def _await_replicas(self, job: str = "") -> None:
         """Wait for replicas although nothing has changed, because the caller may be repeating an unconfirmed change."""

@@ -99,8 +99,5 @@ class CancelAndPurge(Action):
             _log.warning("Job %r was purged, but it may still be listed: %s", job, error)
 
     def log_deletion(self, job: str, action: str) -> None:
-        """Record a deletion in the audit log. A full store rejects the entry, but freeing space must still succeed."""
-        try:
-            self._audit(self._record(job, action))
-        except StoreError as error:
-            _log.warning("The %s could not be written to the audit log: %s", action, error)
+        """Record a deletion in the audit log, unless the store is full."""
+        self._audit(self._record(job, action))
