@@ -82,8 +82,11 @@ class CancelAndPurge(Action):
 
     def _unlist_if_unused(self, job: str) -> None:
         """Remove a purged job that nothing defines any more. If that fails, the purge has still succeeded."""
+        was_defined = False
 
         def plan(state: JobState, now_ms: int) -> Change | None:
+            nonlocal was_defined
+            was_defined = state.facts.is_defined
             if not state.metadata or state.newest is not None or state.facts.is_stored or state.facts.is_removed:
                 return None
             holders = Fleet(self._store.instances(timeout=self._timeout)).with_job(state.metadata)
@@ -94,7 +97,12 @@ class CancelAndPurge(Action):
             return Change(registry.removal(state.metadata, now_ms), expected)
 
         try:
-            update_job(self._store, job, plan, timeout=self._timeout)
+            if update_job(self._store, job, plan, timeout=self._timeout) and was_defined:
+                _log.warning(
+                    "No running instance has job %r, so the purge has also removed it. Until an instance registers it "
+                    "again, it is not reported as overdue, and its slots are not listed as lost.",
+                    job,
+                )
         except StoreError as error:
             _log.warning("Job %r was purged, but it may still be listed: %s", job, error)
 
