@@ -18,7 +18,7 @@ LeaseState = Literal["live", "expired", "released"]
 SKIP_REASONS = {
     "overlap": "the previous run was still running",
     "late": "the claim arrived too late",
-    "superseded": "a newer run had already started",
+    "superseded": "this slot or a newer one had already started",
     "paused": "the job was paused",
     "missed": "no instance started it in time",
     "busy": "no worker was free in time",
@@ -89,7 +89,7 @@ def format_skip(skip: Skip, now: datetime) -> str:
 
 
 def format_skip_reason(skip: Skip) -> str:
-    streak = f" ({skip.count} slots in a row did not run)" if skip.count > 1 else ""
+    streak = f" (the last of {skip.count} skipped or lost slots in a row)" if skip.count > 1 else ""
     return SKIP_REASONS.get(skip.reason, skip.reason) + streak
 
 

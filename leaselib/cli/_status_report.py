@@ -6,7 +6,7 @@ from datetime import datetime
 
 from leaselib._model.records import epoch_ms
 from leaselib._model.views import Run
-from leaselib._monitoring.display import current_runs, is_being_cancelled, pluralize
+from leaselib._monitoring.display import current_runs, is_being_cancelled, lease_state, pluralize
 from leaselib._monitoring.listing import JobFilter
 from leaselib._monitoring.views import JobView, ProgressView
 from leaselib._util.clock import from_ms
@@ -122,7 +122,8 @@ def _run_row(run: Run, progress: ProgressView | None, now: datetime) -> Row:
     if progress is not None:
         row.details.append(describe_progress(progress))
     if is_being_cancelled(run):
-        row.details.append(f"{run.error}; waiting for the handler to stop")
+        waiting = "; waiting for the handler to stop" if lease_state(run, now) == "live" else ""
+        row.details.append(f"{run.error}{waiting}")
     return row
 
 

@@ -120,15 +120,16 @@ def active_run(run: Run, progress: ProgressView | None, now: datetime, forms: Jo
         "div",
         element("p", f"Attempt {run.attempt} started {elapsed} ago on ", runner_name(run.runner), ". ", lease),
         _progress(progress, details=details) if progress else None,
-        _cancellation(run, details=details) if is_being_cancelled(run) else forms.cancel_form(run),
+        _cancellation(run, now, details=details) if is_being_cancelled(run) else forms.cancel_form(run),
         class_="active-run",
         data_key=format_iso(run.slot),
     )
 
 
-def _cancellation(run: Run, *, details: bool) -> Html:
+def _cancellation(run: Run, now: datetime, *, details: bool) -> Html:
     request = element("bdi", run.error) if details else "cancelled"
-    return element("p", "This run was ", request, ". Waiting for the handler to stop.")
+    waiting = " Waiting for the handler to stop." if lease_state(run, now) == "live" else ""
+    return element("p", "This run was ", request, f".{waiting}")
 
 
 def _progress(progress: ProgressView, *, details: bool) -> Html:

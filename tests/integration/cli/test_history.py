@@ -53,7 +53,7 @@ def test_any_job_name_can_be_passed(cli, db, name):
     assert cli("runs", db.url, "--json", "--", name).json()["runs"][0]["job"] == name
 
 
-@pytest.mark.parametrize(("count", "suffix"), [(1, ""), (3, " (3 slots in a row did not run)")])
+@pytest.mark.parametrize(("count", "suffix"), [(1, ""), (3, " (the last of 3 skipped or lost slots in a row)")])
 def test_skipped_slot_remains_visible_after_newer_run(cli, db, count, suffix):
     slot = db.add_run("sync", "running", ago=100)
     db.poll_changes()

@@ -134,6 +134,13 @@ def test_progress_is_shown(cli, db, progress, expected):
     assert "progress_left" in job["last"]
 
 
+def test_cancelled_run_of_a_dead_instance_waits_for_no_handler(cli, db):
+    db.add_run("sync", "running", ago=100, lease=30)
+    with db.clock.frozen(ago=90):
+        db.store.cancel("sync", actor="ann", reason="wrong file")
+    assert "\n    cancelled by ann: wrong file\n" in cli("status", db.url).out
+
+
 def test_pending_cancellation_is_shown(cli, db):
     db.add_run("sync", "running")
     assert "cancelled by" not in cli("status", db.url).out

@@ -7,6 +7,7 @@ import pytest
 
 from leaselib._util.clock import to_ms
 from leaselib.dashboard import dashboard
+from leaselib.dashboard._views.job import active_run
 from tests.support.dashboard import PageParser, fetch
 from tests.support.instance_info import report_progress
 from tests.support.waiting import until
@@ -49,6 +50,15 @@ def test_cancelled_run_says_so_until_it_has_stopped(store):
         assert "This run was cancelled by bob: wrong file . Waiting for the handler" in text
         assert "Cancel this run" not in text
         assert "wrong file" not in fetch(dashboard(store, details=False), url).body
+
+
+def test_cancelled_run_waits_for_no_handler_once_its_lease_has_expired(store):
+    store.add_run("sync", "running")
+    store.cancel("sync", actor="bob")
+    (run,) = store.runs("sync")
+    html = str(active_run(run, None, run.lease_end, forms=None, details=True))
+    assert "cancelled by bob" in html
+    assert "Waiting" not in html
 
 
 def test_takeover_is_marked_in_timeline_and_legend(store):
