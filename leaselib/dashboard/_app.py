@@ -127,7 +127,7 @@ class Dashboard:
         return self._render(page, now)
 
     def _may_have_performed(self, request: Request, action: str) -> bool:
-        """Check the permission for an action's target. The page after a deletion or a handler's pause names none."""
+        """Return whether the user may perform an action. If the URL names no job, require only enabled actions."""
         job = ALL_JOBS if ACTIONS[action].is_bulk else request.query.get("name") or request.query.get("job")
         return bool(self._authorized_user(request, action, job) if job else self._authorize)
 

@@ -7,7 +7,7 @@ CLOCK_STEP_MS = 100
 DRIFT_DIVISOR = 2_000
 """Two clocks are assumed to drift apart by at most one part in this many."""
 MAX_LEAD_MS = 500
-"""How far an estimate can be ahead of the store. With a larger lead, a plan could give up slots in the future."""
+"""The most by which an estimate leads the store, however slow the round trip. More could give up future slots."""
 
 
 class StoreClock:
