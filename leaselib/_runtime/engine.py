@@ -2,7 +2,7 @@
 
 | thread | number | module | purpose |
 | --- | --- | --- | --- |
-| scheduler | one per shard | `shard` | runs slot and backup timers; sends claims and results |
+| scheduler | one per shard | `scheduler_thread` | runs slot and backup timers; sends claims and results |
 | worker-N | one per running handler | `workers` | calls handlers |
 | beat-N | one per worker | `heartbeats` | renews leases and enforces deadlines |
 | command | one per `ctx.run()` | `_subprocesses.supervisor` | sends each renewed deadline to the command's guard |
@@ -44,8 +44,8 @@ from leaselib._runtime.health import Health
 from leaselib._runtime.heartbeats import Heartbeats
 from leaselib._runtime.interface import Application
 from leaselib._runtime.pings import PING_EVENTS, Pings, ends_without_runner
+from leaselib._runtime.scheduler_thread import SchedulerThread
 from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
-from leaselib._runtime.shard import Shard
 from leaselib._runtime.shard_lookup import ShardLookup
 from leaselib._runtime.thread_group import ThreadGroup
 from leaselib._runtime.workers import Workers
@@ -83,7 +83,7 @@ class Engine:
         self.runner = runner
         self.phase = Phase.RUNNING
         self.handlers_ended = False
-        self.shards: dict[str, Shard] = {}
+        self.shards: dict[str, SchedulerThread] = {}
         self.events = EventDelivery(application.listeners, settings)
         self._store = store
         self._settings = settings
@@ -109,10 +109,10 @@ class Engine:
             else:
                 self._start_shard(ONLY_SHARD)
 
-    def _start_shard(self, name: str) -> Shard:
+    def _start_shard(self, name: str) -> SchedulerThread:
         coordinator = Coordinator(self._instance, self, randomness.SYSTEM, name)
         try:
-            shard = Shard(
+            shard = SchedulerThread(
                 coordinator,
                 self._store,
                 self._group,

@@ -11,7 +11,7 @@ import itertools
 from collections.abc import Callable, Mapping
 
 from leaselib._core.timing import earliest
-from leaselib._runtime.shard import Shard
+from leaselib._runtime.scheduler_thread import SchedulerThread
 from leaselib._runtime.thread_group import Alarm, ThreadGroup
 
 
@@ -25,7 +25,9 @@ class Heartbeats:
         alarm: Wakes the timekeeper.
     """
 
-    def __init__(self, group: ThreadGroup, shards: Mapping[str, Shard], on_change: Callable[[], None]) -> None:
+    def __init__(
+        self, group: ThreadGroup, shards: Mapping[str, SchedulerThread], on_change: Callable[[], None]
+    ) -> None:
         self._group = group
         self._shards = shards
         self._on_change = on_change

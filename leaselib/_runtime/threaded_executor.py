@@ -14,7 +14,7 @@ from leaselib._runtime.django_connections import close_stale_django_connections
 from leaselib._runtime.executor import COMMAND_GRACE_MS, Executor
 from leaselib._runtime.failures import Failure, capture_failure, exit_status, release_frames
 from leaselib._runtime.heartbeats import Heartbeats
-from leaselib._runtime.shard import Shard
+from leaselib._runtime.scheduler_thread import SchedulerThread
 from leaselib._runtime.thread_group import ThreadGroup
 from leaselib._util import clock
 
@@ -22,7 +22,9 @@ from leaselib._util import clock
 class ThreadedExecutor(Executor):
     """Executes one attempt on a worker thread. Checks and waits do not normally need the engine lock."""
 
-    def __init__(self, attempt: ActiveAttempt, shard: Shard, group: ThreadGroup, heartbeats: Heartbeats) -> None:
+    def __init__(
+        self, attempt: ActiveAttempt, shard: SchedulerThread, group: ThreadGroup, heartbeats: Heartbeats
+    ) -> None:
         super().__init__(attempt, shard.store, clock.SYSTEM)
         self._coordinator = shard.coordinator
         self._group = group

@@ -10,7 +10,7 @@ from functools import partial
 from leaselib._core import ActiveAttempt
 from leaselib._runtime.failures import Failure
 from leaselib._runtime.heartbeats import Heartbeats
-from leaselib._runtime.shard import Shard
+from leaselib._runtime.scheduler_thread import SchedulerThread
 from leaselib._runtime.thread_group import ThreadGroup
 from leaselib._runtime.threaded_executor import ThreadedExecutor
 from leaselib._runtime.worker_pool import WorkerPool
@@ -33,7 +33,7 @@ class Workers:
     pool grows by one thread.
     """
 
-    def __init__(self, group: ThreadGroup, shards: Mapping[str, Shard], heartbeats: Heartbeats) -> None:
+    def __init__(self, group: ThreadGroup, shards: Mapping[str, SchedulerThread], heartbeats: Heartbeats) -> None:
         self._group = group
         self._shards = shards
         self._heartbeats = heartbeats

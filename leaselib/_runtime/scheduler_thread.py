@@ -17,7 +17,7 @@ from leaselib.errors import StoreError
 from leaselib.stores import Store
 
 
-class Shard:
+class SchedulerThread:
     """Exchanges one coordinator's requests with the store. Callers hold the engine lock.
 
     Args:

@@ -1,4 +1,4 @@
-"""How a shard uses its two store connections."""
+"""How the scheduler thread uses its two store connections."""
 
 import pytest
 
