@@ -12,13 +12,12 @@ from leaselib._model import requests, rules
 from leaselib._model.records import ClaimRequest, PastAttempt, Record
 from leaselib.stores.postgres import VERSION, _codec, _schema, schema_sql
 
-# Never change the checksum of a released migration; add a migration instead. After editing an unreleased one, paste
-# the line that the failing test prints.
+# Existing databases receive an edit only with a new schema version. See the docstring of `_schema.py`.
 MIGRATION_CHECKSUMS = {
     1: "20aba37714c9fc7f",
     7: "5788a86814df6232",
-    8: "09fe33c837c48aa3",  # As released, less what only clients of versions 1 to 8 call.
-    9: "93508f19cbce9180",  # As released, plus the creation of the triggers, which a version 8 schema skips.
+    8: "16b8dfe8e1f77496",  # The tables and types, as released.
+    9: "89a6348589a067c4",  # All functions. They move to the next version when VERSION increases.
 }
 
 PACKAGE = Path(_schema.__file__).parent
@@ -100,7 +99,7 @@ def checksum(version):
 @pytest.mark.parametrize("version", MIGRATION_CHECKSUMS)
 def test_migration_is_unchanged(version):
     assert checksum(version) == MIGRATION_CHECKSUMS[version], (
-        f"Migration {version} changed, but existing databases will not apply it again. Add a new migration. "
+        f"Migration {version} changed, but existing databases will not apply it again. Increase VERSION. "
         f'Only if it is unreleased, update MIGRATION_CHECKSUMS with: {version}: "{checksum(version)}",'
     )
 

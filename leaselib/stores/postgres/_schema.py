@@ -1,13 +1,20 @@
 """Assemble the SQL that creates or upgrades the schema.
 
-Each folder `sql/NNNN/` holds the migration to schema version NNNN. Its files are PL/pgSQL fragments that run in name
-order inside `sql/migrate.sql`. Every migration but the first must be repeatable, because a repair applies it again.
+`sql/functions/` holds the current form of every function, by subject. Each upgrade applies all of its files in name
+order. `sql/tables/NNNN.sql` holds the changes to tables and types in version NNNN, and is frozen once released.
+All files are PL/pgSQL fragments that run inside `sql/migrate.sql`. All but `0001.sql` must be repeatable, for a repair.
 
-A released migration must never change, since existing databases would not receive the change. To change the schema,
-increase `VERSION` and add a folder with the changed objects and a function `execute_batch_<VERSION>`. Clients call that
-function, so they detect an outdated schema without an extra query. The current form of a function is the one with the
-highest number. Functions of releases before the previous one are neither created nor dropped: an instance that was
-overlooked in a deploy must still be able to finish its runs, which would otherwise start again.
+An existing database receives an edit only when `VERSION` increases. To change what the SQL does:
+
+1. Increase `VERSION`, and rename the entry point to `execute_batch_<VERSION>`. Clients call that function, so they
+   detect an outdated schema without an extra query. Keep the old name as a wrapper while `OLDEST_CLIENT_VERSION`
+   includes its clients.
+2. Put changes to tables and types in a new file.
+3. Edit functions in place. Running instances of older releases then call the new code. If they need the old arguments
+   or behavior, change the number in the function's name to the new version.
+
+An upgrade drops no function: an instance that was overlooked in a deploy must still be able to finish its runs, which
+would otherwise start again.
 """
 
 from __future__ import annotations
@@ -47,13 +54,15 @@ def quote_identifier(name: str) -> str:
 
 @functools.cache
 def load_migrations() -> dict[int, str]:
-    """Return the SQL of each migration by version."""
-    migrations = {}
-    for folder in _SQL_FOLDER.iterdir():
-        if folder.name.isdecimal():
-            names = sorted(file.name for file in folder.iterdir() if file.name.endswith(".sql"))
-            migrations[int(folder.name)] = "\n".join((folder / name).read_text("utf-8") for name in names)
+    """Return the SQL of each migration by version. The last one includes the functions."""
+    migrations = {int(name): sql for name, sql in _read_folder("tables").items()}
+    migrations[VERSION] = "\n".join([migrations.get(VERSION, ""), *_read_folder("functions").values()])
     return migrations
+
+
+def _read_folder(name: str) -> dict[str, str]:
+    files = sorted((_SQL_FOLDER / name).iterdir(), key=lambda file: file.name)
+    return {file.name.removesuffix(".sql"): file.read_text("utf-8") for file in files if file.name.endswith(".sql")}
 
 
 def migration(schema: str) -> str:

@@ -1,3 +1,15 @@
+-- The claim itself, which repeats the three steps until its snapshot is current.
+
+-- Return whether a decision may be applied only with a snapshot that was loaded under the job's lock.
+CREATE OR REPLACE FUNCTION {schema}.needs_job_lock_8(snapshot {schema}.claim_snapshot_8, p_decision text)
+RETURNS boolean LANGUAGE sql IMMUTABLE AS $function$
+    SELECT snapshot.needs_clamping
+        OR snapshot.truncated
+        -- If no other run is unfinished, record_start_8 detects every conflicting change by itself.
+        OR (p_decision = 'start_run' AND snapshot.running_count > 0)
+        OR p_decision IN ('start_attempt', 'renew', 'close_cancelled', 'close_superseded', 'close_max_attempts')
+$function$;
+
 -- Lock a job's row, or fail at once. Even the shortest lock_timeout would cost a millisecond for each locked job.
 CREATE OR REPLACE FUNCTION {schema}.lock_job_or_fail_9(p_namespace text, p_job text) RETURNS void
 LANGUAGE plpgsql AS $function$

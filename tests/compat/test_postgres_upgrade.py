@@ -1,0 +1,60 @@
+"""A schema that an earlier release created has the same current functions as a new one, once it has been opened."""
+
+import re
+import subprocess
+import sys
+from contextlib import closing
+
+import pytest
+
+from leaselib import PostgresStore
+from tests.support.postgres_schemas import describe_schema
+from tests.support.postgres_servers import postgres_server
+from tests.support.releases import RELEASES, extract_release
+
+pytestmark = [pytest.mark.system, pytest.mark.long]
+
+CREATE_SCHEMA = """
+import os, sys, leaselib
+assert leaselib.__file__.startswith(os.getcwd()), leaselib.__file__
+leaselib.open_store(sys.argv[1]).ping()
+"""
+DISPATCHER = "execute_request_9"
+DISPATCHER_FALLBACK = "execute_request_8"
+
+
+def dispatched_operations(admin, function=DISPATCHER):
+    """Return the code that a schema runs for each operation.
+
+    Releases 0.3 and 0.4 have the current schema version, but their dispatcher passes some operations on to a second
+    function. Merging the two is not worth a migration.
+    """
+    (source,) = admin.execute("SELECT prosrc FROM pg_proc WHERE proname = %s", [function]).fetchone()
+    branches = re.findall(r"^    WHEN '(\w+)' THEN\n((?:        .*\n)+)", source, re.MULTILINE)
+    passed_on = dispatched_operations(admin, DISPATCHER_FALLBACK) if DISPATCHER_FALLBACK in source else {}
+    return passed_on | dict(branches)
+
+
+def open_and_describe(server):
+    """Open the store with the current code, describe its schema, and drop it."""
+    with closing(PostgresStore(server.url())) as store, server.admin() as admin:
+        store.ping()
+        description = describe_schema(admin) | {f"function {DISPATCHER}": dispatched_operations(admin)}
+        admin.execute("DROP SCHEMA leaselib CASCADE")
+    return description
+
+
+@pytest.fixture(scope="module")
+def server():
+    with postgres_server() as server:
+        yield server
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_schema_of_each_release_gets_the_objects_of_a_new_one(server, release, tmp_path):
+    new = open_and_describe(server)
+    assert {"ClaimRequest", "Heartbeat", "Ping"} < new[f"function {DISPATCHER}"].keys()
+    command = [sys.executable, "-c", CREATE_SCHEMA, server.url()]
+    subprocess.run(command, cwd=extract_release(release, tmp_path), check=True, timeout=60)
+    upgraded = open_and_describe(server)
+    assert {name: upgraded.get(name) for name in new} == new
