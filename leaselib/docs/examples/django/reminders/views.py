@@ -1,0 +1,51 @@
+import base64
+import os
+from datetime import timedelta
+
+from django import forms
+from django.conf import settings
+from django.core.cache import cache
+from django.db import connection, transaction
+from django.http import HttpResponse, JsonResponse
+from django.utils import timezone
+from django.utils.crypto import constant_time_compare
+
+from leaselib import At
+from leaselib.integrations.django import scheduler
+from leaselib.integrations.django.dashboard import dashboard
+from reminders.models import Reminder
+
+dashboard_pages = dashboard()
+
+
+class ReminderForm(forms.Form):
+    text = forms.CharField()
+    seconds = forms.IntegerField(min_value=0, max_value=365 * 86400)
+
+
+def count_reminders(_request):
+    return JsonResponse({"waiting": cache.get_or_set("waiting", Reminder.objects.filter(sent=False).count, 10)})
+
+
+@transaction.atomic
+def create_reminder(request):
+    form = ReminderForm(request.POST)
+    if not form.is_valid():
+        return JsonResponse(form.errors, status=400)
+    due = At(timezone.now() + timedelta(seconds=form.cleaned_data["seconds"]))
+    reminder = Reminder.objects.create(text=form.cleaned_data["text"])
+    name, kwargs = f"remind:{reminder.id}", {"reminder_id": str(reminder.id)}
+    if "DATABASE" in settings.LEASELIB:  # The row and its job commit together.
+        scheduler.put_job(name, "remind", due, kwargs=kwargs, connection=connection)
+    else:
+        transaction.on_commit(lambda: scheduler.put_job(name, "remind", due, kwargs=kwargs))
+    return JsonResponse({"job": name}, status=201)
+
+
+def jobs_dashboard(request):
+    """Ask for a password. In a project with logins, use `staff_member_required(dashboard())` instead."""
+    password = os.environ.get("DASHBOARD_PASSWORD")
+    expected = "Basic " + base64.b64encode(f"admin:{password}".encode()).decode()
+    if settings.DEBUG or (password and constant_time_compare(request.headers.get("Authorization", ""), expected)):
+        return dashboard_pages(request)
+    return HttpResponse("Enter DASHBOARD_PASSWORD.", status=401, headers={"WWW-Authenticate": 'Basic realm="Jobs"'})

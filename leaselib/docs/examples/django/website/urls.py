@@ -1,0 +1,8 @@
+from django.urls import path, re_path
+from reminders import views
+
+urlpatterns = [
+    path("", views.count_reminders),
+    path("reminders", views.create_reminder),
+    re_path("^jobs/[a-z.]*$", views.jobs_dashboard),
+]
