@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import chain
 from typing import Any
 
@@ -16,6 +17,7 @@ from leaselib._model.requests import (
     DeleteExpiredJob,
     FindJobs,
     Finish,
+    FoundJobs,
     GetJobStates,
     ListJobs,
     Ping,
@@ -33,7 +35,7 @@ from leaselib.stores.redis import _codec
 from leaselib.stores.redis._config import RedisConfig
 from leaselib.stores.redis._errors import DRIVER_ERRORS, is_full_server, malformed_data_error
 from leaselib.stores.redis._executor import Access, Result, ScriptExecutor
-from leaselib.stores.redis._index_reader import IndexSearch, needs_search
+from leaselib.stores.redis._index_reader import IndexSearch
 from leaselib.stores.redis._index_suspects import Cursors
 from leaselib.stores.redis._index_upkeep import ChangedJobs, IndexUpkeep, brief_deadline, has_lease_requests
 from leaselib.stores.redis._keys import KeyPair, Keyspace
@@ -47,8 +49,24 @@ RECLAIMED_JOBS = 500
 RECLAIM_INTERVAL_NS = 5_000_000_000
 """How long a process waits before it looks again, if a full server had no expired job."""
 
-_TWO_STEP_REQUESTS = frozenset((ScanExpired, ListJobs, FindJobs))
-"""The requests that may need keys which the batch's script call cannot declare."""
+
+@dataclass(frozen=True)
+class _NeedsSearch:
+    """Stands in for the response to a query whose index entries must be checked against their jobs."""
+
+    request: FindJobs
+
+
+@dataclass(frozen=True)
+class _NeedsRecords:
+    """Stands in for the response to a request whose first step has only named the jobs to read."""
+
+    request: ScanExpired | ListJobs
+    first_step: Result
+
+
+_UNFINISHED = frozenset((_NeedsSearch, _NeedsRecords))
+"""A script must declare its keys, so reading the jobs that it has found takes a second step."""
 
 
 class SharedState:
@@ -118,7 +136,7 @@ class RedisConnection:
             responses = self._upkeep.execute(requests, self._run_operations, deadline)
         else:
             responses = self._run_operations(requests, deadline)
-        if not _TWO_STEP_REQUESTS.isdisjoint(map(type, requests)):
+        if not _UNFINISHED.isdisjoint(map(type, responses)):
             self._run_second_steps(requests, responses, deadline)
         return responses
 
@@ -143,10 +161,11 @@ class RedisConnection:
             responses[position] = response
 
     def _run_operations(self, requests: Sequence[AnyRequest], deadline: Deadline) -> list[Any]:
-        """Return the responses. A request that needs a second step gets its `Result` instead, and a search None."""
-        deferred = FindJobs if needs_search(requests, self._shared.cursors, sharded=self._keyspace.sharded) else None
+        """Send the batch's script calls. Return a response, an error or one of `_UNFINISHED` for each request."""
+        must_search = self._keyspace.sharded or not self._shared.cursors.is_migrated  # Any entry may be wrong.
         encoded = [
-            [] if type(request) is deferred else _codec.encode_request(request, self._keyspace) for request in requests
+            [] if must_search and type(request) is FindJobs else _codec.encode_request(request, self._keyspace)
+            for request in requests
         ]
         all_operations = list(chain.from_iterable(encoded))
         results = iter(self._executor.run(all_operations, deadline, self._required_access(requests)))
@@ -160,10 +179,13 @@ class RedisConnection:
                 previews = [next(results) for _ in operations]
                 outcomes = [preview.value if isinstance(preview, Result) else None for preview in previews]
                 responses.append(_find_store_failure(previews) or outcomes)
-            elif type(request) is deferred:
-                responses.append(None)
-            elif type(request) in (ScanExpired, ListJobs):
-                responses.append(next(results))
+            elif type(request) is FindJobs and must_search:
+                responses.append(_NeedsSearch(request))
+            elif type(request) is FindJobs and request.index_name == "abandoned":
+                responses.append(_search_if_any(request, next(results)))
+            elif type(request) is ScanExpired or type(request) is ListJobs:
+                result = next(results)
+                responses.append(result if isinstance(result, StoreError) else _NeedsRecords(request, result))
             else:
                 keys, result = operations[0].keys, next(results)
                 response = self._decode(request, keys, result)
@@ -200,19 +222,13 @@ class RedisConnection:
         return response
 
     def _run_second_steps(self, requests: Sequence[AnyRequest], responses: list[Any], deadline: Deadline) -> None:
-        """Complete the responses of `_run_operations`."""
+        """Replace the unfinished responses of `_run_operations`."""
         searches = {}
-        for position, (request, result) in enumerate(zip(requests, responses, strict=True)):
-            try:
-                if isinstance(request, FindJobs) and result is None:
-                    searches[position] = request
-                elif isinstance(request, ScanExpired) and isinstance(result, Result):
-                    epoch = result.epoch or self._shared.epoch
-                    responses[position] = complete_scan(self._executor, request, result, epoch, deadline)
-                elif isinstance(request, ListJobs) and isinstance(result, Result):
-                    responses[position] = self._only_listed(sorted(set(result.value)), deadline)
-            except (*DRIVER_ERRORS, StoreError) as error:
-                responses[position] = self._executor.store_error(error)
+        for position, response in enumerate(responses):
+            if type(response) is _NeedsSearch:
+                searches[position] = response.request
+            elif type(response) is _NeedsRecords:
+                responses[position] = self._read_records(response.request, response.first_step, deadline)
         if not searches:
             return
         # The responses to claims and heartbeats must not wait long for the node that holds the indexes.
@@ -222,6 +238,16 @@ class RedisConnection:
         search = IndexSearch(self._executor, self._shared.cursors, queries, deadline, read_only=self._read_only)
         for position, found in zip(searches, search.run(), strict=True):
             responses[position] = found
+
+    def _read_records(
+        self, request: ScanExpired | ListJobs, first_step: Result, deadline: Deadline
+    ) -> RawResponse | StoreError:
+        try:
+            if isinstance(request, ListJobs):
+                return self._only_listed(sorted(set(first_step.value)), deadline)
+            return complete_scan(self._executor, request, first_step, first_step.epoch or self._shared.epoch, deadline)
+        except (*DRIVER_ERRORS, StoreError) as error:
+            return self._executor.store_error(error)
 
     def _only_listed(self, jobs: list[str], deadline: Deadline) -> list[str]:
         """Remove purged jobs from a listing. Malformed jobs stay listed."""
@@ -244,6 +270,13 @@ class RedisConnection:
                 error = self._executor.store_error(cause, job)
                 error.unreplicated = True
                 responses[position] = error
+
+
+def _search_if_any(request: FindJobs, candidates: Result | StoreError) -> FoundJobs | _NeedsSearch | StoreError:
+    """Answer a query at once if it has no candidates, as on an idle store."""
+    if isinstance(candidates, StoreError):
+        return candidates
+    return _NeedsSearch(request) if candidates.value else FoundJobs(jobs=(), total=0)
 
 
 def _find_store_failure(results: Sequence[object]) -> StoreError | None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from leaselib._model.requests import AnyRequest, FindJobs, FoundJobs, IndexedJob
+from leaselib._model.requests import FindJobs, FoundJobs, IndexedJob
 from leaselib._model.rules import MAX_TIME_MS
 from leaselib._util import randomness
 from leaselib._util.batching import batched
@@ -36,15 +36,6 @@ class _Correction(NamedTuple):
 
     indexed: Entries
     actual: Entries
-
-
-def needs_search(requests: Sequence[AnyRequest], cursors: Cursors, *, sharded: bool) -> bool:
-    """Return whether a batch reads an index whose entries may be wrong. Otherwise its script call reads them."""
-    is_exact = cursors.is_migrated and not sharded
-    for request in requests:
-        if type(request) is FindJobs and (request.index_name == "abandoned" or not is_exact):
-            return True
-    return False
 
 
 class IndexSearch:

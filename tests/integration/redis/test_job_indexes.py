@@ -43,6 +43,7 @@ def indexes_of(server):
 
 def test_idle_poll_is_one_script_call(server, store):
     poll = [requests.Ping(), requests.FindJobs("requested"), requests.ListEntries("acts")]
+    poll += [requests.FindJobs("due", "send"), requests.FindJobs("abandoned"), requests.ScanExpired(0, (JOB,))]
     store.send_requests(poll)
     assert commands_of(server, lambda: store.send_requests(poll))["evalsha"] == 1
 
