@@ -20,6 +20,7 @@ from leaselib._process.detection import current_user
 from leaselib._util import randomness
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.logs import get_logger
+from leaselib._util.suggestions import suggest_command
 from leaselib._util.timeparse import to_datetime
 from leaselib._util.validation import MAX_NAME_LENGTH, check_name, closest_name, suggest_name
 from leaselib.errors import ConfigurationError, StoreError
@@ -50,7 +51,7 @@ def suggest_job(store: Storage, job: str, timeout: float) -> str:
     names.update(islice(store._local_jobs.names(), MAX_SUGGESTION_CANDIDATES))
     is_partial = len(listed.jobs) == MAX_SUGGESTION_CANDIDATES
     if is_partial and closest_name(job, names - {job}) is None:  # A list of the choices would miscount them.
-        return "Search for it with `leaselib status URL TEXT`."
+        return f"Search for it with {suggest_command('status', 'TEXT')}."
     return suggest_name(job, sorted(names - {job}))
 
 

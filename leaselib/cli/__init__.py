@@ -7,12 +7,14 @@ import os
 import sys
 from collections.abc import Sequence
 
+from leaselib._util.suggestions import invoked_as
 from leaselib.cli._arguments import URL_VARIABLE
+from leaselib.cli._invocation import current_invocation
 from leaselib.cli._output import ExitCode, print_error, print_json
 from leaselib.cli._parser import COMMANDS as COMMANDS
 from leaselib.cli._parser import build_parser, parse_arguments
 from leaselib.errors import ConfigurationError, StoreError
-from leaselib.stores import Store, mask_url
+from leaselib.stores import Store, is_safe_to_show, mask_url
 
 __all__ = ["build_parser", "main"]
 
@@ -33,13 +35,20 @@ def main(argv: Sequence[str] | None = None, *, default_url: str | None = None) -
     return run_command(sys.argv[1:] if argv is None else argv, default_url or os.environ.get(URL_VARIABLE))
 
 
-def run_command(argv: Sequence[str], default_url: str | None, test_store: Store | None = None) -> int:
-    """Run a command as `main` does. `test_store` is the open store that `default_url` stands for in a test."""
+def run_command(
+    argv: Sequence[str], default_url: str | None, test_store: Store | None = None, host_program: Sequence[str] = ()
+) -> int:
+    """Run a command as `main` does.
+
+    `test_store` is the open store that `default_url` stands for in a test. `host_program` is the framework's command
+    that the user has typed, such as `flask leaselib`.
+    """
     _prepare_streams()
     try:
         args = parse_arguments(list(argv), default_url)
         args.test_store = test_store if args.url == default_url else None
-        code = args.run(args)
+        with invoked_as(current_invocation(args.url, default_url, host_program)):
+            code = args.run(args)
         sys.stdout.flush()
     except ConfigurationError as error:
         print_error(_mask_passwords(str(error), argv))
@@ -83,7 +92,7 @@ def _discard_output() -> None:
 
 def _mask_passwords(message: str, argv: Sequence[str]) -> str:
     """Hide the password of every URL on the command line, including URLs in the wrong position."""
-    urls = [argument for argument in argv if "://" in argument]
+    urls = [argument for argument in argv if "://" in argument and not is_safe_to_show(argument)]
     for url in sorted(urls, key=len, reverse=True):
         as_quoted_by_argparse = repr(url)[1:-1]
         message = message.replace(url, mask_url(url)).replace(as_quoted_by_argparse, mask_url(url))

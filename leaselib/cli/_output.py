@@ -16,6 +16,7 @@ from contextlib import contextmanager
 from enum import Enum, IntEnum
 
 from leaselib._util.formatting import escape, format_iso
+from leaselib._util.suggestions import SUGGESTION
 
 Redraw = Callable[[list[str]], None]
 """A function that replaces the lines of a live display."""
@@ -120,12 +121,21 @@ def wrap(text: str, indent: int) -> list[str]:
     width = max(width, indent + 2)  # Each line must hold at least one wide character.
     lines = []
     while (length := _fitting_length(remaining, width)) < len(remaining):
-        leading_spaces = len(remaining) - len(remaining.lstrip())
-        last_space = remaining.rfind(" ", leading_spaces, length + 1)
-        end = length if last_space < 0 else last_space
+        end = _line_end(remaining, length)
+        if end == len(remaining):
+            break
         lines.append(remaining[:end].rstrip())
         remaining = " " * indent + remaining[end:].lstrip()
     return [*lines, remaining]
+
+
+def _line_end(text: str, length: int) -> int:
+    """Return where to break a text of which `length` characters fit. A suggested command stays whole, to be pasted."""
+    start = len(text) - len(text.lstrip())
+    breakable = SUGGESTION.sub(lambda command: command[0].replace(" ", "_"), text)
+    if (last_space := breakable.rfind(" ", start, length + 1)) >= 0:
+        return last_space
+    return f"{breakable} ".index(" ", start) if SUGGESTION.match(text, start) else length
 
 
 @contextmanager

@@ -11,6 +11,7 @@ from leaselib._monitoring.listing import JobFilter
 from leaselib._monitoring.views import JobView, ProgressView
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
+from leaselib._util.suggestions import suggest_command
 from leaselib.cli._describe import (
     Condition,
     abbreviate_names,
@@ -47,7 +48,10 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
     }
     if snapshot.lost_slots.value:
         slots = snapshot.lost_slots.of("slot")
-        fields["lost"] = f"{slots} that nobody ran; see `leaselib status --lost`, `rerun --lost` and `dismiss`"
+        fields["lost"] = (
+            f"{slots} that nobody ran; see {suggest_command('status --lost')}, then use "
+            f"{suggest_command('rerun --lost')} or {suggest_command('dismiss --all')}"
+        )
     if snapshot.paused_handlers:
         fields["paused"] = f"handlers {', '.join(snapshot.paused_handlers):.500}"
     lines = []

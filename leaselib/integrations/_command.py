@@ -10,7 +10,9 @@ from urllib.parse import quote
 
 from leaselib import Scheduler
 from leaselib._process import detection
-from leaselib.cli import main, run_command
+from leaselib.cli import run_command
+from leaselib.cli._arguments import URL_VARIABLE
+from leaselib.cli._invocation import find_host_program
 from leaselib.cli._output import ExitCode, print_error, print_text
 
 HELP = (
@@ -19,8 +21,18 @@ HELP = (
 )
 
 
-def run(scheduler: Scheduler, url: object, arguments: Sequence[str], *, log_level: int = logging.INFO) -> int:
-    """Run a subcommand and return its exit code. `url` is the application's store setting."""
+def run(
+    scheduler: Scheduler,
+    url: object,
+    arguments: Sequence[str],
+    *,
+    log_level: int = logging.INFO,
+    host_options: Sequence[str] = (),
+) -> int:
+    """Run a subcommand and return its exit code.
+
+    `url` is the application's store setting. `host_options` are the framework's options that suggested commands repeat.
+    """
     match list(arguments):
         case ["worker"]:
             logging.basicConfig(level=log_level)  # This has no effect if the application has configured logging.
@@ -35,16 +47,18 @@ def run(scheduler: Scheduler, url: object, arguments: Sequence[str], *, log_leve
     if isinstance(url, os.PathLike):
         url = f"sqlite:///{quote(str(Path(url).expanduser()))}"
     try:
-        return _run_on_store(scheduler, url if isinstance(url, str) else None, arguments)
+        return _run_on_store(
+            scheduler, url if isinstance(url, str) else None, arguments, find_host_program(host_options)
+        )
     except SystemExit as exit_request:  # argparse exits after printing the help.
         return int(exit_request.code or 0)
 
 
-def _run_on_store(scheduler: Scheduler, url: str | None, arguments: Sequence[str]) -> int:
+def _run_on_store(scheduler: Scheduler, url: str | None, arguments: Sequence[str], program: Sequence[str]) -> int:
     """In tests, use the scheduler's own store. No URL leads to a simulation's jobs or to uncommitted ones."""
     is_simulated = scheduler._launcher is not scheduler._process
     if not is_simulated and not detection.is_django_test():
-        return main(arguments, default_url=url)
+        return run_command(arguments, url or os.environ.get(URL_VARIABLE), host_program=program)
     code = run_command(arguments, "memory://" if is_simulated else url, scheduler.store)
     scheduler._poll_stored_jobs()
     return code

@@ -23,6 +23,15 @@ _HOST_AND_PORT = re.compile(
 )
 _LOOPBACK_HOST = re.compile(r"(.+\.)?localhost|::1|127\.[0-9.]+")
 _PARAMETER_NAME = re.compile(r"[A-Za-z_]+")
+_PUBLIC_PARAMETER = re.compile(
+    r"""
+    (?: namespace | schema | create | role | synchronous | allow_network_fs | max_connections | wait_replicas
+      | db | dbname | host | port | user | username | application_name | target_session_attrs | [a-z_]+_timeout
+      | ssl | sslmode | sslrootcert | ssl_ca_certs | ssl_cert_reqs | channel_binding
+    ) = [^=@]*
+    """,
+    re.VERBOSE,
+)
 
 
 def clean_url(url: Any) -> Any:
@@ -66,6 +75,12 @@ def is_this_machine(host: str) -> bool:
     name = host.strip("[]").lower().rstrip(".")
     is_socket = not name or name.startswith(("/", "@"))
     return is_socket or _LOOPBACK_HOST.fullmatch(name) is not None
+
+
+def is_safe_to_show(url: str) -> bool:
+    """Return whether a URL has no password, and only parameters that are known to hold no secret."""
+    base, _, query = url.partition("?")
+    return mask_url(base) == base and all(_PUBLIC_PARAMETER.fullmatch(pair) for pair in query.split("&") if pair)
 
 
 def mask_url(url: str) -> str:

@@ -93,7 +93,7 @@ def _checked_lines(source: io.BufferedReader) -> Iterator[Header | Item]:
             open_header = number
         yield line
     if is_empty:
-        problems.append("The file is empty. Create it with `leaselib export`.")
+        problems.append("The file is empty. Create it by running the export command on the old store.")
     if open_header is not None and not problems:
         problems.append(
             f'Line {open_header}: The export that begins here has no line {{"type": "end"}}, so it was cut off. Export '

@@ -1,7 +1,7 @@
 """Serve the web dashboard.
 
 The dashboard shows jobs, runs, instances, store health and the audit log, and refreshes automatically. It requires
-`pip install 'leaselib[dashboard]'`.
+`pip install waitress`.
 
 It has no login. By default it is read-only and reachable only from this machine. To share it, mount
 leaselib.dashboard.dashboard() in a web application that authenticates its users.
@@ -42,7 +42,7 @@ def run(args: argparse.Namespace) -> ExitCode:
     try:
         import waitress
     except ImportError as error:
-        raise ConfigurationError("The dashboard needs a web server. Run: pip install 'leaselib[dashboard]'") from error
+        raise ConfigurationError("The dashboard needs a web server. Run: pip install waitress") from error
     host = args.host.lower()
     is_local = host != "" and is_this_machine(host)
     if args.allow_actions and not is_local:

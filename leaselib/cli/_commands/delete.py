@@ -17,6 +17,7 @@ from dataclasses import replace
 from leaselib._monitoring.display import pluralize
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import to_ms
+from leaselib._util.suggestions import suggest_command
 from leaselib.cli import _arguments
 from leaselib.cli._bulk import bulk_actions, describe_no_match, read_selectors, report_errors
 from leaselib.cli._interaction import confirm
@@ -83,12 +84,13 @@ def _delete_one(args: argparse.Namespace) -> ExitCode:
     if not deleted:
         raise StoreError(
             f"Job {args.job!r} is not a stored job. To remove a job that is defined in code, deploy the application "
-            "without it, or run `leaselib purge` once no instance has it."
+            f"without it, or run {suggest_command('purge', args.job)} once no instance has it."
         )
     if args.json:
         print_json({"deleted": args.job, "unfinished": unfinished})
     else:
         print_text(f"Deleted {args.job}.")
         if unfinished:
-            print_text(f"Kept {pluralize(unfinished, 'unfinished run')}. Use `leaselib cancel` to stop the job now.")
+            cancel = suggest_command("cancel", args.job)
+            print_text(f"Kept {pluralize(unfinished, 'unfinished run')}. Use {cancel} to stop the job now.")
     return ExitCode.SUCCESS

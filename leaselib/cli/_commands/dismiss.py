@@ -16,6 +16,7 @@ from dataclasses import replace
 
 from leaselib._monitoring.display import pluralize
 from leaselib._operations.selection import Selection
+from leaselib._util.suggestions import suggest_command
 from leaselib.cli import _arguments
 from leaselib.cli._bulk import bulk_actions, describe_no_match, read_selectors, report_errors
 from leaselib.cli._interaction import agrees
@@ -52,7 +53,7 @@ def _dismiss_one(store: Store, args: argparse.Namespace) -> ExitCode:
     if args.slot is not None and not count:
         raise StoreError(
             f"Slot {args.slot!r:.100} of job {args.job!r} is not lost, or is part of a range that can only be "
-            "dismissed whole. `leaselib runs` lists the lost slots. Omit SLOT to dismiss them all."
+            f"dismissed whole. {suggest_command('runs', args.job)} lists the lost slots. Omit SLOT to dismiss them all."
         )
     if args.json:
         print_json({"job": args.job, "dismissed": count})

@@ -26,6 +26,7 @@ from typing import IO
 from leaselib._monitoring.display import pluralize
 from leaselib._operations.transfer.codec import encode_line
 from leaselib._operations.transfer.exporting import ExportResult, export_lines
+from leaselib._util.suggestions import suggest_command
 from leaselib.cli import _arguments
 from leaselib.cli._bulk import report_errors
 from leaselib.cli._interaction import Progress
@@ -76,7 +77,7 @@ def run(args: argparse.Namespace) -> ExitCode:
     if result.active_runs:
         warnings.append(
             f"{pluralize(result.active_runs, 'run')} still held a lease, and will be imported as failed. Export again "
-            "once `leaselib status --running` shows no run in the state running."
+            f"once {suggest_command('status --running')} shows no run in the state running."
         )
     print_warnings(warnings)
     return ExitCode.SUCCESS

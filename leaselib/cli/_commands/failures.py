@@ -16,6 +16,7 @@ from leaselib._monitoring.failures import FailureGroup, failure_groups
 from leaselib._monitoring.listing import JobListing
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
+from leaselib._util.suggestions import suggest_command
 from leaselib.cli import _arguments, _json
 from leaselib.cli._describe import abbreviate_names
 from leaselib.cli._output import ExitCode, print_json, print_lines, print_text
@@ -51,7 +52,8 @@ def run(args: argparse.Namespace) -> ExitCode:
     if omitted:
         print_text(f"{omitted:,} more not shown. Increase --limit to see all.")
     if report.capped:
-        print_text(f"This covers the first {report.examined:,} of {total} failed jobs. `leaselib rerun` covers all.")
+        rerun = suggest_command("rerun --failed")
+        print_text(f"This covers the first {report.examined:,} of {total} failed jobs. {rerun} covers all.")
     return ExitCode.SUCCESS
 
 

@@ -23,6 +23,7 @@ from leaselib._monitoring.history import History, failed_runs, read_history, rer
 from leaselib._monitoring.overview import overview
 from leaselib._monitoring.views import JobView
 from leaselib._util.formatting import format_iso
+from leaselib._util.suggestions import suggest_command
 from leaselib._util.timeparse import parse_time
 from leaselib.cli import _arguments, _json
 from leaselib.cli._describe import run_cells
@@ -35,8 +36,6 @@ from leaselib.stores import Store
 
 SEARCHED_RUNS = 1_000
 """How many recent runs are searched for failures and reruns, unless --limit is higher."""
-RERUN_HINT = "To run a slot that has no run, use `leaselib rerun JOB SLOT`."
-LOST_HINT = f"{RERUN_HINT} For all lost slots, use `leaselib rerun JOB --lost` or `leaselib dismiss JOB`."
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -79,8 +78,16 @@ def run(args: argparse.Namespace) -> ExitCode:
         for gap in history.gaps:
             print_text(_format_gap(gap, now))
     if history.gaps:
-        print_text(LOST_HINT if job.lost else RERUN_HINT)
+        print_text(_gap_hint(job, history.gaps[0]))
     return ExitCode.SUCCESS
+
+
+def _gap_hint(job: JobView, gap: Gap) -> str:
+    hint = f"To run a slot that has no run, name it, as in {suggest_command('rerun', job.name, format_iso(gap.last))}."
+    if job.lost:
+        rerun, dismiss = suggest_command("rerun --lost", job.name), suggest_command("dismiss", job.name)
+        hint += f" For all lost slots, use {rerun} or {dismiss}."
+    return hint
 
 
 def _search(store: Store, job: JobView, recent: list[Run], args: argparse.Namespace, now: datetime) -> list[Run]:

@@ -2,7 +2,7 @@
 
 The command polls the store until you press Ctrl-C or --count is reached. It keeps polling during an outage.
 
-On a terminal with leaselib[cli] installed, the table updates in place and changes scroll above it. If the terminal is
+On a terminal with rich installed, the table updates in place and changes scroll above it. If the terminal is
 too short, the table cycles through pages. Otherwise, or with --plain or NO_COLOR, the table is printed once, followed
 by one line per change. With --json, every poll prints the full status.
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+
 import tenacity
 from psycopg import Error
 
@@ -40,8 +42,8 @@ def missing_schema_error(config: PostgresConfig, cause: Error, *, read_only: boo
     message = (
         f"Schema {config.schema!r} in {config.display_url} is missing or older than version {_schema.VERSION} "
         f"({cause}). A scheduler creates or upgrades it on start, unless create=False or its role lacks the "
-        f"privileges. In that case, ask the database administrator to run the output of: leaselib schema {url} "
-        "--grant ROLE"
+        f"privileges. In that case, ask the database administrator to run the output of: leaselib schema "
+        f"{shlex.quote(url)} --grant ROLE"
     )
     if read_only and cause.sqlstate == _errors.UNDEFINED_SCHEMA:
         return NotInitializedError(message)

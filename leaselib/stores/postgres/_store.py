@@ -75,7 +75,7 @@ class PostgresStore(Store):
     ) -> None:
         if _driver_error is not None:
             raise ConfigurationError(
-                f"PostgresStore requires psycopg ({_driver_error}). Install it with: pip install 'leaselib[postgres]'"
+                f"PostgresStore requires psycopg ({_driver_error}). Install it with: pip install 'psycopg[binary]'"
             ) from _driver_error
         config = parse_config(
             url, namespace=namespace, schema=schema, create=create, max_connections=max_connections, password=password

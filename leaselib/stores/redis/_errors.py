@@ -6,6 +6,7 @@ import re
 
 import redis
 
+from leaselib._util.suggestions import suggest_command
 from leaselib.errors import StoreError
 
 DRIVER_ERRORS = (redis.RedisError, OSError, ValueError)
@@ -116,6 +117,6 @@ def malformed_data_error(detail: str, *, job: str | None, key: str) -> StoreErro
         return StoreError(f"Job {job!r} is stored in an {detail}. Upgrade leaselib to read it.", job=job)
     return StoreError(
         f"The stored records of job {job!r} are malformed: {detail}. If a newer leaselib wrote them, upgrade. "
-        "Otherwise, `leaselib purge --force URL JOB` deletes all records of the job.",
+        f"Otherwise, {suggest_command('purge --force', job)} deletes all records of the job.",
         job=job,
     )

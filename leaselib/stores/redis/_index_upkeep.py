@@ -206,7 +206,7 @@ class IndexUpkeep:
         if errors:
             error = next(iter(errors.values()))
             self._changed.record_failure(error)
-            _log.warning("Could not update the job list, so `leaselib status` may be out of date: %s", error)
+            _log.warning("Could not update the job list, so the status command may be out of date: %s", error)
 
 
 def _refusal(request: AnyRequest, stamps: dict[str, str | StoreError]) -> StoreError | None:

@@ -127,7 +127,7 @@ class RedisStore(Store):
         try:
             from leaselib.stores.redis._connection import SharedState
         except ImportError as error:
-            raise ConfigurationError(f"RedisStore needs redis-py: pip install 'leaselib[redis]' ({error})") from error
+            raise ConfigurationError(f"RedisStore needs redis-py ({error}). Run: pip install redis") from error
         self._shared = SharedState(self._config)
 
     def _open_connection(self) -> RedisConnection:

@@ -1,6 +1,7 @@
 """Output escapes stored text, hides tokens and fits the terminal."""
 
 import json
+import re
 from unittest import mock
 
 import pytest
@@ -68,7 +69,8 @@ def test_conditions_and_audit_log_fit_terminal(cli, db, width, set_terminal_widt
         db.store.pause(name, actor=name, reason=HOSTILE_TEXT * 10)
     set_terminal_width(width)
     for command in ("status", "instances", "audit"):
-        assert max(map(display_width, cli(command, db.url).out.splitlines())) <= width
+        too_wide = [line for line in cli(command, db.url).out.splitlines() if display_width(line) > width]
+        assert all(re.fullmatch(r" *`leaselib [^`]*`\S?", line) for line in too_wide)  # Commands must stay whole.
 
 
 def test_details_wrap_below_their_row(set_terminal_width):

@@ -285,7 +285,7 @@ def test_missing_driver_error_names_the_extra(tmp_path: Path) -> None:
         check=False,
         env={"PYTHONPATH": f"{tmp_path}:{PROJECT_ROOT}"},
     )
-    assert "pip install 'leaselib[redis]'" in result.stdout, result.stderr
+    assert "pip install redis" in result.stdout, result.stderr
 
 
 @pytest.mark.parametrize("secret", ["12/34", "12?34", "12#34", "a?b=c", "1/2#3?4"])

@@ -44,8 +44,15 @@ class Command(BaseCommand):
     def handle(self, *_args: Any, arguments: list[str], verbosity: int, **options: Any) -> None:
         if arguments == ["worker"] and not options["skip_checks"]:
             self.check(tags=[_checks.TAG])
+        repeated = [f"--{name}={options[name]}" for name in ("settings", "pythonpath") if options.get(name)]
         with _output_options(options):
-            code = _command.run(project_scheduler, project_scheduler.url, arguments, log_level=_LOG_LEVELS[verbosity])
+            code = _command.run(
+                project_scheduler,
+                project_scheduler.url,
+                arguments,
+                log_level=_LOG_LEVELS[verbosity],
+                host_options=repeated,
+            )
         if code:
             raise CommandError(f"leaselib exited with status {int(code)}.", returncode=code)
 

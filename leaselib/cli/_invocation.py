@@ -1,0 +1,49 @@
+"""Find out how the user has called the CLI, so that suggested commands can call it in the same way."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from leaselib._util.suggestions import URL_PLACEHOLDER, Invocation
+from leaselib.cli._arguments import URL_VARIABLE
+from leaselib.stores import is_safe_to_show
+
+
+def current_invocation(url: str | None, default_url: str | None, host_program: Sequence[str]) -> Invocation:
+    """Return how to run another command on `url`. Only `host_program`, if there is one, knows `default_url`."""
+    implied_url = default_url if host_program else os.environ.get(URL_VARIABLE)
+    return Invocation(
+        program=tuple(host_program or _own_program()),
+        url=url if url and is_safe_to_show(url) else URL_PLACEHOLDER,
+        needs_url=url != implied_url,
+    )
+
+
+def find_host_program(options: Sequence[str]) -> list[str]:
+    """Return a framework's command, such as `flask --app shop leaselib`, or [] if code has called it."""
+    if "leaselib" not in sys.argv[1:]:
+        return []
+    arguments = sys.argv[1 : sys.argv.index("leaselib", 1)]
+    # The arguments of an application factory may include a URL with a password.
+    return [*_launcher(), *("APP" if "://" in word else word for word in arguments), "leaselib", *options]
+
+
+def _own_program() -> list[str]:
+    """Return `leaselib`, or what the user has typed instead because it is not on the PATH."""
+    launcher = _launcher()
+    if launcher and Path(launcher[-1]).stem == "leaselib" and not shutil.which("leaselib"):
+        return launcher
+    return ["leaselib"]
+
+
+def _launcher() -> list[str]:
+    """Return the words that have started this process, such as `flask`, `python manage.py` or `python -m django`."""
+    script = sys.argv[0]
+    if script.endswith(".py"):
+        return sys.orig_argv[: len(sys.orig_argv) - len(sys.argv) + 1]
+    name = Path(script).name
+    return [name if shutil.which(name) == script else script]
