@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Literal
 
 from leaselib._model.metadata import LOST_REASONS, MAX_SKIP_COUNT
 from leaselib._model.views import Attempt, Run, Skip
-from leaselib._monitoring.views import JobView, LostSlotsView
+from leaselib._monitoring.views import JobView, LostSlotsView, ProgressView
 from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS
 from leaselib._util.formatting import format_duration, format_time
 from leaselib.stores import ERROR, OK, WARNING, WORST_FIRST, Finding
@@ -39,6 +40,15 @@ LEFT_OUT = {
 }
 """Why a bulk rerun leaves out a job, or some of its slots."""
 FINDING_LABELS = {ERROR: "error", WARNING: "warning", OK: "ok"}
+
+
+def last_progress(run: Run) -> ProgressView | None:
+    """Return the progress that is stored with a finished run, unless it is missing or malformed."""
+    match run.progress:
+        case [int() | float() as done, int() | float() | None as total, str(text), _]:
+            if all(abs(amount) <= sys.float_info.max for amount in (done, total or 0)):
+                return ProgressView(done=done, total=total, text=text, at=run.ended_at or run.started_at)
+    return None
 
 
 def lease_state(run: Run, now: datetime) -> LeaseState | None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from datetime import datetime
 from enum import Enum, auto
 
@@ -17,6 +16,7 @@ from leaselib._monitoring.display import (
     format_skip,
     format_state,
     last_harmless_skip,
+    last_progress,
     pluralize,
 )
 from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
@@ -160,9 +160,7 @@ def describe_progress(progress: ProgressView) -> str:
 
 def describe_result(run: Run) -> Iterator[str]:
     """Yield the final progress and the return value of a finished run."""
-    with suppress(TypeError, ValueError, OverflowError):  # The stored progress is missing or malformed.
-        done, total, text, _ = run.progress
-        progress = ProgressView(done=done, total=total, text=text, at=run.started_at)
+    if progress := last_progress(run):
         yield f"progress: {describe_progress(progress)}"
     if run.result is not None:
         yield f"result: {json.dumps(run.result, ensure_ascii=False)}"

@@ -17,11 +17,11 @@ from leaselib._monitoring.display import (
     lease_state,
     pluralize,
 )
-from leaselib._monitoring.views import JobView
+from leaselib._monitoring.views import JobView, ProgressView
 from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_duration, format_iso
 from leaselib.dashboard._html import Html, element, join
-from leaselib.dashboard._views.graphics import badge
+from leaselib.dashboard._views.graphics import badge, progress_bar
 from leaselib.schedules import explain_schedule
 
 
@@ -149,8 +149,25 @@ def run_url(job: str, slot: datetime) -> str:
     return f"run?{urlencode({'job': job, 'slot': to_ms(slot)}, errors='replace')}"
 
 
-def run_link(run: Run, now: datetime) -> Html:
-    return element("a", relative_time(run.slot, now), href=run_url(run.job, run.slot), class_="run-link")
+def run_link(run: Run, now: datetime, shown: datetime | None = None) -> Html:
+    """Link to a run's page. The text is the time `shown`, or else the run's slot."""
+    return element("a", relative_time(shown or run.slot, now), href=run_url(run.job, run.slot), class_="run-link")
+
+
+def progress_report(progress: ProgressView, *, details: bool) -> Html:
+    label = _format_amount(progress.done)
+    if progress.total is not None:
+        label += f" of {_format_amount(progress.total)}"
+    if progress.left is not None:
+        label += f", about {format_duration(progress.left.total_seconds())} left"
+    if details and progress.text:
+        label += f": {progress.text}"
+    bar = None if progress.fraction is None else progress_bar(progress.fraction)
+    return element("div", bar, element("span", label), class_="progress")
+
+
+def _format_amount(amount: float) -> str:
+    return f"{round(amount, 3):,.15g}"
 
 
 def runner_name(name: str) -> Html:

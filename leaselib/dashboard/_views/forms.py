@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import datetime
 
 from leaselib._model.slots import read_schedule
 from leaselib._model.views import Run
@@ -73,13 +74,13 @@ class JobForms(Forms):
         resume = self.form("resume") if job.has_own_pause else None
         if job.removed:
             return toolbar(resume, self.form("purge"))
-        missed = job.skipped if job.missed else None
+        failed_slot = _failed_final_slot(job)
         preview = element("button", "Preview the next runs", name="preview", value="1")
         return toolbar(
             self.form("run", note(EXTRA_RUN_NOTE) if job.waiting_one_off else None),
             self._move_form() if job.waiting_one_off else None,
-            None if missed is None else self.form("rerun", hidden("slot", to_ms(missed.slot))),
-            self.form("rerun_lost", note(OVERLAP_WARNING)) if job.lost and missed is None else None,
+            None if failed_slot is None else self.form("rerun", hidden("slot", to_ms(failed_slot))),
+            self.form("rerun_lost", note(OVERLAP_WARNING)) if job.lost and not job.missed else None,
             self.form("dismiss", note(DISMISS_NOTE)) if job.lost else None,
             resume if job.has_own_pause else self.form("pause", duration_field()),
             self.form("reschedule", _schedule_field(job), button=preview),
@@ -107,6 +108,16 @@ class JobForms(Forms):
     def _move_form(self) -> Html | None:
         timing = "when its pause ends" if self.job.paused else "now"
         return self.form("move", note(f"The one-off runs {timing} instead of at its time."))
+
+
+def _failed_final_slot(job: JobView) -> datetime | None:
+    """Return the slot that failed or was missed, for a one-off or another job that has no further slot."""
+    if job.missed and job.skipped:
+        return job.skipped.slot
+    is_past_one_off = isinstance(read_schedule(job.schedule), At) and job.next is None and not job.waiting_one_off
+    if job.failed and job.failures and not job.unfinished and (job.finished or is_past_one_off):
+        return job.failures[0]
+    return None
 
 
 def confirmation(action: str) -> Html:

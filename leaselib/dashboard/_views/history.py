@@ -6,7 +6,7 @@ import json
 from datetime import datetime
 
 from leaselib._model.views import Run
-from leaselib._monitoring.display import format_slot_count
+from leaselib._monitoring.display import format_slot_count, last_progress
 from leaselib._monitoring.failures import error_line
 from leaselib._monitoring.gaps import Gap
 from leaselib._monitoring.history import History
@@ -17,6 +17,7 @@ from leaselib.dashboard._views import graphics
 from leaselib.dashboard._views.components import (
     Row,
     absolute_time,
+    progress_report,
     relative_time,
     run_badge,
     run_link,
@@ -86,7 +87,9 @@ def _expandable_details(run: Run, now: datetime, *, details: bool) -> Html | Non
         items = [element("li", graphics.describe_attempt(attempt, now)) for attempt in run.attempts]
         blocks.append(element("ol", *items))
     if details:
-        values = {"result": run.result, "progress": run.progress, "checkpoint": run.checkpoint}
+        if progress := last_progress(run):
+            blocks.append(progress_report(progress, details=True))
+        values = {"result": run.result, "checkpoint": run.checkpoint}
         for name, value in values.items():
             if value is not None:
                 blocks.append(text_block(f"{name}: {json.dumps(value, ensure_ascii=False)}"))

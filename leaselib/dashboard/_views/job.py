@@ -34,6 +34,7 @@ from leaselib.dashboard._views.components import (
     job_badges,
     job_url,
     overdue_cause,
+    progress_report,
     relative_time,
     run_badge,
     run_link,
@@ -119,7 +120,7 @@ def active_run(run: Run, progress: ProgressView | None, now: datetime, forms: Jo
     return element(
         "div",
         element("p", f"Attempt {run.attempt} started {elapsed} ago on ", runner_name(run.runner), ". ", lease),
-        _progress(progress, details=details) if progress else None,
+        progress_report(progress, details=details) if progress else None,
         _cancellation(run, now, details=details) if is_being_cancelled(run) else forms.cancel_form(run),
         class_="active-run",
         data_key=format_iso(run.slot),
@@ -130,22 +131,6 @@ def _cancellation(run: Run, now: datetime, *, details: bool) -> Html:
     request = element("bdi", run.error) if details else "cancelled"
     waiting = " Waiting for the handler to stop." if lease_state(run, now) == "live" else ""
     return element("p", "This run was ", request, f".{waiting}")
-
-
-def _progress(progress: ProgressView, *, details: bool) -> Html:
-    label = _format_amount(progress.done)
-    if progress.total is not None:
-        label += f" of {_format_amount(progress.total)}"
-    if progress.left is not None:
-        label += f", about {format_duration(progress.left.total_seconds())} left"
-    if details and progress.text:
-        label += f": {progress.text}"
-    bar = None if progress.fraction is None else graphics.progress_bar(progress.fraction)
-    return element("div", bar, element("span", label), class_="progress")
-
-
-def _format_amount(amount: float) -> str:
-    return f"{round(amount, 3):,.15g}"
 
 
 def _summary(job: JobView, history: JobRuns, now: datetime, *, details: bool) -> Iterator[tuple[str, object]]:
@@ -168,7 +153,7 @@ def _summary(job: JobView, history: JobRuns, now: datetime, *, details: bool) ->
     if history.failures:
         failure = history.failures[0]
         error = element("bdi", error_line(failure.error)) if details and failure.error else None
-        yield "Last failure", join(run_link(failure, now), " ", error)
+        yield "Last failure", join(run_link(failure, now, failure.ended_at), " ", error)
     if history.recent.runs:
         yield "Recent runs", graphics.sparkline(history.recent.runs[:SPARKLINE_RUNS], now)
         yield "Success rate", success_rate(job)

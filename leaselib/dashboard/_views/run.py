@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 
 from leaselib._model.views import Attempt, LogEntry, Run
-from leaselib._monitoring.display import format_run_duration
+from leaselib._monitoring.display import format_run_duration, last_progress
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._queries import RunReport
 from leaselib.dashboard._views import graphics
@@ -18,6 +18,7 @@ from leaselib.dashboard._views.components import (
     heading,
     job_link,
     note,
+    progress_report,
     relative_time,
     run_badge,
     run_link,
@@ -97,7 +98,9 @@ def _output(run: Run, now: datetime) -> Iterator[Html]:
         yield _section("Error", text_block(run.error))
     if run.traceback:
         yield _section("Traceback", text_block(run.traceback))
-    for title, value in {"Result": run.result, "Last progress": run.progress, "Checkpoint": run.checkpoint}.items():
+    if progress := last_progress(run):
+        yield _section("Last progress", progress_report(progress, details=True))
+    for title, value in {"Result": run.result, "Checkpoint": run.checkpoint}.items():
         if value is not None:
             yield _section(title, text_block(json.dumps(value, ensure_ascii=False)))
     if run.logs:

@@ -9,11 +9,13 @@ import pytest
 
 from leaselib import At, Every, Scheduler
 from leaselib._util.clock import to_ms
+from leaselib._util.formatting import format_iso
 from leaselib.dashboard import dashboard
 from leaselib.dashboard._queries import HISTORY_RUNS
 from leaselib.testing import Simulation
 from tests.integration.dashboard.test_pages import CONTROL_CHARACTERS, HOSTILE_MARKUP, assert_no_injected_markup
 from tests.support.dashboard import allow_all, fetch, hidden_fields
+from tests.support.fast_polling import override_timing
 from tests.support.waiting import until
 
 
@@ -34,6 +36,60 @@ def test_run_page_shows_attempts_traceback_and_logs(failed_store):
     assert page.findall("<h2>(.*?)<") == ["Attempts", "Error", "Traceback", "Logs"]
     for text in ("api-1", "in price_of", "KeyError: 'amount'", "direct cause", "WARNING shop.billing Charging Ann"):
         assert text in page.text
+
+
+def test_finished_run_has_the_same_progress_and_failure_time_on_every_page():
+    scheduler = Scheduler("memory://")
+
+    @scheduler.every(days=1)
+    def export(ctx):
+        ctx.progress(1200, 4800, "<b>rows")
+        ctx.sleep(90)
+        raise RuntimeError("disk full")
+
+    with Simulation(scheduler, raise_errors=False) as simulation:
+        scheduler.run_now("export")
+        simulation.advance(minutes=5)
+        app = dashboard(simulation.store)
+        job = fetch(app, "/job?name=export")
+        for page in (job, follow(app, job, "Last failure")):
+            assert "1,200 of 4,800: <b>rows" in page.text
+            assert "25% done" in page.body
+        ended = format_iso(simulation.store.runs("export")[0].ended_at)
+        for page in (job, fetch(app, "/failures")):
+            assert page.findall('Last failure.*?datetime="(.*?)"') == [ended]
+
+
+@pytest.mark.long_except(is_stored=[True])
+@pytest.mark.parametrize("is_stored", [True, False])
+def test_failed_one_off_offers_a_rerun_until_it_succeeds(is_stored):
+    scheduler = Scheduler("memory://")
+    slots = []
+
+    @scheduler.handler("charge")
+    def charge(ctx):
+        slots.append(ctx.slot)
+        if len(slots) < 3:
+            raise RuntimeError("declined")
+
+    def page_after(count):
+        until(lambda: sum(run.status != "running" for run in store.runs("charge:1")) == count, "the run to end")
+        return fetch(app, "/job?name=charge:1")
+
+    store = scheduler.store
+    app = dashboard(store, authorize=allow_all)
+    due = store.now()
+    if is_stored:
+        scheduler.put_job("charge:1", "charge", At(due))
+    else:
+        scheduler.add(charge, At(due), name="charge:1", catch_up=60)
+    override_timing(scheduler, action_poll_interval_ms=20)
+    with scheduler:
+        until(store.instances, "the instance to register")
+        submit(app, page_after(1), "rerun")
+        submit(app, page_after(2), "rerun")
+        assert 'value="rerun"' not in page_after(3).body
+    assert slots == [due] * 3
 
 
 def test_takeover_lists_each_attempt(store):
