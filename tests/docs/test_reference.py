@@ -36,6 +36,11 @@ def test_cli_reference_does_not_depend_on_the_environment(monkeypatch):
     assert reference.render_cli() == expected
 
 
+def test_cli_reference_has_no_block_that_is_wider_than_the_site():
+    lines = "".join(pages.code_blocks("cli.md", "text")).splitlines()
+    assert max(map(len, lines)) <= 80
+
+
 def public_modules():
     """Yield the modules without a private part in their path. Django's need a project, and fixtures have a guide."""
     for path in sorted((PROJECT_ROOT / "leaselib").rglob("*.py")):
