@@ -3,6 +3,7 @@
 The pages are plain Markdown that also reads well in the repository. The functions below adapt them for Sphinx.
 """
 
+import os
 import re
 from pathlib import Path
 
@@ -19,14 +20,24 @@ release = __version__
 extensions = ["myst_parser"]
 myst_heading_anchors = 4
 nitpicky = True
+smartquotes = False  # It would turn the hyphens of a flag into a dash.
 
 html_theme = "furo"
 html_title = f"leaselib {release}"
 html_copy_source = False
 html_show_copyright = False
 html_use_index = False
+html_static_path = ["site/manual.css"]
+html_css_files = ["manual.css"]
 
-RELATIVE_LINK = re.compile(r"\[([^][]+)\]\((\.\./[^)#]+)(?:#[^)]*)?\)")
+# Sphinx reads only files in the manual, so each of these has a placeholder page there.
+INCLUDED_FILES = {
+    "site/benchmarks": REPOSITORY / "benchmarks" / "README.md",
+    "site/changelog": REPOSITORY / "CHANGELOG.md",
+}
+PLACEHOLDERS = {file: MANUAL / f"{page}.md" for page, file in INCLUDED_FILES.items()}
+
+RELATIVE_LINK = re.compile(r"(!?)\[([^][]+)\]\(([\w./-]+)(#[^)]*)?\)")
 PICTURE = re.compile(r'<picture>.*?srcset="(.*?)".*?src="(.*?)" alt="(.*?)">\s*</picture>', re.DOTALL)
 
 
@@ -39,22 +50,32 @@ def add_navigation(_app: Sphinx, page: str, source: list[str]) -> None:
     if page == "index":
         for section in source[0].split("\n## ")[1:]:
             caption = section.partition("\n")[0]
-            source[0] += toctree(re.findall(r"^(?:-|\d\.) \[.*?\]\(([\w-]+)\.md\)", section, re.MULTILINE), caption)
+            source[0] += toctree(re.findall(r"^(?:-|\d\.) \[.*?\]\(([\w/-]+)\.md\)", section, re.MULTILINE), caption)
     elif page == "api":
         source[0] += toctree(re.findall(r"^\| \[.*?\]\((api/[\w-]+)\.md\)", source[0], re.MULTILINE))
 
 
-def name_repository_files(_app: Sphinx, page: str, source: list[str]) -> None:
-    """Replace each link to a file outside the manual, which the site lacks, with the file's path."""
+def include_file(app: Sphinx, page: str, source: list[str]) -> None:
+    """Replace a placeholder page with the file that it stands for."""
+    if file := INCLUDED_FILES.get(page):
+        app.env.note_dependency(str(file))
+        source[0] = file.read_text("utf-8")
+
+
+def resolve_links(_app: Sphinx, page: str, source: list[str]) -> None:
+    """Point each link at its target's place on the site. If the site lacks that file, show its path instead."""
+    folder = INCLUDED_FILES.get(page, MANUAL / page).parent
 
     def replace(link: re.Match[str]) -> str:
-        text = link[1]
-        target = ((MANUAL / page).parent / link[2]).resolve()
-        if target.is_relative_to(MANUAL):
-            return link[0]
+        image_mark, text, destination, anchor = link.groups("")
+        target = (folder / destination).resolve()
         if not target.exists():
-            logging.getLogger(__name__).warning("broken link: %s", link[2], location=page)
+            logging.getLogger(__name__).warning("broken link: %s", destination, location=page)
             return text
+        target = PLACEHOLDERS.get(target, target)
+        if image_mark or (target.is_relative_to(MANUAL) and target.is_file()):
+            relative = Path(os.path.relpath(target, (MANUAL / page).parent))
+            return f"{image_mark}[{text}]({relative.as_posix()}{anchor})"
         path = target.relative_to(REPOSITORY).as_posix()
         if path.endswith(text.strip("`")):
             return f"`{path}`"
@@ -71,5 +92,5 @@ def convert_pictures(_app: Sphinx, _page: str, source: list[str]) -> None:
 
 
 def setup(app: Sphinx) -> None:
-    for adapt in (add_navigation, name_repository_files, convert_pictures):
+    for adapt in (include_file, resolve_links, add_navigation, convert_pictures):
         app.connect("source-read", adapt)

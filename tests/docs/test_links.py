@@ -35,7 +35,8 @@ def test_mentioned_files_and_test_commands_exist(page):
 def test_readme_links_to_every_page_of_the_manual():
     linked = {PROJECT_ROOT / link for link in pages.links(pages.README)}
     assert set(pages.MANUAL.glob("*.md")) <= linked
-    assert {page.name for page in pages.MANUAL.glob("*.md")} == {"index.md", *pages.links("index.md")}
+    indexed = {link for link in pages.links("index.md") if "/" not in link}
+    assert {page.name for page in pages.MANUAL.glob("*.md")} == {"index.md", *indexed}
     assert set(pages.API_PAGES) <= {pages.MANUAL / link for link in pages.links("api.md")}
 
 
