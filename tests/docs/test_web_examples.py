@@ -27,6 +27,20 @@ def run_checks(project, script):
     project.run("checks.py")
 
 
+@pytest.mark.long
+def test_readme_example_prints_each_run_once_under_gunicorn(project):
+    project.write("app.py", pages.example(pages.README, "Scheduler"))
+    project.environment["PYTHONUNBUFFERED"] = "1"
+    (command,) = re.findall(r"`(gunicorn .*?)`", pages.read(pages.README))
+    with project.running(*command.split(), "--bind", f"127.0.0.1:{free_port()}"):
+        until(lambda: len(project.started_pids()) == 3, "three workers", 40)
+        earlier_runs = project.output().count("Run of")
+        until(lambda: project.output().count("Run of") >= earlier_runs + 2, "two more runs", 40)
+    slots = re.findall(r"Run of (.*) on", project.output())
+    assert len(slots) == len(set(slots))
+    assert "Traceback" not in project.output()
+
+
 def test_flask_example_runs_its_job(project):
     add_example(project, "frameworks.md", "Jobs()")
     with project.running("flask", "--app", "shop", "run", "--port", str(free_port())):
