@@ -65,6 +65,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 L = TypeVar("L", bound=Listener)
 S = TypeVar("S")
 
+APACHE_STOP_TIMEOUT_S = 2  # Apache kills a process 3 seconds after asking it to stop.
 STOP_POLL_INTERVAL_S = 0.1
 FORWARDED_RUN_TIMEOUT_S = 5.0
 REQUESTED_RUN_TIMEOUT_S = 10.0
@@ -84,7 +85,8 @@ class Scheduler(ForeignMethodHints):
         store: A `Store`, a URL for `open_store`, or the `Path` of a SQLite file.
         runner: This instance's name. The default combines the host name, the process ID and a random suffix.
         max_workers: The most handlers that run at once on this instance. The default is `min(32, cpus + 4)`.
-        stop_timeout: How long `stop()` waits for handlers. Under a debug reloader, the default is 1 second.
+        stop_timeout: How long `stop()` waits for handlers. The default is 1 second under a debug reloader, and 2
+            under mod_wsgi.
         handle_sigterm: Whether to hand runs over on SIGTERM, if the application does not handle that signal.
         tz: The time zone of schedules that do not name one, such as `Europe/Paris`, or `local` for this machine's.
         poll_interval: How often to check the store for run requests, operator actions and stored jobs. The default
@@ -111,6 +113,8 @@ class Scheduler(ForeignMethodHints):
             max_workers = default_workers()
         if stop_timeout is DEFAULT_STOP_TIMEOUT_S and detection.is_reloader_child():
             stop_timeout = RELOAD_STOP_TIMEOUT_S
+        elif stop_timeout is DEFAULT_STOP_TIMEOUT_S and detection.is_mod_wsgi():
+            stop_timeout = APACHE_STOP_TIMEOUT_S
         self._stop_timeout_ms = duration_ms("stop_timeout", stop_timeout, min_ms=0)
         self._tz = chosen_zone(tz) or DEFAULT_ZONE
         self._defaults: dict[str, Any] = dict(options)
@@ -838,8 +842,8 @@ class Scheduler(ForeignMethodHints):
         A second call does nothing, but a call during `stop()` starts a new instance. The scheduler stops at
         interpreter exit, and on SIGTERM if it was started from the main thread.
 
-        This method only logs a message if `LEASELIB_DISABLED=1` is set, in a pool worker, in the parent process of a
-        debug reloader, and while Django loads the project for a command that is not a server.
+        This method only logs a message if `LEASELIB_DISABLED=1` is set, in the parent process of a debug reloader, and
+        while the application loads in a pool worker, a handler's child process or a Django command that is no server.
 
         Returns:
             This scheduler.

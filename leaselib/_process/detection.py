@@ -41,10 +41,18 @@ _DJANGO_PROJECT_LOADERS = {
     ("django.core.checks.registry", "run_checks"),  # Imports urls.py.
 }
 _DJANGO_COMMAND = ("django.core.management", "execute")
+_AUTOMATIC_STARTS = {*_DJANGO_PROJECT_LOADERS, ("leaselib.integrations.flask", "init_app")}
+_HANDLER_CALL = ("leaselib._runtime.executor", "call_handler")
+_FORK_SERVER = ("multiprocessing.forkserver", "main")
+_SPAWNED_CHILD = ("multiprocessing.spawn", "_main")  # Also in the children of a fork server.
+_HYPERCORN_PARENT = ("hypercorn.run", "run")
 _GUNICORN_WORKER = ("gunicorn.workers.base", "init_process")
 _POOL_TASK = ("concurrent.futures.thread", "run")
 
+_HANDLER_MARK = "leaselib_started_by_handler"
+
 _log = get_logger("leaselib.scheduler")
+_forked_by_handler = False
 
 
 def loaded_module(name: str) -> ModuleType | None:
@@ -67,7 +75,9 @@ def disabled_reason() -> str | None:
     """Return why this process must not run jobs, or None if it may."""
     if _is_disabled_by_environment():
         return "LEASELIB_DISABLED is set"
-    if is_pool_worker() and not _is_called_by_pool_task():
+    if is_handler_child() and _is_loading_application():
+        return "a handler started this process; call start() from its main function to run jobs in it"
+    if is_pool_worker() and _is_loading_application():
         return "this process is a pool worker; call start() from a task or initializer to run jobs in it"
     if is_reloader_parent():
         return "this process only watches files for a debug reloader"
@@ -86,11 +96,30 @@ def start_delay_s() -> float:
     """Return how long to wait before starting. Infinity means that only forked children run jobs."""
     if _is_uwsgi_master():
         return math.inf  # One of our threads could hold the GIL when uWSGI forks.
-    if _is_importing_main_for_multiprocessing():
+    if _is_fork_server():
+        return math.inf
+    if is_loading_process_target():
         return START_DELAY_S
-    if _may_start_reloader() and not is_pool_worker():
+    if _may_start_reloader() and not is_task_process():
         return START_DELAY_S
     return 0
+
+
+def is_task_process() -> bool:
+    """Return whether this process exists for someone else's task, and would cut off any run when that task ends."""
+    return is_pool_worker() or is_handler_child()
+
+
+def _is_loading_application() -> bool:
+    """Return whether the caller is an import or a framework's setup, as opposed to this process's own task."""
+    for frame in _current_stack():
+        if frame.f_code.co_name == "<module>":
+            return _package(frame) != "__main__"
+        if _function(frame) in _AUTOMATIC_STARTS:
+            return True
+        if _package(frame) in _POOL_PACKAGES:
+            break  # In a forked child, the remaining frames are the parent's.
+    return False
 
 
 def loading_django_command() -> str | None:
@@ -133,6 +162,11 @@ def is_web_server() -> bool:
     program = Path(sys.argv[0])
     name = program.parent.stem if program.name == "__main__.py" else program.stem
     return name.partition("-")[0] in _WEB_SERVERS
+
+
+def is_mod_wsgi() -> bool:
+    """Return whether Apache embeds this interpreter."""
+    return hasattr(loaded_module("mod_wsgi"), "process_group")  # The package on PyPI has the same name.
 
 
 def has_gevent_threads() -> bool:
@@ -216,27 +250,72 @@ def _is_defined_by_pool_package(value: object) -> bool:
     return module.partition(".")[0] in _POOL_PACKAGES
 
 
-def _is_importing_main_for_multiprocessing() -> bool:
-    return bool(getattr(_current_process("multiprocessing"), "_inheriting", False))
+def is_loading_process_target() -> bool:
+    """Return whether this is a spawned child that has not yet learned what it will run, or who started it."""
+    if getattr(_current_process("multiprocessing"), "_inheriting", False):
+        return True
+    # That flag is cleared a moment before current_process() changes.
+    is_spawned = _SPAWNED_CHILD in map(_function, _thread_stack(threading.main_thread()))
+    return is_spawned and multiprocessing_process() is None
 
 
-def _is_called_by_pool_task() -> bool:
-    """Return whether the caller is a pool's task or initializer, as opposed to a module that is being imported."""
-    for frame in _current_stack():
-        if frame.f_code.co_name == "<module>":
-            return False
-        if _package(frame) in _POOL_PACKAGES:
-            return True
-    return False
+def _is_fork_server() -> bool:
+    """Return whether this is multiprocessing's fork server, which imports the main script for its children."""
+    functions = set(map(_function, _current_stack()))
+    return _FORK_SERVER in functions and _SPAWNED_CHILD not in functions
+
+
+# Children of handlers
+
+
+def is_handler_child() -> bool:
+    """Return whether a handler started this process or an ancestor, with a fork, multiprocessing or `ctx.run`."""
+    is_command = "LEASELIB_ATTEMPT" in os.environ and not is_web_server()
+    return _forked_by_handler or is_command or _inherited_settings().get(_HANDLER_MARK) is True
+
+
+def is_called_by_handler() -> bool:
+    """Return whether the caller is a handler or listener, or a thread or process that a handler has started."""
+    thread = threading.current_thread()
+    if thread.name.startswith(threads.PREFIX) or is_handler_child():
+        return True
+    if not thread.daemon or is_foreign_thread(thread):
+        return False
+    # Python does not record who started a thread, but those of a handler inherit its daemon flag.
+    return any(_HANDLER_CALL in map(_function, _thread_stack(other)) for other in threading.enumerate())
+
+
+def mark_forked_by_handler() -> None:
+    """Record in a forked child that `is_called_by_handler` was true before the fork."""
+    global _forked_by_handler  # noqa: PLW0603
+    _forked_by_handler = True
+
+
+def mark_spawned_children() -> None:
+    """Let the children of multiprocessing's other start methods know whether a handler started them."""
+    settings = _inherited_settings()
+    if settings.get(_HANDLER_MARK) is not True:
+        settings[_HANDLER_MARK] = _HandlerMark()
+
+
+class _HandlerMark:
+    """Arrives in a child as a bool. The thread that calls `Process.start()` is the one that pickles it."""
+
+    def __reduce__(self) -> tuple[type[bool], tuple[bool]]:
+        return bool, (is_called_by_handler(),)
+
+
+def _inherited_settings() -> dict[str, object]:
+    """Return the dict that multiprocessing copies into each new `Process`."""
+    return getattr(_current_process("multiprocessing"), "_config", {})
 
 
 # Debug reloaders
 
 
 def is_reloader_child() -> bool:
-    """Return whether Flask's, Django's or uvicorn's debug reloader started this process to serve."""
-    uvicorn_config = getattr(multiprocessing_process(), "_kwargs", {}).get("config")
-    if getattr(uvicorn_config, "should_reload", False) is True:
+    """Return whether the debug reloader of Flask, Django, uvicorn or hypercorn started this process to serve."""
+    if _enables_reloader(getattr(multiprocessing_process(), "_kwargs", {}).get("config")):
         return True
     return "true" in (os.environ.get("WERKZEUG_RUN_MAIN"), os.environ.get("RUN_MAIN"))
 
@@ -254,7 +333,18 @@ def is_reloader_parent() -> bool:
         if reload is None:  # By default, `flask run` reloads in debug mode.
             reload = sys.modules["flask.helpers"].get_debug_flag()
         return bool(reload)
-    return any(_function(frame) in _RELOADER_LOOPS for frame in _thread_stack(threading.main_thread()))
+    return any(_runs_reloader(frame) for frame in _thread_stack(threading.main_thread()))
+
+
+def _runs_reloader(frame: FrameType) -> bool:
+    if _function(frame) == _HYPERCORN_PARENT:  # With `--workers 0`, the same function serves.
+        return _enables_reloader(frame.f_locals.get("config"))
+    return _function(frame) in _RELOADER_LOOPS
+
+
+def _enables_reloader(config: object) -> bool:
+    """Return whether an object is a configuration of uvicorn or hypercorn with `--reload`."""
+    return any(getattr(config, name, False) is True for name in ("should_reload", "use_reloader"))
 
 
 def _may_start_reloader() -> bool:
@@ -265,7 +355,7 @@ def _may_start_reloader() -> bool:
     is_installed_command = is_beside_python or "-packages" in str(script)
     if is_installed_command or is_reloader_child():
         return False
-    return "werkzeug.serving" in sys.modules or "uvicorn" in sys.modules
+    return any(name in sys.modules for name in ("werkzeug.serving", "uvicorn", "hypercorn.run"))
 
 
 # Threads

@@ -12,11 +12,10 @@ from typing import NoReturn
 
 from leaselib._process import detection, registry, shutdown, signals
 from leaselib._process.once import once
-from leaselib._util import threads
 from leaselib._util.logs import get_logger
 
 _log = get_logger("leaselib.life")
-_forking_thread = threading.local()  # `signal_mask` holds the thread's mask from before the fork.
+_forking_thread = threading.local()  # Holds the thread's `signal_mask` and `is_handler` from before the fork.
 _fork_lock = threading.RLock()
 
 
@@ -55,6 +54,7 @@ def _before_fork() -> None:
     _fork_lock.acquire()
     # Defer stop signals during the fork. Python discards those that reach the child before it is initialized.
     _forking_thread.signal_mask = signal.pthread_sigmask(signal.SIG_BLOCK, signals.STOP_SIGNALS)
+    _forking_thread.is_handler = detection.is_called_by_handler()
 
 
 def _unblock_signals() -> None:
@@ -71,6 +71,8 @@ def _initialize_child() -> None:
     try:
         signals.remove_hooks()
         _unblock_signals()
+        if _forking_thread.is_handler:
+            detection.mark_forked_by_handler()
     finally:
         reset_child()
 
@@ -94,8 +96,6 @@ def exit_after_application_threads() -> None:
     """
     if not detection.was_forked_from_thread():
         return
-    if threading.main_thread().name.startswith(threads.PREFIX):
-        return  # A handler forked this process, and the executor calls exit_child().
     while remaining := detection.application_threads():
         if detection.is_foreign_thread(remaining[0]):
             return  # It cannot be joined, so the process keeps running.

@@ -1,13 +1,28 @@
-"""Let handlers use a module whose import never ends, because it calls `run_forever()`."""
+"""Keep handlers and forked children from waiting for an import that never ends."""
 
 from __future__ import annotations
 
 import sys
 import traceback
+from contextlib import suppress
+from importlib import import_module
+
+from leaselib._process.once import once
+
+_TRACEBACK_MODULES = ("_colorize", "_suggestions", "ast", "tokenize", "unicodedata")
+
+
+@once
+def load_traceback_modules() -> None:
+    """Import what `traceback` would import at the first failure, so that no fork finds a worker thread doing that."""
+    for name in _TRACEBACK_MODULES:
+        with suppress(ImportError):  # Not every version of Python has all of them.
+            import_module(name)
+    traceback.format_exception(Exception())  # Python 3.15 takes the import lock to resolve even a loaded lazy import.
 
 
 def expose_modules_being_imported() -> None:
-    """Keep other threads from waiting for the imports that the calling thread is in.
+    """Keep other threads from waiting for the imports that the caller of `run_forever()` is in.
 
     Those modules then behave like a main script. Otherwise `import` would block in a handler, and so would the pickling
     of `ctx.call`.

@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from leaselib._process import detection, fork, shutdown, signals
+from leaselib._process import detection, fork, imports, shutdown, signals
 from leaselib._runtime.interface import Application
 from leaselib._util import clock, randomness, threads
 from leaselib._util.logs import get_logger
@@ -87,6 +87,8 @@ class ProcessLauncher:
 
     def start_if_pending(self) -> None:
         with self.lock:
+            if self.start_pending and detection.is_task_process():
+                self.start_pending = False  # An import requested the start before the role of this process was known.
             if self.start_pending:
                 self._start_engine()
 
@@ -118,7 +120,7 @@ class ProcessLauncher:
         self.lock = threading.RLock()
         self._forked = True
         self._early_exit_hint.disable()
-        if was_started and not detection.is_pool_worker():
+        if was_started and not detection.is_task_process():
             try:
                 self._start_after(detection.START_DELAY_S)
             except RuntimeError as error:
@@ -151,6 +153,8 @@ class ProcessLauncher:
 
     def _sleep_and_start(self, delay_s: float, *, under_gevent: bool) -> None:
         clock.sleep(delay_s)
+        while detection.is_loading_process_target():
+            clock.sleep(detection.LOAD_POLL_INTERVAL_S)
         if under_gevent:  # gevent has patched threading since the fork, so existing locks are of the wrong kind.
             self.store.after_fork()
             self.lock = threading.RLock()
@@ -161,6 +165,7 @@ class ProcessLauncher:
         fork.exit_after_application_threads()
 
     def _start_engine(self) -> None:
+        detection.mark_spawned_children()
         try:
             engine = self.runtime_factory(self.store, self._runner_name(), self._application)
             self.runtime = engine
@@ -185,6 +190,7 @@ class ProcessLauncher:
 def _import_engine() -> type[Engine]:
     from leaselib._runtime.engine import Engine
 
+    imports.load_traceback_modules()
     return Engine
 
 

@@ -86,7 +86,7 @@ class Dashboard:
         request = Request(environ)
         response = self._handle(request)
         start_response(f"{response.status.value} {response.status.phrase}", response.all_headers())
-        return [] if request.method == "HEAD" else [response.body]
+        return [b"" if request.method == "HEAD" else response.body]  # hypercorn needs at least one chunk.
 
     def _handle(self, request: Request) -> Response:
         """Turn exceptions into error pages. Unexpected messages may contain secrets, so they are only logged."""

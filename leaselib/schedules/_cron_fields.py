@@ -141,7 +141,9 @@ def _search(fields: CronFields, local_s: int, direction: Direction) -> int | Non
 @lru_cache(maxsize=4_096)
 def _croniters(fields: CronFields) -> list[croniter]:
     """Return croniters that together match the fields. "Either day field" needs one for each of the two."""
-    from croniter import croniter  # Imported here so that programs without cron jobs start faster.
+    # Imported here so that programs without cron jobs start faster. With `-X lazy_imports=all`, the package's
+    # attribute of this name is the submodule instead of the class.
+    from croniter.croniter import croniter
 
     days = _value_list([*fields.days, "L"] if fields.last_day else fields.days)
     weekdays = _value_list(fields.weekdays or map(_format_nth_weekday, fields.nth_weekdays))

@@ -11,7 +11,11 @@ from pathlib import Path
 from tests.support.programs import servers_folder
 
 DEFAULT_SERVERS = {"redis-newest": "redis-server 8.*", "postgres-newest": "postgresql 18.*"}
-OTHER_SERVERS = {"redis-oldest": "redis-server 6.2.*", "valkey": "valkey-server 9.*"}
+OTHER_SERVERS = {
+    "redis-oldest": "redis-server 6.2.*",
+    "postgres-oldest": "postgresql 13.*",
+    "valkey": "valkey-server 9.*",
+}
 
 
 def install(requirement: str, prefix: Path, platform_name: str | None = None) -> None:

@@ -41,6 +41,7 @@ DEFAULT_SETTINGS = {
     "shared_buffers": "32MB",
     "logging_collector": "off",
     "deadlock_timeout": "200ms",
+    "password_encryption": "scram-sha-256",  # The default from version 14 on.
 }
 
 
@@ -92,13 +93,15 @@ def _server_user() -> dict[str, Any]:
 def server_folder() -> Iterator[Path]:
     """Create a temporary folder that the server's user owns, with a path short enough for Unix sockets."""
     folder = Path(tempfile.mkdtemp(prefix="leaselib-pg-"))
+    creator_pid = os.getpid()
     user = _server_user()
     if user:
         os.chown(folder, user["user"], user["group"])
     try:
         yield folder
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        if os.getpid() == creator_pid:  # A forked child also gets here if it discards its atexit callbacks.
+            shutil.rmtree(folder, ignore_errors=True)
 
 
 class _Process:

@@ -22,6 +22,8 @@ INSTALL_HINTS = {
     "a second version of redis-server": f"{_FROM_CONDA_FORGE} --all",
     "postgres": f"apt-get install postgresql, or {_FROM_CONDA_FORGE}",
     "promtool": "apt-get install prometheus",
+    "apache2": "apt-get install apache2-bin",
+    "mod_wsgi": "apt-get install libapache2-mod-wsgi-py3",
     "cc": "apt-get install gcc libc6-dev",
     "unshare": "apt-get install util-linux",
 }

@@ -14,7 +14,7 @@ import pytest
 from leaselib import SQLiteStore
 from tests.support.programs import PROJECT_ROOT
 
-SUPPORTED_VERSIONS = ("3.10", "3.11", "3.12", "3.13", "3.14")
+SUPPORTED_VERSIONS = ("3.10", "3.11", "3.12", "3.13", "3.14", "3.15")
 
 PRELUDE = """
 import multiprocessing, os, signal, subprocess, sys, threading, time

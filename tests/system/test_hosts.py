@@ -61,6 +61,10 @@ HOSTS = [
     Host("uvicorn asgi:app --port {port}", status=TERMINATED),
     Host("uvicorn lifespan:app --port {port}", status=TERMINATED),
     Host("uvicorn asgi:app --port {port} --workers 2", processes=2, reload="SIGHUP"),
+    Host("hypercorn web:app --bind 127.0.0.1:{port} --workers 2", processes=2, reload="SIGHUP"),
+    Host("hypercorn web:app --bind 127.0.0.1:{port} --workers 0"),
+    Host("hypercorn web:app --bind 127.0.0.1:{port} --reload", reload="edit"),
+    Host("daphne --port {port} asgi:app"),
     Host(f"{GRANIAN} web:app --workers 2", processes=2, reload="SIGHUP"),
     Host("waitress-serve --listen 127.0.0.1:{port} web:app", status=TERMINATED),
     Host("flask --app web run --port {port}", status=TERMINATED),
@@ -120,7 +124,8 @@ def reload_workers(cluster, host, server, port):
         if host.reload == "requests":
             responds(port)
         elif host.reload == "edit":
-            (cluster.folder / "shop" / "apps.py").touch()
+            for name in ("web.py", "shop/apps.py"):
+                (cluster.folder / name).touch()
         return False
 
     cluster.until(trigger_until_replaced, "the old workers to exit", 30)

@@ -36,14 +36,15 @@ def test_only_the_default_stop_timeout_is_shortened(monkeypatch, variable):
 @pytest.mark.parametrize(
     ("command", "timeout_ms"),
     [
-        ("flask --app shop run --debug", "1000"),
-        ("uvicorn shop:app --interface wsgi --reload", "1000"),
-        ("uvicorn shop:app --interface wsgi --workers 2", "10000"),
+        ("flask --app shop run --debug --port {port}", "1000"),
+        ("uvicorn shop:app --interface wsgi --reload --port {port}", "1000"),
+        ("uvicorn shop:app --interface wsgi --workers 2 --port {port}", "10000"),
+        ("hypercorn shop:app --reload --bind 127.0.0.1:{port}", "1000"),
     ],
 )
 def test_reloader_is_detected_in_real_servers(tmp_path, command, timeout_ms):
     project = Project(tmp_path)
     project.write("shop.py", APPLICATION)
     report = tmp_path / "timeout.txt"
-    with project.running(*command.split(), "--port", str(free_port())):
+    with project.running(*command.format(port=free_port()).split()):
         assert until(lambda: report.exists() and report.read_text(), "the job has run", 40) == timeout_ms

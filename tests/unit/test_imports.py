@@ -41,13 +41,21 @@ class Spy:
 sys.meta_path.insert(0, Spy())
 scheduler = Scheduler(sys.argv[1], jitter=0)
 scheduler.add(lambda ctx: None, Every(0.05), name="job")
-scheduler.handler("handler")(lambda: 1 / 0)
+scheduler.handler("handler")(lambda: sys.misspelled)
 ended = {"success": threading.Event(), "failed": threading.Event()}
 for name in ended:
     scheduler.on(name, lambda event: ended[event.name].set())
 with scheduler:
     scheduler.put_job("stored", "handler", Every(0.05))
     assert all(event.wait(30) for event in ended.values())
+"""
+CRON_PROGRAM = """
+from leaselib import Scheduler
+
+with Scheduler("sqlite:///jobs.db", catch_up=0) as scheduler:
+    scheduler.cron("0 0 29 2 *", name="job")(lambda: None)
+    print(scheduler.run_now("job"))
+print(scheduler.store.runs("job")[0].status)
 """
 EXITING_PROGRAM = """
 import atexit, leaselib
@@ -86,6 +94,12 @@ def test_background_threads_import_nothing_to_reach_a_server(servers, tmp_path):
     url = servers.session_url().replace("127.0.0.1", "localhost")
     separator = "&" if "?" in url else "?"
     assert run_program(RUNNING_PROGRAM, tmp_path, f"{url}{separator}namespace={uuid.uuid4().hex}") == []
+
+
+@pytest.mark.long
+def test_jobs_run_with_lazy_imports(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHON_LAZY_IMPORTS", "all")  # This takes effect from Python 3.15 on.
+    assert run_program(CRON_PROGRAM, tmp_path) == ["won", "success"]
 
 
 def test_first_use_can_be_at_interpreter_exit(tmp_path):
