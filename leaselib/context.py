@@ -314,7 +314,7 @@ class RunContext:
             **kwargs: Keyword arguments that can be pickled.
 
         Returns:
-            The function's result.
+            The function's result, or None if it calls `sys.exit(0)`.
 
         Raises:
             CommandError: The child process crashed or was killed.

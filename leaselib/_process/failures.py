@@ -87,3 +87,12 @@ def _shows_termination(error: BaseException) -> bool:
             return "interpreter shutdown" in str(error)
         return getattr(error, "returncode", None) in _TERMINATED_RETURN_CODES
     return False
+
+
+def exit_status(error: BaseException) -> int:
+    """Return the status with which Python exits when this exception is not caught."""
+    if not isinstance(error, SystemExit):
+        return 1
+    if error.code is None:
+        return 0
+    return error.code if isinstance(error.code, int) else 1

@@ -40,6 +40,7 @@ from leaselib._model.enums import EventReason
 from leaselib._model.records import Record
 from leaselib._monitoring.overdue import GIVE_UP_MS, find_blocked, find_overdue
 from leaselib._runtime.event_delivery import EventDelivery, build_event
+from leaselib._runtime.executor import BLOCKED_MESSAGE
 from leaselib._runtime.health import Health
 from leaselib._runtime.heartbeats import Heartbeats
 from leaselib._runtime.interface import Application
@@ -226,6 +227,8 @@ class Engine:
 
     def abort_attempt(self, attempt: ActiveAttempt) -> None:
         self._workers.wake_handler(attempt)
+        if attempt.abort_reason == "unreachable" and self.shards[attempt.shard].heartbeats_blocked:
+            self.warn(f"Job {attempt.job.name!r} was aborted: {BLOCKED_MESSAGE}.")
 
     def manual_claim_resolved(self, claim: Claim) -> None:  # noqa: ARG002
         self._group.changed.notify_all()
@@ -446,8 +449,10 @@ def _log_skipped_scan(error: Exception) -> None:
 
 def _log_abandoned_handler(record: Record) -> None:
     _log.warning(
-        "The handler of job %r (slot %s) is still running after the stop timeout. Another instance can take over when "
-        "its lease of %s s expires. Call ctx.check() regularly so that the run can be handed over.",
+        "The handler of job %r (slot %s) is still running after the stop timeout. If this process exits, the run is "
+        "cut off, and can start again when its lease of %s s expires. A web server also stops its workers routinely, "
+        "as with gunicorn's --max-requests. Call ctx.checkpoint() and ctx.check() regularly so that the run is handed "
+        "over, raise stop_timeout, or run long jobs in a dedicated worker.",
         record.job,
         clock.from_ms(record.slot_ms),
         record.lease_ms / 1000,

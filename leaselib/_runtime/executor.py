@@ -23,6 +23,7 @@ from leaselib._model.metadata import Progress
 from leaselib._model.records import Record
 from leaselib._model.views import Run
 from leaselib._process import detection
+from leaselib._process.failures import exit_status
 from leaselib._runtime.log_capture import capture_logs
 from leaselib._subprocesses.supervisor import Limits
 from leaselib._util.clock import Clock, from_ms
@@ -38,6 +39,11 @@ ABORT_MESSAGES: dict[AbortReason, str] = {
     "cancelled": "it was cancelled",
 }
 STALLED_MESSAGE = "this process was paused or overloaded and did not renew the lease in time"
+BLOCKED_MESSAGE = (
+    "an open transaction blocked its heartbeats until the lease expired. On the store's SQLite file, a handler's own "
+    "transaction does this, and then cannot commit with ctx.finish(). Do slow work before the transaction, commit in "
+    "batches, or raise the job's lease"
+)
 COMMAND_GRACE_MS = 5_000
 """The longest time between SIGTERM and SIGKILL for a command."""
 READ_RETRY_S = 0.5
@@ -94,12 +100,19 @@ class Executor(ABC):
         bound = self.attempt.bound_handler
         call, around = (job.handler, job.options.around) if bound is None else (bound.call, bound.around)
         if around is None:
-            self._keep_result(call(context))
+            self._call_and_keep_result(call, context)
         else:
             with around(context):
-                self._keep_result(call(context))
+                self._call_and_keep_result(call, context)
 
-    def _keep_result(self, result: object) -> None:
+    def _call_and_keep_result(self, call: Callable[[RunContext], object], context: RunContext) -> None:
+        try:
+            result = call(context)
+        except SystemExit as request:
+            # A script ends like this when it is done. After an abort, it may have ended early.
+            if exit_status(request) != 0 or self._must_stop():
+                raise
+            return
         if result is not None:
             with suppress(BaseException):  # A result never changes the outcome.
                 self.attempt.result = encode_result(result)
@@ -133,8 +146,11 @@ class Executor(ABC):
                 self._report_swallowed_abort()
             self._abort_raised = True
         reason = self.attempt.abort_reason or "refused"
-        cause = STALLED_MESSAGE if reason == "unreachable" and self.attempt.stalled else ABORT_MESSAGES[reason]
+        cause = self._why_lease_expired() if reason == "unreachable" else ABORT_MESSAGES[reason]
         return Aborted(f"Attempt {self.record.attempt} of job {self.record.job!r} should stop: {cause}.", reason)
+
+    def _why_lease_expired(self) -> str:
+        return STALLED_MESSAGE if self.attempt.stalled else ABORT_MESSAGES["unreachable"]
 
     def checkpoint(self, text: str, *, flush: bool) -> None:
         with self._updating():

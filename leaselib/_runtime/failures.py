@@ -82,12 +82,3 @@ def _linked_exceptions(error: BaseException) -> list[BaseException]:
     with suppress(Exception):  # Outside exception groups, this attribute can be anything.
         linked.extend(getattr(error, "exceptions", ()))
     return [other for other in linked if isinstance(other, BaseException)]
-
-
-def exit_status(error: BaseException) -> int:
-    """Return the status with which Python exits when this exception is not caught."""
-    if not isinstance(error, SystemExit):
-        return 1
-    if error.code is None:
-        return 0
-    return error.code if isinstance(error.code, int) else 1

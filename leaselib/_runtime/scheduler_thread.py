@@ -10,6 +10,7 @@ from typing import Any
 
 from leaselib._core import Batch, Channel, Coordinator
 from leaselib._model.records import ClaimRequest, ClaimResponse
+from leaselib._model.requests import Heartbeat
 from leaselib._runtime.failures import describe_error
 from leaselib._runtime.thread_group import Alarm, ThreadGroup
 from leaselib._util import clock
@@ -27,6 +28,7 @@ class SchedulerThread:
     Attributes:
         batches_sent: The number of batches sent on both channels.
         batch_time_ms: Their total duration.
+        heartbeats_blocked: Whether a transaction's lock on the whole store made the latest heartbeats fail.
     """
 
     def __init__(
@@ -42,6 +44,7 @@ class SchedulerThread:
         self.store = store
         self.batches_sent = 0
         self.batch_time_ms = 0
+        self.heartbeats_blocked = False
         self._group = group
         self._on_change = on_change
         self._after_batch = after_batch
@@ -88,9 +91,16 @@ class SchedulerThread:
         now_ms = clock.SYSTEM.boot_ms()
         self.batches_sent += 1
         self.batch_time_ms += now_ms - batch.sent_ms
+        if batch.channel is self.coordinator.heartbeat:
+            self._note_blocked_heartbeats(batch, responses)
         self.coordinator.handle_responses(batch, responses, now_ms)
         if self._is_finished():
             self._connections[batch.channel].close()
+
+    def _note_blocked_heartbeats(self, batch: Batch, responses: list[Any]) -> None:
+        for request, response in zip(batch.requests, responses, strict=True):
+            if isinstance(request, Heartbeat):  # A probe only reads, so it succeeds despite the lock.
+                self.heartbeats_blocked = isinstance(response, StoreError) and response.locked and response.job is None
 
     def _execute(self, batch: Batch) -> list[Any]:
         connection = self._connections[batch.channel]

@@ -9,10 +9,10 @@ from contextlib import contextmanager
 from leaselib._core import ActiveAttempt
 from leaselib._model.enums import AbortReason
 from leaselib._process import fork
-from leaselib._process.failures import child_exit_marker, wait_for_pending_stop
+from leaselib._process.failures import child_exit_marker, exit_status, wait_for_pending_stop
 from leaselib._runtime.django_connections import close_stale_django_connections
-from leaselib._runtime.executor import COMMAND_GRACE_MS, Executor
-from leaselib._runtime.failures import Failure, capture_failure, exit_status, release_frames
+from leaselib._runtime.executor import BLOCKED_MESSAGE, COMMAND_GRACE_MS, Executor
+from leaselib._runtime.failures import Failure, capture_failure, release_frames
 from leaselib._runtime.heartbeats import Heartbeats
 from leaselib._runtime.scheduler_thread import SchedulerThread
 from leaselib._runtime.thread_group import ThreadGroup
@@ -26,7 +26,7 @@ class ThreadedExecutor(Executor):
         self, attempt: ActiveAttempt, shard: SchedulerThread, group: ThreadGroup, heartbeats: Heartbeats
     ) -> None:
         super().__init__(attempt, shard.store, clock.SYSTEM)
-        self._coordinator = shard.coordinator
+        self._shard = shard
         self._group = group
         self._heartbeats = heartbeats
         self._waiters: list[threading.Event] = []
@@ -52,7 +52,7 @@ class ThreadedExecutor(Executor):
     def _call_and_capture(self) -> Failure | None:
         try:
             self.call_handler()
-        except BaseException as error:  # noqa: BLE001  SystemExit and KeyboardInterrupt also fail the run.
+        except BaseException as error:  # noqa: BLE001  sys.exit(1) and KeyboardInterrupt also fail the run.
             return capture_failure(error)
         return None
 
@@ -111,9 +111,12 @@ class ThreadedExecutor(Executor):
             return None
         return min(grace_ms, (group.stop_deadline_ms - now_ms) // 2)  # Leave time for the hand-over.
 
+    def _why_lease_expired(self) -> str:
+        return BLOCKED_MESSAGE if self._shard.heartbeats_blocked else super()._why_lease_expired()
+
     def _lose(self, reason: AbortReason) -> None:
         with self._updating():
-            self._coordinator.lose_attempt(self.attempt, reason, clock.SYSTEM.boot_ms())
+            self._shard.coordinator.lose_attempt(self.attempt, reason, clock.SYSTEM.boot_ms())
 
     def _must_stop(self) -> bool:
         return self._group.in_forked_child() or super()._must_stop()

@@ -64,7 +64,7 @@ def call_in_process(
     func, args, kwargs = _unpickle(_pickle_call(func, args, kwargs, _describe_process()))
     with _environment(variables):
         try:
-            outcome = CallResult(pickle.dumps(func(*args, **kwargs)))
+            outcome = CallResult.of_call(func, args, kwargs)
         except Exception as error:  # noqa: BLE001  Ctrl-C and pytest.fail() propagate unchanged.
             outcome = CallResult.of_error(error)
     return _unpack(outcome)

@@ -6,12 +6,15 @@ import os
 import pickle  # noqa: TID251
 import sys
 import traceback
+from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
 from importlib.machinery import SourceFileLoader
 from types import ModuleType
 from typing import IO, Any, NamedTuple
 
+from leaselib._process.failures import exit_status
 from leaselib._subprocesses.pickled_errors import pickle_error
+from leaselib.errors import ConfigurationError
 
 MAIN_ALIAS = "__mp_main__"
 """The name under which the parent's main script is imported, as in `multiprocessing`."""
@@ -32,6 +35,17 @@ class CallResult(NamedTuple):
     pickled: bytes
     summary: str = ""
     traceback: str | None = None
+
+    @classmethod
+    def of_call(cls, func: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> CallResult:
+        """Call a function. `sys.exit(0)` counts as returning None, and any other exception propagates."""
+        try:
+            result = func(*args, **kwargs)
+        except SystemExit as request:
+            if exit_status(request) != 0:
+                raise
+            result = None
+        return cls(pickle.dumps(result))
 
     @classmethod
     def of_error(cls, error: BaseException) -> CallResult:
@@ -65,14 +79,24 @@ def _import_main(path: str, package: str | None) -> None:
 
 def _call(request: IO[bytes]) -> CallResult:
     try:
+        return CallResult.of_call(*_load_call(request))
+    except BaseException as error:  # noqa: BLE001
+        return CallResult.of_error(error)
+
+
+def _load_call(request: IO[bytes]) -> Any:
+    """Import what the call needs, and return the function with its positional and keyword arguments."""
+    try:
         setup = pickle.load(request)  # noqa: S301
         sys.argv = setup.argv
         if setup.uses_django:
             import_module("django").setup()
-        func, args, kwargs = _CallUnpickler(request, setup).load()
-        return CallResult(pickle.dumps(func(*args, **kwargs)))
-    except BaseException as error:  # noqa: BLE001
-        return CallResult.of_error(error)
+        return _CallUnpickler(request, setup).load()
+    except SystemExit as error:  # With status 0, this would end the handler as a success.
+        raise ConfigurationError(
+            f"ctx.call() could not import the function, because a module called sys.exit({error.code!r}). Put the "
+            'main code of a script under `if __name__ == "__main__":`.'
+        ) from error
 
 
 def _open_result_pipe(number: int) -> IO[bytes]:

@@ -12,6 +12,7 @@ from sqlalchemy.orm import Session
 
 from leaselib import Aborted, ConfigurationError, MemoryStore
 from tests.support.orm import transaction
+from tests.support.runtime import started
 from tests.support.sql_stores import (
     MS,
     current_slot,
@@ -19,6 +20,7 @@ from tests.support.sql_stores import (
     run_once,
     start_run,
 )
+from tests.support.waiting import until
 
 INSERT_EFFECT = "INSERT INTO effects VALUES ('x')"
 
@@ -206,3 +208,39 @@ def test_unsuitable_sqlalchemy_objects_are_rejected(engine, run, method):
                     getattr(ctx, method)(unsuitable)
 
     assert run(handler) == ("success", 0)
+
+
+@pytest.mark.parametrize("method", ["confirm", "finish"])
+def test_loop_that_a_stop_ends_early_does_not_commit_half_of_its_work(store, db, method):
+    def handler(ctx):
+        ctx.signal.wait()
+        with db:
+            db.execute("BEGIN IMMEDIATE")
+            db.execute(INSERT_EFFECT)
+            getattr(ctx, method)(db)
+
+    with started(store) as app:
+        app.run(handler)
+        app.wait("start")
+    assert app.wait("success", "failed", "interrupted").handed_over
+    assert db.execute("SELECT * FROM effects").fetchall() == []
+
+
+@pytest.mark.long
+@pytest.mark.timing
+def test_transaction_that_outlasts_the_lease_is_named_as_the_cause(store, db, caplog):
+    messages = []
+
+    def handler(ctx):
+        db.execute("BEGIN IMMEDIATE")
+        ctx.signal.wait()
+        with pytest.raises(Aborted) as caught, db:
+            ctx.finish(db)
+        messages.append(str(caught.value))
+
+    with started(store, lease=3, max_attempts=1) as app:
+        app.run(handler)
+        until(lambda: messages, "finish() to raise")
+    for text in (messages[0], caplog.text):
+        assert "transaction blocked its heartbeats" in text
+        assert "raise the job's lease" in text

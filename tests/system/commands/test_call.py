@@ -225,6 +225,21 @@ def test_result_that_cannot_be_pickled_raises(ctx):
         ctx.call(memoryview, b"")
 
 
+@in_both_places
+@pytest.mark.long_except(ctx=["test"])
+def test_sys_exit_returns_to_the_handler_only_with_status_0(ctx):
+    assert ctx.call(sys.exit, 0) is None
+    with pytest.raises(SystemExit, match="2"):
+        ctx.call(sys.exit, 2)
+
+
+@pytest.mark.long
+def test_sys_exit_before_the_function_is_called_is_an_error(ctx, application):
+    Path("called_application.py").write_text("raise SystemExit(0)")
+    with pytest.raises(ConfigurationError, match=r"a module called sys.exit\(0\)"):
+        ctx.call(application.look_up)
+
+
 @pytest.mark.parametrize("status", [0, 7])
 def test_exit_without_a_result_fails(ctx, status):
     with pytest.raises(CommandError, match=rf"The process for _exit\(\) exited with status {status}"):

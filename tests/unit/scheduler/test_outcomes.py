@@ -1,8 +1,9 @@
 """How a handler's exceptions and return values are recorded and logged."""
 
 import logging
+import sys
 import traceback
-from contextlib import nullcontext
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Any
 
@@ -14,6 +15,7 @@ from tests.support.runtime import (
     RARELY,
     EventRecorder,
     run_once,
+    started,
 )
 
 
@@ -152,3 +154,23 @@ def test_huge_result_is_dropped_and_the_run_succeeds():
     store = MemoryStore()
     assert run_once(lambda: ["x" * 10_000] * 10_000, store=store).name == "success"
     assert store.runs("job")[0].result is None
+
+
+@pytest.mark.parametrize(("status", "outcome"), [(0, "success"), (None, "success"), (2, "failed"), ("", "failed")])
+def test_exit_status_decides_the_outcome_also_for_around(status, outcome):
+    commits = []
+
+    @contextmanager
+    def transaction(ctx):
+        yield
+        commits.append(ctx.job)
+
+    assert run_once(lambda: sys.exit(status), around=transaction).name == outcome
+    assert bool(commits) == (outcome == "success")
+
+
+def test_exit_with_status_0_after_a_request_to_stop_hands_the_run_over():
+    with started() as app:
+        app.run(lambda ctx: ctx.signal.wait() and sys.exit(0))
+        app.wait("start")
+    assert app.wait("success", "failed", "interrupted").handed_over

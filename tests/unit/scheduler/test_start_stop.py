@@ -1,7 +1,9 @@
 """Starting and stopping, including concurrent and repeated use."""
 
+import gc
 import logging
 import threading
+import weakref
 from contextlib import contextmanager
 from datetime import datetime, timezone
 
@@ -154,6 +156,7 @@ def test_handler_that_outlasts_stop_still_stores_its_result(caplog):
         app.run(lambda: release.wait(WAIT_S))
         assert app.scheduler.stop(timeout=0) is False
         assert "still running after the stop timeout" in caplog.text
+        assert all(advice in caplog.text for advice in ("--max-requests", "stop_timeout", "ctx.checkpoint()"))
         release.set()
         app.wait("success")
 
@@ -184,3 +187,15 @@ def test_start_accepts_a_schedule_without_future_slots(caplog):
     scheduler.add(lambda: None, Every(days=3000000), name="never")
     with scheduler:
         assert scheduler.health().started
+
+
+def test_exit_hook_does_not_keep_a_stopped_scheduler_alive():
+    with Scheduler(MemoryStore()) as scheduler:
+        reference = weakref.ref(scheduler)
+    del scheduler
+
+    def is_collected():
+        gc.collect()
+        return reference() is None
+
+    until(is_collected, "the scheduler to be collected")
