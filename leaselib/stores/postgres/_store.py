@@ -10,6 +10,7 @@ from leaselib._model.requests import AnyRequest, Request
 from leaselib.errors import ConfigurationError
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._connection import MAX_IDLE_CONNECTIONS, Connection, Deadline
+from leaselib.stores._drivers import reject_installed_driver
 from leaselib.stores._finding import Finding
 from leaselib.stores._repair import finish_repair
 from leaselib.stores.postgres import _diagnostics
@@ -26,7 +27,7 @@ try:
     from leaselib.stores.postgres._errors import store_error
     from leaselib.stores.postgres._session import Session
 except ImportError as error:
-    # psycopg or libpq is missing. This is reported when a store is created.
+    # psycopg or libpq is missing or incompatible. This is reported when a store is created.
     _driver_error = error
 
 T = TypeVar("T")
@@ -74,6 +75,7 @@ class PostgresStore(Store):
         password: str | Callable[[], str] | None = None,
     ) -> None:
         if _driver_error is not None:
+            reject_installed_driver("psycopg", _driver_error)
             raise ConfigurationError(
                 f"PostgresStore requires psycopg ({_driver_error}). Install it with: pip install 'psycopg[binary]'"
             ) from _driver_error

@@ -28,7 +28,9 @@ from leaselib.stores.redis._errors import DRIVER_ERRORS
 _REDIRECTS = {"ASK": AskError, "MOVED": MovedError, "TRYAGAIN": TryAgainError}
 
 # The first connection object makes redis-py import more modules. A fork must not find a background thread doing that.
-redis.Connection()  # type: ignore[no-untyped-call]
+if not hasattr(redis.Connection(), "_sock"):  # type: ignore[no-untyped-call]
+    # redis-py has no public way to limit both sends and reads on an open connection.
+    raise ImportError("its connections have no attribute '_sock'")
 
 
 class NodeConnection:

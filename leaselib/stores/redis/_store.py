@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from leaselib._util.validation import timeout_s
 from leaselib.errors import ConfigurationError
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
+from leaselib.stores._drivers import reject_installed_driver
 from leaselib.stores._finding import Finding
 from leaselib.stores.redis._config import CredentialProvider, parse_config
 
@@ -127,6 +128,7 @@ class RedisStore(Store):
         try:
             from leaselib.stores.redis._connection import SharedState
         except ImportError as error:
+            reject_installed_driver("redis", error)
             raise ConfigurationError(f"RedisStore needs redis-py ({error}). Run: pip install redis") from error
         self._shared = SharedState(self._config)
 

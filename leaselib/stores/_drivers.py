@@ -1,0 +1,17 @@
+"""Explain why a backend could not import what it needs from its database driver."""
+
+from __future__ import annotations
+
+from leaselib._process import detection
+from leaselib._version import __version__
+from leaselib.errors import ConfigurationError
+
+
+def reject_installed_driver(package: str, error: ImportError) -> None:
+    """Raise ConfigurationError if the driver itself was imported, so that its version must be the cause."""
+    version = getattr(detection.loaded_module(package), "__version__", None)
+    if version is not None:
+        raise ConfigurationError(
+            f"leaselib {__version__} does not work with the installed package {package} {version} ({error}). "
+            f"Upgrade both, or go back to a version of {package} that worked."
+        ) from error
