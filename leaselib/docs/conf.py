@@ -29,6 +29,7 @@ html_show_copyright = False
 html_use_index = False
 html_static_path = ["site/manual.css"]
 html_css_files = ["manual.css"]
+html_search_scorer = str(MANUAL / "site" / "scorer.js")
 
 # Sphinx reads only files in the manual, so each of these has a placeholder page there.
 INCLUDED_FILES = {
