@@ -1,39 +1,36 @@
 """A driver that lacks an undocumented name is rejected when the store is opened."""
 
-import re
-import sys
+from importlib.metadata import version
 
-import psycopg
 import pytest
-import redis
 
-from leaselib import ConfigurationError, RedisStore
 from tests.support.web import Project
 
-WITHOUT_CONNINFO_ATTEMPTS = """
-import leaselib, psycopg.conninfo
+pytestmark = [pytest.mark.system, pytest.mark.long]
 
-del psycopg.conninfo.conninfo_attempts
+PROGRAM = """
+import leaselib, {package}
+
+{removal}
 try:
-    leaselib.open_store("postgresql://db.invalid/shop")
+    leaselib.open_store("{scheme}://db.invalid")
 except leaselib.ConfigurationError as error:
     print(error)
 """
 
 
-def test_redis_py_without_its_socket_attribute_is_named_with_its_version(monkeypatch):
-    monkeypatch.setattr(redis, "Connection", object)
-    for module in ("_connection", "_node"):
-        monkeypatch.delitem(sys.modules, f"leaselib.stores.redis.{module}", raising=False)
-    with pytest.raises(ConfigurationError, match=rf"redis {re.escape(redis.__version__)} .*_sock"):
-        RedisStore("redis://redis.invalid")
-
-
-@pytest.mark.system
-@pytest.mark.long
-def test_psycopg_without_conninfo_attempts_is_named_with_its_version(tmp_path):
+@pytest.mark.parametrize(
+    ("package", "scheme", "name", "removal"),
+    [
+        ("redis", "redis", "_sock", "redis.Connection = object"),
+        ("psycopg", "postgresql", "conninfo_attempts", "del psycopg.conninfo.conninfo_attempts"),
+    ],
+    ids=["redis", "psycopg"],
+)
+def test_error_names_the_version_and_what_it_lacks(tmp_path, package, scheme, name, removal):
     project = Project(tmp_path)
-    project.write("main.py", WITHOUT_CONNINFO_ATTEMPTS)
+    project.write("main.py", PROGRAM.format(package=package, scheme=scheme, removal=removal))
     output = project.run("main.py")
-    assert f"psycopg {psycopg.__version__} (cannot import name 'conninfo_attempts'" in output
+    assert f"{package} {version(package)}" in output
+    assert repr(name) in output
     assert "pip install" not in output
