@@ -45,3 +45,12 @@ def evaluate_network(found: str, *, is_local: bool, is_verified: bool, remedy: s
         return ok("network", "TLS, verified")
     risk = "An attacker on the network can read the traffic or impersonate the server."
     return warning("network", found, f"{risk} Unless you trust the network, {remedy}.")
+
+
+def alembic_warning(condition: str = "") -> Finding:
+    """Warn that Alembic manages the store's database. Whether the project filters its tables is not visible there."""
+    advice = (
+        f"A generated migration drops leaselib's tables{condition}. leaselib's Flask extension prevents that. Without "
+        'it, give Alembic the include_name filter from the manual\'s page "Stores".'
+    )
+    return warning("migrations", "Alembic manages this database", advice)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from leaselib.stores._finding import Finding, error, evaluate_network, ok, warning
+from leaselib.stores._finding import Finding, alembic_warning, error, evaluate_network, ok, warning
 from leaselib.stores._urls import is_this_machine
 
 Settings = Mapping[str, str]
@@ -17,6 +17,8 @@ SETTINGS_QUERY = """
     SELECT 'standbys', count(*)::text FROM pg_catalog.pg_stat_replication
     UNION ALL
     SELECT 'clients', sum(numbackends)::text FROM pg_catalog.pg_stat_database
+    UNION ALL
+    SELECT DISTINCT 'alembic', 'on' FROM pg_catalog.pg_class WHERE relname ~ 'alembic_version'
     UNION ALL
     SELECT 'oldest_transaction_s', coalesce(extract(epoch FROM max(clock_timestamp() - xact_start))::bigint, 0)::text
     FROM pg_catalog.pg_stat_activity WHERE datname = current_database()
@@ -37,6 +39,7 @@ def check_server(settings: Settings) -> list[Finding]:
         _check_vacuum(settings),
         _check_connections(settings),
         _check_open_transactions(settings),
+        *_check_migrations(settings),
     ]
 
 
@@ -116,3 +119,8 @@ def _check_open_transactions(settings: Settings) -> Finding:
         )
         return warning("open transactions", found, advice)
     return ok("open transactions", found)
+
+
+def _check_migrations(settings: Settings) -> list[Finding]:
+    condition = " if they are in the default schema, or if env.py sets include_schemas=True"
+    return [alembic_warning(condition)] if "alembic" in settings else []

@@ -23,6 +23,7 @@ from leaselib.stores.redis._topology import HASH_SLOTS, Topology
 NEARLY_FULL_RATIO = 0.9
 MAX_REPLICA_LAG_S = 5  # Healthy replicas report to their primary every second.
 MAX_CLOCK_SKEW_S = 1
+SAMPLED_KEYS = 1000
 _MIB = 2**20
 _UNKNOWN = "unknown"
 
@@ -56,25 +57,28 @@ def diagnose(config: RedisConfig, topology: Topology, timeout: float) -> list[Fi
 def _diagnose_server(config: RedisConfig, topology: Topology, deadline: Deadline) -> list[Finding]:
     with closing(topology.connect(None, deadline)) as connection:
         findings = evaluate_server(_query_info(connection, deadline), config.wait_replicas)
-        permissions = check_permissions(config, connection, deadline)
-        return [*findings, permissions, *_check_database_isolation(config, connection, deadline)]
+        findings += [check_permissions(config, connection, deadline), *_check_other_keys(connection, deadline)]
+        return [*findings, *_check_database_isolation(config, connection, deadline)]
 
 
 def _diagnose_cluster(config: RedisConfig, topology: Topology, deadline: Deadline) -> list[Finding]:
     slot_map = topology.slot_map(deadline)
     nodes = [node for node in dict.fromkeys(slot_map) if node is not None]
     infos: dict[str, ServerInfo | Exception] = {}
-    permissions: dict[str, Finding] = {}
+    probes: dict[str, list[Finding]] = {}
     for index, node in enumerate(nodes):
         share = Deadline(deadline.left() / (len(nodes) - index))
         try:
             with closing(topology.connect(node, share)) as connection:
                 infos[str(node)] = _query_info(connection, share)
-                permissions[str(node)] = check_permissions(config, connection, share)
+                probes[str(node)] = [
+                    check_permissions(config, connection, share),
+                    *_check_other_keys(connection, share),
+                ]
         except DRIVER_ERRORS as cause:
             infos[str(node)] = cause
     findings = evaluate_cluster(infos, config.wait_replicas)
-    findings += _merge({node: [finding] for node, finding in permissions.items()})
+    findings += _merge(probes)
     if unassigned := slot_map.count(None):
         advice = "Jobs in these hash slots cannot start. Assign the slots with redis-cli --cluster fix."
         findings.append(error("hash slots", f"{unassigned} of {HASH_SLOTS} have no node", advice))
@@ -96,6 +100,18 @@ def parse_info(info_reply: object, config_reply: object) -> ServerInfo | Excepti
         case [_, bytes(value)]:
             fields["appendfsync"] = value.decode(errors="replace")
     return ServerInfo(fields)
+
+
+def _check_other_keys(connection: NodeConnection, deadline: Deadline) -> Iterator[Finding]:
+    """Look for another program's keys, if SCAN is permitted. Their names are not shown: they may be session IDs."""
+    match connection.call("SCAN", 0, "COUNT", SAMPLED_KEYS, deadline=deadline):
+        case [_, list(keys)] if not all(key.startswith(b"leaselib:") for key in keys):
+            yield warning(
+                "other keys",
+                "another program uses this database",
+                "FLUSHDB, which Django's cache.clear() sends, deletes all stored jobs and runs. If that program is a "
+                "cache, give it another database number or server.",
+            )
 
 
 def _check_database_isolation(config: RedisConfig, connection: NodeConnection, deadline: Deadline) -> Iterator[Finding]:

@@ -1,4 +1,4 @@
-"""Check a SQLite file and its location for conditions that endanger leases, without opening the file."""
+"""Check a SQLite file and its location for conditions that endanger leases, without changing the file."""
 
 from __future__ import annotations
 
@@ -7,18 +7,22 @@ import shlex
 import shutil
 import sqlite3
 import stat
+from contextlib import closing
 from pathlib import Path
 
-from leaselib.stores._finding import Finding, error, ok, warning
+from leaselib.stores._finding import Finding, alembic_warning, error, ok, warning
 from leaselib.stores.sqlite import _filesystem
+from leaselib.stores.sqlite._config import SQLiteConfig
 from leaselib.stores.sqlite._errors import require_supported_library, store_error
+from leaselib.stores.sqlite._handle import FileHandle
 
 MIB = 2**20
 MIN_FREE_BYTES = 100 * MIB
 
 
-def diagnose(path: str) -> list[Finding]:
+def diagnose(config: SQLiteConfig) -> list[Finding]:
     """Run all checks. Raise StoreError if the file or its directory cannot be accessed."""
+    path = config.path
     require_supported_library(path)
     file = Path(os.path.realpath(path))
     try:
@@ -27,9 +31,23 @@ def diagnose(path: str) -> list[Finding]:
             check_file_system(_filesystem.detect_type(str(file))),
             check_free_space(shutil.disk_usage(file.parent).free),
             check_permissions(file, directory_mode=file.parent.stat().st_mode, file_mode=file.stat().st_mode),
+            *_check_migrations(file, config),
         ]
     except OSError as cause:
         raise store_error(cause, path) from cause
+
+
+def _check_migrations(file: Path, config: SQLiteConfig) -> list[Finding]:
+    """Look for Alembic's table. The store's own connection is not used, because it would upgrade the file."""
+    if _filesystem.is_shared(_filesystem.detect_type(str(file))) and not config.allow_network_fs:
+        return []
+    handle = FileHandle(config)  # Its lock delays a fork until the connection is closed.
+    try:  # Unlike mode=ro, mode=rw removes the -wal and -shm files that it has created.
+        with handle.lock, closing(sqlite3.connect(f"{file.as_uri()}?mode=rw", uri=True, timeout=0.1)) as db:
+            tables = db.execute("SELECT 1 FROM sqlite_master WHERE name GLOB '*alembic_version*'").fetchall()
+    except sqlite3.Error as cause:
+        return [warning("migrations", f"the tables are not readable: {cause}", "Check again once the file is usable.")]
+    return [alembic_warning()] if tables else []
 
 
 def check_version(version: tuple[int, ...]) -> Finding:

@@ -67,10 +67,10 @@ class SQLiteStore(Store):
         return f"SQLiteStore({self.path!r}, namespace={self.namespace!r})"
 
     def diagnose(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Finding]:  # noqa: ARG002
-        """Check the SQLite version, the file system, the free space and the file permissions.
+        """Check the SQLite version, the file system, the free space, the file permissions and the use of Alembic.
 
         Args:
-            timeout: Ignored, because the checks do not wait for the database.
+            timeout: Ignored, because the checks wait at most 0.1 seconds for the database.
 
         Returns:
             One finding for each check.
@@ -78,7 +78,7 @@ class SQLiteStore(Store):
         Raises:
             StoreError: The file or its directory cannot be accessed.
         """
-        return _diagnostics.diagnose(self.path)
+        return _diagnostics.diagnose(self._config())
 
     def repair(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:
         """Rebuild the job indexes, as `Store.repair` describes."""

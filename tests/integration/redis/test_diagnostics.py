@@ -155,6 +155,15 @@ def test_isolated_databases_are_not_reported(databases, connect):
         assert "databases" not in problems(store.diagnose())
 
 
+def test_keys_of_another_program_are_reported_without_their_names(server, store):
+    store.ping()
+    assert "other keys" not in problems(store.diagnose())
+    server.client().set("session:secret", "")
+    finding = finding_for(store, "other keys")
+    assert finding.level == WARNING
+    assert "secret" not in repr(finding)
+
+
 def test_check_reports_missing_write_permission(server, store, capsys):
     store.ping()
     assert main(["check", "--json", create_user(server, without=["+set", "+hset", "+zadd"])]) == 1

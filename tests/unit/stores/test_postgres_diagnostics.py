@@ -34,6 +34,7 @@ SAFE_SETTINGS = {
         ({"statement_timeout": "200"}, {"time-outs": ERROR}),
         ({"statement_timeout": "30000"}, {}),
         ({"transaction_timeout": "300"}, {"time-outs": ERROR}),
+        ({"alembic": "on"}, {"migrations": WARNING}),
         ({"clients": "95"}, {"connections": WARNING}),
         ({"autovacuum": "off"}, {"vacuum": ERROR}),
         ({"oldest_transaction_s": "7300"}, {"vacuum": WARNING}),

@@ -1,5 +1,7 @@
 """The checks of a SQLite file and its location."""
 
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -66,3 +68,13 @@ def test_diagnose_inspects_the_stores_file(tmp_path):
     assert ERROR not in {finding.level for finding in store.diagnose()}
     path.chmod(0o666)
     assert [finding.what for finding in store.diagnose() if finding.level == ERROR] == ["permissions"]
+
+
+@pytest.mark.parametrize(("table", "levels"), [("customers", []), ("alembic_version", [WARNING])])
+def test_alembic_is_reported_without_changing_any_file(tmp_path, table, levels):
+    path = tmp_path / "shop.db"
+    with closing(sqlite3.connect(path)) as db:
+        db.executescript(f"PRAGMA journal_mode = WAL; CREATE TABLE {table} (id)")
+    before = path.read_bytes()
+    assert [finding.level for finding in SQLiteStore(path).diagnose() if finding.what == "migrations"] == levels
+    assert [file.read_bytes() for file in tmp_path.iterdir()] == [before]
