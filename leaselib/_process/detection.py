@@ -134,14 +134,28 @@ def loading_django_command() -> str | None:
 
 
 def is_django_test() -> bool:
-    """Return whether this is `manage.py test`, or a runner such as pytest-django has set up the test environment."""
-    # `mail.outbox` is no evidence, because the in-memory email backend also creates it outside tests.
-    test_state = getattr(loaded_module("django.test.utils"), "_TestState", None)
-    if hasattr(test_state, "saved_data"):
+    """Return whether this is `manage.py test`, or a runner such as pytest-django has set up the test environment.
+
+    Raises:
+        ConfigurationError: A test may be running, but this version of Django keeps that fact in an unknown place.
+    """
+    utils = loaded_module("django.test.utils")
+    if hasattr(getattr(utils, "_TestState", None), "saved_data"):
         return True
-    if sys.argv[1:2] != ["test"]:
-        return False
-    return any(_function(frame) == _DJANGO_COMMAND for frame in _thread_stack(threading.main_thread()))
+    if sys.argv[1:2] == ["test"] and _DJANGO_COMMAND in map(_function, _thread_stack(threading.main_thread())):
+        return True
+    # Every test has the public `mail.outbox`. It is no proof, because the in-memory email backend also creates it.
+    if hasattr(loaded_module("django.core.mail"), "outbox") and _has_unknown_test_state(utils):
+        raise ConfigurationError(
+            f"leaselib cannot detect tests in Django {sys.modules['django'].__version__}, which lacks "
+            "_TestState.saved_data, so they could change the real store. Run `manage.py test`, or upgrade leaselib."
+        )
+    return False
+
+
+def _has_unknown_test_state(utils: ModuleType | None) -> bool:
+    code = getattr(getattr(utils, "teardown_test_environment", None), "__code__", None)
+    return code is not None and not (hasattr(utils, "_TestState") and "saved_data" in code.co_names)
 
 
 def is_called_by_script() -> bool:

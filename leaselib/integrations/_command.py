@@ -14,6 +14,7 @@ from leaselib.cli import run_command
 from leaselib.cli._arguments import URL_VARIABLE
 from leaselib.cli._invocation import find_host_program
 from leaselib.cli._output import ExitCode, print_error, print_text
+from leaselib.integrations._hosting import HostedScheduler
 
 HELP = (
     "Run or manage scheduled jobs. Use `worker` to run jobs until SIGTERM or Ctrl-C. Any other `leaselib` subcommand, "
@@ -22,7 +23,7 @@ HELP = (
 
 
 def run(
-    scheduler: Scheduler,
+    scheduler: HostedScheduler,
     url: object,
     arguments: Sequence[str],
     *,
@@ -33,6 +34,8 @@ def run(
 
     `url` is the application's store setting. `host_options` are the framework's options that suggested commands repeat.
     """
+    if arguments and {"-h", "--help", "--version"}.isdisjoint(arguments):
+        scheduler._require_store()
     match list(arguments):
         case ["worker"]:
             logging.basicConfig(level=log_level)  # This has no effect if the application has configured logging.

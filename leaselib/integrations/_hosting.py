@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
-from typing import Any, TypeVar
+from typing import Any, NoReturn, TypeVar
 
-from leaselib import Schedule, Scheduler
+from leaselib import ConfigurationError, Schedule, Scheduler, Store, open_store
+from leaselib._process import detection
 from leaselib._util.validation import check_bool, clean_text
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -33,16 +35,54 @@ def parse_start(start: object) -> bool | None:
     return None if start is None else check_bool("START", start)
 
 
+class UnconfiguredStore(Store):
+    """Stands in for a store whose settings are missing or invalid, as in an image build. Each use raises the error."""
+
+    def __init__(self, error: Exception) -> None:
+        super().__init__()
+        self.error = error
+
+    def __repr__(self) -> str:
+        return "<unconfigured store>"
+
+    def fail(self, *_arguments: object, **_options: object) -> NoReturn:
+        """Raise a copy of the error, so that tracebacks do not accumulate."""
+        raise copy.copy(self.error) from self.error.__cause__
+
+    send_batch = diagnose = repair = _open_connection = _send_in_transaction = _confirm = _finish_in_transaction = fail
+
+
+def _open_or_defer(url: str | Store) -> Store:
+    try:
+        return url if isinstance(url, Store) else open_store(url)
+    except ConfigurationError as error:
+        return UnconfiguredStore(error)
+
+
 class HostedScheduler(Scheduler):
     """A scheduler that enters a framework's context for every listener and handler, outside the user's `around`."""
 
     def __init__(
-        self, url: str, framework_context: Callable[[], AbstractContextManager[object]], options: dict[str, Any]
+        self, url: str | Store, framework_context: Callable[[], AbstractContextManager[object]], options: dict[str, Any]
     ) -> None:
-        super().__init__(url, **options)
+        super().__init__(_open_or_defer(url), **options)
+        self._process.owns_store = not isinstance(url, Store)
         self._framework_context = framework_context
         self._default_around = options.get("around")
         self._application.listeners.context = framework_context
+
+    def start(self) -> Scheduler:
+        """Start running jobs. See `Scheduler.start`."""
+        if not isinstance(self.store, UnconfiguredStore):
+            return super().start()
+        if not (detection.disabled_reason() or detection.loading_django_command()):
+            self._require_store()
+        return self
+
+    def _require_store(self) -> None:
+        """Raise the error in the store's settings, if there is one."""
+        if isinstance(self.store, UnconfiguredStore):
+            self.store.fail()
 
     def add(self, func: F, schedule: Schedule, **options: Any) -> F:
         """Register a job. See `Scheduler.add`."""

@@ -25,22 +25,27 @@ from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
 import click
-from flask import Flask, current_app, request, request_started
+from flask import Flask, appcontext_pushed, current_app, request, request_started
 from flask.cli import run_command
 from flask.ctx import AppContext
 from werkzeug.serving import is_running_from_reloader
 
-from leaselib import ConfigurationError, MemoryStore, Schedule, Scheduler
+from leaselib import ConfigurationError, MemoryStore, Schedule, Scheduler, Store
 from leaselib._process import detection
 from leaselib._util.foreign_options import ForeignMethodHints
 from leaselib._util.logs import get_logger
 from leaselib.events import EventName, Listener
-from leaselib.integrations import _command, _hosting
+from leaselib.integrations import _alembic, _caches, _command, _hosting
 
 F = TypeVar("F", bound=Callable[..., Any])
 L = TypeVar("L", bound=Listener)
 P = ParamSpec("P")
 R = TypeVar("R")
+
+_MISSING_URL = (
+    "LEASELIB_URL is missing from app.config. Set it before calling init_app(app). "
+    "Example: app.config['LEASELIB_URL'] = 'sqlite:///jobs.db'"
+)
 
 _log = get_logger("leaselib.scheduler")
 
@@ -213,19 +218,15 @@ class Jobs(ForeignMethodHints):
                 only in a process that serves requests.
 
         Raises:
-            ConfigurationError: A setting is missing or invalid, or the application already has a scheduler.
+            ConfigurationError: A setting is invalid, or the application already has a scheduler. Outside a server, a
+                missing or invalid `LEASELIB_URL` raises only when the store is used.
         """
         if "leaselib" in app.extensions:
             raise ConfigurationError(
                 f"Application {app.name!r} already has a scheduler. Call either Jobs(app) or init_app(app), once."
             )
         options = _hosting.read_settings(app.config.get_namespace("LEASELIB_"))
-        url = options.pop("url", None)
-        if not url:
-            raise ConfigurationError(
-                "LEASELIB_URL is missing from app.config. Set it before calling init_app(app). "
-                "Example: app.config['LEASELIB_URL'] = 'sqlite:///jobs.db'"
-            )
+        url = options.pop("url", None) or _hosting.UnconfiguredStore(ConfigurationError(_MISSING_URL))
         _warn_about_instance_folder(app, url)
         configured_start = options.pop("start", None)
         start = _hosting.parse_start(configured_start if start is None else start)
@@ -233,6 +234,10 @@ class Jobs(ForeignMethodHints):
         is_server = _is_known_server()
         app_context = _app_context_after_loading(app) if is_server else app.app_context
         scheduler = _hosting.HostedScheduler(url, app_context, options)
+        if is_server:
+            scheduler._require_store()
+        _warn_about_shared_cache(app, scheduler.store)
+        _alembic.protect_tables(scheduler.store)
         for register in self._registrations:
             register(scheduler)
         self._schedulers.add(scheduler)
@@ -244,6 +249,28 @@ class Jobs(ForeignMethodHints):
             _start_on_first_request(app, scheduler)
         elif start is None or start:
             scheduler.start()
+
+
+@appcontext_pushed.connect
+def _protect_tables(app: Flask, **_extra: Any) -> None:
+    """Cover an application that imports Flask-Migrate after `init_app`. Its commands run in an application context."""
+    if isinstance(scheduler := app.extensions.get("leaselib"), _hosting.HostedScheduler):
+        _alembic.protect_tables(scheduler.store)
+
+
+def _warn_about_shared_cache(app: Flask, store: Store) -> None:
+    """Warn if Flask-Caching's `clear()` would delete the store's keys. Its default key prefix prevents that."""
+    cache = app.config.get_namespace("CACHE_")
+    prefix = str(cache.get("key_prefix", "flask_cache_") or "")
+    if "redis" not in str(cache.get("type")).lower() or not "leaselib:".startswith(prefix):
+        return
+    url = cache.get("redis_url") or f"redis://{cache.get('redis_host', '')}:{cache.get('redis_port', '')}"
+    if _caches.shares_redis_database(store, str(url), cache.get("redis_db")):
+        _log.warning(
+            "The cache uses the Redis database of LEASELIB_URL with the key prefix %r, so cache.clear() deletes all "
+            "stored jobs and runs. Give the cache another database number or CACHE_KEY_PREFIX.",
+            prefix,
+        )
 
 
 def _warn_about_instance_folder(app: Flask, url: object) -> None:
@@ -312,13 +339,13 @@ def _start_on_first_request(app: Flask, scheduler: Scheduler) -> None:
         from_test_client = request.user_agent.string.startswith("Werkzeug/")
         if app.testing or from_test_client:
             return
-        request_started.disconnect(on_request, app)
         scheduler.start()
+        request_started.disconnect(on_request, app)
 
     request_started.connect(on_request, app, weak=False)
 
 
-def _cli_command(scheduler: Scheduler, url: str) -> click.Command:
+def _cli_command(scheduler: _hosting.HostedScheduler, url: object) -> click.Command:
     return click.Command(
         "leaselib",
         params=[click.Argument(["arguments"], nargs=-1, type=click.UNPROCESSED)],

@@ -70,8 +70,8 @@ class Project:
         with (self.folder / name).open("a", encoding="utf-8") as file:
             print(text, file=file)
 
-    def run(self, *arguments, stdin=""):
-        """Run a script or module, assert that it succeeds, and return its output."""
+    def run(self, *arguments, stdin="", succeeds=True):
+        """Run a script or module, assert that it succeeds or fails as expected, and return its output."""
         result = subprocess.run(
             _python_command(arguments),
             cwd=self.folder,
@@ -83,7 +83,7 @@ class Project:
             check=False,
         )
         output = result.stdout + result.stderr
-        assert result.returncode == 0, output
+        assert (result.returncode == 0) is succeeds, output
         return output
 
     @contextlib.contextmanager

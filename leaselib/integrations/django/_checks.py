@@ -1,7 +1,8 @@
-"""System checks, which `manage.py check`, `runserver` and `leaselib worker` run."""
+"""System checks, which `manage.py check`, `runserver`, `leaselib worker` and `leaselib check` run."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -10,6 +11,9 @@ from django.conf import settings
 from django.core import checks
 
 from leaselib import Cron, SQLiteStore
+from leaselib._process import detection
+from leaselib.integrations._caches import shares_redis_database
+from leaselib.integrations._hosting import UnconfiguredStore
 from leaselib.integrations.django._scheduler import project_scheduler
 
 TAG = "leaselib"
@@ -64,3 +68,40 @@ def _uses_file(database: Mapping[str, Any], path: str) -> bool:
 def _locks_at_begin(database: Mapping[str, Any]) -> bool:
     mode = (database.get("OPTIONS") or {}).get("transaction_mode")
     return str(mode).upper() in ("IMMEDIATE", "EXCLUSIVE")
+
+
+def check_shared_cache(**_arguments: Any) -> list[checks.CheckMessage]:
+    """Warn about a cache in the store's Redis database. Django's backend and django-redis clear it with FLUSHDB."""
+    return [
+        checks.Warning(
+            f"Cache {alias!r} uses the same Redis database as leaselib, so cache.clear() deletes all stored jobs and "
+            "runs, and finished slots can run again.",
+            hint=f"Put another database number into CACHES[{alias!r}]['LOCATION'], as in redis://host:6379/NUMBER, or "
+            "use another server. KEY_PREFIX and namespaces do not prevent this.",
+            id="leaselib.W003",
+        )
+        for alias, cache in settings.CACHES.items()
+        if _shares_store(cache)
+    ]
+
+
+def _shares_store(cache: Mapping[str, Any]) -> bool:
+    if str(cache.get("BACKEND")).endswith(("DummyCache", "LocMemCache")):
+        return False
+    location = cache.get("LOCATION")
+    urls = location if isinstance(location, list | tuple) else re.split("[;,]", str(location))
+    options = cache.get("OPTIONS") or {}
+    database = options.get("CONNECTION_POOL_KWARGS", options).get("db")  # django-redis nests the driver's options.
+    return any(shares_redis_database(project_scheduler.configured_store, str(url), database) for url in urls)
+
+
+def check_store_settings(**_arguments: Any) -> list[checks.CheckMessage]:
+    """Warn about the store settings with which a server or worker would fail."""
+    store = project_scheduler.store
+    if not isinstance(store, UnconfiguredStore) or detection.disabled_reason():
+        return []
+    hint = "Servers and workers cannot start with these settings. In a build, set LEASELIB_DISABLED=1."
+    return [checks.Warning(str(store.error), hint=hint, id="leaselib.W004")]
+
+
+CHECKS = (check_time_zone, check_shared_sqlite_file, check_shared_cache, check_store_settings)

@@ -12,11 +12,11 @@ from urllib.parse import quote
 
 from django.apps import apps
 
-from leaselib import MemoryStore, Scheduler, Store, open_store
+from leaselib import MemoryStore, Store, open_store
 from leaselib._process import detection
 from leaselib.integrations._hosting import HostedScheduler
 from leaselib.integrations.django._settings import ProjectSettings, read_project_settings
-from leaselib.integrations.django._test_store import TransactionalTestStore
+from leaselib.integrations.django._test_store import create_test_store
 
 
 class ProjectScheduler(HostedScheduler):
@@ -29,7 +29,7 @@ class ProjectScheduler(HostedScheduler):
         self.configured_store = super().store  # Unlike `store`, this stays the same in tests.
 
     @property
-    def url(self) -> str:
+    def url(self) -> str | Store:
         """The URL of the store in use."""
         self._use_test_store_in_tests()
         return self._url
@@ -40,11 +40,6 @@ class ProjectScheduler(HostedScheduler):
         self._use_test_store_in_tests()
         return super().store
 
-    def start(self) -> Scheduler:
-        """Start running jobs. See `Scheduler.start`."""
-        self._use_test_store_in_tests()
-        return super().start()
-
     def _use_test_store_in_tests(self) -> None:
         is_private = self.settings.test_url is None and isinstance(self._process.store, MemoryStore)
         if is_private or not detection.is_django_test():
@@ -54,13 +49,13 @@ class ProjectScheduler(HostedScheduler):
             url = self.settings.test_url or f"sqlite:///{quote(str(path))}"
             if url == self._url:
                 return
-            joins_transactions = type(self.configured_store)._send_in_transaction is not Store._send_in_transaction
-            store = TransactionalTestStore(path) if path and joins_transactions else open_store(url)
+            store = create_test_store(path, self.configured_store) if path else open_store(url)
             if path is None:
                 store._request_pool.max_idle = 0  # An idle connection would keep Django from dropping a test database.
             store._local_jobs.attach(self)
             self._url = url
             self._process.store = store
+            self._process.owns_store = True
             store.jobs()  # Create the tables. Commands refuse a store that does not exist.
 
 

@@ -23,14 +23,14 @@ _STORE_LOCATION_OPTIONS = ("schema", "namespace")  # Ignoring these would move t
 class ProjectSettings:
     """The validated `LEASELIB` setting. `options` holds the scheduler's keyword arguments."""
 
-    url: str = field(repr=False)
+    url: str | _hosting.UnconfiguredStore = field(repr=False)
     test_url: str | None = field(repr=False)
     start: bool
     options: dict[str, Any] = field(repr=False)
 
 
 def read_project_settings() -> ProjectSettings:
-    """Read the setting, or raise ImproperlyConfigured."""
+    """Read the setting, or raise ImproperlyConfigured. An error in the store's location waits for its first use."""
     config = getattr(settings, "LEASELIB", {})
     if not isinstance(config, Mapping):
         raise ImproperlyConfigured(f"The LEASELIB setting must be a dict, got a {type(config).__name__}. {_EXAMPLE}")
@@ -46,14 +46,19 @@ def read_project_settings() -> ProjectSettings:
     return ProjectSettings(url=url, test_url=test_url, start=bool(start), options=options)
 
 
-def _pop_url(options: dict[str, Any]) -> str:
+def _pop_url(options: dict[str, Any]) -> str | _hosting.UnconfiguredStore:
     if "url" in options and "database" in options:
         raise ImproperlyConfigured("The LEASELIB setting has both URL and DATABASE. Remove one.")
+    namespace = options.pop("namespace", None)
     if "database" in options:
-        return database_url(options.pop("database"), settings.DATABASES, options.pop("namespace", None))
+        try:
+            return database_url(options.pop("database"), settings.DATABASES, namespace)
+        except ImproperlyConfigured as error:
+            return _hosting.UnconfiguredStore(error)
     if "url" not in options:
-        raise ImproperlyConfigured(f"The LEASELIB setting has no store URL or database alias. {_EXAMPLE}")
-    if "namespace" in options:
+        message = f"The LEASELIB setting has no store URL or database alias. {_EXAMPLE}"
+        return _hosting.UnconfiguredStore(ImproperlyConfigured(message))
+    if namespace is not None:
         raise ImproperlyConfigured("LEASELIB['NAMESPACE'] requires DATABASE. Add ?namespace=NAME to the URL instead.")
     url: str = options.pop("url")
     return url
@@ -67,7 +72,12 @@ def database_url(alias: object, databases: Mapping[str, Mapping[str, Any]], name
             f"LEASELIB['DATABASE'] must be an alias in DATABASES. {suggest_name(alias, databases)}"
         )
     database = databases[alias]
-    engine = str(database.get("ENGINE"))
+    engine = str(database.get("ENGINE") or "")
+    if engine in ("", "django.db.backends.dummy"):
+        raise ImproperlyConfigured(
+            f"LEASELIB['DATABASE'] is {alias!r}, but that database has no ENGINE. Configure it in DATABASES, or set "
+            "LEASELIB['URL'] instead."
+        )
     query = {} if namespace is None else {"namespace": namespace}
     if "sqlite" in engine or "spatialite" in engine:
         return _with_query(f"sqlite:///{quote(_sqlite_path(alias, database))}", query)
@@ -109,9 +119,9 @@ def _libpq_parameter_names() -> list[str]:
         from psycopg import pq
     except ImportError as error:
         raise ImproperlyConfigured(
-            f"A PostgreSQL store needs psycopg 3 ({error}). Install leaselib's `postgres` extra. Django then also uses "
-            "psycopg 3 instead of psycopg2, so test the project with it. To stay on psycopg2, set LEASELIB['URL'] to a "
-            "Redis or SQLite store."
+            f"A PostgreSQL store needs psycopg 3 ({error}). Run `pip install 'psycopg[binary]'`. Django then also "
+            "uses psycopg 3 instead of psycopg2, so test the project with it. To stay on psycopg2, set LEASELIB['URL'] "
+            "to a Redis or SQLite store."
         ) from error
     return [option.keyword.decode() for option in pq.Conninfo.get_defaults()]
 

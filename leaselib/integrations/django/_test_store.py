@@ -11,11 +11,12 @@ import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, TypeVar
 
 from django.db import connections
 
-from leaselib import SQLiteStore, StoreError
+from leaselib import SQLiteStore, Store, StoreError
 from leaselib._model.requests import (
     READ_REQUESTS,
     GetJobStates,
@@ -28,6 +29,29 @@ from leaselib._model.requests import (
 from leaselib.stores import DEFAULT_TIMEOUT_S
 
 T = TypeVar("T")
+
+
+def create_test_store(path: Path, real_store: Store) -> Store:
+    """Return a store in a SQLite file that takes part in transactions only if the real store does."""
+    if type(real_store)._send_in_transaction is Store._send_in_transaction:
+        return NonTransactionalTestStore(path, real_store)
+    return TransactionalTestStore(path)
+
+
+class NonTransactionalTestStore(SQLiteStore):
+    """A SQLite store that refuses a connection with the same errors as the real store, such as Redis."""
+
+    def __init__(self, path: Path, real_store: Store) -> None:
+        super().__init__(path)
+        self._real_store = real_store
+
+    def _send_in_transaction(self, connection: Any, request: Request[T]) -> T:
+        return Store._send_in_transaction(self._real_store, connection, request)
+
+    def _confirm(self, connection: Any, job: str, slot_ms: int, token: str) -> bool:
+        return Store._confirm(self._real_store, connection, job, slot_ms, token)
+
+    _finish_in_transaction = _confirm
 
 
 class TransactionalTestStore(SQLiteStore):

@@ -25,11 +25,14 @@ class LeaselibConfig(AppConfig):
     def ready(self) -> None:
         """Import every application's `jobs.py`. In a server, start the scheduler unless `START` is False."""
         autodiscover_modules("jobs")
-        checks.register(_checks.check_time_zone, _checks.TAG)
-        checks.register(_checks.check_shared_sqlite_file, _checks.TAG)
+        for check in _checks.CHECKS:
+            checks.register(check, _checks.TAG)
+        is_server = _is_known_server()
+        if is_server:
+            project_scheduler._require_store()
         if not project_scheduler.settings.start:
             return
-        if _is_known_server():
+        if is_server:
             scheduler.start()
         else:
             request_started.connect(_start_on_first_request)
@@ -48,5 +51,5 @@ def _start_on_first_request(sender: type, **_extra: Any) -> None:
     from django.core.handlers.wsgi import WSGIHandler
 
     if issubclass(sender, (ASGIHandler, WSGIHandler)) and not detection.is_django_test():
-        request_started.disconnect(_start_on_first_request)
         scheduler.start()
+        request_started.disconnect(_start_on_first_request)

@@ -460,6 +460,8 @@ unittest.main("shop.tests")
     [
         (("manage.py", "test"), "URL=None, DATABASE='default'"),
         (("runner.py",), ""),
+        (("pytest", "--ds=website.settings", "shop/tests.py"), "URL=None, DATABASE='default'"),
+        (("manage.py", "test"), "URL=None"),
         (("manage.py", "test"), "TEST_URL='sqlite:///test.db'"),
     ],
 )
@@ -467,7 +469,7 @@ def test_djangos_tests_do_not_write_to_the_real_store(project, command, settings
     project.append(SETTINGS_FILE, f"LEASELIB.update({settings})")
     project.write("shop/tests.py", PAUSING_TEST)
     project.write("runner.py", OTHER_TEST_RUNNER)
-    assert "Ran 1 test" in project.run(*command)
+    assert ("1 passed" if "pytest" in command else "Ran 1 test") in project.run(*command)
     with contextlib.closing(open_store(project.url)) as store:
         assert store.audit_log() == []
     assert (project.folder / "test.db").exists() is ("TEST_URL" in settings)
@@ -660,3 +662,74 @@ print("checked")
 @pytest.mark.long
 def test_missing_driver_error_warns_that_django_will_switch_to_it(project):
     assert "checked" in project.run("manage.py", "shell", "-c", WITHOUT_PSYCOPG_SCRIPT)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ("LEASELIB = {'URL': None}", "no store URL"),
+        ("LEASELIB = {'DATABASE': '', 'NAMESPACE': 'shop', 'START': False}", "no store URL"),
+        ("LEASELIB = {'URL': 'sqlite:///'}", "has no path"),
+        ("DATABASES = {}", "LEASELIB['DATABASE']"),
+        ("DATABASES = {'default': {}}", "has no ENGINE"),
+        ("DATABASES['default']['NAME'] = ':memory:'", "plain file path"),
+    ],
+)
+def test_only_processes_that_use_the_store_need_its_settings(project, settings, message):
+    project.append(SETTINGS_FILE, f"STATIC_ROOT = 'static'\nLEASELIB = {{'DATABASE': 'default'}}\n{settings}")
+    project.write("website/urls.py", DASHBOARD_URLS)
+    assert "static files copied" in project.run("manage.py", "collectstatic", "--noinput")
+    assert message in project.run("manage.py", "check")
+    server = ("gunicorn", "--bind", f"127.0.0.1:{free_port()}", "website.wsgi:application")
+    for command in ((*WORKER, "--skip-checks"), server):
+        assert message in project.run(*command, succeeds=False)
+    project.environment["LEASELIB_DISABLED"] = "1"
+    assert "no issues" in project.run("manage.py", "check")
+
+
+RENAME_IN_DJANGO = """
+import inspect, django.test.utils as utils
+source = inspect.getsource(utils)
+del utils._TestState
+exec(source.replace({name!r}, "renamed"), vars(utils))
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["_TestState", "saved_data"])
+def test_tests_never_use_the_real_store_if_django_renames_its_private_state(project, name):
+    project.append("sitecustomize.py", RENAME_IN_DJANGO.format(name=name))
+    project.write("shop/tests.py", PAUSING_TEST)
+    project.write("runner.py", OTHER_TEST_RUNNER)
+    assert f"Django {django.__version__}" in project.run("runner.py", succeeds=False)
+    assert "Ran 1 test" in project.run("manage.py", "test")
+    with contextlib.closing(open_store(project.url)) as store:
+        assert store.audit_log() == []
+    with project.running(*WORKER):
+        project.wait_for_success("count_sessions")
+
+
+REDIS_TEST = """
+from django.db import connection
+from django.test import TestCase
+from leaselib import ConfigurationError, Every
+from leaselib.integrations.django import scheduler
+
+class RedisTest(TestCase):
+    def test_connection(self):
+        store = scheduler.store
+        with self.assertRaisesRegex(ConfigurationError, "RedisStore.*Omit connection="):
+            scheduler.put_job("digest", "digest", Every(60), connection=connection)
+        for method in (store.confirm, store.finish_in_transaction):
+            with self.assertRaisesRegex(ConfigurationError, "RedisStore.*ctx.fence"):
+                method(connection, "digest", store.now(), "token")
+        self.assertTrue(scheduler.put_job("digest", "digest", Every(60)))
+"""
+
+
+@pytest.mark.long
+def test_test_store_refuses_a_connection_as_redis_does(project):
+    project.append(SETTINGS_FILE, "LEASELIB['URL'] = f'unix://{BASE_DIR}/unused.sock'")
+    project.write("shop/tests.py", REDIS_TEST)
+    assert "Ran 1 test" in project.run("manage.py", "test")

@@ -1,12 +1,14 @@
 """The Flask extension: registration, configuration, and the processes in which jobs run."""
 
 import contextlib
+import functools
 import os
 
 import pytest
 from flask import Flask, current_app
 
 from leaselib import At, ConfigurationError, Every
+from leaselib.dashboard import dashboard
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
 from tests.support.ports import free_port
@@ -71,7 +73,7 @@ def project(tmp_path):
 
 def create_app(**config):
     app = Flask("shop")
-    app.config.update(LEASELIB_URL="memory://", **config)
+    app.config.update({"LEASELIB_URL": "memory://", **config})
     return app
 
 
@@ -253,9 +255,45 @@ def test_duplicate_job_is_rejected_before_an_application_exists():
         jobs.every(minutes=5, name="sync")(print)
 
 
-def test_missing_url_is_rejected():
-    with pytest.raises(ConfigurationError, match="LEASELIB_URL is missing"):
-        Jobs(Flask("shop"))
+unusable_urls = pytest.mark.parametrize(
+    ("url", "message"),
+    [(None, "LEASELIB_URL is missing"), ("", "is missing"), ("sqlite:///:memory:", "memory"), ("mysql://", "Unknown")],
+)
+
+
+@unusable_urls
+def test_unusable_url_fails_only_when_the_store_is_used(monkeypatch, url, message):
+    monkeypatch.setenv("LEASELIB_URL", "memory://")  # Commands must not fall back to this store.
+    app = create_app(LEASELIB_URL=url)
+    Jobs(app).every(hours=1, name="report")(lambda: None)
+    scheduler = app.extensions["leaselib"]
+    dashboard(scheduler.store)
+    with Simulation(scheduler):
+        assert scheduler.run_now("report") == "won"
+    put = functools.partial(scheduler.put_job, "digest", "digest", Every(60))
+    for use in (scheduler.start, scheduler.store.diagnose, put, functools.partial(put, connection=object())):
+        with pytest.raises(ConfigurationError, match=message):
+            use()
+    for command in ("worker", "status"):
+        assert message in str(app.test_cli_runner().invoke(args=["leaselib", command]).exception)
+    assert app.test_cli_runner().invoke(args=["leaselib", "status", "--help"]).exit_code == 0
+    for _ in range(2):  # An unrecognized server keeps failing.
+        assert app.test_client().get("/", headers={"User-Agent": "curl"}).status_code == 500
+
+
+@unusable_urls
+@pytest.mark.parametrize(("program", "start"), [("gunicorn", None), ("gunicorn", False), ("script.py", True)])
+def test_unusable_url_fails_at_once_in_a_server_or_with_start(monkeypatch, url, message, program, start):
+    monkeypatch.setattr("sys.argv", [program])
+    with pytest.raises(ConfigurationError, match=message):
+        Jobs(create_app(LEASELIB_URL=url, LEASELIB_START=start))
+
+
+def test_disabled_process_needs_no_url_even_with_start(monkeypatch):
+    monkeypatch.setenv("LEASELIB_DISABLED", "1")
+    app = create_app(LEASELIB_URL=None, LEASELIB_START=True)
+    Jobs(app)
+    assert not app.extensions["leaselib"].health().started
 
 
 def test_start_setting_must_be_a_boolean():

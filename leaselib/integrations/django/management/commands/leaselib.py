@@ -39,10 +39,10 @@ class Command(BaseCommand):
 
     def add_arguments(self, parser: argparse.ArgumentParser) -> None:
         parser.add_argument("arguments", nargs=argparse.REMAINDER, action=_ExtractDjangoOptions, metavar="...")
-        parser.add_argument("--skip-checks", action="store_true", help="Skip the worker's system checks.")
+        parser.add_argument("--skip-checks", action="store_true", help="Skip the system checks of worker and check.")
 
     def handle(self, *_args: Any, arguments: list[str], verbosity: int, **options: Any) -> None:
-        if arguments == ["worker"] and not options["skip_checks"]:
+        if arguments[:1] in (["worker"], ["check"]) and not options["skip_checks"]:
             self.check(tags=[_checks.TAG])
         repeated = [f"--{name}={options[name]}" for name in ("settings", "pythonpath") if options.get(name)]
         with _output_options(options):

@@ -1,0 +1,96 @@
+"""A warning precedes each `cache.clear()` that would empty a Redis store."""
+
+from contextlib import closing
+
+import pytest
+from flask import Flask
+
+from leaselib import At, open_store
+from leaselib.integrations._caches import shares_redis_database
+from leaselib.integrations.flask import Jobs
+from tests.support.redis_servers import RedisServer
+from tests.support.web import Project
+
+
+@pytest.mark.parametrize(
+    ("store_url", "cache_url", "shared"),
+    [
+        ("redis://localhost?namespace=shop", "redis://user:secret@127.0.0.1:6379/0?pool_size=4", True),
+        ("valkey://Redis.invalid/2", " rediss://redis.invalid/1?db=2", True),
+        ("redis://[::1]/1", "redis://localhost/1/", True),
+        ("unix:///missing/a.sock?db=1", "unix://:secret@/missing/a.sock?db=1", True),
+        ("redis+sentinel://a.invalid:26379/Main/1", "redis://Main/1", True),
+        ("redis+cluster://a.invalid:7000,b.invalid:7001", "redis://b.invalid:7001", True),
+        ("redis://localhost", "redis://localhost/1", False),
+        ("redis://localhost", "redis://localhost:6380", False),
+        ("redis://localhost", "redis://other.invalid", False),
+        ("unix:///missing/a.sock", "unix:///missing/b.sock", False),
+        ("redis://localhost", "redis://localhost:port", False),
+        ("redis://localhost", "localhost:11211", False),
+        ("redis://localhost", "", False),
+        ("memory://", "redis://localhost", False),
+    ],
+)
+def test_urls_are_compared_by_server_and_database(store_url, cache_url, shared):
+    assert shares_redis_database(open_store(store_url), cache_url) is shared
+
+
+@pytest.fixture
+def redis_store():
+    """The URL of a server, and a store with one job in its database 1."""
+    with RedisServer() as server, closing(open_store(server.url(db="1"))) as store:
+        store.put_job("renewal", "remind", At("2100-01-01T00:00Z"))
+        yield f"redis://127.0.0.1:{server.port}", store
+
+
+@pytest.mark.long
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("backend", "path", "options", "harmful"),
+    [
+        ("django.core.cache.backends.redis.RedisCache", "/1", {}, True),
+        ("django.core.cache.backends.redis.RedisCache", "", {"db": "1"}, True),
+        ("django.core.cache.backends.redis.RedisCache", "/2", {"db": "1"}, False),
+        ("django_redis.cache.RedisCache", "/1", {}, True),
+        ("django_redis.cache.RedisCache", "", {"CONNECTION_POOL_KWARGS": {"db": 1}}, True),
+        ("django_redis.cache.RedisCache", "", {}, False),
+        ("django.core.cache.backends.locmem.LocMemCache", "/1", {}, False),
+    ],
+)
+def test_django_warns_exactly_if_clearing_is_harmful(tmp_path, redis_store, backend, path, options, harmful):
+    url, store = redis_store
+    cache = {"BACKEND": backend, "LOCATION": url + path, "OPTIONS": options, "KEY_PREFIX": "shop"}
+    project = Project(tmp_path)
+    project.write("settings.py", "INSTALLED_APPS = ['leaselib.integrations.django']\n")
+    project.append("settings.py", f"LEASELIB = {{'URL': '{url}/1'}}\nCACHES = {{'default': {cache}}}")
+    project.environment["DJANGO_SETTINGS_MODULE"] = "settings"
+    assert ("leaselib.W003" in project.run("django", "check")) is harmful
+    # This command fails because the test server has no persistence.
+    assert ("leaselib.W003" in project.run("django", "leaselib", "check", succeeds=False)) is harmful
+    project.run("django", "shell", "-c", "from django.core.cache import cache; cache.clear()")
+    assert (store.get_job("renewal") is None) is harmful
+
+
+@pytest.mark.long
+@pytest.mark.system
+@pytest.mark.parametrize("by_url", [True, False])
+@pytest.mark.parametrize(
+    ("database", "config", "harmful"),
+    [(1, {}, False), (1, {"CACHE_KEY_PREFIX": ""}, True), (2, {"CACHE_KEY_PREFIX": ""}, False)],
+)
+def test_flask_warns_exactly_if_clearing_is_harmful(caplog, redis_store, by_url, database, config, harmful):
+    from flask_caching import Cache
+
+    url, store = redis_store
+    app = Flask("shop")
+    app.config.update(config, LEASELIB_URL=f"{url}/1", CACHE_TYPE="RedisCache")
+    if by_url:
+        app.config.update(CACHE_REDIS_URL=f"{url}/{database}")
+    else:
+        app.config.update(CACHE_REDIS_HOST="127.0.0.1", CACHE_REDIS_PORT=url.split(":")[2], CACHE_REDIS_DB=database)
+    Jobs(app)
+    assert ("cache.clear()" in caplog.text) is harmful
+    cache = Cache(app).cache
+    with cache._write_client:
+        cache.clear()
+    assert (store.get_job("renewal") is None) is harmful
