@@ -56,7 +56,7 @@ def test_pytest_example_passes(project):
     for block in pages.code_blocks("testing.md"):
         project.write(pages.file_name(block), block)
     project.environment.update(PYTEST_ADDOPTS="", PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
-    assert "3 passed" in project.run("pytest")
+    assert "3 passed" in project.run("pytest", "test_jobs.py")
 
 
 def test_asyncio_recipe_uses_a_connection_of_the_applications_loop(load_example):

@@ -43,8 +43,11 @@ def remind(reminder_id):
 
 @views.post("/reminders")
 def create_reminder():
-    due = At(datetime.now(timezone.utc) + timedelta(seconds=request.form.get("seconds", 0, type=int)))
-    reminder = Reminder(id=uuid4().hex, text=request.form["text"])
+    text, seconds = request.form.get("text"), request.form.get("seconds", -1, type=int)
+    if not text or not 0 <= seconds <= 365 * 86400:
+        return {"error": "Send a text, and a delay of at most one year in seconds."}, 400
+    due = At(datetime.now(timezone.utc) + timedelta(seconds=seconds))
+    reminder = Reminder(id=uuid4().hex, text=text)
     db.session.add(reminder)
     name, kwargs = f"remind:{reminder.id}", {"reminder_id": reminder.id}
     if current_app.config["LEASELIB_URL"] == current_app.config["SQLALCHEMY_DATABASE_URI"]:
