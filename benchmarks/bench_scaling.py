@@ -20,7 +20,6 @@ from harness import measure, process_cpu_s
 
 INSTANCES = 12
 JOBS = 500
-WARM_UP_S = 3
 SECONDS = 3
 
 
@@ -60,7 +59,7 @@ def scaling_table(
     measurements = {}
     for kind, url in servers.items():
         meter = partial(server_cpu_s, server_pid(kind, url))
-        run = partial(measure, name, kind, url, jobs, SECONDS, warm_up=WARM_UP_S, server_cpu_s=meter)
+        run = partial(measure, name, kind, url, jobs, SECONDS, drain=True, server_cpu_s=meter)
         measurements.update({(kind, count): partial(run, instances=count) for count in (1, instances)})
     results = medians(measurements, rounds)
     rows = []

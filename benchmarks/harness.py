@@ -23,6 +23,9 @@ from libraries import BACKLOGS, LIBRARIES, RUNS_FILE, SCHEDULED_JOB, Program
 
 HERE = Path(__file__).parent
 TIMEOUT_S = 120
+MAX_DRAIN_S = 30
+DRAINED_SLOTS = 3
+"""The backlog has drained when every job has started this many slots in a row before its next one was due."""
 Figures = dict[str, float]
 
 
@@ -118,6 +121,18 @@ def wait_until(condition: Callable[[], object], runs: Path, interval_s: float = 
         time.sleep(interval_s)
 
 
+def wait_until_drained(files: list[Path], due: int) -> bool:
+    """Wait for the end of the backlog that builds up while instances start. Return False if they never catch up."""
+    first_slot = math.ceil(time.time())
+    for second in range(first_slot + DRAINED_SLOTS, first_slot + MAX_DRAIN_S):
+        time.sleep(max(0, second - time.time()))
+        starts = itertools.chain.from_iterable(map(read_starts, files))
+        on_time = {(job, slot) for job, slot, at in starts if second - DRAINED_SLOTS <= slot < second and at < slot + 1}
+        if len(on_time) == due * DRAINED_SLOTS:
+            return True
+    return False
+
+
 def measure(
     name: str,
     kind: str,
@@ -126,11 +141,13 @@ def measure(
     seconds: float,
     *,
     warm_up: int = 0,
+    drain: bool = False,
     instances: int = 1,
     server_cpu_s: Callable[[], float] = lambda: 0.0,
 ) -> Figures:
     """Run a library with `due` jobs due every second, and return its figures.
 
+    With `drain`, the warm-up lasts until the instances keep up. If they never do, the delay is infinite.
     The duplicate count ignores slots in the last second, because their second start may still come.
     """
     with tempfile.TemporaryDirectory() as folder, empty_store(kind, server) as url, contextlib.ExitStack() as stack:
@@ -142,6 +159,7 @@ def measure(
                 wait_until(lambda: files[0].stat().st_size, runs)
         for runs in files:
             wait_until(lambda runs=runs: runs.stat().st_size, runs)
+        is_behind = drain and not wait_until_drained(files, due)
         time.sleep((0.6 - time.time()) % 1 + warm_up)  # Start between two slots.
         before, server_before = cpu_s(leaders), server_cpu_s()
         began = time.time()
@@ -153,7 +171,7 @@ def measure(
     counted = collections.Counter((job, int(slot)) for job, slot, _ in starts if began < slot < ended - 1)
     return {
         "runs": len(late) / (ended - began),
-        "late": statistics.median(late or [math.inf]) * 1000,
+        "late": math.inf if is_behind or not late else statistics.median(late) * 1000,
         "cpu": cpu / max(1, len(late)) * 1000,
         "server_cpu": server_cpu / max(1, len(late)) * 1000,
         "slots": len(counted),

@@ -1,6 +1,6 @@
 """The setup of each library that peers.py compares. Each program is one process. Most have `due` jobs due every second.
 
-Every library runs ten jobs at a time and is configured for short jobs as its documentation recommends.
+Under load, every library runs ten jobs at a time and is configured for short jobs as its documentation recommends.
 """
 
 from __future__ import annotations
@@ -27,6 +27,8 @@ SCHEDULED_JOB = -1
 """The number of the job that is due every second during a backlog."""
 SINGLE_PUTS = 300
 """How many jobs of a backlog are created one by one, if the rest can be created in bulk."""
+MINUTELY_JOBS = 2
+"""How many jobs of a mostly idle program are due every minute."""
 
 Program = Callable[[str, str, int], None]
 """One process of a library. It takes the kind of store, its URL and the number of jobs."""
@@ -260,6 +262,55 @@ def procrastinate_backlog(kind: str, url: str, count: int) -> None:
     app.run_worker(concurrency=WORKERS)
 
 
+# Mostly idle programs, with default options.
+
+
+def _idle_crons(count: int) -> list[str]:
+    """Return the schedules. The daily ones are not due during the measurement."""
+    daily = f"0 {(datetime.now(timezone.utc).hour + 12) % 24} * * *"
+    return ["* * * * *"] * MINUTELY_JOBS + [daily] * (count - MINUTELY_JOBS)
+
+
+def leaselib_idle(kind: str, url: str, count: int, *, handler: bool = False) -> None:
+    from leaselib import Scheduler
+
+    scheduler = Scheduler(url)
+    for number, cron in enumerate(_idle_crons(count)):
+        scheduler.cron(cron, name=f"job{number}")(functools.partial(_leaselib_run, number=number))
+    if handler:
+        scheduler.handler("run")(record_run)
+    scheduler.start()
+
+
+def leaselib_idle_with_handler(kind: str, url: str, count: int) -> None:
+    leaselib_idle(kind, url, count, handler=True)
+
+
+def apscheduler_idle(kind: str, url: str, count: int) -> None:
+    from apscheduler.schedulers.background import BackgroundScheduler
+    from apscheduler.triggers.cron import CronTrigger
+
+    scheduler = BackgroundScheduler(timezone=timezone.utc)
+    if kind == "redis":
+        from redis import ConnectionPool
+
+        scheduler.add_jobstore("redis", connection_pool=ConnectionPool.from_url(url))
+    else:
+        scheduler.add_jobstore("sqlalchemy", url=url.replace("postgresql:", "postgresql+psycopg:"))
+    for number, cron in enumerate(_idle_crons(count)):
+        scheduler.add_job(record_run, CronTrigger.from_crontab(cron, timezone.utc), args=[number])
+    scheduler.start()
+
+
+def huey_idle(kind: str, url: str, count: int) -> None:
+    from huey import crontab
+
+    app = _huey(kind, url)
+    for number, cron in enumerate(_idle_crons(count)):
+        app.periodic_task(crontab(*cron.split()), name=f"job{number}")(lambda number=number: record_run(number))
+    app.create_consumer().run()
+
+
 class Library(NamedTuple):
     """A library in the comparison of scheduled jobs."""
 
@@ -313,6 +364,12 @@ BACKLOGS = {
     "huey": Backlog(huey_backlog, {"sqlite": 3000, "redis": 3000}),
     "procrastinate": Backlog(procrastinate_backlog, {"postgres": 1000}),
 }
+_IDLE_ON_BOTH: dict[str, Program] = {
+    "leaselib": leaselib_idle,
+    "leaselib with a handler": leaselib_idle_with_handler,
+    "APScheduler 3": apscheduler_idle,
+}
+IDLE_PROGRAMS = {"redis": {**_IDLE_ON_BOTH, "Huey": huey_idle}, "postgres": _IDLE_ON_BOTH}
 
 
 def main() -> None:

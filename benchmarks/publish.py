@@ -1,6 +1,6 @@
 """Measure the published figures, and write them to benchmarks/README.md, peers.svg and the project's README.
 
-    python benchmarks/publish.py [scheduled] [one-offs] [instances] [storage] [import] [--rounds 3]
+    python benchmarks/publish.py [idle] [scheduled] [one-offs] [instances] [storage] [import] [--rounds 3]
 
 Run it on an idle Linux machine. Each part is saved as soon as it has been measured.
 """
@@ -22,6 +22,7 @@ import peers
 from bench_import import import_table
 from bench_scaling import scaling_table
 from bench_storage import storage_table
+from bench_ten_jobs import idle_table
 from common import STORES, number, store_url, versions
 
 HERE = Path(__file__).parent
@@ -69,6 +70,7 @@ def scheduled(servers: Servers, rounds: int) -> str:
 
 
 PARTS: dict[str, Callable[[Servers, int], str]] = {
+    "idle": lambda servers, rounds: idle_table(),
     "scheduled": scheduled,
     "one-offs": lambda servers, rounds: peers.one_off_table(peers.compare_one_offs(servers, peers.PEERS, rounds)),
     "instances": lambda servers, rounds: scaling_table({kind: servers[kind] for kind in ("redis", "postgres")}, rounds),
