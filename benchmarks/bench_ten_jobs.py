@@ -62,6 +62,8 @@ def idle_table(minutes: int = MINUTES) -> str:
             for title, program in programs.items()
         }
         time.sleep(WARM_UP_S)
+        while not 17 < time.time() % 60 < 58:  # Runs and overdue checks fall in the first quarter of a minute.
+            time.sleep(1)
         before = {key: read() for key, read in meters.items()}
         time.sleep(60 * minutes)
         after = {key: read() for key, read in meters.items()}

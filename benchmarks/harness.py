@@ -147,7 +147,9 @@ def measure(
 ) -> Figures:
     """Run a library with `due` jobs due every second, and return its figures.
 
-    With `drain`, the warm-up lasts until the instances keep up. If they never do, the delay is infinite.
+    With `drain`, the warm-up lasts until the instances keep up. If they never do, the delay is infinite, and the
+    runs that were due before the measurement still do not count as throughput.
+
     The duplicate count ignores slots in the last second, because their second start may still come.
     """
     with tempfile.TemporaryDirectory() as folder, empty_store(kind, server) as url, contextlib.ExitStack() as stack:
@@ -160,7 +162,8 @@ def measure(
         for runs in files:
             wait_until(lambda runs=runs: runs.stat().st_size, runs)
         is_behind = drain and not wait_until_drained(files, due)
-        time.sleep((0.6 - time.time()) % 1 + warm_up)  # Start between two slots.
+        quiet_phase = 0.8 if drain else 0.6  # Start between the runs of two slots.
+        time.sleep((quiet_phase - time.time()) % 1 + warm_up)
         before, server_before = cpu_s(leaders), server_cpu_s()
         began = time.time()
         time.sleep(seconds)
@@ -168,9 +171,10 @@ def measure(
         ended = time.time()
         starts = [start for runs in files for start in read_starts(runs)]
     late = [at - slot for _, slot, at in starts if began <= at < ended]
+    backlog = sum(slot < began <= at < ended for _, slot, at in starts) if drain else 0
     counted = collections.Counter((job, int(slot)) for job, slot, _ in starts if began < slot < ended - 1)
     return {
-        "runs": len(late) / (ended - began),
+        "runs": (len(late) - backlog) / (ended - began),
         "late": math.inf if is_behind or not late else statistics.median(late) * 1000,
         "cpu": cpu / max(1, len(late)) * 1000,
         "server_cpu": server_cpu / max(1, len(late)) * 1000,
