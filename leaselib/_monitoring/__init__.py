@@ -1,1 +1,5 @@
-"""Read-only views of a store: the job overview and overdue detection."""
+"""Views of a store, and the background scan that reports overdue jobs and cleans up.
+
+The views, such as `overview`, `listing` and `history`, only read. The scan also writes: `overdue` records what it has
+reported, `housekeeping` hides and deletes jobs, and `scan` saves their progress.
+"""

@@ -3,5 +3,27 @@
 Each operation reads job records, decides in Python and writes with conditional updates. It needs only a `Storage`, not
 a running scheduler. The public methods of `Store` delegate to this package and document the behavior.
 
-To add an operator action, write an `Action` subclass or extend one, and add a method to `Store` that calls it.
+| operation | entry point | helpers |
+| --- | --- | --- |
+| put, delete | `stored_jobs` | `put_planning`, `creation_clock` |
+| get, find | `job_search` | |
+| pause, resume | `pauses`, `handler_pauses` | `pause_plans` |
+| reschedule | `rescheduling` | `schedule_input` |
+| run, rerun | `manual_runs` | `rerun_targets`, `queued_reruns` |
+| dismiss | `dismissing` | |
+| cancel, purge | `cancel_and_purge` | |
+| act on many jobs | `bulk` | `selection`, `results` |
+| export, import | `transfer` | |
+
+They share these modules:
+
+    storage      what they need from a store
+    updates      the loop that reads, plans, writes, and retries after a conflict
+    action       the actor, the audit log and the lookup of jobs, including `local_jobs`
+    settling     accounts for past slots before a pause or a new schedule hides them
+
+To add an operator action, write it as a method of an `Action`. Plan the change as a pure function of the job's state,
+and apply it with `update_job`. Write its audit entry with `_audit`, which also makes running instances reload the job.
+Then add a `Store` method that calls it. No backend changes. To offer it to operators, add a module in `cli/_commands`
+and a form in `dashboard/_actions.py`.
 """

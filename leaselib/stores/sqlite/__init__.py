@@ -1,4 +1,16 @@
-"""The SQLite store."""
+"""The SQLite store.
+
+The lease rules run in Python (`_model.rules`), inside a transaction. A batch of requests passes through these modules:
+
+    _store          the public class, with its settings (`_config`)
+    _connection     takes the write lock (`_locking`), runs the batch in one transaction, and translates `_errors`
+    stores._table   applies the rules to each request, as it does for the memory store
+    _table          reads and writes the rows (`_queries`, `_codec`)
+
+`_file` opens the database, `_filesystem` detects unsafe locations, and `_schema` creates the tables. `_handle` keeps a
+forked child from inheriting the open file. `_transactions` uses the application's own connection, `_repair` rebuilds
+the job indexes, and `_diagnostics` checks the file.
+"""
 
 from leaselib.stores.sqlite._store import SQLiteStore
 
