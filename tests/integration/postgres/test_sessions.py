@@ -158,7 +158,6 @@ def test_clients_leave_no_session_state_behind_pgbouncer(server, store, effects,
                 )
 
 
-@pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 @pytest.mark.parametrize("cleanup", ["close", "garbage collection", "none"])
 def test_forked_child_does_not_disturb_the_parents_sessions(server, make_store, cleanup):
     """One of the parent's two connections is almost always in use at the moment of the fork."""

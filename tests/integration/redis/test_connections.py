@@ -185,7 +185,6 @@ def run_job_in_child(store, slot, job):
     return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
 
-@pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
 def test_forked_child_uses_its_own_connections(store):
     run = win(store, due(store))
     jobs = {f"child-{number}" for number in range(10)}

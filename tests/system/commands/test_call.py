@@ -61,7 +61,8 @@ def fail(error_class, *args, **kwargs):
 
 def fail_with_an_open_response():
     with open(os.devnull, "rb") as response:
-        raise urllib.error.HTTPError("/orders", 503, "Busy", {"Retry-After": "5"}, response)
+        with urllib.error.HTTPError("/orders", 503, "Busy", {"Retry-After": "5"}, response) as error:
+            raise error
 
 def fail_with_a_local_class():
     class Local(Exception):
@@ -73,6 +74,7 @@ def fail_with_a_group():
         pass
     with open(os.devnull, "rb") as response:
         busy = urllib.error.HTTPError("/orders", 503, "Busy", {}, response)
+        busy.close()
         inner = ExceptionGroup("Inner", [Local("hidden"), KeyError(1)])
         raise ExceptionGroup("Orders", [busy, Prefixed("once"), inner])
 

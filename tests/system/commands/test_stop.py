@@ -165,3 +165,16 @@ def test_crontab_job_with_one_attempt_is_never_handed_over(start_crontab, max_at
     assert (instance.wait(20), outcome()) == (0, expected)
     if (max_attempts, ending) == (1, "stop timeout"):
         assert "max_attempts=1 forbids starting it again" in instance.stderr.read()
+
+
+@pytest.mark.long
+def test_function_that_exits_with_status_0_on_sigterm_is_handed_over(start_job):
+    source = (
+        "import os, signal, sys, time; signal.signal(signal.SIGTERM, lambda *_: sys.exit(0)); "
+        "os.system('echo $PPID > pids'); time.sleep(60)"
+    )
+    scheduler = start_job(lambda ctx: ctx.call(exec, source, {}))
+    started_pids()
+    scheduler.stop(2)
+    until(lambda: outcome() != "running", "the attempt to end")
+    assert outcome() == "handed-over"
