@@ -167,8 +167,8 @@ def measure(
         before, server_before = cpu_s(leaders), server_cpu_s()
         began = time.time()
         time.sleep(seconds)
-        cpu, server_cpu = cpu_s(leaders) - before, server_cpu_s() - server_before
-        ended = time.time()
+        ended = began + seconds  # Reading the counters takes time, in which another slot can become due.
+        server_cpu, cpu = server_cpu_s() - server_before, cpu_s(leaders) - before
         starts = [start for runs in files for start in read_starts(runs)]
     late = [at - slot for _, slot, at in starts if began <= at < ended]
     backlog = sum(slot < began <= at < ended for _, slot, at in starts) if drain else 0
