@@ -325,9 +325,9 @@ class ShardState:
 
     def end_wait(self, job: LoadedJob, now_ms: int) -> None:
         """Make a job's next claim ready if it is on a timer, because the run that it may be waiting for has ended."""
-        claim = job.next_claim
-        if claim is not None and claim.due_ms is not None and claim.due_ms > now_ms:
-            self.make_ready(claim)
+        for claim in (job.next_claim, *job.run_requests.values()):
+            if claim is not None and claim.due_ms is not None and claim.due_ms > now_ms:
+                self.make_ready(claim)
 
     def withdraw(self, claim: Claim, now_ms: int) -> None:
         """Give up a claim, and release its run if the claim may have won."""

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import NamedTuple
 
+from leaselib._model import run_requests
 from leaselib._model.metadata import short_digest
 from leaselib._model.records import JobState, Record
 from leaselib._model.requests import FindJobs, GetRun
@@ -172,7 +173,7 @@ def error_line(error: str) -> str:
 
 def count_queued_reruns(state: JobState, now_ms: int) -> int:
     """Return how many reruns of a job are waiting for their turn."""
-    return sum(request.is_queued and request.is_pending(now_ms) for request in state.facts.run_requests.values())
+    return sum(request.is_queued for request in run_requests.pending(state, now_ms).values())
 
 
 def _failure_of_run(run: Record) -> JobFailure:

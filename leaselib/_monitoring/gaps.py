@@ -10,10 +10,10 @@ from typing import Literal, NamedTuple
 from leaselib._model import registry
 from leaselib._model.enums import SkipReason
 from leaselib._model.metadata import LostSlots
-from leaselib._model.records import JobState
+from leaselib._model.records import IMPORT_RUNNER, JobState
 from leaselib._model.rules import MAX_KEPT_FAILURES
 from leaselib._model.settling import Skipped, first_unsettled_ms, give_reasons
-from leaselib._model.slots import schedule_of
+from leaselib._model.slots import is_waiting_one_off, schedule_of
 from leaselib._model.views import Attempt, Run
 from leaselib._monitoring.display import SKIP_REASONS
 from leaselib._util.clock import from_ms, to_ms
@@ -64,13 +64,14 @@ def _skipped(state: JobState, schedule: Schedule, runs: list[Run], now_ms: int) 
     since_ms = _complete_since_ms(state, runs)
     if since_ms is None:
         return
-    since_ms = max(since_ms, facts.changed_ms or 0)
+    imported_ms = [to_ms(run.slot) for run in runs if run.runner == IMPORT_RUNNER]  # Those between were left behind.
+    since_ms = max(since_ms, facts.changed_ms or 0, *imported_ms)
     if facts.is_stored:
         since_ms = max(since_ms, facts.since_ms or 0)
     if facts.override is not None:
         since_ms = max(since_ms, facts.override.since_ms)
     end_ms = now_ms + 1
-    if facts.active_pause(now_ms) is None:  # A slot that is not settled may still run.
+    if facts.active_pause(now_ms) is None or is_waiting_one_off(state):  # A slot that is not settled may still run.
         end_ms = min(end_ms, first_unsettled_ms(state, schedule, now_ms) or end_ms)
 
     lost = [range(entry.first_ms, entry.last_ms + 1) for entry in facts.lost]

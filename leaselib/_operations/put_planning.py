@@ -69,10 +69,11 @@ def plan_put(
     expected = facts.expected("version", "since", "removed")
     if isinstance(schedule, At):
         expected["due"] = facts.due_ms  # A run that starts meanwhile changes which slot the one-off can have.
-    if old is not None and old.schedule != definition.schedule and isinstance(schedule_of(state), At):
+    if old is not None and old.schedule != definition.schedule and isinstance(one_off := schedule_of(state), At):
         # The new time replaces a queued rerun, and a lost slot that could be rerun. The one-off would run twice.
-        if facts.lost:
-            changes |= lost_slots.replace_all(facts, [])
+        earlier = [lost for lost in facts.lost if lost.last_ms < one_off.slot_ms]  # From when the job recurred.
+        if earlier != facts.lost:
+            changes |= lost_slots.replace_all(facts, earlier)
         changes.update(dict.fromkeys(facts.queued_reruns))
         expected |= facts.expected(*lost_slots.GUARDED_KEYS)
     return Change(changes, expected)

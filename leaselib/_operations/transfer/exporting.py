@@ -6,12 +6,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 
+from leaselib._model import lost_slots, run_requests
 from leaselib._model.checkpoints import encode_result
 from leaselib._model.metadata import DECODE_ERRORS
-from leaselib._model.records import JobState, Record
+from leaselib._model.records import JobRecord, JobState, Record
 from leaselib._model.registry import StoredDefinition, schedule_in_code, stored_definition_of
-from leaselib._model.requests import ListRuns
-from leaselib._model.rules import is_original_success
+from leaselib._model.requests import GetRun, ListRuns
+from leaselib._model.rules import is_original_success, update_metadata
 from leaselib._model.run_input import RunInput
 from leaselib._operations.results import JobErrors
 from leaselib._operations.selection import Selection, hidden_jobs
@@ -71,7 +72,9 @@ def export_lines(store: Storage, result: ExportResult, timeout: float) -> Iterat
             try:
                 if isinstance(state, StoreError):
                     raise state
-                job = job_item(state, now_ms, _older_runs(store, state, timeout))
+                job = job_item(
+                    _without_repaired_slots(store, state, timeout), now_ms, _older_runs(store, state, timeout)
+                )
             except StoreError as error:
                 if error.job is None:
                     raise
@@ -95,6 +98,16 @@ def job_item(state: JobState, now_ms: int, older_runs: Sequence[Record] = ()) ->
         return _job_item(state, records, now_ms)
     except DECODE_ERRORS:
         raise StoreError("The definition is malformed. Replace it with put_job.", job=state.job) from None
+
+
+def _without_repaired_slots(store: Storage, state: JobState, timeout: float) -> JobState:
+    """Unlist the lost slots whose reruns succeeded while the last instance was stopping."""
+    reads = [GetRun(state.job, one.slot_ms) for one in run_requests.ended(state).values() if one.slot_ms]
+    if not reads:
+        return state
+    runs = filter(None, store.send_requests(reads, timeout))
+    changes = lost_slots.remove(state, lost_slots.repaired_slots_ms(runs))
+    return state._replace(metadata=update_metadata(JobRecord(metadata=state.metadata), changes).metadata)
 
 
 def _older_runs(store: Storage, state: JobState, timeout: float) -> list[Record]:
@@ -123,8 +136,7 @@ def _job_item(state: JobState, records: list[Record], now_ms: int) -> JobItem:
     by_slot = {record.slot_ms: record for record in records}
     own = facts.own_pause(now_ms)
     is_bulk_pause = own != facts.active_pause(now_ms)
-    requests = sorted(facts.run_requests.values(), key=lambda request: request.deadline_ms)
-    queued = [request.rerun_of_ms for request in requests if request.is_queued and request.is_pending(now_ms)]
+    queued = [request.rerun_of_ms for request in run_requests.pending(state, now_ms).values() if request.is_queued]
     code_due_ms = None if facts.is_stored else facts.due_ms
     return JobItem(
         name=state.job,

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from leaselib._model import registry, rules
 from leaselib._model.checkpoints import encode_payload
-from leaselib._model.metadata import QUEUED_DEADLINE_MS, REQUEST_KEY_PREFIX, RunRequest, short_digest
+from leaselib._model.metadata import REQUEST_KEY_PREFIX, short_digest
 from leaselib._model.records import IMPORT_RUNNER, ClaimRequest, JobRecord, JobState
 from leaselib._model.requests import Finish, Heartbeat, Release, Request
 from leaselib._model.run_input import RunInput
+from leaselib._model.run_requests import followed
 from leaselib._operations.pause_plans import bulk_pause_changes, pause_changes
 from leaselib._operations.put_planning import new_version, plan_put
 from leaselib._operations.queued_reruns import queue_changes
@@ -159,6 +160,5 @@ def _started_reruns(job: JobItem) -> dict[str, object]:
     changes: dict[str, object] = {}
     for run in job.runs:
         if run.rerun_of_ms is not None and not run.has_ended:
-            request = RunRequest(QUEUED_DEADLINE_MS, run.slot_ms, run.rerun_of_ms)
-            changes[f"{REQUEST_KEY_PREFIX}import-{run.slot_ms}"] = request.to_json()
+            changes[f"{REQUEST_KEY_PREFIX}import-{run.slot_ms}"] = followed(run.slot_ms, run.rerun_of_ms)
     return changes
