@@ -58,6 +58,7 @@ class JobOptionsDict(StoredOptionsDict, total=False):
     """The options that users pass to a scheduler as defaults, or to a single job. Durations are in seconds."""
 
     run_on_start: bool
+    covers_missed: bool
     around: Around | Sequence[Around] | None
     ping: str | Mapping[str, str | None] | PingURLs | None
 
@@ -105,6 +106,7 @@ class JobOptions:
     around: Around | None
     ping: PingURLs | None
     run_on_start: bool
+    covers_missed: bool
     margin_ms: int = field(init=False)
     call_timeout_ms: int = field(init=False)
     beat_timeout_ms: int = field(init=False)
@@ -212,6 +214,7 @@ def job_options(given: Mapping[str, Any], caller: Callable[..., Any] | None = No
         around=_combine_around(given.get("around")),
         ping=ping_urls(given.get("ping")),
         run_on_start=check_bool("run_on_start", given.get("run_on_start", False)),
+        covers_missed=check_bool("covers_missed", given.get("covers_missed", False)),
     )
 
 

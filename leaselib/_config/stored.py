@@ -20,7 +20,7 @@ DEFAULT_RETENTION_S = 7 * 86_400
 _STORABLE_OPTIONS = tuple(StoredOptionsDict.__annotations__)
 LIMIT_OPTIONS = {"max_late", "catch_up"}
 _MAX_CACHED_OPTIONS = 64
-_HANDLER_OPTIONS = ("around", "ping")
+_HANDLER_OPTIONS = ("around", "ping", "covers_missed")
 
 
 class BoundHandler(NamedTuple):

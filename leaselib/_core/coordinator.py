@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from leaselib._config.options import JobOptions
@@ -22,9 +23,12 @@ from leaselib._core.fleet.registrar import Registrar
 from leaselib._core.io.outbox import Batch, Channel, PendingRequest
 from leaselib._core.io.recurring import RecurringRequest
 from leaselib._core.jobs.code_jobs import CodeJob, Predecessors
+from leaselib._core.jobs.lapses import LapseGuard
 from leaselib._core.jobs.loading import JobLoader
 from leaselib._core.jobs.planning import Planning
+from leaselib._core.jobs.repair_recorder import RepairRecorder
 from leaselib._core.jobs.request_poll import RunRequestPoll
+from leaselib._core.jobs.skip_recorder import Recorder
 from leaselib._core.jobs.stored_poll import StoredJobPoll
 from leaselib._core.ports import Effects
 from leaselib._core.shard import InstanceState, ShardState
@@ -66,10 +70,13 @@ class Coordinator:
         self._shard = state
         self._clock_sync = ClockSync(state)
         self._takeovers = Takeovers(state)
-        self._leases = LeaseKeeper(state)
-        self._lifecycle = AttemptLifecycle(state, self._leases, on_unfinished=self._takeovers.watch_own_run)
+        recorder, repairs = Recorder(state), RepairRecorder(state)
+        self._leases = LeaseKeeper(state, guard=partial(LapseGuard, state, recorder))
+        self._lifecycle = AttemptLifecycle(
+            state, self._leases, on_unfinished=self._takeovers.watch_own_run, on_repair=repairs.after_run
+        )
         self._claims = ClaimSender(state, self._clock_sync, self._lifecycle, self._takeovers)
-        self._loader = JobLoader(state, Planning(state, self._takeovers), attach=self._attach)
+        self._loader = JobLoader(state, Planning(state, self._takeovers, recorder, repairs), attach=self._attach)
         self._registrar = Registrar(state)
         self._startup = StartupRuns(state)
         self._expired_scan = ExpiredLeaseScan(state, self._takeovers, self._clock_sync)

@@ -324,7 +324,7 @@ class ShardState:
         self.claim_at(claim, now_ms + self.backup_delay_ms(claim.run_job.options.heartbeat_ms))
 
     def end_wait(self, job: LoadedJob, now_ms: int) -> None:
-        """Make a job's next claim ready if it is on a timer, because the run that it may be waiting for has ended."""
+        """Make a job's claims for new runs ready if they are on a timer, because the run in their way has ended."""
         for claim in (job.next_claim, *job.run_requests.values()):
             if claim is not None and claim.due_ms is not None and claim.due_ms > now_ms:
                 self.make_ready(claim)

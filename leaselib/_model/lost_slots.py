@@ -2,30 +2,48 @@
 
 from __future__ import annotations
 
+import heapq
+import itertools
 from collections.abc import Iterable, Iterator, Sequence
 
 from leaselib._model.job_facts import JobFacts
-from leaselib._model.metadata import LAST_REQUEST_KEY, MAX_LOST_ENTRIES, MAX_SKIP_COUNT, LostSlots
-from leaselib._model.records import JobState, Record
+from leaselib._model.metadata import MAX_LOST_ENTRIES, MAX_SKIP_COUNT, LostSlots
+from leaselib._model.records import JobState
+from leaselib._model.rules import MIN_TIME_MS
 from leaselib._model.slots import has_slot, read_schedule, schedule_text_of
+from leaselib._util.clock import from_ms
+from leaselib._util.formatting import format_iso
 from leaselib.schedules import Schedule
 
-GUARDED_KEYS = ("lost_at", LAST_REQUEST_KEY)
-"""What an update of the list must expect, because stores cannot compare the list itself.
-
-Every change of the list changes `lost_at`. When release 0.3 removes slots, it changes only `last_request`.
-"""
+GUARD_KEY = "lost_at"
+"""What an update of the list must expect, because stores cannot compare the list itself. Every update changes it."""
 
 
-def add(facts: JobFacts, lost: Sequence[LostSlots], schedule: Schedule, now_ms: int) -> dict[str, object]:
-    """Return the changes that list more slots of a schedule. A range that continues the last one is joined to it."""
+def add(
+    facts: JobFacts, lost: Sequence[LostSlots], schedule: Schedule, now_ms: int
+) -> tuple[dict[str, object], list[LostSlots]]:
+    """Return the changes that list more slots of a schedule, and the oldest ranges that they push off the list.
+
+    A range that continues the last one is joined to it.
+    """
     entries = facts.lost
+    limit = max(MAX_LOST_ENTRIES, len(entries))  # Reruns split ranges, so the list can be longer already.
     first, *others = lost
     if entries and _continues(entries[-1], first, schedule):
         last = entries.pop()
         count = min(MAX_SKIP_COUNT, last.slot_count + first.slot_count)
         first = first._replace(first_ms=last.first_ms, slot_count=count)
-    return replace_all(facts, [*entries, first, *others][-MAX_LOST_ENTRIES:], now_ms)
+    entries += [first, *others]
+    return replace_all(facts, entries[-limit:], now_ms), entries[:-limit]
+
+
+def describe_dropped(dropped: Sequence[LostSlots]) -> str:
+    """Return the warning about the ranges that `add` has pushed off a job's list."""
+    first, last = (format_iso(from_ms(time_ms)) for time_ms in (dropped[0].first_ms, dropped[-1].last_ms))
+    return (
+        f"Its oldest lost slots, from {first} to {last}, were dropped from the list, which keeps {MAX_LOST_ENTRIES} "
+        "ranges. You can still rerun each of them by its time. Rerun or dismiss the others to make room."
+    )
 
 
 def _continues(earlier: LostSlots, later: LostSlots, schedule: Schedule) -> bool:
@@ -51,32 +69,47 @@ def replace_all(facts: JobFacts, entries: Sequence[LostSlots], lost_at_ms: int =
     return {"lost": [lost.to_json() for lost in entries], "lost_at": max(lost_at_ms, (facts.lost_at_ms or 0) + 1)}
 
 
-def newest_first(state: JobState) -> Iterator[int]:
-    """Yield the lost slots. Leave out each range whose inner slots are unknown."""
-    for lost, schedule in reversed(list(_ranges(state))):
-        slot_ms: int | None = lost.last_ms
-        if schedule is not None:
-            while slot_ms is not None and slot_ms >= lost.first_ms:
-                yield slot_ms
-                slot_ms = schedule.latest_ms(slot_ms - 1)
-        elif not _has_inner_slots(lost):
-            yield from dict.fromkeys((lost.last_ms, lost.first_ms))
+def remove_before(facts: JobFacts, time_ms: int) -> dict[str, object]:
+    """Return the changes that take the ranges which end before a time off the list."""
+    entries = [lost for lost in facts.lost if lost.last_ms >= time_ms]
+    return {} if entries == facts.lost else replace_all(facts, entries)
+
+
+def oldest_first(state: JobState, after_ms: int = MIN_TIME_MS) -> Iterator[int]:
+    """Yield each lost slot after a time once. Leave out each range whose inner slots are unknown."""
+    # The ranges of different schedules can overlap.
+    ranges = [_slots_of(lost, schedule, after_ms) for lost, schedule in _ranges(state) if lost.last_ms > after_ms]
+    return (slot_ms for slot_ms, _ in itertools.groupby(heapq.merge(*ranges)))
+
+
+def _slots_of(lost: LostSlots, schedule: Schedule | None, after_ms: int) -> Iterator[int]:
+    if schedule is not None:
+        slot_ms = schedule.next_ms(max(lost.first_ms - 1, after_ms))
+        while slot_ms is not None and slot_ms <= lost.last_ms:
+            yield slot_ms
+            slot_ms = schedule.next_ms(slot_ms)
+    elif not _has_inner_slots(lost):
+        yield from (end_ms for end_ms in (lost.first_ms, lost.last_ms) if end_ms > after_ms)
+
+
+def count_between(state: JobState, first_ms: int, last_ms: int) -> int:
+    """Return the number of lost slots in a period, up to `MAX_SKIP_COUNT` for each range."""
+    count = 0
+    for lost, schedule in _ranges(state):
+        start_ms, end_ms = max(first_ms, lost.first_ms), min(last_ms, lost.last_ms)
+        if start_ms <= end_ms:
+            count += lost.slot_count if schedule is None else schedule.count_ms(start_ms, end_ms, MAX_SKIP_COUNT)
+    return count
 
 
 def has_unknown_slots(state: JobState) -> bool:
-    """Return whether `newest_first` leaves out a range, because its schedule is unknown or custom."""
+    """Return whether `oldest_first` leaves out a range, because its schedule is unknown or custom."""
     return any(schedule is None and _has_inner_slots(lost) for lost, schedule in _ranges(state))
 
 
 def is_lost(state: JobState, slot_ms: int) -> bool:
     """Return whether a slot is known to be lost. The two ends of a range always are."""
     return any(_contains(lost, slot_ms, schedule) for lost, schedule in _ranges(state))
-
-
-def repaired_slots_ms(runs: Iterable[Record]) -> set[int]:
-    """Return the slots of which one of these runs is a successful rerun."""
-    slots_ms = (run.rerun_of_ms for run in runs if run.status == "success")
-    return {slot_ms for slot_ms in slots_ms if slot_ms is not None}
 
 
 def _ranges(state: JobState, custom: Schedule | None = None) -> Iterator[tuple[LostSlots, Schedule | None]]:

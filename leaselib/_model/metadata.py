@@ -51,8 +51,9 @@ class JobMetadata(TypedDict, total=False):
         since: When the job's current schedule was defined. Present if the job has a definition.
         due: The next slot that has been neither started nor refused with a reason. Absent if there is none.
         overdue_after: How many milliseconds after `due` the job is overdue.
-        failed: Present if the run that ended last did not succeed.
-        failures: The slots of the most recent unsuccessful runs, oldest first. They are exempt from trimming.
+        failed: Set by an unsuccessful run, and cleared by a successful one. See `rules.record_end`.
+        failures: The slots of the most recent unsuccessful runs, oldest first. They are exempt from trimming until
+            `repairs` removes them.
         removed: When the job was removed. A removed job is not listed.
         expires: When the job and its runs may be deleted.
         version: For a stored job, the random identity of its definition. A claim for a new run must carry it.
@@ -141,6 +142,8 @@ class LastSkip(NamedTuple):
     streak: int
 
 
+REPAIRED = "repaired"
+"""Replaces the reason of a `LastSkip` once a rerun has succeeded. The entry stays, because it rules out a catch-up."""
 LOST_REASONS = ("busy", "missed", "late")
 """The reasons for a skip that nobody intended."""
 MAX_LOST_ENTRIES = 100

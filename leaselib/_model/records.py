@@ -17,7 +17,7 @@ from typing import Literal, NamedTuple
 from leaselib._model.checkpoints import RunPayload, decode_payload
 from leaselib._model.enums import Outcome, Overlap, Reason, Status
 from leaselib._model.job_facts import JobFacts
-from leaselib._model.metadata import JobMetadata, Pause, last_skip_of, schedule_override_of
+from leaselib._model.metadata import REPAIRED, JobMetadata, Pause, last_skip_of, schedule_override_of
 from leaselib._model.run_input import RERUN_INPUT_PREFIX, RunInput
 from leaselib._model.views import Attempt, JobStatus, Override, Run, Skip
 from leaselib._util.clock import from_ms
@@ -91,6 +91,12 @@ class Record(NamedTuple):
         if self.run_input is None or not self.run_input.startswith(RERUN_INPUT_PREFIX):
             return None
         return RunInput.decode(self.run_input).rerun_of_ms
+
+    @property
+    def original_ms(self) -> int:
+        """The slot whose work the run does: that of the original run for a rerun, and otherwise its own."""
+        rerun_of_ms = self.rerun_of_ms
+        return self.slot_ms if rerun_of_ms is None else rerun_of_ms
 
     def payload(self) -> RunPayload:
         """Decode the checkpoint, final progress and result."""
@@ -184,7 +190,7 @@ class JobState(NamedTuple):
 
 def _last_skip(metadata: JobMetadata) -> Skip | None:
     skip = last_skip_of(metadata)
-    if skip is None:
+    if skip is None or skip.reason == REPAIRED:
         return None
     return Skip(slot=from_ms(skip.slot_ms), reason=skip.reason, count=skip.streak)
 

@@ -29,10 +29,10 @@ LEFT_OUT = {
     "queued": "a run is already queued",
     "running": "a run has not finished",
     "waiting": "the one-off has a new time, at which it runs anyway",
-    "deleted": "the failed run has been deleted",
+    "deleted": "the failed run has been deleted, or its slot has succeeded since",
     "removed": "the job has been removed",
-    "earlier": "earlier failed slots. Rerun them one by one from the job's failed runs",
-    "limit": f"only {MAX_QUEUED_RERUNS} reruns of a job can wait. Repeat the action later for the older slots",
+    "earlier": "earlier failed slots. Rerun them with --all-failures, or from the job's page in the dashboard",
+    "limit": f"only {MAX_QUEUED_RERUNS} reruns of a job can wait. Repeat the action later, or use --lost --follow",
     "schedule": (
         "some slots cannot be determined, because the schedule is unknown, custom or has changed. They stay listed as "
         "lost. After an import, start the application and repeat the action"
@@ -99,7 +99,8 @@ def format_skip(skip: Skip, now: datetime) -> str:
 
 
 def format_skip_reason(skip: Skip) -> str:
-    streak = f" (the last of {skip.count} skipped or lost slots in a row)" if skip.count > 1 else ""
+    slots = format_slot_count(skip.count, "skipped or lost slot")
+    streak = f" (the last of {slots} in a row)" if skip.count > 1 else ""
     return SKIP_REASONS.get(skip.reason, skip.reason) + streak
 
 
@@ -118,9 +119,9 @@ def format_slots(first: datetime, last: datetime, count: int, now: datetime) -> 
     return f"{format_slot_count(count)} from {format_time(first, now)} to {format_time(last, now)}"
 
 
-def format_slot_count(count: int) -> str:
-    """Return the length of a range of slots, which is counted only up to a limit."""
-    return f"{count:,}+ slots" if count >= MAX_SKIP_COUNT else pluralize(count, "slot")
+def format_slot_count(count: int, noun: str = "slot") -> str:
+    """Return a number of slots. Ranges are counted only up to a limit, so a number that reaches it is a lower bound."""
+    return f"{count:,}+ {noun}s" if count >= MAX_SKIP_COUNT else pluralize(count, noun)
 
 
 def describe_left_out(counts: Mapping[str, int]) -> list[str]:

@@ -37,10 +37,11 @@ _HTTP_STATUS = re.compile(
 
 
 class JobFailure(NamedTuple):
-    """Why a job counts as failed, in one line, and when that happened."""
+    """Why a job counts as failed, in one line, and when that happened. `full_error` is the run's own text."""
 
     error: str
     at_ms: int
+    full_error: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,16 +117,21 @@ def read_failures(store: Store, states: Iterable[JobState], timeout: float) -> d
     failures = {}
     older_runs = []
     for state in states:
-        failures[state.job] = failure_of(state)
+        failures[state.job] = _failure_of(state)
         if failures[state.job].error == UNKNOWN and state.facts.failure_slots:
             older_runs.append(GetRun(state.job, state.facts.failure_slots[-1]))
-    for run in store.send_batch(older_runs, timeout):
+    for run in store.send_batch(older_runs, timeout) if older_runs else ():
         if isinstance(run, Record):
             failures[run.job] = _failure_of_run(run)
     return failures
 
 
-def failure_of(state: JobState) -> JobFailure:
+def read_failure(store: Store, state: JobState, timeout: float) -> JobFailure:
+    """Return the failure of one failed job."""
+    return read_failures(store, [state], timeout)[state.job]
+
+
+def _failure_of(state: JobState) -> JobFailure:
     """Return the failure of a failed job, as far as its record and its newest run show it."""
     newest = state.newest
     skip = state.facts.last_skip
@@ -141,13 +147,12 @@ def cause_key(handler: str | None, error: str) -> str:
     return short_digest(repr((handler, _split_values(error)[::2], _HTTP_STATUS.findall(error_line(error)))))
 
 
-def has_error(state: JobState, text: str) -> bool:
+def has_error(failure: JobFailure, text: str) -> bool:
     """Return whether a failed job's error contains a text, ignoring case. A `*` stands for any one value."""
-    complete = state.newest.error if state.newest is not None else None
-    if text.casefold() in (complete or "").casefold():
+    if text.casefold() in failure.full_error.casefold():
         return True
     pattern = _VALUE.pattern.join(map(re.escape, text.split("*")))
-    return re.search(pattern, failure_of(state).error, re.IGNORECASE) is not None
+    return re.search(pattern, failure.error, re.IGNORECASE) is not None
 
 
 def _common_error(errors: Iterable[str]) -> str:
@@ -173,11 +178,11 @@ def error_line(error: str) -> str:
 
 def count_queued_reruns(state: JobState, now_ms: int) -> int:
     """Return how many reruns of a job are waiting for their turn."""
-    return sum(request.is_queued for request in run_requests.pending(state, now_ms).values())
+    return len(run_requests.queued(state, now_ms))
 
 
 def _failure_of_run(run: Record) -> JobFailure:
     error = run.error or "The run failed without an error text"
     if run.status == "interrupted":
         error = _INTERRUPTIONS.get(error, error)
-    return JobFailure(error_line(error), run.ended_ms or run.slot_ms)
+    return JobFailure(error_line(error), run.ended_ms or run.slot_ms, run.error or "")

@@ -12,8 +12,9 @@ from leaselib._model.enums import SkipReason
 from leaselib._model.metadata import LostSlots
 from leaselib._model.records import IMPORT_RUNNER, JobState
 from leaselib._model.rules import MAX_KEPT_FAILURES
-from leaselib._model.settling import Skipped, first_unsettled_ms, give_reasons
+from leaselib._model.settling import Skipped, give_reasons
 from leaselib._model.slots import is_waiting_one_off, schedule_of
+from leaselib._model.unsettled import first_unsettled_ms
 from leaselib._model.views import Attempt, Run
 from leaselib._monitoring.display import SKIP_REASONS
 from leaselib._util.clock import from_ms, to_ms
@@ -64,7 +65,7 @@ def _skipped(state: JobState, schedule: Schedule, runs: list[Run], now_ms: int) 
     since_ms = _complete_since_ms(state, runs)
     if since_ms is None:
         return
-    imported_ms = [to_ms(run.slot) for run in runs if run.runner == IMPORT_RUNNER]  # Those between were left behind.
+    imported_ms = [to_ms(run.slot) for run in runs if run.runner == IMPORT_RUNNER]  # An export omits most runs.
     since_ms = max(since_ms, facts.changed_ms or 0, *imported_ms)
     if facts.is_stored:
         since_ms = max(since_ms, facts.since_ms or 0)
@@ -107,5 +108,10 @@ def _complete_since_ms(state: JobState, runs: list[Run]) -> int | None:
     slots_ms = [to_ms(run.slot) for run in runs]
     if state.facts.has_deleted_runs:
         exempt_ms = {*state.facts.failure_slots, *(run.slot_ms for run in state.unfinished)}
+        # A rerun takes failures off the list, and they stay until they are trimmed.
+        rerun = {run.rerun_of for run in runs}
+        exempt_ms |= {
+            to_ms(run.slot) for run in runs if run.status != "success" and (run.rerun_of or run.slot) in rerun
+        }
         slots_ms = [slot_ms for slot_ms in slots_ms if slot_ms not in exempt_ms][_OTHER_SURVIVORS:]
     return min(slots_ms, default=None)

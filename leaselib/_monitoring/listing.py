@@ -11,6 +11,7 @@ from functools import cached_property
 from itertools import chain, islice
 from typing import Literal, NamedTuple, get_args
 
+from leaselib._model.metadata import MAX_SKIP_COUNT
 from leaselib._model.requests import FindJobs
 from leaselib._model.views import Instance
 from leaselib._monitoring import conditions
@@ -130,7 +131,8 @@ class JobListing:
     def count_lost_slots(self) -> JobCount:
         """Count the lost slots of all jobs."""
         jobs, capped = self.sample("lost")
-        return JobCount(sum(lost.slot_count for job in jobs for lost in job.state.facts.lost), capped)
+        counts = [lost.slot_count for job in jobs for lost in job.state.facts.lost]
+        return JobCount(sum(counts), capped or MAX_SKIP_COUNT in counts)
 
     def matches(self, name: str, job_filter: JobFilter) -> bool:
         """Return whether an existing job passes a filter."""

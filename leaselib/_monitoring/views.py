@@ -49,7 +49,7 @@ class LostSlotsView:
         first: The first of the slots.
         last: The last of the slots.
         reason: `busy`, `missed` or `late`.
-        count: The number of slots.
+        count: The number of slots. Counting stops at 1,000, so that value means 1,000 or more.
     """
 
     first: datetime
@@ -109,8 +109,10 @@ class JobView:
         error: Why the job's records cannot be read, if so.
         steered_ms: `override_changed_at` in milliseconds since the Unix epoch, or 0.
         defined_at: When the schedule of the newest definition began to apply.
-        failed: Whether the run that ended last did not succeed, or a one-off was missed.
-        failures: The slots of the most recent unsuccessful runs, newest first. Later successes do not evict them.
+        failed: Whether a one-off was missed, or the last run did not succeed. A successful rerun of an earlier slot
+            does not count.
+        failures: The slots of the most recent unsuccessful runs, newest first. A successful rerun removes its slot's
+            failures. Other successes do not.
         blocked_since: The first slot that an unfinished run has held up, if the job counts as blocked.
         removed: Whether the job was removed, or dropped from the code by a deploy.
         handler: For a stored job, the name of its handler.

@@ -88,15 +88,17 @@ class Action:
         return ActionRecord(job=job, action=action, actor=self._actor, reason=self._reason)
 
     def _audit(self, record: ActionRecord) -> None:
-        """Append an action to the audit log. A full store rejects the entry, but freeing space must still succeed."""
+        """Append an action to the audit log."""
         name = randomness.SYSTEM.token()[:_ENTRY_NAME_LENGTH]
         # An eviction in the caller's transaction would lock old entries, and hold up all other actions.
         keep = MAX_AUDIT_ENTRIES if self._connection is None else 0
+        self._send(PutEntry(EntryKind.AUDIT, name, record.encode(), keep))
+
+    def _audit_if_possible(self, record: ActionRecord) -> None:
+        """Log an action that frees space. A full store rejects the entry, but the action must still succeed."""
         try:
-            self._send(PutEntry(EntryKind.AUDIT, name, record.encode(), keep))
+            self._audit(record)
         except StoreError as error:
-            if record.action not in ("delete", "purge"):
-                raise
             _log.warning("The %s could not be written to the audit log: %s", record.action, error)
 
     def _await_replicas(self, job: str = "") -> None:

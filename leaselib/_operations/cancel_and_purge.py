@@ -108,4 +108,4 @@ class CancelAndPurge(Action):
 
     def log_deletion(self, job: str, action: str) -> None:
         """Record a deletion in the audit log, unless the store is full."""
-        self._audit(self._record(job, action))
+        self._audit_if_possible(self._record(job, action))

@@ -17,7 +17,7 @@ def plan_dismissal(state: JobState, slot_ms: int | None = None) -> Change | None
     if not state.facts.lost:
         return None
     changes = lost_slots.replace_all(state.facts, []) if slot_ms is None else lost_slots.remove(state, [slot_ms])
-    return Change(changes, state.facts.expected(*lost_slots.GUARDED_KEYS)) if changes else None
+    return Change(changes, state.facts.expected(lost_slots.GUARD_KEY)) if changes else None
 
 
 class Dismissing(Action):

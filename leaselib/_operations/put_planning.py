@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from leaselib._model import lost_slots, registry
+from leaselib._model import lost_slots, registry, run_requests
 from leaselib._model.metadata import DECODE_ERRORS, LAST_REQUEST_KEY, REQUEST_KEY_PREFIX
 from leaselib._model.records import JobState
 from leaselib._model.registry import REGISTRATION_KEY_PREFIX, STORED_DEFINITION_KEY, StoredDefinition
@@ -15,7 +15,7 @@ from leaselib.schedules import At, Schedule, parse_schedule, schedule_warnings
 JUST_BEGUN_MS = 10_000
 """A new recurring job still runs its very first slot if that is at most this old."""
 _VERSION_LENGTH = 16
-_OUTCOME_KEYS = ("failed", "lost", "lost_at", "skipped", "changed", registry.IMPORTED_SCHEDULE_KEY)
+_OUTCOME_KEYS = ("failed", "failures", "lost", "lost_at", "skipped", "changed", registry.IMPORTED_SCHEDULE_KEY)
 """What a new job does not inherit from an earlier job of its name."""
 
 
@@ -70,13 +70,27 @@ def plan_put(
     if isinstance(schedule, At):
         expected["due"] = facts.due_ms  # A run that starts meanwhile changes which slot the one-off can have.
     if old is not None and old.schedule != definition.schedule and isinstance(one_off := schedule_of(state), At):
-        # The new time replaces a queued rerun, and a lost slot that could be rerun. The one-off would run twice.
-        earlier = [lost for lost in facts.lost if lost.last_ms < one_off.slot_ms]  # From when the job recurred.
-        if earlier != facts.lost:
-            changes |= lost_slots.replace_all(facts, earlier)
-        changes.update(dict.fromkeys(facts.queued_reruns))
-        expected |= facts.expected(*lost_slots.GUARDED_KEYS)
+        changes |= _forget_one_off(state, one_off.slot_ms, now_ms)
+        expected |= facts.expected(lost_slots.GUARD_KEY, LAST_REQUEST_KEY)
     return Change(changes, expected)
+
+
+def _forget_one_off(state: JobState, slot_ms: int, now_ms: int) -> dict[str, object]:
+    """Return the changes that keep a one-off from being rerun, because its new time would then run it twice.
+
+    Earlier slots stay listed. They are from a time when the job recurred.
+    """
+    facts = state.facts
+    changes: dict[str, object] = dict.fromkeys(run_requests.queued(state, now_ms))
+    if facts.due_ms is not None:
+        return changes  # It has been neither started nor lost.
+    earlier_losses = [lost for lost in facts.lost if lost.first_ms < slot_ms]
+    if earlier_losses != facts.lost:
+        changes |= lost_slots.replace_all(facts, earlier_losses)
+    earlier_failures_ms = [failed_ms for failed_ms in facts.failure_slots if failed_ms < slot_ms]
+    if earlier_failures_ms != facts.failure_slots:
+        changes["failures"] = earlier_failures_ms or None
+    return changes
 
 
 def plan_delete(state: JobState, now_ms: int) -> Change | None:

@@ -12,6 +12,8 @@ from leaselib._operations.storage import JOBS_PER_QUERY, Storage, names_with_pre
 from leaselib._util.batching import batched
 from leaselib._util.validation import check_name
 
+SelectedState = Literal["failed", "failures", "lost"]
+
 
 @dataclass(frozen=True, kw_only=True)
 class Selection:
@@ -20,7 +22,8 @@ class Selection:
     Attributes:
         handler: The handler of a stored job.
         prefix: The start of the name.
-        state: `failed` if the last run did not succeed, or `lost` if the job has lost slots.
+        state: `failed` if the job counts as failed, `failures` if it has any kept failure, or `lost` if it has lost
+            slots.
         names: The candidates, if the caller knows them.
         where: A further condition. The state includes the newest run.
         label: What the audit log says about `names` and `where`.
@@ -28,7 +31,7 @@ class Selection:
 
     handler: str | None = None
     prefix: str | None = None
-    state: Literal["failed", "lost"] | None = None
+    state: SelectedState | None = None
     names: Sequence[str] | None = None
     where: Callable[[JobState], bool] | None = None
     label: str = ""
@@ -51,7 +54,12 @@ class Selection:
     def matches(self, state: JobState) -> bool:
         """Return whether a job is selected."""
         facts = state.facts
-        is_in_state = {None: True, "failed": facts.has_failed, "lost": bool(facts.lost)}[self.state]
+        is_in_state = {
+            None: True,
+            "failed": facts.has_failed,
+            "failures": facts.has_failed or bool(facts.failure_slots),
+            "lost": bool(facts.lost),
+        }[self.state]
         return (
             is_in_state
             and self.matches_name(state.job)
@@ -65,7 +73,7 @@ class Selection:
         if self.names is not None:
             names = dict.fromkeys(self.names)
         elif query is None and self.state != "lost":  # These indexes are ordered by name.
-            names = names_with_prefix(store, self.state or "all", self.prefix or "", timeout)
+            names = names_with_prefix(store, "failed" if self.state == "failed" else "all", self.prefix or "", timeout)
         else:
             names = (member.job for member in walk_index(store, query or FindJobs("lost"), timeout))
         return filter(self.matches_name, names)

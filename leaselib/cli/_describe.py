@@ -14,6 +14,7 @@ from leaselib._monitoring.display import (
     format_lost,
     format_run_duration,
     format_skip,
+    format_slot_count,
     format_state,
     last_harmless_skip,
     last_progress,
@@ -100,7 +101,8 @@ def _describe_skips(job: JobView, now: datetime) -> dict[Condition, str]:
     lines = {}
     if job.lost:
         earlier = sum(lost.count for lost in job.lost[1:])
-        lines[Condition.LOST] = format_lost(job.lost[0], now) + (f"; and {earlier:,} earlier" if earlier else "")
+        more = f"; and {format_slot_count(earlier, 'earlier slot')}" if earlier else ""
+        lines[Condition.LOST] = format_lost(job.lost[0], now) + more
     if skip := last_harmless_skip(job):
         lines[Condition.SKIPPED] = format_skip(skip, now)
     return lines

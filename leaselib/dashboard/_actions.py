@@ -9,8 +9,7 @@ from datetime import datetime, timedelta
 from leaselib._model.records import JobState
 from leaselib._model.views import Run
 from leaselib._monitoring.display import describe_left_out, pluralize
-from leaselib._monitoring.failures import cause_key, failure_groups, failure_of
-from leaselib._monitoring.listing import JobListing
+from leaselib._monitoring.failures import cause_key, read_failure
 from leaselib._monitoring.overview import overview
 from leaselib._operations.bulk import BulkActions, BulkResult
 from leaselib._operations.rescheduling import Rescheduling
@@ -105,18 +104,20 @@ def _rerun_lost(store: Store, form: Submission) -> str | None:
     return _queue_reruns(store, form, Selection(state="lost", names=[form.job], label=f"job {form.job}"))
 
 
+def _rerun_failures(store: Store, form: Submission) -> str | None:
+    return _queue_reruns(store, form, Selection(state="failures", names=[form.job], label=f"job {form.job}"))
+
+
 def _rerun_failed(store: Store, form: Submission) -> str | None:
     """Rerun the failed jobs that the user may rerun one by one, and that have the form's handler and cause, if any."""
     handler = form.fields.get("handler") or None
     key = form.fields.get("cause")
-    shown: set[str] = set()
-    if key:
-        groups = failure_groups(JobListing(store, None, DEFAULT_TIMEOUT_S)).groups
-        shown = {name for group in groups if group.key == key for name in group.jobs}
+
+    def has_cause(state: JobState) -> bool:
+        return cause_key(state.facts.handler, read_failure(store, state, DEFAULT_TIMEOUT_S).error) == key
 
     def is_selected(state: JobState) -> bool:
-        has_cause = not key or state.job in shown or cause_key(state.facts.handler, failure_of(state).error) == key
-        return has_cause and form.may_act_on(state.job)
+        return (not key or has_cause(state)) and form.may_act_on(state.job)
 
     # The audit log is shown without `details` too, so it does not quote the error.
     label = "with one cause" if key else ""
@@ -295,6 +296,13 @@ ACTIONS = {
         title="Rerun lost slots",
         button="Queue the reruns",
         confirmation="Reruns queued. Each slot stays listed until its rerun has succeeded.",
+    ),
+    "rerun_failures": Action(
+        perform=_rerun_failures,
+        permissions=RERUN_PERMISSIONS,
+        title="Rerun failed slots",
+        button="Queue the reruns",
+        confirmation="Reruns queued.",
     ),
     "rerun_all_lost": Action(
         perform=_rerun_all_lost,

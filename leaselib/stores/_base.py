@@ -424,8 +424,8 @@ class Store:
         Args:
             job: The job's name.
             slot: The slot of an ended run, or any past slot of the schedule that is no longer due. The default is the
-                most recent unsuccessful or lost one that no recent rerun has repaired. If that run is itself a rerun,
-                the new run refers to the same original.
+                latest one that needs a rerun. A slot that has succeeded runs again, with a warning. If the named run is
+                itself a rerun, the new run refers to the same original.
             wait: How long to wait for the run to start, in seconds or as a timedelta.
             reason: The reason to record in the audit log.
             actor: Who performs the action. The default is `user@host`.
@@ -459,7 +459,7 @@ class Store:
             timeout: The time limit per round trip, in seconds.
 
         Returns:
-            The number of dismissed slots. It is 0 if the slot is not listed as lost.
+            The number of dismissed slots, counting at most 1,000 for each range. It is 0 if the slot is not listed.
 
         Raises:
             ConfigurationError: The job is unknown, or `slot` is not a time.

@@ -181,9 +181,16 @@ def _update_run(table: Table, request: requests.Finish | requests.Release | requ
         accepted, record = rules.cancel(run, request.error, table.now_ms)
     if record is not None:
         if record.status != "running":
-            table.put_job(record.job, rules.record_end(table.loaded_job(record.job), record))
+            job = table.loaded_job(record.job)
+            failed_runs = _read_failures(table, job, record) if "failed" in job.metadata else []
+            table.put_job(record.job, rules.record_end(job, record, failed_runs))
         table.put_run(record)
     return accepted
+
+
+def _read_failures(table: Table, job: JobRecord, ended: Record) -> list[Record]:
+    runs = (table.get_run(ended.job, slot_ms) for slot_ms in rules.failures_to_read(job, ended))
+    return [run for run in runs if run is not None]
 
 
 def _update_metadata(table: Table, request: requests.UpdateJobMetadata) -> bool:

@@ -18,6 +18,8 @@ from leaselib._core import (
 )
 from leaselib._model.enums import AbortReason, EventReason
 from leaselib._model.records import Record
+from leaselib._model.registry import IMPORTED_SCHEDULE_KEY
+from leaselib._model.requests import UpdateJobMetadata
 from leaselib._runtime.event_delivery import build_event
 from leaselib._runtime.event_log import EventLog
 from leaselib._runtime.failures import capture_failure
@@ -130,6 +132,8 @@ class SimulatedInstance(CoreDriver):
         return self.coordinator.stopping
 
     def add_job(self, job: CodeJob) -> None:
+        # Simulated instances do not register their jobs, but operator actions need the schedule.
+        self._store.send_request(UpdateJobMetadata.of(job.name, {IMPORTED_SCHEDULE_KEY: job.schedule_text}))
         self.decide(lambda _: self.coordinator.add_job(job))
 
     def remove_job(self, name: str) -> None:

@@ -17,7 +17,7 @@ MIGRATION_CHECKSUMS = {
     1: "20aba37714c9fc7f",
     7: "5788a86814df6232",
     8: "16b8dfe8e1f77496",  # The tables and types, as released.
-    9: "89a6348589a067c4",  # All functions. They move to the next version when VERSION increases.
+    10: "f2498a0f4ab55997",  # All functions. They move to the next version when VERSION increases.
 }
 
 PACKAGE = Path(_schema.__file__).parent
@@ -118,7 +118,7 @@ def test_migrations_create_exactly_the_functions_that_are_called():
     called = set(re.findall(r'(?<!REPLACE FUNCTION )"leaselib"\.(\w+_\d+)\(', sql))
     for module in PACKAGE.glob("*.py"):
         called.update(re.findall(r'"([a-z_]+_\d+)"', module.read_text("utf-8")))
-    assert sorted(defined) == sorted({*called, f"execute_batch_{VERSION}"})
+    assert sorted(defined) == sorted({*called, f"execute_batch_{_schema.OLDEST_CLIENT_VERSION}"})
 
 
 def test_sql_constants_match_the_rules():

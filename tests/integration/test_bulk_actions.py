@@ -6,6 +6,7 @@ import pytest
 
 from leaselib import At, ConfigurationError, Every, StoreError
 from leaselib._model.requests import UpdateJobMetadata
+from leaselib._model.run_input import RunInput
 from leaselib._operations import put_planning, rescheduling
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS
@@ -117,7 +118,7 @@ def test_lost_slots_are_queued_oldest_first_up_to_a_limit(store):
     many = add_lost(store, "many", MAX_QUEUED_RERUNS + 2)
     result = bulk(store).rerun(LOST)
     assert (result.runs, result.skipped) == (3 + MAX_QUEUED_RERUNS, {"limit": 1})
-    assert (queued_slots(store, "few"), queued_slots(store, "many")) == (few, many[2:])
+    assert (queued_slots(store, "few"), queued_slots(store, "many")) == (few, many[:-2])
     assert [lost[:4] for lost in state_of(store, "many").facts.lost] == [(many[0], many[-1], "missed", len(many))]
     assert bulk(store).rerun(LOST).runs == 0
 
@@ -263,3 +264,24 @@ def test_slots_of_a_replaced_schedule_are_lost_and_can_be_queued(store, change):
         store.reschedule("sync", Every(3_607))
     bulk(store).rerun(LOST)
     assert queued_slots(store, "sync")[:9] == [due_ms + hours * 60 * MINUTE_MS for hours in range(9)]
+
+
+@pytest.mark.parametrize(
+    ("history", "is_failed"),
+    [
+        ([(1, "success")], False),
+        ([(2, "success")], False),
+        ([(0, "success")], True),
+        ([(1, "failed"), (1, "success")], False),
+        ([(0, "failed"), (0, "success")], True),
+        ([(2, "failed"), (1, "success")], True),
+        ([(0, "success"), (None, "success")], False),
+    ],
+)
+def test_successful_rerun_ends_the_failed_state_unless_a_later_slot_has_failed(store, history, is_failed):
+    start_ms = to_ms(store.now()) - 1_000
+    run(store, "job", "failed", slot_ms=start_ms + 1)
+    for slot_ms, (original, status) in enumerate(history, start_ms + 10):
+        run_input = RunInput(None if original is None else start_ms + original).encode()
+        run(store, "job", status, slot_ms=slot_ms, reason="manual", run_input=run_input)
+    assert state_of(store, "job").facts.has_failed == is_failed

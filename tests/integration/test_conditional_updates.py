@@ -228,8 +228,9 @@ RARE_ACTORS = {
     "run now and give up": run_now_and_give_up,
     "claim request": lambda store, _: start_requested_run(store, is_queued=False),
     "claim late": lambda store, _: claim(store, JOB, START_MS + 240_000, max_late_ms=0).outcome,
+    "fail": lambda store, _: run(store, JOB, "failed", slot_ms=START_MS + 30_500, reason="manual", sets_due=False),
+    "skip": lambda store, _: update(store, skipped=[START_MS + 240_000, "paused", 1]),
     "claim next": lambda store, _: claim(store, JOB, START_MS + 60_000).outcome,
-    "unlist as in 0.3": lambda store, name: update(store, lost=None, last_request=name),
     "reschedule unreadable": reschedule_unreadable_job,
     "picky worker": worker_that_needs_an_argument,
     "run on start and stop": run_on_start_and_stop,
@@ -321,7 +322,8 @@ def describe(store):
         "unrunnable": facts.unrunnable_cause,
         "startup run": "startup" in state.metadata and store.get(JOB, from_ms(state.metadata["startup"])) is not None,
         "expires": facts.expires_ms is not None,
-        "lost": sorted(lost_slots.newest_first(state)),
+        "lost": sorted(lost_slots.oldest_first(state)),
+        "failures": len(facts.failure_slots),
         "skipped": facts.last_skip and facts.last_skip.reason,
         "queued": sorted(queued_slots(store, JOB)),
         "followed": sorted(one.rerun_of_ms for one in facts.run_requests.values() if one.is_queued and one.slot_ms),
@@ -393,6 +395,8 @@ def is_exempt(race):
         return True  # The rival would wait for the actor.
     if race.actor == "remove" and race.rival in ("instance", "run on start"):
         return True  # An instance that finds its registration writes nothing. It registers the job again; see below.
+    if race.history == "lost and overdue" and {race.actor, race.rival} == {"rerun lost", "worker"}:
+        return True  # The reruns are queued as if first, but this worker ends before the poll that would find them.
     if race == Race("dropped", "scan", "reschedule"):
         return True  # Housekeeping does not try again, so the job stays listed until its next pass.
     # Two instances may bring a job back at once with different schedules. Either definition may then be the newest.
@@ -437,15 +441,15 @@ RARE_RACES = [
     Race("due too late", "scan", "claim next"),
     Race("finished one-off", "put a time paused", "delete"),
     Race("in code", "run now and give up", "claim request"),
-    Race("lost", "dismiss one", "unlist as in 0.3"),
     Race("lost one-off", "put unread", "delete"),
     Race("one-off", "put denser", "claim"),
     Race("overdue", "put replicated", "put"),
     Race("overdue", "picky worker", "delete, wait, scan"),
     Race("overdue after a run", "worker", "claim late"),
     Race("overdue in code", "run on start", "reschedule unreadable"),
-    Race("queued", "worker", "unlist as in 0.3"),
     Race("rerun ended", "worker", "delete"),
+    Race("rerun ended", "worker", "fail"),
+    Race("queued", "worker", "skip"),
     Race("undefined", "put unread", "dismiss"),
     Race("undefined and paused", "put unread", "pause"),
     Race("unknown", "import", "put now, claim"),
@@ -458,17 +462,16 @@ RARE_RACES = [
 
 SPARE_KEYS = {
     "CancelAndPurge._unlist_if_unused": {"since", "version"},
-    "RerunPlanner.plan": {"expires", "failed", "removed", "version"},
+    "RepairRecorder._update": {"failed", "request"},
     "Rescheduling._plan_override": {"since"},
-    "RunRequests._close": {"request"},
-    "RunRequests._on_rerun": {"request"},
     "_conditional_update": {"expires", "registered", "removed", "schedule", "since", "version"},
     "_try_once": {"removed"},
     "plan_put": {"due", "lost_at"},
+    "plan_queue": {"expires", "removed", "version"},
     "plan_registration": {"lost_at", "version"},
     "plan_removal": {"version"},
     "plan_restore": {"due", "paused", "removed"},
-    "settle": {"paused", "version"},
+    "_settle": {"paused", "version"},
 }
 """The keys that no race needs: their rivals change another key of the guard too, or may as well have come later."""
 

@@ -8,7 +8,8 @@ from itertools import count, product
 import pytest
 
 from leaselib import At, Cron, Every, MemoryStore, Scheduler, StoreError
-from leaselib._model.lost_slots import newest_first
+from leaselib._model import run_requests
+from leaselib._model.lost_slots import oldest_first
 from leaselib._model.metadata import MAX_LOST_ENTRIES
 from leaselib._model.requests import DeleteExpiredJob, Heartbeat, Release, UpdateJobMetadata
 from leaselib._model.run_input import RunInput
@@ -275,7 +276,7 @@ def test_switch_changes_neither_the_lost_slots_nor_the_runs(change):
             world.store.resume("job")
         b = world.polling_instance(spec(every=30 if change == "deploy" else 60), name="b")
         world.advance(90_000)
-        return set(newest_first(state_of(world.store, "job"))), [event.slot_ms for event in b.events("start")]
+        return set(oldest_first(state_of(world.store, "job"))), [event.slot_ms for event in b.events("start")]
 
     lost, started = day(switches=True)
     assert len(lost) >= 5
@@ -292,7 +293,7 @@ def test_rerun_that_is_superseded_after_the_switch_is_lost_again():
     assert load(world.store, text, force=True).imported == 0
     world.polling_instance(name="b").add_handler()
     world.advance(20_000)
-    assert list(newest_first(state_of(world.store, "job"))) == [SLOT_MS]
+    assert list(oldest_first(state_of(world.store, "job"))) == [SLOT_MS]
 
 
 @pytest.fixture
@@ -314,7 +315,7 @@ def test_lost_slots_move_although_their_range_has_been_split_many_times(old, new
     old.put_job("sync", "sync", Every(hours=1))
     clock.advance((2 * MAX_LOST_ENTRIES + 10) * 3600)
     old.pause("sync")
-    for slot_ms in list(newest_first(state_of(old, "sync")))[::2]:
+    for slot_ms in list(oldest_first(state_of(old, "sync")))[::2]:
         old.dismiss("sync", from_ms(slot_ms))
     lost = state_of(old, "sync").facts.lost
     assert len(lost) > MAX_LOST_ENTRIES
@@ -366,7 +367,7 @@ CHANGES = {
     "Job 'slow'": lambda store: store.reschedule("slow", Every(hours=2)),
     "Job 'cron'": lambda store: store.put_job("cron", "digest", Cron("0 6 * * *", "Europe/Paris"), kwargs={"a": 1}),
     "Job 'queued'": lambda store: store.send_request(
-        UpdateJobMetadata.of("queued", dict.fromkeys(state_of(store, "queued").facts.queued_reruns))
+        UpdateJobMetadata.of("queued", dict.fromkeys(run_requests.queued(state_of(store, "queued"), 0)))
     ),
     "Job 'handed-over'": lambda store: store.cancel("handed-over"),
     "Job 'sync'": lambda store: run(store, "sync", slot_ms=to_ms(store.now()), reason="manual", sets_due=False),

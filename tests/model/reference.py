@@ -180,7 +180,9 @@ class Reference:
     def _write(self, entry: Entry, record: Record | None) -> bool:
         if record is not None:
             if record.status != "running":
-                self.job_records[record.job] = rules.record_end(self._job_record(record.job), record)
+                job = self._job_record(record.job)
+                failed = [run for run in self.runs_of(record.job) if run.slot_ms in rules.failures_to_read(job, record)]
+                self.job_records[record.job] = rules.record_end(job, record, failed)
             self.records[record.job, record.slot_ms] = record
             entry = replace(entry, puts=(record,))
         self._log(entry)

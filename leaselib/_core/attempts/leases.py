@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
-from leaselib._core.io.outbox import PendingRequest
+from leaselib._core.io.outbox import Channel, PendingRequest
 from leaselib._core.shard import MAX_HUNG_HANDLERS, ShardState
 from leaselib._core.state.attempt import ActiveAttempt, AttemptState, TransactionState
 from leaselib._core.timing import earliest, is_due
@@ -25,15 +26,21 @@ TOO_MANY_HUNG = (
 )
 
 
+Guard = Callable[[ActiveAttempt, Channel, PendingRequest[Any] | None], PendingRequest[Any]]
+"""Creates a `jobs.lapses.LapseGuard`."""
+
+
 class LeaseKeeper:
     """Queues heartbeats, and enforces local deadlines, `max_runtime` and cancellations.
 
     Attributes:
+        guard: Wraps each request that moves the end of a lease.
         renewing: False once `stop()` has given up waiting for handlers.
     """
 
-    def __init__(self, shard: ShardState) -> None:
+    def __init__(self, shard: ShardState, guard: Guard) -> None:
         self._shard = shard
+        self.guard = guard
         self.renewing = True
 
     def due_ms(self) -> int | None:
@@ -71,12 +78,12 @@ class LeaseKeeper:
             self.emit("store_error", attempt, reason="unreachable", error=CONTINUING)
 
     def _queue_heartbeat(self, attempt: ActiveAttempt) -> None:
-        queue = self._shard.health.heartbeat.queue
+        channel = self._shard.health.heartbeat
         attempt.heartbeat_due_ms = None
-        queue.append(PendingHeartbeat(self._shard, self, attempt))
+        channel.queue.append(self.guard(attempt, channel, PendingHeartbeat(self._shard, self, attempt)))
         if attempt.progress is not attempt.published_progress:
             attempt.published_progress = attempt.progress
-            queue.append(ProgressUpdate(attempt))
+            channel.queue.append(ProgressUpdate(attempt))
 
     def _mark_hung(self, attempt: ActiveAttempt) -> None:
         """Give up the lease and the worker of a handler that does not stop. Python cannot kill its thread."""

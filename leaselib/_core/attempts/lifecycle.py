@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum, auto
+from typing import Any
 
 from leaselib._core.attempts.leases import LeaseKeeper, ProgressUpdate, heartbeat_request
 from leaselib._core.io.outbox import PendingRequest, Query
@@ -57,14 +58,20 @@ class AttemptLifecycle:
     """Moves attempts through the states of `AttemptState`.
 
     `on_unfinished(attempt, now_ms)` is called when an attempt closes without having finished its run.
+    `on_repair(job, run)` is called after a rerun has ended, and after a success of a job with `covers_missed`.
     """
 
     def __init__(
-        self, shard: ShardState, leases: LeaseKeeper, on_unfinished: Callable[[ActiveAttempt, int], None]
+        self,
+        shard: ShardState,
+        leases: LeaseKeeper,
+        on_unfinished: Callable[[ActiveAttempt, int], None],
+        on_repair: Callable[[LoadedJob, Record], None],
     ) -> None:
         self._shard = shard
         self._leases = leases
         self._on_unfinished = on_unfinished
+        self._on_repair = on_repair
 
     def create(self, claim: Claim, job: LoadedJob, record: Record, sent_ms: int, now_ms: int) -> ActiveAttempt:
         """Create the attempt for a won claim, and transfer the claim's worker to it."""
@@ -77,6 +84,10 @@ class AttemptLifecycle:
             bound_handler=job.bound_handler(),
         )
         claim.reservation = None
+        unused_ms = record.lease_end_ms - record.lease_ms - record.started_ms
+        if unused_ms > record.lease_ms:  # The claim won before an outage, and its resend has renewed the lease.
+            attempt.renew(sent_ms - unused_ms)
+            self._shard.outbox.send(self._leases.guard(attempt, self._shard.health.main, None))
         attempt.renew(sent_ms)
         self._shard.attempts[record.token] = attempt
         return attempt
@@ -121,11 +132,15 @@ class AttemptLifecycle:
         if completion is Completion.EXPIRE:
             self._leases.report_lost(attempt, attempt.abort_reason, attempt.error or NOT_STARTED)
             if attempt.unsaved_checkpoint() is None and not attempt.in_transaction:
+                if attempt.heartbeat_failed or attempt.heartbeat_due_ms is None:  # A heartbeat may still be on its way.
+                    self._shard.outbox.send(self._leases.guard(attempt, self._shard.health.main, None))
                 self.close(attempt, now_ms, run_finished=False)
                 return
-        self._shard.outbox.send(CompletionRequest(self._shard, self._leases, self, attempt, completion))
+        attempt.is_finishing = completion in (Completion.SUCCESS, Completion.FAILURE)
+        request = CompletionRequest(self._shard, self._leases, self, attempt, completion)
+        self._shard.outbox.send(request if attempt.is_finishing else request.guarded())
 
-    def close(self, attempt: ActiveAttempt, now_ms: int, *, run_finished: bool) -> None:
+    def close(self, attempt: ActiveAttempt, now_ms: int, *, run_finished: bool, succeeded: bool = False) -> None:
         """Forget an attempt that has nothing left to send."""
         attempt.state = AttemptState.CLOSED
         self._shard.attempts.pop(attempt.record.token, None)
@@ -135,8 +150,9 @@ class AttemptLifecycle:
             return
         if (job := self._shard.jobs.get(attempt.job.name)) is not None:
             self._shard.end_wait(job, now_ms)
-        if (attempt.record.run_input or "").startswith(RERUN_INPUT_PREFIX):
-            self._shard.load_job(attempt.job.name)  # This closes its request, and unlists a slot that was lost.
+        is_rerun = (attempt.record.run_input or "").startswith(RERUN_INPUT_PREFIX)
+        if is_rerun or (succeeded and attempt.job.options.covers_missed):
+            self._on_repair(attempt.job, attempt.record)
 
     def report_hand_over(self, attempt: ActiveAttempt) -> None:
         """Emit the event for an attempt whose lease was released."""
@@ -172,6 +188,10 @@ class CompletionRequest(PendingRequest[bool | HeartbeatResponse]):
         self._attempt = attempt
         self._completion = completion
         self._resent = False
+
+    def guarded(self) -> PendingRequest[Any]:
+        """Return the request as it is queued if it leaves the run unfinished, and so moves the end of its lease."""
+        return self._leases.guard(self._attempt, self._shard.health.main, self)
 
     def build(self, now_ms: int) -> AnyRequest | None:
         attempt = self._attempt
@@ -213,7 +233,9 @@ class CompletionRequest(PendingRequest[bool | HeartbeatResponse]):
             return
         elif not accepted:
             self._leases.lose(attempt, "refused", now_ms)
-        self._lifecycle.close(attempt, now_ms, run_finished=run_finished)
+        self._lifecycle.close(
+            attempt, now_ms, run_finished=run_finished, succeeded=self._completion is Completion.SUCCESS
+        )
 
     def _on_released(self, run: Record | None, now_ms: int) -> None:
         """Report a release. If the run was cancelled since the last heartbeat, the store has failed it instead."""
@@ -247,4 +269,4 @@ class CompletionRequest(PendingRequest[bool | HeartbeatResponse]):
         self._resent = True
         if error.job is not None:
             self._shard.health.record_job_error(attempt.job, attempt.record.token, error, attempt.record.slot_ms)
-        self._shard.outbox.retry(self, error, now_ms)
+        self._shard.outbox.retry(self if attempt.is_finishing else self.guarded(), error, now_ms)

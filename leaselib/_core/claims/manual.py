@@ -22,7 +22,7 @@ MAX_MANUAL_LEAD_MS = 500
 A lead of this size or more means that the clock was set back.
 """
 QUEUED_RETRY_MS = 1_000
-"""The delay before the claim for a queued request is repeated. Hundreds of them may be waiting."""
+"""The delay before the claim for a queued request is repeated, unless the end of a run on this instance wakes it."""
 _RETRIED_OUTCOMES = ("overlap", "running", "finished", "superseded", "early", "late", "busy")
 
 
@@ -151,7 +151,7 @@ class RequestedClaim(ManualClaim):
             shard.claim_at(self, now_ms + (QUEUED_RETRY_MS if self.run_request.is_queued else RETRY_MS))
             return
         self.job.run_requests.pop(self.request_id, None)
-        if outcome == "rescheduled":
+        if outcome in ("rescheduled", "gone"):  # Another instance may have started it, so the next one needs a claim.
             shard.mark_stale([self.job.name])
 
 

@@ -64,6 +64,7 @@ class SlotClaim(Claim):
     slack_ms: int = field(default=0, init=False)
     """How much later the claim may be sent, because it was deferred after an outage."""
     retry_delay_ms: int = field(default=0, init=False)
+    has_awaited_renewal: bool = field(default=False, init=False)
 
     @property
     def can_drop(self) -> bool:
@@ -120,6 +121,11 @@ class SlotClaim(Claim):
         if not self.unconfirmed and shard.instance.is_hung(job):
             shard.claim_after_backup_delay(self, now_ms)
             return False
+        if self.slot_ms <= shard.awake_since_ms and not self.has_awaited_renewal and self._has_lapsed_run(now_ms):
+            # This process has just woken. Let its own run renew its lease, instead of superseding it.
+            self.has_awaited_renewal = True
+            shard.claim_at(self, now_ms + RETRY_MS)
+            return False
         due_ms = shard.deferral_end_ms(job, now_ms, is_new_run=True, is_slot=True)
         if due_ms is None or due_ms <= now_ms:
             return True
@@ -128,6 +134,10 @@ class SlotClaim(Claim):
         self.slack_ms = 2 * job.options.heartbeat_ms + shard.timing.deferred_claim_slack_ms
         shard.claim_at(self, due_ms)
         return False
+
+    def _has_lapsed_run(self, now_ms: int) -> bool:
+        attempts = self.shard.attempts.values()
+        return any(attempt.job.name == self.job.name and now_ms >= attempt.lapse_from_ms for attempt in attempts)
 
     def build_request(self, token: str, runner: str, store_ms: int) -> ClaimRequest:
         job = self.job

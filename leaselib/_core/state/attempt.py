@@ -60,6 +60,8 @@ class ActiveAttempt:
     """Whether the handler ignored a timeout or cancellation for a whole lease."""
     released: bool = False
     """Whether the store has accepted a release."""
+    is_finishing: bool = False
+    """Whether a success or a failure is on its way to the store."""
     silent: bool = False
     """Whether events are suppressed, because the slot was reported as skipped."""
 
@@ -103,6 +105,11 @@ class ActiveAttempt:
     def in_transaction(self) -> bool:
         """Whether `ctx.finish` was called and is not known to have been rolled back."""
         return self.transaction is not TransactionState.NONE
+
+    @property
+    def lapse_from_ms(self) -> int:
+        """When the lease ends, according to the last renewal that the store has confirmed."""
+        return self.deadline_ms + self.job.options.margin_ms
 
     def renew(self, sent_ms: int) -> None:
         """Record an accepted claim or heartbeat. The deadline counts from sending, as the response may be old."""

@@ -15,6 +15,7 @@ and SQL implementations with it, request by request. Comments refer to the rules
 from leaselib._model.rules.claims import ClaimSnapshot, Decision, decide_claim, preview_claim
 from leaselib._model.rules.indexes import due_index_times, index_times, run_index_times
 from leaselib._model.rules.jobs import (
+    failures_to_read,
     forgettable,
     has_expected_values,
     has_expired,
@@ -59,6 +60,7 @@ __all__ = [
     "cancel",
     "decide_claim",
     "due_index_times",
+    "failures_to_read",
     "finish",
     "first_start_ms",
     "forgettable",

@@ -176,11 +176,23 @@ def record_skip(
     return job._replace(metadata={**job.metadata, "skipped": [request.slot_ms, outcome, streak]})
 
 
-def record_end(job: JobRecord, run: Record) -> JobRecord:
-    """Return the job with the outcome of a run that has just ended."""
+def failures_to_read(job: JobRecord, run: Record) -> list[int]:
+    """Return the slots of the runs that `record_end` needs. Only the successful rerun of a failed job has any."""
+    if "failed" not in job.metadata or run.status != "success" or run.rerun_of_ms is None:
+        return []
+    return [slot_ms for slot_ms in job.metadata.get("failures", []) if slot_ms > run.original_ms]
+
+
+def record_end(job: JobRecord, run: Record, failed_runs: Sequence[Record] = ()) -> JobRecord:
+    """Return the job with the outcome of a run that has just ended, given the stored runs of `failures_to_read`.
+
+    A success ends the job's failed state, unless it is a rerun and a later slot has failed.
+    """
     job = job._replace(ended=job.ended + 1)
     if run.status == "success":
-        return update_metadata(job, {"failed": None}) if "failed" in job.metadata else job
+        if "failed" not in job.metadata or any(other.original_ms > run.original_ms for other in failed_runs):
+            return job
+        return update_metadata(job, {"failed": None})
     failures = sorted([*job.metadata.get("failures", []), run.slot_ms])
     return update_metadata(job, {"failed": True, "failures": failures[-MAX_KEPT_FAILURES:]})
 

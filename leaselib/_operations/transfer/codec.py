@@ -8,7 +8,7 @@ from typing import Any, NoReturn, get_args
 from leaselib._config.stored import validate_definition
 from leaselib._model.checkpoints import MAX_RESULT_BYTES, encode_checkpoint, encode_result
 from leaselib._model.enums import SkipReason
-from leaselib._model.metadata import MAX_LOST_ENTRIES, LastSkip, LostSlots, Pause, ScheduleOverride
+from leaselib._model.metadata import MAX_LOST_ENTRIES, REPAIRED, LastSkip, LostSlots, Pause, ScheduleOverride
 from leaselib._model.records import truncate_error
 from leaselib._model.registry import StoredDefinition
 from leaselib._operations.action import clean_reason
@@ -40,7 +40,7 @@ _STORED_KEYS = (*_DEFINITION_KEYS, "retention", "since", "due", "finished", "exp
 _PAUSE_STATE_KEYS = ("pause", "paused_from", "bulk_pause", "own_pause")
 _STATE_KEYS = (*_PAUSE_STATE_KEYS, "override", "runs", "failed", "skipped", "lost", "reruns")
 _PAUSE_KEYS = ("since", "until", "actor", "reason")
-_RUN_KEYS = ("slot", "status", "error", "rerun_of", "checkpoint", "definition", "expired_attempts", "result")
+_RUN_KEYS = ("slot", "status", "error", "rerun_of", "checkpoint", "definition", "expired_attempts", "result", "closed")
 _LINE_KEYS = {
     "header": ("type", "format", "exported"),
     "handler": ("type", "name", "pause"),
@@ -118,6 +118,7 @@ def _encode_run(run: RunItem) -> JsonObject:
         definition=run.definition and run.definition._asdict(),
         expired_attempts=run.expired_attempts or None,
         result=None if run.result is None else json.loads(run.result),
+        closed=run.closed or None,
     )
 
 
@@ -261,6 +262,7 @@ def _decode_run(fields: Fields) -> RunItem:
         else None,
         expired_attempts=fields.count("expired_attempts", MAX_EXPIRED_ATTEMPTS) if has_expired else 0,
         result=_decode_result(fields.any_value("result")),
+        closed=fields.optional("closed", bool, False),
     )
 
 
@@ -277,7 +279,8 @@ def _decode_checkpoint(value: object) -> str | None:
 
 def _decode_skip(parent: Fields) -> LastSkip:
     fields = parent.nested("skipped", ("slot", "reason", "count"))
-    return LastSkip(fields.time_ms("slot"), fields.choice("reason", get_args(SkipReason)), fields.count("count"))
+    reason = fields.choice("reason", (*get_args(SkipReason), REPAIRED))
+    return LastSkip(fields.time_ms("slot"), reason, fields.count("count"))
 
 
 def _decode_lost(fields: Fields) -> LostSlots:

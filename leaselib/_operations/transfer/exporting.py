@@ -6,14 +6,15 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 
-from leaselib._model import lost_slots, run_requests
+from leaselib._model import repairs, run_requests
 from leaselib._model.checkpoints import encode_result
 from leaselib._model.metadata import DECODE_ERRORS
-from leaselib._model.records import JobRecord, JobState, Record
+from leaselib._model.records import JobState, Record
 from leaselib._model.registry import StoredDefinition, schedule_in_code, stored_definition_of
-from leaselib._model.requests import GetRun, ListRuns
-from leaselib._model.rules import is_original_success, update_metadata
+from leaselib._model.requests import ListRuns
+from leaselib._model.rules import is_original_success
 from leaselib._model.run_input import RunInput
+from leaselib._operations.rerun_targets import read_review
 from leaselib._operations.results import JobErrors
 from leaselib._operations.selection import Selection, hidden_jobs
 from leaselib._operations.storage import JOBS_PER_QUERY, Storage, read_handler_pauses
@@ -72,9 +73,8 @@ def export_lines(store: Storage, result: ExportResult, timeout: float) -> Iterat
             try:
                 if isinstance(state, StoreError):
                     raise state
-                job = job_item(
-                    _without_repaired_slots(store, state, timeout), now_ms, _older_runs(store, state, timeout)
-                )
+                review = read_review(store, state, timeout)
+                job = job_item(review.state, now_ms, [*review.failures, *_older_runs(store, state, timeout)])
             except StoreError as error:
                 if error.job is None:
                     raise
@@ -98,16 +98,6 @@ def job_item(state: JobState, now_ms: int, older_runs: Sequence[Record] = ()) ->
         return _job_item(state, records, now_ms)
     except DECODE_ERRORS:
         raise StoreError("The definition is malformed. Replace it with put_job.", job=state.job) from None
-
-
-def _without_repaired_slots(store: Storage, state: JobState, timeout: float) -> JobState:
-    """Unlist the lost slots whose reruns succeeded while the last instance was stopping."""
-    reads = [GetRun(state.job, one.slot_ms) for one in run_requests.ended(state).values() if one.slot_ms]
-    if not reads:
-        return state
-    runs = filter(None, store.send_requests(reads, timeout))
-    changes = lost_slots.remove(state, lost_slots.repaired_slots_ms(runs))
-    return state._replace(metadata=update_metadata(JobRecord(metadata=state.metadata), changes).metadata)
 
 
 def _older_runs(store: Storage, state: JobState, timeout: float) -> list[Record]:
@@ -136,7 +126,8 @@ def _job_item(state: JobState, records: list[Record], now_ms: int) -> JobItem:
     by_slot = {record.slot_ms: record for record in records}
     own = facts.own_pause(now_ms)
     is_bulk_pause = own != facts.active_pause(now_ms)
-    queued = [request.rerun_of_ms for request in run_requests.pending(state, now_ms).values() if request.is_queued]
+    queued = [request.rerun_of_ms for request in run_requests.queued(state, now_ms).values()]
+    kept_ms = repairs.kept_failures_ms(state)
     code_due_ms = None if facts.is_stored else facts.due_ms
     return JobItem(
         name=state.job,
@@ -146,7 +137,7 @@ def _job_item(state: JobState, records: list[Record], now_ms: int) -> JobItem:
         is_bulk_pause=is_bulk_pause,
         own_pause=own if is_bulk_pause else None,
         override=facts.override,
-        runs=tuple(_run_item(by_slot[slot_ms], now_ms) for slot_ms in sorted(by_slot)),
+        runs=tuple(_run_item(by_slot[slot_ms], now_ms, is_kept=slot_ms in kept_ms) for slot_ms in sorted(by_slot)),
         failed=facts.has_failed or any(record.live(now_ms) for record in records),
         skipped=facts.last_skip,
         lost=tuple(facts.lost),
@@ -168,7 +159,7 @@ def _stored_item(state: JobState) -> StoredItem | None:
     return StoredItem(definition, facts.retention_ms, facts.since_ms, facts.due_ms, expires_ms)
 
 
-def _run_item(record: Record, now_ms: int) -> RunItem:
+def _run_item(record: Record, now_ms: int, *, is_kept: bool) -> RunItem:
     run_input = RunInput.decode(record.run_input)
     failed = RunItem(record.slot_ms, "failed", error=record.error, rerun_of_ms=run_input.rerun_of_ms)
     if record.status == "success":
@@ -176,7 +167,7 @@ def _run_item(record: Record, now_ms: int) -> RunItem:
     if record.live(now_ms):
         return failed._replace(error=STILL_RUNNING)
     if record.status != "running" or record.cancel_request is not None:
-        return failed
+        return failed._replace(closed=record.status != "running" and not is_kept)
     definition = None if run_input.definition is None else StoredDefinition.decode(run_input.definition)
     return failed._replace(
         status="unfinished" if record.released else "expired",

@@ -22,6 +22,7 @@ class RunItem(NamedTuple):
         definition: For such a run of a stored job, the definition under which it started.
         expired_attempts: For such a run, how many of its attempts count towards `max_attempts`.
         result: For a successful run, the handler's return value as JSON text.
+        closed: Whether a failed run is no longer one of its job's kept failures, and so needs no rerun.
     """
 
     slot_ms: int
@@ -32,6 +33,7 @@ class RunItem(NamedTuple):
     definition: StoredDefinition | None = None
     expired_attempts: int = 0
     result: str | None = None
+    closed: bool = False
 
     @property
     def has_ended(self) -> bool:

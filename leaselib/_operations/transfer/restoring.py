@@ -8,7 +8,7 @@ from leaselib._model.metadata import REQUEST_KEY_PREFIX, short_digest
 from leaselib._model.records import IMPORT_RUNNER, ClaimRequest, JobRecord, JobState
 from leaselib._model.requests import Finish, Heartbeat, Release, Request
 from leaselib._model.run_input import RunInput
-from leaselib._model.run_requests import followed
+from leaselib._model.run_requests import after_caller_left
 from leaselib._operations.pause_plans import bulk_pause_changes, pause_changes
 from leaselib._operations.put_planning import new_version, plan_put
 from leaselib._operations.queued_reruns import queue_changes
@@ -53,7 +53,7 @@ def _comparable(job: JobItem, now_ms: int) -> JobItem:
 
 def _has_failed(job: JobItem) -> bool:
     """Return whether a job counts as failed. That includes a cancelled run that no instance has closed yet."""
-    return job.failed or any(run.status == "failed" for run in job.runs[-1:])
+    return job.failed or any(run.status == "failed" and not run.closed for run in job.runs[-1:])
 
 
 def check_missing(job: JobItem, state: JobState) -> None:
@@ -138,13 +138,19 @@ def plan_restore(job: JobItem, state: JobState, now_ms: int) -> Change:
         changes["paused_from"] = job.paused_from_ms
     if job.override is not None:
         changes["schedule"] = list(job.override)
-    if _has_failed(job):
-        changes["failed"] = True
+    changes.update(failed=_has_failed(job) or None, failures=_kept_failures_ms(job) or None)
     if job.skipped is not None:
         changes["skipped"] = list(job.skipped)
     if job.lost:
         changes.update(lost=[slots.to_json() for slots in job.lost], lost_at=job.lost[-1].last_ms)
     return Change(changes, state.facts.expected(*_SETTINGS, "removed"))
+
+
+def _kept_failures_ms(job: JobItem) -> list[int]:
+    """Return the slots of the failed runs that need a rerun. A file of release 0.4 marks none as closed."""
+    repaired_ms = {run.rerun_of_ms for run in job.runs if run.status == "success"}
+    slots_ms = [run.slot_ms for run in job.runs if run.status == "failed" and not run.closed]
+    return [slot_ms for slot_ms in slots_ms if slot_ms not in repaired_ms][-rules.MAX_KEPT_FAILURES :]
 
 
 def _creation(stored: StoredItem, state: JobState, now_ms: int) -> dict[str, object]:
@@ -156,9 +162,15 @@ def _creation(stored: StoredItem, state: JobState, now_ms: int) -> dict[str, obj
 
 
 def _started_reruns(job: JobItem) -> dict[str, object]:
-    """Give each unfinished rerun the consumed request that it had in the old store."""
+    """Give each rerun whose outcome is not recorded yet the consumed request that it had in the old store.
+
+    A file of release 0.4 can list a slot as lost although it holds the successful rerun.
+    """
     changes: dict[str, object] = {}
     for run in job.runs:
-        if run.rerun_of_ms is not None and not run.has_ended:
-            changes[f"{REQUEST_KEY_PREFIX}import-{run.slot_ms}"] = followed(run.slot_ms, run.rerun_of_ms)
+        if run.rerun_of_ms is None:
+            continue
+        is_listed = any(lost.first_ms <= run.rerun_of_ms <= lost.last_ms for lost in job.lost)
+        if not run.has_ended or (run.status == "success" and is_listed):
+            changes[f"{REQUEST_KEY_PREFIX}import-{run.slot_ms}"] = after_caller_left(run.slot_ms, run.rerun_of_ms)
     return changes

@@ -14,7 +14,7 @@ from __future__ import annotations
 import argparse
 from dataclasses import replace
 
-from leaselib._monitoring.display import pluralize
+from leaselib._monitoring.display import format_slot_count, pluralize
 from leaselib._operations.selection import Selection
 from leaselib._util.suggestions import suggest_command
 from leaselib.cli import _arguments
@@ -58,7 +58,7 @@ def _dismiss_one(store: Store, args: argparse.Namespace) -> ExitCode:
     if args.json:
         print_json({"job": args.job, "dismissed": count})
     elif count:
-        print_text(f"Dismissed {pluralize(count, 'lost slot')} of {args.job}.")
+        print_text(f"Dismissed {format_slot_count(count, 'lost slot')} of {args.job}.")
     else:
         print_text(f"Job {args.job} has no lost slots.")
     return ExitCode.SUCCESS

@@ -3,15 +3,18 @@
 The handler receives the original scheduled time as `ctx.slot`. The original run stays unchanged, and
 `leaselib runs URL JOB SLOT` shows the link between the two. Ctrl-C stops waiting but does not cancel the run.
 
-With --failed, --lost, --handler, --prefix or --error, the command queues the reruns in the store and exits. They start
-as workers become free, also after a restart. Repeating the command does not queue a slot twice. While a job
-or its handler is paused, its queued reruns wait. Unless a recurring job has overlap="allow", it skips the slots that
-come due while one of its reruns is running. The command warns about this before it queues anything. On a terminal,
---lost then asks whether to continue, unless you pass --yes. A slot stays listed as lost until its rerun succeeds.
+With --failed, --all-failures, --lost, --handler, --prefix or --error, the command queues the reruns in the store and
+exits. A job's reruns start oldest first as workers become free, also after a restart, but not while the job or its
+handler is paused. Repeating the command does not queue a slot twice, nor one that has succeeded. Unless a recurring
+job has overlap="allow", it skips the slots that come due while one of its reruns is running. The command warns about
+this before it queues anything. On a terminal, --lost then asks whether to continue, unless you pass --yes.
+
+A job's queue holds 40 reruns. With --follow, --lost keeps refilling it until each lost slot has been tried once. It is
+safe to interrupt and repeat that command. A slot whose rerun fails stays listed as lost.
 
 Exit codes: 0 if the reruns were queued, or the rerun succeeded or, with --detach, is running; 1 if it failed or did not
-start in time, if SLOT is not a past slot of the job, if the store is unavailable or read-only, if the job is unknown,
-or if you declined.
+start in time, if --follow could not repair a slot, if SLOT is not a past slot of the job, if the store is unavailable
+or read-only, if the job is unknown, or if you declined.
 """
 
 from __future__ import annotations
@@ -20,16 +23,17 @@ import argparse
 from dataclasses import replace
 
 from leaselib._monitoring.display import describe_left_out, pluralize
-from leaselib._monitoring.failures import has_error
+from leaselib._monitoring.failures import has_error, read_failure
 from leaselib._monitoring.listing import JobListing
 from leaselib._operations.bulk import BulkResult
-from leaselib._operations.queued_reruns import OVERLAP_WARNING
+from leaselib._operations.queued_reruns import INCREMENTAL_WARNING, OVERLAP_WARNING
 from leaselib._operations.selection import Selection
 from leaselib._util.formatting import format_time
 from leaselib.cli import _arguments
 from leaselib.cli._bulk import bulk_actions, describe_no_match, read_selectors, report_errors
 from leaselib.cli._follow import add_follow_arguments, follow_run
 from leaselib.cli._interaction import agrees
+from leaselib.cli._long_repair import follow_lost_slots
 from leaselib.cli._output import ExitCode, print_json, print_text, print_warnings
 from leaselib.cli._store import open_existing_store, require_job
 from leaselib.errors import ConfigurationError
@@ -40,17 +44,27 @@ from leaselib.stores import Store
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     _arguments.add_store(parser)
     parser.add_argument("job", metavar="JOB", nargs="?", help="The job name.")
-    _arguments.add_slot(parser, default="the most recent unsuccessful run or lost slot that still needs a rerun")
+    _arguments.add_slot(parser, default="the latest failed or lost slot that still needs a rerun")
     states = parser.add_mutually_exclusive_group()
     states.add_argument(
         "--failed",
         dest="state",
         action="store_const",
         const="failed",
-        help="Queue a rerun of each job's last run, if it did not succeed. The other selectors imply this.",
+        help="Queue a rerun of each failed job's last failure. The other selectors imply this.",
+    )
+    states.add_argument(
+        "--all-failures",
+        dest="state",
+        action="store_const",
+        const="failures",
+        help="Queue a rerun of each kept failure, up to 20 for a job, even if later runs have succeeded.",
     )
     states.add_argument(
         "--lost", dest="state", action="store_const", const="lost", help="Queue a rerun of each slot that nobody ran."
+    )
+    parser.add_argument(
+        "--follow", action="store_true", help="With --lost, wait and show progress until every slot has been tried."
     )
     _arguments.add_selectors(parser)
     parser.add_argument(
@@ -79,11 +93,15 @@ def run(args: argparse.Namespace) -> ExitCode:
 
 
 def _queue_reruns(store: Store, selection: Selection, args: argparse.Namespace) -> ExitCode:
+    if args.error is not None:
+        selection = replace(selection, where=lambda job: has_error(read_failure(store, job, args.timeout), args.error))
     listing = JobListing(store, None, args.timeout)
-    if _may_skip_current_slots(listing, selection):
-        print_warnings([OVERLAP_WARNING])
+    if warnings := _find_warnings(listing, selection):
+        print_warnings(warnings)
         if selection.state == "lost" and not agrees(args, "Queue the reruns?"):
             return ExitCode.FAILURE
+    if args.follow:
+        return follow_lost_slots(store, selection, args)
     with bulk_actions(store, args) as bulk:
         result = bulk.rerun(selection)
     _print_result(result, selection, as_json=args.json)
@@ -92,30 +110,39 @@ def _queue_reruns(store: Store, selection: Selection, args: argparse.Namespace) 
     return report_errors(result.errors)
 
 
-def _may_skip_current_slots(listing: JobListing, selection: Selection) -> bool:
-    candidates = listing.read(selection.candidates(listing.store, listing.timeout))
-    selected = (job for job in candidates if selection.matches(job.state))
-    return any(not job.allows_overlap and not isinstance(job.schedule, At) for job in selected)
+def _find_warnings(listing: JobListing, selection: Selection) -> list[str]:
+    """Return the warnings about reruns of the selected jobs. Only recurring jobs have any."""
+    warnings: list[str] = []
+    for job in listing.read(selection.candidates(listing.store, listing.timeout)):
+        if not isinstance(job.schedule, At) and selection.matches(job.state):
+            warnings = [INCREMENTAL_WARNING] if selection.state == "lost" else []
+            if not job.allows_overlap:
+                return [OVERLAP_WARNING, *warnings]
+    return warnings
 
 
 def _read_selection(args: argparse.Namespace) -> Selection | None:
     """Return the jobs whose reruns are to be queued, or None for a single rerun that the command waits for."""
+    if args.follow and (args.state != "lost" or args.detach):
+        raise ConfigurationError("--follow needs --lost, and cannot be combined with --detach.")
     selection = read_selectors(args)
     if selection is None and args.state is None and args.error is None:
         if args.job is None:
             raise ConfigurationError("Give JOB, or select jobs with --failed, --lost, --handler, --prefix or --error.")
         return None
     if args.slot is not None:
-        raise ConfigurationError("SLOT selects one run, so it cannot be combined with --failed, --lost or --error.")
+        raise ConfigurationError(
+            "SLOT selects one run, so it cannot be combined with --failed, --all-failures, --lost or --error."
+        )
     selection = replace(selection or Selection(), state=args.state or "failed")
     if args.job is not None:
         selection = replace(selection, names=[args.job], label=f"job {args.job}")
     if args.error is None:
         return selection
-    if args.state == "lost" or not args.error.strip():
-        raise ConfigurationError("--error needs some text, and cannot be combined with --lost.")
+    if selection.state != "failed" or not args.error.strip():
+        raise ConfigurationError("--error needs some text, and cannot be combined with --lost or --all-failures.")
     label = ", ".join(filter(None, (selection.label, f"error {args.error!r:.100}")))
-    return replace(selection, where=lambda state: has_error(state, args.error), label=label)
+    return replace(selection, label=label)
 
 
 def _print_result(result: BulkResult, selection: Selection, *, as_json: bool) -> None:

@@ -22,6 +22,7 @@ from leaselib._monitoring.gaps import Gap
 from leaselib._monitoring.history import History, failed_runs, read_history, reruns_by_slot
 from leaselib._monitoring.overview import overview
 from leaselib._monitoring.views import JobView
+from leaselib._operations.rerun_targets import SEARCHED_RUNS
 from leaselib._util.formatting import format_iso
 from leaselib._util.suggestions import suggest_command
 from leaselib._util.timeparse import parse_time
@@ -33,9 +34,6 @@ from leaselib.cli._store import open_existing_store, require_job_or_runs
 from leaselib.cli._table import Row, format_table
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import Store
-
-SEARCHED_RUNS = 1_000
-"""How many recent runs are searched for failures and reruns, unless --limit is higher."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -91,13 +89,15 @@ def _gap_hint(job: JobView, gap: Gap) -> str:
 
 
 def _search(store: Store, job: JobView, recent: list[Run], args: argparse.Namespace, now: datetime) -> list[Run]:
-    """Return the runs that --failed or SLOT selects."""
+    """Return the runs that --failed or SLOT selects. A slot without a run of its own selects its reruns."""
     if args.failed:
         return failed_runs(store, job, recent, args.timeout)[: args.limit]
     slot = parse_time(args.slot, now, upcoming=False)
-    if (found := store.get(args.job, slot, timeout=args.timeout)) is None:
+    if (found := store.get(args.job, slot, timeout=args.timeout)) is not None:
+        return [found]
+    if not (reruns := [run for run in recent if run.rerun_of == slot]):
         raise StoreError(f"Job {args.job!r} has no run for slot {format_iso(slot)}. Omit SLOT to list its runs.")
-    return [found]
+    return reruns
 
 
 def _format_history(

@@ -11,6 +11,7 @@ from leaselib._model.fleet import Fleet
 from leaselib._model.slots import read_schedule
 from leaselib._model.views import Override, Run
 from leaselib._monitoring.display import (
+    format_slot_count,
     format_state,
     is_being_cancelled,
     lease_left_s,
@@ -208,7 +209,7 @@ def job_badges(job: JobView, now: datetime) -> list[Html]:
     obstacles = {"blocked": job.blocked_since, "hung": job.hung_on}
     badges += [badge("warning", label) for label, applies in obstacles.items() if applies]
     if job.lost and not job.missed:
-        badges.append(badge("warning", pluralize(sum(lost.count for lost in job.lost), "lost slot")))
+        badges.append(badge("warning", format_slot_count(sum(lost.count for lost in job.lost), "lost slot")))
     if job.queued_reruns:
         badges.append(badge("waiting", "rerun queued"))
     if job.paused:

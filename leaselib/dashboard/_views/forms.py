@@ -13,7 +13,7 @@ from leaselib._model.slots import read_schedule
 from leaselib._model.views import Run
 from leaselib._monitoring.gaps import Gap
 from leaselib._monitoring.views import JobView
-from leaselib._operations.queued_reruns import OVERLAP_WARNING
+from leaselib._operations.queued_reruns import INCREMENTAL_WARNING, OVERLAP_WARNING
 from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_iso
 from leaselib.dashboard._actions import ACTIONS, PAUSE_HOURS
@@ -25,6 +25,7 @@ from leaselib.stores import MAX_REASON_LENGTH
 SCHEDULE_LABEL = "Schedule, such as “every 5 min” or “0 6 * * 1-5 Europe/Paris”."
 TIME_LABEL = "New time, such as “in 2h” or “tomorrow 09:00 Europe/Paris”."
 RESET_HINT = "Leave empty to use the schedule in code."
+LOST_SLOTS_NOTE = f"{OVERLAP_WARNING} {INCREMENTAL_WARNING}"
 DISMISS_NOTE = "The slots do not run, and no longer count as lost. Reruns that are already queued still run."
 EXTRA_RUN_NOTE = "This is an extra run: the one-off will still run at its time. To run it only once, use “Move to now”."
 
@@ -75,12 +76,14 @@ class JobForms(Forms):
         if job.removed:
             return toolbar(resume, self.form("purge"))
         failed_slot = _failed_final_slot(job)
+        has_other_failures = not job.waiting_one_off and any(slot != failed_slot for slot in job.failures)
         preview = element("button", "Preview the next runs", name="preview", value="1")
         return toolbar(
             self.form("run", note(EXTRA_RUN_NOTE) if job.waiting_one_off else None),
             self._move_form() if job.waiting_one_off else None,
             None if failed_slot is None else self.form("rerun", hidden("slot", to_ms(failed_slot))),
-            self.form("rerun_lost", note(OVERLAP_WARNING)) if job.lost and not job.missed else None,
+            self.form("rerun_failures", note(OVERLAP_WARNING)) if has_other_failures else None,
+            self.form("rerun_lost", note(LOST_SLOTS_NOTE)) if job.lost and not job.missed else None,
             self.form("dismiss", note(DISMISS_NOTE)) if job.lost else None,
             resume if job.has_own_pause else self.form("pause", duration_field()),
             self.form("reschedule", _schedule_field(job), button=preview),

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from leaselib._model.slots import read_schedule, slots_from
 from leaselib._model.views import Run
 from leaselib._monitoring.display import (
+    format_slot_count,
     is_being_cancelled,
     lease_left_s,
     lease_state,
@@ -168,7 +169,7 @@ def _missing_runs(job: JobView, now: datetime, *, details: bool) -> Iterator[tup
     if job.missed and job.skipped:
         yield "Missed", join("The run due ", relative_time(job.skipped.slot, now), " did not start within its limit.")
     elif job.lost:
-        count = pluralize(sum(lost.count for lost in job.lost), "slot")
+        count = format_slot_count(sum(lost.count for lost in job.lost), "slot")
         queued = f" Queued: {pluralize(job.queued_reruns, 'rerun')}." if job.queued_reruns else None
         yield "Lost slots", join(f"{count} without a successful run; see the history below.", queued)
 

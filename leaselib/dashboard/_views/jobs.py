@@ -8,7 +8,6 @@ from datetime import datetime
 from leaselib._model.views import Run
 from leaselib._monitoring.listing import JobFilter
 from leaselib._monitoring.views import JobView
-from leaselib._operations.queued_reruns import OVERLAP_WARNING
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._queries import JobList, Selection
 from leaselib.dashboard._views import graphics
@@ -33,7 +32,7 @@ from leaselib.dashboard._views.components import (
     table,
     worker_summary,
 )
-from leaselib.dashboard._views.forms import DISMISS_NOTE, Forms, hidden, toolbar
+from leaselib.dashboard._views.forms import DISMISS_NOTE, LOST_SLOTS_NOTE, Forms, hidden, toolbar
 from leaselib.dashboard._views.layout import Page
 
 COLUMNS = ("Job", "State", "Next run", "Recent runs", "Success rate", "Runner")
@@ -80,7 +79,7 @@ def _lost_slot_actions(listing: JobList, forms: Forms) -> Html | None:
     return join(
         element("p", total, data_key="lost"),
         toolbar(
-            forms.form("rerun_all_lost", scope, note(OVERLAP_WARNING)),
+            forms.form("rerun_all_lost", scope, note(LOST_SLOTS_NOTE)),
             forms.form("dismiss_all", scope, note(DISMISS_NOTE)),
         ),
     )

@@ -108,12 +108,14 @@ def test_lost_slots_of_many_jobs_can_be_dismissed(cli, db, monkeypatch, options,
 
 @pytest.mark.parametrize(
     ("overlap", "answer", "warns", "queued"),
-    [("skip", "n\n", True, 0), ("skip", "y\n", True, 3), ("allow", "", False, 3)],
+    [("skip", "n\n", True, 0), ("skip", "y\n", True, 3), ("allow", "y\n", False, 3)],
 )
 def test_rerun_warns_about_overlaps_before_it_queues(cli, db, monkeypatch, overlap, answer, warns, queued):
     lose_three_slots(db, "sync", overlap=overlap)
     monkeypatch.setattr(sys, "stdin", TerminalInput(answer))
-    assert ("skips the slots" in cli("rerun", db.url, "--lost").err) == warns
+    warnings = cli("rerun", db.url, "--lost").err
+    assert ("skips the slots" in warnings) == warns
+    assert "incremental" in warnings
     assert len(queued_slots(db.store, "sync")) == queued
 
 
@@ -128,3 +130,22 @@ def test_repaired_slots_are_no_longer_reported(cli, db, repair):
         until(lambda: not lost_counts(db), "the repair", 30)
     for command in ("status", "runs"):
         assert "no instance started" not in cli(command, db.url, "sync").out
+
+
+def test_follow_ends_with_the_numbers_done_and_failed(cli, db):
+    first = lose_three_slots(db, "sync")
+    with Scheduler(db.url, poll_interval=0.05) as scheduler:
+        scheduler.handler("sync")(lambda ctx: 1 / (ctx.slot != first))
+        result = cli("rerun", db.url, "--lost", "--follow")
+    assert (result.code, result.out) == (1, "Reruns: 2 done, 1 failed. The failed slots stay listed as lost.\n")
+    assert "success" in cli("runs", db.url, "sync", format_iso(first + HOUR)).out
+    assert "Queued 1 rerun" in cli("rerun", db.url, "sync", "--all-failures").out
+    assert "--follow needs --lost" in cli("rerun", db.url, "--failed", "--follow").err
+
+
+def test_capped_count_is_shown_as_a_lower_bound(cli, db):
+    put_hourly(db, "sync", 3_000)
+    db.store.pause("sync")
+    for command in ("status", "runs", "dismiss"):
+        text = cli(command, db.url, "sync").out
+        assert text.count("1,000") == text.count("1,000+") > 0

@@ -173,7 +173,7 @@ def test_rerun_of_failures_mentions_earlier_ones_until_they_are_repaired(cli, db
     assert queued_slots(db.store, "export") == [last_ms]
     with db.clock.frozen(ago=50):
         run_queued(db.store, "export")
-    for ago, status in ((40, "success"), (30, "failed"), (20, "failed")):
+    for ago, status in ((30, "failed"), (20, "failed")):
         with db.clock.frozen(ago=ago):
             rerun = {"reason": "manual", "sets_due": False, "run_input": RunInput(rerun_of_ms=first_ms).encode()}
             run(db.store, "export", status, slot_ms=to_ms(db.store.now()), **rerun)

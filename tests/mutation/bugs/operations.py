@@ -67,14 +67,14 @@ RACE = "integration/test_conditional_updates.py::test_rival_in_between_acts_as_i
 
 edit(
     "bulk_rerun_does_not_expect_the_last_request",
-    "_operations.queued_reruns:RerunPlanner.plan",
-    "*lost_slots.GUARDED_KEYS",
-    '"lost_at"',
+    "_operations.queued_reruns:plan_queue",
+    ", LAST_REQUEST_KEY",
+    "",
     FailingTest(f"{RACE}[rerun lost]"),
 )
 edit(
     "recorder_does_not_expect_the_list_of_lost_slots",
-    "_model.settling:settle",
+    "_model.settling:_settle",
     "*_GUARDED_KEYS",
     '*set(_GUARDED_KEYS) - {"lost_at"}',
     FailingTest(f"{RACE}[worker]"),

@@ -13,7 +13,7 @@ def slots_are_given_up_silently(original, *args):
 
 @wrapper("_model.lost_slots:add", Workday("S40", first=10))
 def lost_slots_are_reported_but_not_stored(original, *args):
-    return {}
+    return {}, []
 
 
 @bug(Workday("S43", first=36))
@@ -24,23 +24,23 @@ def short_list_is_filled_with_adjacent_losses(patch):
 
 edit(
     "pause_does_not_settle_first",
-    "_model.settling:settle_before_change",
+    "_model.settling:settle_before_pause",
     "if facts.due_ms is None or",
-    "if is_pause or facts.due_ms is None or",
+    "if True or facts.due_ms is None or",
     Workday("S42", first=2),
 )
 edit(
     "schedule_change_does_not_settle_first",
-    "_model.settling:settle_before_change",
+    "_model.settling:settle_before_new_schedule",
     "if facts.due_ms is None or",
-    "if not is_pause or facts.due_ms is None or",
+    "if True or facts.due_ms is None or",
     Workday("S42", first=10),
 )
 edit(
     "schedule_change_ignores_the_end_of_a_handlers_pause",
-    "_model.settling:settle_before_change",
-    "paused_periods(facts, handler_pause,",
-    "paused_periods(facts, handler_pause and handler_pause._replace(until_ms=None),",
+    "_model.settling:_waiting_slots",
+    "paused_periods(state.facts, handler_pause,",
+    "paused_periods(state.facts, handler_pause and handler_pause._replace(until_ms=None),",
     Workday("L22", first=49),
 )
 edit(
@@ -55,16 +55,16 @@ edit(
 
 edit(
     "failed_rerun_repairs_its_slot",
-    "_model.lost_slots:repaired_slots_ms",
+    "_model.repairs:review",
     'run.status == "success"',
     'run.status != "running"',
     Workday("S43", first=12),
 )
 
 
-@wrapper("_model.lost_slots:repaired_slots_ms", Workday("L22", first=12))
-def repaired_slot_stays_listed(original, runs):
-    return set()
+@wrapper("_model.repairs:_ended_reruns_ms", Workday("L22", first=12))
+def repaired_slot_stays_listed(original, state):
+    return {}
 
 
 @wrapper("_operations.dismissing:plan_dismissal", Workday("S43", first=14))

@@ -4,7 +4,7 @@ import pytest
 
 from leaselib import At, Every
 from leaselib._config.options import job_options
-from leaselib._model.lost_slots import newest_first
+from leaselib._model.lost_slots import oldest_first
 from leaselib._model.metadata import QUEUED_DEADLINE_MS
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
@@ -438,7 +438,7 @@ def test_pause_covers_only_the_waiting_slot_that_was_just_due(kind, target, max_
     world.advance(11_000)
     world.store.resume(target)
     world.advance(25_000)
-    assert sorted(newest_first(state_of(world.store, "job"))) == [START_MS + 6_000 * number for number in (1, 2, 3)]
+    assert sorted(oldest_first(state_of(world.store, "job"))) == [START_MS + 6_000 * number for number in (1, 2, 3)]
     assert sum(count for _, reason, count in skips(a) if reason == "paused") == 3
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import Every
-from leaselib._model.lost_slots import newest_first
+from leaselib._model.lost_slots import oldest_first
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
@@ -14,9 +14,9 @@ from tests.support.stored_runs import state_of
 both_kinds = pytest.mark.parametrize("kind", ["code", "stored"])
 
 
-def start(world, kind, name):
-    instance = world.polling_instance(*[spec()] * (kind == "code"), name=name)
-    instance.add_handler()
+def start(world, kind, name, **options):
+    instance = world.polling_instance(*[spec(**options)] * (kind == "code"), name=name)
+    instance.add_handler(**options)
     return instance
 
 
@@ -25,10 +25,10 @@ def queue_reruns(world, state):
 
 
 def lost(world):
-    return sorted(newest_first(state_of(world.store, "job")))
+    return sorted(oldest_first(state_of(world.store, "job")))
 
 
-def after_downtime(kind, minutes):
+def after_downtime(kind, minutes, work=None, **options):
     """Return a world and a new instance. The slots from `SLOT_MS` on are lost, except for the last."""
     world = World()
     if kind == "stored":
@@ -37,7 +37,8 @@ def after_downtime(kind, minutes):
     world.advance(5_000)
     first.kill()
     world.advance(minutes * MINUTE_MS)
-    a = start(world, kind, "a")
+    world.work = work or world.work
+    a = start(world, kind, "a", **options)
     world.advance(5_000)
     return world, a
 
@@ -100,18 +101,9 @@ def test_cancelling_queued_reruns_leaves_their_slots_lost(kind):
 
 
 @both_kinds
-def test_slot_that_an_instance_of_release_0_3_has_rerun_is_not_repeated(kind, monkeypatch):
-    monkeypatch.setattr("leaselib._model.lost_slots.is_lost", lambda *_: False)  # It only deletes the request.
-    world, _ = rerun_of_a_lost_slot(kind, Work())
-    monkeypatch.undo()
-    assert (lost(world), state_of(world.store, "job").facts.run_requests) == ([SLOT_MS], {})
-    assert (queue_reruns(world, "lost"), lost(world)) == (0, [])
-
-
-@both_kinds
-def test_failing_reruns_do_not_keep_older_slots_waiting(kind):
+def test_failing_reruns_do_not_keep_other_slots_waiting(kind):
     world, _ = after_downtime(kind, 51)
-    failing = lost(world)[10:]
+    failing = lost(world)[:40]
     world.work = lambda _, attempt: Work(error="ValueError") if attempt.record.rerun_of_ms in failing else Work()
     for _ in range(2):
         assert queue_reruns(world, "lost") == 40

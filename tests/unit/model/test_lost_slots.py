@@ -4,7 +4,17 @@ import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from leaselib._model.lost_slots import has_unknown_slots, is_lost, newest_first, remove
+from leaselib import Every
+from leaselib._model.lost_slots import (
+    add,
+    count_between,
+    has_unknown_slots,
+    is_lost,
+    oldest_first,
+    remove,
+    remove_before,
+)
+from leaselib._model.metadata import MAX_LOST_ENTRIES, LostSlots
 from leaselib._model.records import JobState
 from leaselib._model.registry import StoredDefinition
 
@@ -22,7 +32,7 @@ def test_removing_slots_leaves_exactly_the_others(rerun_ms):
     changes = remove(job("every 1 min", [[SLOTS_MS[0], SLOTS_MS[-1], "busy", 10]]), rerun_ms)
     after = job("every 1 min", changes["lost"])
     remaining_ms = [slot_ms for slot_ms in SLOTS_MS if slot_ms not in rerun_ms]
-    assert list(newest_first(after)) == remaining_ms[::-1]
+    assert list(oldest_first(after)) == remaining_ms
     assert [slot_ms for slot_ms in range(0, 720_000, 30_000) if is_lost(after, slot_ms)] == remaining_ms
     assert sum(lost.slot_count for lost in after.facts.lost) == len(remaining_ms)
     assert (changes["lost_at"] is None) == (not remaining_ms)
@@ -34,6 +44,50 @@ def test_range_whose_inner_slots_are_unknown_is_kept_whole(schedule):
     lost = [gap, [660_000, 720_000, "busy", 2]]
     state = job(schedule, lost) if schedule else JobState("sync", metadata={"lost": lost})
     assert has_unknown_slots(state)
-    assert list(newest_first(state)) == [720_000, 660_000]
+    assert list(oldest_first(state)) == [660_000, 720_000]
     assert [slot_ms for slot_ms in SLOTS_MS if is_lost(state, slot_ms)] == [SLOTS_MS[0], SLOTS_MS[-1]]
     assert remove(state, [SLOTS_MS[-1], 660_000, 720_000]) == {"lost": [gap], "lost_at": 1}
+
+
+@pytest.mark.parametrize(
+    ("earlier", "entries"),
+    [
+        ([120_000, 240_000, "busy", 3, "every 1 min"], 1),
+        ([240_000, 240_000, "busy", 1], 1),
+        ([120_000, 240_000, "busy", 2, "every 2 min"], 2),
+        ([120_000, 240_000, "missed", 3, "every 1 min"], 2),
+        ([120_000, 180_000, "busy", 2, "every 1 min"], 2),
+        ([250_000, 250_000, "busy", 1], 2),
+    ],
+)
+def test_only_adjacent_ranges_of_one_schedule_and_reason_are_joined(earlier, entries):
+    before = job("every 1 min", [earlier])
+    changes, dropped = add(before.facts, [LostSlots(300_000, 360_000, "busy", 2, "every 1 min")], Every(60), 400_000)
+    after = job("every 1 min", changes["lost"])
+    assert (len(after.facts.lost), dropped, changes["lost_at"]) == (entries, [], 400_000)
+    assert list(oldest_first(after)) == [*oldest_first(before), 300_000, 360_000]
+    assert sum(lost.slot_count for lost in after.facts.lost) == earlier[3] + 2
+
+
+@pytest.mark.parametrize("listed", [MAX_LOST_ENTRIES - 1, MAX_LOST_ENTRIES, 3 * MAX_LOST_ENTRIES])
+def test_new_range_pushes_at_most_one_off_a_full_list(listed):
+    facts = job("every 1 min", [[120_000 * number] * 2 + ["busy", 1] for number in range(listed)]).facts
+    changes, dropped = add(facts, [LostSlots(10**9, 10**9, "missed", 1)], Every(60), 10**9)
+    assert dropped == facts.lost[: listed >= MAX_LOST_ENTRIES]
+    assert len(changes["lost"]) == listed + 1 - len(dropped)
+
+
+@pytest.mark.parametrize("time_ms", range(0, 720_001, 60_000))
+def test_list_can_be_read_and_cut_from_any_time(time_ms):
+    ranges = [[60_000, 300_000, "busy", 5], [360_000, 420_000, "late", 2, "Custom()"], [480_000, 600_000, "busy", 3]]
+    state = job("every 1 min", ranges)
+    assert list(oldest_first(state, time_ms)) == [slot_ms for slot_ms in SLOTS_MS if slot_ms > time_ms]
+    whole = job("every 1 min", [ranges[0], [360_000, 360_000, "late", 1, "Custom()"], [420_000, 600_000, "busy", 4]])
+    assert count_between(whole, time_ms, 540_000) == sum(time_ms <= slot_ms <= 540_000 for slot_ms in SLOTS_MS)
+    remaining = remove_before(state.facts, time_ms).get("lost", ranges) or []
+    assert remaining == [entry for entry in ranges if entry[1] >= time_ms]
+
+
+def test_slot_in_the_ranges_of_two_schedules_is_yielded_once():
+    state = job("every 1 min", [[120_000, 240_000, "busy", 2, "every 2 min"], [60_000, 180_000, "busy", 3]])
+    assert list(oldest_first(state)) == SLOTS_MS[:4]

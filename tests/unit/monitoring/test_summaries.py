@@ -146,7 +146,11 @@ def test_label_of_a_group_selects_exactly_its_jobs(records):
     assert "Error: HTTP 503 for * on port 80" in [group.error for group in groups]
     states = records.store.job_states(records.store.jobs(), 1)
     for group in groups:
-        assert {name for name, state in states.items() if failures.has_error(state, group.error)} == set(group.jobs)
+        assert {
+            name
+            for name, state in states.items()
+            if failures.has_error(failures.read_failure(records.store, state, 1), group.error)
+        } == set(group.jobs)
 
 
 def test_failures_are_grouped_by_handler_and_cause(records):

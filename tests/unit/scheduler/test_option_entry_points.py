@@ -8,8 +8,9 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from leaselib import Aborted, At, ConfigurationError, Every, Scheduler, StoredJob, StoreError
+from leaselib import Aborted, At, ConfigurationError, Every, Scheduler, StoredJob, StoreError, overview
 from leaselib._config.options import JobOptionsDict, StoredOptionsDict
+from leaselib._model.requests import UpdateJobMetadata
 from leaselib.testing import Simulation
 from leaselib.testing._instance import NoJitter
 from tests.support.waiting import until
@@ -213,6 +214,14 @@ def run_on_start(trial, monkeypatch):
         simulation.start()
         simulation.advance(10)
     return bool(simulation.store.runs("job"))
+
+
+def covers_missed(trial, monkeypatch):
+    with trial.simulate(True) as simulation:
+        earlier = {"lost": [[60_000, 60_000, "missed", 1]], "lost_at": 60_000}
+        simulation.store.send_request(UpdateJobMetadata.of("job", earlier))
+        simulation.advance(LEAD_S + 10)
+    return not overview(simulation.store, ["job"])[0].lost
 
 
 def around(trial, monkeypatch):

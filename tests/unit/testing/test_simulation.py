@@ -363,3 +363,14 @@ def test_stored_job_can_be_run_repeatedly_while_time_stands_still(scheduler, sim
     scheduler.put_job("job", "send", leaselib.Every(days=1))
     assert [scheduler.run_now("job") for _ in range(3)] == ["won"] * 3
     assert len(simulation.store.runs("job")) == 3
+
+
+def test_skipped_slot_of_a_job_in_code_can_be_rerun():
+    scheduler, slots = Scheduler("memory://"), []
+    scheduler.every(minutes=1, name="sync")(lambda ctx: slots.append(ctx.slot.minute))
+    with Simulation(scheduler) as simulation:
+        simulation.advance(seconds=90)
+        scheduler.pause("sync")
+        simulation.advance(minutes=2)
+        simulation.store.rerun("sync", "2026-01-01T00:02:00Z")
+    assert slots == [1, 2]

@@ -14,7 +14,7 @@ local function save_ended(runs_key, field, run, payload)
   local job = load_job(runs_key)
   job.running = table.concat(split_running(job.running, field), ' ')
   local fields = { [field] = encode(run), running = job.running, [field .. ':checkpoint'] = optional(payload) }
-  if record_end(job.metadata, run) then fields.notes = encode(job.metadata) end
+  if record_end(job.metadata, run, runs_key) then fields.notes = encode(job.metadata) end
   update_indexes(runs_key, job, fields)
   write_hash(runs_key, fields)
   if payload == null then call('HDEL', runs_key, field .. ':checkpoint') end

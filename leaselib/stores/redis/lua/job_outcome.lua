@@ -1,11 +1,30 @@
 -- What runs and skipped slots leave in a job's metadata.
 
--- Record the outcome of a run that has just ended. Return whether the metadata changed.
-local function record_end(metadata, run)
+-- Return the slot that a run repeats, or nil if it is not a rerun.
+local function rerun_of(runs_key, field)
+  local input = call('HGET', runs_key, field .. ':input') or ''
+  return tonumber(string.match(input, '^' .. RERUN_INPUT_PREFIX .. '(%-?%d+)') or '')
+end
+
+-- Return whether a run is a rerun, and one of the kept failures belongs to a later slot than the one that it repeats.
+local function has_later_failure(runs_key, metadata, run)
+  local original = rerun_of(runs_key, format_integer(run.slot))
+  if not original then return false end
+  for _, slot in ipairs(metadata.failures or {}) do
+    local field = format_integer(slot)
+    if slot > original and call('HGET', runs_key, field) and (rerun_of(runs_key, field) or slot) > original then
+      return true
+    end
+  end
+  return false
+end
+
+-- Record the outcome of a run that has just ended. Return whether the metadata changed. Only a success needs `runs_key`.
+local function record_end(metadata, run, runs_key)
   if run.status == 'success' then
-    local had_failed = metadata.failed ~= nil
+    if metadata.failed == nil or has_later_failure(runs_key, metadata, run) then return false end
     metadata.failed = nil
-    return had_failed
+    return true
   end
   local failures = metadata.failures or {}
   failures[#failures + 1] = run.slot

@@ -31,6 +31,30 @@ BEGIN
 END
 $function$;
 
+-- Return the slot that a run repeats, or NULL if it is not a rerun.
+CREATE OR REPLACE FUNCTION {schema}.rerun_of_10(p_namespace text, p_job text, p_slot_ms bigint) RETURNS bigint
+LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    RETURN (
+        SELECT substring(i.run_input FROM '^[{]"rerun_of":(-?[0-9]+)')::bigint FROM {schema}.run_inputs i
+        WHERE i.namespace = p_namespace AND i.job = p_job AND i.slot_ms = p_slot_ms);
+END
+$function$;
+
+-- Return whether a run is a rerun, and one of the kept failures belongs to a later slot than the one that it repeats.
+CREATE OR REPLACE FUNCTION {schema}.has_later_failure_10(p_namespace text, p_job text, p_slot_ms bigint, p_metadata jsonb)
+RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
+DECLARE
+    v_original_ms CONSTANT bigint := {schema}.rerun_of_10(p_namespace, p_job, p_slot_ms);
+    v_failures_ms CONSTANT bigint[] := ARRAY(SELECT jsonb_array_elements(p_metadata -> 'failures')::bigint);
+BEGIN
+    RETURN v_original_ms IS NOT NULL AND EXISTS (
+        SELECT FROM {schema}.runs r
+        WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = ANY (v_failures_ms)
+            AND least(r.slot_ms, {schema}.rerun_of_10(p_namespace, p_job, r.slot_ms)) > v_original_ms);
+END
+$function$;
+
 -- Record the outcome of a run that has just ended in its job's metadata.
 CREATE OR REPLACE FUNCTION {schema}.record_end_8(p_namespace text, p_job text, p_slot_ms bigint, p_status text)
 RETURNS void LANGUAGE plpgsql AS $function$
@@ -39,7 +63,8 @@ DECLARE
 BEGIN
     IF p_status = 'success' THEN
         UPDATE {schema}.jobs j SET notes = j.notes - 'failed'
-        WHERE j.namespace = p_namespace AND j.job = p_job AND j.notes ? 'failed';
+        WHERE j.namespace = p_namespace AND j.job = p_job AND j.notes ? 'failed'
+            AND NOT {schema}.has_later_failure_10(p_namespace, p_job, p_slot_ms, j.notes);
         RETURN;
     END IF;
     UPDATE {schema}.jobs j

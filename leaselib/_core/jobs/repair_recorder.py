@@ -1,0 +1,111 @@
+"""Records the repairs of a job's slots: by a rerun, or by a later run of a job that has `covers_missed`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from leaselib._core.io.outbox import Query
+from leaselib._core.shard import ShardState
+from leaselib._core.state.job import LoadedJob
+from leaselib._model import lost_slots, repairs, run_requests
+from leaselib._model.records import JobState, Record
+from leaselib._model.requests import GetJobStates, UpdateJobMetadata
+from leaselib._model.slots import has_slot
+from leaselib.errors import StoreError
+
+SEARCHED_RUNS = 100
+"""How much of the history is read for `repairs.review`. This can follow every rerun, so it is the default size."""
+REFILL_CHECK_MS = 500
+"""A job that runs out of queued reruns is read once more after this time, because its queue may be refilled."""
+
+
+class RepairRecorder:
+    """Updates the records of one shard's jobs.
+
+    After an error the slots stay listed: the poll finds an ended request again, and the next run covers the same slots.
+    """
+
+    def __init__(self, shard: ShardState) -> None:
+        self._shard = shard
+
+    def after_run(self, job: LoadedJob, run: Record) -> None:
+        """React to the end of a rerun on this instance, or to a success of a job with `covers_missed`."""
+        if run.rerun_of_ms is not None:
+            self._look_for_ended_reruns(job)
+        elif _is_scheduled(job, run):
+            self._cover(job, run.slot_ms)
+
+    # Reruns
+
+    def _look_for_ended_reruns(self, job: LoadedJob) -> None:
+        if self._shard.stopping:  # Jobs are no longer loaded, and this may be the last instance.
+            self._read(job, partial(self.record_ended_reruns, job))
+        else:
+            self._shard.load_job(job.name)  # This also starts the next queued rerun.
+
+    def record_ended_reruns(self, job: LoadedJob, state: JobState) -> None:
+        """Record the outcomes of the reruns that a state shows to have ended, in one update."""
+        if not run_requests.ended(state):
+            return
+        reads = repairs.reads(state, SEARCHED_RUNS)
+        responses: list[repairs.RunsResponse] = []
+
+        def on_response(response: repairs.RunsResponse, now_ms: int) -> None:
+            responses.append(response)
+            if len(responses) == len(reads):
+                self._store_review(job, state, responses)
+
+        def on_error(error: StoreError, now_ms: int) -> None:
+            if error.job is not None and not error.transient:  # A malformed run must not hold up the others.
+                on_response(None, now_ms)
+
+        for request in reads:
+            self._shard.outbox.send(Query(request, on_response, on_error))
+        if not reads:
+            self._store_review(job, state, responses)
+
+    def _store_review(self, job: LoadedJob, state: JobState, responses: list[repairs.RunsResponse]) -> None:
+        after, _, changes = repairs.review(state, responses, custom=job.schedule)
+
+        def on_response(updated: bool, now_ms: int) -> None:
+            if not updated:
+                self._look_for_ended_reruns(job)
+            elif after.facts.lost and not after.facts.run_requests and not self._shard.stopping:
+                self._shard.reload_timers.push(job.name, now_ms + REFILL_CHECK_MS)
+
+        if changes:
+            self._update(state, changes, on_response)
+
+    # covers_missed
+
+    def _cover(self, job: LoadedJob, slot_ms: int) -> None:
+        def on_state(state: JobState) -> None:
+            if changes := lost_slots.remove_before(state.facts, slot_ms):
+                self._update(state, changes, on_response)
+
+        def on_response(updated: bool, now_ms: int) -> None:
+            if not updated:
+                self._read(job, on_state)
+
+        self._read(job, on_state)
+
+    # Requests
+
+    def _read(self, job: LoadedJob, on_state: Callable[[JobState], None]) -> None:
+        def on_response(states: list[JobState | StoreError], now_ms: int) -> None:
+            if isinstance(states[0], JobState):
+                on_state(states[0])
+
+        self._shard.outbox.send(Query(GetJobStates((job.name,), counted=1), on_response))
+
+    def _update(self, state: JobState, changes: dict[str, object], on_response: Callable[[bool, int], None]) -> None:
+        expected = state.facts.expected(*(key for key in changes if key != "lost"))  # `lost_at` stands for that list.
+        update = UpdateJobMetadata.of(state.job, changes, expected)
+        self._shard.outbox.send(Query(update, on_response, uses_metadata_table=True))
+
+
+def _is_scheduled(job: LoadedJob, run: Record) -> bool:
+    if run.reason in ("takeover", "hand-over"):  # The reason of the first attempt is not stored.
+        return has_slot(job.schedule, run.slot_ms)
+    return run.reason != "manual"

@@ -1,0 +1,118 @@
+"""Find a job's first unsettled slot: the first that has neither a run nor a recorded reason for having none.
+
+Normally that is the job's due time, which may be in the future. Two things can make the due time wrong:
+
+- During a deploy, instances have different schedules for a job in code, and each claim sets the due time from its own.
+- A due time that was set while the store's clock was ahead skips slots after the clock has been corrected.
+"""
+
+from __future__ import annotations
+
+from leaselib._model import rules
+from leaselib._model.job_facts import JobFacts
+from leaselib._model.records import JobState
+from leaselib._model.slots import has_slot, latest_slot_ms, next_slot_ms, schedule_text_of
+from leaselib.schedules import Schedule
+
+
+def first_unsettled_ms(state: JobState, schedule: Schedule, now_ms: int) -> int | None:
+    """Return the first unsettled slot according to the record alone, or None if no slot is left."""
+    if state.facts.is_stored:
+        return _of_stored_job(state.facts.due_ms, schedule, now_ms)
+    return _of_job_in_code(state, schedule, now_ms)
+
+
+def _of_stored_job(due_ms: int | None, schedule: Schedule, now_ms: int) -> int | None:
+    """Trust the due time, unless the clock was ahead. A stored job has only one schedule at a time."""
+    if due_ms is not None and _skips_future_slots(schedule, due_ms, now_ms):
+        return next_slot_ms(schedule, now_ms)
+    return due_ms
+
+
+def _of_job_in_code(state: JobState, schedule: Schedule, now_ms: int) -> int | None:
+    due_ms, defined_ms = state.facts.due_ms, state.facts.since_ms
+    future_ms = now_ms + 1
+    if due_ms is None:
+        start_ms = future_ms  # The job is new, or its last slot has been settled.
+    elif not _skips_future_slots(schedule, due_ms, now_ms):
+        start_ms = min(due_ms, future_ms)  # The normal case.
+    elif state.newest is None or _newest_run_hides_others(state, now_ms):
+        start_ms = future_ms  # The due time is wrong, and nothing else shows which past slots have run.
+    else:
+        start_ms = min(defined_ms or future_ms, future_ms)  # The due time is wrong, so the newest run decides.
+
+    if due_ms is not None and defined_ms is not None and not has_slot(schedule, due_ms):
+        start_ms = max(start_ms, defined_ms)  # An earlier schedule has left the due time. This one did not apply yet.
+    return _first_slot_from(start_ms, state, schedule, now_ms)
+
+
+def first_unsettled_for_instance_ms(
+    state: JobState, schedule: Schedule, now_ms: int, *, own_due_ms: int, changed_ms: int | None
+) -> int | None:
+    """Return the first unsettled slot of the schedule that one instance has for a job in code.
+
+    Args:
+        own_due_ms: The instance's own position: it has seen its slots before this time being settled.
+        changed_ms: When the instance's schedule replaced another one. Its earlier slots were never due.
+    """
+    due_ms = state.facts.due_ms
+    future_ms = now_ms + 1
+    hides_runs = _newest_run_hides_others(state, now_ms)
+    if due_ms is None and state.facts.is_defined and hides_runs:
+        start_ms = future_ms  # The last slot has been settled, although the newest run does not show it.
+    elif due_ms is None:
+        start_ms = own_due_ms  # The job is new, or another schedule has ended.
+    elif _is_of_another_schedule(due_ms, state, schedule) or _skips_future_slots(schedule, due_ms, now_ms):
+        start_ms = own_due_ms  # The due time says nothing about this schedule.
+    elif hides_runs:
+        start_ms = due_ms  # Other instances may have run the slots since `own_due_ms`.
+    else:
+        start_ms = min(due_ms, own_due_ms)  # The normal case. The due time is the earlier one after a downtime.
+
+    start_ms = min(start_ms, future_ms)
+    if changed_ms is not None:
+        start_ms = max(start_ms, changed_ms)
+    return _first_slot_from(start_ms, state, schedule, now_ms)
+
+
+def _first_slot_from(start_ms: int, state: JobState, schedule: Schedule, now_ms: int) -> int | None:
+    """Return the first slot at or after a time that follows an operator's schedule change and all `settled_slots`."""
+    passed_ms = max(start_ms - 1, overridden_until_ms(state.facts, now_ms), *settled_slots(state, schedule, now_ms))
+    return next_slot_ms(schedule, passed_ms)
+
+
+def _newest_run_hides_others(state: JobState, now_ms: int) -> bool:
+    """Return whether the newest run does not show which slot ran last: it is manual, or the clock was ahead."""
+    newest = state.newest
+    return newest is not None and (newest.reason == "manual" or newest.slot_ms > rules.horizon_ms(now_ms))
+
+
+def _is_of_another_schedule(due_ms: int, state: JobState, schedule: Schedule) -> bool:
+    return not has_slot(schedule, due_ms) and schedule_text_of(state) != schedule.describe()
+
+
+def settled_slots(state: JobState, schedule: Schedule, now_ms: int) -> list[int]:
+    """Return the scheduled slots that a job's state shows to be settled, whatever its due time is."""
+    facts = state.facts
+    slots_ms = [run.slot_ms for run in (state.newest, *state.unfinished) if run is not None and run.reason != "manual"]
+    for lost in facts.lost:
+        slot_ms = schedule.latest_ms(lost.last_ms)
+        if slot_ms is not None and slot_ms >= lost.first_ms:  # The range may belong to another schedule.
+            slots_ms.append(slot_ms)
+    if (skip := facts.last_skip) is not None and skip.reason != "late":
+        slots_ms.append(skip.slot_ms)
+    return [slot_ms for slot_ms in slots_ms if slot_ms <= rules.horizon_ms(now_ms)]
+
+
+def overridden_until_ms(facts: JobFacts, now_ms: int) -> int:
+    """Return the last time before an operator changed the job's schedule."""
+    override = facts.override
+    if override is None or override.since_ms > rules.horizon_ms(now_ms):
+        return rules.MIN_TIME_MS
+    return min(override.since_ms - 1, now_ms)
+
+
+def _skips_future_slots(schedule: Schedule, due_ms: int, now_ms: int) -> bool:
+    """Return whether a due time was set by a sparser schedule, or while the store's clock was ahead."""
+    horizon_ms = rules.horizon_ms(now_ms)
+    return due_ms > horizon_ms and (latest_slot_ms(schedule, due_ms - 1) or horizon_ms) > horizon_ms

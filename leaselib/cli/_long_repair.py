@@ -1,0 +1,47 @@
+"""Show the progress and the result of `rerun --lost --follow`."""
+
+from __future__ import annotations
+
+import argparse
+
+from leaselib._monitoring.display import describe_left_out, format_slot_count, pluralize
+from leaselib._operations.long_repair import LongRepair, RepairProgress
+from leaselib._operations.selection import Selection
+from leaselib.cli._bulk import describe_no_match, report_errors
+from leaselib.cli._interaction import Progress
+from leaselib.cli._output import ExitCode, print_error, print_json, print_text
+from leaselib.stores import Store
+
+_AWAITED = {"pause": "the end of a pause", "instance": "an instance"}
+
+
+def follow_lost_slots(store: Store, selection: Selection, args: argparse.Namespace) -> ExitCode:
+    """Rerun the selected jobs' lost slots, and return the command's exit code."""
+    result = RepairProgress()
+    repair = LongRepair(store, actor=args.actor, reason=args.reason, timeout=args.timeout)
+    try:
+        with Progress() as progress:
+            repair.run(selection, result, lambda: progress.show(_describe_progress(result)))
+    except BaseException:
+        print_error(f"Stopped with {_totals(result)}. Queued reruns still run. Repeat the command to continue.")
+        raise
+    if args.json:
+        counts = {"matched": result.matched, "done": result.done, "failed": result.failed}
+        print_json(counts | {"skipped": result.skipped, "errors": result.errors.count})
+    elif not result.matched:
+        print_text(describe_no_match(selection))
+    else:
+        print_text(f"Reruns: {_totals(result)}." + (" The failed slots stay listed as lost." if result.failed else ""))
+        for text in describe_left_out(result.skipped):
+            print_text(text)
+    code = report_errors(result.errors)
+    return ExitCode.FAILURE if result.failed or result.skipped else code
+
+
+def _totals(result: RepairProgress) -> str:
+    return f"{result.done:,} done, {result.failed:,} failed"
+
+
+def _describe_progress(result: RepairProgress) -> str:
+    waits = [f"{pluralize(count, 'job')} waiting for {_AWAITED[cause]}" for cause, count in result.waiting.items()]
+    return "; ".join([f"{_totals(result)}, {format_slot_count(result.remaining)} left", *waits])

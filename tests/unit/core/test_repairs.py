@@ -1,0 +1,349 @@
+"""Each repair does a slot's work once, is recorded for good, and says nothing about other slots."""
+
+import pytest
+
+from leaselib import At, Every, StoreError, overview
+from leaselib._model.metadata import MAX_LOST_ENTRIES
+from leaselib._model.requests import UpdateJobMetadata
+from leaselib._operations.long_repair import LongRepair, RepairProgress
+from leaselib._operations.selection import Selection
+from leaselib._util.clock import from_ms, to_ms
+from tests.integration.test_transfer import export, load
+from tests.support.core_scenarios import MINUTE_MS, SLOT_MS
+from tests.support.harness import Delivery, Work, World, spec
+from tests.support.stored_runs import queued_slots, state_of
+from tests.unit.core.test_queued_reruns import after_downtime, both_kinds, lost, queue_reruns, start
+
+
+def slot(number):
+    return SLOT_MS + number * MINUTE_MS
+
+
+class Incident:
+    """A minutely job that has lost its first slots. Slots are numbered from 0, and those in `broken` fail."""
+
+    def __init__(self, kind, lost_count, broken=(), **options):
+        self.kind, self.options = kind, options
+        self.broken = set(broken)
+        self.reruns = []
+        self.duration_ms = 10
+        self.world, self.instance = after_downtime(kind, lost_count + 1, self._work, **options)
+
+    def _work(self, instance, attempt):
+        number = (attempt.record.original_ms - SLOT_MS) // MINUTE_MS
+        if attempt.record.rerun_of_ms is not None:
+            self.reruns.append(number)
+        return Work(self.duration_ms, error=f"ValueError: {number}" if number in self.broken else None)
+
+    @property
+    def store(self):
+        self.world.store._wait_for_instances = lambda seconds: self.world.advance(round(seconds * 1000))
+        return self.world.store
+
+    @property
+    def view(self):
+        return overview(self.store, ["job"])[0]
+
+    def rerun(self, number=None):
+        self.store.rerun("job", None if number is None else from_ms(slot(number)))
+        self.world.advance(100)
+
+    def queue(self, state):
+        count = queue_reruns(self.world, state)
+        self.world.advance(6_000)
+        return count
+
+    def follow(self, on_round=lambda progress: None):
+        progress = RepairProgress()
+        repair = LongRepair(self.store, actor="ann", reason="", timeout=1)
+        repair.run(Selection(state="lost"), progress, lambda: on_round(progress))
+        return progress.done, progress.failed
+
+    def switch_stores(self):
+        self.instance.kill()
+        text = export(self.store)
+        self.world.reset_store()
+        load(self.store, text)
+        assert load(self.store, text, force=True).errors.count == 0
+        self.instance = start(self.world, self.kind, "new", **self.options)
+        self.world.advance(5_000)
+
+    def assert_nothing_needs_a_rerun(self):
+        assert [queue_reruns(self.world, state) for state in ("lost", "failed", "failures")] == [0, 0, 0]
+        with pytest.raises(StoreError, match="still needs a rerun"):
+            self.rerun()
+
+
+@both_kinds
+@pytest.mark.parametrize("then", ["nothing", "trimming", "export"])
+@pytest.mark.parametrize("overlap", ["skip", "allow"])
+def test_repair_is_recorded_for_good(kind, then, overlap):
+    job = Incident(kind, 1, broken={0, 1}, history_size=3, overlap=overlap)
+    job.rerun(0)
+    job.rerun(1)
+    job.broken.clear()
+    job.rerun()
+    job.rerun()
+    job.world.advance(12 * MINUTE_MS if then == "trimming" else 4_000)
+    if then == "export":
+        job.switch_stores()
+    job.assert_nothing_needs_a_rerun()
+    assert job.reruns == [0, 1, 1, 0]
+    assert (job.view.failed, job.view.failures, job.view.lost, job.view.skipped) == (False, (), (), None)
+    assert state_of(job.store, "job").facts.run_requests == {}
+
+
+@both_kinds
+@pytest.mark.parametrize("fails_first", [False, True])
+def test_reruns_of_older_slots_leave_a_failure_alone(kind, fails_first):
+    job = Incident(kind, 25, broken=range(26))
+    if fails_first:
+        assert job.queue("lost") == 25
+    job.broken.clear()
+    assert job.queue("lost") == 25
+    assert (job.view.failed, job.view.last_error) == (True, "ValueError: 25")
+    assert (job.queue("failed"), job.reruns[-1], job.view.failed) == (1, 25, False)
+
+
+@both_kinds
+@pytest.mark.parametrize("switches", [False, True])
+def test_all_kept_failures_are_rerun_together(kind, switches):
+    job = Incident(kind, 0, broken={0, 1, 3})
+    world = job.world
+    world.advance(4 * MINUTE_MS)
+    if switches:
+        job.switch_stores()
+    job.broken.clear()
+    assert [queue_reruns(world, state) for state in ("failed", "failures", "failures")] == [0, 3, 0]
+    world.advance(6_000)
+    assert job.reruns == [0, 1, 3]
+    job.assert_nothing_needs_a_rerun()
+
+
+def test_slot_that_keeps_failing_pushes_no_other_failure_off_the_list():
+    job = Incident("code", 0, broken={0, 1})
+    job.world.advance(MINUTE_MS)
+    for _ in range(21):
+        job.rerun(1)
+    assert queue_reruns(job.world, "failures") == 2
+
+
+@both_kinds
+@pytest.mark.parametrize("number", [0, 1], ids=["repaired", "succeeded"])
+def test_named_slot_that_has_succeeded_runs_with_a_warning_and_never_again(kind, number, caplog):
+    job = Incident(kind, 1, history_size=3)
+    job.rerun(0)
+    assert "already succeeded" not in caplog.text
+    job.broken.add(number)
+    job.rerun(number)
+    assert "already succeeded" in caplog.text
+    assert (job.reruns, job.view.failed) == ([0, number], False)
+    job.world.advance(12 * MINUTE_MS)
+    job.assert_nothing_needs_a_rerun()
+
+
+def test_failure_that_release_0_4_has_repaired_is_not_rerun():
+    job = Incident("code", 1, broken={1})
+    job.broken.clear()
+    assert (job.queue("failed"), job.queue("lost")) == (1, 1)
+    job.store.send_request(UpdateJobMetadata.of("job", {"failures": [slot(1)]}))
+    job.assert_nothing_needs_a_rerun()
+
+
+@both_kinds
+@pytest.mark.parametrize("is_recorded", [True, False])
+def test_rerun_that_ends_during_a_stop_is_not_repeated(kind, is_recorded):
+    job = Incident(kind, 1)
+    job.duration_ms = 1_000
+    job.rerun()
+    job.instance.stop()
+    if not is_recorded:
+        job.world.cut("states")
+    job.world.advance(2_000)
+    job.world.restore()
+    assert lost(job.world) == ([] if is_recorded else [slot(0)])
+    job.assert_nothing_needs_a_rerun()
+    job.switch_stores()
+    job.assert_nothing_needs_a_rerun()
+
+
+def test_second_caller_does_not_rerun_a_slot_for_which_the_first_is_waiting():
+    job = Incident("code", 1, overlap="allow")
+    store = job.store
+
+    def second_caller(seconds):
+        with pytest.raises(StoreError, match="already queued"):
+            job.rerun(0)
+
+    store._wait_for_instances = second_caller
+    store.rerun("job")
+    assert job.reruns == [0]
+
+
+def test_rerun_does_not_supersede_the_first_catch_up_of_a_job():
+    world = World()
+    first = world.polling_instance(spec())
+    world.advance(5_000)
+    first.kill()
+    world.advance(2 * MINUTE_MS)
+    world.polling_instance(spec(jitter=30), name="b")
+    world.advance(1_000)
+    assert (world.run(slot(1)), queue_reruns(world, "lost")) == (None, 1)
+    world.advance(30_000)
+    assert (world.run(slot(1)).status, lost(world)) == ("success", [])
+
+
+@both_kinds
+def test_reruns_start_oldest_first_and_without_idling_on_several_instances(kind):
+    job = Incident(kind, 30, broken={30})
+    start(job.world, kind, "b")
+    job.world.inject(Delivery(out_ms=1, back_ms=1))
+    assert [queue_reruns(job.world, state) for state in ("failed", "lost")] == [1, 30]
+    job.world.advance(4_000)
+    assert job.reruns == list(range(31))
+
+
+@both_kinds
+def test_rerun_starts_in_a_short_gap_between_runs(kind):
+    job = Incident(kind, 1)
+    job.duration_ms = MINUTE_MS - 20
+    job.world.advance(MINUTE_MS + 333)
+    job.queue("lost")
+    job.world.advance(MINUTE_MS)
+    assert job.reruns == [0]
+
+
+def test_rerun_shortens_a_range_of_a_custom_schedule():
+    class Custom(Every):
+        def describe(self):
+            return "Custom()"
+
+    world = World()
+    world.store._wait_for_instances = lambda seconds: world.advance(100)
+    a = world.polling_instance(spec()._replace(schedule=Custom(60)))
+    world.advance(5_000)
+    a.freeze(5 * MINUTE_MS)
+    world.advance(5 * MINUTE_MS + 5_000)
+    assert to_ms(world.store.rerun("job").rerun_of) == slot(3)
+    world.advance(1_000)
+    assert [entry[:4] for entry in state_of(world.store, "job").facts.lost] == [(slot(0), slot(2), "missed", 3)]
+
+
+@pytest.mark.parametrize("time", ["in 2h", "now"])
+def test_spell_as_a_one_off_keeps_the_lost_slots_and_failures(time):
+    job = Incident("stored", 3, broken={3})
+    job.store.reschedule("job", "in 1h")
+    job.store.reschedule("job", time)
+    job.world.advance(3_000)
+    job.store.reschedule("job", "every 2h")
+    assert (lost(job.world), job.view.failures) == ([slot(0), slot(1), slot(2)], (from_ms(slot(3)),))
+
+
+@pytest.mark.parametrize(("retention_days", "kept_days"), [(1, 7), (30, 30)])
+def test_queued_rerun_extends_a_retention_but_never_shortens_it(retention_days, kept_days):
+    world = World()
+    world.work = lambda *_: Work(error="ValueError")
+    world.store.put_job("job", "send", At(world.store.now()), retention=retention_days * 86_400)
+    start(world, "stored", "a")
+    world.advance(5_000)
+    assert queue_reruns(world, "failed") == 1
+    assert round((state_of(world.store, "job").facts.expires_ms - world.now_ms) / 86_400_000) == kept_days
+
+
+@pytest.mark.parametrize("settler", ["instance", "pause", "pause all"])
+def test_dropping_the_oldest_range_is_reported(settler, caplog):
+    job = Incident("stored", 0)
+    full = [[120_000 * number] * 2 + ["busy", 1] for number in range(MAX_LOST_ENTRIES)]
+    job.store.send_request(UpdateJobMetadata.of("job", {"lost": full, "lost_at": 1}))
+    job.instance.freeze(3 * MINUTE_MS)
+    job.world.advance(3 * MINUTE_MS - 1)
+    if settler != "instance":
+        job.store.pause("job" if settler == "pause" else None)
+    job.world.advance(5_000)
+    (warning,) = [text for text in (*job.instance.warnings, *caplog.messages) if "dropped" in text]
+    assert "'job': Its oldest lost slots, from 1970-01-01T00:00:00.000Z to 1970-01-01T00:00:00.000Z" in warning
+
+
+# covers_missed
+
+
+@both_kinds
+def test_only_a_successful_scheduled_run_covers_the_lost_slots(kind):
+    job = Incident(kind, 3, broken={3}, covers_missed=True)
+    assert [event.count for event in job.instance.events("skip")] == [3]
+    job.broken.clear()
+    job.store.run_now("job")
+    job.world.advance(100)
+    job.rerun(2)
+    assert lost(job.world) == [slot(0), slot(1)]
+    job.world.advance(MINUTE_MS)
+    assert (lost(job.world), job.view.failures) == ([], (from_ms(slot(3)),))
+
+
+@both_kinds
+@pytest.mark.parametrize("event", ["stop", "hand-over", "freeze"])
+def test_catch_up_covers_the_slots_before_its_own(kind, event):
+    work = Work(10_000, abort_delay_ms=0 if event == "hand-over" else None)
+    world, a = after_downtime(kind, 3, lambda *_: work, covers_missed=True, on_store_loss="continue")
+    if event == "freeze":
+        world.work = lambda *_: Work(error="ValueError")
+        a.freeze(2 * MINUTE_MS)
+        world.advance(2 * MINUTE_MS)
+    else:
+        a.stop()
+    if event == "hand-over":
+        start(world, kind, "b", covers_missed=True)
+    world.advance(30_000)
+    assert lost(world)[:1] == ([slot(3)] if event == "freeze" else [])
+
+
+# Long repairs
+
+
+@both_kinds
+@pytest.mark.parametrize("overlap", ["skip", "allow"])
+def test_long_repair_tries_each_slot_once_while_the_job_keeps_its_turn(kind, overlap):
+    job = Incident(kind, 130, broken=range(5, 60), overlap=overlap, jitter=1)
+    job.world.advance(slot(131) - 2_500 - job.world.now_ms)
+    job.duration_ms = 30
+
+    def check(progress):
+        assert progress.done + progress.failed + progress.remaining == 130
+        assert len(queued_slots(job.store, "job")) <= 40
+
+    assert job.follow(check) == (75, 55)
+    assert job.world.now_ms < slot(131) + 6_000
+    job.world.advance(5_000)
+    assert job.reruns == list(range(130))
+    assert (lost(job.world), job.world.run(slot(131)).status) == (list(map(slot, range(5, 60))), "success")
+
+
+@both_kinds
+def test_long_repair_can_be_interrupted_and_repeated(kind):
+    job = Incident(kind, 90, broken={45})
+
+    def interrupt(progress):
+        if progress.done > 10:
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        job.follow(interrupt)
+    left = len(lost(job.world))
+    assert job.follow() == (left - 1, 1)
+    assert job.reruns == list(range(90))
+
+
+@pytest.mark.parametrize("target", [{"job": "job"}, {"handler": "send"}])
+def test_long_repair_says_what_it_waits_for(target):
+    job = Incident("stored", 2)
+    job.instance.stop()
+    job.store.pause(**target)
+    remedies = [("pause", lambda: job.store.resume(**target)), ("instance", lambda: start(job.world, "stored", "b"))]
+
+    def help_out(progress):
+        if progress.waiting and remedies:
+            cause, remedy = remedies.pop(0)
+            assert progress.waiting == {cause: 1}
+            remedy()
+
+    assert (job.follow(help_out), remedies) == ((2, 0), [])
