@@ -1,12 +1,13 @@
 """The scheduling decisions of one instance, without I/O, clocks or threads.
 
-The threaded runtime and the simulations drive the same objects. Three decisions each have one owner:
+The threaded runtime and the simulations drive the same objects. Four decisions each have one owner:
 
 | decision | owner |
 | --- | --- |
 | Which slot is due? | `planner` |
 | Who gets the next worker? | `dispatcher` |
-| What became of a slot that no claim settled? | `_model.settling`, written by `jobs.skip_recorder` |
+| What became of a slot that no claim settled? | `_model.settling`, written by `jobs.skip_recorder` and `jobs.lapses` |
+| Which slots need a rerun? | `_model.repairs`, written by `jobs.repair_recorder` |
 
 A slot becomes a finished run in five steps:
 

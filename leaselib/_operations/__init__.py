@@ -9,7 +9,8 @@ a running scheduler. The public methods of `Store` delegate to this package and 
 | get, find | `job_search` | |
 | pause, resume | `pauses`, `handler_pauses` | `pause_plans` |
 | reschedule | `rescheduling` | `schedule_input` |
-| run, rerun | `manual_runs` | `rerun_targets`, `queued_reruns` |
+| run, rerun | `manual_runs` | `rerun_targets` |
+| rerun many slots | `bulk`, `long_repair` | `queued_reruns`, `rerun_targets` |
 | dismiss | `dismissing` | |
 | cancel, purge | `cancel_and_purge` | |
 | act on many jobs | `bulk` | `selection`, `results` |

@@ -228,7 +228,9 @@ RARE_ACTORS = {
     "run now and give up": run_now_and_give_up,
     "claim request": lambda store, _: start_requested_run(store, is_queued=False),
     "claim late": lambda store, _: claim(store, JOB, START_MS + 240_000, max_late_ms=0).outcome,
-    "fail": lambda store, _: run(store, JOB, "failed", slot_ms=START_MS + 30_500, reason="manual", sets_due=False),
+    "fail": lambda store, _: run(
+        store, JOB, "failed", slot_ms=store.clock.wall_ms() + 500, reason="manual", sets_due=False
+    ),
     "skip": lambda store, _: update(store, skipped=[START_MS + 240_000, "paused", 1]),
     "claim next": lambda store, _: claim(store, JOB, START_MS + 60_000).outcome,
     "reschedule unreadable": reschedule_unreadable_job,
@@ -302,6 +304,7 @@ RARE_HISTORIES = {
         lambda store: store.clock.advance(29.9),
     ],
     "all paused": [stored, lambda store: store.pause(actor="first")],
+    "lost rerun ended": [stored, downtime, does("worker"), does("rerun lost"), does("claim rerun"), does("pause")],
     "rerun ended": [one_off, lambda store: run(store, JOB, "failed"), does("rerun failed"), does("claim rerun")],
 }
 
@@ -450,6 +453,7 @@ RARE_RACES = [
     Race("rerun ended", "worker", "delete"),
     Race("rerun ended", "worker", "fail"),
     Race("queued", "worker", "skip"),
+    Race("lost rerun ended", "worker", "dismiss"),
     Race("undefined", "put unread", "dismiss"),
     Race("undefined and paused", "put unread", "pause"),
     Race("unknown", "import", "put now, claim"),

@@ -7,7 +7,10 @@ CLOCK_STEP_MS = 100
 DRIFT_DIVISOR = 2_000
 """Two clocks are assumed to drift apart by at most one part in this many."""
 MAX_LEAD_MS = 500
-"""The most by which an estimate leads the store, however slow the round trip. More could give up future slots."""
+"""The most by which an estimate leads the store, however slow the round trip.
+
+With a larger lead, a plan would give up slots that are still in the future on the store's clock.
+"""
 
 
 class StoreClock:

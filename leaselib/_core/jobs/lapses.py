@@ -43,19 +43,25 @@ class LapseGuard(PendingRequest[Any]):
         self._renewal = renewal
         self._lapse_from_ms = attempt.lapse_from_ms
         self._check_from_ms = attempt.lapse_from_ms
-        self._is_reading = False
-        self._report: Report | None = None
+        self._is_settling = False  # Whether the read or the update is in flight, instead of the renewal.
+        self._report: Report | None = None  # The update that follows the read.
+        self._has_settled = False
+        self._request: AnyRequest | None = None  # The renewal, as it was last built.
 
     def build(self, now_ms: int) -> AnyRequest | None:
+        request = None
+        if self._renewal is None:
+            self._is_settling = self._can_hide_slots() and not self._shard.stopping
+        else:
+            # Once slots have been given up for a renewal, it is sent even if the attempt has closed since.
+            request = self._request = self._renewal.build(now_ms) or (self._request if self._has_settled else None)
+            self._is_settling = request is not None and self._has_slot_in_lapse(now_ms)
+        if not self._is_settling:
+            self._report = None
         self.uses_metadata_table = self._report is not None
         if self._report is not None:
             return self._report.request()
-        if self._renewal is None:
-            request, self._is_reading = None, self._can_hide_slots() and not self._shard.stopping
-        else:
-            request = self._renewal.build(now_ms)
-            self._is_reading = request is not None and self._has_slot_in_lapse(now_ms)
-        return GetJobStates((self._attempt.job.name,), counted=1) if self._is_reading else request
+        return GetJobStates((self._attempt.job.name,), counted=1) if self._is_settling else request
 
     def _can_hide_slots(self) -> bool:
         return self._attempt.job.options.overlap == "skip" and self._shard.instance.keeps_metadata
@@ -72,7 +78,7 @@ class LapseGuard(PendingRequest[Any]):
     def on_response(self, response: Any, sent_ms: int, now_ms: int) -> None:
         if self._report is not None:
             self._on_written(self._report, response, now_ms)
-        elif self._is_reading:
+        elif self._is_settling:
             self._on_state(response[0], now_ms)
         elif self._renewal is not None:
             self._renewal.on_response(response, sent_ms, now_ms)
@@ -103,13 +109,14 @@ class LapseGuard(PendingRequest[Any]):
             until_ms = store_ms + 1
         lapse = range(self._shard.store_ms(self._lapse_from_ms), until_ms)
         handler_pause = self._shard.instance.handler_pauses.get(attempt.job.source)
-        return settle_lapse(state, schedule, run, lapse, store_ms, handler_pause) if lapse else None
+        return settle_lapse(state, schedule, lapse, store_ms, handler_pause)
 
     def _on_written(self, report: Report, updated: bool, now_ms: int) -> None:
         self._report = None
         if not updated:
             self._channel.queue.append(self)  # Read the job again.
             return
+        self._has_settled = True
         self._recorder.report(report)
         self._proceed(now_ms)
 
@@ -123,7 +130,7 @@ class LapseGuard(PendingRequest[Any]):
             self._recorder.doubt(self._report)
             self._report = None
         is_outage = error.job is None or self._channel.is_down
-        if self._is_reading and not is_outage:
+        if self._is_settling and not is_outage:
             self._proceed(now_ms)  # A locked or malformed record must not cost the attempt its run.
         elif self._renewal is not None:
             self._renewal.on_error(error, now_ms)

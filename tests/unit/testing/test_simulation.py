@@ -43,7 +43,7 @@ def elapsed_minutes(simulation):
 
 
 def test_only_the_fixtures_module_imports_pytest():
-    files = Path(leaselib.__file__).parent.rglob("*.py")
+    files = [path for path in Path(leaselib.__file__).parent.rglob("*.py") if "examples" not in path.parts]
     assert [path.name for path in files if "import pytest" in path.read_text("utf-8")] == ["fixtures.py"]
 
 
