@@ -259,8 +259,13 @@ class Coordinator:
         self._predecessors.forget_old(now_ms)
         self._shard.outbox.tick(now_ms)
         self._claims.tick(now_ms)
+        is_polling = False
         for request in self._recurring():
             request.tick(now_ms)
+            is_polling |= request.in_progress
+        if is_polling and self.main.is_healthy:
+            for request in self._recurring():
+                request.join_round_trip(now_ms)
         self._startup.tick(now_ms)
         self._loader.tick(now_ms)
         self._registrar.tick(now_ms)

@@ -543,10 +543,10 @@ def test_instance_that_starts_during_a_removal_registers_the_job_again_and_keeps
     world.inject(Delivery(out_ms=2_000), "update_metadata", of="leaving")
     leaving.remove()
     world.advance(50)
-    world.polling_instance(daily, name="starting")
+    world.polling_instance(daily, name="starting", share=1)  # Its next report, which ends the removal, comes late.
     world.advance(3_000 + scan_after_ms)
     assert state_of(world.store, JOB).facts.is_removed
     scan(world.store, "other program")
-    world.advance(30_000)
+    world.advance(36_000 - scan_after_ms)
     assert state_of(world.store, JOB).facts.is_defined
     assert len(world.store.runs(JOB)) == 1

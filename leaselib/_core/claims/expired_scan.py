@@ -39,6 +39,10 @@ class ExpiredLeaseScan(RecurringRequest[ExpiredRuns]):
     def next_delay_ms(self) -> int:
         return self._shard.backup_delay_ms(self._heartbeat_ms)
 
+    def slack_ms(self, delay_ms: int) -> int:
+        """Keep at least one heartbeat between two scans."""
+        return min(super().slack_ms(delay_ms), delay_ms - self._heartbeat_ms)
+
     def start_round(self, late_ms: int, now_ms: int) -> None:
         self._started_late = late_ms > self._heartbeat_ms
         super().start_round(late_ms, now_ms)

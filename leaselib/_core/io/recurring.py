@@ -8,8 +8,12 @@ from typing import TypeVar
 
 from leaselib._core.io.outbox import PendingRequest
 from leaselib._core.state.job import LoadedJob
+from leaselib._core.timing import is_due
 
 T = TypeVar("T")
+
+MAX_SLACK_MS = 4_000
+"""How early a round may start to share a round trip. By default, an action poll falls within this time."""
 
 
 class RecurringRequest(PendingRequest[T]):
@@ -18,7 +22,8 @@ class RecurringRequest(PendingRequest[T]):
     def __init__(self, send: Callable[[PendingRequest[T]], None]) -> None:
         self._send = send
         self._due_ms: int | None = None  # None until the first tick.
-        self._in_progress = False
+        self._almost_due_ms: int | None = None  # None until the first round has ended.
+        self.in_progress = False
         self._wanted_within_ms: int | None = None
 
     @abc.abstractmethod
@@ -28,6 +33,10 @@ class RecurringRequest(PendingRequest[T]):
     def first_delay_ms(self) -> int:
         """Return the time until the first round."""
         return self.next_delay_ms()
+
+    def slack_ms(self, delay_ms: int) -> int:
+        """Return by how much a delay may be shortened to share a round trip."""
+        return min(delay_ms // 3, MAX_SLACK_MS)
 
     def job_added(self, job: LoadedJob) -> None:
         """Shorten the timeout, so that this request cannot hold up the job's claims and outcomes for too long."""
@@ -40,13 +49,13 @@ class RecurringRequest(PendingRequest[T]):
 
     def due_ms(self, now_ms: int) -> int | None:
         """Return when `tick` must be called, or None while a round is in progress."""
-        if self._in_progress:
+        if self.in_progress:
             return None
         return now_ms if self._due_ms is None or self._wanted_within_ms is not None else self._due_ms
 
     def tick(self, now_ms: int) -> None:
         """Start a round if one is due."""
-        if self._in_progress:
+        if self.in_progress:
             return
         if self._due_ms is None:
             self._due_ms = now_ms + self.first_delay_ms()
@@ -56,15 +65,23 @@ class RecurringRequest(PendingRequest[T]):
         if now_ms >= self._due_ms:
             self.start_round(now_ms - self._due_ms, now_ms)
 
+    def join_round_trip(self, now_ms: int) -> None:
+        """Start a round if one is almost due, because another periodic request is about to be sent."""
+        if not self.in_progress and is_due(self._almost_due_ms, now_ms):
+            self.bring_forward()
+        self.tick(now_ms)  # A request that has just joined may also have brought this one forward.
+
     def start_round(self, late_ms: int, now_ms: int) -> None:
         """Queue the request. `late_ms` is the time since it became due."""
-        self._in_progress = True
+        self.in_progress = True
         self._send(self)
 
     def schedule_next(self, now_ms: int) -> None:
         """End the current round."""
-        self._in_progress = False
-        self._due_ms = now_ms + self.next_delay_ms()
+        self.in_progress = False
+        delay_ms = self.next_delay_ms()
+        self._due_ms = now_ms + delay_ms
+        self._almost_due_ms = self._due_ms - self.slack_ms(delay_ms)
 
     def stop(self) -> None:
         """React to the shutdown of the instance. The default does nothing."""
