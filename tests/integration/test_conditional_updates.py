@@ -232,6 +232,7 @@ RARE_ACTORS = {
         store, JOB, "failed", slot_ms=store.clock.wall_ms() + 500, reason="manual", sets_due=False
     ),
     "skip": lambda store, _: update(store, skipped=[START_MS + 240_000, "paused", 1]),
+    "succeed": lambda store, _: run(store, JOB, slot_ms=store.clock.wall_ms() + 500, reason="manual", sets_due=False),
     "claim next": lambda store, _: claim(store, JOB, START_MS + 60_000).outcome,
     "reschedule unreadable": reschedule_unreadable_job,
     "picky worker": worker_that_needs_an_argument,
@@ -451,7 +452,7 @@ RARE_RACES = [
     Race("overdue after a run", "worker", "claim late"),
     Race("overdue in code", "run on start", "reschedule unreadable"),
     Race("rerun ended", "worker", "delete"),
-    Race("rerun ended", "worker", "fail"),
+    Race("rerun ended", "worker", "fail, succeed"),
     Race("queued", "worker", "skip"),
     Race("lost rerun ended", "worker", "dismiss"),
     Race("undefined", "put unread", "dismiss"),
