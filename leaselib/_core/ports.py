@@ -17,7 +17,7 @@ class Effects(Protocol):
         """Pass the attempt to a worker."""
 
     def abort_attempt(self, attempt: ActiveAttempt) -> None:
-        """Signal the handler to stop for the reason in `attempt.abort_reason`."""
+        """Signal the handler to stop for the reason in `attempt.abort.reason`."""
 
     def manual_claim_resolved(self, claim: Claim) -> None:
         """Wake the caller that waits for the outcome of `Coordinator.run_now`."""

@@ -305,7 +305,7 @@ class ShardState:
         attempt = self.attempts.get(record.token)
         if attempt is None:
             return False
-        return not attempt.hung or record.cancel_request is None
+        return not attempt.abort.hung or record.cancel_request is None
 
     # Claims
 

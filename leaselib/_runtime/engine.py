@@ -227,7 +227,7 @@ class Engine:
 
     def abort_attempt(self, attempt: ActiveAttempt) -> None:
         self._workers.wake_handler(attempt)
-        if attempt.abort_reason == "unreachable" and self.shards[attempt.shard].heartbeats_blocked:
+        if attempt.abort.reason == "unreachable" and self.shards[attempt.shard].heartbeats_blocked:
             self.warn(f"Job {attempt.job.name!r} was aborted: {BLOCKED_MESSAGE}.")
 
     def manual_claim_resolved(self, claim: Claim) -> None:  # noqa: ARG002
@@ -329,7 +329,7 @@ class Engine:
             last_claim_late=self._instance.last_claim_late_s,
             events_dropped=self.events.dropped,
             internal_errors=self._group.internal_errors,
-            handlers_hung=len([attempt for attempt in running if attempt.hung]),
+            handlers_hung=len([attempt for attempt in running if attempt.abort.hung]),
             store_calls=sum(shard.batches_sent for shard in shards),
             store_call_time=sum(shard.batch_time_ms for shard in shards) / 1000,
             stalled=unstarted_ms > self._settings.stall_ms or any(shard.is_stalled(now_ms) for shard in shards),

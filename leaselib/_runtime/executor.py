@@ -88,7 +88,7 @@ class Executor(ABC):
             self._call_inside_around()
         else:
             tail: deque[LogLine] = deque(maxlen=self.attempt.job.options.log_tail)
-            self.attempt.logs = tail
+            self.attempt.ending.logs = tail
             with capture_logs(tail):
                 self._call_inside_around()
         if self._abort_raised:
@@ -115,7 +115,7 @@ class Executor(ABC):
             return
         if result is not None:
             with suppress(BaseException):  # A result never changes the outcome.
-                self.attempt.result = encode_result(result)
+                self.attempt.ending.result = encode_result(result)
 
     # AttemptHandle
 
@@ -133,7 +133,7 @@ class Executor(ABC):
 
     def abort_reason(self) -> AbortReason | None:
         self._must_stop()  # This aborts the attempt if its deadline has passed.
-        return self.attempt.abort_reason
+        return self.attempt.abort.reason
 
     def should_stop(self) -> bool:
         return self._must_stop()
@@ -145,12 +145,12 @@ class Executor(ABC):
             if self._abort_raised and not is_cleaning_up:
                 self._report_swallowed_abort()
             self._abort_raised = True
-        reason = self.attempt.abort_reason or "refused"
+        reason = self.attempt.abort.reason or "refused"
         cause = self._why_lease_expired() if reason == "unreachable" else ABORT_MESSAGES[reason]
         return Aborted(f"Attempt {self.record.attempt} of job {self.record.job!r} should stop: {cause}.", reason)
 
     def _why_lease_expired(self) -> str:
-        return STALLED_MESSAGE if self.attempt.stalled else ABORT_MESSAGES["unreachable"]
+        return STALLED_MESSAGE if self.attempt.lease.stalled else ABORT_MESSAGES["unreachable"]
 
     def checkpoint(self, text: str, *, flush: bool) -> None:
         with self._updating():
@@ -159,7 +159,7 @@ class Executor(ABC):
             return
 
         def is_saved() -> bool:
-            return self.attempt.saved_serial >= serial
+            return self.attempt.checkpoint.saved_serial >= serial
 
         self._await_heartbeat(until=is_saved)
         if self._must_stop():
@@ -224,13 +224,13 @@ class Executor(ABC):
 
     def command_limits(self) -> Limits:
         attempt = self.attempt
-        deadline_ms = attempt.deadline_ms
+        deadline_ms = attempt.lease.deadline_ms
         stopping = self._handler_ended or self._must_stop()
         grace_ms = self._command_grace_ms() if stopping else None
         return Limits(deadline_ms if attempt.is_expired(deadline_ms) else None, grace_ms, stopping)
 
     def note_failed_command(self) -> None:
-        if self.attempt.abort_reason == "stopping":
+        if self.attempt.abort.reason == "stopping":
             self.errors_are_final = True
 
     def is_final(self, error: BaseException) -> bool:
@@ -245,7 +245,11 @@ class Executor(ABC):
     def _command_grace_ms(self) -> int | None:
         """Return how long the commands of an aborted attempt have after SIGTERM, or None if they may still finish."""
         attempt = self.attempt
-        if self._handler_ended or attempt.lost or attempt.abort_reason not in ("stopping", "timeout", "cancelled"):
+        if (
+            self._handler_ended
+            or attempt.lease.lost
+            or attempt.abort.reason not in ("stopping", "timeout", "cancelled")
+        ):
             return 0
         return min(COMMAND_GRACE_MS, self.record.lease_ms // 2)  # After a whole lease the handler counts as hung.
 
@@ -254,8 +258,8 @@ class Executor(ABC):
             self._lose("unreachable")
 
     def add_to_log_tail(self, line: LogLine) -> None:
-        if isinstance(self.attempt.logs, deque):
-            self.attempt.logs.append(line)
+        if isinstance(self.attempt.ending.logs, deque):
+            self.attempt.ending.logs.append(line)
 
     # Supplied by subclasses
 
@@ -288,7 +292,7 @@ class Executor(ABC):
         if every other thread of the process is stuck.
         """
         attempt = self.attempt
-        if attempt.abort_reason is not None or attempt.state is AttemptState.CLOSED:
+        if attempt.abort.reason is not None or attempt.state is AttemptState.CLOSED:
             return True
         if attempt.is_expired(self._clock.boot_ms()):
             self._lose("unreachable")
@@ -318,5 +322,5 @@ class Executor(ABC):
                 "success. Add `except leaselib.Aborted: raise` before `except Exception`, and use ctx.retrying() for "
                 "retries.",
                 self.record.job,
-                self.attempt.abort_reason,
+                self.attempt.abort.reason,
             )

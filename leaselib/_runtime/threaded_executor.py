@@ -43,7 +43,7 @@ class ThreadedExecutor(Executor):
             fork.exit_child(exit_status(failure.exception), failure.traceback)
         self._end_commands()
         if failure is not None:
-            self.attempt.error_is_final = self.is_final(failure.exception)
+            self.attempt.ending.error_is_final = self.is_final(failure.exception)
             release_frames(failure.exception)
             wait_for_pending_stop(failure.exception, marker, self._must_stop)
         close_stale_django_connections()
@@ -76,7 +76,7 @@ class ThreadedExecutor(Executor):
         now_ms = clock.SYSTEM.boot_ms()
         sleep_ms = self._group.settings.max_sleep_ms
         if self.attempt.is_expired(now_ms + sleep_ms):
-            sleep_ms = max(0, self.attempt.deadline_ms - now_ms)
+            sleep_ms = max(0, self.attempt.lease.deadline_ms - now_ms)
         return sleep_ms / 1000
 
     def wake(self) -> None:
@@ -104,7 +104,7 @@ class ThreadedExecutor(Executor):
         group, now_ms = self._group, clock.SYSTEM.boot_ms()
         if not grace_ms or group.stop_deadline_ms is None:
             return grace_ms
-        timed_out_or_cancelled = self.attempt.grace_end_ms is not None
+        timed_out_or_cancelled = self.attempt.abort.grace_end_ms is not None
         # The last part of the stop timeout is reserved for ending the commands and handing their runs over.
         reserved_ms = min(max(group.stop_timeout_ms // 4, 1_000), 2 * COMMAND_GRACE_MS)
         if now_ms < group.stop_deadline_ms - reserved_ms and not timed_out_or_cancelled:

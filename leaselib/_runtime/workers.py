@@ -68,7 +68,7 @@ class Workers:
             return
         for attempt in list(self.pool.queue):
             waited_ms = now_ms - attempt.won_ms
-            if attempt.abort_reason is not None or waited_ms >= attempt.job.options.heartbeat_ms:
+            if attempt.abort.reason is not None or waited_ms >= attempt.job.options.heartbeat_ms:
                 self.pool.queue.remove(attempt)
                 self._end(attempt)
                 _log.error(
@@ -106,7 +106,7 @@ class Workers:
             raise
         if failure is None:
             self._end(attempt)
-        elif attempt.cancel_message is not None:
+        elif attempt.abort.cancel_message is not None:
             self._end(attempt, failure.summary)  # The traceback of a cancelled handler is of no interest.
         else:
             self._end(attempt, failure.summary, failure)

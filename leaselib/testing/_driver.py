@@ -130,7 +130,7 @@ class CoreDriver(Effects):
         self._later(0, lambda: self.decide(lambda _: self.coordinator.refresh_job(name)))
 
     def abort_attempt(self, attempt: ActiveAttempt) -> None:
-        """Do nothing: the handler can read `attempt.abort_reason`."""
+        """Do nothing: the handler can read `attempt.abort.reason`."""
 
     def manual_claim_resolved(self, claim: Any) -> None:
         """Do nothing: the caller can read `claim.outcome`."""

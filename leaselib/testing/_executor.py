@@ -46,7 +46,7 @@ class VirtualExecutor(Executor):
 
     def command_limits(self) -> Limits:
         """Set no deadline, because virtual time stands still while a command runs."""
-        return Limits(deadline_ms=None, grace_ms=None if self.attempt.abort_reason is None else 0)
+        return Limits(deadline_ms=None, grace_ms=None if self.attempt.abort.reason is None else 0)
 
     def wake(self) -> None:
         """Do nothing, because no other thread is waiting."""

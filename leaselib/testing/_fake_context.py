@@ -78,7 +78,7 @@ class FakeContext(Triggers, RunContext):
         Raises:
             ConfigurationError: The reason is unknown.
         """
-        self._attempt.abort_reason = check_choice("reason", reason, get_args(AbortReason))
+        self._attempt.abort.reason = check_choice("reason", reason, get_args(AbortReason))
 
 
 def _running_attempt(job: LoadedJob, slot_ms: int, number: int, resume: Any) -> ActiveAttempt:
@@ -98,7 +98,9 @@ def _running_attempt(job: LoadedJob, slot_ms: int, number: int, resume: Any) -> 
         started_ms=slot_ms,
         checkpoint=None if resume is None else encode_checkpoint(resume),
     )
-    return ActiveAttempt(job=job, record=record, state=AttemptState.RUNNING, deadline_ms=record.lease_end_ms)
+    attempt = ActiveAttempt(job=job, record=record, state=AttemptState.RUNNING)
+    attempt.lease.deadline_ms = record.lease_end_ms
+    return attempt
 
 
 def _earlier_runs(attempt: ActiveAttempt, previous: Run | datetime | None, result: Any) -> list[Run]:
@@ -153,9 +155,9 @@ class _RecordingExecutor(VirtualExecutor):
 
     def _record_checkpoint(self) -> None:
         attempt = self.attempt
-        if attempt.checkpoint is not None and attempt.saved_serial < attempt.checkpoint_serial:
-            self._context.checkpoints.append(json.loads(attempt.checkpoint))
-            attempt.saved_serial = attempt.checkpoint_serial
+        if attempt.checkpoint.text is not None and attempt.checkpoint.saved_serial < attempt.checkpoint.serial:
+            self._context.checkpoints.append(json.loads(attempt.checkpoint.text))
+            attempt.checkpoint.saved_serial = attempt.checkpoint.serial
 
     def _pass_time(self, seconds: float, until: Callable[[], bool]) -> None:  # noqa: ARG002
         self._context.slept += seconds

@@ -203,7 +203,7 @@ class SimulatedExecutor(VirtualExecutor):
 
     def _pass_time(self, seconds: float, until: Callable[[], bool]) -> None:
         def is_interrupted() -> bool:
-            return self.attempt.abort_reason is not None or self._instance.dead or until()
+            return self.attempt.abort.reason is not None or self._instance.dead or until()
 
         # Round up, so that a loop of very short sleeps still advances the clock.
         duration_ms = math.ceil(round(seconds * 1000, 3))

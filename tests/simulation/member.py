@@ -102,7 +102,7 @@ class Member(Instance):
         if attempt.state is AttemptState.RUNNING and not attempt.in_transaction:
             self.world.record_fact("saving", self, attempt.record, value=json.loads(value))
             if self.world.plan.has_operator:
-                attempt.progress = Progress(done=attempt.checkpoint_serial, total=None, text=value, at_ms=0)
+                attempt.progress = Progress(done=attempt.checkpoint.serial, total=None, text=value, at_ms=0)
             self.decide(lambda now_ms: attempt.set_checkpoint(value, now_ms, flush=flush))
 
     def finish_in_transaction(self, attempt, ending):
@@ -156,7 +156,7 @@ class Member(Instance):
         Transmission(self, batch, receive).send(route)
 
     def _start(self, attempt):
-        if self.boot_ms >= attempt.deadline_ms:
+        if self.boot_ms >= attempt.lease.deadline_ms:
             self.world.counts["expired before start"] += 1
         super()._start(attempt)
 
@@ -166,7 +166,7 @@ class Member(Instance):
         self.monitor.on_event(event, record)
 
     def abort_attempt(self, attempt):
-        if attempt.abort_reason == "unreachable":
+        if attempt.abort.reason == "unreachable":
             self.monitor.check_abort_delay(attempt)
         super().abort_attempt(attempt)
 

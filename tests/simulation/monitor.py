@@ -58,7 +58,7 @@ class Monitor:
         needing_workers = [
             attempt
             for attempt in attempts
-            if attempt.state in (AttemptState.WON, AttemptState.RUNNING) and not attempt.hung
+            if attempt.state in (AttemptState.WON, AttemptState.RUNNING) and not attempt.abort.hung
         ]
         if self._member.capacity.free < 0 or len(needing_workers) > self._cluster.plan.workers:
             self._report("S23", "more claims and handlers than workers")
@@ -72,7 +72,7 @@ class Monitor:
         if jobs != self._claimable[-1][1]:
             self._claimable.append((self._cluster.now_ms, jobs))
         for attempt in attempts:
-            excess_ms = attempt.deadline_ms - self._deadline_boot_ms(attempt)
+            excess_ms = attempt.lease.deadline_ms - self._deadline_boot_ms(attempt)
             if excess_ms > 0:
                 self._report("S17", f"the local deadline of {attempt.record.token} is {excess_ms} ms too late")
 

@@ -51,35 +51,35 @@ class LeaseKeeper:
         """Check every attempt. A linear pass is enough, as there are about as many attempts as workers."""
         for attempt in self._shard.attempts.values():
             self._detect_stall(attempt, now_ms)
-            if is_due(attempt.deadline_check_ms, now_ms):
+            if is_due(attempt.lease.deadline_check_ms, now_ms):
                 self._enforce_deadline(attempt, now_ms)
-            if is_due(attempt.grace_end_ms, now_ms):
+            if is_due(attempt.abort.grace_end_ms, now_ms):
                 self._mark_hung(attempt)
-            if is_due(attempt.timeout_ms, now_ms):
-                attempt.timeout_ms = None
+            if is_due(attempt.abort.timeout_ms, now_ms):
+                attempt.abort.timeout_ms = None
                 self.abort_with_grace(attempt, "timeout", now_ms)
             # Heartbeats that are nearly due are sent early, so that they share a batch.
-            if is_due(attempt.heartbeat_due_ms, now_ms + attempt.job.options.heartbeat_ms // 8):
+            if is_due(attempt.lease.heartbeat_due_ms, now_ms + attempt.job.options.heartbeat_ms // 8):
                 self._queue_heartbeat(attempt)
 
     def _detect_stall(self, attempt: ActiveAttempt, now_ms: int) -> None:
         """Note whether this process has stalled, so that the loss of a lease is not blamed on the store."""
         is_attended_late = is_due(attempt.due_ms(), now_ms - attempt.job.options.margin_ms)
-        if is_attended_late and not attempt.heartbeat_failed:
-            attempt.stalled = True
+        if is_attended_late and not attempt.lease.heartbeat_failed:
+            attempt.lease.stalled = True
 
     def _enforce_deadline(self, attempt: ActiveAttempt, now_ms: int) -> None:
-        attempt.deadline_check_ms = None
+        attempt.lease.deadline_check_ms = None
         if attempt.job.options.on_store_loss == "abort":
             self.lose(attempt, "unreachable", now_ms)
-        elif attempt.stalled:
+        elif attempt.lease.stalled:
             self.emit("store_error", attempt, reason="unreachable", error=STALLED)
         else:
             self.emit("store_error", attempt, reason="unreachable", error=CONTINUING)
 
     def _queue_heartbeat(self, attempt: ActiveAttempt) -> None:
         channel = self._shard.health.heartbeat
-        attempt.heartbeat_due_ms = None
+        attempt.lease.heartbeat_due_ms = None
         channel.queue.append(self.guard(attempt, channel, PendingHeartbeat(self._shard, self, attempt)))
         if attempt.progress is not attempt.published_progress:
             attempt.published_progress = attempt.progress
@@ -88,54 +88,54 @@ class LeaseKeeper:
     def _mark_hung(self, attempt: ActiveAttempt) -> None:
         """Give up the lease and the worker of a handler that does not stop. Python cannot kill its thread."""
         instance = self._shard.instance
-        attempt.hung = True
-        attempt.grace_end_ms = None
-        attempt.timeout_ms = None
-        attempt.deadline_check_ms = None
+        attempt.abort.hung = True
+        attempt.abort.grace_end_ms = None
+        attempt.abort.timeout_ms = None
+        attempt.lease.deadline_check_ms = None
         instance.count_hung(attempt.job, +1)
         if attempt.reservation is not None:
             attempt.reservation.release()
         message = HUNG
         if instance.is_hung(attempt.job):
             message = f"{HUNG} {TOO_MANY_HUNG}"
-        if attempt.cancel_message is None:
+        if attempt.abort.cancel_message is None:
             self.report_lost(attempt, "timeout", message)
         else:
             self.report_lost(attempt, "cancelled", message)
 
     def abort(self, attempt: ActiveAttempt, reason: AbortReason) -> None:
         """Signal the handler to stop. The first reason is kept."""
-        if attempt.abort_reason is None:
-            attempt.abort_reason = reason
+        if attempt.abort.reason is None:
+            attempt.abort.reason = reason
             self._shard.effects.abort_attempt(attempt)
 
     def abort_with_grace(self, attempt: ActiveAttempt, reason: AbortReason, now_ms: int) -> None:
         """Signal the handler to stop, and give it one lease to do so before it counts as hung."""
         self.abort(attempt, reason)
-        if attempt.state is AttemptState.RUNNING and attempt.grace_end_ms is None and not attempt.hung:
-            attempt.grace_end_ms = now_ms + attempt.record.lease_ms
+        if attempt.state is AttemptState.RUNNING and attempt.abort.grace_end_ms is None and not attempt.abort.hung:
+            attempt.abort.grace_end_ms = now_ms + attempt.record.lease_ms
 
     def lose(self, attempt: ActiveAttempt, reason: AbortReason, now_ms: int) -> None:
         """Abort an attempt because another attempt holds the run, or soon may."""
         self._detect_stall(attempt, now_ms)
         self.abort(attempt, reason)
-        if attempt.stalled and reason == "unreachable":
+        if attempt.lease.stalled and reason == "unreachable":
             self.report_lost(attempt, reason, STALLED)
         else:
-            self.report_lost(attempt, reason, attempt.error)
+            self.report_lost(attempt, reason, attempt.ending.error)
 
     def report_lost(self, attempt: ActiveAttempt, reason: AbortReason | None, error: str | None) -> None:
         """Emit `lost`, at most once per attempt."""
-        if not attempt.lost:
-            attempt.lost = True
-            attempt.deadline_check_ms = None
+        if not attempt.lease.lost:
+            attempt.lease.lost = True
+            attempt.lease.deadline_check_ms = None
             self.emit("lost", attempt, reason=reason, error=error)
 
     def emit(self, name: str, attempt: ActiveAttempt, *, reason: EventReason | None = None, **details: Any) -> None:
         """Emit an event about an attempt."""
         duration_ms = None
         if attempt.state is AttemptState.COMPLETING:
-            duration_ms = attempt.duration_ms
+            duration_ms = attempt.ending.duration_ms
         if not attempt.silent:
             self._shard.effects.emit(name, attempt.record, reason=reason, duration_ms=duration_ms, **details)
 
@@ -148,7 +148,7 @@ def heartbeat_request(attempt: ActiveAttempt) -> Heartbeat:
         slot_ms=record.slot_ms,
         token=record.token,
         lease_ms=record.lease_ms,
-        checkpoint=attempt.unsaved_checkpoint(),
+        checkpoint=attempt.checkpoint.unsaved(),
     )
 
 
@@ -165,18 +165,18 @@ class PendingHeartbeat(PendingRequest[HeartbeatResponse]):
 
     def build(self, now_ms: int) -> Heartbeat | None:
         attempt = self._attempt
-        if attempt.state is AttemptState.CLOSED or attempt.hung or not self._leases.renewing:
+        if attempt.state is AttemptState.CLOSED or attempt.abort.hung or not self._leases.renewing:
             return None
-        self._checkpoint_serial = attempt.checkpoint_serial
-        if attempt.transaction is TransactionState.WRITTEN:
-            self._written_transaction = attempt.transaction_serial
-        attempt.heartbeat_requested = False
+        self._checkpoint_serial = attempt.checkpoint.serial
+        if attempt.transaction.state is TransactionState.WRITTEN:
+            self._written_transaction = attempt.transaction.serial
+        attempt.lease.heartbeat_requested = False
         return heartbeat_request(attempt)
 
     def on_response(self, response: HeartbeatResponse, sent_ms: int, now_ms: int) -> None:
         attempt = self._attempt
-        if response.cancel_request is not None and attempt.cancel_message is None:
-            attempt.cancel_message = response.cancel_request
+        if response.cancel_request is not None and attempt.abort.cancel_message is None:
+            attempt.abort.cancel_message = response.cancel_request
             self._leases.abort_with_grace(attempt, "cancelled", now_ms)
         # Once the handler has ended, the error may be that of the request that stores its outcome. A heartbeat that
         # gets through does not show that this request works again.
@@ -190,13 +190,13 @@ class PendingHeartbeat(PendingRequest[HeartbeatResponse]):
     def _on_renewed(self, sent_ms: int, now_ms: int) -> None:
         attempt = self._attempt
         attempt.renew(sent_ms)
-        attempt.saved_serial = max(attempt.saved_serial, self._checkpoint_serial)
-        if attempt.heartbeat_requested:
-            attempt.heartbeat_due_ms = now_ms
-        if self._written_transaction == attempt.transaction_serial:
+        attempt.checkpoint.saved_serial = max(attempt.checkpoint.saved_serial, self._checkpoint_serial)
+        if attempt.lease.heartbeat_requested:
+            attempt.lease.heartbeat_due_ms = now_ms
+        if self._written_transaction == attempt.transaction.serial:
             # This heartbeat was sent after ctx.finish had returned. A commit would have ended the run, and the store
             # would have refused the heartbeat. The handler's transaction was therefore rolled back.
-            attempt.transaction = TransactionState.NONE
+            attempt.transaction.state = TransactionState.NONE
 
     def _on_refused(self, now_ms: int) -> None:
         attempt = self._attempt
@@ -204,9 +204,9 @@ class PendingHeartbeat(PendingRequest[HeartbeatResponse]):
             # The handler has called ctx.finish, so there are two possible causes: its transaction has committed, or
             # another instance has taken over. Only the first is possible before the deadline, so the handler may
             # continue. After the deadline it must stop, and the response to its completion request shows the cause.
-            attempt.transaction = TransactionState.UNRENEWABLE
-            attempt.deadline_check_ms = None
-            if now_ms >= attempt.deadline_ms:
+            attempt.transaction.state = TransactionState.UNRENEWABLE
+            attempt.lease.deadline_check_ms = None
+            if now_ms >= attempt.lease.deadline_ms:
                 self._leases.abort(attempt, "refused")
         elif attempt.state in (AttemptState.WON, AttemptState.RUNNING):
             self._leases.lose(attempt, "refused", now_ms)
@@ -215,16 +215,16 @@ class PendingHeartbeat(PendingRequest[HeartbeatResponse]):
         attempt = self._attempt
         if attempt.state is AttemptState.CLOSED:
             return
-        attempt.heartbeat_failed = True
-        if not attempt.lost:
-            attempt.stalled = False
+        attempt.lease.heartbeat_failed = True
+        if not attempt.lease.lost:
+            attempt.lease.stalled = False
         if error.job is None:
-            attempt.heartbeat_due_ms = now_ms  # The channel's backoff spaces the retries.
+            attempt.lease.heartbeat_due_ms = now_ms  # The channel's backoff spaces the retries.
             return
         # Only this run is affected, for example because its record is locked.
         self._shard.health.record_job_error(attempt.job, attempt.record.token, error, attempt.record.slot_ms)
         delay_ms = max(self._shard.timing.min_heartbeat_retry_ms, attempt.job.options.heartbeat_ms // 4)
-        attempt.heartbeat_due_ms = now_ms + delay_ms
+        attempt.lease.heartbeat_due_ms = now_ms + delay_ms
 
 
 class ProgressUpdate(PendingRequest[bool]):

@@ -36,22 +36,22 @@ class Completion(Enum):
 
 def choose_completion(attempt: ActiveAttempt, *, ran: bool) -> tuple[Completion, str | None]:
     """Return how an attempt ends, and its error text. `ran` says whether the handler was called."""
-    if attempt.cancel_message is not None:
+    if attempt.abort.cancel_message is not None:
         # The failure of a hung run is recorded and reported by the claim that finds its lease expired.
-        completion = Completion.EXPIRE if attempt.hung else Completion.FAILURE
-        return completion, attempt.cancel_message
-    if ran and attempt.error is None:
+        completion = Completion.EXPIRE if attempt.abort.hung else Completion.FAILURE
+        return completion, attempt.abort.cancel_message
+    if ran and attempt.ending.error is None:
         if attempt.in_transaction:
             # The store refuses this failure if the handler's transaction did commit.
             return Completion.FAILURE, NOT_COMMITTED
         return Completion.SUCCESS, None
-    if attempt.abort_reason == "stopping" and attempt.error_is_final:
-        return Completion.FAILURE, attempt.error
-    if attempt.abort_reason == "stopping" and not attempt.hung:
-        return Completion.HAND_OVER, attempt.error
-    if attempt.abort_reason in ("stopping", "unreachable") or attempt.error is None:
-        return Completion.EXPIRE, attempt.error
-    return Completion.FAILURE, attempt.error
+    if attempt.abort.reason == "stopping" and attempt.ending.error_is_final:
+        return Completion.FAILURE, attempt.ending.error
+    if attempt.abort.reason == "stopping" and not attempt.abort.hung:
+        return Completion.HAND_OVER, attempt.ending.error
+    if attempt.abort.reason in ("stopping", "unreachable") or attempt.ending.error is None:
+        return Completion.EXPIRE, attempt.ending.error
+    return Completion.FAILURE, attempt.ending.error
 
 
 class AttemptLifecycle:
@@ -94,15 +94,15 @@ class AttemptLifecycle:
 
     def begin(self, attempt: ActiveAttempt, now_ms: int) -> bool:
         """Mark the attempt as running, or return False if its handler must not be called."""
-        if attempt.abort_reason is None and now_ms >= attempt.deadline_ms:
+        if attempt.abort.reason is None and now_ms >= attempt.lease.deadline_ms:
             self._leases.lose(attempt, "unreachable", now_ms)
-        if attempt.abort_reason is not None:
+        if attempt.abort.reason is not None:
             return False
         attempt.state = AttemptState.RUNNING
         attempt.started_ms = now_ms
-        attempt.deadline_check_ms = attempt.deadline_ms
+        attempt.lease.deadline_check_ms = attempt.lease.deadline_ms
         if attempt.job.options.max_runtime_ms is not None:
-            attempt.timeout_ms = now_ms + attempt.job.options.max_runtime_ms
+            attempt.abort.timeout_ms = now_ms + attempt.job.options.max_runtime_ms
         self._leases.emit("start", attempt, reason=attempt.record.reason)
         return True
 
@@ -111,34 +111,36 @@ class AttemptLifecycle:
         ran = attempt.state is AttemptState.RUNNING
         if attempt.reservation is not None:
             attempt.reservation.release()
-        if attempt.hung:
+        if attempt.abort.hung:
             self._shard.instance.count_hung(attempt.job, -1)
         attempt.state = AttemptState.COMPLETING
-        attempt.deadline_check_ms = None
-        attempt.timeout_ms = None
-        attempt.grace_end_ms = None
-        attempt.duration_ms = now_ms - attempt.started_ms if ran else 0
+        attempt.lease.deadline_check_ms = None
+        attempt.abort.timeout_ms = None
+        attempt.abort.grace_end_ms = None
+        attempt.ending.duration_ms = now_ms - attempt.started_ms if ran else 0
         if ran:
-            attempt.job.last_duration_ms = attempt.duration_ms
-        attempt.error = None if error is None else truncate_error(error)
-        attempt.trace = trace
-        if attempt.abort_reason == "refused" and attempt.lost:
+            attempt.job.last_duration_ms = attempt.ending.duration_ms
+        attempt.ending.error = None if error is None else truncate_error(error)
+        attempt.ending.trace = trace
+        if attempt.abort.reason == "refused" and attempt.lease.lost:
             self.close(attempt, now_ms, run_finished=False)
             return
 
-        completion, attempt.error = choose_completion(attempt, ran=ran)
+        completion, attempt.ending.error = choose_completion(attempt, ran=ran)
         if attempt.published_progress is not None:
             self._shard.outbox.send(ProgressUpdate(attempt))
         if completion is Completion.EXPIRE:
-            self._leases.report_lost(attempt, attempt.abort_reason, attempt.error or NOT_STARTED)
-            if attempt.unsaved_checkpoint() is None and not attempt.in_transaction:
-                if attempt.heartbeat_failed or attempt.heartbeat_due_ms is None:  # A heartbeat may still be on its way.
+            self._leases.report_lost(attempt, attempt.abort.reason, attempt.ending.error or NOT_STARTED)
+            if attempt.checkpoint.unsaved() is None and not attempt.in_transaction:
+                if (
+                    attempt.lease.heartbeat_failed or attempt.lease.heartbeat_due_ms is None
+                ):  # A heartbeat may still be on its way.
                     self._shard.outbox.send(self._leases.guard(attempt, self._shard.health.main, None))
                 self.close(attempt, now_ms, run_finished=False)
                 return
-        attempt.is_finishing = completion in (Completion.SUCCESS, Completion.FAILURE)
+        attempt.ending.is_finishing = completion in (Completion.SUCCESS, Completion.FAILURE)
         request = CompletionRequest(self._shard, self._leases, self, attempt, completion)
-        self._shard.outbox.send(request if attempt.is_finishing else request.guarded())
+        self._shard.outbox.send(request if attempt.ending.is_finishing else request.guarded())
 
     def close(self, attempt: ActiveAttempt, now_ms: int, *, run_finished: bool, succeeded: bool = False) -> None:
         """Forget an attempt that has nothing left to send."""
@@ -156,16 +158,16 @@ class AttemptLifecycle:
 
     def report_hand_over(self, attempt: ActiveAttempt) -> None:
         """Emit the event for an attempt whose lease was released."""
-        self._leases.emit("interrupted", attempt, reason=attempt.abort_reason, handed_over=True)
+        self._leases.emit("interrupted", attempt, reason=attempt.abort.reason, handed_over=True)
 
     def abandon_completions(self) -> None:
         """Report as lost, and forget, every attempt whose outcome the store has not acknowledged."""
         for token, attempt in list(self._shard.attempts.items()):
             if attempt.state is AttemptState.COMPLETING:
-                if attempt.released:
+                if attempt.ending.released:
                     self.report_hand_over(attempt)
                 else:
-                    self._leases.report_lost(attempt, "unreachable", attempt.error)
+                    self._leases.report_lost(attempt, "unreachable", attempt.ending.error)
                 attempt.state = AttemptState.CLOSED
                 del self._shard.attempts[token]
 
@@ -202,14 +204,14 @@ class CompletionRequest(PendingRequest[bool | HeartbeatResponse]):
             # A final heartbeat saves the checkpoint, and is refused if the handler's transaction committed.
             return heartbeat_request(attempt)
         if self._completion is Completion.HAND_OVER:
-            return Release(record.job, record.slot_ms, record.token, attempt.unsaved_checkpoint())
-        traceback = None if attempt.trace is None else str(attempt.trace)
+            return Release(record.job, record.slot_ms, record.token, attempt.checkpoint.unsaved())
+        traceback = None if attempt.ending.trace is None else str(attempt.ending.trace)
         payload = encode_payload(
-            progress=attempt.progress, result=attempt.result, traceback=traceback, logs=attempt.logs
+            progress=attempt.progress, result=attempt.ending.result, traceback=traceback, logs=attempt.ending.logs
         )
         if self._completion is Completion.SUCCESS:
             return Finish(record.job, record.slot_ms, record.token, "success", None, payload)
-        return Finish(record.job, record.slot_ms, record.token, "failed", attempt.error, payload)
+        return Finish(record.job, record.slot_ms, record.token, "failed", attempt.ending.error, payload)
 
     def on_response(self, response: bool | HeartbeatResponse, sent_ms: int, now_ms: int) -> None:
         attempt = self._attempt
@@ -226,7 +228,7 @@ class CompletionRequest(PendingRequest[bool | HeartbeatResponse]):
         elif self._completion is Completion.HAND_OVER and (accepted or self._resent):
             # A resend is refused if an earlier send was accepted and a backup has taken over since.
             request = GetRun(attempt.record.job, attempt.record.slot_ms)
-            attempt.released = True
+            attempt.ending.released = True
             self._shard.outbox.send(
                 Query(request, self._on_released, lambda _, now_ms: self._on_released(None, now_ms))
             )
@@ -252,21 +254,21 @@ class CompletionRequest(PendingRequest[bool | HeartbeatResponse]):
     def _check_for_commit(self) -> None:
         """Send a success, which the store accepts as a duplicate if the handler's transaction committed."""
         self._completion = Completion.SUCCESS
-        self._attempt.transaction = TransactionState.NONE
-        if self._attempt.error == NOT_COMMITTED:
-            self._attempt.error = None
+        self._attempt.transaction.state = TransactionState.NONE
+        if self._attempt.ending.error == NOT_COMMITTED:
+            self._attempt.ending.error = None
         self._shard.outbox.send(self)
 
     def _emit_result(self) -> None:
         attempt = self._attempt
         failed = self._completion is Completion.FAILURE
-        reason: EventReason | None = "cancelled" if failed and attempt.cancel_message is not None else None
+        reason: EventReason | None = "cancelled" if failed and attempt.abort.cancel_message is not None else None
         name = "failed" if failed else "success"
-        self._leases.emit(name, attempt, reason=reason, error=attempt.error, trace=attempt.trace)
+        self._leases.emit(name, attempt, reason=reason, error=attempt.ending.error, trace=attempt.ending.trace)
 
     def on_error(self, error: StoreError, now_ms: int) -> None:
         attempt = self._attempt
         self._resent = True
         if error.job is not None:
             self._shard.health.record_job_error(attempt.job, attempt.record.token, error, attempt.record.slot_ms)
-        self._shard.outbox.retry(self if attempt.is_finishing else self.guarded(), error, now_ms)
+        self._shard.outbox.retry(self if attempt.ending.is_finishing else self.guarded(), error, now_ms)

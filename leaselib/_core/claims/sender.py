@@ -156,11 +156,11 @@ class ClaimSender:
             self._attempts.end(attempt, now_ms, PREDATES_RESET)
         elif record.cancel_request is not None:
             # An earlier send of this claim won, and the run was cancelled before this resend.
-            attempt.cancel_message = record.cancel_request
+            attempt.abort.cancel_message = record.cancel_request
             self._attempts.end(attempt, now_ms)
         elif is_unwanted:
             # As with an `AbandonedClaim`, no handler starts, so the release cannot add a start.
-            attempt.abort_reason = "stopping"
+            attempt.abort.reason = "stopping"
             self._attempts.end(attempt, now_ms)
         else:
             shard.effects.start_attempt(attempt)

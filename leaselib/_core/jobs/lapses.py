@@ -103,7 +103,7 @@ class LapseGuard(PendingRequest[Any]):
         schedule = schedule_of(state) or attempt.job.schedule  # The job may have been edited since the run started.
         if self._renewal is None:
             until_ms = run.lease_end_ms - run.lease_ms  # The last renewal that has reached the store.
-        elif attempt.is_finishing:
+        elif attempt.ending.is_finishing:
             until_ms = latest_slot_ms(schedule, store_ms) or store_ms  # That slot can be caught up after the run.
         else:
             until_ms = store_ms + 1

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from leaselib._config.stored import BoundHandler
@@ -35,9 +35,94 @@ class TransactionState(Enum):
     UNRENEWABLE = auto()  # A heartbeat was refused: the transaction committed, or the run was taken over.
 
 
+# The parts of an attempt take their initial values from the class, so creating one runs no Python code.
+
+
+class Lease:
+    """What the runner knows about its lease, and when it renews it. `LeaseKeeper` acts on these times."""
+
+    deadline_ms: int = 0
+    """The local lease deadline. It precedes the lease's end, so that the handler stops before any takeover."""
+    deadline_check_ms: int | None = None
+    """When to act on the deadline. None unless the handler runs, and None again once it has been acted on."""
+    heartbeat_due_ms: int | None = None
+    """None while a heartbeat is pending, and after one was refused."""
+    heartbeat_requested: bool = False
+    """Whether another heartbeat must follow the pending one at once."""
+    heartbeat_failed: bool = False
+    """Whether a heartbeat has failed since the last renewal."""
+    stalled: bool = False
+    """Whether this process, rather than the store, has held up heartbeats since the last renewal."""
+    lost: bool = False
+    """Whether `lost` has been emitted."""
+
+    def request_heartbeat(self, now_ms: int) -> None:
+        """Make a heartbeat due now. If one is in flight, another follows it immediately."""
+        self.heartbeat_requested = True
+        if self.heartbeat_due_ms is not None:
+            self.heartbeat_due_ms = min(self.heartbeat_due_ms, now_ms)
+
+
+class Abort:
+    """Why the handler was told to stop. A timeout or a cancellation starts a grace period, after which it is hung."""
+
+    reason: AbortReason | None = None
+    """The first reason, or None if the handler may continue."""
+    cancel_message: str | None = None
+    """Who cancelled the run, and why."""
+    timeout_ms: int | None = None
+    """When `max_runtime` is exceeded."""
+    grace_end_ms: int | None = None
+    """When a handler that timed out or was cancelled counts as hung."""
+    hung: bool = False
+
+
+class Checkpoint:
+    """The handler's latest checkpoint. The next heartbeat or the release saves it."""
+
+    text: str | None = None
+    serial: int = 0
+    """The number of checkpoints that the handler has set."""
+    saved_serial: int = 0
+    """The serial number of the latest checkpoint that the store has."""
+
+    def unsaved(self) -> str | None:
+        """Return the latest checkpoint, unless the store already has it."""
+        return self.text if self.serial > self.saved_serial else None
+
+
+class Transaction:
+    """The handler's latest call to `ctx.finish`."""
+
+    state: TransactionState = TransactionState.NONE
+    serial: int = 0
+    """The number of calls, so that the response to a heartbeat is not applied to a later call."""
+
+
+class Ending:
+    """How the handler ended, and how far the store knows it. `AttemptLifecycle` stores and reports this."""
+
+    result: str | None = None
+    """The handler's return value as JSON."""
+    error: str | None = None
+    error_is_final: bool = False
+    """Whether the error fails the run even if the instance is stopping, as a command's own exit status does."""
+    trace: object = None
+    """The runtime's description of the handler's exception. Its string form is the traceback."""
+    logs: Sequence[LogLine] = ()
+    duration_ms: int = 0
+    is_finishing: bool = False
+    """Whether a success or a failure is on its way to the store."""
+    released: bool = False
+    """Whether the store has accepted a release."""
+
+
 @dataclass(slots=True, eq=False)
 class ActiveAttempt:
-    """One execution of a run on this instance, from the won claim until the store knows the outcome."""
+    """One execution of a run on this instance, from the won claim until the store knows the outcome.
+
+    Its methods are the steps that concern more than one of its parts.
+    """
 
     job: LoadedJob
     """The job as it was defined when the run first started."""
@@ -49,100 +134,51 @@ class ActiveAttempt:
     """For a run of a stored job, the handler and arguments with which the run was first started."""
     state: AttemptState = AttemptState.WON
     started_ms: int = 0
-    duration_ms: int = 0
-
-    abort_reason: AbortReason | None = None
-    cancel_message: str | None = None
-    """Who cancelled the run, and why."""
-    lost: bool = False
-    """Whether `lost` has been emitted."""
-    hung: bool = False
-    """Whether the handler ignored a timeout or cancellation for a whole lease."""
-    released: bool = False
-    """Whether the store has accepted a release."""
-    is_finishing: bool = False
-    """Whether a success or a failure is on its way to the store."""
     silent: bool = False
     """Whether events are suppressed, because the slot was reported as skipped."""
-
-    deadline_ms: int = 0
-    """The local lease deadline. It precedes the lease's end, so that the handler stops before any takeover."""
-    deadline_check_ms: int | None = None
-    """When to act on the deadline. None unless the handler runs, and None again once it has been acted on."""
-    heartbeat_due_ms: int | None = None
-    """None while a heartbeat is pending, and after one was refused."""
-    timeout_ms: int | None = None
-    """When `max_runtime` is exceeded."""
-    grace_end_ms: int | None = None
-    """When a handler that timed out or was cancelled counts as hung."""
-    heartbeat_failed: bool = False
-    """Whether a heartbeat has failed since the last renewal."""
-    stalled: bool = False
-    """Whether this process, rather than the store, has held up heartbeats since the last renewal."""
-
-    checkpoint: str | None = None
-    checkpoint_serial: int = 0
-    saved_serial: int = 0
-    """The serial number of the latest checkpoint that the store has."""
-    heartbeat_requested: bool = False
     progress: Progress | None = None
     published_progress: Progress | None = None
 
-    transaction: TransactionState = TransactionState.NONE
-    transaction_serial: int = 0
-    """The number of calls to `ctx.finish`."""
-
-    result: str | None = None
-    """The handler's return value as JSON."""
-    error: str | None = None
-    error_is_final: bool = False
-    """Whether the error fails the run even if the instance is stopping, as a command's own exit status does."""
-    trace: object = None
-    """The runtime's description of the handler's exception. Its string form is the traceback."""
-    logs: Sequence[LogLine] = ()
+    lease: Lease = field(default_factory=Lease)
+    abort: Abort = field(default_factory=Abort)
+    checkpoint: Checkpoint = field(default_factory=Checkpoint)
+    transaction: Transaction = field(default_factory=Transaction)
+    ending: Ending = field(default_factory=Ending)
 
     @property
     def in_transaction(self) -> bool:
         """Whether `ctx.finish` was called and is not known to have been rolled back."""
-        return self.transaction is not TransactionState.NONE
+        return self.transaction.state is not TransactionState.NONE
 
     @property
     def lapse_from_ms(self) -> int:
         """When the lease ends, according to the last renewal that the store has confirmed."""
-        return self.deadline_ms + self.job.options.margin_ms
+        return self.lease.deadline_ms + self.job.options.margin_ms
 
     def renew(self, sent_ms: int) -> None:
         """Record an accepted claim or heartbeat. The deadline counts from sending, as the response may be old."""
         options = self.job.options
-        self.deadline_ms = max(self.deadline_ms, sent_ms + self.record.lease_ms - options.margin_ms)
-        self.heartbeat_due_ms = sent_ms + options.heartbeat_ms
-        if not self.lost:
-            self.heartbeat_failed = False
-            self.stalled = False
-        if self.state is AttemptState.RUNNING and not self.hung:
-            self.deadline_check_ms = self.deadline_ms
+        self.lease.deadline_ms = max(self.lease.deadline_ms, sent_ms + self.record.lease_ms - options.margin_ms)
+        self.lease.heartbeat_due_ms = sent_ms + options.heartbeat_ms
+        if not self.lease.lost:
+            self.lease.heartbeat_failed = False
+            self.lease.stalled = False
+        if self.state is AttemptState.RUNNING and not self.abort.hung:
+            self.lease.deadline_check_ms = self.lease.deadline_ms
 
     def is_expired(self, now_ms: int) -> bool:
         """Return whether the handler must stop because the local deadline has passed. Safe without the lock."""
         return (
-            now_ms >= self.deadline_ms
+            now_ms >= self.lease.deadline_ms
             and self.job.options.on_store_loss == "abort"
-            and self.transaction is not TransactionState.UNRENEWABLE
+            and self.transaction.state is not TransactionState.UNRENEWABLE
         )
 
     def due_ms(self) -> int | None:
         """Return when the attempt next needs a heartbeat or reaches a time limit."""
-        return earliest(self.heartbeat_due_ms, self.deadline_check_ms, self.timeout_ms, self.grace_end_ms)
-
-    def request_heartbeat(self, now_ms: int) -> None:
-        """Make a heartbeat due now. If one is in flight, another follows it immediately."""
-        self.heartbeat_requested = True
-        if self.heartbeat_due_ms is not None:
-            self.heartbeat_due_ms = min(self.heartbeat_due_ms, now_ms)
-
-    def unsaved_checkpoint(self) -> str | None:
-        """Return the latest checkpoint, unless the store already has it."""
-        return self.checkpoint if self.checkpoint_serial > self.saved_serial else None
+        return earliest(
+            self.lease.heartbeat_due_ms, self.lease.deadline_check_ms, self.abort.timeout_ms, self.abort.grace_end_ms
+        )
 
     def set_checkpoint(self, text: str, now_ms: int, *, flush: bool) -> int:
         """Keep a checkpoint for the next heartbeat and return its serial number. `flush` makes that heartbeat due now.
@@ -152,11 +188,11 @@ class ActiveAttempt:
         """
         if self.in_transaction:
             raise ConfigurationError("ctx.finish has already ended this run. Call ctx.checkpoint before ctx.finish.")
-        self.checkpoint = text
-        self.checkpoint_serial += 1
+        self.checkpoint.text = text
+        self.checkpoint.serial += 1
         if flush:
-            self.request_heartbeat(now_ms)
-        return self.checkpoint_serial
+            self.lease.request_heartbeat(now_ms)
+        return self.checkpoint.serial
 
     def begin_transaction(self) -> None:
         """Record a call to `ctx.finish`.
@@ -164,17 +200,17 @@ class ActiveAttempt:
         The handler's transaction locks the run, which blocks takeovers and heartbeats alike. The next heartbeat is
         therefore postponed until shortly before the deadline.
         """
-        self.transaction = TransactionState.STARTED
-        self.transaction_serial += 1
-        if self.heartbeat_due_ms is not None:
+        self.transaction.state = TransactionState.STARTED
+        self.transaction.serial += 1
+        if self.lease.heartbeat_due_ms is not None:
             reserve_ms = max(self.job.options.heartbeat_ms, self.record.lease_ms // 4)
-            self.heartbeat_due_ms = max(self.heartbeat_due_ms, self.deadline_ms - reserve_ms)
+            self.lease.heartbeat_due_ms = max(self.lease.heartbeat_due_ms, self.lease.deadline_ms - reserve_ms)
 
     def transaction_written(self) -> None:
         """Record that `ctx.finish` has returned."""
-        self.transaction = TransactionState.WRITTEN
+        self.transaction.state = TransactionState.WRITTEN
 
     def transaction_rolled_back(self, now_ms: int) -> None:
         """Resume heartbeats after `ctx.finish` failed or was rolled back."""
-        self.transaction = TransactionState.NONE
-        self.request_heartbeat(now_ms)
+        self.transaction.state = TransactionState.NONE
+        self.lease.request_heartbeat(now_ms)

@@ -9,7 +9,7 @@ from tests.simulation.generator import LONG_RUN_SEEDS
 
 @wrapper("_core.state.attempt:ActiveAttempt.renew", Simulated("S17"))
 def local_deadline_never_passes(original, attempt, sent_ms):
-    attempt.deadline_ms = sent_ms + 10**9
+    attempt.lease.deadline_ms = sent_ms + 10**9
     original(attempt, sent_ms)
 
 
@@ -25,12 +25,12 @@ def cancellation_does_not_abort(original, heartbeat, response, *args):
 
 @wrapper("_core.attempts.leases:LeaseKeeper._enforce_deadline", Simulated("L6", has_long_runs))
 def deadline_does_not_abort(original, leases, attempt, now_ms):
-    attempt.deadline_check_ms = None
+    attempt.lease.deadline_check_ms = None
 
 
 @wrapper("_core.attempts.leases:LeaseKeeper.report_lost", Simulated("S19", has_long_runs))
 def lost_is_not_emitted(original, leases, attempt, *args):
-    attempt.lost = True
+    attempt.lease.lost = True
 
 
 @wrapper("_core.attempts.leases:LeaseKeeper.abort", Simulated("S18", has_fault("freeze")))
@@ -41,12 +41,12 @@ def refused_heartbeat_does_not_abort(original, leases, attempt, reason):
 
 @wrapper("_core.attempts.leases:LeaseKeeper._mark_hung", Simulated("L14", has_hung_handlers))
 def hung_handler_keeps_its_run(original, leases, attempt):
-    attempt.grace_end_ms = None
+    attempt.abort.grace_end_ms = None
 
 
 @wrapper("_core.attempts.lifecycle:AttemptLifecycle.begin", Simulated("S15", has_fault("freeze-after-win")))
 def handler_starts_after_the_deadline(original, lifecycle, attempt, now_ms):
-    return original(lifecycle, attempt, min(now_ms, attempt.deadline_ms - 1))
+    return original(lifecycle, attempt, min(now_ms, attempt.lease.deadline_ms - 1))
 
 
 @wrapper(

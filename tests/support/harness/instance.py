@@ -118,7 +118,7 @@ class Instance(CoreDriver):
 
     def abort_attempt(self, attempt):
         token = attempt.record.token
-        self.signals.setdefault(token, (self.world.now_ms, attempt.abort_reason))
+        self.signals.setdefault(token, (self.world.now_ms, attempt.abort.reason))
         if token in self._ends and self._works[token].abort_delay_ms is not None:
             self._end_handler_in(attempt, self._works[token].abort_delay_ms, "Aborted")
 

@@ -33,7 +33,7 @@ def test_progress_is_published_once_and_deleted_when_the_handler_ends():
 def test_final_progress_and_result_are_stored_with_the_outcome():
     world, _, attempt = running_attempt(Work(1_000))
     attempt.progress = HALF_DONE
-    attempt.result = '{"rows": 7}'
+    attempt.ending.result = '{"rows": 7}'
     world.advance(1_000)
     run = world.run(START_MS)
     assert (Progress(*run.progress), run.result) == (HALF_DONE, {"rows": 7})

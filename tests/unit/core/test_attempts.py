@@ -55,7 +55,7 @@ def test_outcome_depends_on_abort_reason_and_exception(reason, raises, reported)
     world.advance(START_MS + 25_500 - world.now_ms)
     if reason == "stopping":
         a.stop()
-    assert attempt.abort_reason == reason
+    assert attempt.abort.reason == reason
     world.advance(3_000)
     (event,) = a.events(*END_EVENTS)[-1:]
     assert (event.name, event.reason) == reported

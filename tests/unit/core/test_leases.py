@@ -50,10 +50,10 @@ def test_deadline_counts_from_the_last_acknowledged_send(delivery: Delivery):
     a = world.instance(spec(every=3_600))
     world.advance(4_200)
     sent_ms = world.sent("claim")[-1].sent_ms
-    assert a.true_ms(a.attempt().deadline_ms) == sent_ms + DEADLINE_MS
+    assert a.true_ms(a.attempt().lease.deadline_ms) == sent_ms + DEADLINE_MS
     world.inject(Delivery(back_ms=4_000), "heartbeat")
     world.advance(9_000)
-    assert a.true_ms(a.attempt().deadline_ms) == sent_ms + HEARTBEAT_MS + DEADLINE_MS
+    assert a.true_ms(a.attempt().lease.deadline_ms) == sent_ms + HEARTBEAT_MS + DEADLINE_MS
 
 
 def test_disconnected_runner_stops_before_the_takeover():
@@ -120,7 +120,7 @@ def test_checkpoint_set_during_a_heartbeat_is_sent_with_the_next(flush: bool):
     world.advance(HEARTBEAT_MS)
     sent = [(request.sent_ms - START_MS, request.body.checkpoint) for request in world.sent("heartbeat")]
     assert sent == [(0, "1"), (100 if flush else HEARTBEAT_MS, "2")]
-    assert attempt.saved_serial == (2 if flush else 1)
+    assert attempt.checkpoint.saved_serial == (2 if flush else 1)
 
 
 @pytest.mark.parametrize(
@@ -155,4 +155,4 @@ def test_outage_is_not_attributed_to_the_process(failure):
     world.inject(failure)
     world.advance(40_000)
     assert [event.error for event in a.events("lost")] == [None]
-    assert not attempt.stalled
+    assert not attempt.lease.stalled

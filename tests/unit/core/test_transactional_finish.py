@@ -29,7 +29,7 @@ def test_heartbeat_is_postponed_until_shortly_before_the_deadline(heartbeat, bef
     """An earlier heartbeat would only wait for the transaction's lock."""
     world, a, attempt = running_attempt(heartbeat=heartbeat)
     finish(world, a, attempt, commit=False)
-    due_ms = a.true_ms(attempt.deadline_ms) - START_MS - before_ms
+    due_ms = a.true_ms(attempt.lease.deadline_ms) - START_MS - before_ms
     world.advance(due_ms + 1)
     (sent_ms,) = heartbeat_times(world)
     assert due_ms - attempt.job.options.heartbeat_ms // 8 <= sent_ms <= due_ms

@@ -42,7 +42,7 @@ def test_wait_ends_at_the_deadline_although_no_other_thread_can_run(skip_time):
     def handler(ctx):
         with app.engine.lock:
             (attempt,) = app.engine.attempts()
-            skip_time(attempt.deadline_ms - SYSTEM.boot_ms() - 50)
+            skip_time(attempt.lease.deadline_ms - SYSTEM.boot_ms() - 50)
             ctx.signal.wait(2 * WAIT_S)
             reasons.append(ctx.abort_reason)
 

@@ -63,7 +63,7 @@ def test_deadline_counts_from_when_the_request_was_sent(kind, skip_time):
         def handler(ctx):
             if kind is Heartbeat:
                 ctx.checkpoint(1, flush=True)
-            deadlines_ms.extend(attempt.deadline_ms for attempt in app.engine.attempts())
+            deadlines_ms.extend(attempt.lease.deadline_ms for attempt in app.engine.attempts())
 
         app.run(handler)
         until(lambda: app.names() == ["start", "success"])
