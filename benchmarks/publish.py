@@ -1,6 +1,6 @@
 """Measure the published figures, and write them to benchmarks/README.md, peers.svg and the project's README.
 
-    python benchmarks/publish.py [idle] [scheduled] [one-offs] [instances] [storage] [import] [--rounds 3]
+    python benchmarks/publish.py [idle] [scheduled] [one-offs] [instances] [repair] [storage] [import] [--rounds 3]
 
 Run it on an idle Linux machine. Each part is saved as soon as it has been measured.
 """
@@ -20,6 +20,7 @@ from pathlib import Path
 
 import peers
 from bench_import import import_table
+from bench_repair import repair_table
 from bench_scaling import scaling_table
 from bench_storage import storage_table
 from bench_ten_jobs import idle_table
@@ -74,6 +75,7 @@ PARTS: dict[str, Callable[[Servers, int], str]] = {
     "scheduled": scheduled,
     "one-offs": lambda servers, rounds: peers.one_off_table(peers.compare_one_offs(servers, peers.PEERS, rounds)),
     "instances": lambda servers, rounds: scaling_table({kind: servers[kind] for kind in ("redis", "postgres")}, rounds),
+    "repair": lambda servers, rounds: repair_table(),
     "storage": lambda servers, rounds: storage_table(),
     "import": lambda servers, rounds: import_table(),
 }

@@ -295,7 +295,7 @@ ACTIONS = {
         permissions=RERUN_PERMISSIONS,
         title="Rerun lost slots",
         button="Queue the reruns",
-        confirmation="Reruns queued. Each slot stays listed until its rerun has succeeded.",
+        confirmation="Reruns queued. Each slot leaves the list when its rerun succeeds.",
     ),
     "rerun_failures": Action(
         perform=_rerun_failures,
@@ -309,7 +309,7 @@ ACTIONS = {
         permissions=RERUN_PERMISSIONS,
         title="Rerun all lost slots",
         button="Queue the reruns",
-        confirmation="Reruns queued. Each slot stays listed until its rerun has succeeded.",
+        confirmation="Reruns queued. Each slot leaves the list when its rerun succeeds.",
         page=LOST_SLOTS_PAGE,
         is_bulk=True,
     ),

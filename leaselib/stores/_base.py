@@ -419,7 +419,7 @@ class Store:
         actor: str | None = None,
         timeout: float = DEFAULT_TIMEOUT_S,
     ) -> Run:
-        """Start a new manual run whose `ctx.slot` is an earlier slot. A lost slot stays listed until it succeeds.
+        """Start a new manual run whose `ctx.slot` is an earlier slot. Its success repairs a lost or failed slot.
 
         Args:
             job: The job's name.

@@ -75,7 +75,7 @@ def _lost_slot_actions(listing: JobList, forms: Forms) -> Html | None:
     search = listing.selection.search
     jobs = f"every job whose name contains “{search}”" if search else "every job"
     scope = join(note(f"This covers {jobs}, on all pages."), hidden("q", search))
-    total = f"{listing.lost_slots.of('lost slot')} in total. Each stays listed until it is rerun or dismissed."
+    total = f"{listing.lost_slots.of('lost slot')} in total. Rerun or dismiss them."
     return join(
         element("p", total, data_key="lost"),
         toolbar(

@@ -12,7 +12,7 @@ from leaselib.dashboard import dashboard
 from tests.support.dashboard import allow_all, fetch, hidden_fields
 from tests.support.fast_polling import override_timing
 from tests.support.job_records import HOUR, START, Records
-from tests.support.stored_runs import queued_slots
+from tests.support.stored_runs import queued_slots, run
 from tests.support.waiting import until
 
 JOBS = ["mail:1", "sync:1", "sync:2"]
@@ -87,3 +87,13 @@ def test_any_slot_of_a_gap_can_be_rerun(tmp_path):
         wanted = slots[-1] + timedelta(seconds=0.4)
         assert fetch(app, "/act", form | {"time": format_iso(wanted)}).status == 303
         until(lambda: slots[-1] == wanted, "the rerun")
+
+
+def test_one_button_reruns_all_failures_of_a_job(store):
+    app = dashboard(store, authorize=allow_all)
+    assert "Rerun failed slots" not in fetch(app, "/job?name=sync:1").text
+    slots_ms = [to_ms(store.now()) + number for number in range(3)]
+    for slot_ms, status in zip(slots_ms, ["failed", "failed", "success"], strict=True):
+        run(store, "sync:1", status, slot_ms=slot_ms)
+    fetch(app, "/act", hidden_fields(fetch(app, "/job?name=sync:1").body, "rerun_failures"))
+    assert queued_slots(store, "sync:1") == slots_ms[:2]
