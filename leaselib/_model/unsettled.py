@@ -18,12 +18,12 @@ from leaselib.schedules import Schedule
 def first_unsettled_ms(state: JobState, schedule: Schedule, now_ms: int) -> int | None:
     """Return the first unsettled slot according to the record alone, or None if no slot is left."""
     if state.facts.is_stored:
-        return _of_stored_job(state.facts.due_ms, schedule, now_ms)
+        return first_unsettled_of_stored_job_ms(state.facts.due_ms, schedule, now_ms)
     return _of_job_in_code(state, schedule, now_ms)
 
 
-def _of_stored_job(due_ms: int | None, schedule: Schedule, now_ms: int) -> int | None:
-    """Trust the due time, unless the clock was ahead. A stored job has only one schedule at a time."""
+def first_unsettled_of_stored_job_ms(due_ms: int | None, schedule: Schedule, now_ms: int) -> int | None:
+    """Return the due time, unless the clock was ahead. A stored job has only one schedule at a time."""
     if due_ms is not None and _skips_future_slots(schedule, due_ms, now_ms):
         return next_slot_ms(schedule, now_ms)
     return due_ms

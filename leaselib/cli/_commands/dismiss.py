@@ -1,7 +1,7 @@
 """Dismiss lost slots that need no rerun.
 
-A dismissed slot no longer counts as lost, but
-`leaselib rerun JOB SLOT` still accepts it. A rerun that is already queued still runs.
+A dismissed slot no longer counts as lost, but `leaselib rerun JOB SLOT` still accepts it. A rerun that is
+already queued still runs.
 
 On a terminal, the command asks before it dismisses the slots of many jobs, unless you pass --yes.
 
