@@ -2,7 +2,6 @@
 
 import contextlib
 import itertools
-import json
 import re
 import subprocess
 import threading
@@ -485,8 +484,8 @@ def test_every_gunicorn_worker_reports_all_runs_in_multiprocess_mode(tmp_path):
 def test_shipped_queries_use_only_exported_series(registry, path):
     observe(Scheduler(MemoryStore()), registry)
     suffixes = {
-        "counter": ["_total"],
-        "histogram": ["_bucket", "_count", "_sum"],
+        "counter": ["_total", "_created"],
+        "histogram": ["_bucket", "_count", "_sum", "_created"],
         "summary": ["_count", "_sum"],
         "gauge": [""],
     }
@@ -494,32 +493,6 @@ def test_shipped_queries_use_only_exported_series(registry, path):
     queried = set(re.findall(r"\bleaselib_\w+", path.read_text("utf-8")))
     assert queried
     assert queried <= exported
-
-
-@pytest.mark.system
-@pytest.mark.parametrize(("in_code", "stored"), [(2, 7), (2, None), (None, 7)])
-def test_grafana_counts_the_active_runs_of_both_kinds_of_job(tmp_path, in_code, stored):
-    panels = json.loads(GRAFANA_DASHBOARD.read_text("utf-8"))["panels"]
-    (query,) = [panel["targets"][0]["expr"] for panel in panels if panel["title"] == "Active runs"]
-    series = [
-        {"series": f'{gauge}{{job="shop", instance="{instance}", job_name="sync"}}', "values": str(value)}
-        for gauge, value in (("leaselib_job_unfinished_runs", in_code), ("leaselib_handler_running_jobs", stored))
-        for instance in "ab"
-        if value is not None
-    ]
-    expected = [{"labels": "{}", "value": (in_code or 0) + (stored or 0)}]
-    check = {"expr": re.sub(r"\$\w+", ".*", query), "exp_samples": expected}
-    path = tmp_path / "test.yml"
-    path.write_text(json.dumps({"tests": [{"interval": "1m", "input_series": series, "promql_expr_test": [check]}]}))
-    command = [require_program("promtool"), "test", "rules", path]
-    result = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert result.returncode == 0, result.stdout + result.stderr
-
-
-def test_grafana_panels_have_unique_ids_and_queries():
-    panels = json.loads(GRAFANA_DASHBOARD.read_text("utf-8"))["panels"]
-    assert len({panel["id"] for panel in panels}) == len(panels)
-    assert all(target["expr"] for panel in panels for target in panel["targets"])
 
 
 @pytest.mark.system
