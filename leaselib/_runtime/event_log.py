@@ -11,6 +11,7 @@ from leaselib._model.metadata import LOST_REASONS
 from leaselib._runtime.failures import Failure, describe_error
 from leaselib._util.formatting import escape
 from leaselib._util.logs import LibraryLogger, get_logger
+from leaselib._util.suggestions import suggest_command
 from leaselib.events import Event
 
 _scheduler_log = get_logger("leaselib.scheduler")
@@ -24,6 +25,11 @@ _LEVELS = {
     "overdue": logging.WARNING,
     "blocked": logging.WARNING,
     "store_error": logging.WARNING,
+}
+_LOSS_CAUSES = {
+    "missed": "no instance started the job in time",
+    "busy": "no worker was free in time",
+    "late": "the claim reached the store too late",
 }
 _SUMMARY_PERIOD = timedelta(minutes=1)
 _MAX_WARNINGS_PER_PERIOD = 10
@@ -77,10 +83,11 @@ class EventLog:
             self._is_summary_pending = False
             _scheduler_log.warning(
                 "%d slots have been lost since %s (%s). Further lost slots are logged at INFO for up to a minute. "
-                "`leaselib status` lists them all.",
+                "%s lists them all.",
                 self._lost_slots.total(),
                 self._period_start,
                 ", ".join(f"{count} {reason}" for reason, count in self._lost_slots.most_common()),
+                suggest_command("status --lost"),
             )
 
 
@@ -121,12 +128,25 @@ def _level_for(name: str, reason: str | None, has_error: bool) -> int:
 
 
 def _make_record(logger: logging.Logger, level: int, event: Event) -> logging.LogRecord:
-    arguments = (event.name, _format_fields(event))
+    details = _format_fields(event)
+    if level == logging.WARNING and _is_loss(event.name, event.reason):
+        details += f" - {escape(_explain_loss(event))}"
+    arguments = (event.name, details)
     record = logger.makeRecord(logger.name, level, __file__, 0, "%s%s", arguments, None, "emit")
     # `extra=` would reject attributes that the application's record factory has already set.
     for field in Event.__slots__:
         setattr(record, "event" if field == "name" else field, getattr(event, field))
     return record
+
+
+def _explain_loss(event: Event) -> str:
+    job = str(event.job)
+    subject, pronoun = ("These slots are", "them") if (event.count or 1) > 1 else ("This slot is", "it")
+    return (
+        f"{subject} lost, because {_LOSS_CAUSES[str(event.reason)]}. Unless the job has covers_missed=True, run "
+        f"{pronoun} with {suggest_command('rerun --lost', job)} or drop {pronoun} with "
+        f"{suggest_command('dismiss', job)}."
+    )
 
 
 def _format_fields(event: Event) -> str:

@@ -11,6 +11,7 @@ import pytest
 
 import leaselib
 from leaselib import ConfigurationError, Event
+from leaselib._model.metadata import LOST_REASONS
 from leaselib._runtime.event_delivery import EventDelivery
 from leaselib._runtime.failures import capture_failure
 from leaselib._runtime.listeners import Listeners
@@ -169,10 +170,19 @@ def test_record_has_every_field_but_the_message_omits_the_token(listeners, recor
     for field in dataclasses.fields(Event):
         if field.name != "name":
             assert getattr(record, field.name) == getattr(given, field.name), field.name
-    assert (
-        record.getMessage() == "skip job=report slot=1970-01-01 00:00:00+00:00 attempt=1 reason=missed why=why count=7"
-    )
+    fields = record.getMessage().partition(" - ")[0]
+    assert fields == "skip job=report slot=1970-01-01 00:00:00+00:00 attempt=1 reason=missed why=why count=7"
     assert "secret-token" not in record.getMessage()
+
+
+@pytest.mark.parametrize("reason", [*LOST_REASONS, "paused", "overlap"])
+@pytest.mark.parametrize(("count", "subject"), [(None, "This slot is"), (3, "These slots are")])
+def test_only_lost_slots_are_explained(listeners, records, reason, count, subject):
+    emit(EventDelivery(listeners), event("skip", job="my report", reason=reason, count=count))
+    (record,) = records
+    advice = ("`leaselib rerun URL 'my report' --lost`", "`leaselib dismiss URL 'my report'`")
+    for text in (f"{subject} lost, because", *advice):
+        assert (text in record.getMessage()) == (reason in LOST_REASONS)
 
 
 def test_failure_is_logged_with_its_traceback(listeners, records):
