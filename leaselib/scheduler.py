@@ -10,7 +10,8 @@ from itertools import islice
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from leaselib._config.handlers import handler_of, is_defined_anew, name_of, qualified_name, unbound_handler
+from leaselib._config.callables import is_defined_anew, name_of, qualified_name
+from leaselib._config.handlers import UnboundHandler, handler_of
 from leaselib._config.jobs import Job as Job  # noqa: PLC0414  It is public here.
 from leaselib._config.jobs import ValidatedJob
 from leaselib._config.options import (
@@ -424,7 +425,7 @@ class Scheduler(ForeignMethodHints):
         combined = job_options({**self._defaults, **options}, Scheduler.handler)
 
         def register(func: F) -> F:
-            handler = StoredHandler(name, unbound_handler(func), self._defaults, options, combined, max_workers)
+            handler = StoredHandler(name, UnboundHandler(func), self._defaults, options, combined, max_workers)
             with self._process.lock:
                 if name in self._application.handlers and not replace:
                     raise ConfigurationError(

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
-from leaselib._config.handlers import Handler
+from leaselib._config.handlers import Handler, UnboundHandler
 from leaselib._config.options import Around, JobOptions, StoredOptionsDict, job_options
 from leaselib._model.arguments import check_arguments
 from leaselib._model.registry import StoredDefinition
@@ -55,7 +55,7 @@ class StoredHandler:
     """
 
     name: str
-    handler: Handler
+    handler: UnboundHandler
     defaults: Mapping[str, Any]
     given: Mapping[str, Any]
     options: JobOptions

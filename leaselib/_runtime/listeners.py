@@ -6,7 +6,7 @@ import inspect
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 
-from leaselib._config.handlers import refuse_method, takes
+from leaselib._config.callables import refuse_method, takes
 from leaselib.errors import ConfigurationError
 from leaselib.events import EVENT_NAMES, Event, Listener
 

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from leaselib._config.handlers import Handler
+from leaselib._config.handlers import UnboundHandler
 from leaselib._config.options import job_options
 from leaselib._config.stored import StoredHandler
 from leaselib._core import CodeJob, InstanceState, Timing, WorkerCapacity
@@ -78,7 +78,7 @@ class Instance(CoreDriver):
         """Register a handler for stored jobs."""
         defaults = {"jitter": 0}
         handler = StoredHandler(
-            name, Handler(function), defaults, options, job_options({**defaults, **options}), max_workers
+            name, UnboundHandler(function), defaults, options, job_options({**defaults, **options}), max_workers
         )
         self.decide(lambda _: self.coordinator.instance.add_handler(handler))
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from leaselib import ConfigurationError, Cron, Every, RunContext, Scheduler
-from leaselib._config.handlers import handler_of, unbound_handler
+from leaselib._config.handlers import UnboundHandler, handler_of
 from leaselib.testing import Simulation
 
 CTX = SimpleNamespace(job="report")
@@ -65,7 +65,7 @@ def test_unsuitable_arguments_are_refused_without_showing_them(arguments: dict[s
 
 
 def test_keyword_arguments_can_differ_by_call() -> None:
-    handler = unbound_handler(lambda ctx, user: (ctx, user))
+    handler = UnboundHandler(lambda ctx, user: (ctx, user))
     assert [handler.with_kwargs({"user": user})(CTX) for user in (1, 2)] == [(CTX, 1), (CTX, 2)]
     with pytest.raises(ConfigurationError, match="user"):
         handler.with_kwargs({})

@@ -1,0 +1,126 @@
+"""Name, compare and check the functions that users register."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Callable
+from functools import partial
+from inspect import Signature
+from pathlib import Path
+from types import FunctionType
+from typing import Any
+
+from leaselib._process.detection import loaded_module
+from leaselib._util.validation import MAX_NAME_LENGTH
+from leaselib.errors import ConfigurationError
+
+PLAIN_FUNCTION_ADVICE = (
+    "Register a plain function that loops over the generator or runs the coroutine. If the coroutine uses connections "
+    "of the application's event loop, call asyncio.run_coroutine_threadsafe(coroutine, loop).result(). Use "
+    "asyncio.run() only if it opens its own."
+)
+
+
+def name_of(func: Callable[..., Any]) -> str:
+    """Return the default job name for a function, or raise ConfigurationError if it has none."""
+    name = getattr(func, "__name__", None)
+    if not isinstance(name, str) or name == "<lambda>":
+        raise ConfigurationError(f"The handler {describe(func)} has no name. Name the job with name='...'.")
+    return name
+
+
+def qualified_name(func: Callable[..., Any]) -> str:
+    """Return a function's module and name. A script has the same name whether it is run or imported."""
+    while isinstance(func, partial):
+        func = func.func
+    named = func if isinstance(getattr(func, "__qualname__", None), str) else type(func)
+    module = getattr(named, "__module__", None)
+    if module in ("__main__", "__mp_main__"):
+        namespace = getattr(inspect.unwrap(named), "__globals__", {})
+        module = getattr(namespace.get("__spec__"), "name", None) or Path(namespace.get("__file__", "__main__")).stem
+    return f"{module}.{named.__qualname__}"[:MAX_NAME_LENGTH]
+
+
+def describe(func: object) -> str:
+    """Return a function's name and location. A partial's arguments are left out because they may be secret."""
+    if isinstance(func, partial):
+        return f"a partial of {describe(func.func)}"
+    name: str = getattr(func, "__name__", f"a {type(func).__name__}")
+    code = getattr(func, "__code__", None)
+    return f"{name} ({code.co_filename}, line {code.co_firstlineno})" if code else name
+
+
+def is_defined_anew(func: Callable[..., Any], previous: Callable[..., Any]) -> bool:
+    """Return whether `func` results from running the definition of `previous` again, as a notebook cell does."""
+    func = inspect.unwrap(func)
+    previous = inspect.unwrap(previous)
+    if not (isinstance(func, FunctionType) and isinstance(previous, FunctionType)):
+        return False
+    if "<" in func.__qualname__:  # Lambdas and local functions are created repeatedly in normal use.
+        return False
+    same_name = func.__qualname__ == previous.__qualname__ and func.__globals__ is previous.__globals__
+    return same_name and func.__code__ is not previous.__code__
+
+
+def check_runnable(func: Callable[..., Any]) -> None:
+    """Raise ConfigurationError for anything that would not do its work when it is called as a job."""
+    refuse_method(func, "scheduler.every(minutes=5)")
+    if not callable(func):
+        raise ConfigurationError(f"A job must be a function or another callable, got {func!r:.100}.")
+    click = loaded_module("click")
+    if click is not None and isinstance(func, click.Command):
+        raise ConfigurationError(
+            f"{func!r:.100} is a command, which would parse this program's command line. Register its callback "
+            f"instead: scheduler.every(minutes=5)({func.name}.callback)"
+        )
+    for body in (func, getattr(func, "__call__", None)):  # noqa: B004  An object's __call__ may be async.
+        if inspect.iscoroutinefunction(body) or inspect.isgeneratorfunction(body) or inspect.isasyncgenfunction(body):
+            raise ConfigurationError(
+                f"{describe(func)} is async or a generator function, so its body would never run. "
+                f"{PLAIN_FUNCTION_ADVICE}"
+            )
+
+
+def refuse_method(func: object, example_decorator: str) -> None:
+    """Raise ConfigurationError for an unbound method, which results from using a decorator in a class body."""
+    function = func.__func__ if isinstance(func, classmethod) else func
+    if not inspect.isfunction(function):
+        return
+    scope, _, name = function.__qualname__.rpartition(".")
+    if not scope or scope.endswith("<locals>"):
+        return
+    class_name = scope.rpartition(".")[2]
+    first_parameter = next(iter(signature_of(function).parameters), None)
+    if isinstance(func, classmethod) or first_parameter == "cls":
+        bound_method = f"{class_name}.{name}"
+    elif first_parameter == "self":
+        bound_method = f"{class_name}().{name}"
+    else:
+        return
+    raise ConfigurationError(
+        f"{name!r} is a method of {class_name} and is not bound to an object. Register the bound method after the "
+        f"class definition: {example_decorator}({bound_method})"
+    )
+
+
+def takes(func: Callable[..., Any], *args: object) -> bool:
+    """Return whether a function accepts these arguments. Assume that it does if it has no signature."""
+    try:
+        signature = signature_of(func, follow_wrapped=False)
+    except (TypeError, ValueError):
+        return True
+    try:
+        signature.bind(*args)
+    except TypeError:
+        return False
+    return True
+
+
+def signature_of(func: Callable[..., Any], *, follow_wrapped: bool = True) -> Signature:
+    """Return a signature without evaluating annotations, which may use names imported under TYPE_CHECKING."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        return inspect.signature(func, follow_wrapped=follow_wrapped, annotation_format=Format.STRING)
+    return inspect.signature(func, follow_wrapped=follow_wrapped)

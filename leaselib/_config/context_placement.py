@@ -1,0 +1,159 @@
+"""Decide which parameter of a handler receives the run context. These functions neither call the handler nor log."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from functools import partial
+from inspect import Parameter, Signature
+from typing import Any, NamedTuple
+
+from leaselib._config.callables import describe, signature_of
+from leaselib.errors import ConfigurationError
+
+_CONTEXT_NAMES = ("ctx", "context")
+_KEYWORD_KINDS = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)
+_POSITIONAL_KINDS = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
+_VARIADIC_KINDS = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
+
+
+class Placement(NamedTuple):
+    """Where the context goes in a call. By default it is not passed.
+
+    Attributes:
+        position: Its index among the positional arguments, if it is one of them.
+        keywords: The keyword arguments that receive it.
+        guessed_parameter: The parameter that receives it only because it comes first. The user may have meant to pass
+            an argument for it.
+    """
+
+    position: int | None = None
+    keywords: tuple[str, ...] = ()
+    guessed_parameter: str | None = None
+
+    def insert(
+        self, context: object, args: tuple[Any, ...], kwargs: Mapping[str, Any]
+    ) -> tuple[tuple[Any, ...], dict[str, Any]]:
+        """Return the arguments of a call, including the context."""
+        if self.position is not None:
+            args = (*args[: self.position], context, *args[self.position :])
+        return args, {**kwargs, **dict.fromkeys(self.keywords, context)}
+
+
+def place_alone(func: Callable[..., Any]) -> Placement:
+    """Place the context for a job that has no arguments, or raise ConfigurationError if the function needs some.
+
+    def job(limit=5, ctx=None)  ->  job(ctx=context)  It has a parameter named ctx or context.
+    def job(run, limit=5)       ->  job(context)      It has one required parameter.
+    def job(limit=5)            ->  job()             Its optional parameters have their own purpose.
+    def job(ctx, shop)          ->  an error
+    """
+    signature = _deciding_signature(func)
+    if signature is None:
+        return Placement()
+    parameters = list(signature.parameters.values())
+    named = tuple(
+        parameter.name
+        for parameter in parameters
+        if parameter.name in _CONTEXT_NAMES
+        and parameter.kind in _KEYWORD_KINDS
+        and parameter.name not in _partial_keywords(func)
+    )
+    if named:
+        placement = Placement(keywords=named)
+    elif any(_is_required(parameter) for parameter in parameters):
+        placement = _as_first_argument(parameters[0])
+    else:
+        placement = Placement()
+    if problem := _mismatch(signature, placement, 0, ()):
+        raise ConfigurationError(
+            f"A handler takes one argument, the context, or none, but {describe(func)} needs more ({problem}). "
+            f"Pass the others with args= or kwargs=, or bind them with functools.partial."
+        )
+    if named and _wrapper_rejects(func, named):  # A decorator forwards only *args.
+        return _as_first_argument(parameters[0])._replace(keywords=named[1:])
+    return placement
+
+
+def place_among(func: Callable[..., Any], arg_count: int, keywords: Collection[str]) -> Placement:
+    """Place the context among a job's arguments, or raise ConfigurationError if they do not match the function.
+
+    The first free parameter that is named or annotated for the context receives it. No other does, or the context would
+    take the place of a forgotten argument.
+
+    def job(ctx, shop), args=["a"]              ->  job(context, "a")
+    def job(shop, ctx), kwargs={"shop": "a"}    ->  job(shop="a", ctx=context)
+    def job(context), kwargs={"context": "a"}   ->  job(context="a")
+    def job(run, shop), args=["a"]              ->  an error
+    """
+    signature = _deciding_signature(func)
+    if signature is None:
+        return Placement()
+    taken = {*keywords, *_partial_keywords(func)}
+    placement = Placement()
+    for index, parameter in enumerate(signature.parameters.values()):
+        if _is_context(parameter) and parameter.name not in taken and parameter.kind not in _VARIADIC_KINDS:
+            args_reach_it = parameter.kind in _POSITIONAL_KINDS and index <= arg_count
+            placement = Placement(position=index) if args_reach_it else Placement(keywords=(parameter.name,))
+            break
+    if problem := _mismatch(signature, placement, arg_count, keywords):
+        raise ConfigurationError(
+            f"args and kwargs do not match the handler {describe(func)}: {problem}. They must fill its "
+            f"parameters, except for one named ctx, which receives the context."
+        )
+    return placement
+
+
+def _as_first_argument(first: Parameter) -> Placement:
+    is_intended = _is_context(first) or first.name.startswith("_")
+    return Placement(position=0, guessed_parameter=None if is_intended else first.name)
+
+
+def _mismatch(signature: Signature, placement: Placement, arg_count: int, keywords: Collection[str]) -> str | None:
+    """Return why a call with the context and such arguments would not fit the signature, if so."""
+    args, kwargs = placement.insert(None, (None,) * arg_count, dict.fromkeys(keywords))
+    try:
+        signature.bind(*args, **kwargs)
+    except TypeError as error:
+        return str(error)
+    return None
+
+
+def _is_context(parameter: Parameter) -> bool:
+    return parameter.name in _CONTEXT_NAMES or "RunContext" in str(parameter.annotation)
+
+
+def _is_required(parameter: Parameter) -> bool:
+    return parameter.default is Parameter.empty and parameter.kind not in _VARIADIC_KINDS
+
+
+def _partial_keywords(func: Callable[..., Any]) -> Collection[str]:
+    """Return the keywords that `functools.partial` has bound. They remain in the signature, as optional parameters."""
+    return func.keywords if isinstance(func, partial) else ()
+
+
+def _deciding_signature(func: Callable[..., Any]) -> Signature | None:
+    """Return the signature that decides which arguments to pass, or None for a builtin that has none.
+
+    Under `functools.wraps`, a wrapper with *args or **kwargs forwards its arguments, so the wrapped function decides.
+    Any other wrapper decides itself, because it may supply arguments such as a database session.
+    """
+    try:
+        wrapped = signature_of(func)
+    except (TypeError, ValueError):
+        return None
+    outer = _outer_signature(func)
+    forwards = any(parameter.kind in _VARIADIC_KINDS for parameter in outer.parameters.values())
+    return wrapped if forwards else outer
+
+
+def _outer_signature(func: Callable[..., Any]) -> Signature:
+    """Return the signature of a function's outermost wrapper, or its own if it has no wrapper."""
+    try:
+        return signature_of(func, follow_wrapped=False)
+    except (TypeError, ValueError):  # The wrapper is written in C, as lru_cache's is.
+        return signature_of(func)
+
+
+def _wrapper_rejects(func: Callable[..., Any], keywords: tuple[str, ...]) -> bool:
+    parameters = _outer_signature(func).parameters.values()
+    return not any(parameter.kind is Parameter.VAR_KEYWORD or parameter.name in keywords for parameter in parameters)
