@@ -67,7 +67,10 @@ def check_runnable(func: Callable[..., Any]) -> None:
     """Raise ConfigurationError for anything that would not do its work when it is called as a job."""
     refuse_method(func, "scheduler.every(minutes=5)")
     if not callable(func):
-        raise ConfigurationError(f"A job must be a function or another callable, got {func!r:.100}.")
+        raise ConfigurationError(
+            f"A job must be a function or another callable, got {func!r:.100}. If you called the function, pass it "
+            "without parentheses, and give its arguments separately: add(sync, schedule, args=['paris'])"
+        )
     click = loaded_module("click")
     if click is not None and isinstance(func, click.Command):
         raise ConfigurationError(

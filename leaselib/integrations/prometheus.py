@@ -13,7 +13,7 @@ from prometheus_client.core import GaugeMetricFamily, SummaryMetricFamily
 from prometheus_client.registry import Collector
 
 from leaselib import Scheduler
-from leaselib._util.validation import check_bool
+from leaselib._util.validation import check_bool, not_a_scheduler
 from leaselib.integrations._event_metrics import EventMetrics
 from leaselib.integrations._store_collector import StoreCollector
 
@@ -32,6 +32,8 @@ def observe(scheduler: Scheduler, registry: CollectorRegistry = REGISTRY, *, rea
     Raises:
         ValueError: The registry already contains leaselib's metrics.
     """
+    if not hasattr(scheduler, "health"):  # A proxy for a scheduler is accepted too.
+        raise not_a_scheduler(scheduler)
     if check_bool("read_store", read_store):
         StoreCollector(scheduler.store, registry)
     registry.register(_HealthCollector(scheduler))

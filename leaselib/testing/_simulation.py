@@ -6,7 +6,7 @@ import sys
 from datetime import datetime, timedelta
 
 from leaselib._util.clock import from_ms
-from leaselib._util.validation import Duration, aware_ms, check_bool, check_int, duration_ms
+from leaselib._util.validation import Duration, aware_ms, check_bool, check_int, duration_ms, not_a_scheduler
 from leaselib.errors import ConfigurationError
 from leaselib.events import Event
 from leaselib.scheduler import Scheduler
@@ -54,7 +54,7 @@ class Simulation(Triggers):
     ) -> None:
         super().__init__()
         if not isinstance(scheduler, Scheduler):
-            raise ConfigurationError(f"scheduler must be a Scheduler, got {scheduler!r:.100}.")
+            raise not_a_scheduler(scheduler)
         for name in jobs:
             scheduler._check_job(name)
         self._scheduler = scheduler

@@ -57,6 +57,13 @@ _REJECTION_MESSAGE = re.compile(
     "unsupported startup parameter",
     re.IGNORECASE,
 )
+_REJECTION_ADVICE = {
+    "database .* does not exist|no such database": (
+        "Correct the database name in the URL, or run CREATE DATABASE. leaselib creates its schema, but no database."
+    ),
+    "role .* does not exist|no such user": "Correct the user name in the URL, or run CREATE USER.",
+    "authentication failed|no password supplied": "Check the user name and the password.",
+}
 
 
 def server_error(sqlstate: str, message: str) -> Error:
@@ -87,6 +94,8 @@ def store_error(error: Exception, display_url: str, job: str | None = None) -> S
         message += f" (SQLSTATE {sqlstate})"
     if sqlstate in _ADVICE:
         message += f". {_ADVICE[sqlstate]}"
+    elif sqlstate == CONNECTION_REJECTED:
+        message += next((f". {fix}" for cause, fix in _REJECTION_ADVICE.items() if re.search(cause, single_line)), "")
     elif affected_job:
         message += f". Inspect the stored rows of job {affected_job!r}, and repair or delete any that are invalid."
 

@@ -15,9 +15,20 @@ import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
-from leaselib import At, Every, Health, MemoryStore, Scheduler, SQLiteStore, StoreError, integrations
+from leaselib import (
+    At,
+    ConfigurationError,
+    Every,
+    Health,
+    MemoryStore,
+    Scheduler,
+    SQLiteStore,
+    StoreError,
+    integrations,
+)
 from leaselib._util import clock
 from leaselib._util.clock import to_ms
+from leaselib.integrations.flask import Jobs
 from leaselib.integrations.prometheus import StoreCollector, observe
 from leaselib.testing import Simulation
 from tests.support.instance_info import register_instance
@@ -478,6 +489,12 @@ def test_every_gunicorn_worker_reports_all_runs_in_multiprocess_mode(tmp_path):
             metrics = scrape_server(port)
             assert metrics["leaselib_runs_total sync success"] > 0
             assert metrics["leaselib_store_up"] == 1
+
+
+@pytest.mark.parametrize("function", [observe, Simulation])
+def test_flask_extension_in_place_of_its_scheduler_is_rejected_with_advice(function):
+    with pytest.raises(ConfigurationError, match=r"got .*Jobs.*app.extensions\['leaselib'\]"):
+        function(Jobs())
 
 
 @pytest.mark.parametrize("path", [ALERT_RULES, GRAFANA_DASHBOARD], ids=lambda path: path.name)

@@ -122,8 +122,8 @@ def test_service_file_can_list_several_hosts(server, closed_port, make_store, tm
 @pytest.mark.parametrize(
     ("location", "message", "transient"),
     [
-        ("unknown_role:s3cret@127.0.0.1:{port}/postgres", "unknown_role", False),
-        ("postgres:s3cret@127.0.0.1:{port}/missing", "does not exist", False),
+        ("unknown_role:s3cret@127.0.0.1:{port}/postgres", "unknown_role.*user name", False),
+        ("postgres:s3cret@127.0.0.1:{port}/missing", "does not exist.*CREATE DATABASE", False),
         ("postgres:s3cret@127.0.0.1:{port}/postgres?sslmode=require", "does not support SSL", False),
         ("postgres:s3cret@127.0.0.1:{silent}/postgres?connect_timeout=0.2", "within 0.2 s", True),
         ("postgres:s3cret@127.0.0.1:{closed}/postgres", "refused", True),

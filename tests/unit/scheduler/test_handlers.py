@@ -31,6 +31,9 @@ def any_name(anything):
     assert isinstance(anything, RunContext)
 
 
+def annotated(run: RunContext): ...
+
+
 def bound(number, ctx):
     assert (number, type(ctx)) == (3, RunContext)
 
@@ -96,6 +99,36 @@ HANDLERS = [
 @pytest.mark.parametrize("handler", HANDLERS)
 def test_context_is_passed_by_name_or_as_the_only_required_argument(handler):
     assert run_once(handler).error is None
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+@pytest.mark.parametrize(
+    ("func", "kwargs", "warnings"),
+    [
+        (lambda shop: None, {}, 1),
+        (lambda shop, limit=5: None, {}, 1),
+        (functools.partial(lambda user, shop: None, "hunter2"), {}, 1),
+        (lambda shop: None, {"shop": "paris"}, 0),
+        (lambda shop="paris": None, {}, 0),
+        (lambda ctx, /: None, {}, 0),
+        (lambda _: None, {}, 0),
+        (annotated, {}, 0),
+    ],
+)
+def test_context_in_place_of_a_forgotten_argument_causes_a_warning(func, kwargs, warnings, is_stored, caplog):
+    scheduler = Scheduler(MemoryStore())
+    if is_stored:
+        scheduler.handler("sync")(func)
+        scheduler.put_job("sync", "sync", RARELY, kwargs=kwargs)
+    else:
+        scheduler.add(func, RARELY, name="sync", kwargs=kwargs)
+    assert ["parameter 'shop'" in message for message in caplog.messages] == [True] * warnings
+    assert "hunter2" not in caplog.text
+
+
+def test_result_of_a_call_is_rejected_with_advice():
+    with pytest.raises(ConfigurationError, match=r"got None.*without parentheses"):
+        Scheduler(MemoryStore()).add(unrelated_default(), RARELY)
 
 
 class Importer:
