@@ -11,7 +11,7 @@ from contextvars import ContextVar
 from typing import NamedTuple
 
 URL_PLACEHOLDER = "URL"
-SUGGESTION = re.compile(r"`[^`]*leaselib[^`]* [^`]*`")
+SUGGESTION = re.compile(r"`(?=[^`]*leaselib)[^`]*`")
 """Matches a suggested command in a message."""
 
 
