@@ -7,7 +7,7 @@ from collections import Counter
 from datetime import datetime, timedelta
 from functools import cache
 
-from leaselib._model.metadata import LOST_REASONS
+from leaselib._model.metadata import LOST_REASONS, MAX_SKIP_COUNT
 from leaselib._runtime.failures import Failure, describe_error
 from leaselib._util.formatting import escape
 from leaselib._util.logs import LibraryLogger, get_logger
@@ -82,13 +82,18 @@ class EventLog:
         if self._is_summary_pending:
             self._is_summary_pending = False
             _scheduler_log.warning(
-                "%d slots have been lost since %s (%s). Further lost slots are logged at INFO for up to a minute. "
+                "%s slots have been lost since %s (%s). Further lost slots are logged at INFO for up to a minute. "
                 "%s lists them all.",
-                self._lost_slots.total(),
+                _format_count(self._lost_slots.total()),
                 self._period_start,
-                ", ".join(f"{count} {reason}" for reason, count in self._lost_slots.most_common()),
+                ", ".join(f"{_format_count(count)} {reason}" for reason, count in self._lost_slots.most_common()),
                 suggest_command("status --lost"),
             )
+
+
+def _format_count(count: int) -> str:
+    """Mark a sum that may include a range whose slots were counted only up to the limit."""
+    return f"{count:,}+" if count >= MAX_SKIP_COUNT else str(count)
 
 
 def _is_loss(name: str, reason: str | None) -> bool:
@@ -142,6 +147,8 @@ def _make_record(logger: logging.Logger, level: int, event: Event) -> logging.Lo
 def _explain_loss(event: Event) -> str:
     job = str(event.job)
     subject, pronoun = ("These slots are", "them") if (event.count or 1) > 1 else ("This slot is", "it")
+    if event.count == MAX_SKIP_COUNT:
+        subject = f"These {MAX_SKIP_COUNT:,}+ slots are"
     return (
         f"{subject} lost, because {_LOSS_CAUSES[str(event.reason)]}. Unless the job has covers_missed=True, run "
         f"{pronoun} with {suggest_command('rerun --lost', job)} or drop {pronoun} with "

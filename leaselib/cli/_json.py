@@ -7,6 +7,7 @@ from dataclasses import fields
 from datetime import datetime
 from typing import Any
 
+from leaselib._model.metadata import MAX_SKIP_COUNT
 from leaselib._model.views import Instance, Run
 from leaselib._monitoring.display import age_s, lease_left_s, lease_state
 from leaselib._monitoring.handlers import HandlerSummary
@@ -25,6 +26,15 @@ DEFAULT_FORMER_INSTANCES = 20
 def encode_view(view: Any, *omitted: str) -> JsonObject:
     """Encode a dataclass whose field names are the keys. Unlike `asdict`, do not descend into users' values."""
     return {field.name: getattr(view, field.name) for field in fields(view) if field.name not in omitted}
+
+
+def mark_capped(slot_count: int) -> JsonObject:
+    """Return the key that marks a number of slots as a lower bound, if it is one."""
+    return {"capped": True} if slot_count >= MAX_SKIP_COUNT else {}
+
+
+def encode_lost(job: JobView) -> list[JsonObject]:
+    return [encode_view(lost) | mark_capped(lost.count) for lost in job.lost]
 
 
 def encode_location(url: str, store: Store) -> JsonObject:
@@ -96,7 +106,7 @@ def _encode_job(job: JobView, now: datetime, *, tokens: bool) -> JsonObject:
         "finished": job.finished,
         "last_error": job.last_error,
         "overdue_cause": job.overdue_cause,
-        "lost": [encode_view(lost) for lost in job.lost],
+        "lost": encode_lost(job),
         "queued_reruns": job.queued_reruns,
         "handler_paused": job.handler_paused and encode_view(job.handler_paused),
     }

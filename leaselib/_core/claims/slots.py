@@ -22,7 +22,7 @@ RETRY_MS = 250
 """The delay before a refused claim is repeated while a caller may be waiting."""
 ZONE_MISMATCH = (
     "The job already ran for this local time at a different instant, because instances have different time zone data. "
-    "Update the system's data or the tzdata package on all machines; `leaselib check` shows the version in use."
+    "Update the system's data or the tzdata package on all machines; `leaselib check URL` shows the version."
 )
 
 

@@ -17,7 +17,7 @@ from dataclasses import replace
 from leaselib._monitoring.display import format_slot_count, pluralize
 from leaselib._operations.selection import Selection
 from leaselib._util.suggestions import suggest_command
-from leaselib.cli import _arguments
+from leaselib.cli import _arguments, _json
 from leaselib.cli._bulk import bulk_actions, describe_no_match, read_selectors, report_errors
 from leaselib.cli._interaction import agrees
 from leaselib.cli._output import ExitCode, print_json, print_text
@@ -56,7 +56,7 @@ def _dismiss_one(store: Store, args: argparse.Namespace) -> ExitCode:
             f"dismissed whole. {suggest_command('runs', args.job)} lists the lost slots. Omit SLOT to dismiss them all."
         )
     if args.json:
-        print_json({"job": args.job, "dismissed": count})
+        print_json({"job": args.job, "dismissed": count, **_json.mark_capped(count)})
     elif count:
         print_text(f"Dismissed {format_slot_count(count, 'lost slot')} of {args.job}.")
     else:

@@ -66,7 +66,7 @@ def run(args: argparse.Namespace) -> ExitCode:
         runs = [_json.encode_run_detail(run, reruns[run.slot], now, tokens=args.tokens) for run in history.runs]
         skipped = job.skipped and _json.encode_view(job.skipped)
         fields = {"job": args.job, "now": now, "skipped": skipped, "runs": runs}
-        lost = [_json.encode_view(slots) for slots in job.lost]
+        lost = _json.encode_lost(job)
         print_json(fields | {"lost": lost, "gaps": [_encode_gap(gap) for gap in history.gaps]})
         return ExitCode.SUCCESS
     if history.runs:
@@ -122,4 +122,10 @@ def _format_gap(gap: Gap, now: datetime) -> str:
 
 
 def _encode_gap(gap: Gap) -> dict[str, object]:
-    return {"first": gap.first, "last": gap.last, "count": gap.slot_count, "kind": gap.kind}
+    return {
+        "first": gap.first,
+        "last": gap.last,
+        "count": gap.slot_count,
+        "kind": gap.kind,
+        **_json.mark_capped(gap.slot_count),
+    }

@@ -146,6 +146,7 @@ def test_follow_ends_with_the_numbers_done_and_failed(cli, db):
 def test_capped_count_is_shown_as_a_lower_bound(cli, db):
     put_hourly(db, "sync", 3_000)
     db.store.pause("sync")
+    assert cli("runs", db.url, "sync", "--json").out.count('"capped": true') == 2
     for command in ("status", "runs", "dismiss"):
         text = cli(command, db.url, "sync").out
         assert text.count("1,000") == text.count("1,000+") > 0
