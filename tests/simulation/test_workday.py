@@ -1,8 +1,11 @@
-"""Every due slot runs or is accounted for on a busy day, on every store."""
+"""Every due slot runs or is accounted for on a busy day, and repairs do the missing work once, on every store."""
+
+import re
 
 import pytest
 
 from tests.simulation.workday.runner import run_day
+from tests.support.releases import extract_release
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
@@ -15,7 +18,7 @@ def assert_days_pass(backend, seeds, new_store):
 
 
 @pytest.mark.long_except(backend=["sqlite", "redis"])
-@pytest.mark.parametrize(("backend", "seed"), [("memory", 0), ("sqlite", 1), ("redis", 10), ("postgres", 7)])
+@pytest.mark.parametrize(("backend", "seed"), [("memory", 0), ("sqlite", 2_022), ("redis", 10), ("postgres", 7)])
 def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
     assert_days_pass(backend, [seed], new_store)
 
@@ -28,7 +31,11 @@ def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
         ("memory", 16, 5),
         ("memory", 1_000, 5),
         ("memory", 1_005, 5),
-        ("sqlite", 2, 2),
+        ("memory", 2_017, 20),
+        ("sqlite", 2_000, 3),
+        ("redis", 2_023, 3),
+        ("postgres", 2_026, 3),
+        ("sqlite", 1, 3),
         ("redis", 4, 2),
         ("redis-cluster", 6, 1),
         ("postgres", 8, 2),
@@ -36,3 +43,20 @@ def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
 )
 def test_due_work_runs_or_is_accounted_for_on_more_days(backend, first, count, new_store, effort):
     assert_days_pass(backend, range(first, first + count * effort), new_store)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("seed", "pattern"),
+    [
+        pytest.param(2_028, r"S42: the UpdateJobMetadata .* as overlap", id="freeze during a run hides lost slots"),
+        pytest.param(2_002, r"S42: the ClaimRequest .* as overlap", id="outage during a run hides lost slots"),
+        pytest.param(2_024, r"S44: .* ran again .* for rerun_latest", id="repaired failure is rerun after trimming"),
+        pytest.param(2_022, r"S44: .* ran again .* for rerun --lost", id="repaired slot is lost again after an import"),
+        pytest.param(2_031, r"S44: .* ran twice at once", id="two callers rerun one slot"),
+        pytest.param(2_013, r"S42: .* of new as superseded", id="rerun supersedes the first catch-up"),
+    ],
+)
+def test_defect_of_release_0_4_is_detected(seed, pattern, tmp_path):
+    _, violations = run_day(seed, package_root=extract_release("695c7c0", tmp_path))
+    assert any(re.match(pattern, str(violation)) for violation in violations), violations

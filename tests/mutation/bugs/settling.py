@@ -70,3 +70,21 @@ def repaired_slot_stays_listed(original, state):
 @wrapper("_operations.dismissing:plan_dismissal", Workday("S43", first=14))
 def dismissal_of_one_slot_takes_all(original, state, slot_ms=None):
     return original(state)
+
+
+# Repairs
+
+
+@wrapper("_model.repairs:_drop_failures", Workday("S44", first=2_024))
+def repaired_failure_still_needs_a_rerun(original, *args):
+    return {}
+
+
+@wrapper("_model.repairs:Review.failed_slots_ms", Workday("L23", first=2_000))
+def only_the_last_failure_needs_a_rerun(original, *args):
+    return original(*args)[-1:]
+
+
+@wrapper("_core.jobs.lapses:LapseGuard._settle", Workday("S42", first=2_002))
+def slots_of_a_lapse_count_as_overlaps(original, *args):
+    return None

@@ -21,6 +21,7 @@ from tests.simulation.workday.plan import (
     RECORDING_MS,
     Definition,
 )
+from tests.simulation.workday.work_checks import check_work
 from tests.support.history import Violation
 
 DEFAULT_CATCH_UP_MS = 300_000
@@ -68,6 +69,7 @@ def check_day(day):
         violations += _check_overlaps(day, job)
         violations += _check_pause_writers(day, job)
         violations += check_ledger(day, job)
+        violations += check_work(day, job)
         violations += check_clients(day, job)
         violations += check_alerts(day, job)
     for job in day.holdings:
@@ -150,7 +152,7 @@ def _check_slot(day, slot):
     settled_ms = min(win.at_ms if win else day.end_ms, refusals[0][0] if refusals else day.end_ms)
     is_short = all(map(workers.is_certainly_short, day.definitions(slot.job)))
     ready_ms = max(slot.at_ms, _end_of_hold_ms(day, slot), _end_of_one_off_ms(day, slot))
-    deadline_ms = min(slot.deadline_ms, _overtaken_ms(day, slot))
+    deadline_ms = min(slot.deadline_ms, _overtaken_ms(day, slot), _revival_ms(day, slot))
     for instance, first_ms, last_ms in _attendances_of(day, slot):
         until_ms = min(last_ms, settled_ms, deadline_ms, slot.withdrawn_ms)
         period = max(first_ms, ready_ms), until_ms
@@ -159,7 +161,8 @@ def _check_slot(day, slot):
             invariant = "L8" if first_ms > slot.at_ms and "idle" in chance else "L21"
             yield Violation(invariant, f"{slot} {'waited until ' + str(win.at_ms) if win else 'never ran'}; {chance}")
             return
-    if win or refusals or day.is_recorded_as_lost(slot.job, slot.at_ms):
+    is_skipped = any(reason != "superseded" for _, reason in refusals)
+    if win or is_skipped or day.is_recorded_as_lost(slot.job, slot.at_ms):
         return
     if witness := _witness(day, slot):
         yield Violation("L20", f"{slot} neither ran nor has a recorded reason, although {witness.name} had the job")
@@ -173,6 +176,13 @@ def _overtaken_ms(day, slot):
     denser = [one for one in versions if 0 < one.definition.interval_ms < slot.definition.interval_ms]
     times_ms = [(max(one.since_ms, slot.at_ms + one.definition.interval_ms), one.until_ms) for one in denser]
     return min((from_ms for from_ms, until_ms in times_ms if from_ms < until_ms), default=math.inf)
+
+
+def _revival_ms(day, slot):
+    """Return when a run renewed a lease that had expired before the slot. That run continues, and the slot is lost."""
+    attempts = () if slot.definition.may_overlap else day.entries("attempt", slot.job)
+    gaps = [(earlier[1], later[0]) for attempt in attempts for earlier, later in pairwise(attempt.leases)]
+    return min((until_ms for since_ms, until_ms in gaps if since_ms < slot.at_ms <= until_ms), default=math.inf)
 
 
 def _end_of_hold_ms(day, slot):

@@ -1,6 +1,7 @@
 """The actions of programs that define stored jobs, and of operators. Each call has a `client` entry in the journal."""
 
 import itertools
+import tempfile
 import threading
 from contextlib import closing
 from dataclasses import asdict, replace
@@ -22,6 +23,7 @@ class Clients:
         self._world = world
         self._numbers = itertools.count(1)
         self._editions = {}
+        self._calls = []
 
     def _call(self, method, function, *, repeats=True, latency_s=LATENCY_S, job=None, **fields):
         """Call a function with a store of its own. With `repeats`, try again until the store responds."""
@@ -29,6 +31,7 @@ class Clients:
 
         name = f"client-{next(self._numbers)}"
         call = self._world.log("client", name=name, method=method, job=job, ended_ms=None, error=None, **fields)
+        self._calls.append(call)
         with closing(self._world.connect(name, latency_s)) as store:
             while call["ended_ms"] is None:
                 try:
@@ -39,6 +42,19 @@ class Clients:
                         sleep_ms(5_000)
                     else:
                         call.update(ended_ms=now_ms(), error=str(error), refusal=getattr(error, "outcome", None))
+
+    def command(self, *arguments, job=None):
+        self._call("command", lambda store: _run_command(store, *arguments), job=job, arguments=arguments)
+
+    def export_and_import(self):
+        """Move the jobs once no client is at work. That takes no virtual time."""
+        while any(call["ended_ms"] is None for call in self._calls):
+            sleep_ms(500)
+        with tempfile.TemporaryDirectory() as folder, self._world.switching_stores() as (old, new):
+            file = f"{folder}/jobs.jsonl"
+            codes = [_run_command(old, "export", "--output", file), _run_command(new, "import", file)]
+        if any(codes):
+            self._world.log("error", text=f"The export and the import exited with {codes}.")
 
     # Definitions
 
@@ -135,12 +151,23 @@ class Clients:
             slot = from_ms(slot_ms)
             self._call("run", lambda store: store.rerun(job, slot, wait=wait), repeats=False, job=job, slot_ms=slot_ms)
 
-    def rerun_lost(self, action):
-        from leaselib.cli import run_command
+    def racing_reruns(self, action):
+        """Let two operators ask for the same slot."""
+        rival = threading.Thread(target=self.rerun, args=(action,))
+        rival.start()
+        self.rerun(action)
+        rival.join()
 
-        url = "sqlite:///unused.db"
-        arguments = ["rerun", url, action.job, "--lost"]
-        self._call("rerun_lost", lambda store: run_command(arguments, url, store), job=action.job)
+    def rerun_latest(self, action):
+        """Leave the choice of the slot to leaselib."""
+        job, wait = action.job, REQUEST_WAIT_MS / 1_000
+        self._call("rerun_latest", lambda store: store.rerun(job, wait=wait), repeats=False, job=job)
+
+    def rerun_lost(self, action):
+        self.command("rerun", action.job, "--lost", "--yes", job=action.job)
+
+    def rerun_failed(self, action):
+        self.command("rerun", action.job, "--failed", job=action.job)
 
     def cancel(self, action):
         self._call("cancel", lambda store: store.cancel(action.job), job=action.job)
@@ -166,6 +193,13 @@ class Clients:
             return []
         *_, first = itertools.takewhile(lambda record: record["schedule"] == records[-1]["schedule"], records[::-1])
         return list(Definition(*first["schedule"]).slots(first["at_ms"], min(records[-1]["due_ms"] - 1, now_ms())))
+
+
+def _run_command(store, command, *arguments):
+    from leaselib.cli import run_command
+
+    url = "sqlite:///unused.db"
+    return run_command([command, url, *arguments], url, store)
 
 
 def _starting_now(definition):

@@ -8,7 +8,8 @@ The exemptions are:
 - A deletion, which ends the promise. That includes the expiry of a stored job and the removal of a job in code.
 - A one-off that gets a new time. It is promised at that time instead.
 - A slot that was just due when a pause or a new schedule came.
-- A slot that overlapped a run: an earlier run had a live lease before the next slot was due, or the store said so.
+- A slot that overlapped an attempt of an earlier run. That attempt had a live lease at the slot's time, or started
+  while the slot was waiting. Renewing an expired lease excuses no earlier slot, nor does a label such as `superseded`.
 - While running instances disagree, one with another schedule may pass the slots that only the newest schedule has.
   If no instance with the newest one is running, a claim may pass them too, but they must be accounted for by the end.
 - The oldest ranges of a full list.
@@ -56,6 +57,8 @@ class _Ledger:
 
     def check_write(self, before, after):
         if after.schedule is None:  # A deletion.
+            if before.schedule and after.sender == "import":
+                yield Violation("S42", f"the import at {after.at_ms} left out {self._job}")
             self._open.clear()
             self._lost.clear()
             return
@@ -67,7 +70,9 @@ class _Ledger:
         self._open -= {slot_ms for slot_ms in self._open if self._is_accounted_for(slot_ms, before, after)} | listed
         passed = {slot_ms for slot_ms in self._open if _is_due(slot_ms, before) and not _is_due(slot_ms, after)}
         if passed and after.claimed_under in (None, before.schedule):
-            yield Violation("S42", f"{writer} passed {self._describe(passed)} without a run, a skip or a loss")
+            reason = f" as {after.skipped[1]}" if after.skipped not in (None, before.skipped) else ""
+            subject = f"{writer} passed {self._describe(passed)}{reason}"
+            yield Violation("S42", f"{subject} without a run, a true skip or a loss")
 
         unlisted = listed_slots(before) - listed
         released = {slot_ms for slot_ms in unlisted if self._may_be_unlisted(slot_ms, before, after)}
@@ -110,12 +115,18 @@ class _Ledger:
         for since_ms, until_ms in day.pauses(job):
             if since_ms <= after.at_ms and since_ms - JUST_DUE_MS <= slot_ms < until_ms:
                 return True
-        latest_ms = min(slot_ms + before.schedule[0], after.at_ms)
-        for attempt in () if day.may_overlap(job) else day.entries("attempt", job):
-            if attempt.slot_ms < slot_ms <= attempt.ended_ms and attempt.at_ms <= latest_ms:
-                return True
-        claims = day.entries("claim", job)
-        return any(one.slot_ms == slot_ms and one.outcome == "overlap" and one.at_ms <= after.at_ms for one in claims)
+        return not day.may_overlap(job) and self._has_overlapped(slot_ms, slot_ms + before.schedule[0], after.at_ms)
+
+    def _has_overlapped(self, slot_ms, next_slot_ms, now_ms):
+        attempts = [one for one in self._day.entries("attempt", self._job) if one.slot_ms < slot_ms <= one.ended_ms]
+        if any(since_ms <= slot_ms <= until_ms for attempt in attempts for since_ms, until_ms in attempt.leases):
+            return True
+        claims = [one for one in self._day.entries("claim", self._job) if one.slot_ms == slot_ms]
+        refused_ms = [one.at_ms for one in claims if one.outcome == "overlap" and one.at_ms <= now_ms]
+        return any(
+            slot_ms <= since_ms <= min(next_slot_ms, now_ms) or any(since_ms <= ms <= until_ms for ms in refused_ms)
+            for since_ms, until_ms in (attempt.leases[0] for attempt in attempts)
+        )
 
     def _is_passed_by_rival(self, slot_ms, before, after):
         """Return whether an instance whose schedule lacks the slot has started or recorded a later one of its own."""

@@ -26,6 +26,9 @@ DEFINING_ACTIONS = ("put_job", "put_expiring_job", "racing_puts", "delete_job", 
 FIRST_ROUGH_SEED = 1_000
 """From this seed on, days also have `ROUGH_FAULTS`, racing puts and stored jobs whose runs may overlap."""
 ROUGH_FAULTS = ("duplicate", "hold", "freeze")
+FIRST_SMALL_SEED = 2_000
+"""From this seed on, days are small instead: one instance, a short history, and one incident after another."""
+FULL_HISTORY = 10_000
 MAX_LAG_MS = 12_000
 """A held or duplicated request reaches the store at most this late."""
 PAUSES = ("pause", "pause", "pause_until_bulk_resume", "timed_pause")
@@ -87,6 +90,7 @@ class Action:
         definition: The job's new definition. For a stored job, `start_ms` counts from the call.
         duration_ms: The length of an outage, a downtime, a removal or a pause.
         count: The number of jobs in a batch.
+        during: A job. The action waits until its handler is next called.
     """
 
     kind: str
@@ -96,6 +100,7 @@ class Action:
     definition: Definition | None = None
     duration_ms: int = 0
     count: int = 0
+    during: str | None = None
 
     def __str__(self) -> str:
         return " ".join(
@@ -105,9 +110,14 @@ class Action:
 
 @dataclass(frozen=True)
 class Plan:
+    """A day. Each run draws whether it fails, and one of the `styles` of `program.work`."""
+
     seed: int
     programs: tuple[Program, ...]
     actions: tuple[Action, ...] = field(default=())
+    history_size: int = FULL_HISTORY
+    failure_rate: float = 0.2
+    styles: tuple[str, ...] = ("abortable",)
 
     def keeping(self, indexes) -> Plan:
         """Return a copy with only the actions at these indexes."""
@@ -115,6 +125,10 @@ class Plan:
 
 
 def make_plan(seed: int) -> Plan:
+    return _small_day(seed) if seed >= FIRST_SMALL_SEED else _busy_day(seed)
+
+
+def _busy_day(seed: int) -> Plan:
     rng = Random(f"workday-{seed}")
     shared = {"shared": _code_job(rng)}
     limit_ms = 4_000 if seed % 3 == 0 else None  # With a short limit, each lost slot is recorded on its own.
@@ -298,3 +312,85 @@ def _incident(rng: Random, program: Program) -> list[Action]:
             if rng.random() < 1 / 3:
                 actions.append(Action(rng.choice(("cancel", "cancel_all")), repair_ms + rng.randrange(4_000), job=job))
     return actions
+
+
+# Small days
+
+
+def _small_day(seed: int) -> Plan:
+    rng = Random(f"small-{seed}")
+    in_code = {"tick": _small_job(rng), "report": replace(_small_job(rng), may_overlap=rng.random() < 1 / 2)}
+    stored = {"sync:steady": _small_job(rng), "mail:steady": replace(_small_job(rng), may_overlap=True)}
+    program = Program("web", 1, rng.choice((1, 2, 4)), in_code, dict.fromkeys(("sync", "mail", "digest")))
+    actions = [Action("put_job", 1_000, job=job, definition=definition) for job, definition in stored.items()]
+    for incident in rng.sample((_interrupted_run, _interrupted_run, _failures, _switch, _missed_first_slots), 3):
+        at_ms = max(action.at_ms + action.duration_ms for action in actions) + rng.randrange(5_000, 25_000)
+        actions += incident(rng, program, rng.choice((*in_code, *stored)), at_ms)
+    return Plan(
+        seed,
+        (program,),
+        tuple(sorted(actions, key=lambda action: action.at_ms)),
+        history_size=rng.choice((2, 3, 5)),
+        failure_rate=rng.choice((0, 0, 0.2)),
+        styles=("abortable", "checkpoint", "plain"),
+    )
+
+
+def _small_job(rng: Random) -> Definition:
+    """Return a job. A limit also lets the store trim its runs sooner. A long run can lose its lease in an outage."""
+    limit_ms = rng.choice((None, 4_000, 15_000))
+    work_ms = rng.choice((300, 1_500, 3_000, LEASE_MS + 2_000))
+    return Definition(rng.choice((10_000, 20_000)), work_ms=work_ms, limit_ms=limit_ms)
+
+
+def _small_repairs(rng: Random, job: str, at_ms: int) -> list[Action]:
+    kinds = rng.choices((*REPAIRS, "rerun_latest", "rerun_failed", "racing_reruns"), k=rng.choice((0, 1, 3)))
+    return [Action(kind, at_ms + rng.randrange(25_000), job=job) for kind in kinds]
+
+
+def _interrupted_run(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:
+    """Freeze the instance, disconnect it or kill it while a handler runs."""
+    kind = rng.choice(("freeze", "freeze", "outage", "outage_after_claim", "crash"))
+    duration_ms = rng.choice((LEASE_MS + 3_000, 45_000, 100_000, 150_000))
+    fault = Action(kind, at_ms, program.name, duration_ms=duration_ms, during=job)
+    return [fault, *_small_repairs(rng, job, at_ms + duration_ms + 10_000)]
+
+
+def _failures(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:
+    """Let a job fail for a while. An operator repairs it, and asks again when the rerun may have been trimmed."""
+    duration_ms = rng.choice((20_000, 45_000))
+    fixed_ms = at_ms + duration_ms
+    return [
+        Action("break_job", at_ms, job=job, duration_ms=duration_ms),
+        Action(rng.choice(("rerun_latest", "rerun_failed")), fixed_ms + rng.randrange(-3_000, 8_000), job=job),
+        *_small_repairs(rng, job, fixed_ms),
+        Action("rerun_latest", fixed_ms + rng.randrange(60_000, 100_000), job=job),
+    ]
+
+
+def _switch(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:
+    """Lose slots in a downtime, and move to another store while they are being rerun."""
+    repair_ms = at_ms + 60_000 + rng.randrange(10_000)
+    job = rng.choice((job, job, "mail:once"))
+    return [
+        Action("put_job", at_ms, job="mail:once", definition=Definition(0, 15_000, 1_500, limit_ms=4_000)),
+        Action("stop_program", at_ms, program.name, duration_ms=50_000),
+        Action(rng.choice(("rerun_lost", "rerun_lost", "rerun_latest", "racing_reruns")), repair_ms, job=job),
+        Action("switch_stores", repair_ms, program.name, duration_ms=rng.choice(DOWNTIMES_MS), during=job),
+    ]
+
+
+def _missed_first_slots(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:
+    """Let a new job's first two slots pass in a downtime. One is rerun while the other may still wait for a worker."""
+    definition = Definition(60_000, 15_000, rng.choice((300, 3_000)))
+    if ":" in job:
+        creation = Action("put_job", at_ms, job="sync:new", definition=definition)
+    else:
+        creation = Action("add", at_ms, program.name, "new", replace(definition, start_ms=at_ms + 15_000))
+    long_run = Definition(0, work_ms=20_000)
+    return [
+        creation,
+        Action("stop_program", at_ms + 6_000, program.name, duration_ms=72_000),
+        Action("put_batch", at_ms + 20_000, job="digest:long", definition=long_run, count=program.workers),
+        Action(rng.choice(("rerun_lost", "rerun_latest")), at_ms + rng.randrange(86_000, 96_000), job=creation.job),
+    ]

@@ -18,21 +18,33 @@ from functools import partialmethod
 from random import Random
 
 from tests.simulation.workday.clients import Clients
+from tests.simulation.workday.evening import repair_everything
 from tests.simulation.workday.plan import CODE, DEFINING_ACTIONS, HEARTBEAT_MS, LEASE_MS, MAX_LAG_MS, make_plan
-from tests.simulation.workday.world import HISTORY_SIZE, World, now_ms, options_of, sleep_ms, to_ms
+from tests.simulation.workday.world import World, now_ms, options_of, sleep_ms, to_ms
 from tests.support import virtual_threads
 from tests.support.deliberate_bug import install_deliberate_bug
 from tests.support.virtual_threads import KERNEL
 
 CALM_MS = 70_000
-"""The day ends this long after the last action and the last start of a job from a batch."""
+"""The evening begins this long after the last action and the last start of a job from a batch."""
 MAX_DRAIN_MS = 2_000_000
 INSTANCE_LATENCY_S = 0.02
-FAILURE_RATE = 0.2
+EVENING_WORK_MS = 50
+MAX_WAIT_FOR_CALL_MS = 25_000
 
 
 class HandlerError(Exception):
     """The failure of a handler, which is part of the day."""
+
+
+def work(ctx, work_ms, style):
+    """Spend time as a handler does that is `abortable`, also saves a `checkpoint`, or is a `plain` function."""
+    if style == "checkpoint":
+        ctx.checkpoint(ctx.attempt)
+    if style == "plain":
+        sleep_ms(work_ms)
+    else:
+        ctx.sleep(work_ms / 1_000)
 
 
 class Instance:
@@ -51,7 +63,7 @@ class Instance:
             max_workers=program.workers,
             lease=LEASE_MS / 1_000,
             heartbeat=HEARTBEAT_MS / 1_000,
-            history_size=HISTORY_SIZE,
+            history_size=world.plan.history_size,
         )
         self._log("up", workers=program.workers, handlers=program.handlers)
         for job, definition in program.jobs.items():
@@ -95,15 +107,20 @@ class Instance:
         source = ctx.job.partition(":")[0] if edition else CODE
         slot_ms = self._world.attempts[ctx.token]["slot_ms"]  # For a rerun, `ctx.slot` is the original slot.
         run = {"job": ctx.job, "slot_ms": slot_ms, "attempt": ctx.attempt, "reason": ctx.reason}
+        run |= {"token": ctx.token, "has_returned": False}
         call = self._log("call", source=source, edition=edition, seen_slot_ms=to_ms(ctx.slot), ended_ms=None, **run)
         if ctx.job in self._world.batch_jobs:
             self._world.last_activity_ms = now_ms() + work_ms
+        plan = self._world.plan
+        rng = Random(f"{plan.seed}-{ctx.job}-{slot_ms}")
+        fails = rng.random() < plan.failure_rate or ctx.job in self._world.broken_jobs
         try:
-            ctx.sleep(work_ms / 1_000)
+            work(ctx, EVENING_WORK_MS if self._world.is_evening else work_ms, rng.choice(plan.styles))
         finally:
             call["ended_ms"] = now_ms()
-        if Random(f"{self._world.seed}-{ctx.job}-{slot_ms}").random() < FAILURE_RATE:
+        if fails and not self._world.is_evening:
             raise HandlerError
+        call["has_returned"] = True
 
     def _on_event(self, event):
         if event.name not in ("start", "success", "failed"):
@@ -132,22 +149,32 @@ class Actions:
     Each action has its own thread. Those of one program, and those that define one job, take turns.
     """
 
-    def __init__(self, world, plan):
+    def __init__(self, world, clients):
         self._world = world
-        self._programs = {program.name: program for program in plan.programs}
+        self._programs = {program.name: program for program in world.plan.programs}
         self._instances = defaultdict(list)
         self._turns = defaultdict(threading.Lock)
         self._numbers = itertools.count(1)
-        self._clients = Clients(world)
-        for program in plan.programs:
+        self._clients = clients
+        for program in world.plan.programs:
             for _ in range(program.hosts):
                 self._start_instance(program.name)
 
     def perform(self, action):
         job = action.job if action.kind in DEFINING_ACTIONS else None
         with self._turns[action.program or job or object()]:
+            if action.during:
+                self._wait_for_call(action.during)
             self._world.log("action", text=str(action))
             getattr(self if hasattr(self, action.kind) else self._clients, action.kind)(action)
+
+    def _wait_for_call(self, job):
+        journal = self._world.journal
+        for _ in range(MAX_WAIT_FOR_CALL_MS // 200):
+            seen = len(journal)
+            sleep_ms(200)
+            if any(entry["kind"] == "call" and entry["job"] == job for entry in journal[seen:]):
+                return
 
     def _start_instance(self, program):
         instance = Instance(self._world, self._programs[program], f"{program}-{next(self._numbers)}")
@@ -164,7 +191,28 @@ class Actions:
     lose_responses = outage
     duplicate = hold = partialmethod(outage, lag_ms=MAX_LAG_MS)
 
+    def outage_after_claim(self, action):
+        """Begin an outage when a claim has won, so that its instance does not learn of the lease."""
+        has_won = threading.Event()
+        self._world.on_win[action.during] = has_won.set
+        has_won.wait(MAX_WAIT_FOR_CALL_MS / 1_000)
+        self.outage(replace(action, kind="outage"))
+
+    def switch_stores(self, action):
+        """Stop the only instance and the clients, move the jobs as the manual says, and start again."""
+        self._instances[action.program].pop().stop()
+        while any(attempt["ended_ms"] > now_ms() for attempt in self._world.attempts.values()):
+            sleep_ms(500)  # A run that has outlasted the stop would be exported as failed.
+        self._clients.export_and_import()
+        sleep_ms(action.duration_ms)
+        self._start_instance(action.program)
+
     # Programs
+
+    def break_job(self, action):
+        self._world.broken_jobs.add(action.job)
+        sleep_ms(action.duration_ms)
+        self._world.broken_jobs.discard(action.job)
 
     def freeze(self, action):
         name = self._instances[action.program][0].name
@@ -209,6 +257,11 @@ class Actions:
         self._change_code(action)
         holders[0].add(action.job, action.definition)
 
+    def add(self, action):
+        self._change_code(action)
+        for instance in self._instances[action.program]:
+            instance.add(action.job, action.definition)
+
     def remove(self, action):
         holders = [instance for instance in self._instances[action.program] if action.job in instance.jobs]
         for instance in holders:
@@ -224,9 +277,10 @@ class Actions:
 
 
 def run_day(plan, store_arguments):
-    world = World(plan.seed, store_arguments)
+    world = World(plan, store_arguments)
     logging.getLogger("leaselib").addHandler(ErrorLog(world))
-    actions = Actions(world, plan)
+    clients = Clients(world)
+    actions = Actions(world, clients)
     threads = []
     for action in plan.actions:
         sleep_ms(action.at_ms - now_ms())
@@ -237,6 +291,7 @@ def run_day(plan, store_arguments):
     actions_end_ms = now_ms()
     while now_ms() < min(max(actions_end_ms, world.last_activity_ms) + CALM_MS, actions_end_ms + MAX_DRAIN_MS):
         sleep_ms(5_000)
+    repair_everything(world, clients)
     world.log("end")
     world.log_runs()
     return world.journal

@@ -4,16 +4,15 @@ import json
 import threading
 import time
 from collections import Counter
-from contextlib import closing
+from contextlib import closing, contextmanager
 from datetime import datetime, timezone
 from random import Random
 
-from tests.simulation.workday.plan import LEASE_MS, MAX_LAG_MS
+from tests.simulation.workday.plan import FULL_HISTORY, LEASE_MS, MAX_LAG_MS
 from tests.support.virtual_stores import REAL_TIMEOUT_S, SharedStore
 from tests.support.virtual_threads import KERNEL, START_S
 
 START_MS = START_S * 1_000
-HISTORY_SIZE = 10_000
 RECORD_WRITES = ("ClaimRequest", "UpdateJobMetadata", "DeleteExpiredJob")
 """The requests that can change what a `record` entry shows."""
 
@@ -49,11 +48,14 @@ class World:
             others affect half of the batches: `lose_responses`, `duplicate`, and `hold`, which delivers a batch after
             its sender has given up.
         records: The latest `record` entry of each job.
-        attempts: The `attempt` entry of each token that has won.
+        attempts: The `attempt` entry of each token that has won. Its `leases` are the periods of a live lease.
+        broken_jobs: The jobs whose handlers fail.
+        on_win: For a job, a function to call when its next claim has won, before the response is sent.
+        is_evening: Whether the final repairs have begun. From then on, every handler succeeds quickly.
     """
 
-    def __init__(self, seed, store_arguments):
-        self.seed = seed
+    def __init__(self, plan, store_arguments):
+        self.plan = plan
         self.journal = []
         self.faults = Counter()
         self.batch_jobs = set()
@@ -61,7 +63,12 @@ class World:
         self.shared = SharedStore(*store_arguments)
         self.records = {}
         self.attempts = {}
+        self.broken_jobs = set()
+        self.on_win = {}
+        self.is_evening = False
+        self._store_arguments = store_arguments
         self._schedules = {}
+        self._runs = {}
 
     def log(self, kind, **fields):
         entry = {"kind": kind, "at_ms": now_ms(), **fields}
@@ -82,7 +89,7 @@ class World:
 
     def connect(self, name, latency_s, is_cut_off=lambda: False):
         """Return a store whose requests cross the network."""
-        rng = Random(f"{self.seed}-{name}")
+        rng = Random(f"{self.plan.seed}-{name}")
 
         def is_reachable():
             return not (self.faults["outage"] or is_cut_off())
@@ -91,6 +98,8 @@ class World:
             return self.faults[fault] and rng.random() < 1 / 2
 
         def deliver(requests, execute):
+            if self.plan.history_size < FULL_HISTORY:  # A claim may trim runs that the checks need.
+                self._observe_runs({one.job for one in requests if type(one).__name__ == "ClaimRequest"})
             return [response for part in _split(requests) for response in self._observe(name, part, execute(part))]
 
         def deliver_late(requests):
@@ -114,6 +123,16 @@ class World:
 
         return self.shared.connect(transmit)
 
+    @contextmanager
+    def switching_stores(self):
+        """Replace the store with an empty one of its kind, and yield both. What the block imports is one write."""
+        self._observe_runs(self.records)
+        old = self.shared
+        url, *others = self._store_arguments or [None]
+        self.shared = SharedStore(url and f"{url}-new", *others)  # A URL ends with its file or namespace.
+        yield [shared.connect(lambda requests, execute: execute(requests)) for shared in (old, self.shared)]
+        self._observe_records({job: {"sender": "import", "request": "import"} for job in self.records})
+
     def _observe(self, sender, requests, responses):
         writers = {}
         for request, response in zip(requests, responses, strict=True):
@@ -127,9 +146,10 @@ class World:
                 self._observe_claim(sender, request, response)
                 writers[request.job]["claimed_under"] = self._schedules.get(request.schedule)
             elif kind == "Heartbeat" and response:
-                self.attempts[request.token]["ended_ms"] = now_ms() + LEASE_MS
+                _extend_lease(self.attempts[request.token], request.lease_ms)
             elif kind in ("Finish", "Release") and response and not self.attempts[request.token]["status"]:
-                self.attempts[request.token].update(ended_ms=now_ms(), status=getattr(request, "status", "released"))
+                _extend_lease(self.attempts[request.token], 0)
+                self.attempts[request.token]["status"] = getattr(request, "status", "released")
             elif kind == "UpdateJobMetadata" and response:
                 self._observe_update(sender, request)
             elif kind == "PutEntry" and request.kind == "handler-pauses":
@@ -151,9 +171,11 @@ class World:
         self.log("claim", instance=sender, **run, **claim)
         if response.outcome == "won":
             if request.token not in self.attempts:
-                rerun_of_ms = to_ms(response.record.to_run().rerun_of)
-                self.attempts[request.token] = self.log("attempt", rerun_of_ms=rerun_of_ms, status=None, **run)
-            self.attempts[request.token]["ended_ms"] = now_ms() + LEASE_MS
+                run |= {"token": request.token, "rerun_of_ms": to_ms(response.record.to_run().rerun_of)}
+                self.attempts[request.token] = self.log("attempt", status=None, leases=[], **run)
+            _extend_lease(self.attempts[request.token], LEASE_MS)
+            if callback := self.on_win.pop(request.job, None):
+                callback()
 
     def _observe_records(self, writers):
         with KERNEL.without_delays():
@@ -183,18 +205,37 @@ class World:
     def log_runs(self):
         self.shared.set_server_clock()
         self._observe_records({job: {"sender": "end", "request": None} for job in self.records})
-        for job in sorted({attempt["job"] for attempt in self.attempts.values()}):
-            for run in self.shared.store.runs(job, HISTORY_SIZE, timeout=REAL_TIMEOUT_S):
-                self.log(
-                    "run",
-                    job=job,
-                    slot_ms=to_ms(run.slot),
-                    status=run.status,
-                    error=run.error,
-                    attempts=[[to_ms(attempt.started_at), to_ms(attempt.ended_at)] for attempt in run.attempts],
-                    lease_end_ms=to_ms(run.lease_end),
-                    ended_ms=to_ms(run.ended_at),
-                )
+        self._observe_runs({attempt["job"] for attempt in self.attempts.values()})
+        for run in self._runs.values():
+            self.log(
+                "run",
+                job=run.job,
+                slot_ms=to_ms(run.slot),
+                status=run.status,
+                error=run.error,
+                attempts=[[to_ms(attempt.started_at), to_ms(attempt.ended_at)] for attempt in run.attempts],
+                lease_end_ms=to_ms(run.lease_end),
+                ended_ms=to_ms(run.ended_at),
+            )
+
+    def _observe_runs(self, jobs):
+        """Remember each run as it ended, because its imported copy has other times."""
+        for job in sorted(jobs):
+            with KERNEL.without_delays():
+                runs = self.shared.store.runs(job, FULL_HISTORY, timeout=REAL_TIMEOUT_S)
+            for run in runs:
+                if self._runs.setdefault((job, run.slot), run).status == "running":
+                    self._runs[job, run.slot] = run
+
+
+def _extend_lease(attempt, lease_ms):
+    """Let an attempt's lease end this long from now. Renewing an expired lease does not close the gap."""
+    leases = attempt["leases"]
+    attempt["ended_ms"] = now_ms() + lease_ms
+    if leases and now_ms() <= leases[-1][1]:
+        leases[-1][1] = attempt["ended_ms"]
+    elif lease_ms:
+        leases.append([now_ms(), attempt["ended_ms"]])
 
 
 def _split(requests):
@@ -216,7 +257,8 @@ def _times(store_times_ms):
 
 def _schedule_in_force(metadata):
     """Return the text of the stored definition's schedule, the override, or the schedule that was registered last."""
-    if "since" not in metadata:
+    imported = metadata.get("imported_schedule")
+    if "since" not in metadata and not imported:
         return None
     if "version" in metadata:
         return json.loads(metadata["stored"])["schedule"]
@@ -224,4 +266,4 @@ def _schedule_in_force(metadata):
         return override
     registrations = [value for key, value in metadata.items() if key.startswith("registered:") and value[0]]
     newest = max(registrations, key=lambda registration: registration[2], default=None)
-    return newest and json.loads(newest[0])["schedule"]
+    return json.loads(newest[0])["schedule"] if newest else imported

@@ -64,6 +64,7 @@ INVARIANTS = {
     "S41": "Housekeeping and other programs neither delete a job's runs nor change whether it is paused.",
     "S42": "A write that moves a job's due time past a slot holds its run, skip or loss, or is a named exemption.",
     "S43": "A slot leaves the list of lost slots only when its rerun has succeeded or an operator has dismissed it.",
+    "S44": "A slot never runs twice at once, and does not run again after its success unless an operator names it.",
     "L1": "Every due slot promptly gets a run or a reported reason, and that reason is true.",
     "L2": "A run is taken over or closed within two heartbeats, plus request time, after its lease ends.",
     "L6": "Without the store, a handler is aborted within 250 ms after its local deadline or its process resumes.",
@@ -85,4 +86,5 @@ INVARIANTS = {
     "L21": "A slot waits only while no worker is idle and other sources have fewer runs or take turns with its own.",
     "L22": "In the end, each slot has run, was skipped, is listed as lost, or was repaired or dismissed. A past slot "
     "can be rerun, and a successful rerun takes it off the list.",
+    "L23": "Once handlers work again, the bulk reruns make each lost slot and each kept failure succeed.",
 }

@@ -1,0 +1,110 @@
+"""End a day as an operator would who has fixed the cause: look at what needs a rerun, and use the bulk commands."""
+
+import io
+import threading
+from contextlib import redirect_stdout, suppress
+
+from tests.simulation.workday.plan import FIRST_SMALL_SEED, FULL_HISTORY, Action
+from tests.simulation.workday.world import now_ms, sleep_ms, to_ms
+from tests.support.virtual_stores import REAL_TIMEOUT_S
+
+KEPT_FAILURES = 20
+QUIET_MS = 6_000
+"""The queued reruns count as done once none has started for this long."""
+MAX_ROUNDS = 8
+"""A job's queue is bounded, so a long list takes several commands."""
+MAX_WAIT_MS = 300_000
+
+
+def repair_everything(world, clients):
+    world.is_evening = True
+    world.log("evening")
+    _wait_until(lambda: all(call["ended_ms"] for call in _calls(world)))
+    usage = _usage_of_rerun()  # Release 0.4 lacks two of the flags.
+    for view in _overview(world):
+        failed_ms = _kept_failures_ms(world, view.name) if "--all-failures" in usage else []
+        world.log("listed", job=view.name, lost_count=sum(slots.count for slots in view.lost), failed_ms=failed_ms)
+    of_failures = "--all-failures" if "--all-failures" in usage else "--failed"
+    clients.command("rerun", of_failures)
+    if "--follow" in usage and world.plan.seed >= FIRST_SMALL_SEED:  # On other days, some jobs have no instance.
+        _follow_lost_slots(world, clients)
+    else:
+        _queue_lost_slots(world, clients)
+    world.log("repaired")
+    _ask_again(world, clients, of_failures)
+
+
+def _usage_of_rerun():
+    from leaselib.cli import run_command
+
+    with redirect_stdout(io.StringIO()) as output, suppress(SystemExit):
+        run_command(["rerun", "--help"], None)
+    return output.getvalue()
+
+
+def _kept_failures_ms(world, job):
+    """Return the slots of the failures that the manual promises to keep, whether or not they have been repaired."""
+    runs = world.shared.store.runs(job, FULL_HISTORY, timeout=REAL_TIMEOUT_S)
+    failed = [run for run in runs if run.status in ("failed", "interrupted")]
+    return [to_ms(run.rerun_of or run.slot) for run in failed[: min(KEPT_FAILURES, world.plan.history_size)]]
+
+
+def _follow_lost_slots(world, clients):
+    thread = threading.Thread(target=clients.command, args=("rerun", "--lost", "--follow", "--yes"))
+    thread.start()
+    thread.join(MAX_WAIT_MS / 1_000)
+    if thread.is_alive():
+        raise TimeoutError("`rerun --lost --follow` did not end.")
+    _wait_for_reruns(world)
+
+
+def _queue_lost_slots(world, clients):
+    for _ in range(MAX_ROUNDS):
+        before = _count_lost(world)
+        clients.command("rerun", "--lost", "--yes")
+        _wait_for_reruns(world)
+        if _count_lost(world) in (0, before):
+            break
+
+
+def _count_lost(world):
+    return sum(slots.count for view in _overview(world) for slots in view.lost)
+
+
+def _ask_again(world, clients, of_failures):
+    """Repeat the commands, and let leaselib choose a slot of each job. Nothing that is done may run again."""
+    actions = [Action("rerun_latest", now_ms(), job=job) for job in world.records if job not in world.batch_jobs]
+    threads = [threading.Thread(target=clients.rerun_latest, args=(action,)) for action in actions]
+    for thread in threads:
+        thread.start()
+    clients.command("rerun", of_failures)
+    clients.command("rerun", "--lost", "--yes")
+    for thread in threads:
+        thread.join()
+    _wait_for_reruns(world)
+
+
+def _overview(world):
+    from leaselib import overview
+
+    world.shared.set_server_clock()
+    return overview(world.shared.store, timeout=REAL_TIMEOUT_S)
+
+
+def _calls(world):
+    return [entry for entry in world.journal if entry["kind"] == "call"]
+
+
+def _wait_for_reruns(world):
+    def is_quiet():
+        return all(call["at_ms"] < now_ms() - QUIET_MS for call in _calls(world) if call["reason"] == "manual")
+
+    sleep_ms(QUIET_MS)
+    _wait_until(is_quiet)
+
+
+def _wait_until(condition):
+    """Wait for a limited time. The checks report whatever is then left undone."""
+    deadline_ms = now_ms() + MAX_WAIT_MS
+    while not condition() and now_ms() < deadline_ms:
+        sleep_ms(700)

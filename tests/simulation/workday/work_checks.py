@@ -1,0 +1,77 @@
+"""Judge the work done, by the `ctx.slot` of each handler call: repairs do the missing work, and do it once.
+
+A slot has succeeded once a handler has returned from it and the store has accepted that outcome.
+"""
+
+from collections import defaultdict
+from itertools import combinations, pairwise
+
+from tests.simulation.workday.ledger import listed_slots
+from tests.support.history import Violation
+
+
+def check_work(day, job):
+    attempts = {attempt.token: attempt for attempt in day.entries("attempt", job)}
+    (repaired,) = day.entries("repaired")
+    tries, done = defaultdict(list), set()
+    for call in day.entries("call", job):
+        attempt = attempts[call.token]
+        tries[call.seen_slot_ms].append(attempt)
+        if call.has_returned and attempt.status == "success" and attempt.ended_ms <= repaired.at_ms:
+            done.add(call.seen_slot_ms)
+    for slot_ms, of_slot in tries.items():
+        yield from _check_repeats(day, f"slot {slot_ms} of {job}", of_slot)
+    for listed in day.entries("listed", job):
+        yield from _check_repairs(day, listed, done)
+
+
+def _check_repeats(day, subject, attempts):
+    for earlier, later in combinations(sorted(attempts, key=lambda attempt: attempt.at_ms), 2):
+        if any(since_ms <= later.at_ms < until_ms for since_ms, until_ms in earlier.leases):
+            yield Violation("S44", f"{subject} ran twice at once, from {earlier.at_ms} and from {later.at_ms}")
+        elif earlier.status == "success":
+            client = _client_of(day, later)
+            if client is None or client.method != "run":  # Otherwise an operator has named the slot.
+                cause = " ".join(getattr(client, "arguments", [client.method])) if client else "no client"
+                repeat = f"ran again at {later.at_ms} for {cause}"
+                yield Violation("S44", f"{subject} succeeded at {earlier.ended_ms}, and {repeat}")
+
+
+def _client_of(day, attempt):
+    """Return the client's call that requested an attempt's run, or None."""
+    request_id = day.first_win(attempt.job, attempt.slot_ms).request_id
+    sender = next((one.sender for one in day.entries("request", attempt.job) if one.id == request_id), None)
+    return next((call for call in day.entries("client") if call.name == sender), None)
+
+
+def _check_repairs(day, listed, done):
+    """Check that the operator saw every lost slot, and that all listed slots succeeded in the bulk repairs."""
+    job = listed.job
+    records = day.records_between(job, listed.at_ms, day.end_ms)
+    has_instance = any(last_ms == day.end_ms for _, _, last_ms in day.attendances(job))
+    if not has_instance or records[-1].schedule is None or any(end_ms > listed.at_ms for _, end_ms in day.pauses(job)):
+        return
+    lost = listed_slots(records[0])
+    if listed.lost_count < len(lost):
+        yield Violation("L23", f"{job} had {len(lost)} lost slots at {listed.at_ms}, but showed {listed.lost_count}")
+    failed = {slot_ms for slot_ms in listed.failed_ms if not _was_withdrawn(day, job, slot_ms)}
+    for kind, slots_ms in (("lost", lost), ("failed", failed - _dismissed_slots(day, job))):
+        if missing := sorted(slots_ms - done):
+            yield Violation("L23", f"the {kind} slots {missing[:5]} of {job} have not succeeded after the bulk repairs")
+
+
+def _was_withdrawn(day, job, slot_ms):
+    """Return whether the job has been deleted since a slot, or was a one-off then and has got a new time."""
+    for before, after in pairwise(day.entries("record", job)):
+        if before.schedule not in (None, after.schedule) and slot_ms <= after.at_ms:
+            interval_ms, start_ms = before.schedule
+            if after.schedule is None or (not interval_ms and start_ms <= slot_ms):
+                return True
+    return False
+
+
+def _dismissed_slots(day, job):
+    """Return the lost slots that an operator has given up, even if a rerun of them has failed."""
+    senders = {call.name for call in day.entries("client", job) if call.method == "dismiss"}
+    writes = [(before, after) for before, after in pairwise(day.entries("record", job)) if after.sender in senders]
+    return {slot_ms for before, after in writes for slot_ms in listed_slots(before) - listed_slots(after)}
