@@ -49,7 +49,7 @@ def file_name(block):
 
 
 def code_spans(text):
-    return re.findall(r"`([^`]+)`", text)
+    return re.findall(r"`([^`]+)`", re.sub(r"(?s)```.*?```", "", text))
 
 
 def tables(page, first_column):

@@ -88,6 +88,7 @@ class AttemptLifecycle:
         if unused_ms > record.lease_ms:  # The claim won before an outage, and its resend has renewed the lease.
             attempt.renew(sent_ms - unused_ms)
             self._shard.outbox.send(self._leases.guard(attempt, self._shard.health.main, None))
+            self._shard.replan(claim.job, now_ms, self._shard.timing.request_retry_ms)  # After the guard has settled.
         attempt.renew(sent_ms)
         self._shard.attempts[record.token] = attempt
         return attempt

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import ClassVar
 
+from leaselib._core.claims.slots import SlotClaim
 from leaselib._core.shard import ShardState
 from leaselib._core.state.attempt import ActiveAttempt
 from leaselib._core.state.job import Claim, ErrorScope, LoadedJob, Urgency
@@ -59,6 +60,10 @@ class TakeoverClaim(Claim):
             shard.claim_after_backup_delay(self, now_ms)
             return False
         due_ms = shard.deferral_end_ms(self.run_job, now_ms, is_new_run=False)
+        slot = self.job.next_claim
+        if due_ms is not None and isinstance(slot, SlotClaim) and slot.slack_ms and slot.token is None:
+            # A slot of the outage was deferred too. It goes first, or it would seem to have overlapped this attempt.
+            due_ms = max(due_ms, (slot.due_ms or now_ms) + 1)
         if due_ms is None or due_ms <= now_ms:
             return True
         self.was_deferred = True

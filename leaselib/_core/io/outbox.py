@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import abc
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar, cast
 
@@ -183,13 +184,19 @@ class AbandonedClaim(PendingRequest[bool]):
 
     No handler ran under the claim, and the claim is not repeated, so the release cannot add a start beyond
     `max_attempts`. Without it, a job with `max_attempts=1` would lose a run that never started.
+
+    It is not sent once a slot has come due after the lease. That slot would then seem to have overlapped the run.
     """
 
-    def __init__(self, outbox: Outbox, claim: Claim, token: str, now_ms: int) -> None:
+    def __init__(self, outbox: Outbox, claim: Claim, token: str, now_ms: int, store_ms: int) -> None:
         options = claim.run_job.options
         self._outbox = outbox
         self._request = Release(job=claim.job.name, slot_ms=claim.slot_ms, token=token)
         self._expires_ms = now_ms + options.lease_ms + options.call_timeout_ms
+        with suppress(Exception):  # Planning reports a schedule that raises.
+            next_ms = claim.job.schedule.next_ms(claim.first_sent_store_ms + options.lease_ms)
+            if next_ms is not None and options.overlap == "skip":
+                self._expires_ms = min(self._expires_ms, now_ms + next_ms - store_ms)
 
     def build(self, now_ms: int) -> Release | None:
         return self._request if now_ms < self._expires_ms else None

@@ -14,6 +14,7 @@ from leaselib.stores._finding import Finding, alembic_warning, error, ok, warnin
 from leaselib.stores.sqlite import _filesystem
 from leaselib.stores.sqlite._config import SQLiteConfig
 from leaselib.stores.sqlite._errors import require_supported_library, store_error
+from leaselib.stores.sqlite._file import uri_of
 from leaselib.stores.sqlite._handle import FileHandle
 
 MIB = 2**20
@@ -43,7 +44,7 @@ def _check_migrations(file: Path, config: SQLiteConfig) -> list[Finding]:
         return []
     handle = FileHandle(config)  # Its lock delays a fork until the connection is closed.
     try:  # Unlike mode=ro, mode=rw removes the -wal and -shm files that it has created.
-        with handle.lock, closing(sqlite3.connect(f"{file.as_uri()}?mode=rw", uri=True, timeout=0.1)) as db:
+        with handle.lock, closing(sqlite3.connect(uri_of(file), uri=True, timeout=0.1)) as db:
             tables = db.execute("SELECT 1 FROM sqlite_master WHERE name GLOB '*alembic_version*'").fetchall()
     except sqlite3.Error as cause:
         return [warning("migrations", f"the tables are not readable: {cause}", "Check again once the file is usable.")]

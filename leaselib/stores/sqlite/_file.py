@@ -13,6 +13,7 @@ import threading
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import quote
 
 from leaselib.stores._connection import NotInitializedError
 from leaselib.stores.sqlite import _filesystem, _schema
@@ -116,9 +117,16 @@ def _create_if_missing(path: str) -> None:
         Path(path).touch(0o600, exist_ok=False)
 
 
+def uri_of(path: Path) -> str:
+    """Return the URI that opens an existing file. From Python 3.14 on, `Path.as_uri` imports modules when called."""
+    text = path.as_posix()
+    root = "" if text.startswith("/") else "/"  # A Windows path begins with its drive.
+    return f"file://{root}{quote(os.fsencode(text), safe='/:')}?mode=rw"
+
+
 def _connect(path: str) -> sqlite3.Connection:
     """Connect in autocommit mode, without SQLite's own busy timeout."""
-    uri = f"{Path(path).as_uri()}?mode=rw"
+    uri = uri_of(Path(path))
     if sys.version_info >= (3, 12):
         return sqlite3.connect(uri, uri=True, timeout=0, check_same_thread=False, autocommit=True)
     return sqlite3.connect(uri, uri=True, timeout=0, check_same_thread=False, isolation_level=None)

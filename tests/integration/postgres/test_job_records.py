@@ -49,7 +49,7 @@ def update(store, job="job", /, **changes):
 def execute(connection, request):
     """Execute a request in the connection's transaction, with no lock timeout, and return the encoded response."""
     (encoded,) = json.loads(encode_batch([request]))
-    statement = f"SELECT leaselib.execute_request_{VERSION}('default', %s, leaselib.now_ms_8(), true, false)::json"
+    statement = "SELECT leaselib.execute_request_9('default', %s, leaselib.now_ms_8(), true, false)::json"
     return connection.execute(statement, (json.dumps(encoded),)).fetchone()[0]
 
 

@@ -131,7 +131,7 @@ def test_malformed_record_affects_only_its_job_within_a_batch(server, store, rec
     assert [run.job for run in good_state.unfinished] == ["good"]
     for error in [*errors, bad_state]:
         assert (error.job, error.transient) == ("bad", False)
-        assert "purge --force" in str(error)
+        assert "purge URL bad --force" in str(error)
     assert admin.hgetall(runs_key("bad")) == before
     assert store.purge("bad", force=True) == 1
     assert claim(store, slot, "bad").outcome == "superseded"

@@ -3,6 +3,7 @@
 import shutil
 import ssl
 import subprocess
+import time
 from functools import partial
 from urllib.parse import quote
 
@@ -61,7 +62,10 @@ def test_wrong_host_name_is_rejected_unless_the_check_is_disabled(certificates, 
 
 
 def test_expired_certificate_is_rejected(certificates, connect):
-    with tls_server(*certificates.issue("expired", "IP:127.0.0.1", days=-1), certificates.authority) as (_, port):
+    expired = certificates.issue("expired", "IP:127.0.0.1", days=0)  # Recent versions of OpenSSL refuse -1.
+    issued = int(time.time())
+    with tls_server(*expired, certificates.authority) as (_, port):
+        until(lambda: int(time.time()) > issued, "the certificate to expire")
         for check in ("true", "false"):
             url = f"rediss://127.0.0.1:{port}?ssl_ca_certs={certificates.authority}&ssl_check_hostname={check}"
             assert_permanent(connect(url).ping, "certificate verification.*expired")

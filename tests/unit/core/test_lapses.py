@@ -110,3 +110,16 @@ def test_one_off_that_comes_due_in_a_lapse_still_runs():
     hold_up(world, a, "freeze", 3 * MINUTE_MS)
     world.advance(2 * MINUTE_MS)
     assert (lost(world), world.run(SLOT_MS + 90_000).status) == ([], "success")
+
+
+@both_kinds
+@pytest.mark.parametrize("max_late", [60, 600], ids=["abandoned", "resent"])
+def test_claim_that_won_just_before_an_outage_hides_no_slot(kind, max_late):
+    world, a = during_a_run(kind, Work(), max_late=max_late)
+    world.work = lambda *_: Work(15_000)
+    world.inject(lost_response(), "claim")
+    while world.run(slots(1)[0]) is None:
+        world.advance(10)
+    hold_up(world, a, "outage", 4 * MINUTE_MS + 5_000)
+    world.advance(30_000)
+    assert lost(world) == [slot_ms for slot_ms in slots(5) if world.run(slot_ms) is None] != []

@@ -128,12 +128,12 @@ def test_creating_and_closing_a_store_does_not_connect():
             listener.accept()
 
 
-def test_missing_driver_error_names_the_extra(monkeypatch):
+def test_missing_driver_error_names_the_package(monkeypatch):
     # Import the package again without psycopg. monkeypatch restores the original modules afterwards.
     monkeypatch.delattr("leaselib.stores.postgres")
     for name in list(sys.modules):
         if name.startswith("leaselib.stores.postgres"):
             monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, "psycopg", None)
-    with pytest.raises(ConfigurationError, match=r"leaselib\[postgres\]"):
+    with pytest.raises(ConfigurationError, match=r"psycopg\[binary\]"):
         open_store("postgresql://h/db")
