@@ -1,0 +1,144 @@
+"""Which slots a pause, a new schedule or a lapse settles, and what the update stores."""
+
+import pytest
+
+from leaselib._model import settling
+from leaselib._model.metadata import MAX_LOST_ENTRIES, MAX_SKIP_COUNT, Pause
+from leaselib._model.pauses import JUST_DUE_MS
+from leaselib._model.settling import Skipped
+from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, run, stored_job
+
+PAUSE = Pause(None, 8 * M + 30_000, "ann", "")
+ONCE = ONE_OFF.describe()
+
+
+def span(first, last, reason="missed"):
+    return Skipped(first * M, last * M, reason, last - first + 1)
+
+
+def spans(settlement):
+    return settlement and list(settlement.skipped)
+
+
+WAITING = {
+    "on time": (job(due=11 * M), NOW, None),
+    "finished": (job(), NOW, None),
+    "already run": (job(run(10 * M), due=8 * M), NOW, None),
+    "overdue": (job(due=8 * M), NOW, [span(8, 10)]),
+    "stored": (stored_job(due=8 * M), NOW, [span(8, 10)]),
+    "due now": (job(due=8 * M), 10 * M, [span(8, 9)]),
+    "just due": (job(due=10 * M), 10 * M + JUST_DUE_MS, None),
+    "paused": (job(due=8 * M, paused=list(PAUSE)), NOW, [span(8, 8), span(9, 10, "paused")]),
+    "running": (job(run(7 * M, "running"), due=8 * M), NOW, [span(8, 10, "overlap")]),
+    "running with unknown overlap": (stored_job(run(7 * M, "running"), due=8 * M), NOW, [span(8, 10)]),
+    "stored one-off": (stored_job(text=ONCE, due=8 * M), NOW, None),
+    "malformed": (stored_job(stored="{", due=8 * M), NOW, None),
+    "custom": (job(text="Custom()", due=8 * M), 8 * M + JUST_DUE_MS + 1, [span(8, 8)]),
+    "custom and just due": (job(text="Custom()", due=8 * M), 8 * M + JUST_DUE_MS, None),
+    "custom and settled": (job(text="Custom()", due=8 * M + 1, skipped=[8 * M, "missed", 1]), NOW, None),
+}
+
+
+@pytest.mark.parametrize("case", WAITING)
+def test_pause_and_new_schedule_settle_the_waiting_slots(case):
+    state, now_ms, expected = WAITING[case]
+    assert spans(settling.settle_before_pause(state, now_ms, None)) == expected
+    assert spans(settling.settle_before_new_schedule(state, now_ms, None, None)) == expected
+
+
+def test_pause_of_the_handler_explains_slots():
+    state, expected = stored_job(due=8 * M), [span(8, 8), span(9, 10, "paused")]
+    settlement = settling.settle_before_pause(state, NOW, PAUSE)
+    assert (spans(settlement), settlement.changes["due"]) == (expected, 11 * M)
+    assert spans(settling.settle_before_new_schedule(state, NOW, PAUSE, None)) == expected
+    assert spans(settling.settle_lapse(state, MINUTELY, range(NOW), NOW, PAUSE)) == expected
+
+
+@pytest.mark.parametrize(
+    ("text", "last", "due_ms"), [("every 1 min", 10, 11 * M), ("Custom()", 8, 8 * M + 1), (ONCE, 8, None)]
+)
+def test_pause_moves_the_due_time_past_the_settled_slots(text, last, due_ms):
+    changes = settling.settle_before_pause(job(text=text, due=8 * M), NOW, None).changes
+    assert changes == {
+        "due": due_ms,
+        "skipped": [last * M, "missed", last - 7],
+        "lost": [lost(8, last)],
+        "lost_at": NOW,
+    }
+
+
+def test_new_schedule_does_not_lose_the_slot_that_it_keeps():
+    settlement = settling.settle_before_new_schedule(job(due=8 * M), NOW, None, 10 * M)
+    assert settlement.changes == {"lost": [lost(8, 9)], "lost_at": NOW}
+
+
+def test_only_a_new_schedule_settles_the_due_slot_of_an_unregistered_job():
+    state = job(text=None, due=8 * M)
+    assert settling.settle_before_pause(state, NOW, None) is None
+    changes = settling.settle_before_new_schedule(state, NOW, None, None).changes
+    assert changes == {"skipped": [8 * M, "missed", 1], "lost": [lost(8, 8)], "lost_at": NOW}
+
+
+@pytest.mark.parametrize(
+    ("state", "schedule", "lapse", "expected"),
+    [
+        (job(due=7 * M), MINUTELY, range(9 * M, 10 * M), [span(7, 9)]),
+        (stored_job(due=10 * M), MINUTELY, range(9 * M, 10 * M + 1), [span(10, 10)]),
+        (job(due=7 * M), MINUTELY, range(9 * M + 1, 10 * M), None),
+        (job(due=11 * M), MINUTELY, range(NOW), None),
+        (job(due=9 * M, paused=list(PAUSE)), MINUTELY, range(NOW), None),
+        (job(due=8 * M), ONE_OFF, range(NOW), [span(8, 8)]),
+        (stored_job(due=8 * M), ONE_OFF, range(NOW), None),
+        (stored_job(), ONE_OFF, range(NOW), None),
+    ],
+)
+def test_lapse_that_contains_a_slot_loses_the_unsettled_slots_up_to_its_end(state, schedule, lapse, expected):
+    assert spans(settling.settle_lapse(state, schedule, lapse, NOW, None)) == expected
+
+
+@pytest.mark.parametrize(
+    ("state", "streak"),
+    [
+        (job(), 3),
+        (job(run(M), skipped=[7 * M, "busy", 4]), 7),
+        (job(skipped=[8 * M, "late", 4]), 6),
+        (job(run(7 * M), skipped=[7 * M, "overlap", 4]), 3),
+    ],
+)
+def test_streak_counts_each_slot_since_the_last_run_once(state, streak):
+    changes = settling.settle(state, MINUTELY, [span(8, 8, "overlap"), span(9, 10, "paused")], NOW).changes
+    assert changes == {"due": 11 * M, "skipped": [10 * M, "paused", streak]}
+
+
+@pytest.mark.parametrize(("reason", "failed"), [("missed", True), ("paused", None)])
+def test_stored_job_finishes_with_its_last_slot(reason, failed):
+    changes = settling.settle(stored_job(retention=M), ONE_OFF, [span(8, 8, reason)], NOW).changes
+    assert (changes["due"], changes["expires"], changes.get("failed")) == (None, NOW + M, failed)
+
+
+def test_corrected_due_time_is_guarded_and_settles_nothing():
+    settlement = settling.correct_due_time(stored_job(due=60 * M, lost_at=5), MINUTELY, 11 * M, NOW)
+    expected = {"version": "1", "due": 60 * M, "lost_at": 5, "skipped": None, "paused": None, "schedule": None}
+    assert settlement == ({"due": 11 * M}, expected, (), [])
+
+
+def test_settlement_reports_the_range_that_it_pushes_off_the_list():
+    state = job(lost=[lost(minute, minute) for minute in range(0, 2 * MAX_LOST_ENTRIES, 2)])
+    assert settling.settle(state, MINUTELY, [span(900, 901)], 902 * M).dropped == state.facts.lost[:1]
+
+
+@pytest.mark.parametrize(
+    ("periods", "expected"),
+    [
+        ([(range(3 * M, 3 * M + 1), None)], [span(1, 2), span(4, 5)]),
+        ([(range(2 * M + 1, 3 * M), "paused")], [span(1, 5)]),
+        ([(range(5 * M, 9 * M), "paused")], [span(1, 4), span(5, 5, "paused")]),
+        ([(range(3 * M), "paused"), (range(M, 9 * M), "overlap")], [span(1, 2, "paused"), span(3, 5, "overlap")]),
+    ],
+)
+def test_each_slot_gets_the_reason_of_its_first_period(periods, expected):
+    assert list(settling.give_reasons(MINUTELY, M, 5 * M, periods)) == expected
+
+
+def test_count_of_slots_is_capped():
+    assert settling.give_reasons(MINUTELY, M, 5000 * M, []) == ((M, 5000 * M, "missed", MAX_SKIP_COUNT),)

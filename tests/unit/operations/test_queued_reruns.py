@@ -1,0 +1,68 @@
+"""Which reruns a bulk repair queues, and why it leaves others out."""
+
+import pytest
+
+from leaselib._model import repairs
+from leaselib._model.metadata import QUEUED_DEADLINE_MS, run_requests_of
+from leaselib._operations import queued_reruns
+from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS, MIN_RETENTION_MS, RerunPlanner, plan_drop, plan_queue
+from tests.support.job_states import NOW, ONE_OFF, M, job, lost, queued, run, stored_job
+
+HISTORY = [run(M, "failed"), run(2 * M, "failed"), run(9 * M, "failed", rerun_of=4 * M)]
+UNKNOWN = [0, 9, "missed", 3, "Custom()"]
+FULL = range(1, MAX_QUEUED_RERUNS + 1)
+FULL_QUEUE = {key: request for slot_ms in FULL for key, request in queued(slot_ms).items()}
+
+
+@pytest.mark.parametrize(
+    ("selected", "state", "minutes", "cause"),
+    [
+        ("failed", job(failed=True, failures=[M], expires=NOW), [1], None),
+        ("failed", job(failed=True, failures=[M, 2 * M]), [2], "earlier"),
+        ("failed", job(failed=True, text=ONE_OFF.describe()), [8], None),
+        ("failed", job(failed=True, failures=[M], **queued(M)), [], "queued"),
+        ("failed", job(run(NOW, "running"), failed=True, failures=[M]), [], "running"),
+        ("failed", job(failed=True, failures=[3 * M]), [], "deleted"),
+        ("failed", job(failures=[M]), [], "deleted"),
+        ("failures", job(failures=[2 * M, M, 9 * M], **queued(4 * M)), [1, 2], None),
+        ("failures", job(text=ONE_OFF.describe()), [8], None),
+        ("failures", job(failures=[3 * M]), [], "deleted"),
+        ("failures", job(failures=[M], removed=NOW), [], "removed"),
+        ("failures", stored_job(text=ONE_OFF.describe(), due=8 * M, failures=[M]), [], "waiting"),
+        ("lost", job(), [], None),
+        ("lost", job(lost=[lost(3, 6)], failures=[M, 9 * M]), [5, 6, 3, 4], None),
+        ("lost", job(lost=[lost(3, 3)], **queued(3 * M)), [], "queued"),
+        ("lost", job(run(NOW, "running", 3 * M), lost=[lost(3, 3)]), [], "running"),
+        ("lost", job(lost=[lost(1, MAX_QUEUED_RERUNS)]), FULL, None),
+        ("lost", job(lost=[UNKNOWN, lost(1, 500)]), FULL, "limit"),
+        ("lost", job(lost=[lost(3, 3)], **FULL_QUEUE), [], "limit"),
+        ("lost", job(lost=[UNKNOWN, lost(3, 3)]), [3], "schedule"),
+    ],
+)
+def test_planner_queues_the_slots_that_need_a_rerun(monkeypatch, selected, state, minutes, cause):
+    monkeypatch.setattr(queued_reruns, "read_review", lambda store, state, timeout: repairs.review(state, HISTORY))
+    planner = RerunPlanner(None, 1, selected)
+    change = planner.plan(state, NOW)
+    slots_ms = [minute * M for minute in minutes]
+    assert planner.choices == {"job": (slots_ms, cause)}
+    requests = list(run_requests_of(change.changes).values()) if change else []
+    assert requests == [(QUEUED_DEADLINE_MS + turn, None, slot_ms) for turn, slot_ms in enumerate(sorted(slots_ms))]
+
+
+@pytest.mark.parametrize(
+    ("before_ms", "after_ms"),
+    [(None, None), (NOW, NOW + MIN_RETENTION_MS), (9 * MIN_RETENTION_MS, 9 * MIN_RETENTION_MS)],
+)
+def test_queued_rerun_extends_a_retention_but_never_shortens_it(before_ms, after_ms):
+    assert plan_queue(stored_job(expires=before_ms), [M], NOW).changes.get("expires") == after_ms
+
+
+def test_queueing_is_guarded_against_edits_and_other_requests():
+    changes, expected = plan_queue(stored_job(expires=NOW, last_request="a"), [M], NOW)
+    assert expected == {"version": "1", "removed": None, "expires": NOW, "last_request": "a"}
+    assert list(run_requests_of(changes)) == [changes["last_request"]]
+
+
+def test_only_reruns_that_have_not_started_are_dropped():
+    assert plan_drop(job(**queued(1), **queued(2, NOW)), NOW) == ({"request:1": None}, queued(1))
+    assert plan_drop(job(**queued(2, NOW)), NOW) is None
