@@ -4,7 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from leaselib.stores._finding import Finding, alembic_warning, error, evaluate_network, ok, warning
+from leaselib.stores._finding import (
+    Finding,
+    alembic_warning,
+    error,
+    evaluate_network,
+    ok,
+    other_tables_warning,
+    warning,
+)
 from leaselib.stores._urls import is_this_machine
 
 Settings = Mapping[str, str]
@@ -41,6 +49,11 @@ def check_server(settings: Settings) -> list[Finding]:
         _check_open_transactions(settings),
         *_check_migrations(settings),
     ]
+
+
+def check_schema(schema: str) -> list[Finding]:
+    """Warn about the schema in which applications create and look for their tables by default."""
+    return [other_tables_warning("schema")] if schema == "public" else []
 
 
 def check_network(hosts: Sequence[str], sslmode: str) -> Finding:

@@ -129,6 +129,7 @@ class PostgresStore(Store):
         with self._temporary_session(deadline) as session:
             rows = session.query(_diagnostics.SETTINGS_QUERY, deadline)
         findings = _diagnostics.check_server({row[0]: row[1] for row in rows})
+        findings += _diagnostics.check_schema(self._config.schema)
         return [*findings, _diagnostics.check_network(self._config.hosts, self._config.sslmode)]
 
     def repair(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:

@@ -10,7 +10,7 @@ import stat
 from contextlib import closing
 from pathlib import Path
 
-from leaselib.stores._finding import Finding, alembic_warning, error, ok, warning
+from leaselib.stores._finding import Finding, alembic_warning, error, ok, other_tables_warning, warning
 from leaselib.stores.sqlite import _filesystem
 from leaselib.stores.sqlite._config import SQLiteConfig
 from leaselib.stores.sqlite._errors import require_supported_library, store_error
@@ -32,23 +32,27 @@ def diagnose(config: SQLiteConfig) -> list[Finding]:
             check_file_system(_filesystem.detect_type(str(file))),
             check_free_space(shutil.disk_usage(file.parent).free),
             check_permissions(file, directory_mode=file.parent.stat().st_mode, file_mode=file.stat().st_mode),
-            *_check_migrations(file, config),
+            *_check_other_tables(file, config),
         ]
     except OSError as cause:
         raise store_error(cause, path) from cause
 
 
-def _check_migrations(file: Path, config: SQLiteConfig) -> list[Finding]:
-    """Look for Alembic's table. The store's own connection is not used, because it would upgrade the file."""
+def _check_other_tables(file: Path, config: SQLiteConfig) -> list[Finding]:
+    """Look for tools that may drop the store's tables. The store's own connection would upgrade the file."""
     if _filesystem.is_shared(_filesystem.detect_type(str(file))) and not config.allow_network_fs:
         return []
     handle = FileHandle(config)  # Its lock delays a fork until the connection is closed.
     try:  # Unlike mode=ro, mode=rw removes the -wal and -shm files that it has created.
         with handle.lock, closing(sqlite3.connect(uri_of(file), uri=True, timeout=0.1)) as db:
-            tables = db.execute("SELECT 1 FROM sqlite_master WHERE name GLOB '*alembic_version*'").fetchall()
+            tables = [name for (name,) in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'")]
     except sqlite3.Error as cause:
         return [warning("migrations", f"the tables are not readable: {cause}", "Check again once the file is usable.")]
-    return [alembic_warning()] if tables else []
+    findings = [alembic_warning()] if any("alembic_version" in name for name in tables) else []
+    is_shared = not all(name.startswith(("leaselib_", "sqlite_")) for name in tables)
+    if is_shared and "django_migrations" not in tables:  # Django's commands touch only the tables of its models.
+        findings.append(other_tables_warning("file"))
+    return findings
 
 
 def check_version(version: tuple[int, ...]) -> Finding:

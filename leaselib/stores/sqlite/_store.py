@@ -67,7 +67,7 @@ class SQLiteStore(Store):
         return f"SQLiteStore({self.path!r}, namespace={self.namespace!r})"
 
     def diagnose(self, *, timeout: float = DEFAULT_TIMEOUT_S) -> list[Finding]:  # noqa: ARG002
-        """Check the SQLite version, the file system, the free space, the file permissions and the use of Alembic.
+        """Check the SQLite version, the file system, the free space, the file permissions and other programs' tables.
 
         Args:
             timeout: Ignored, because the checks wait at most 0.1 seconds for the database.

@@ -102,3 +102,14 @@ def test_plain_alembic_gets_a_warning_and_the_manuals_filter_works(project):
     assert {table for _, table in operations(project)} == {"legacy", "obsolete"}
     (finding,) = (finding for finding in project.store.diagnose() if finding.what == "migrations")
     assert (finding.level, "include_name" in finding.advice) == ("note", True)
+
+
+@pytest.mark.parametrize(
+    ("project", "is_exposed"),
+    [("sqlite", True), ("postgres", False), ("postgres?schema=public&create=1", True)],
+    indirect=["project"],
+)
+def test_check_warns_if_reflection_finds_the_stores_tables(project, is_exposed):
+    project.write("app.py", APPLICATION + "app.app_context().push(); db.reflect(); print(*db.metadata.tables)")
+    assert ("run_inputs" in project.run("app.py")) is is_exposed
+    assert any("drop_all()" in finding.advice for finding in project.store.diagnose()) is is_exposed

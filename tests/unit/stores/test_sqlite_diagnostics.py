@@ -70,11 +70,20 @@ def test_diagnose_inspects_the_stores_file(tmp_path):
     assert [finding.what for finding in store.diagnose() if finding.level == ERROR] == ["permissions"]
 
 
-@pytest.mark.parametrize(("table", "levels"), [("customers", []), ("alembic_version", [WARNING])])
-def test_alembic_is_reported_without_changing_any_file(tmp_path, table, levels):
+@pytest.mark.parametrize(
+    ("table", "warnings"),
+    [
+        ("leaselib_jobs", set()),
+        ("django_migrations", set()),
+        ("customers", {"other tables"}),
+        ("alembic_version", {"migrations", "other tables"}),
+    ],
+)
+def test_other_tables_are_reported_without_changing_any_file(tmp_path, table, warnings):
     path = tmp_path / "shop.db"
     with closing(sqlite3.connect(path)) as db:
         db.executescript(f"PRAGMA journal_mode = WAL; CREATE TABLE {table} (id)")
     before = path.read_bytes()
-    assert [finding.level for finding in SQLiteStore(path).diagnose() if finding.what == "migrations"] == levels
+    found = {finding.what for finding in SQLiteStore(path).diagnose() if finding.level == WARNING}
+    assert found & {"migrations", "other tables"} == warnings
     assert [file.read_bytes() for file in tmp_path.iterdir()] == [before]
