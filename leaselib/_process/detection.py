@@ -307,7 +307,7 @@ def mark_forked_by_handler() -> None:
 
 def mark_spawned_children() -> None:
     """Let the children of multiprocessing's other start methods know whether a handler started them."""
-    settings = _inherited_settings()
+    settings = _inherited_settings()  # `shutdown.install_hooks` has already imported multiprocessing.
     if settings.get(_HANDLER_MARK) is not True:
         settings[_HANDLER_MARK] = _HandlerMark()
 
