@@ -92,6 +92,13 @@ def _slots_of(lost: LostSlots, schedule: Schedule | None, after_ms: int) -> Iter
         yield from (end_ms for end_ms in (lost.first_ms, lost.last_ms) if end_ms > after_ms)
 
 
+def removable_ends_ms(state: JobState) -> Iterator[int]:
+    """Yield the last slot of each range that an instance can shorten. None knows a former custom schedule."""
+    for lost, schedule in _ranges(state):
+        if schedule is not None or not _has_inner_slots(lost) or lost.schedule in (None, schedule_text_of(state)):
+            yield lost.last_ms
+
+
 def count_between(state: JobState, first_ms: int, last_ms: int) -> int:
     """Return the number of lost slots in a period, up to `MAX_SKIP_COUNT` for each range."""
     count = 0

@@ -26,7 +26,7 @@ class Review(NamedTuple):
 
     Attributes:
         state: The job after `changes`. Each of its lost slots needs a rerun.
-        failures: The kept failures, oldest run first. The `original_ms` of each needs a rerun.
+        failures: The kept failures, oldest run first.
         changes: What the stored record lacks.
     """
 
@@ -36,7 +36,9 @@ class Review(NamedTuple):
 
     def failed_slots_ms(self, now_ms: int) -> list[int]:
         """Return the failed slots that need a rerun. The one that failed last comes last."""
-        slots_ms = [*(run.original_ms for run in self.failures), missed_last_slot_ms(self.state, now_ms)]
+        # All runs of a one-off do the same work, so any success that ends its failed state repairs it.
+        is_done = not self.state.facts.has_failed and isinstance(schedule_of(self.state), At)
+        slots_ms = [*(run.original_ms for run in self.failures if not is_done), missed_last_slot_ms(self.state, now_ms)]
         return [slot_ms for slot_ms in dict.fromkeys(reversed(slots_ms)) if slot_ms is not None][::-1]
 
     def needs(self, slot_ms: int, now_ms: int) -> bool:
@@ -45,7 +47,7 @@ class Review(NamedTuple):
 
     def latest_slot_ms(self, now_ms: int) -> int | None:
         """Return the latest slot that needs a rerun, whether it failed or was lost."""
-        return max([*self.failed_slots_ms(now_ms), *(lost.last_ms for lost in self.state.facts.lost)], default=None)
+        return max([*self.failed_slots_ms(now_ms), *lost_slots.removable_ends_ms(self.state)], default=None)
 
 
 def reads(state: JobState, searched_runs: int) -> list[Request[Any]]:

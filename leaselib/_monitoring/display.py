@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Literal
 
 from leaselib._model.metadata import LOST_REASONS, MAX_SKIP_COUNT
+from leaselib._model.rules import MAX_KEPT_FAILURES
 from leaselib._model.views import Attempt, Run, Skip
 from leaselib._monitoring.views import JobView, LostSlotsView, ProgressView
 from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS
@@ -32,7 +33,8 @@ LEFT_OUT = {
     "deleted": "the failed run has been deleted, or its slot has succeeded since",
     "removed": "the job has been removed",
     "earlier": "earlier failed slots. Rerun them with --all-failures, or from the job's page in the dashboard",
-    "limit": f"only {MAX_QUEUED_RERUNS} reruns of a job can wait. Repeat the action later, or use --lost --follow",
+    "older": f"any failures before the kept ones, of which there are up to {MAX_KEPT_FAILURES}. Rerun those by slot",
+    "limit": f"only {MAX_QUEUED_RERUNS} reruns of a job can wait. Repeat the action later. With --lost, add --follow",
     "schedule": (
         "some slots cannot be determined, because the schedule is unknown, custom or has changed. They stay listed as "
         "lost. After an import, start the application and repeat the action"

@@ -155,7 +155,7 @@ class AttemptLifecycle:
             self._shard.end_wait(job, now_ms)
         is_rerun = (attempt.record.run_input or "").startswith(RERUN_INPUT_PREFIX)
         if is_rerun or (succeeded and attempt.job.options.covers_missed):
-            self._on_repair(attempt.job, attempt.record)
+            self._on_repair(attempt.job, attempt.record._replace(status="success" if succeeded else "failed"))
 
     def report_hand_over(self, attempt: ActiveAttempt) -> None:
         """Emit the event for an attempt whose lease was released."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 
@@ -28,10 +29,14 @@ class RepairRecorder:
 
     def __init__(self, shard: ShardState) -> None:
         self._shard = shard
+        # With overlaps, the next claim can trim a slow rerun before it is read.
+        self._own_reruns: deque[Record] = deque(maxlen=SEARCHED_RUNS)
 
     def after_run(self, job: LoadedJob, run: Record) -> None:
         """React to the end of a rerun on this instance, or to a success of a job with `covers_missed`."""
         if run.rerun_of_ms is not None:
+            if run.status == "success":
+                self._own_reruns.append(run)
             self._look_for_ended_reruns(job)
         elif _is_scheduled(job, run):
             self._cover(job, run.slot_ms)
@@ -66,7 +71,9 @@ class RepairRecorder:
             self._store_review(job, state, responses)
 
     def _store_review(self, job: LoadedJob, state: JobState, responses: list[repairs.RunsResponse]) -> None:
-        after, _, changes = repairs.review(state, responses, custom=job.schedule)
+        ended_ms = {request.slot_ms for request in run_requests.ended(state).values()}
+        own = [run for run in self._own_reruns if run.job == job.name and run.slot_ms in ended_ms]
+        after, _, changes = repairs.review(state, [own, *responses], custom=job.schedule)
 
         def on_response(updated: bool, now_ms: int) -> None:
             if not updated:

@@ -100,6 +100,8 @@ def _queue_reruns(store: Store, selection: Selection, args: argparse.Namespace) 
         print_warnings(warnings)
         if selection.state == "lost" and not agrees(args, "Queue the reruns?"):
             return ExitCode.FAILURE
+    if selection.state == "lost" and not listing.fleet.running:
+        print_warnings(["The slots of the current downtime are not listed as lost until an instance starts."])
     if args.follow:
         return follow_lost_slots(store, selection, args)
     with bulk_actions(store, args) as bulk:

@@ -5,6 +5,7 @@ import pytest
 from leaselib import At, Every, StoreError, overview
 from leaselib._model.metadata import MAX_LOST_ENTRIES
 from leaselib._model.requests import UpdateJobMetadata
+from leaselib._operations.bulk import BulkActions
 from leaselib._operations.long_repair import LongRepair, RepairProgress
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms, to_ms
@@ -120,6 +121,13 @@ def test_all_kept_failures_are_rerun_together(kind, switches):
     job.assert_nothing_needs_a_rerun()
 
 
+def test_full_list_of_failures_is_reported():
+    job = Incident("code", 0, broken=range(25))
+    job.world.advance(25 * MINUTE_MS)
+    result = BulkActions(job.store, actor="ann", reason="", timeout=1).rerun(Selection(state="failures"))
+    assert (result.runs, result.skipped) == (20, {"older": 1})
+
+
 def test_slot_that_keeps_failing_pushes_no_other_failure_off_the_list():
     job = Incident("code", 0, broken={0, 1})
     job.world.advance(MINUTE_MS)
@@ -227,6 +235,33 @@ def test_rerun_shortens_a_range_of_a_custom_schedule():
     assert to_ms(world.store.rerun("job").rerun_of) == slot(3)
     world.advance(1_000)
     assert [entry[:4] for entry in state_of(world.store, "job").facts.lost] == [(slot(0), slot(2), "missed", 3)]
+    world.store.reschedule("job", "every 1h")
+    with pytest.raises(StoreError, match="give its slot"):  # No instance could record the repair any more.
+        world.store.rerun("job")
+
+
+def test_slow_rerun_that_is_trimmed_at_once_repairs_its_slot():
+    world, _ = after_downtime("code", 2, overlap="allow", history_size=1)
+    world.work = lambda _, attempt: Work(slot(12) - world.now_ms - 5 if attempt.record.rerun_of_ms else 0)
+    queue_reruns(world, "lost")
+    world.advance(slot(12) - 100 - world.now_ms)
+    world.polling_instance(spec(overlap="allow", history_size=1), name="b")
+    world.inject(Delivery(back_ms=500), of="a")
+    world.advance(2_000)
+    assert not any(run.rerun_of for run in world.store.runs("job"))
+    assert lost(world) == []
+
+
+def test_one_off_that_an_extra_run_has_completed_needs_no_rerun():
+    job = Incident("stored", 0)
+    job.broken.add(0)
+    job.store.reschedule("job", "at now")
+    job.world.advance(3_000)
+    assert job.view.failed
+    job.broken.clear()
+    job.store.run_now("job")
+    job.world.advance(100)
+    job.assert_nothing_needs_a_rerun()
 
 
 @pytest.mark.parametrize("time", ["in 2h", "now"])
