@@ -136,7 +136,12 @@ class RequestedClaim(ManualClaim):
         return True
 
     def admit(self, store_ms: int, now_ms: int) -> bool:
-        return not self.expire(store_ms, now_ms) and ManualClaim.admit(self, store_ms, now_ms)
+        if self.expire(store_ms, now_ms):
+            return False
+        if self.run_request.rerun_of_ms is not None and (self.job.awaits_plan or self.job.awaits_review):
+            self.resolve("busy", now_ms)  # A slot may be due although it has no claim.
+            return False
+        return ManualClaim.admit(self, store_ms, now_ms)
 
     def build_request(self, token: str, runner: str, store_ms: int) -> ClaimRequest:
         fields = self.job.claim_fields(is_new_run=True, rerun_of_ms=self.run_request.rerun_of_ms)

@@ -87,12 +87,14 @@ class SlotClaim(Claim):
         return True
 
     def precedes_manual_run(self, slot_ms: int) -> bool:
-        """Return whether a manual run of that slot would supersede this one if it were sent now."""
+        """Return whether a manual run of that slot would supersede this one or the next if it were sent now."""
         job = self.job
         if job.options.overlap != "skip" or self.slot_ms > slot_ms:
             return False
         if not job.protects_slot(self.slot_ms):
             return False
+        if self.start.following_ms is not None and self.start.following_ms <= slot_ms:
+            return True  # The job is behind, and the following slot has no claim yet.
         # A claim that is already in this batch is decided before the manual one, so it is safe.
         # A one-off is the exception: if it is refused, it stays due and could still be overtaken.
         is_in_this_batch = self.token is not None and not self.unconfirmed

@@ -123,3 +123,13 @@ def test_claim_that_won_just_before_an_outage_hides_no_slot(kind, max_late):
     hold_up(world, a, "outage", 4 * MINUTE_MS + 5_000)
     world.advance(30_000)
     assert lost(world) == [slot_ms for slot_ms in slots(5) if world.run(slot_ms) is None] != []
+
+
+def test_abandoned_claim_that_a_frozen_store_executes_late_is_released():
+    world, a = during_a_run("code", Work())
+    world.inject(lost_request(), "claim")
+    world.advance(slots(1)[0] + 1 - world.now_ms)
+    hold_up(world, a, "outage", 65_000)
+    assert world.store.send_request(world.sent("claim")[-1].body).outcome == "won"
+    world.advance(20_000)
+    assert world.run(slots(1)[0]).handovers == 1

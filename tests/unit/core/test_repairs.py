@@ -212,6 +212,22 @@ def test_reruns_start_oldest_first_and_without_idling_on_several_instances(kind)
 
 
 @both_kinds
+def test_rerun_supersedes_no_slot_of_a_job_that_is_behind(kind):
+    job = Incident(kind, 1, max_late=600)
+    job.duration_ms = 200_000
+    job.world.advance(slot(2) + 1_000 - job.world.now_ms)
+    job.queue("lost")  # Its claim waits for the long run.
+    job.duration_ms = 10
+    behind = start(job.world, kind, "behind", max_late=600)
+    job.world.advance(5_000)
+    behind.freeze(slot(6) + 1_000 - job.world.now_ms)
+    job.world.advance(slot(5) + 5_000 - job.world.now_ms)
+    job.instance.stop()
+    job.world.advance(80_000)
+    assert (job.reruns, job.world.run(slot(6)).status) == ([0], "success")
+
+
+@both_kinds
 def test_rerun_starts_in_a_short_gap_between_runs(kind):
     job = Incident(kind, 1)
     job.duration_ms = MINUTE_MS - 20
