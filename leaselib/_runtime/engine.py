@@ -450,7 +450,8 @@ def _log_skipped_scan(error: Exception) -> None:
 def _log_abandoned_handler(record: Record) -> None:
     _log.warning(
         "The handler of job %r (slot %s) is still running after the stop timeout. If this process exits, the run is "
-        "cut off, and can start again when its lease of %s s expires. A web server also stops its workers routinely, "
+        "cut off. Unless it has been cancelled or closed, it can start again when its lease of %s s expires. "
+        "A web server also stops its workers routinely, "
         "as with gunicorn's --max-requests. Call ctx.checkpoint() and ctx.check() regularly so that the run is handed "
         "over, raise stop_timeout, or run long jobs in a dedicated worker.",
         record.job,

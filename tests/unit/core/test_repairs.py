@@ -12,7 +12,7 @@ from leaselib._util.clock import from_ms, to_ms
 from tests.integration.test_transfer import export, load
 from tests.support.core_scenarios import MINUTE_MS, SLOT_MS
 from tests.support.harness import Delivery, Work, World, spec
-from tests.support.stored_runs import queued_slots, state_of
+from tests.support.stored_runs import queued_slots, run, state_of
 from tests.unit.core.test_queued_reruns import after_downtime, both_kinds, lost, queue_reruns, start
 
 
@@ -214,17 +214,16 @@ def test_reruns_start_oldest_first_and_without_idling_on_several_instances(kind)
 @both_kinds
 def test_rerun_supersedes_no_slot_of_a_job_that_is_behind(kind):
     job = Incident(kind, 1, max_late=600)
-    job.duration_ms = 200_000
-    job.world.advance(slot(2) + 1_000 - job.world.now_ms)
-    job.queue("lost")  # Its claim waits for the long run.
-    job.duration_ms = 10
-    behind = start(job.world, kind, "behind", max_late=600)
-    job.world.advance(5_000)
-    behind.freeze(slot(6) + 1_000 - job.world.now_ms)
-    job.world.advance(slot(5) + 5_000 - job.world.now_ms)
-    job.instance.stop()
-    job.world.advance(80_000)
-    assert (job.reruns, job.world.run(slot(6)).status) == ([0], "success")
+    world = job.world
+    world.advance(slot(2) - 7_000 - world.now_ms)
+    other_ms = run(job.store, "job", "running", slot_ms=world.now_ms, reason="manual", sets_due=False)
+    job.queue("lost")  # Its claim waits for the other instance's run.
+    job.instance.freeze(slot(3) + 1_000 - world.now_ms)
+    job.store.finish("job", from_ms(other_ms), f"token-{other_ms}", "success")
+    world.advance(2_000)
+    run(job.store, "job")
+    world.advance(70_000)
+    assert (job.reruns, world.run(slot(3)).status) == ([0], "success")
 
 
 @both_kinds
