@@ -8,6 +8,7 @@ from leaselib import Every
 from leaselib._model.lost_slots import (
     add,
     count_between,
+    describe_dropped,
     has_unknown_slots,
     is_lost,
     oldest_first,
@@ -91,3 +92,21 @@ def test_list_can_be_read_and_cut_from_any_time(time_ms):
 def test_slot_in_the_ranges_of_two_schedules_is_yielded_once():
     state = job("every 1 min", [[120_000, 240_000, "busy", 2, "every 2 min"], [60_000, 180_000, "busy", 3]])
     assert list(oldest_first(state)) == SLOTS_MS[:4]
+
+
+def test_cut_that_removes_nothing_writes_nothing():
+    assert remove_before(job("every 1 min", [[60_000, 60_000, "busy", 1]]).facts, 60_000) == {}
+
+
+def test_warning_names_the_ends_of_the_dropped_ranges():
+    warning = describe_dropped([LostSlots(ms, ms + 60_000, "busy", 2) for ms in (0, 180_000, 360_000)])
+    assert "from 1970-01-01T00:00:00" in warning
+    assert "to 1970-01-01T00:07:00" in warning
+
+
+def test_range_follows_a_schedule_only_if_both_ends_are_its_slots():
+    assert has_unknown_slots(job("every 2 min", [[120_000, 300_000, "busy", 4]]))
+
+
+def test_other_end_of_a_pair_keeps_its_reason():
+    assert remove(job("Custom()", [[1, 2, "busy", 2]]), [1])["lost"] == [[2, 2, "busy", 1]]

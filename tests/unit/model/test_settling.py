@@ -2,6 +2,7 @@
 
 import pytest
 
+from leaselib import Every
 from leaselib._model import settling
 from leaselib._model.metadata import MAX_LOST_ENTRIES, MAX_SKIP_COUNT, Pause
 from leaselib._model.pauses import JUST_DUE_MS
@@ -25,6 +26,7 @@ WAITING = {
     "finished": (job(), NOW, None),
     "already run": (job(run(10 * M), due=8 * M), NOW, None),
     "overdue": (job(due=8 * M), NOW, [span(8, 10)]),
+    "one-off that has run": (job(run(8 * M), text=ONCE, due=8 * M), NOW, None),
     "stored": (stored_job(due=8 * M), NOW, [span(8, 10)]),
     "due now": (job(due=8 * M), 10 * M, [span(8, 9)]),
     "just due": (job(due=10 * M), 10 * M + JUST_DUE_MS, None),
@@ -142,3 +144,17 @@ def test_each_slot_gets_the_reason_of_its_first_period(periods, expected):
 
 def test_count_of_slots_is_capped():
     assert settling.give_reasons(MINUTELY, M, 5000 * M, []) == ((M, 5000 * M, "missed", MAX_SKIP_COUNT),)
+
+
+class UntilMinuteNine(Every):
+    def next_ms(self, after_ms):
+        return super().next_ms(after_ms) if after_ms < 9 * M else None
+
+
+def test_lapse_leaves_the_last_slot_of_a_stored_job_due():
+    settlement = settling.settle_lapse(stored_job(due=7 * M), UntilMinuteNine(60), range(10 * M), NOW, None)
+    assert (spans(settlement), settlement.changes["due"]) == ([span(7, 8)], 9 * M)
+
+
+def test_due_time_is_settled_even_if_the_schedule_lacks_it():
+    assert settling.give_reasons(MINUTELY, M + 5, M + 9, []) == ((M + 5, M + 5, "missed", 1),)

@@ -5,8 +5,10 @@ import pytest
 from leaselib._model.records import IMPORT_RUNNER, JobState, Record
 from leaselib._model.registry import StoredDefinition
 from leaselib._model.run_input import RunInput
+from leaselib._monitoring.display import SKIP_REASONS
 from leaselib._monitoring.gaps import find_gaps
 from leaselib._util.clock import to_ms
+from tests.support import job_states
 
 MINUTE_MS = 60_000
 TRIMMED = {"ran": [0, 0]}
@@ -65,3 +67,34 @@ def test_trimmed_runs_between_repaired_failures_are_no_gaps():
 @pytest.mark.parametrize(("schedule", "expected"), [("at 1970-01-01T00:02:00Z", []), ("every 1 min", [(2, 10)])])
 def test_pause_skips_recurring_slots_but_not_a_one_off(schedule, expected):
     assert gaps([run(1)], due=2 * MINUTE_MS, paused=[None, 90_000, "ann", ""], **stored(schedule)) == expected
+
+
+def test_each_gap_says_why_its_slots_have_no_run():
+    late = job_states.run(MINUTE_MS, started_ms=3 * MINUTE_MS, ended_ms=4 * MINUTE_MS)
+    state = job_states.job(due=11 * MINUTE_MS, lost=[job_states.lost(6, 8, "busy")])
+    found = find_gaps(state, [run(9), late.to_run()], job_states.NOW)
+    skipped = (1, "skipped", "paused, dismissed or otherwise skipped")
+    assert {to_ms(gap.first) // MINUTE_MS: (gap.slot_count, gap.kind, gap.explanation) for gap in found} == {
+        2: skipped,
+        3: (2, "overlap", SKIP_REASONS["overlap"]),
+        5: skipped,
+        6: (3, "lost", SKIP_REASONS["busy"]),
+        10: skipped,
+    }
+
+
+@pytest.mark.parametrize(("overlap", "kind"), [("skip", "overlap"), ("allow", "skipped")])
+def test_running_attempt_explains_gaps_unless_overlaps_are_allowed(overlap, kind):
+    definition = StoredDefinition("send", "every 1 min", {}, {"overlap": overlap}).encode()
+    state = job_states.stored_job(stored=definition, due=11 * MINUTE_MS)
+    [gap] = find_gaps(state, [job_states.run(MINUTE_MS, "running").to_run()], 10 * MINUTE_MS)
+    assert (gap.slot_count, gap.kind) == (9, kind)
+
+
+def test_slots_that_may_still_run_after_a_pause_are_no_gaps():
+    assert gaps([run(1)], due=5 * MINUTE_MS, paused=[5 * MINUTE_MS, 90_000, "ann", ""]) == [(2, 4)]
+
+
+@pytest.mark.parametrize("runs", [[], [run(2)]])
+def test_one_off_has_no_gaps(runs):
+    assert gaps(runs, **stored("at 1970-01-01T00:02:00Z")) == []
