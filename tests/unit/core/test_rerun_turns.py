@@ -1,0 +1,35 @@
+"""Which of a job's queued reruns get a claim."""
+
+import pytest
+
+from tests.support.core_scenarios import MINUTE_MS
+from tests.support.harness import Work
+from tests.support.stored_runs import state_of
+from tests.unit.core.test_queued_reruns import after_downtime, lost, queue_reruns
+
+
+def with_queued_reruns(count, overlap):
+    """Return a world in which the first reruns have started. Each takes 15 seconds."""
+    world, _ = after_downtime("code", count + 1, overlap=overlap)
+    world.work = lambda instance, attempt: Work(15_000)
+    assert queue_reruns(world, "lost") == count
+    world.advance(5_000)
+    return world
+
+
+@pytest.mark.parametrize(("overlap", "running"), [("skip", 1), ("allow", 3)])
+def test_reruns_run_side_by_side_only_if_overlaps_are_allowed(overlap, running):
+    world = with_queued_reruns(3, overlap)
+    assert len(state_of(world.store, "job").unfinished) == running
+
+
+def test_pause_holds_the_reruns_that_are_waiting_for_a_worker():
+    world = with_queued_reruns(30, "allow")
+    waiting = 30 - len(state_of(world.store, "job").unfinished)
+    world.store.pause("job")
+    world.advance(MINUTE_MS)
+    assert len(lost(world)) == waiting > 0
+    world.store.resume("job")
+    world.work = lambda instance, attempt: Work()
+    world.advance(10_000)
+    assert lost(world) == []
