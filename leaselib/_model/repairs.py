@@ -97,13 +97,15 @@ def _drop_failures(state: JobState, runs: dict[int, Record], succeeded_ms: set[i
     originals_ms = {slot_ms: runs[slot_ms].original_ms if slot_ms in runs else slot_ms for slot_ms in listed_ms}
     open_ms = [slot_ms for slot_ms in listed_ms if originals_ms[slot_ms] not in succeeded_ms]
 
-    # The list is short, so failing reruns must not push other slots off it. The last entry explains the failed state.
+    # The list is short, so failing reruns must not push other slots off it. The last one stays: it explains the
+    # failed state, and shows where a bulk rerun continues.
+    last_rerun_ms = max((slot_ms for slot_ms in open_ms if originals_ms[slot_ms] != slot_ms), default=None)
     kept_ms: list[int] = []
     for slot_ms in open_ms:
         original_ms = originals_ms[slot_ms]
         is_listed = any(originals_ms[other_ms] == original_ms for other_ms in kept_ms if other_ms in runs)
         is_redundant = original_ms != slot_ms and (is_listed or lost_slots.is_lost(state, original_ms))
-        if slot_ms == open_ms[-1] or not is_redundant:
+        if slot_ms == last_rerun_ms or not is_redundant:
             kept_ms.append(slot_ms)
     if kept_ms == listed_ms:
         return {}
@@ -111,7 +113,7 @@ def _drop_failures(state: JobState, runs: dict[int, Record], succeeded_ms: set[i
     changes: dict[str, object] = {"failures": kept_ms or None}
     last_original_ms = originals_ms[listed_ms[-1]]
     if last_original_ms in succeeded_ms and all(originals_ms[slot_ms] < last_original_ms for slot_ms in kept_ms):
-        changes["failed"] = None  # As in `rules.record_end`, had the success come after the last failure.
+        changes["failed"] = None  # The last failure's slot has succeeded, and no later slot is still failed.
     return changes
 
 

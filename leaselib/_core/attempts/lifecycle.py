@@ -87,8 +87,8 @@ class AttemptLifecycle:
         unused_ms = record.lease_end_ms - record.lease_ms - record.started_ms
         if unused_ms > record.lease_ms:  # The claim won before an outage, and its resend has renewed the lease.
             attempt.renew(sent_ms - unused_ms)
-            self._shard.outbox.send(self._leases.guard(attempt, self._shard.health.main, None))
-            self._shard.replan(claim.job, now_ms, self._shard.timing.request_retry_ms)  # After the guard has settled.
+            self._leases.lapses.check(attempt)
+            self._shard.replan(claim.job, now_ms, self._shard.timing.request_retry_ms)  # After the check has settled.
         attempt.renew(sent_ms)
         self._shard.attempts[record.token] = attempt
         return attempt
@@ -136,7 +136,7 @@ class AttemptLifecycle:
                 if (
                     attempt.lease.heartbeat_failed or attempt.lease.heartbeat_due_ms is None
                 ):  # A heartbeat may still be on its way.
-                    self._shard.outbox.send(self._leases.guard(attempt, self._shard.health.main, None))
+                    self._leases.lapses.check(attempt)
                 self.close(attempt, now_ms, run_finished=False)
                 return
         attempt.ending.is_finishing = completion in (Completion.SUCCESS, Completion.FAILURE)
@@ -194,7 +194,7 @@ class CompletionRequest(PendingRequest[bool | HeartbeatResponse]):
 
     def guarded(self) -> PendingRequest[Any]:
         """Return the request as it is queued if it leaves the run unfinished, and so moves the end of its lease."""
-        return self._leases.guard(self._attempt, self._shard.health.main, self)
+        return self._leases.lapses.guard(self._attempt, self._shard.health.main, self)
 
     def build(self, now_ms: int) -> AnyRequest | None:
         attempt = self._attempt

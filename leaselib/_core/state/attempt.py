@@ -129,6 +129,7 @@ class ActiveAttempt:
     record: Record
     shard: str = ""
     won_ms: int = 0
+    """When the claim's response arrived."""
     reservation: Reservation | None = None
     bound_handler: BoundHandler | None = None
     """For a run of a stored job, the handler and arguments with which the run was first started."""
@@ -138,6 +139,7 @@ class ActiveAttempt:
     """Whether events are suppressed, because the slot was reported as skipped."""
     progress: Progress | None = None
     published_progress: Progress | None = None
+    """The report that was last queued for the store."""
 
     lease: Lease = field(default_factory=Lease)
     abort: Abort = field(default_factory=Abort)

@@ -104,7 +104,8 @@ def test_cancelling_queued_reruns_leaves_their_slots_lost(kind):
 def test_failing_reruns_do_not_keep_other_slots_waiting(kind):
     world, _ = after_downtime(kind, 51)
     failing = lost(world)[:40]
-    world.work = lambda _, attempt: Work(error="ValueError") if attempt.record.rerun_of_ms in failing else Work()
+    world.work = lambda _, attempt: Work(error="ValueError" if attempt.record.original_ms in broken else None)
+    broken = [*failing, SLOT_MS + 51 * MINUTE_MS]  # An ordinary failure in between must not reset the position.
     for _ in range(2):
         assert queue_reruns(world, "lost") == 40
         world.advance(2 * MINUTE_MS)

@@ -79,7 +79,7 @@ FAILURES = {
     "later slot still failed": ([failed(2), failed(10, 1), run(11, rerun_of=1)], {"failures": [2]}, [2]),
     "failed again": ([failed(1), failed(2), failed(10, 1), failed(11, 1)], {"failures": [1, 2, 11]}, [2, 1]),
     "only the rerun is kept": ([failed(1), failed(10, 2), failed(11)], {}, [1, 2, 11]),
-    "listed as lost": ([failed(2 * M, M), failed(3 * M)], {"failures": [3 * M]}, [3 * M]),
+    "listed as lost": ([failed(2 * M, M), failed(3 * M, M), failed(4 * M)], {"failures": [3 * M, 4 * M]}, [M, 4 * M]),
 }
 
 
