@@ -36,9 +36,7 @@ class Review(NamedTuple):
 
     def failed_slots_ms(self, now_ms: int) -> list[int]:
         """Return the failed slots that need a rerun. The one that failed last comes last."""
-        # All runs of a one-off do the same work, so any success that ends its failed state repairs it.
-        is_done = not self.state.facts.has_failed and isinstance(schedule_of(self.state), At)
-        slots_ms = [*(run.original_ms for run in self.failures if not is_done), missed_last_slot_ms(self.state, now_ms)]
+        slots_ms = [*(run.original_ms for run in self.failures), missed_last_slot_ms(self.state, now_ms)]
         return [slot_ms for slot_ms in dict.fromkeys(reversed(slots_ms)) if slot_ms is not None][::-1]
 
     def needs(self, slot_ms: int, now_ms: int) -> bool:

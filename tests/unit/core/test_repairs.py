@@ -267,7 +267,7 @@ def test_slow_rerun_that_is_trimmed_at_once_repairs_its_slot():
     assert lost(world) == []
 
 
-def test_one_off_that_an_extra_run_has_completed_needs_no_rerun():
+def test_extra_run_ends_the_failed_state_but_repairs_no_slot():
     job = Incident("stored", 0)
     job.broken.add(0)
     job.store.reschedule("job", "at now")
@@ -276,7 +276,7 @@ def test_one_off_that_an_extra_run_has_completed_needs_no_rerun():
     job.broken.clear()
     job.store.run_now("job")
     job.world.advance(100)
-    job.assert_nothing_needs_a_rerun()
+    assert [queue_reruns(job.world, state) for state in ("failed", "failures")] == [0, 1]
 
 
 @pytest.mark.parametrize("time", ["in 2h", "now"])
