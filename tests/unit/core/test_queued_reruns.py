@@ -131,3 +131,24 @@ def test_deleting_a_job_drops_the_request_of_its_running_rerun():
     world, _ = rerun_of_a_lost_slot("stored", Work(MINUTE_MS))
     world.store.delete_job("job")
     assert state_of(world.store, "job").facts.run_requests == {}
+
+
+@pytest.mark.parametrize(("overlap", "limit", "claims"), [("skip", 500, 1), ("allow", 500, 5), ("allow", 3, 3)])
+def test_number_of_claims_for_queued_reruns_is_bounded(overlap, limit, claims, monkeypatch):
+    monkeypatch.setattr("leaselib._core.jobs.run_requests.MAX_QUEUED_REQUESTS", limit)
+    world, a = after_downtime("code", 6, overlap=overlap)
+    world.work = lambda *_: Work(MINUTE_MS)
+    for name in "wxyz":  # Their catch-up runs occupy all workers.
+        a.add(spec(name))
+    world.advance(2_000)
+    assert (a.free_workers, queue_reruns(world, "lost")) == (0, 5)
+    world.advance(10_000)
+    assert len(a.coordinator.jobs["job"].run_requests) == claims
+
+
+def test_reruns_within_one_millisecond_get_their_own_slots():
+    world, _ = after_downtime("stored", 6)
+    before = len(world.sent("claim"))
+    queue_reruns(world, "lost")
+    world.advance(4_000)
+    assert (lost(world), len(world.sent("claim")) - before) == ([], 5)

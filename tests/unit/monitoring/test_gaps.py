@@ -98,3 +98,8 @@ def test_slots_that_may_still_run_after_a_pause_are_no_gaps():
 @pytest.mark.parametrize("runs", [[], [run(2)]])
 def test_one_off_has_no_gaps(runs):
     assert gaps(runs, **stored("at 1970-01-01T00:02:00Z")) == []
+
+
+def test_successful_reruns_show_where_the_history_is_complete():
+    reruns = [run(5 + minute / 10, rerun_of=minute) for minute in (1, 2, 3)]
+    assert gaps([*reruns, run(10)], **TRIMMED) == [(6, 9)]
