@@ -76,7 +76,7 @@ def draw(
         y += ROW_PX
         parts += [_box(line - 0.75, y - ROW_PX * len(rows), 1.5, ROW_PX * len(rows), "line") for line in lines]
         y += 8
-    for ratio_px, text in ((-2 * decade_px, "÷100"), (-decade_px, "÷10"), (0, "1"), (decade_px, "×10")):
+    for ratio_px, text in ((-decade_px, "÷10"), (0, "1"), (decade_px, "×10")):
         parts += [_text(line + ratio_px, y + 8, text, "quiet small", "middle") for line in lines]
     parts += [_text(EDGE_PX, y + 36 + 18 * number, note, "quiet small") for number, note in enumerate(notes)]
     height = y + 36 + 18 * len(notes)
