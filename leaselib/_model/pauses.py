@@ -17,6 +17,11 @@ JUST_DUE_MS = 10_000
 """A pause or a new schedule that follows the latest slot this closely covers it. It may be waiting out its jitter."""
 
 
+def is_paused(facts: JobFacts, handler_pause: Pause | None, now_ms: int) -> bool:
+    """Return whether a pause of the job or of its handler is in force."""
+    return any(pause is not None and pause.is_active(now_ms) for pause in (facts.pause, handler_pause))
+
+
 def covered_from_ms(schedule: Schedule, action_ms: int) -> int:
     """Return the time from which a pause or a new schedule covers slots. That includes a slot that was just due."""
     slot_ms = latest_slot_ms(schedule, action_ms)

@@ -12,6 +12,7 @@ from itertools import takewhile
 
 from leaselib._model import lost_slots, run_requests
 from leaselib._model.fleet import Fleet
+from leaselib._model.pauses import is_paused
 from leaselib._model.records import JobState
 from leaselib._model.rules import MIN_TIME_MS
 from leaselib._operations.action import ALL_JOBS, Action
@@ -157,8 +158,8 @@ class LongRepair(Action):
         now_ms = self._now_ms()
         waiting: Counter[str] = Counter()
         for job in jobs.values():
-            pauses = (job.state.facts.pause, handler_pauses.get(job.state.facts.handler or ""))
-            if any(pause is not None and pause.is_active(now_ms) for pause in pauses):
+            facts = job.state.facts
+            if is_paused(facts, handler_pauses.get(facts.handler or ""), now_ms):
                 waiting["pause"] += 1
             elif not any(instance.alive for instance in fleet.with_job(job.state.metadata)):
                 waiting["instance"] += 1

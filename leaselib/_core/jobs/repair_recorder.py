@@ -15,7 +15,7 @@ from leaselib._model.requests import GetJobStates, UpdateJobMetadata
 from leaselib._model.slots import has_slot
 from leaselib.errors import StoreError
 
-SEARCHED_RUNS = 100
+REVIEWED_RUNS = 100
 """How much of the history is read for `repairs.review`. This can follow every rerun, so it is the default size."""
 REFILL_CHECK_MS = 500
 """A job that runs out of queued reruns is read once more after this time, because its queue may be refilled."""
@@ -30,7 +30,7 @@ class RepairRecorder:
     def __init__(self, shard: ShardState) -> None:
         self._shard = shard
         # With overlaps, the next claim can trim a slow rerun before it is read.
-        self._own_reruns: deque[Record] = deque(maxlen=SEARCHED_RUNS)
+        self._own_reruns: deque[Record] = deque(maxlen=REVIEWED_RUNS)
 
     def after_run(self, job: LoadedJob, run: Record) -> None:
         """React to the end of a rerun on this instance, or to a success of a job with `covers_missed`."""
@@ -53,7 +53,7 @@ class RepairRecorder:
         """Record the outcomes of the reruns that a state shows to have ended, in one update."""
         if not run_requests.ended(state):
             return
-        reads = repairs.reads(state, SEARCHED_RUNS)
+        reads = repairs.reads(state, REVIEWED_RUNS)
         responses: list[repairs.RunsResponse] = []
 
         def on_response(response: repairs.RunsResponse, now_ms: int) -> None:
