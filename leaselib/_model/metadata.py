@@ -484,3 +484,8 @@ def _finite(value: float) -> float:
     if not math.isfinite(value):
         raise ValueError(f"expected a finite number, got {value}")
     return value
+
+
+def format_skip_count(count: int) -> str:
+    """Format a number of slots. Ranges are counted only up to a limit, so a number that reaches it is a lower bound."""
+    return f"{count:,}+" if count >= MAX_SKIP_COUNT else f"{count:,}"

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Literal
 
-from leaselib._model.metadata import LOST_REASONS, MAX_SKIP_COUNT
+from leaselib._model.metadata import LOST_REASONS, format_skip_count
 from leaselib._model.rules import MAX_KEPT_FAILURES
 from leaselib._model.views import Attempt, Run, Skip
 from leaselib._monitoring.views import JobView, LostSlotsView, ProgressView
@@ -122,8 +122,8 @@ def format_slots(first: datetime, last: datetime, count: int, now: datetime) -> 
 
 
 def format_slot_count(count: int, noun: str = "slot") -> str:
-    """Return a number of slots. Ranges are counted only up to a limit, so a number that reaches it is a lower bound."""
-    return f"{count:,}+ {noun}s" if count >= MAX_SKIP_COUNT else pluralize(count, noun)
+    """Return a number of slots with its noun, such as `1 slot` or `1,000+ slots`."""
+    return f"1 {noun}" if count == 1 else f"{format_skip_count(count)} {noun}s"
 
 
 def describe_left_out(counts: Mapping[str, int]) -> list[str]:

@@ -85,7 +85,7 @@ class Engine:
         self.phase = Phase.RUNNING
         self.handlers_ended = False
         self.shards: dict[str, SchedulerThread] = {}
-        self.events = EventDelivery(application.listeners, settings)
+        self.events = EventDelivery(application.listeners, settings, store._command_url)
         self._store = store
         self._settings = settings
         self._pings = Pings(settings)

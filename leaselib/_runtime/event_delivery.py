@@ -18,6 +18,7 @@ from leaselib._runtime.listeners import Listeners
 from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
+from leaselib._util.suggestions import URL_PLACEHOLDER
 from leaselib.events import Event, EventName
 
 QUEUE_SIZE = 10_000
@@ -57,13 +58,15 @@ class EventDelivery(Consumer[Callable[[], None]]):
         dropped: The number of events dropped because the queue was full.
     """
 
-    def __init__(self, listeners: Listeners, settings: RuntimeSettings = DEFAULT_SETTINGS) -> None:
+    def __init__(
+        self, listeners: Listeners, settings: RuntimeSettings = DEFAULT_SETTINGS, store_url: str = URL_PLACEHOLDER
+    ) -> None:
         super().__init__("events", settings)
         self.dropped = 0
         self._listeners = listeners
         self._queue: deque[Callable[[], None]] = deque(maxlen=QUEUE_SIZE)
         self._drops_reported = 0
-        self._event_log = EventLog()
+        self._event_log = EventLog(store_url)
 
     def is_wanted(self, name: str, reason: str | None = None, error: str | None = None) -> bool:
         """Return whether such an event has a listener or would be logged."""

@@ -7,11 +7,11 @@ from collections import Counter
 from datetime import datetime, timedelta
 from functools import cache
 
-from leaselib._model.metadata import LOST_REASONS, MAX_SKIP_COUNT
+from leaselib._model.metadata import LOST_REASONS, MAX_SKIP_COUNT, format_skip_count
 from leaselib._runtime.failures import Failure, describe_error
 from leaselib._util.formatting import escape
 from leaselib._util.logs import LibraryLogger, get_logger
-from leaselib._util.suggestions import suggest_command
+from leaselib._util.suggestions import URL_PLACEHOLDER, suggest_command
 from leaselib.events import Event
 
 _scheduler_log = get_logger("leaselib.scheduler")
@@ -44,7 +44,8 @@ def is_logged(name: str, reason: str | None, error: str | None) -> bool:
 class EventLog:
     """Logs one instance's events. When many jobs lose slots at once, it warns with a summary instead of each event."""
 
-    def __init__(self) -> None:
+    def __init__(self, store_url: str = URL_PLACEHOLDER) -> None:
+        self._store_url = store_url
         self._period_start: datetime | None = None
         self._lost_events = 0
         self._next_summary = 0
@@ -61,7 +62,8 @@ class EventLog:
         level = _level_for(event.name, event.reason, event.error is not None)
         if event.handed_over or (_is_loss(event.name, event.reason) and self._count_loss(event)):
             level = logging.INFO
-        _write(event, level, failure)
+        needs_advice = level == logging.WARNING and _is_loss(event.name, event.reason)
+        _write(event, level, failure, _explain_loss(event, self._store_url) if needs_advice else "")
 
     def _count_loss(self, event: Event) -> bool:
         """Count the slots of an event, and return whether a summary stands in for its warning."""
@@ -84,27 +86,22 @@ class EventLog:
             _scheduler_log.warning(
                 "%s slots have been lost since %s (%s). Further lost slots are logged at INFO for up to a minute. "
                 "%s lists them all.",
-                _format_count(self._lost_slots.total()),
+                format_skip_count(self._lost_slots.total()),
                 self._period_start,
-                ", ".join(f"{_format_count(count)} {reason}" for reason, count in self._lost_slots.most_common()),
-                suggest_command("status --lost"),
+                ", ".join(f"{format_skip_count(count)} {reason}" for reason, count in self._lost_slots.most_common()),
+                suggest_command("status --lost", url=self._store_url),
             )
-
-
-def _format_count(count: int) -> str:
-    """Mark a sum that may include a range whose slots were counted only up to the limit."""
-    return f"{count:,}+" if count >= MAX_SKIP_COUNT else str(count)
 
 
 def _is_loss(name: str, reason: str | None) -> bool:
     return name == "skip" and reason in LOST_REASONS
 
 
-def _write(event: Event, level: int, failure: Failure | None) -> None:
+def _write(event: Event, level: int, failure: Failure | None, advice: str) -> None:
     log = _logger_for(event.name)
     if not log.isEnabledFor(level):
         return
-    record = _make_record(log.logger, level, event)
+    record = _make_record(log.logger, level, event, advice)
     if failure is not None:
         record.exc_text = "\n".join(escape(line) for line in failure.traceback.split("\n"))
         record.exc_info = (type(failure.exception), failure.exception, failure.exception.__traceback__)
@@ -132,10 +129,10 @@ def _level_for(name: str, reason: str | None, has_error: bool) -> int:
     return _LEVELS.get(name, logging.INFO)
 
 
-def _make_record(logger: logging.Logger, level: int, event: Event) -> logging.LogRecord:
+def _make_record(logger: logging.Logger, level: int, event: Event, advice: str) -> logging.LogRecord:
     details = _format_fields(event)
-    if level == logging.WARNING and _is_loss(event.name, event.reason):
-        details += f" - {escape(_explain_loss(event))}"
+    if advice:
+        details += f" - {escape(advice)}"
     arguments = (event.name, details)
     record = logger.makeRecord(logger.name, level, __file__, 0, "%s%s", arguments, None, "emit")
     # `extra=` would reject attributes that the application's record factory has already set.
@@ -144,15 +141,15 @@ def _make_record(logger: logging.Logger, level: int, event: Event) -> logging.Lo
     return record
 
 
-def _explain_loss(event: Event) -> str:
+def _explain_loss(event: Event, store_url: str) -> str:
     job = str(event.job)
     subject, pronoun = ("These slots are", "them") if (event.count or 1) > 1 else ("This slot is", "it")
     if event.count == MAX_SKIP_COUNT:
-        subject = f"These {MAX_SKIP_COUNT:,}+ slots are"
+        subject = f"These {format_skip_count(event.count)} slots are"
     return (
         f"{subject} lost, because {_LOSS_CAUSES[str(event.reason)]}. Unless the job has covers_missed=True, run "
-        f"{pronoun} with {suggest_command('rerun --lost', job)} or drop {pronoun} with "
-        f"{suggest_command('dismiss', job)}."
+        f"{pronoun} with {suggest_command('rerun --lost', job, url=store_url)} or drop {pronoun} with "
+        f"{suggest_command('dismiss', job, url=store_url)}."
     )
 
 

@@ -42,7 +42,7 @@ def invoked_as(invocation: Invocation) -> Iterator[None]:
         _invocation.reset(token)
 
 
-def suggest_command(command: str, *names: str) -> str:
+def suggest_command(command: str, *names: str, url: str = URL_PLACEHOLDER) -> str:
     """Return a command in backticks, such as `leaselib rerun URL sync --lost` for ("rerun --lost", "sync").
 
     Call this while building the message, not at import: the program and the URL depend on `invoked_as`.
@@ -50,8 +50,9 @@ def suggest_command(command: str, *names: str) -> str:
     Args:
         command: The subcommand and its options.
         names: The arguments after the URL, such as a job and a slot. They are quoted for the shell.
+        url: The store's URL, for a message that does not come from the CLI.
     """
-    program, url, needs_url = _invocation.get(Invocation())
+    program, url, needs_url = _invocation.get(Invocation(url=url))
     subcommand, *options = command.split()
     words = [*program, subcommand]
     if needs_url or any("://" in name for name in names):  # Such a name would be taken for the URL.

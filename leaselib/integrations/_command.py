@@ -6,7 +6,6 @@ import logging
 import os
 from collections.abc import Sequence
 from pathlib import Path
-from urllib.parse import quote
 
 from leaselib import Scheduler
 from leaselib._process import detection
@@ -14,7 +13,8 @@ from leaselib.cli import run_command
 from leaselib.cli._arguments import URL_VARIABLE
 from leaselib.cli._invocation import find_host_program
 from leaselib.cli._output import ExitCode, print_error, print_text
-from leaselib.integrations._hosting import HostedScheduler
+from leaselib.integrations._hosting import HostedScheduler, UnconfiguredStore
+from leaselib.stores import sqlite_url
 
 HELP = (
     "Run or manage scheduled jobs. Use `worker` to run jobs until SIGTERM or Ctrl-C. Any other `leaselib` subcommand, "
@@ -34,8 +34,10 @@ def run(
 
     `url` is the application's store setting. `host_options` are the framework's options that suggested commands repeat.
     """
-    if arguments and {"-h", "--help", "--version"}.isdisjoint(arguments):
-        scheduler._require_store()
+    needs_store = arguments and {"-h", "--help", "--version"}.isdisjoint(arguments)
+    if needs_store and isinstance(scheduler.store, UnconfiguredStore):
+        print_error(str(scheduler.store.error))
+        return ExitCode.USAGE
     match list(arguments):
         case ["worker"]:
             logging.basicConfig(level=log_level)  # This has no effect if the application has configured logging.
@@ -48,7 +50,7 @@ def run(
             print_error("worker takes no arguments. Set its options in the application's settings.")
             return ExitCode.USAGE
     if isinstance(url, os.PathLike):
-        url = f"sqlite:///{quote(str(Path(url).expanduser()))}"
+        url = sqlite_url(str(Path(url).expanduser()))
     try:
         return _run_on_store(
             scheduler, url if isinstance(url, str) else None, arguments, find_host_program(host_options)

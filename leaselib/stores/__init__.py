@@ -12,7 +12,7 @@ from leaselib.stores._factory import open_store
 from leaselib.stores._finding import ERROR, OK, WARNING, WORST_FIRST, Finding
 from leaselib.stores._memory import MemoryStore
 from leaselib.stores._table import Table, execute_request
-from leaselib.stores._urls import is_safe_to_show, is_this_machine, mask_url
+from leaselib.stores._urls import is_safe_to_show, is_this_machine, mask_url, sqlite_url
 
 if TYPE_CHECKING:
     from leaselib.stores.sqlite import SQLiteStore
@@ -43,5 +43,6 @@ __all__ = [
     "is_this_machine",
     "mask_url",
     "open_store",
+    "sqlite_url",
     "suggest_job",
 ]

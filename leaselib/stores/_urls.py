@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 from typing import Any
+from urllib.parse import quote
 
 from leaselib._util.validation import clean_text, closest_name
 from leaselib.errors import ConfigurationError
@@ -75,6 +76,13 @@ def is_this_machine(host: str) -> bool:
     name = host.strip("[]").lower().rstrip(".")
     is_socket = not name or name.startswith(("/", "@"))
     return is_socket or _LOOPBACK_HOST.fullmatch(name) is not None
+
+
+def sqlite_url(path: str, namespace: str = "default") -> str:
+    """Return the URL of a SQLite store."""
+    # Windows paths stay readable, and bytes that are not UTF-8 stay as they are, because decoding would replace them.
+    url = "sqlite:///" + re.sub(r"[^:\\\ud800-\udfff]+", lambda match: quote(match[0]), path)
+    return url if namespace == "default" else f"{url}?namespace={quote(namespace)}"
 
 
 def is_safe_to_show(url: str) -> bool:

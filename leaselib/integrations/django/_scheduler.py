@@ -8,7 +8,6 @@ import functools
 import os
 import tempfile
 from pathlib import Path
-from urllib.parse import quote
 
 from django.apps import apps
 
@@ -17,6 +16,7 @@ from leaselib._process import detection
 from leaselib.integrations._hosting import HostedScheduler
 from leaselib.integrations.django._settings import ProjectSettings, read_project_settings
 from leaselib.integrations.django._test_store import create_test_store
+from leaselib.stores import sqlite_url
 
 
 class ProjectScheduler(HostedScheduler):
@@ -46,7 +46,7 @@ class ProjectScheduler(HostedScheduler):
             return
         with self._process.lock:
             path = None if self.settings.test_url else _temporary_path()
-            url = self.settings.test_url or f"sqlite:///{quote(str(path))}"
+            url = self.settings.test_url or sqlite_url(str(path))
             if url == self._url:
                 return
             store = create_test_store(path, self.configured_store) if path else open_store(url)

@@ -14,6 +14,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from leaselib._util.validation import suggest_name
 from leaselib.integrations import _hosting
+from leaselib.stores import sqlite_url
 
 _EXAMPLE = "Example: LEASELIB = {'DATABASE': 'default'} or LEASELIB = {'URL': 'sqlite:///jobs.db'}"
 _STORE_LOCATION_OPTIONS = ("schema", "namespace")  # Ignoring these would move the store of a backend that has them.
@@ -80,7 +81,7 @@ def database_url(alias: object, databases: Mapping[str, Mapping[str, Any]], name
         )
     query = {} if namespace is None else {"namespace": namespace}
     if "sqlite" in engine or "spatialite" in engine:
-        return _with_query(f"sqlite:///{quote(_sqlite_path(alias, database))}", query)
+        return _with_query(sqlite_url(_sqlite_path(alias, database)), query)
     if "postgres" in engine or "postgis" in engine:
         return _postgres_url(database, query)
     raise ImproperlyConfigured(

@@ -15,6 +15,7 @@ from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._connection import Connection
 from leaselib.stores._finding import Finding
 from leaselib.stores._repair import finish_repair
+from leaselib.stores._urls import sqlite_url
 from leaselib.stores.sqlite import _diagnostics
 from leaselib.stores.sqlite._config import SYNCHRONOUS_LEVELS, SQLiteConfig, parse_path
 from leaselib.stores.sqlite._connection import SQLiteConnection
@@ -62,6 +63,7 @@ class SQLiteStore(Store):
         self.clock = clock
         self.allow_network_fs = check_bool("allow_network_fs", allow_network_fs)
         super().__init__(namespace)
+        self._command_url = sqlite_url(self.path, self.namespace)
 
     def __repr__(self) -> str:
         return f"SQLiteStore({self.path!r}, namespace={self.namespace!r})"

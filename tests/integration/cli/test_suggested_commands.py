@@ -82,6 +82,37 @@ def test_commands_for_lost_slots(cli, paste, url, set_terminal_width, width):
     assert "No jobs found" in cli("status", url, "--lost").out
 
 
+def test_commands_in_the_log_work_in_another_directory(cli, tmp_path, monkeypatch, caplog):
+    monkeypatch.chdir(tmp_path)
+    clock = ShiftedClock()
+    with closing(SQLiteStore("my jobs.db", namespace="shop", clock=clock)) as store:
+        first = store.now().replace(microsecond=0) - timedelta(hours=2.5)
+        with clock.frozen(ago=3 * 3600):
+            store.put_job("sync", "sync", Every(hours=1, start=first))
+    scheduler = leaselib.Scheduler("sqlite:///my jobs.db?namespace=shop")
+    scheduler.handler("sync")(lambda: None)
+    with scheduler:
+        until(lambda: "slots are lost" in caplog.text, "the warning")
+    monkeypatch.chdir(tmp_path.parent)
+    rerun, dismiss = (cli(*shlex.split(command)[1:]) for command in suggested(caplog.text))
+    assert "Queued 3 reruns" in rerun.out
+    assert dismiss.code == 0
+
+
+@pytest.mark.parametrize("name", ["a b", "a?b#c", "50%25", "a&namespace=b", "a:b@c", "größe", "\udcff", "it's'"])
+def test_url_in_the_log_names_the_same_sqlite_store(tmp_path, name):
+    store = SQLiteStore(tmp_path / name, namespace="a&b c")
+    assert repr(leaselib.open_store(store._command_url)) == repr(store)
+
+
+@pytest.mark.parametrize("scheme", ["redis", "postgresql"])
+def test_log_shows_a_server_url_unless_it_has_a_password(scheme):
+    public = f"{scheme}://localhost/0?namespace=shop"
+    assert leaselib.open_store(public)._command_url == public
+    for secret in (f"{scheme}://ann:s3cret@localhost/0", f"{public}&password=s3cret"):
+        assert leaselib.open_store(secret)._command_url == "URL"
+
+
 @pytest.mark.long_except(job=["sync"])
 @pytest.mark.parametrize("job", ["sync", "--json"])
 def test_commands_below_the_history(cli, paste, url, job):

@@ -684,6 +684,7 @@ def test_only_processes_that_use_the_store_need_its_settings(project, settings, 
     server = ("gunicorn", "--bind", f"127.0.0.1:{free_port()}", "website.wsgi:application")
     for command in ((*WORKER, "--skip-checks"), server):
         assert message in project.run(*command, succeeds=False)
+    assert "Traceback" not in project.run("manage.py", "leaselib", "status", succeeds=False)
     project.environment["LEASELIB_DISABLED"] = "1"
     assert "no issues" in project.run("manage.py", "check")
 

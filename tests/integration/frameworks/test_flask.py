@@ -275,7 +275,9 @@ def test_unusable_url_fails_only_when_the_store_is_used(monkeypatch, url, messag
         with pytest.raises(ConfigurationError, match=message):
             use()
     for command in ("worker", "status"):
-        assert message in str(app.test_cli_runner().invoke(args=["leaselib", command]).exception)
+        result = app.test_cli_runner().invoke(args=["leaselib", command])
+        assert result.exit_code == 2
+        assert message in result.output
     assert app.test_cli_runner().invoke(args=["leaselib", "status", "--help"]).exit_code == 0
     for _ in range(2):  # An unrecognized server keeps failing.
         assert app.test_client().get("/", headers={"User-Agent": "curl"}).status_code == 500
