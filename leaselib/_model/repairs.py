@@ -95,7 +95,7 @@ def _drop_failures(state: JobState, runs: dict[int, Record], succeeded_ms: set[i
     originals_ms = {slot_ms: runs[slot_ms].original_ms if slot_ms in runs else slot_ms for slot_ms in listed_ms}
     open_ms = [slot_ms for slot_ms in listed_ms if originals_ms[slot_ms] not in succeeded_ms]
 
-    # The list is short, so failing reruns must not push other slots off it. The last one stays: it explains the
+    # The list is short, so failed reruns of listed slots make room on it. The last one stays: it explains the
     # failed state, and shows where a bulk rerun continues.
     last_rerun_ms = max((slot_ms for slot_ms in open_ms if originals_ms[slot_ms] != slot_ms), default=None)
     kept_ms: list[int] = []

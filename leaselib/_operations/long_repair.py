@@ -27,7 +27,7 @@ from leaselib.errors import LeaselibError
 
 MIN_POLL_INTERVAL_S = 0.02
 MAX_POLL_INTERVAL_S = 0.25
-"""An instance looks at an emptied queue once more after twice this time, and from then on only when it polls."""
+"""Half of `REFILL_CHECK_MS`, after which an instance notices a refilled queue only when it polls."""
 
 
 @dataclass
