@@ -75,7 +75,11 @@ class _Recording(PendingRequest[Any]):
             self.on_error(state, now_ms)
             return
         self._recorder.confirm(state)
-        settlement = self._settle(state, self._shard.store_ms(now_ms))
+        try:
+            settlement = self._settle(state, self._shard.store_ms(now_ms))
+        except Exception as error:  # A custom schedule that raises must not hold up a renewal.
+            self._shard.effects.report_error(f"Cannot list the lost slots of job {state.job!r}.", error)
+            settlement = None
         if settlement is None:
             self._on_done(now_ms, has_settled=False)
         else:
@@ -87,7 +91,7 @@ class _Recording(PendingRequest[Any]):
         run = next((run for run in state.unfinished if run.token == attempt.record.token), None)
         if run is None:
             return None  # The run has ended or has been taken over, so the store refuses a renewal.
-        schedule = schedule_of(state) or attempt.job.schedule  # The job may have been edited since the run started.
+        schedule = schedule_of(state) or attempt.job.schedule
         lapse = range(self._shard.store_ms(self._lapse_from_ms), self._lapse_end_ms(run, schedule, store_ms))
         handler_pause = self._shard.instance.handler_pauses.get(attempt.job.source)
         return settle_lapse(state, schedule, lapse, store_ms, handler_pause)
@@ -115,9 +119,10 @@ class _LateRenewalCheck(_Recording):
 
 
 class _GuardedRenewal(_Recording):
-    """Sends a renewal at once or, if a slot has come due during a lapse, after settling the slots up to now.
+    """Sends a renewal at once or, after a lapse, in up to three steps: read the job, settle its slots, renew.
 
-    All steps use the renewal's channel, because the other one may still be down.
+    Only the read shows whether a slot has come due, because the job may have been edited since the run started. All
+    steps use the renewal's channel, because the other one may still be down.
     """
 
     def __init__(
@@ -142,21 +147,12 @@ class _GuardedRenewal(_Recording):
 
     def build(self, now_ms: int) -> AnyRequest | None:
         request = self._renewal.build(now_ms) or self._owed
-        if request is not None and self._has_slot_in_lapse(now_ms):
+        if request is not None and self._can_hide_slots and now_ms >= self._check_from_ms:
             self._held = request
             return self._next_step()
         self._held = None
         self.uses_metadata_table = False
         return request
-
-    def _has_slot_in_lapse(self, now_ms: int) -> bool:
-        if now_ms < self._check_from_ms or not self._can_hide_slots:
-            return False
-        try:
-            slot_ms = latest_slot_ms(self._attempt.job.schedule, self._shard.store_ms(now_ms))
-        except Exception:
-            return False  # Planning reports a schedule that raises.
-        return slot_ms is not None and slot_ms >= self._shard.store_ms(self._lapse_from_ms)
 
     def _on_done(self, now_ms: int, *, has_settled: bool) -> None:
         if has_settled:

@@ -6,8 +6,9 @@ from leaselib import At, Every
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import MINUTE_MS, SLOT_MS
-from tests.support.harness import Delivery, Work, World
+from tests.support.harness import Delivery, Work, World, spec
 from tests.support.harness.network import lost_request, lost_response
+from tests.unit.core.test_isolation import FaultySchedule
 from tests.unit.core.test_queued_reruns import both_kinds, lost, start
 
 ENDLESS = Work(1_000 * MINUTE_MS)
@@ -102,6 +103,39 @@ def test_slots_under_a_live_lease_or_a_pause_are_not_lost(kind):
     hold_up(world, a, "freeze", 3 * MINUTE_MS)
     world.advance(15_000)
     assert lost(world) == []
+
+
+@both_kinds
+@pytest.mark.parametrize("cause", ["freeze", "outage"])
+@pytest.mark.parametrize("notice_ms", [0, 6_000], ids=["unnoticed", "noticed"])
+def test_slots_of_a_schedule_that_was_set_during_the_run_are_lost(kind, cause, notice_ms):
+    world, a = during_a_run(kind, ENDLESS, on_store_loss="continue")
+    world.store.reschedule("job", Every(600, start=from_ms(SLOT_MS + 45_000)))
+    world.advance(notice_ms)
+    hold_up(world, a, cause, 48_000 - notice_ms)  # The old schedule has no slot in this time.
+    world.advance(15_000)
+    assert lost(world) == [SLOT_MS + 45_000]
+
+
+@pytest.mark.parametrize("failing_method", ["next_ms", "latest_ms", "count_ms"])
+def test_schedule_that_raises_does_not_hold_up_the_renewal(failing_method):
+    def fault(method):
+        if method in failing:
+            raise OSError("calendar unavailable")
+
+    failing = []
+    world = World()
+    world.work = lambda *_: ENDLESS
+    a = world.instance(spec(on_store_loss="continue")._replace(schedule=FaultySchedule(fault)))
+    a.errors = []
+    world.advance(15_000)
+    (started,) = a.events("start")
+    failing.append(failing_method)
+    hold_up(world, a, "freeze", MINUTE_MS)
+    world.advance(1_000)
+    run = world.run(started.slot_ms)
+    assert (run.attempt, run.lease_end > world.store.now()) == (1, True)
+    assert a.errors
 
 
 def test_one_off_that_comes_due_in_a_lapse_still_runs():
