@@ -19,6 +19,7 @@ class Monitor:
     """Observe one member. Times are true times unless their name says otherwise.
 
     Attributes:
+        unanswered_claims: The tokens of the claims whose outcome the member has not learned.
         open_store_errors: The jobs, or None for the whole store, whose `store_error` has had no `store_ok` yet.
     """
 
@@ -27,11 +28,13 @@ class Monitor:
         self._cluster = member.world
         self._coordinator = member.coordinator
         self.started_tokens = set()
+        self.unanswered_claims = set()
         self.open_store_errors = set()
         self._store_error_changes = []
         self._renewal_sent_boot_ms = {}
         self._renewal_received_ms = {}
         self._catch_up_tokens = set()
+        self._renewed_after_closing = set()
         self._is_saturated = False
         self._saturated_until_ms = -math.inf  # When handlers last occupied all of the member's workers.
         self._requests = []
@@ -79,13 +82,19 @@ class Monitor:
     def on_request(self, request):
         self._requests.append(request)
         if request.kind == "heartbeat":
-            self._check_renewal(self._coordinator.attempts[request.token])
+            if request.token in self._coordinator.attempts:
+                self._check_renewal(self._coordinator.attempts[request.token])
+            elif request.token in self._renewed_after_closing:  # The one that waited for a lapse's record is allowed.
+                self._report("L14", f"{request.token} was renewed twice after it had closed")
+            else:
+                self._renewed_after_closing.add(request.token)
         elif request.kind == "finish" and request.body.payload:
             self._cluster.counts["final progress"] += 1
         elif request.kind == "claim":
             self._on_claim(request.body)
 
     def _on_claim(self, claim):
+        self.unanswered_claims.add(claim.token)
         if claim.reason == "catch-up" and claim.token not in self._catch_up_tokens:
             self._catch_up_tokens.add(claim.token)
             self._check_catch_up(claim)
@@ -97,6 +106,7 @@ class Monitor:
 
     def on_response(self, request, response, sent_boot_ms):
         token = request.token
+        self.unanswered_claims.discard(token)
         if (request.kind == "claim" and response.outcome == "won") or (request.kind == "heartbeat" and response):
             self._renewal_sent_boot_ms[token] = max(sent_boot_ms, self._renewal_sent_boot_ms.get(token, sent_boot_ms))
             self._renewal_received_ms[token] = self._cluster.now_ms

@@ -123,6 +123,9 @@ class _GuardedRenewal(_Recording):
 
     Only the read shows whether a slot has come due, because the job may have been edited since the run started. All
     steps use the renewal's channel, because the other one may still be down.
+
+    Once the latest slot has been given up for it, the renewal is sent even if the attempt has closed meanwhile.
+    Otherwise the run would be too old for a takeover, and the job would do nothing until its next slot.
     """
 
     def __init__(
@@ -138,7 +141,7 @@ class _GuardedRenewal(_Recording):
         self._renewal = renewal
         self._check_from_ms = self._lapse_from_ms
         self._held: AnyRequest | None = None  # The renewal, while a step of the recording is sent in its place.
-        self._owed: AnyRequest | None = None  # Slots were given up for it, so it is sent even if the attempt closes.
+        self._owed: AnyRequest | None = None  # The renewal, once slots have been given up for it.
 
     def _lapse_end_ms(self, run: Record, schedule: Schedule, store_ms: int) -> int:
         if self._attempt.ending.is_finishing:
@@ -146,7 +149,7 @@ class _GuardedRenewal(_Recording):
         return store_ms + 1
 
     def build(self, now_ms: int) -> AnyRequest | None:
-        request = self._renewal.build(now_ms) or self._owed
+        request = self._renewal.build(now_ms) or (None if self._shard.stopping else self._owed)
         if request is not None and self._can_hide_slots and now_ms >= self._check_from_ms:
             self._held = request
             return self._next_step()

@@ -138,6 +138,29 @@ def test_schedule_that_raises_does_not_hold_up_the_renewal(failing_method):
     assert a.errors
 
 
+@both_kinds
+@pytest.mark.parametrize("abort_delay_ms", [5, 15, 25, 35], ids=["read", "read-back", "update", "update-back"])
+def test_attempt_that_ends_while_its_lapse_is_recorded_is_followed_by_a_run(kind, abort_delay_ms):
+    world, a = during_a_run(kind, Work(ENDLESS.duration_ms, abort_delay_ms=abort_delay_ms))
+    hold_up(world, a, "freeze", 3 * MINUTE_MS + 5_000)
+    world.delivery = lambda _: Delivery(out_ms=10, back_ms=10)
+    world.advance(50_000)
+    assert lost(world) == [slot_ms for slot_ms in slots(3) if world.run(slot_ms) is None]
+    assert (world.run(slots(3)[-1]) or world.run(SLOT_MS)).status == "success"
+
+
+def test_no_renewal_follows_a_stop_that_gave_up_while_the_lapse_was_recorded():
+    world, a = during_a_run("stored", ENDLESS, on_store_loss="continue")
+    hold_up(world, a, "freeze", 3 * MINUTE_MS + 5_000)
+    world.delivery = lambda _: Delivery(out_ms=10, back_ms=10)
+    world.advance(25)
+    a.stop()
+    a.abandon()
+    world.advance(1_000)
+    assert lost(world) == slots(3)
+    assert world.run(SLOT_MS).lease_end < world.store.now()
+
+
 def test_one_off_that_comes_due_in_a_lapse_still_runs():
     world, a = during_a_run("stored", Work(4 * MINUTE_MS), on_store_loss="continue")
     world.store.put_job("job", "send", At(from_ms(SLOT_MS + 90_000)))
