@@ -75,9 +75,20 @@ def _handled_times(cluster):
     return handled
 
 
+def _settled_without_event(cluster):
+    """Return the slots whose reason is in the store, but which no instance can report.
+
+    An operator's pause lists the slots that were waiting, and an instance can be killed before a refusal reaches it.
+    """
+    killed = [member for member in cluster.members if member.killed_ms is not None]
+    unanswered = {token for member in killed for token in member.monitor.unanswered_claims}
+    overlaps = [entry for entry in _claims(cluster.entries) if entry.response.outcome == "overlap"]
+    return cluster.listed_by_operator | {(entry.job, entry.slot_ms) for entry in overlaps if entry.token in unanswered}
+
+
 def _check_slots(cluster):
     """Check that each slot after recovery got a run or a `skip` event, within its jitter if a worker was free."""
-    explained = {key for key, _ in _reported_skips(cluster)}
+    explained = {key for key, _ in _reported_skips(cluster)} | _settled_without_event(cluster)
     explained |= {(entry.job, entry.slot_ms) for entry in _claims(cluster.entries) if entry.response.outcome == "won"}
     deadlines = {}
     for job in cluster.plan.jobs:

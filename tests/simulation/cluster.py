@@ -34,6 +34,7 @@ class Cluster(World):
         settled_index: The number of decisions at `plan.settled_ms`.
         violations: The violations found while the cluster ran.
         counts: How often situations occurred that the history does not show.
+        listed_by_operator: The (job, slot) pairs that an operator's action added to the stored list of lost slots.
         stale_tokens: Tokens whose heartbeat or release an old primary accepted. No replica confirms these requests, so
             the handler may overlap its successor and lose its checkpoint. S1, S17 and S21 do not apply to it.
     """
@@ -51,6 +52,7 @@ class Cluster(World):
         self.counts = Counter()
         self.requested_runs = Counter()
         self.stop_releases = []
+        self.listed_by_operator = set()
         self.stale_tokens = set()
         self.injector = FaultInjector(self)
         self._store_factory = store_factory

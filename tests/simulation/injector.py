@@ -1,8 +1,11 @@
 """Apply the faults and operator actions of a plan to a simulated cluster."""
 
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
+from itertools import takewhile
 
+from leaselib._model.lost_slots import oldest_first
 from leaselib._model.metadata import REQUEST_KEY_PREFIX, ActionRecord, EntryKind, RunRequest
 from leaselib._model.requests import PutEntry, UpdateJobMetadata
 from leaselib._util.clock import from_ms
@@ -49,7 +52,8 @@ class FaultInjector:
         if fault.kind in WINDOW_FAULTS:
             self._open_window(fault)
         elif fault.kind in OPERATOR_ACTIONS:
-            self._perform_action(fault)
+            with self._noting_losses(fault.job):
+                self._perform_action(fault)
         elif fault.target is None:
             self._apply_to_store(fault)
         elif fault.target in cluster.instances and not cluster.instances[fault.target].dead:
@@ -112,6 +116,17 @@ class FaultInjector:
     def _restart(self, member, *, upgraded):
         if self._cluster.instances[member.host.name] is member:
             self._cluster.start_member(member.host, member.generation + 1, upgraded=upgraded)
+
+    @contextmanager
+    def _noting_losses(self, job):
+        """Note the slots that are waiting before an action, and listed as lost after it."""
+        cluster = self._cluster
+        due_ms = cluster.store.job_states([job], 1, 1)[job].facts.due_ms
+        yield
+        state = cluster.store.job_states([job], 1, 1)[job]
+        if due_ms is not None and state.facts.due_ms not in (None, due_ms):
+            listed_ms = takewhile(lambda slot_ms: slot_ms < state.facts.due_ms, oldest_first(state, due_ms - 1))
+            cluster.listed_by_operator.update((job, slot_ms) for slot_ms in listed_ms)
 
     def _perform_action(self, action):
         """Perform an operator action directly on the store, unaffected by network faults."""

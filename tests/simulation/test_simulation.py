@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from leaselib._core import Coordinator
+from leaselib._model import lost_slots
 from leaselib._util.clock import from_ms
 from tests.simulation import pairs, runner, split_brain
 from tests.simulation.branches import BRANCHES
@@ -144,6 +145,21 @@ def test_slot_that_comes_again_after_a_clock_step_may_be_caught_up_despite_its_o
     facts = [{**refusal, "fact": "event", "event": "skip"}, {**start, "fact": "start", "resume": None}]
     assert [violation.id for violation in processes.check(History(facts=facts), {})] == ["S31"]
     assert not any(processes.check(History(facts=facts, unstable_periods=cluster.unstable_periods), {}))
+
+
+def test_pause_explains_a_waiting_slot_only_by_listing_it(monkeypatch):
+    plan = pairs.base_plan()
+    slot_ms = (plan.settled_ms // pairs.INTERVAL_MS + 1) * pairs.INTERVAL_MS
+    faults = [
+        Fault("crash", slot_ms - 100, target="i0", duration_ms=7_000),
+        Fault("pause", slot_ms + 6_000, duration_ms=1, job=pairs.JOB),
+    ]
+    plan = replace(plan, hosts=plan.hosts[:1]).adding(faults)
+    assert simulate(plan)[1] == []
+
+    monkeypatch.setattr(lost_slots, "add", lambda *_: ({}, []))
+    (violation,) = simulate(plan)[1]
+    assert f"slot {START_MS + slot_ms} of {pairs.JOB} did not run" in violation.text
 
 
 def test_exception_is_reported_with_a_replay_command(monkeypatch):
