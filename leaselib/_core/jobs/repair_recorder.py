@@ -51,7 +51,7 @@ class RepairRecorder:
 
     def record_ended_reruns(self, job: LoadedJob, state: JobState) -> None:
         """Record the outcomes of the reruns that a state shows to have ended, in one update."""
-        if not run_requests.ended(state):
+        if not any(one.is_queued or one.rerun_of_ms is not None for one in run_requests.ended(state).values()):
             return
         reads = repairs.reads(state, REVIEWED_RUNS)
         responses: list[repairs.RunsResponse] = []

@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import At, Every, StoreError, overview
-from leaselib._model.metadata import MAX_LOST_ENTRIES
+from leaselib._model.metadata import MAX_LOST_ENTRIES, REQUEST_KEY_PREFIX, RunRequest
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.long_repair import LongRepair, RepairProgress
@@ -397,3 +397,16 @@ def test_long_repair_says_what_it_waits_for(target):
             remedy()
 
     assert (job.follow(help_out), remedies) == ((2, 0), [])
+
+
+@both_kinds
+def test_extra_run_whose_caller_has_died_causes_no_review(kind):
+    incident = Incident(kind, 1, broken=range(100))
+    world = incident.world
+    request = RunRequest(deadline_ms=world.now_ms + 10 * MINUTE_MS)
+    world.store.send_request(UpdateJobMetadata.of("job", {f"{REQUEST_KEY_PREFIX}orphan": request.to_json()}))
+    world.advance(2 * MINUTE_MS)
+    start(world, kind, "late")
+    world.advance(MINUTE_MS)
+    assert "manual" in [one.reason for one in world.store.runs("job")]
+    assert world.sent("get") == []
