@@ -117,7 +117,7 @@ def _find_warnings(listing: JobListing, selection: Selection) -> list[str]:
     warnings: list[str] = []
     for job in listing.read(selection.candidates(listing.store, listing.timeout)):
         if not isinstance(job.schedule, At) and selection.matches(job.state):
-            warnings = [INCREMENTAL_WARNING] if selection.state == "lost" else []
+            warnings = [INCREMENTAL_WARNING]
             if not job.allows_overlap:
                 return [OVERLAP_WARNING, *warnings]
     return warnings

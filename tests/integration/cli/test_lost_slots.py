@@ -150,3 +150,9 @@ def test_capped_count_is_shown_as_a_lower_bound(cli, db):
     for command in ("status", "runs", "dismiss"):
         text = cli(command, db.url, "sync").out
         assert text.count("1,000") == text.count("1,000+") > 0
+
+
+@pytest.mark.parametrize("flag", ["--failed", "--all-failures"])
+def test_rerun_of_failures_warns_about_incremental_jobs(cli, db, flag):
+    db.add_run("sync", "failed")
+    assert "incremental" in cli("rerun", db.url, flag).err
