@@ -119,7 +119,7 @@ def test_stored_job_finishes_with_its_last_slot(reason, failed):
 
 
 def test_corrected_due_time_is_guarded_and_settles_nothing():
-    settlement = settling.correct_due_time(stored_job(due=60 * M, lost_at=5), 11 * M)
+    settlement = settling.correct_due_time(stored_job(due=60 * M, lost_at=5), MINUTELY, 11 * M, NOW)
     expected = {"version": "1", "due": 60 * M, "lost_at": 5, "skipped": None, "paused": None, "schedule": None}
     assert settlement == ({"due": 11 * M}, expected, (), [])
 
