@@ -30,7 +30,7 @@ _EPOCH_FORMAT = re.compile(r"[0-9]{1,15}-[^\s]{1,80}")
 
 
 class PastAttempt(NamedTuple):
-    """An attempt that was followed by another attempt of the same run."""
+    """An attempt that was followed by another attempt of the same run, or the part of an attempt before a lapse."""
 
     number: int
     runner: str
@@ -53,7 +53,7 @@ class Record(NamedTuple):
     """A stored run. See `Run` for the meaning of the fields.
 
     The meaning of `error` and `checkpoint` depends on the status. Read them through `cancel_request`,
-    `resume_checkpoint` and `payload()`.
+    `resume_checkpoint` and `payload()`. The lease has been held without a lapse since `started_ms`.
     """
 
     job: str
@@ -86,6 +86,15 @@ class Record(NamedTuple):
         return self.checkpoint if self.status == "running" else None
 
     @property
+    def has_lapsed(self) -> bool:
+        """Whether the latest attempt has renewed or released a lease that had expired."""
+        return bool(self.past) and self.past[-1].number == self.attempt
+
+    def start_of_attempt_ms(self, number: int) -> int:
+        """Return when an attempt on record started, whether or not its lease has lapsed since."""
+        return next((past.started_ms for past in self.past if past.number == number), self.started_ms)
+
+    @property
     def rerun_of_ms(self) -> int | None:
         """For a rerun, the slot of the original run."""
         if self.run_input is None or not self.run_input.startswith(RERUN_INPUT_PREFIX):
@@ -112,11 +121,12 @@ class Record(NamedTuple):
 
     def to_run(self) -> Run:
         """Convert to the public representation."""
-        earlier = [attempt.to_attempt() for attempt in self.past]
+        last_parts = {past.number: past for past in self.past if past.number != self.attempt}.values()
+        earlier = [past._replace(started_ms=self.start_of_attempt_ms(past.number)).to_attempt() for past in last_parts]
         latest = Attempt(
             number=self.attempt,
             runner=self.runner,
-            started_at=from_ms(self.started_ms),
+            started_at=from_ms(self.start_of_attempt_ms(self.attempt)),
             ended_at=optional_time(self.ended_ms),
             outcome=None if self.status == "running" else self.status,
         )

@@ -10,7 +10,7 @@ from typing import NamedTuple, get_args
 
 from leaselib._model.enums import Outcome, SkipReason, StartedOutcome
 from leaselib._model.metadata import last_local_time_of, pause_of, run_requests_of, schedule_override_of
-from leaselib._model.records import ClaimRequest, ClaimResponse, JobRecord, PastAttempt, Record, first_attempt
+from leaselib._model.records import ClaimRequest, ClaimResponse, JobRecord, Record, first_attempt
 from leaselib._model.rules.jobs import (
     current_skip,
     kept_failures,
@@ -22,8 +22,8 @@ from leaselib._model.rules.jobs import (
     record_trimmed,
     trimmed_ranges,
 )
-from leaselib._model.rules.limits import LATE_TOLERANCE_MS, MAX_PAST_ATTEMPTS, MAX_RUNNING, horizon_ms
-from leaselib._model.rules.runs import close_dead_run
+from leaselib._model.rules.limits import LATE_TOLERANCE_MS, MAX_RUNNING, horizon_ms
+from leaselib._model.rules.runs import close_dead_run, extended_past, note_lapse
 
 _SKIP_REASONS = frozenset(get_args(SkipReason))
 
@@ -212,7 +212,7 @@ def decide_existing_run(snapshot: ClaimSnapshot, run: Record, request: ClaimRequ
         if run.released:  # A delayed copy of the claim must not renew a released lease (rule 2).
             return Verdict("running", run)
         # The first response was lost. Renewing the lease is a write, so synchronous replicas confirm this win too.
-        return Verdict("won", run._replace(lease_end_ms=now_ms + run.lease_ms))
+        return Verdict("won", note_lapse(run, now_ms)._replace(lease_end_ms=now_ms + run.lease_ms))
     if run.live(now_ms):
         return Verdict("running", run)
     if run.cancel_request is not None:
@@ -239,13 +239,6 @@ def start_attempt(snapshot: ClaimSnapshot, request: ClaimRequest, now_ms: int) -
     run = snapshot.run
     if run is None:
         return first_attempt(request, now_ms, fence)
-    previous = PastAttempt(
-        number=run.attempt,
-        runner=run.runner,
-        started_ms=run.started_ms,
-        ended_ms=run.lease_end_ms,
-        outcome="handed-over" if run.released else "expired",
-    )
     return run._replace(
         attempt=run.attempt + 1,
         token=request.token,
@@ -256,7 +249,7 @@ def start_attempt(snapshot: ClaimSnapshot, request: ClaimRequest, now_ms: int) -
         released=False,
         reason="hand-over" if run.released else "takeover",
         started_ms=now_ms,
-        past=(*run.past, previous)[-MAX_PAST_ATTEMPTS:],
+        past=extended_past(run),
     )
 
 

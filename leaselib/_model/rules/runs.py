@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from leaselib._model.enums import FinishStatus, Status
-from leaselib._model.records import Record, truncate_error
+from leaselib._model.records import PastAttempt, Record, truncate_error
+from leaselib._model.rules.limits import MAX_PAST_ATTEMPTS
 
 
 class RunUpdate(NamedTuple):
@@ -23,13 +24,35 @@ def holds(run: Record, token: str) -> bool:
     return run.token == token and run.status == "running" and not run.released
 
 
+def note_lapse(run: Record, now_ms: int) -> Record:
+    """Return a run whose holder is about to move the end of its lease, with the lapse noted if the lease has expired.
+
+    Otherwise the run would seem to have held its lease throughout. An attempt adds only its first lapse to `past`.
+    """
+    if run.live(now_ms):
+        return run
+    return run._replace(started_ms=now_ms, past=run.past if run.has_lapsed else extended_past(run))
+
+
+def extended_past(run: Record) -> tuple[PastAttempt, ...]:
+    """Return the run's `past`, followed by the lease that has just been found expired or released."""
+    ended = PastAttempt(
+        number=run.attempt,
+        runner=run.runner,
+        started_ms=run.started_ms,
+        ended_ms=run.lease_end_ms,
+        outcome="handed-over" if run.released else "expired",
+    )
+    return (*run.past, ended)[-MAX_PAST_ATTEMPTS:]
+
+
 def heartbeat(run: Record | None, token: str, lease_ms: int, checkpoint: str | None, now_ms: int) -> Record | None:
     """Return the run with its lease renewed, or None if the heartbeat is refused (rule 2)."""
     if run is None or not holds(run, token):
         return None
     if checkpoint is None:
         checkpoint = run.checkpoint
-    return run._replace(lease_ms=lease_ms, lease_end_ms=now_ms + lease_ms, checkpoint=checkpoint)
+    return note_lapse(run, now_ms)._replace(lease_ms=lease_ms, lease_end_ms=now_ms + lease_ms, checkpoint=checkpoint)
 
 
 def finish(
@@ -57,6 +80,7 @@ def release(run: Record | None, token: str, checkpoint: str | None, now_ms: int)
         return RunUpdate(accepted=True, record=end_run(run, "failed", now_ms, run.cancel_request))
     if checkpoint is None:
         checkpoint = run.checkpoint
+    run = note_lapse(run, now_ms)
     released = run._replace(released=True, lease_end_ms=now_ms, handovers=run.handovers + 1, checkpoint=checkpoint)
     return RunUpdate(accepted=True, record=released)
 

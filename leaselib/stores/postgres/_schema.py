@@ -25,7 +25,7 @@ from importlib import resources
 
 from leaselib.errors import ConfigurationError
 
-VERSION = 10
+VERSION = 11
 """The schema version that this release requires."""
 
 OLDEST_CLIENT_VERSION = 9

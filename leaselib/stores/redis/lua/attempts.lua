@@ -1,12 +1,13 @@
 -- Operations on a running attempt. Each returns 1 if it was accepted and 0 if it was refused.
 
 -- Save a run that continues. Its job's entries need an update only if the lease now ends earlier.
-local function save_running(runs_key, field, run, checkpoint, is_shortened)
+local function save_running(runs_key, field, run, checkpoint, is_shortened, past)
   local text = encode(run)
   if is_shortened and not sharded then update_indexes(runs_key, load_job(runs_key), { [field] = text }) end
   index_run(runs_key, field, run)
   call('HSET', runs_key, field, text)
   if checkpoint ~= null then call('HSET', runs_key, field .. ':checkpoint', checkpoint) end
+  if past then call('HSET', runs_key, field .. ':past', past) end
 end
 
 -- Save a run that has just ended. The result payload, if any, replaces the checkpoint.
@@ -39,9 +40,10 @@ function operations.heartbeat(runs_key, _, field, token, lease, checkpoint)
   local run = load_run(runs_key, field)
   if not run or run.token ~= token or not is_held(run) then return 0 end
   local is_shortened = now + lease < run.lease_end
+  local past = not is_live(run) and note_lapse(run, call('HGET', runs_key, field .. ':past'))
   run.lease = lease
   run.lease_end = now + lease
-  save_running(runs_key, field, run, checkpoint, is_shortened)
+  save_running(runs_key, field, run, checkpoint, is_shortened, past)
   if is_cancelled(run) then return encode(run.error) end
   return 1
 end
@@ -81,10 +83,11 @@ function operations.release(runs_key, _, field, token, checkpoint)
     close_dead_run(run)
     save_ended(runs_key, field, run, null)
   else
+    local past = not is_live(run) and note_lapse(run, call('HGET', runs_key, field .. ':past'))
     run.released = true
     run.lease_end = now
     run.handovers = run.handovers + 1
-    save_running(runs_key, field, run, checkpoint, true)
+    save_running(runs_key, field, run, checkpoint, true, past)
   end
   return 1
 end

@@ -136,7 +136,6 @@ local function decide_existing_run(snapshot, request)
   if run.token == request.token then
     -- The claim was resent. A released lease must stay released.
     if run.released then return 'running', run end
-    run.lease_end = now + run.lease
     return 'won', run
   end
   if is_live(run) then return 'running', run end
@@ -189,14 +188,6 @@ local function start_attempt(snapshot, request)
     run.reason = previous.released and 'hand-over' or 'takeover'
   end
   return run
-end
-
-local function append_past_attempt(past, run)
-  local lines = {}
-  for line in string.gmatch(past or '', '[^\n]+') do lines[#lines + 1] = line end
-  local outcome = run.released and 'handed-over' or 'expired'
-  lines[#lines + 1] = encode({ run.attempt, run.runner, run.started, run.lease_end, outcome })
-  return table.concat(lines, '\n', math.max(1, #lines - MAX_PAST_ATTEMPTS + 1))
 end
 
 -- Update the job's fields for a new run and for the runs that it trims.
@@ -296,6 +287,9 @@ local function decide_claim(snapshot, request)
       record_start(snapshot, request, fields)
       metadata_changed = true
     end
+  elseif outcome == 'won' then
+    fields[request.field .. ':past'] = note_lapse(run, snapshot.past)
+    run.lease_end = now + run.lease
   elseif outcome == 'interrupted' then
     metadata_changed = record_end(snapshot.metadata, run)
   elseif not snapshot.run and SKIP_OUTCOMES[outcome] and not must_wait(outcome, request) then

@@ -34,6 +34,24 @@ local function is_live(run)
   return is_held(run) and run.lease_end > now
 end
 
+local function append_past_attempt(past, run)
+  local lines = {}
+  for line in string.gmatch(past or '', '[^\n]+') do lines[#lines + 1] = line end
+  local outcome = run.released and 'handed-over' or 'expired'
+  lines[#lines + 1] = encode({ run.attempt, run.runner, run.started, run.lease_end, outcome })
+  return table.concat(lines, '\n', math.max(1, #lines - MAX_PAST_ATTEMPTS + 1))
+end
+
+-- Note a lapse if the lease of a held run has expired. Return the run's new `past` field, or nil if it is unchanged.
+-- `lapsed` repeats what the last line of `past` shows, so that a claim need not read that field.
+local function note_lapse(run, past)
+  if is_live(run) then return nil end
+  local new_past = not run.lapsed and append_past_attempt(past, run) or nil
+  run.lapsed = true
+  run.started = now
+  return new_past
+end
+
 -- While a run is running, its `error` field holds the cancel request.
 local function is_cancelled(run)
   return run.error ~= null

@@ -24,6 +24,16 @@ BEGIN
 END
 $function$;
 
+-- Return the columns of a held run whose lease end is about to move, with the lapse noted if the lease has expired.
+CREATE OR REPLACE FUNCTION {schema}.note_lapse_11(r {schema}.runs, p_now_ms bigint)
+RETURNS TABLE (started_ms bigint, past jsonb) LANGUAGE sql STABLE AS $function$
+    SELECT CASE WHEN r.lease_end_ms > p_now_ms THEN r.started_ms ELSE p_now_ms END,
+        CASE WHEN r.lease_end_ms > p_now_ms OR r.past -> -1 -> 0 = to_jsonb(r.attempt) THEN r.past
+        ELSE (r.past - -20)  -- Removes the oldest of MAX_PAST_ATTEMPTS elements.
+            || jsonb_build_array(jsonb_build_array(r.attempt, r.runner, r.started_ms, r.lease_end_ms, 'expired'))
+        END
+$function$;
+
 -- Lock a job's row. A request that writes both a job and a run locks the job first, as every earlier version does.
 CREATE OR REPLACE FUNCTION {schema}.lock_job_8(p_namespace text, p_job text) RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN

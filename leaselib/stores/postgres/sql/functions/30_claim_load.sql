@@ -21,7 +21,8 @@ $function$;
 -- Make a run's lease end one lease duration from now, and return the run.
 CREATE OR REPLACE FUNCTION {schema}.restart_lease_8(p_run {schema}.runs, p_now_ms bigint) RETURNS {schema}.runs
 LANGUAGE sql AS $function$
-    UPDATE {schema}.runs r SET lease_end_ms = p_now_ms + r.lease_ms
+    UPDATE {schema}.runs r
+    SET lease_end_ms = p_now_ms + r.lease_ms, (started_ms, past) = (SELECT * FROM {schema}.note_lapse_11(r, p_now_ms))
     WHERE r.namespace = p_run.namespace AND r.job = p_run.job AND r.slot_ms = p_run.slot_ms
     RETURNING r.*
 $function$;

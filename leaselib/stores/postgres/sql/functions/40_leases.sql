@@ -10,7 +10,8 @@ DECLARE
 BEGIN
     UPDATE {schema}.runs r
     SET lease_ms = p_lease_ms,
-        lease_end_ms = {schema}.now_ms_8() + p_lease_ms,
+        (lease_end_ms, started_ms, past) = (
+            SELECT now_ms + p_lease_ms, noted.* FROM {schema}.now_ms_8() now_ms, {schema}.note_lapse_11(r, now_ms) noted),
         checkpoint = coalesce(p_checkpoint, r.checkpoint)
     WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms
         AND r.token = p_token AND r.status = 'running' AND NOT r.released
@@ -84,7 +85,8 @@ BEGIN
         UPDATE {schema}.runs r
         SET released = true,
             handovers = r.handovers + 1,
-            lease_end_ms = {schema}.now_ms_8(),
+            (lease_end_ms, started_ms, past) = (
+                SELECT now_ms, noted.* FROM {schema}.now_ms_8() now_ms, {schema}.note_lapse_11(r, now_ms) noted),
             checkpoint = coalesce(p_checkpoint, r.checkpoint)
         WHERE r.namespace = p_namespace AND r.job = p_job AND r.slot_ms = p_slot_ms;
     END IF;

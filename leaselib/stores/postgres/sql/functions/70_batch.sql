@@ -114,7 +114,7 @@ $function$;
 -- longer than a typical commit, its request and its later requests fail with lock_not_available, and the rest of the
 -- batch waits for no job. The client then sends those requests again with a positive p_wait_ms, which is how long the
 -- first one waits.
-CREATE OR REPLACE FUNCTION {schema}.execute_batch_10(
+CREATE OR REPLACE FUNCTION {schema}.execute_batch_11(
     p_namespace text, p_requests jsonb, p_read_only boolean, p_wait_ms integer
 ) RETURNS text LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp
@@ -173,6 +173,13 @@ BEGIN
     END LOOP;
     RETURN '[' || array_to_string(v_output, ',', 'null') || ']';
 END
+$function$;
+
+-- The entry point of release 0.5.
+CREATE OR REPLACE FUNCTION {schema}.execute_batch_10(
+    p_namespace text, p_requests jsonb, p_read_only boolean, p_wait_ms integer
+) RETURNS text LANGUAGE sql AS $function$
+    SELECT {schema}.execute_batch_11(p_namespace, p_requests, p_read_only, p_wait_ms)
 $function$;
 
 -- The entry point of release 0.4.
