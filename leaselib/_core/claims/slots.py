@@ -167,8 +167,8 @@ class SlotClaim(Claim):
             return
         if self.reason != "catch-up":
             shard.instance.last_claim_late_s = (response.now_ms - self.slot_ms) / 1000
+        run = response.record
         if outcome in ("won", "running"):
-            run = response.record
             self.advance(now_ms, None if run is None else rules.first_start_ms(run))
             return
         stays_due = job.stays_due_if_refused(self.start.following_ms)
@@ -176,6 +176,8 @@ class SlotClaim(Claim):
             # Stay ahead of requested runs. Their slots are later, so they would overtake this one.
             self.token = None
             shard.claim_at(self, now_ms + (RETRY_MS if job.run_requests else job.options.beat_timeout_ms // 5))
+        elif outcome == "overlap" and run is not None and self.slot_ms in rules.lapsed_times(run, response.now_ms):
+            shard.replan(job, now_ms, delay_ms=RETRY_MS)  # The store has left the slot due.
         elif outcome in ("early", "late", "rescheduled") or (stays_due and outcome in ("paused", "superseded")):
             was_in_time = response.now_ms <= self.start.expires_ms
             if outcome == "superseded" or (outcome == "late" and was_in_time):

@@ -41,7 +41,16 @@ from leaselib._model.rules.limits import (
     TRIM_MARGIN_MS,
     horizon_ms,
 )
-from leaselib._model.rules.runs import cancel, finish, first_start_ms, heartbeat, holds, release, running_times
+from leaselib._model.rules.runs import (
+    cancel,
+    finish,
+    first_start_ms,
+    heartbeat,
+    holds,
+    lapsed_times,
+    release,
+    running_times,
+)
 
 __all__ = [
     "EARLY_MS",
@@ -72,6 +81,7 @@ __all__ = [
     "index_times",
     "is_listed",
     "is_original_success",
+    "lapsed_times",
     "preview_claim",
     "purge",
     "record_end",

@@ -23,7 +23,7 @@ from leaselib._model.rules.jobs import (
     trimmed_ranges,
 )
 from leaselib._model.rules.limits import LATE_TOLERANCE_MS, MAX_RUNNING, horizon_ms
-from leaselib._model.rules.runs import close_dead_run, extended_past, note_lapse
+from leaselib._model.rules.runs import close_dead_run, extended_past, lapsed_times, note_lapse
 
 _SKIP_REASONS = frozenset(get_args(SkipReason))
 
@@ -88,7 +88,7 @@ def decide_claim(snapshot: ClaimSnapshot, request: ClaimRequest, now_ms: int, ep
     for run in superseded:
         writes[run.slot_ms] = close_dead_run(run, now_ms, "superseded")
         job = record_end(job, writes[run.slot_ms])
-    if moves_due_time(snapshot, verdict, request):
+    if moves_due_time(snapshot, verdict, request, now_ms):
         job = record_due(job, request, now_ms)
 
     response = ClaimResponse(
@@ -130,20 +130,23 @@ def _update_job(
         job = JobRecord(verdict.run.fence, job.floor_ms, job.ended - len(trimmed), job.metadata)
     elif verdict.outcome == "interrupted" and verdict.run is not None:
         job = record_end(job, verdict.run)
-    elif snapshot.run is None and verdict.outcome in _SKIP_REASONS and not must_wait(verdict, request):
+    elif snapshot.run is None and verdict.outcome in _SKIP_REASONS and not must_wait(verdict, request, now_ms):
         job = record_skip(job, request, verdict.outcome, snapshot.newest_ms, now_ms)
     return job, trimmed
 
 
-def must_wait(verdict: Verdict, request: ClaimRequest) -> bool:
+def must_wait(verdict: Verdict, request: ClaimRequest, now_ms: int) -> bool:
     """Return whether a refused slot stays due and is not recorded as skipped.
 
     No slot follows a one-off, so its claimant must retry it, move it after the newest run or record it as lost.
+    A slot of a lapse has not overlapped the run that now blocks it, so its claimant must plan the job again.
     """
+    if verdict.outcome == "overlap" and verdict.run and request.slot_ms in lapsed_times(verdict.run, now_ms):
+        return True
     return request.is_one_off and verdict.outcome in ("overlap", "paused", "superseded", "late")
 
 
-def moves_due_time(snapshot: ClaimSnapshot, verdict: Verdict, request: ClaimRequest) -> bool:
+def moves_due_time(snapshot: ClaimSnapshot, verdict: Verdict, request: ClaimRequest, now_ms: int) -> bool:
     """Return whether the claim moves the job's due time to the next slot.
 
     A start always does. Otherwise, the first claim to find that the due slot was started or skipped does. A late slot
@@ -154,7 +157,7 @@ def moves_due_time(snapshot: ClaimSnapshot, verdict: Verdict, request: ClaimRequ
         return False
     if verdict.started and snapshot.run is None:
         return True
-    if verdict.outcome in ("early", "late", "gone", "rescheduled") or must_wait(verdict, request):
+    if verdict.outcome in ("early", "late", "gone", "rescheduled") or must_wait(verdict, request, now_ms):
         return False
     return "due" in metadata and metadata["due"] <= request.slot_ms
 

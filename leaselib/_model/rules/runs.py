@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from leaselib._model.enums import FinishStatus, Status
 from leaselib._model.records import PastAttempt, Record, truncate_error
-from leaselib._model.rules.limits import MAX_PAST_ATTEMPTS
+from leaselib._model.rules.limits import MAX_PAST_ATTEMPTS, horizon_ms
 
 
 class RunUpdate(NamedTuple):
@@ -110,6 +110,13 @@ def close_dead_run(run: Record, now_ms: int, cause: str) -> Record:
 def first_start_ms(run: Record) -> int:
     """Return when the earliest attempt on record started."""
     return run.past[0].started_ms if run.past else run.started_ms
+
+
+def lapsed_times(run: Record, now_ms: int) -> range:
+    """Return the times from a run's slot to the end of its attempt's last lapse. Their unsettled slots are lost."""
+    if run.has_lapsed and run.started_ms <= horizon_ms(now_ms):
+        return range(run.slot_ms + 1, run.started_ms + 1)
+    return range(0)
 
 
 def running_times(run: Record, now_ms: int) -> list[range]:

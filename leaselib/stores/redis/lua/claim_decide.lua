@@ -235,16 +235,18 @@ local function record_skip(snapshot, request, outcome)
 end
 
 -- Return whether a refused slot stays due and is not recorded as skipped.
-local function must_wait(outcome, request)
+local function must_wait(outcome, run, request)
+  local has_lapsed = outcome == 'overlap' and run and run.lapsed and run.started <= horizon
+  if has_lapsed and run.slot < request.slot and request.slot <= run.started then return true end
   return request.is_one_off and WAITING_OUTCOMES[outcome]
 end
 
 -- Return whether the claim moves the job's due time to the next slot.
-local function moves_due_time(snapshot, outcome, request)
+local function moves_due_time(snapshot, outcome, run, request)
   local metadata = snapshot.metadata
   if not request.sets_due or request.version ~= metadata.version then return false end
   if outcome == 'won' and not snapshot.run then return true end
-  if STILL_DUE_OUTCOMES[outcome] or must_wait(outcome, request) then return false end
+  if STILL_DUE_OUTCOMES[outcome] or must_wait(outcome, run, request) then return false end
   return metadata.due ~= nil and metadata.due <= request.slot
 end
 
@@ -292,7 +294,7 @@ local function decide_claim(snapshot, request)
     run.lease_end = now + run.lease
   elseif outcome == 'interrupted' then
     metadata_changed = record_end(snapshot.metadata, run)
-  elseif not snapshot.run and SKIP_OUTCOMES[outcome] and not must_wait(outcome, request) then
+  elseif not snapshot.run and SKIP_OUTCOMES[outcome] and not must_wait(outcome, run, request) then
     metadata_changed = record_skip(snapshot, request, outcome)
   end
   if outcome == 'won' or outcome == 'interrupted' then writes[request.field] = run end
@@ -304,7 +306,7 @@ local function decide_claim(snapshot, request)
     interrupted[i] = dead_run.slot
     metadata_changed = record_end(snapshot.metadata, dead_run)
   end
-  if moves_due_time(snapshot, outcome, request) then
+  if moves_due_time(snapshot, outcome, run, request) then
     record_due(snapshot.metadata, request)
     metadata_changed = true
   end

@@ -210,6 +210,14 @@ RETURNS text LANGUAGE sql IMMUTABLE AS $function$
     END
 $function$;
 
+-- Return whether a slot came due between a run's slot and the end of its attempt's last lapse. If that run blocks the
+-- slot, the slot stays due.
+CREATE OR REPLACE FUNCTION {schema}.is_lapsed_time_11(p_slot_ms bigint, run {schema}.runs, p_horizon_ms bigint)
+RETURNS boolean LANGUAGE sql STABLE AS $function$
+    SELECT p_slot_ms BETWEEN run.slot_ms + 1 AND run.started_ms AND run.started_ms <= p_horizon_ms
+        AND run.past -> -1 -> 0 = to_jsonb(run.attempt)
+$function$;
+
 -- Return whether a refused slot stays due and is not recorded as skipped.
 CREATE OR REPLACE FUNCTION {schema}.must_wait_9(request {schema}.claim_request_8, p_decision text) RETURNS boolean
 LANGUAGE sql IMMUTABLE AS $function$

@@ -169,7 +169,10 @@ DECLARE
     v_superseded bigint[] := '{}';
     v_metadata jsonb := snapshot.metadata;
 BEGIN
-    IF p_decision <> 'start_run' THEN
+    IF p_decision = 'overlap' THEN
+        v_run := coalesce({schema}.find_blocking_run_9(request, snapshot), snapshot.latest_run);
+    END IF;
+    IF p_decision <> 'start_run' AND {schema}.is_lapsed_time_11(request.slot_ms, v_run, snapshot.horizon_ms) IS NOT TRUE THEN
         IF p_decision IN ('overlap', 'repeated', 'superseded', 'late', 'paused') AND (snapshot.run).slot_ms IS NULL
             AND NOT {schema}.must_wait_9(request, p_decision)
         THEN
@@ -220,7 +223,7 @@ BEGIN
             request.namespace, request.job, request.slot_ms, snapshot.now_ms,
             p_cause => replace(p_decision, 'close_', ''));
     WHEN 'overlap' THEN
-        v_run := coalesce({schema}.find_blocking_run_9(request, snapshot), snapshot.latest_run);
+        NULL;  -- The run was chosen above.
     WHEN 'repeated' THEN
         v_run := snapshot.latest_run;
     END CASE;
