@@ -22,7 +22,6 @@ from leaselib._core.fleet.registrar import Registrar
 from leaselib._core.io.outbox import Batch, Channel, PendingRequest
 from leaselib._core.io.recurring import RecurringRequest
 from leaselib._core.jobs.code_jobs import CodeJob, Predecessors
-from leaselib._core.jobs.lapses import Lapses
 from leaselib._core.jobs.loading import JobLoader
 from leaselib._core.jobs.planning import Planning
 from leaselib._core.jobs.repair_recorder import RepairRecorder
@@ -70,7 +69,7 @@ class Coordinator:
         self._clock_sync = ClockSync(state)
         self._takeovers = Takeovers(state)
         recorder, repairs = Recorder(state), RepairRecorder(state)
-        self._leases = LeaseKeeper(state, Lapses(state, recorder))
+        self._leases = LeaseKeeper(state)
         self._lifecycle = AttemptLifecycle(
             state, self._leases, on_unfinished=self._takeovers.watch_own_run, on_repair=repairs.after_run
         )

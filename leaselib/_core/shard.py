@@ -335,7 +335,7 @@ class ShardState:
         self.instance.dispatcher.discard(self.lane, claim)
         if claim.unconfirmed and claim.token is not None:
             claim.unconfirmed = False
-            self.outbox.send(AbandonedClaim(self.outbox, claim, claim.token, now_ms, self.store_ms(now_ms)))
+            self.outbox.send(AbandonedClaim(self.outbox, claim, claim.token, now_ms))
 
     def withdraw_slot(self, job: LoadedJob, now_ms: int) -> None:
         """Give up the claim for a job's next slot."""

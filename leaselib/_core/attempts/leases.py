@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any, Protocol
+from typing import Any
 
-from leaselib._core.io.outbox import Channel, PendingRequest
+from leaselib._core.io.outbox import PendingRequest
 from leaselib._core.shard import MAX_HUNG_HANDLERS, ShardState
 from leaselib._core.state.attempt import ActiveAttempt, AttemptState, TransactionState
 from leaselib._core.timing import earliest, is_due
@@ -25,25 +25,15 @@ TOO_MANY_HUNG = (
 )
 
 
-class LapseRecorder(Protocol):
-    """What attempts need from `jobs.lapses.Lapses`, which documents the methods."""
-
-    def guard(self, attempt: ActiveAttempt, channel: Channel, renewal: PendingRequest[Any]) -> PendingRequest[Any]: ...
-
-    def check(self, attempt: ActiveAttempt) -> None: ...
-
-
 class LeaseKeeper:
     """Queues heartbeats, and enforces local deadlines, `max_runtime` and cancellations.
 
     Attributes:
-        lapses: Guards each request that moves the end of a lease.
         renewing: False once `stop()` has given up waiting for handlers.
     """
 
-    def __init__(self, shard: ShardState, lapses: LapseRecorder) -> None:
+    def __init__(self, shard: ShardState) -> None:
         self._shard = shard
-        self.lapses = lapses
         self.renewing = True
 
     def due_ms(self) -> int | None:
@@ -83,7 +73,7 @@ class LeaseKeeper:
     def _queue_heartbeat(self, attempt: ActiveAttempt) -> None:
         channel = self._shard.health.heartbeat
         attempt.lease.heartbeat_due_ms = None
-        channel.queue.append(self.lapses.guard(attempt, channel, PendingHeartbeat(self._shard, self, attempt)))
+        channel.queue.append(PendingHeartbeat(self._shard, self, attempt))
         if attempt.progress is not attempt.published_progress:
             attempt.published_progress = attempt.progress
             channel.queue.append(ProgressUpdate(attempt))

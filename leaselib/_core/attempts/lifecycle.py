@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum, auto
-from typing import Any
 
 from leaselib._core.attempts.leases import LeaseKeeper, ProgressUpdate, heartbeat_request
 from leaselib._core.io.outbox import PendingRequest, Query
@@ -84,11 +83,6 @@ class AttemptLifecycle:
             bound_handler=job.bound_handler(),
         )
         claim.reservation = None
-        unused_ms = record.lease_end_ms - record.lease_ms - record.started_ms
-        if unused_ms > record.lease_ms:  # The claim won before an outage, and its resend has renewed the lease.
-            attempt.renew(sent_ms - unused_ms)
-            self._leases.lapses.check(attempt)
-            self._shard.replan(claim.job, now_ms, self._shard.timing.request_retry_ms)  # After the check has settled.
         attempt.renew(sent_ms)
         self._shard.attempts[record.token] = attempt
         return attempt
@@ -133,15 +127,9 @@ class AttemptLifecycle:
         if completion is Completion.EXPIRE:
             self._leases.report_lost(attempt, attempt.abort.reason, attempt.ending.error or NOT_STARTED)
             if attempt.checkpoint.unsaved() is None and not attempt.in_transaction:
-                if (
-                    attempt.lease.heartbeat_failed or attempt.lease.heartbeat_due_ms is None
-                ):  # A heartbeat may still be on its way.
-                    self._leases.lapses.check(attempt)
                 self.close(attempt, now_ms, run_finished=False)
                 return
-        attempt.ending.is_finishing = completion in (Completion.SUCCESS, Completion.FAILURE)
-        request = CompletionRequest(self._shard, self._leases, self, attempt, completion)
-        self._shard.outbox.send(request if attempt.ending.is_finishing else request.guarded())
+        self._shard.outbox.send(CompletionRequest(self._shard, self._leases, self, attempt, completion))
 
     def close(self, attempt: ActiveAttempt, now_ms: int, *, run_finished: bool, succeeded: bool = False) -> None:
         """Forget an attempt that has nothing left to send."""
@@ -191,10 +179,6 @@ class CompletionRequest(PendingRequest[bool | HeartbeatResponse]):
         self._attempt = attempt
         self._completion = completion
         self._resent = False
-
-    def guarded(self) -> PendingRequest[Any]:
-        """Return the request as it is queued if it leaves the run unfinished, and so moves the end of its lease."""
-        return self._leases.lapses.guard(self._attempt, self._shard.health.main, self)
 
     def build(self, now_ms: int) -> AnyRequest | None:
         attempt = self._attempt
@@ -272,4 +256,4 @@ class CompletionRequest(PendingRequest[bool | HeartbeatResponse]):
         self._resent = True
         if error.job is not None:
             self._shard.health.record_job_error(attempt.job, attempt.record.token, error, attempt.record.slot_ms)
-        self._shard.outbox.retry(self if attempt.ending.is_finishing else self.guarded(), error, now_ms)
+        self._shard.outbox.retry(self, error, now_ms)

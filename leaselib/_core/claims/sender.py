@@ -82,10 +82,8 @@ class ClaimSender:
         while count < limit and (claim := self._dispatcher.take(shard.lane, now_ms)) is not None:
             try:
                 if not claim.withdrawn and claim.admit(store_ms, now_ms):
-                    if claim.token is None:
-                        claim.token, claim.first_sent_store_ms = shard.random.token(), store_ms
-                    request = claim.build_request(claim.token, shard.instance.runner, store_ms)
-                    batch.add(SentClaim(self, claim, request))
+                    token = claim.token = claim.token or shard.random.token()
+                    batch.add(SentClaim(self, claim, claim.build_request(token, shard.instance.runner, store_ms)))
                     count += 1
                     continue
             except Exception as error:

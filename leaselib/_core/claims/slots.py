@@ -139,7 +139,7 @@ class SlotClaim(Claim):
 
     def _has_lapsed_run(self, now_ms: int) -> bool:
         attempts = self.shard.attempts.values()
-        return any(attempt.job.name == self.job.name and now_ms >= attempt.lapse_from_ms for attempt in attempts)
+        return any(attempt.job.name == self.job.name and now_ms >= attempt.lease.deadline_ms for attempt in attempts)
 
     def build_request(self, token: str, runner: str, store_ms: int) -> ClaimRequest:
         job = self.job

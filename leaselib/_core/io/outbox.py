@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import abc
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar, cast
 
 from leaselib._core.io.timers import TimerQueue
 from leaselib._core.state.job import Claim
-from leaselib._core.timing import Timing, is_due
-from leaselib._model.records import Record
-from leaselib._model.requests import AnyRequest, GetRun, Release, Request
+from leaselib._core.timing import Timing
+from leaselib._model.requests import AnyRequest, Release, Request
 from leaselib.errors import StoreError
 
 T = TypeVar("T")
@@ -180,39 +178,24 @@ class Outbox:
         self._channel.queue.extend(self.delayed.pop_all())
 
 
-class AbandonedClaim(PendingRequest[bool | Record | None]):
+class AbandonedClaim(PendingRequest[bool]):
     """Releases a withdrawn claim that may have won. It is resent until the lease must have expired.
 
     No handler ran under the claim, and the claim is not repeated, so the release cannot add a start beyond
     `max_attempts`. Without it, a job with `max_attempts=1` would lose a run that never started.
-
-    If a slot may have come due after the lease ended, the run is read first. The release of an expired lease would make
-    that slot seem to have overlapped the run.
     """
 
-    def __init__(self, outbox: Outbox, claim: Claim, token: str, now_ms: int, store_ms: int) -> None:
+    def __init__(self, outbox: Outbox, claim: Claim, token: str, now_ms: int) -> None:
         options = claim.run_job.options
         self._outbox = outbox
         self._request = Release(job=claim.job.name, slot_ms=claim.slot_ms, token=token)
         self._expires_ms = now_ms + options.lease_ms + options.call_timeout_ms
-        self._offset_ms = store_ms - now_ms
-        self._check_from_store_ms: int | None = None
-        self._is_checking = False
-        if options.overlap == "skip":
-            with suppress(Exception):  # Planning reports a schedule that raises.
-                self._check_from_store_ms = claim.job.schedule.next_ms(claim.first_sent_store_ms + options.lease_ms)
 
-    def build(self, now_ms: int) -> Release | GetRun | None:
-        if now_ms >= self._expires_ms:
-            return None
-        self._is_checking = is_due(self._check_from_store_ms, now_ms + self._offset_ms)
-        return GetRun(self._request.job, self._request.slot_ms) if self._is_checking else self._request
+    def build(self, now_ms: int) -> Release | None:
+        return self._request if now_ms < self._expires_ms else None
 
-    def on_response(self, response: bool | Record | None, sent_ms: int, now_ms: int) -> None:
-        """Release a run that was read, unless it is dead. A refused release only means that the claim did not win."""
-        if self._is_checking and (not isinstance(response, Record) or response.live(now_ms + self._offset_ms)):
-            self._check_from_store_ms = None
-            self._outbox.send(self)
+    def on_response(self, response: bool, sent_ms: int, now_ms: int) -> None:
+        """Ignore the response: a refusal only means that the claim did not win."""
 
     def on_error(self, error: StoreError, now_ms: int) -> None:
         if not self._outbox.draining:

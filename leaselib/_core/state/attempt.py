@@ -111,8 +111,6 @@ class Ending:
     """The runtime's description of the handler's exception. Its string form is the traceback."""
     logs: Sequence[LogLine] = ()
     duration_ms: int = 0
-    is_finishing: bool = False
-    """Whether a success or a failure is on its way to the store."""
     released: bool = False
     """Whether the store has accepted a release."""
 
@@ -151,11 +149,6 @@ class ActiveAttempt:
     def in_transaction(self) -> bool:
         """Whether `ctx.finish` was called and is not known to have been rolled back."""
         return self.transaction.state is not TransactionState.NONE
-
-    @property
-    def lapse_from_ms(self) -> int:
-        """When the lease ends, according to the last renewal that the store has confirmed."""
-        return self.lease.deadline_ms + self.job.options.margin_ms
 
     def renew(self, sent_ms: int) -> None:
         """Record an accepted claim or heartbeat. The deadline counts from sending, as the response may be old."""

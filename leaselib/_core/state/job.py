@@ -145,8 +145,6 @@ class Claim(abc.ABC):
     """The job whose handler and options apply to the run."""
     token: str | None = field(default=None, init=False)
     """Drawn for the first send and reused for resends, so that a claim whose response was lost wins again."""
-    first_sent_store_ms: int = field(default=0, init=False)
-    """When the token was first sent, on the store's clock."""
     unconfirmed: bool = field(default=False, init=False)
     """Whether a send failed, in which case the claim may have won without this instance knowing."""
     keeps_failing: bool = field(default=False, init=False)
