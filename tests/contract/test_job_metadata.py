@@ -104,7 +104,7 @@ def test_manual_claims_takeovers_and_new_jobs_record_no_skip(driver: StoreDriver
 
 
 def test_slot_skipped_as_an_overlap_is_not_caught_up(driver: StoreDriver) -> None:
-    long_run = driver.win(0)
+    long_run = driver.win(0, lease=90)
     driver.clock.advance(60)
     assert driver.heartbeat(long_run)
     assert driver.claim(60).outcome == "overlap"

@@ -159,6 +159,7 @@ class SideBySide:
         for job, state in self.store.job_states(self.jobs, 0).items():
             metadata = self.reference.state(job).metadata
             assert state.metadata == metadata, f"{state.metadata} != {metadata}"
+            assert state.unfinished == self.reference.state(job).unfinished  # Only the stored form shows a lapse.
         self.find(WHOLE_INDEXES)
 
     def _changed_at(self, before: datetime, previous: Run | None, run: Run | None) -> datetime:

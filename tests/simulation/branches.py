@@ -65,7 +65,7 @@ def _claim_branches(entry):
         is_foreign_run = outcome == "running" and record.token != entry.token
         if is_foreign_run and entry.request.takeover_of is None and not record.live(entry.now_ms):
             yield "late duplicate"
-    elif record.started_ms == entry.now_ms:
+    elif record.started_ms == entry.now_ms and not record.has_lapsed:
         yield "won"
         yield record.reason
         if record.attempt > 1 and record.checkpoint is not None:

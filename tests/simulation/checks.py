@@ -242,7 +242,8 @@ def _check_manual_runs(cluster):
     started = Counter()
     for entry in _claims(cluster.entries):
         for record in entry.puts:
-            if record.reason == "manual" and record.token == entry.token and record.started_ms == entry.now_ms:
+            is_start = record.started_ms == entry.now_ms and not record.has_lapsed
+            if record.reason == "manual" and record.token == entry.token and is_start:
                 started[entry.job] += 1
     for job, count in started.items():
         yield from liveness.manual_runs(job, cluster.requested_runs[job], count)

@@ -174,7 +174,8 @@ class Cluster(World):
         self.entry_times.append(self.now_ms)
         if entry.op == "release" and entry.puts and self._owner(entry.token).stopped_ms is not None:
             self.stop_releases.append((entry.job, entry.slot_ms))
-        if entry.op == "claim" and entry.response.outcome == "won" and entry.response.record.started_ms == entry.now_ms:
+        won = entry.response.record if entry.op == "claim" and entry.response.outcome == "won" else None
+        if won is not None and won.started_ms == entry.now_ms and not won.has_lapsed:
             self.record_fact("decided", self._owner(entry.token), entry.response.record, overlap=entry.request.overlap)
             self._record_passing_checks(entry.response.record)
 

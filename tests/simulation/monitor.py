@@ -34,7 +34,6 @@ class Monitor:
         self._renewal_sent_boot_ms = {}
         self._renewal_received_ms = {}
         self._catch_up_tokens = set()
-        self._renewed_after_closing = set()
         self._is_saturated = False
         self._saturated_until_ms = -math.inf  # When handlers last occupied all of the member's workers.
         self._requests = []
@@ -84,10 +83,8 @@ class Monitor:
         if request.kind == "heartbeat":
             if request.token in self._coordinator.attempts:
                 self._check_renewal(self._coordinator.attempts[request.token])
-            elif request.token in self._renewed_after_closing:  # The one that waited for a lapse's record is allowed.
-                self._report("L14", f"{request.token} was renewed twice after it had closed")
             else:
-                self._renewed_after_closing.add(request.token)
+                self._report("L14", f"{request.token} was renewed after it had closed")
         elif request.kind == "finish" and request.body.payload:
             self._cluster.counts["final progress"] += 1
         elif request.kind == "claim":

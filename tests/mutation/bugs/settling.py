@@ -85,6 +85,6 @@ def only_the_last_failure_needs_a_rerun(original, *args):
     return original(*args)[-1:]
 
 
-@wrapper("_core.jobs.lapses:_Recording._settle", Workday("S42", first=2_002))
-def slots_of_a_lapse_count_as_overlaps(original, *args):
-    return None
+@wrapper("_model.rules.runs:note_lapse", Workday("S42", first=2_002))
+def slots_of_a_lapse_count_as_overlaps(original, run, now_ms):
+    return run

@@ -144,7 +144,7 @@ def _check_win(job: JobModel, entry: Entry) -> Problems:
 def _check_refusal(job: JobModel, entry: Entry) -> Problems:
     outcome = entry.response.outcome
     run = job.runs.get(entry.slot_ms)
-    if run is None and entry.request.reason != "manual" and not stays_due(entry.request, outcome):
+    if run is None and entry.request.reason != "manual" and not stays_due(entry):
         job.record_refusal(entry.slot_ms, outcome)
     if not _is_true_refusal(job, entry.request, outcome, entry.now_ms):
         yield "L1", f"{entry.token!r} was refused as {outcome!r}, which is not true of {run}"
@@ -327,6 +327,8 @@ def _check_fields(job: JobModel, entry: Entry, record: Record) -> Problems:
         before = job.runs[record.slot_ms]
         if running and before.released and not record.released:
             yield "S5", f"a {entry.op} made the released run {record.slot_ms} live again"
+        if running and entry.token == record.token and record.lease_end_ms != before.lease_end_ms:
+            yield from _check_lapse(entry, before, record)
         if record.fence != before.fence:
             yield "S20", f"a {entry.op} changed the fence of {record.slot_ms} to {record.fence}"
         if running and record.error != slot.cancel_message:
@@ -334,6 +336,16 @@ def _check_fields(job: JobModel, entry: Entry, record: Record) -> Problems:
     expected = slot.checkpoint if running or entry.op == "finish" else None
     if record.checkpoint != expected:
         yield "S21", f"run {record.slot_ms} has checkpoint {record.checkpoint!r}; expected {expected!r}"
+
+
+def _check_lapse(entry: Entry, before: Record, record: Record) -> Problems:
+    """Check that a write which moves the end of a lease notes a lapse exactly if the lease had expired."""
+    if before.lease_end_ms > entry.now_ms:
+        is_true = (record.started_ms, record.past) == (before.started_ms, before.past)
+    else:
+        is_true = record.started_ms == entry.now_ms and record.attempt in [past.number for past in record.past]
+    if not is_true:
+        yield "S27", f"a {entry.op} at {entry.now_ms} misstated the lapses of {before} as {record}"
 
 
 def _is_consistent(record: Record) -> bool:
@@ -344,8 +356,9 @@ def _is_consistent(record: Record) -> bool:
         and 0 <= record.handovers <= record.attempt
         and record.lease_ms > 0
         and record.token != ""
-        and (record.attempt == 1) == (not record.past)
-        and all(later == earlier + 1 for earlier, later in pairwise(numbers))
+        and (record.attempt == 1) == (numbers[0] == record.attempt)
+        and all(later - earlier in (0, 1) for earlier, later in pairwise(numbers))
+        and all(numbers.count(number) <= 2 for number in numbers)  # A lapse splits an attempt in two.
     )
 
 

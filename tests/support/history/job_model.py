@@ -28,9 +28,13 @@ def is_one_off(request: ClaimRequest) -> bool:
     return request.version is not None and request.sets_due and request.next_slot_ms is None
 
 
-def stays_due(request: ClaimRequest, outcome: str) -> bool:
-    """Return whether a refusal leaves a one-off due, without recording a skip."""
-    return is_one_off(request) and outcome in ("overlap", "paused", "superseded", "late")
+def stays_due(entry: Entry) -> bool:
+    """Return whether a refusal leaves a one-off, or a slot of the blocking run's lapse, due without a skip."""
+    outcome, run = entry.response.outcome, entry.response.record
+    has_lapsed = outcome == "overlap" and run is not None and run.attempt in [past.number for past in run.past]
+    if has_lapsed and run.slot_ms < entry.slot_ms <= run.started_ms <= entry.now_ms + EARLY_MS:
+        return True
+    return is_one_off(entry.request) and outcome in ("overlap", "paused", "superseded", "late")
 
 
 @dataclass(frozen=True)

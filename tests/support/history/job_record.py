@@ -47,7 +47,7 @@ def check_due(job: JobModel, entry: Entry) -> Problems:
     after_ms = entry.metadata_after.get("due")
     if outcome == "won" and entry.slot_ms not in job.runs and request.sets_due:
         allowed = {request.next_slot_ms}
-    elif _settles_due_slot(job, request, outcome):
+    elif _settles_due_slot(job, request, outcome) and not stays_due(entry):
         allowed = {before_ms, request.next_slot_ms}
     else:
         allowed = {before_ms}
@@ -59,7 +59,7 @@ def _settles_due_slot(job: JobModel, request: ClaimRequest, outcome: str) -> boo
     if not request.sets_due or not job.is_current(request) or job.metadata.get("due", float("inf")) > request.slot_ms:
         return False
     settled = ("won", "running", "finished", "interrupted", "overlap", "paused", "superseded", "repeated")
-    return outcome in settled and not stays_due(request, outcome)
+    return outcome in settled
 
 
 def check_trimmed_failure(job: JobModel, request: ClaimRequest, run: Record) -> Problems:

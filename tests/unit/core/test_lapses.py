@@ -53,6 +53,9 @@ def test_slots_of_a_lapse_are_lost_and_the_checkpoint_is_saved(kind, cause, minu
     hold_up(world, a, cause, minutes * MINUTE_MS + 5_000)
     if sequel == "stops":
         a.stop()
+        world.advance(1_000)
+        world.work = lambda *_: ENDLESS
+        a = start(world, kind, "successor")
     world.advance(15_000)
     assert (lost(world), reported(a)) == (slots(minutes), minutes)
     assert (world.run(SLOT_MS).status, world.run(SLOT_MS).checkpoint) == ("running", 7)
@@ -139,8 +142,8 @@ def test_schedule_that_raises_does_not_hold_up_the_renewal(failing_method):
 
 
 @both_kinds
-@pytest.mark.parametrize("abort_delay_ms", [5, 15, 25, 35], ids=["read", "read-back", "update", "update-back"])
-def test_attempt_that_ends_while_its_lapse_is_recorded_is_followed_by_a_run(kind, abort_delay_ms):
+@pytest.mark.parametrize("abort_delay_ms", [5, 15, 25, 35])
+def test_attempt_that_ends_just_after_its_lapse_is_followed_by_a_run(kind, abort_delay_ms):
     world, a = during_a_run(kind, Work(ENDLESS.duration_ms, abort_delay_ms=abort_delay_ms))
     hold_up(world, a, "freeze", 3 * MINUTE_MS + 5_000)
     world.delivery = lambda _: Delivery(out_ms=10, back_ms=10)
@@ -149,16 +152,17 @@ def test_attempt_that_ends_while_its_lapse_is_recorded_is_followed_by_a_run(kind
     assert (world.run(slots(3)[-1]) or world.run(SLOT_MS)).status == "success"
 
 
-def test_no_renewal_follows_a_stop_that_gave_up_while_the_lapse_was_recorded():
-    world, a = during_a_run("stored", ENDLESS, on_store_loss="continue")
-    hold_up(world, a, "freeze", 3 * MINUTE_MS + 5_000)
-    world.delivery = lambda _: Delivery(out_ms=10, back_ms=10)
-    world.advance(25)
-    a.stop()
-    a.abandon()
-    world.advance(1_000)
-    assert lost(world) == slots(3)
-    assert world.run(SLOT_MS).lease_end < world.store.now()
+@both_kinds
+@pytest.mark.parametrize("minutes", [1, 4])
+def test_late_heartbeat_of_a_dead_runner_hides_no_slot(kind, minutes):
+    world, a = during_a_run(kind, ENDLESS)
+    b = start(world, kind, "b")
+    world.advance(5_000)
+    a.kill()
+    hold_up(world, b, "freeze", minutes * MINUTE_MS)
+    assert world.store.send_request(world.sent("heartbeat")[0].body).renewed
+    world.advance(15_000)
+    assert (lost(world), reported(b)) == (slots(minutes), minutes)
 
 
 def test_one_off_that_comes_due_in_a_lapse_still_runs():

@@ -1,8 +1,7 @@
-"""Which slots a pause, a new schedule or a lapse settles, and what the update stores."""
+"""Which slots a pause or a new schedule settles, and what the update stores."""
 
 import pytest
 
-from leaselib import Every
 from leaselib._model import settling
 from leaselib._model.metadata import MAX_LOST_ENTRIES, MAX_SKIP_COUNT, Pause
 from leaselib._model.pauses import JUST_DUE_MS
@@ -53,7 +52,6 @@ def test_pause_of_the_handler_explains_slots():
     settlement = settling.settle_before_pause(state, NOW, PAUSE)
     assert (spans(settlement), settlement.changes["due"]) == (expected, 11 * M)
     assert spans(settling.settle_before_new_schedule(state, NOW, PAUSE, None)) == expected
-    assert spans(settling.settle_lapse(state, MINUTELY, range(NOW), NOW, PAUSE)) == expected
 
 
 @pytest.mark.parametrize(
@@ -79,23 +77,6 @@ def test_only_a_new_schedule_settles_the_due_slot_of_an_unregistered_job():
     assert settling.settle_before_pause(state, NOW, None) is None
     changes = settling.settle_before_new_schedule(state, NOW, None, None).changes
     assert changes == {"skipped": [8 * M, "missed", 1], "lost": [lost(8, 8)], "lost_at": NOW}
-
-
-@pytest.mark.parametrize(
-    ("state", "schedule", "lapse", "expected"),
-    [
-        (job(due=7 * M), MINUTELY, range(9 * M, 10 * M), [span(7, 9)]),
-        (stored_job(due=10 * M), MINUTELY, range(9 * M, 10 * M + 1), [span(10, 10)]),
-        (job(due=7 * M), MINUTELY, range(9 * M + 1, 10 * M), None),
-        (job(due=11 * M), MINUTELY, range(NOW), None),
-        (job(due=9 * M, paused=list(PAUSE)), MINUTELY, range(NOW), None),
-        (job(due=8 * M), ONE_OFF, range(NOW), [span(8, 8)]),
-        (stored_job(due=8 * M), ONE_OFF, range(NOW), None),
-        (stored_job(), ONE_OFF, range(NOW), None),
-    ],
-)
-def test_lapse_that_contains_a_slot_loses_the_unsettled_slots_up_to_its_end(state, schedule, lapse, expected):
-    assert spans(settling.settle_lapse(state, schedule, lapse, NOW, None)) == expected
 
 
 @pytest.mark.parametrize(
@@ -144,16 +125,6 @@ def test_each_slot_gets_the_reason_of_its_first_period(periods, expected):
 
 def test_count_of_slots_is_capped():
     assert settling.give_reasons(MINUTELY, M, 5000 * M, []) == ((M, 5000 * M, "missed", MAX_SKIP_COUNT),)
-
-
-class UntilMinuteNine(Every):
-    def next_ms(self, after_ms):
-        return super().next_ms(after_ms) if after_ms < 9 * M else None
-
-
-def test_lapse_leaves_the_last_slot_of_a_stored_job_due():
-    settlement = settling.settle_lapse(stored_job(due=7 * M), UntilMinuteNine(60), range(10 * M), NOW, None)
-    assert (spans(settlement), settlement.changes["due"]) == ([span(7, 8)], 9 * M)
 
 
 def test_due_time_is_settled_even_if_the_schedule_lacks_it():
