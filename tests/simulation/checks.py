@@ -149,6 +149,7 @@ def _check_catch_ups(cluster):
                 and not cluster.faults_between(member.started_ms, deadline_ms)
                 and member.monitor.could_claim(job.name, member.started_ms, deadline_ms + 1, allowed_ms)
                 and not _was_skipped_as_overlap(cluster, job.name, slot_ms)
+                and not _met_later_lease(cluster, job.name, slot_ms, member.started_ms, claimed_ms)
             ):
                 subject = f"{member.name} started, and slot {slot_ms} of {job.name} was still unclaimed"
                 at_ms = claimed_ms.get((job.name, slot_ms), cluster.now_ms)
@@ -162,6 +163,17 @@ def _was_skipped_as_overlap(cluster, job, slot_ms):
     earlier_entries = (entry for entry in cluster.entries if entry.job == job and entry.now_ms <= slot_ms)
     runs = {record.slot_ms: record for entry in earlier_entries for record in entry.puts}
     return any(run.status == "running" and run.lease_end_ms >= slot_ms for run in runs.values())
+
+
+def _met_later_lease(cluster, job, slot_ms, at_ms, claimed):
+    """Return whether a lease that began after a slot was in its way, and the slot was later claimed or listed."""
+    runs = {}
+    for entry in cluster.entries:
+        if entry.job == job and entry.now_ms <= at_ms + REQUEST_ALLOWANCE_MS:
+            runs.update({record.slot_ms: record for record in entry.puts})
+    if not any(run.live(at_ms) and run.slot_ms < slot_ms <= run.started_ms for run in runs.values()):
+        return False
+    return (job, slot_ms) in claimed or any(key == (job, slot_ms) for key, _ in _reported_skips(cluster, "missed"))
 
 
 def _check_progress(cluster):

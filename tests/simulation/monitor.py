@@ -160,7 +160,10 @@ class Monitor:
             if not kinds & {"ping", "probe"}:
                 self._report("L11", f"a clock step was not noticed by {deadline_ms}")
 
-        is_only_fault = len(self._cluster.faults_between(self._cluster.now_ms, deadline_ms + THAW_MS)) == 1
+        now_ms = self._cluster.now_ms
+        # This step may undo one that the member has not seen yet.
+        unseen_steps = self._cluster.faults_between(now_ms - liveness.CLOCK_STEP_DELAY_MS, now_ms - 1, {"wall-step"})
+        is_only_fault = len(self._cluster.faults_between(now_ms, deadline_ms + THAW_MS)) == 1 and not unseen_steps
         knows_store_time = health.clock.store_ms(self._member.boot_ms) is not None
         if is_only_fault and knows_store_time and health.failing_since_ms is None:
             self._cluster.at(deadline_ms + THAW_MS, None, check)

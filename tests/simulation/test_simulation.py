@@ -41,6 +41,12 @@ def test_invariants_hold(seed):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("seed", [720, 734, 1_368, 1_447])
+def test_invariants_hold_after_late_renewals_opposite_clock_steps_and_nested_failovers(seed):
+    assert_seed_passes(seed)
+
+
+@pytest.mark.long
 @pytest.mark.timeout(1_200)
 @pytest.mark.parametrize("part", range(PARTS))
 def test_invariants_hold_with_more_seeds(part, effort):

@@ -257,6 +257,9 @@ class JobModel:
         self.started_slots = sorted(known_slots)
         self.last_skip_reason = None
         self.slot_by_local_time = {time: slot for time, slot in self.slot_by_local_time.items() if slot in known_slots}
+        if "local" in entry.metadata:  # A failover can bring back a run that an earlier one has lost.
+            slot_ms, local_time = entry.metadata["local"]
+            self.slot_by_local_time.setdefault(local_time, slot_ms)
         self.settings = OperatorSettings()
         self.metadata = {}
         self.update_metadata({"failures": None, **entry.metadata})
