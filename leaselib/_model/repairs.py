@@ -54,7 +54,7 @@ def reads(state: JobState, searched_runs: int) -> list[Request[Any]]:
     A kept failure may belong to a slot that has succeeded: release 0.4 keeps repaired failures, and an operator can
     name any slot for a rerun, which may then fail. Only the history shows this, so `searched_runs` of it are read too.
     """
-    slots_ms = {*_ended_reruns_ms(state), *state.facts.failure_slots}
+    slots_ms = {*dict(_ended_reruns_ms(state)), *state.facts.failure_slots}
     if state.newest is not None:
         slots_ms.discard(state.newest.slot_ms)
     requests: list[Request[Any]] = [GetRun(state.job, slot_ms) for slot_ms in sorted(slots_ms)]
@@ -70,12 +70,12 @@ def review(state: JobState, responses: Iterable[RunsResponse], custom: Schedule 
         runs.update((run.slot_ms, run) for run in ([response] if isinstance(response, Record) else response or ()))
     succeeded_ms = {run.original_ms for run in runs.values() if run.status == "success"}
     # If a rerun has been deleted, its outcome is unknown, so its slot stays listed.
-    repaired_ms = succeeded_ms.intersection(_ended_reruns_ms(state).values())
+    repaired_ms = {slot_ms for run_ms, slot_ms in _ended_reruns_ms(state) if {run_ms, slot_ms} & succeeded_ms}
 
     changes = lost_slots.remove(state, repaired_ms, custom)
     if (skip := state.facts.last_skip) is not None and skip.slot_ms in repaired_ms and skip.reason != REPAIRED:
         changes["skipped"] = list(skip._replace(reason=REPAIRED))
-    changes |= _drop_failures(state, runs, succeeded_ms)
+    changes |= _drop_failures(state, runs, succeeded_ms | repaired_ms)
     changes |= {key: None for key, request in run_requests.ended(state).items() if request.is_queued}
 
     after = state._replace(metadata=rules.update_metadata(JobRecord(metadata=state.metadata), changes).metadata)
@@ -83,10 +83,19 @@ def review(state: JobState, responses: Iterable[RunsResponse], custom: Schedule 
     return Review(after, failures, changes)
 
 
-def _ended_reruns_ms(state: JobState) -> dict[int, int]:
-    """Return the slots that the runs of ended requests have repeated, by the runs' own slots."""
+def cover(state: JobState, slot_ms: int) -> dict[str, object]:
+    """Return the changes by which a success does the work of all earlier lost slots and queued reruns."""
+    changes = lost_slots.remove_before(state.facts, slot_ms)
+    for key, request in run_requests.queued(state, slot_ms).items():
+        if (request.rerun_of_ms or 0) < slot_ms:
+            changes[key] = request._replace(slot_ms=slot_ms).to_json()  # `review` records the repair.
+    return changes
+
+
+def _ended_reruns_ms(state: JobState) -> list[tuple[int, int]]:
+    """Return the slot of each ended request's run, with the slot that it was to repair."""
     ended = run_requests.ended(state).values()
-    return {one.slot_ms: one.rerun_of_ms for one in ended if one.slot_ms is not None and one.rerun_of_ms is not None}
+    return [(one.slot_ms, one.rerun_of_ms) for one in ended if one.slot_ms is not None and one.rerun_of_ms is not None]
 
 
 def _drop_failures(state: JobState, runs: dict[int, Record], succeeded_ms: set[int]) -> dict[str, object]:

@@ -109,9 +109,6 @@ def _complete_since_ms(state: JobState, runs: list[Run]) -> int | None:
     if state.facts.has_deleted_runs:
         exempt_ms = {*state.facts.failure_slots, *(run.slot_ms for run in state.unfinished)}
         # A rerun takes failures off the list, and they stay until they are trimmed.
-        rerun = {run.rerun_of for run in runs}
-        exempt_ms |= {
-            to_ms(run.slot) for run in runs if run.status != "success" and (run.rerun_of or run.slot) in rerun
-        }
+        exempt_ms |= {to_ms(run.slot) for run in runs if run.status != "success"}
         slots_ms = [slot_ms for slot_ms in slots_ms if slot_ms not in exempt_ms][_OTHER_SURVIVORS:]
     return min(slots_ms, default=None)

@@ -50,8 +50,8 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
         slots = snapshot.lost_slots.of("slot")
         fields["lost"] = (
             f"{slots} that nobody ran; see {suggest_command('status --lost')}, then use "
-            f"{suggest_command('rerun --lost')} or {suggest_command('dismiss --all')}. If a job's next run does the "
-            "missed work, give it covers_missed=True"
+            f"{suggest_command('rerun --lost')} or {suggest_command('dismiss --all')}. Jobs with "
+            "covers_missed=True clear theirs at their next success"
         )
     if snapshot.paused_handlers:
         fields["paused"] = f"handlers {', '.join(snapshot.paused_handlers):.500}"

@@ -57,7 +57,7 @@ class AttemptLifecycle:
     """Moves attempts through the states of `AttemptState`.
 
     `on_unfinished(attempt, now_ms)` is called when an attempt closes without having finished its run.
-    `on_repair(job, run)` is called after a rerun has ended, and after a success of a job with `covers_missed`.
+    `on_repair(job, run)` is called after a rerun has ended, and after any run of a job with `covers_missed`.
     """
 
     def __init__(
@@ -142,7 +142,7 @@ class AttemptLifecycle:
         if (job := self._shard.jobs.get(attempt.job.name)) is not None:
             self._shard.end_wait(job, now_ms)
         is_rerun = (attempt.record.run_input or "").startswith(RERUN_INPUT_PREFIX)
-        if is_rerun or (succeeded and attempt.job.options.covers_missed):
+        if is_rerun or attempt.job.options.covers_missed:
             self._on_repair(attempt.job, attempt.record._replace(status="success" if succeeded else "failed"))
 
     def report_hand_over(self, attempt: ActiveAttempt) -> None:

@@ -9,10 +9,9 @@ from functools import partial
 from leaselib._core.io.outbox import Query
 from leaselib._core.shard import ShardState
 from leaselib._core.state.job import LoadedJob
-from leaselib._model import lost_slots, repairs, run_requests
+from leaselib._model import repairs, run_requests
 from leaselib._model.records import JobState, Record
 from leaselib._model.requests import GetJobStates, UpdateJobMetadata
-from leaselib._model.slots import has_slot
 from leaselib.errors import StoreError
 
 REVIEWED_RUNS = 100
@@ -33,12 +32,12 @@ class RepairRecorder:
         self._own_reruns: deque[Record] = deque(maxlen=REVIEWED_RUNS)
 
     def after_run(self, job: LoadedJob, run: Record) -> None:
-        """React to the end of a rerun on this instance, or to a success of a job with `covers_missed`."""
-        if run.rerun_of_ms is not None:
+        """React to the end of a rerun on this instance, or of any run of a job with `covers_missed`."""
+        if run.rerun_of_ms is not None or run.status != "success":
             if run.status == "success":
                 self._own_reruns.append(run)
             self._look_for_ended_reruns(job)
-        elif _is_scheduled(job, run):
+        else:
             self._cover(job, run.slot_ms)
 
     # Reruns
@@ -88,7 +87,7 @@ class RepairRecorder:
 
     def _cover(self, job: LoadedJob, slot_ms: int) -> None:
         def on_state(state: JobState) -> None:
-            if changes := lost_slots.remove_before(state.facts, slot_ms):
+            if changes := repairs.cover(state, slot_ms):
                 self._update(state, changes, on_response)
 
         def on_response(updated: bool, now_ms: int) -> None:
@@ -110,9 +109,3 @@ class RepairRecorder:
         expected = state.facts.expected(*(key for key in changes if key != "lost"))  # `lost_at` stands for that list.
         update = UpdateJobMetadata.of(state.job, changes, expected)
         self._shard.outbox.send(Query(update, on_response, uses_metadata_table=True))
-
-
-def _is_scheduled(job: LoadedJob, run: Record) -> bool:
-    if run.reason in ("takeover", "hand-over"):  # The reason of the first attempt is not stored.
-        return has_slot(job.schedule, run.slot_ms)
-    return run.reason != "manual"

@@ -318,15 +318,12 @@ def test_dropping_the_oldest_range_is_reported(settler, caplog):
 
 
 @both_kinds
-def test_only_a_successful_scheduled_run_covers_the_lost_slots(kind):
+def test_one_extra_run_serves_all_queued_reruns(kind):
     job = Incident(kind, 3, broken={3}, covers_missed=True)
     assert [event.count for event in job.instance.events("skip")] == [3]
     job.broken.clear()
-    job.store.run_now("job")
-    job.world.advance(100)
-    job.rerun(2)
-    assert lost(job.world) == [slot(0), slot(1)]
-    job.world.advance(MINUTE_MS)
+    assert (job.queue("lost"), job.reruns) == (3, [])
+    assert [one.reason for one in job.store.runs("job")].count("manual") == 1
     assert (lost(job.world), job.view.failures) == ([], (from_ms(slot(3)),))
 
 

@@ -54,7 +54,7 @@ def test_runs_that_an_export_omitted_are_no_gaps():
 
 def test_trimmed_runs_between_survivors_are_no_gaps():
     last_success, just_unlisted, kept = run(1), run(3, "failed"), run(5, "failed")
-    runs = [last_success, just_unlisted, kept, run(7), run(10)]
+    runs = [last_success, just_unlisted, kept, run(6), run(7), run(10)]
     assert gaps(runs, failures=[5 * MINUTE_MS], **TRIMMED) == [(8, 9)]
 
 
