@@ -36,7 +36,10 @@ class Review(NamedTuple):
 
     def failed_slots_ms(self, now_ms: int) -> list[int]:
         """Return the failed slots that need a rerun. The one that failed last comes last."""
-        slots_ms = [*(run.original_ms for run in self.failures), missed_last_slot_ms(self.state, now_ms)]
+        failures, missed_ms = self.failures, missed_last_slot_ms(self.state, now_ms)
+        if isinstance(schedule_of(self.state), At):  # A one-off is one piece of work, so only its last try counts.
+            failures = [run for run in failures if run == self.state.newest and missed_ms is None]
+        slots_ms = [*(run.original_ms for run in failures), missed_ms]
         return [slot_ms for slot_ms in dict.fromkeys(reversed(slots_ms)) if slot_ms is not None][::-1]
 
     def needs(self, slot_ms: int, now_ms: int) -> bool:

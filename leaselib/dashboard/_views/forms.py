@@ -76,7 +76,8 @@ class JobForms(Forms):
         if job.removed:
             return toolbar(resume, self.form("purge"))
         failed_slot = _failed_final_slot(job)
-        has_other_failures = not job.waiting_one_off and any(slot != failed_slot for slot in job.failures)
+        is_one_off = job.waiting_one_off or isinstance(read_schedule(job.schedule), At)
+        has_other_failures = not is_one_off and any(slot != failed_slot for slot in job.failures)
         preview = element("button", "Preview the next runs", name="preview", value="1")
         return toolbar(
             self.form("run", note(EXTRA_RUN_NOTE) if job.waiting_one_off else None),

@@ -267,7 +267,7 @@ def test_slow_rerun_that_is_trimmed_at_once_repairs_its_slot():
     assert lost(world) == []
 
 
-def test_extra_run_ends_the_failed_state_but_repairs_no_slot():
+def test_extra_run_completes_a_one_off():
     job = Incident("stored", 0)
     job.broken.add(0)
     job.store.reschedule("job", "at now")
@@ -276,7 +276,7 @@ def test_extra_run_ends_the_failed_state_but_repairs_no_slot():
     job.broken.clear()
     job.store.run_now("job")
     job.world.advance(100)
-    assert [queue_reruns(job.world, state) for state in ("failed", "failures")] == [0, 1]
+    assert [queue_reruns(job.world, state) for state in ("failed", "failures")] == [0, 0]
 
 
 @pytest.mark.parametrize("time", ["in 2h", "now"])
