@@ -252,7 +252,7 @@ def test_job_counts_as_failed_until_a_run_succeeds(driver, ending):
     assert driver.metadata()["failures"] == [driver.slot_ms(-1)]
 
 
-@pytest.mark.parametrize(("history_size", "kept"), [(0, 0), (3, 3), (25, rules.MAX_KEPT_FAILURES)])
+@pytest.mark.parametrize(("history_size", "kept"), [(0, 0), (3, 3), (25, min(22, rules.MAX_KEPT_FAILURES))])
 def test_successes_do_not_evict_the_most_recent_failures(driver, history_size, kept):
     for at in range(-50, -28):
         driver.finish(driver.win(at), "failed", "error")

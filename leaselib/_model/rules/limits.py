@@ -14,7 +14,7 @@ TRIM_MARGIN_MS = 60_000
 TRIM_BATCH = 16
 """The maximum number of runs that one claim trims, which keeps its cost independent of the history size."""
 
-MAX_KEPT_FAILURES = 20
+MAX_KEPT_FAILURES = 100
 """How many of a job's most recent unsuccessful runs are exempt from trimming, unless `history_size` is smaller."""
 
 MAX_PAST_ATTEMPTS = 20

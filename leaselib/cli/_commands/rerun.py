@@ -58,7 +58,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         dest="state",
         action="store_const",
         const="failures",
-        help="Queue a rerun of each kept failure, up to 20 for a job, even if later runs have succeeded.",
+        help="Queue a rerun of each kept failure, up to 100 for a job, even if later runs have succeeded.",
     )
     states.add_argument(
         "--lost", dest="state", action="store_const", const="lost", help="Queue a rerun of each slot that nobody ran."

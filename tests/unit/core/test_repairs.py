@@ -122,7 +122,7 @@ def test_all_kept_failures_are_rerun_together(kind, switches):
 
 
 def test_full_list_of_failures_is_reported():
-    job = Incident("code", 0, broken=range(25))
+    job = Incident("code", 0, broken=range(25), history_size=20)
     job.world.advance(25 * MINUTE_MS)
     result = BulkActions(job.store, actor="ann", reason="", timeout=1).rerun(Selection(state="failures"))
     assert (result.runs, result.skipped) == (20, {"older": 1})

@@ -69,7 +69,7 @@ $function$;
 CREATE OR REPLACE FUNCTION {schema}.record_end_8(p_namespace text, p_job text, p_slot_ms bigint, p_status text)
 RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
-    c_max_kept_failures CONSTANT integer := 20;
+    c_max_kept_failures CONSTANT integer := 100;
 BEGIN
     IF p_status = 'success' THEN
         UPDATE {schema}.jobs j SET notes = j.notes - 'failed'
