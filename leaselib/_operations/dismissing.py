@@ -13,7 +13,10 @@ from leaselib._util.timeparse import to_datetime
 
 
 def plan_dismissal(state: JobState, slot_ms: int | None = None) -> Change | None:
-    """Return the change that dismisses one lost slot or all of them, or None if there is nothing to dismiss."""
+    """Return the change that dismisses one failed run, one lost slot or all lost slots, or None if there is none."""
+    if slot_ms in (failures_ms := state.facts.failure_slots):
+        kept: dict[str, object] = {"failures": [other_ms for other_ms in failures_ms if other_ms != slot_ms] or None}
+        return Change(kept | ({"failed": None} if slot_ms == failures_ms[-1] else {}), state.facts.expected("failures"))
     if not state.facts.lost:
         return None
     changes = lost_slots.replace_all(state.facts, []) if slot_ms is None else lost_slots.remove(state, [slot_ms])
