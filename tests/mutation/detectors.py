@@ -6,7 +6,7 @@
 import contextlib
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import pytest
@@ -70,7 +70,7 @@ class Simulated:
 
     invariant: str
     requires: Callable = lambda plan: True
-    seeds: range = range(MAX_SEEDS)
+    seeds: Sequence[int] = range(MAX_SEEDS)
     marks = SLOW
 
     def fails(self, plan):

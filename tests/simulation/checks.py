@@ -4,6 +4,7 @@
 applies.
 """
 
+import bisect
 from collections import Counter, defaultdict
 
 from leaselib._monitoring.overdue import find_overdue
@@ -21,6 +22,8 @@ MIN_MISSED_MS = 1_000
 """A slot that is reported as missed sooner than this needs an error that explains it."""
 REQUEST_ALLOWANCE_MS = 300
 """Time for requests and responses, which is added to each bound."""
+MAX_HOLD_MS = 10_000
+"""How long a slot may wait for the run of an earlier slot that started after it was due."""
 
 
 def simulate(plan, store_factory=SimulatedStore):
@@ -57,10 +60,16 @@ def _anyone_could_claim(cluster, job, since_ms, until_ms, min_duration_ms):
 def _reported_skips(cluster, reason=None):
     """Yield each slot that a `skip` event covers, with the store time of the event."""
     for _, at_ms, event in cluster.events():
-        if event.name == "skip" and event.slot_ms is not None and reason in (None, event.reason):
-            interval_ms = cluster.plan.job(event.job).interval_ms
-            for index in range(event.count or 1):
-                yield (event.job, event.slot_ms + index * interval_ms), at_ms + cluster.store_offset_ms
+        if reason in (None, event.reason):
+            for key in _skipped_slots(cluster, event):
+                yield key, at_ms + cluster.store_offset_ms
+
+
+def _skipped_slots(cluster, event):
+    if event.name != "skip" or event.slot_ms is None:
+        return []
+    interval_ms = cluster.plan.job(event.job).interval_ms
+    return [(event.job, event.slot_ms + index * interval_ms) for index in range(event.count or 1)]
 
 
 def _handled_times(cluster):
@@ -148,32 +157,50 @@ def _check_catch_ups(cluster):
                 and cluster.stable_until(deadline_ms)
                 and not cluster.faults_between(member.started_ms, deadline_ms)
                 and member.monitor.could_claim(job.name, member.started_ms, deadline_ms + 1, allowed_ms)
+                and claimed_ms.get((job.name, slot_ms), cluster.now_ms) > deadline_ms
                 and not _was_skipped_as_overlap(cluster, job.name, slot_ms)
-                and not _met_later_lease(cluster, job.name, slot_ms, member.started_ms, claimed_ms)
+                and not _was_rightly_lost(cluster, job, slot_ms, deadline_ms)
+                and not _was_held_briefly(cluster, job.name, slot_ms, member.started_ms)
             ):
                 subject = f"{member.name} started, and slot {slot_ms} of {job.name} was still unclaimed"
                 at_ms = claimed_ms.get((job.name, slot_ms), cluster.now_ms)
                 yield from liveness.soon("L8", subject, member.started_ms, at_ms, allowed_ms)
 
 
+def _unfinished_runs(cluster, job, at_ms):
+    """Return the unfinished runs that the store had at a true time."""
+    entries = cluster.entries[: bisect.bisect_right(cluster.entry_times, at_ms)]
+    runs = {record.slot_ms: record for entry in entries if entry.job == job for record in entry.puts}
+    return [run for run in runs.values() if run.status == "running"]
+
+
 def _was_skipped_as_overlap(cluster, job, slot_ms):
     """Return whether an instance reported an overlap, and an earlier run did hold its lease when the slot was due."""
     if all(key != (job, slot_ms) for key, _ in _reported_skips(cluster, "overlap")):
         return False
-    earlier_entries = (entry for entry in cluster.entries if entry.job == job and entry.now_ms <= slot_ms)
-    runs = {record.slot_ms: record for entry in earlier_entries for record in entry.puts}
-    return any(run.status == "running" and run.lease_end_ms >= slot_ms for run in runs.values())
+    return any(run.lease_end_ms >= slot_ms for run in _unfinished_runs(cluster, job, slot_ms))
 
 
-def _met_later_lease(cluster, job, slot_ms, at_ms, claimed):
-    """Return whether a lease that began after a slot was in its way, and the slot was later claimed or listed."""
-    runs = {}
-    for entry in cluster.entries:
-        if entry.job == job and entry.now_ms <= at_ms + REQUEST_ALLOWANCE_MS:
-            runs.update({record.slot_ms: record for record in entry.puts})
-    if not any(run.live(at_ms) and run.slot_ms < slot_ms <= run.started_ms for run in runs.values()):
-        return False
-    return (job, slot_ms) in claimed or any(key == (job, slot_ms) for key, _ in _reported_skips(cluster, "missed"))
+def _was_rightly_lost(cluster, job, slot_ms, by_ms):
+    """Return whether an instance listed a slot in time, because of its own `catch_up` or the lapse of a run."""
+    for member, at_ms, event in cluster.events():
+        if event.reason == "missed" and at_ms <= by_ms and (job.name, slot_ms) in _skipped_slots(cluster, event):
+            options = member.spec(job).options
+            runs = _unfinished_runs(cluster, job.name, at_ms) if options.overlap == "skip" else []
+            is_lapsed = any(run.has_lapsed and run.slot_ms < slot_ms <= run.started_ms for run in runs)
+            return is_lapsed or at_ms >= slot_ms + options.catch_up_ms
+    return False
+
+
+def _was_held_briefly(cluster, job, slot_ms, since_ms):
+    """Return whether a slot waited no longer than it may for an earlier slot's run, which started after it was due."""
+    for run in _unfinished_runs(cluster, job, since_ms + REQUEST_ALLOWANCE_MS):
+        started_ms = run.start_of_attempt_ms(1)
+        if run.live(since_ms) and run.slot_ms < slot_ms <= started_ms:
+            until_ms = started_ms + min(slot_ms - run.slot_ms, MAX_HOLD_MS) + REQUEST_ALLOWANCE_MS
+            claims = [((entry.job, entry.slot_ms), entry.now_ms) for entry in _claims(cluster.entries)]
+            return any(key == (job, slot_ms) and ms <= until_ms for key, ms in (*claims, *_reported_skips(cluster)))
+    return False
 
 
 def _check_progress(cluster):
@@ -270,7 +297,9 @@ def _check_stale_takeovers(cluster):
             for slot_ms in job.takeovers:
                 run = cluster.run(slot_ms, job.name)
                 if run is not None and run.ended_at is not None:
-                    age_ms = cluster.store_ms - to_ms(run.ended_at)
+                    # A runner becomes a backup only when its attempt closes, which a hung handler delays.
+                    closed_ms = member.monitor.open_until_ms.get((job.name, slot_ms), 0)
+                    age_ms = min(cluster.store_ms - to_ms(run.ended_at), cluster.now_ms - closed_ms)
                     yield from liveness.stale_takeovers([(member.name, (job.name, slot_ms), age_ms)], allowed_ms)
 
 

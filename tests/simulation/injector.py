@@ -107,7 +107,7 @@ class FaultInjector:
                 member.freeze_after_win_until_ms = cluster.now_ms + fault.duration_ms
             case "wall-step":
                 member.wall_offset_ms += fault.amount_ms
-                member.monitor.on_clock_step()
+                member.monitor.on_clock_step(fault.amount_ms)
             case "remove-job":
                 member.remove_temporarily(cluster.plan.job(fault.job), fault.duration_ms)
             case "run-now":

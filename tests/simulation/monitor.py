@@ -21,6 +21,7 @@ class Monitor:
     Attributes:
         unanswered_claims: The tokens of the claims whose outcome the member has not learned.
         open_store_errors: The jobs, or None for the whole store, whose `store_error` has had no `store_ok` yet.
+        open_until_ms: By job and slot, when the member last had an attempt that was not closed.
     """
 
     def __init__(self, member):
@@ -30,6 +31,8 @@ class Monitor:
         self.started_tokens = set()
         self.unanswered_claims = set()
         self.open_store_errors = set()
+        self.open_until_ms = {}
+        self._last_clock_step = (-math.inf, 0)  # Its time and its size.
         self._store_error_changes = []
         self._renewal_sent_boot_ms = {}
         self._renewal_received_ms = {}
@@ -74,6 +77,7 @@ class Monitor:
         if jobs != self._claimable[-1][1]:
             self._claimable.append((self._cluster.now_ms, jobs))
         for attempt in attempts:
+            self.open_until_ms[attempt.record.job, attempt.record.slot_ms] = self._cluster.now_ms
             excess_ms = attempt.lease.deadline_ms - self._deadline_boot_ms(attempt)
             if excess_ms > 0:
                 self._report("S17", f"the local deadline of {attempt.record.token} is {excess_ms} ms too late")
@@ -147,7 +151,7 @@ class Monitor:
         subject = f"the deadline of {attempt.record.token} passed, and its handler was still not aborted"
         self._check_delay("L6", subject, deadline_ms, liveness.ABORT_DELAY_MS)
 
-    def on_clock_step(self):
+    def on_clock_step(self, step_ms):
         """Check that the member soon requests the store's time, unless another fault interferes."""
         health = self._coordinator.health
         first = len(self._requests)
@@ -161,9 +165,11 @@ class Monitor:
                 self._report("L11", f"a clock step was not noticed by {deadline_ms}")
 
         now_ms = self._cluster.now_ms
-        # This step may undo one that the member has not seen yet.
-        unseen_steps = self._cluster.faults_between(now_ms - liveness.CLOCK_STEP_DELAY_MS, now_ms - 1, {"wall-step"})
-        is_only_fault = len(self._cluster.faults_between(now_ms, deadline_ms + THAW_MS)) == 1 and not unseen_steps
+        previous_ms, previous_step_ms = self._last_clock_step
+        self._last_clock_step = now_ms, step_ms
+        if step_ms == -previous_step_ms and now_ms - previous_ms <= liveness.CLOCK_STEP_DELAY_MS:
+            return  # The member need not have read its clock between the two steps.
+        is_only_fault = len(self._cluster.faults_between(now_ms, deadline_ms + THAW_MS)) == 1
         knows_store_time = health.clock.store_ms(self._member.boot_ms) is not None
         if is_only_fault and knows_store_time and health.failing_since_ms is None:
             self._cluster.at(deadline_ms + THAW_MS, None, check)

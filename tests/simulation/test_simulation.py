@@ -41,8 +41,17 @@ def test_invariants_hold(seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [720, 734, 1_368, 1_447])
-def test_invariants_hold_after_late_renewals_opposite_clock_steps_and_nested_failovers(seed):
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(720, id="delayed requests hold leases while instances start"),
+        pytest.param(734, id="clock step undoes another"),
+        pytest.param(1_447, id="failover restores a run that another has lost"),
+        pytest.param(1_688, id="hung handler returns after its run has ended"),
+        pytest.param(1_892, id="instances disagree about catch_up"),
+    ],
+)
+def test_invariants_hold_in_rare_situations(seed):
     assert_seed_passes(seed)
 
 

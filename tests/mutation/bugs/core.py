@@ -44,6 +44,15 @@ def hung_handler_keeps_its_run(original, leases, attempt):
     attempt.abort.grace_end_ms = None
 
 
+edit(
+    "queued_heartbeat_outlives_its_attempt",
+    "_core.attempts.leases:PendingHeartbeat.build",
+    "attempt.state is AttemptState.CLOSED or ",
+    "",
+    Simulated("L14", has_fault("cut-heartbeats")),
+)
+
+
 @wrapper("_core.attempts.lifecycle:AttemptLifecycle.begin", Simulated("S15", has_fault("freeze-after-win")))
 def handler_starts_after_the_deadline(original, lifecycle, attempt, now_ms):
     return original(lifecycle, attempt, min(now_ms, attempt.lease.deadline_ms - 1))
@@ -82,9 +91,25 @@ edit(
 )
 
 
-@wrapper("_core.planner:_Planner._late_start", Simulated("L8"))
+@wrapper("_core.planner:_Planner._late_start", Simulated("L8"), Simulated("L8", seeds=[1_892]))
 def missed_slot_is_not_caught_up(original, planner, slot_ms, attended_since_ms):
     return None if slot_ms < attended_since_ms else original(planner, slot_ms, attended_since_ms)
+
+
+edit(
+    "slot_waits_too_long_for_a_late_run",
+    "_core.planner:held_until_ms",
+    "run_started_ms + min(start.slot_ms - run_slot_ms, SHORT_RUN_MS), start.expires_ms, start.cutoff_ms",
+    "run_started_ms + 2 * SHORT_RUN_MS, rules.MAX_TIME_MS",
+    Simulated("L8", seeds=[720]),
+)
+edit(
+    "slots_of_a_lapse_are_planned_as_overlaps",
+    "_core.planner:_Planner._skip",
+    "if self._overlapped:",
+    "if False:",
+    Simulated("L8", seeds=[720]),
+)
 
 
 @bug(Simulated("L15", has_restarts))
@@ -120,12 +145,12 @@ def scans_flood_the_store_after_an_outage(original, scan, now_ms):
         scan._due_ms = now_ms + 10
 
 
-@wrapper("_core.claims.takeover:_drop", Simulated("L9", has_long_runs))
+@wrapper("_core.claims.takeover:_drop", Simulated("L9", has_long_runs), Simulated("L9", seeds=[1_688]))
 def takeovers_are_never_dropped(original, *args):
     pass
 
 
-@wrapper("_core.clock_sync:ClockSync.tick", Simulated("L11", has_fault("wall-step")))
+@wrapper("_core.clock_sync:ClockSync.tick", Simulated("L11", seeds=[734]))
 def clock_steps_are_not_noticed(original, clock_sync, now_ms, wall_ms):
     original(clock_sync, now_ms, now_ms)
 

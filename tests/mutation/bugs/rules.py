@@ -14,7 +14,7 @@ from leaselib._model.records import Record
 from leaselib._model.rules import claims, jobs, limits, runs
 from tests.mutation.detectors import Simulated, Walks
 from tests.mutation.plans import has_cancelled_long_runs, has_fault, has_local_times, has_restarts
-from tests.mutation.table import bug, wrapper
+from tests.mutation.table import bug, edit, wrapper
 
 RULE_MODULES = (rules, claims, jobs, limits, runs)
 
@@ -372,6 +372,11 @@ def local_time_is_not_checked(original, *args):
     return False
 
 
+@wrapper("_model.rules.claims:repeats_local_time", Simulated("L1", seeds=[1_447]))
+def new_local_time_counts_as_repeated(original, job, *args):
+    return "local" in job.metadata
+
+
 @wrapper("_model.rules.claims:record_skip", Simulated("S31", has_restarts))
 def refused_slots_are_forgotten(original, job, *args, **kwargs):
     return job
@@ -407,3 +412,29 @@ def pause_never_ends(original, job, *args):
 @wrapper("_model.rules.claims:decide_existing_run", Simulated("S34", has_cancelled_long_runs))
 def cancelled_run_is_taken_over(original, snapshot, run, *args):
     return original(snapshot, run._replace(error=None), *args)
+
+
+for function in ("runs:heartbeat", "runs:release", "claims:decide_existing_run"):
+    name = f"{function.partition(':')[2]}_hides_a_lapse"
+    edit(name, f"_model.rules.{function}", "note_lapse(run, now_ms)", "run", Walks("S27"))
+edit("live_lease_counts_as_lapsed", "_model.rules.runs:note_lapse", "run.live(now_ms)", "False", Walks("S27"))
+edit("every_lapse_is_kept", "_model.rules.runs:note_lapse", "run.has_lapsed", "False", Walks("S27"))
+edit(
+    "closed_lease_covers_its_lapse",
+    "_model.rules.runs:note_lapse",
+    "extended_past(run)",
+    "extended_past(run._replace(lease_end_ms=now_ms))",
+    Walks("S27"),
+)
+edit(
+    "takeover_lists_a_lease_twice",
+    "_model.rules.claims:start_attempt",
+    "extended_past(run)",
+    "extended_past(note_lapse(run, now_ms))",
+    Walks("S27"),
+)
+
+
+@wrapper("_model.rules.claims:lapsed_times", Walks("S38", walks=2_000))
+def refusal_settles_a_slot_of_a_lapse(original, *args):
+    return range(0)

@@ -8,7 +8,7 @@ from tests.simulation.workday.plan import FIRST_SMALL_SEED, FULL_HISTORY, Action
 from tests.simulation.workday.world import now_ms, sleep_ms, to_ms
 from tests.support.virtual_stores import REAL_TIMEOUT_S
 
-KEPT_FAILURES = 20
+KEPT_FAILURES = 100
 QUIET_MS = 6_000
 """The queued reruns count as done once none has started for this long."""
 MAX_ROUNDS = 8

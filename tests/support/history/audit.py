@@ -237,6 +237,8 @@ def _same_transaction(first: Record | None, record: Record | None) -> bool:
     if first is None:
         return record is None
     started = first.status == "running" and first.lease_end_ms == first.started_ms + first.lease_ms
+    if first.has_lapsed:  # The renewal that ends a lapse has the same times as a start.
+        return False
     if record is None:
         return started
     return started and (record.status, record.error, record.ended_ms) == ("interrupted", "superseded", first.started_ms)

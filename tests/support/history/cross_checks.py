@@ -17,7 +17,8 @@ def check(history: History, attempts: dict[str, Attempt]) -> Iterator[Violation]
     for entry in history.decisions:
         if entry.op == "claim":
             for record in entry.puts:
-                if record.token == entry.token and record.started_ms == entry.now_ms and record.status == "running":
+                is_start = record.started_ms == entry.now_ms and not record.has_lapsed
+                if record.token == entry.token and is_start and record.status == "running":
                     won.setdefault(entry.token, []).append(record)
         elif entry.op == "finish" and entry.response is True:
             accepted.add((entry.token, entry.status))

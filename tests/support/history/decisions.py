@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from itertools import pairwise
 
 from leaselib._model.records import ClaimRequest, ClaimResponse, Record, truncate_error
 from tests.support.history import job_record
@@ -17,6 +16,8 @@ from tests.support.history.base import Entry, Violation
 from tests.support.history.job_model import EARLY_MS, LATE_TOLERANCE_MS, TRIM_MARGIN_MS, JobModel, is_one_off, stays_due
 
 Problems = Iterator[tuple[str, str]]
+
+KEPT_LEASES = 20
 
 
 @dataclass(frozen=True)
@@ -278,6 +279,7 @@ def _check_new_run(job: JobModel, request: ClaimRequest, now_ms: int) -> Problem
     if any(other_ms > now_ms + EARLY_MS for other_ms in job.slot_by_local_time.values()):
         job.slot_by_local_time.clear()
     if request.local is not None:
+        job.local_starts.add((slot_ms, request.local))
         first_ms = job.slot_by_local_time.setdefault(request.local, slot_ms)
         if job.never_overlaps and first_ms != slot_ms:
             yield "S30", f"slots {first_ms} and {slot_ms} both started for {request.local}"
@@ -323,12 +325,12 @@ def _check_fields(job: JobModel, entry: Entry, record: Record) -> Problems:
         yield "S27", f"a {entry.op} wrote the inconsistent record {record}"
     if record.slot_ms in job.runs and record.run_input != job.runs[record.slot_ms].run_input:
         yield "S36", f"a {entry.op} changed the input of run {record.slot_ms} to {record.run_input!r}"
+    if (record.started_ms, record.past) != (leases := _expected_leases(job, entry, record)):
+        yield "S27", f"a {entry.op} at {entry.now_ms} wrote {record}; expected the start and past {leases}"
     if not job.is_start(record):
         before = job.runs[record.slot_ms]
         if running and before.released and not record.released:
             yield "S5", f"a {entry.op} made the released run {record.slot_ms} live again"
-        if running and entry.token == record.token and record.lease_end_ms != before.lease_end_ms:
-            yield from _check_lapse(entry, before, record)
         if record.fence != before.fence:
             yield "S20", f"a {entry.op} changed the fence of {record.slot_ms} to {record.fence}"
         if running and record.error != slot.cancel_message:
@@ -338,27 +340,29 @@ def _check_fields(job: JobModel, entry: Entry, record: Record) -> Problems:
         yield "S21", f"run {record.slot_ms} has checkpoint {record.checkpoint!r}; expected {expected!r}"
 
 
-def _check_lapse(entry: Entry, before: Record, record: Record) -> Problems:
-    """Check that a write which moves the end of a lease notes a lapse exactly if the lease had expired."""
-    if before.lease_end_ms > entry.now_ms:
-        is_true = (record.started_ms, record.past) == (before.started_ms, before.past)
-    else:
-        is_true = record.started_ms == entry.now_ms and record.attempt in [past.number for past in record.past]
-    if not is_true:
-        yield "S27", f"a {entry.op} at {entry.now_ms} misstated the lapses of {before} as {record}"
+def _expected_leases(job: JobModel, entry: Entry, record: Record) -> tuple[int, tuple]:
+    """Return a run's `started_ms` and `past` after a write. Only a start or the end of a lapse changes them."""
+    before = job.runs.get(record.slot_ms)
+    if before is None:
+        return entry.now_ms, ()
+    if not job.is_start(record):
+        moves_lease = (record.lease_end_ms, record.released) != (before.lease_end_ms, before.released)
+        if record.status != "running" or not moves_lease or before.lease_end_ms > entry.now_ms:
+            return before.started_ms, before.past
+        if any(past.number == before.attempt for past in before.past):  # Only an attempt's first lapse is added.
+            return entry.now_ms, before.past
+    outcome = "handed-over" if before.released else "expired"
+    closed = (before.attempt, before.runner, before.started_ms, before.lease_end_ms, outcome)
+    return entry.now_ms, (*before.past, closed)[-KEPT_LEASES:]
 
 
 def _is_consistent(record: Record) -> bool:
-    numbers = [*(attempt.number for attempt in record.past), record.attempt]
     return (
         (record.ended_ms is None) == (record.status == "running")
         and (record.handovers > 0 or not record.released)
         and 0 <= record.handovers <= record.attempt
         and record.lease_ms > 0
         and record.token != ""
-        and (record.attempt == 1) == (numbers[0] == record.attempt)
-        and all(later - earlier in (0, 1) for earlier, later in pairwise(numbers))
-        and all(numbers.count(number) <= 2 for number in numbers)  # A lapse splits an attempt in two.
     )
 
 

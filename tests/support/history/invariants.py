@@ -43,7 +43,8 @@ INVARIANTS = {
     "S24": "A request for one job changes no other job or namespace.",
     "S25": "An instance sends no claim after `stop()` is called, and no check passes after it emits `stopped`.",
     "S26": "A runner name and a token's handler each belong to one process, even after a fork.",
-    "S27": "The fields of every stored record are consistent with each other.",
+    "S27": "The fields of every stored record are consistent with each other. A run's past holds the leases that "
+    "ended before a takeover, and the first lease of each attempt that was renewed or released after it had expired.",
     "S28": "The response to a claim contains the claim's token.",
     "S29": "A failure of the store, or of one job's records, is reported once when it begins and once after it ends.",
     "S30": "In a `skip` job, each scheduled local time runs once, even if instances have different time zone data. "
@@ -70,13 +71,14 @@ INVARIANTS = {
     "L6": "Without the store, a handler is aborted within 250 ms after its local deadline or its process resumes.",
     "L7": "A process that is asked to stop does so within its stop timeout.",
     "L8": "A starting instance claims a slot that is eligible for catch-up within its jitter, plus request time.",
-    "L9": "No instance keeps a pending takeover long after the run has ended.",
+    "L9": "No instance keeps a pending takeover long after the run, and its own attempt of it, have ended.",
     "L10": "In the first second after an outage, an instance sends at most three requests per run, scan or slot, in "
     "addition to its heartbeats.",
     "L11": "An instance requests the store's time within one second after its own clock is stepped.",
     "L12": "Nothing leaks: an idle process holds the same resources as when it was last idle.",
     "L13": "If SQLite's lock is only held briefly, 99% of waits for it end within half a second, and none times out.",
-    "L14": "A lease is renewed for at most one lease duration after `max_runtime` has passed.",
+    "L14": "A lease is renewed for at most one lease duration after `max_runtime` has passed, and no heartbeat is "
+    "sent after its attempt has closed.",
     "L15": "A missed slot is not caught up within one second, or half an interval if shorter, of the next slot.",
     "L16": "A job keeps running after a store clock that was far ahead is corrected.",
     "L17": "The handler of a cancelled run is aborted within two heartbeats.",

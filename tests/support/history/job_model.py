@@ -119,6 +119,7 @@ class JobModel:
         tokens: The start of every token. All jobs share this dictionary.
         surviving_fence: The highest fence that survived a data loss, until the next start.
         floor_ms: The highest deleted slot.
+        local_starts: The slot and local time of each run that has started, even if the store has lost it.
         metadata: The job's version, run requests, due slot and expiry, among other keys that nothing relies on.
         failed_slots: The slots of the runs that ended without success since the last purge.
     """
@@ -138,6 +139,7 @@ class JobModel:
     last_skip_ms: float = -math.inf
     last_skip_reason: str | None = None
     slot_by_local_time: dict[str, int] = field(default_factory=dict)
+    local_starts: set[tuple[int, str]] = field(default_factory=set)
     slots: defaultdict[int, SlotHistory] = field(default_factory=lambda: defaultdict(SlotHistory))
     settings: OperatorSettings = field(default_factory=OperatorSettings)
     metadata: dict[str, Any] = field(default_factory=dict)
@@ -257,8 +259,8 @@ class JobModel:
         self.started_slots = sorted(known_slots)
         self.last_skip_reason = None
         self.slot_by_local_time = {time: slot for time, slot in self.slot_by_local_time.items() if slot in known_slots}
-        if "local" in entry.metadata:  # A failover can bring back a run that an earlier one has lost.
-            slot_ms, local_time = entry.metadata["local"]
+        slot_ms, local_time = entry.metadata.get("local", (None, None))
+        if (slot_ms, local_time) in self.local_starts:  # A failover can bring back a run that an earlier one has lost.
             self.slot_by_local_time.setdefault(local_time, slot_ms)
         self.settings = OperatorSettings()
         self.metadata = {}

@@ -13,7 +13,7 @@ from tests.support.history.job_model import LATE_TOLERANCE_MS, JobModel, is_one_
 
 Problems = Iterator[tuple[str, str]]
 
-KEPT_FAILURES = 20
+KEPT_FAILURES = 100
 
 
 def check_new_run(job: JobModel, request: ClaimRequest, record: Record, now_ms: int) -> Problems:
