@@ -12,6 +12,7 @@ from leaselib._config.handlers import handler_of
 from leaselib._config.ping_urls import PingURLs, ping_urls
 from leaselib._model.diagnostics import MAX_LOG_TAIL
 from leaselib._model.enums import Overlap
+from leaselib._model.registry import DEFAULT_CATCH_UP_MS, DEFAULT_MAX_LATE_MS
 from leaselib._util.foreign_options import unknown_option
 from leaselib._util.validation import (
     Duration,
@@ -63,19 +64,8 @@ class JobOptionsDict(StoredOptionsDict, total=False):
     ping: str | Mapping[str, str | None] | PingURLs | None
 
 
-_OPTION_NAMES = tuple(JobOptionsDict.__annotations__)
-_STORED_KEYS = (
-    "lease_ms",
-    "heartbeat_ms",
-    "max_attempts",
-    "overlap",
-    "jitter_ms",
-    "catch_up_ms",
-    "max_late_ms",
-    "history_size",
-    "max_runtime_ms",
-    "on_store_loss",
-)
+OPTION_NAMES = tuple(JobOptionsDict.__annotations__)
+STORABLE_OPTIONS = tuple(StoredOptionsDict.__annotations__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,8 +116,8 @@ class JobOptions:
             object.__setattr__(self, name, value)
 
     def unusual(self) -> dict[str, Any]:
-        """Return the options that differ from their defaults. The keys are stored, so they must never change."""
-        return {key: getattr(self, key) for key in _STORED_KEYS if getattr(self, key) != getattr(_DEFAULTS, key)}
+        """Return the published options that differ from their defaults. The keys are stored, so never rename one."""
+        return {key: getattr(self, key) for key in _PUBLISHED_FIELDS if getattr(self, key) != getattr(_DEFAULTS, key)}
 
     def jitter(self, gap_ms: int) -> int:
         """Return the maximum random delay before a claim, given the time between two slots.
@@ -136,6 +126,11 @@ class JobOptions:
         """
         jitter_ms = min(1000, gap_ms // 10) if self.jitter_ms is None else min(self.jitter_ms, gap_ms)
         return min(jitter_ms, self.max_late_ms // 2)
+
+
+def field_name(option: str) -> str:
+    """Return the name of an option's field in `JobOptions`. That of a duration ends in `_ms`."""
+    return option if option in JobOptions.__annotations__ else f"{option}_ms"
 
 
 def default_workers() -> int:
@@ -180,8 +175,8 @@ def job_options(given: Mapping[str, Any], caller: Callable[..., Any] | None = No
         ConfigurationError: An option is unknown or invalid, or two options conflict.
     """
     for name in given:
-        if name not in _OPTION_NAMES:
-            raise unknown_option(name, (*(getattr(caller, "__kwdefaults__", None) or ()), *_OPTION_NAMES))
+        if name not in OPTION_NAMES:
+            raise unknown_option(name, (*(getattr(caller, "__kwdefaults__", None) or ()), *OPTION_NAMES))
     lease_ms = duration_ms("lease", given.get("lease", DEFAULT_LEASE_S), min_ms=10)
     default_ms = max(1, min(5000, lease_ms // HEARTBEATS_PER_LEASE))
     heartbeat_ms = duration_ms("heartbeat", given.get("heartbeat", default_ms / 1000), min_ms=1)
@@ -193,8 +188,8 @@ def job_options(given: Mapping[str, Any], caller: Callable[..., Any] | None = No
         )
     jitter = given.get("jitter")
     max_runtime = given.get("max_runtime")
-    catch_up_ms = duration_ms("catch_up", given.get("catch_up", 300), min_ms=0)
-    max_late_ms = duration_ms("max_late", given.get("max_late", 60), min_ms=0)
+    catch_up_ms = duration_ms("catch_up", given.get("catch_up", DEFAULT_CATCH_UP_MS / 1000), min_ms=0)
+    max_late_ms = duration_ms("max_late", given.get("max_late", DEFAULT_MAX_LATE_MS / 1000), min_ms=0)
     max_wait_ms = max_late_ms if "max_late" in given else None
     if "catch_up" in given:
         max_wait_ms = max(max_late_ms, catch_up_ms)
@@ -219,3 +214,5 @@ def job_options(given: Mapping[str, Any], caller: Callable[..., Any] | None = No
 
 
 _DEFAULTS = job_options({})
+_PUBLISHED_FIELDS = tuple(field_name(option) for option in STORABLE_OPTIONS if option != "log_tail")
+"""What a job in code shows to monitoring. With `log_tail`, its definition would differ from an older instance's."""

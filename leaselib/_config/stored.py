@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from leaselib._config.handlers import Handler, UnboundHandler
-from leaselib._config.options import Around, JobOptions, StoredOptionsDict, job_options
+from leaselib._config.options import OPTION_NAMES, STORABLE_OPTIONS, Around, JobOptions, field_name, job_options
 from leaselib._model.arguments import check_arguments
 from leaselib._model.registry import StoredDefinition
 from leaselib._util.foreign_options import unknown_option
@@ -17,10 +17,8 @@ from leaselib.schedules import At, Schedule, parse_schedule
 
 DEFAULT_RETENTION_S = 7 * 86_400
 
-_STORABLE_OPTIONS = tuple(StoredOptionsDict.__annotations__)
 LIMIT_OPTIONS = {"max_late", "catch_up"}
 _MAX_CACHED_OPTIONS = 64
-_HANDLER_OPTIONS = ("around", "ping", "covers_missed")
 
 
 class BoundHandler(NamedTuple):
@@ -82,7 +80,7 @@ class StoredHandler:
         return RunnableDefinition(schedule, self._combined[key], is_one_off and not limits)
 
     def _combine(self, stored: Mapping[str, Any], *, has_fixed_limit: bool) -> JobOptions:
-        own = {name: value for name, value in stored.items() if name in _STORABLE_OPTIONS}
+        own = {name: value for name, value in stored.items() if name in STORABLE_OPTIONS}
         inherited = {**self.defaults, **self.given}
         if "lease" in own:
             inherited.pop("heartbeat", None)  # It was chosen for another lease.
@@ -141,16 +139,16 @@ def _storable_options(given: Mapping[str, Any]) -> dict[str, Any]:
             raise ConfigurationError("Remove replace_existing: put_job replaces a job unless you pass replace=False.")
         if name == "run_on_start":
             raise ConfigurationError("run_on_start does not apply to stored jobs. To run one now, call run_now.")
-        if name in _HANDLER_OPTIONS:
+        if name in OPTION_NAMES and name not in STORABLE_OPTIONS:
             raise ConfigurationError(f"{name} cannot be stored with a job. Pass it to @scheduler.handler instead.")
-        if name not in _STORABLE_OPTIONS:
-            raise unknown_option(name, ("kwargs", "retention", "paused", "replace", "connection", *_STORABLE_OPTIONS))
+        if name not in STORABLE_OPTIONS:
+            raise unknown_option(name, ("kwargs", "retention", "paused", "replace", "connection", *STORABLE_OPTIONS))
     options = job_options(given)
     stored = {}
     for name in sorted(given):
-        if hasattr(options, f"{name}_ms"):
-            duration_ms = getattr(options, f"{name}_ms")
-            stored[name] = None if duration_ms is None else duration_ms / 1000
-        else:
-            stored[name] = getattr(options, name)
+        key = field_name(name)
+        value = getattr(options, key)
+        if key.endswith("_ms") and value is not None:
+            value /= 1000  # A definition has its durations in seconds.
+        stored[name] = value
     return stored

@@ -24,7 +24,10 @@ IMPORTED_SCHEDULE_KEY = "imported_schedule"
 LAST_WRITER_KEY = "registrar"
 """Names the instance that last changed the registrations. A removal applies only if no other has done so since."""
 
+# A definition omits default options, so its readers need these values too.
+DEFAULT_CATCH_UP_MS = 300_000
 DEFAULT_MAX_LATE_MS = 60_000
+
 OVERDUE_GRACE_MS = 15_000
 """A slot becomes overdue this long after the job's `max_late` has passed."""
 DROPPED_JOB_RETENTION_MS = 30 * 86_400_000
