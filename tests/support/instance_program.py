@@ -26,7 +26,6 @@ import sys
 import threading
 import time
 from datetime import timedelta
-from pathlib import Path
 
 import leaselib
 from leaselib.events import EVENT_NAMES
@@ -308,10 +307,6 @@ def build(**options):
     return scheduler
 
 
-def rss_kb():
-    return int(Path("/proc/self/status").read_text().partition("VmRSS:")[2].split()[0])
-
-
 COMMANDS = {
     "add": lambda scheduler, command: add(scheduler, command["job"]),
     "remove": lambda scheduler, command: scheduler.remove(command["name"]),
@@ -319,7 +314,6 @@ COMMANDS = {
     "stop": lambda scheduler, command: scheduler.stop(command.get("timeout")),
     "start": lambda scheduler, command: scheduler.start().runner,
     "health": lambda scheduler, command: dataclasses.asdict(scheduler.health()),
-    "rss_kb": lambda scheduler, command: rss_kb(),
 }
 
 
@@ -346,12 +340,6 @@ def wait_for_handler():
 
 def wait_for_child(pid):
     return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-
-
-def open_files():
-    for descriptor in Path("/proc/self/fd").iterdir():
-        with contextlib.suppress(OSError):
-            yield os.readlink(descriptor)
 
 
 @register_in(SCENARIOS)
@@ -412,12 +400,14 @@ def fork_workers(scheduler):
 @register_in(SCENARIOS)
 def fork_repeatedly(scheduler):
     """Fork short-lived children, which report any inherited state and then exit in one of three ways."""
+    import psutil  # Other scenarios also run on interpreters that lack it.
+
     exits = [lambda: os._exit(0), scheduler.stop, lambda: None]
     store_file = CONF["store_file"]
     for number in range(CONF["children"]):
         child = os.fork()
         if not child:
-            files = [path for path in open_files() if store_file and store_file in path]
+            files = [file.path for file in psutil.Process().open_files() if store_file and store_file in file.path]
             if files or scheduler.runner is not None or scheduler.running:
                 record("inherited", files=files, runner=scheduler.runner, running=str(scheduler.running))
             exits[number % len(exits)]()

@@ -14,11 +14,13 @@ import logging
 import os
 import resource
 import socket
+import stat
 import sys
 import threading
 import time
 import tracemalloc
-from pathlib import Path
+
+import psutil
 
 from leaselib import Every, Scheduler
 from leaselib.events import EVENT_NAMES
@@ -32,18 +34,17 @@ OPTIONS = {"overlap": "allow", "history_size": 5, "lease": 3, "heartbeat": 0.5, 
 
 
 def open_resources():
-    targets = []
-    for descriptor in Path("/proc/self/fd").iterdir():
-        with contextlib.suppress(FileNotFoundError):  # It was closed after the listing.
-            targets.append(os.readlink(descriptor))
-    sockets = [target for target in targets if target.startswith("socket:")]
-    return {"threads": threading.active_count(), "fds": len(targets), "sockets": len(sockets)}
+    modes = []
+    for descriptor in os.listdir("/dev/fd"):
+        with contextlib.suppress(OSError):  # It was closed after the listing.
+            modes.append(os.fstat(int(descriptor)).st_mode)
+    return {"threads": threading.active_count(), "fds": len(modes), "sockets": sum(map(stat.S_ISSOCK, modes))}
 
 
 def memory_use():
     """Return the resident size and Python's block count, which also reveals leaks of small objects."""
     gc.collect()
-    rss_kib = int(Path("/proc/self/status").read_text().partition("VmRSS:")[2].split()[0])
+    rss_kib = psutil.Process().memory_info().rss // 1024
     return {"blocks": sys.getallocatedblocks(), "rss_kib": rss_kib}
 
 

@@ -1,39 +1,46 @@
 """Reserve loopback ports for test servers.
 
-Tests run in parallel, so a port that was merely free could be taken before its server starts or restarts. A reserved
-port has a socket that is bound but never listens. The system does not hand that port out, a server that sets
-SO_REUSEADDR can still bind it, and connections are refused while the server is down.
+Tests run in parallel, so a port that was merely free could be taken before its server starts or restarts. A process
+therefore reserves a TCP port by binding the UDP port with the same number, which no other process can then do. Holding
+the TCP port itself would keep the server from binding it on macOS.
 """
 
+import errno
+import random
 import socket
 from collections import deque
 
 from tests.support import store_registry
 
-MAX_RESERVATIONS = 200
+PORTS = range(12_000, 22_000)
+"""Below the ports that systems assign to outgoing connections, even with the 10,000 that a Redis cluster bus adds."""
+MAX_RESERVATIONS = 100  # By default, macOS allows a process 256 open files.
 _reservations: deque[socket.socket] = deque()
 
 
 def free_port() -> int:
     """Reserve and return an unused port."""
-    return keep_port(0)
+    for port in random.SystemRandom().sample(PORTS, 50):
+        if reserve_port(port):
+            return port
+    raise OSError(f"Found no free port from {PORTS[0]} to {PORTS[-1]}. Stop the programs that use them.")
 
 
-def keep_port(port: int) -> int:
-    """Reserve a specific port, or any port if `port` is 0. Raise OSError if it is in use."""
-    if not _reservations:
-        store_registry.at_session_end.callback(_release_oldest, keep=0)
-    holder = socket.socket()
-    try:
-        holder.bind(("127.0.0.1", port))
-        # Set after binding, so that the bind fails if another test has reserved the port.
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    except OSError:
-        holder.close()
-        raise
-    _reservations.append(holder)
+def reserve_port(port: int) -> bool:
+    """Reserve a specific port. Return False if it is reserved or in use."""
+    with socket.socket(type=socket.SOCK_DGRAM) as holder, socket.socket() as probe:
+        try:
+            holder.bind(("127.0.0.1", port))
+            probe.bind(("127.0.0.1", port))
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+            return False
+        if not _reservations:
+            store_registry.at_session_end.callback(_release_oldest, keep=0)
+        _reservations.append(holder.dup())
     _release_oldest(keep=MAX_RESERVATIONS)
-    return holder.getsockname()[1]
+    return True
 
 
 def _release_oldest(keep: int) -> None:

@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import psutil
 import psycopg
 
 from tests.support import store_registry
@@ -116,37 +117,32 @@ class _Process:
                 stdout=log,
                 stderr=log,
                 cwd=folder,
-                env={**os.environ, "LC_ALL": "C.UTF-8", **env},
+                env={**os.environ, "LC_ALL": "C", **env},
                 **_server_user(),
             )
         store_registry.keep_process(self.popen.pid)
 
-    def tree(self) -> list[int]:
-        """Return the IDs of the process and its children, which do not share a process group."""
-        pids = [self.popen.pid]
-        for listing in Path(f"/proc/{self.popen.pid}/task").glob("*/children"):
-            with contextlib.suppress(OSError):
-                pids += [int(pid) for pid in listing.read_text().split()]
-        return pids
+    def signal_children(self, number: int) -> None:
+        """Send a signal to the children of the process, which do not share its process group."""
+        if self.popen.poll() is None:
+            for child in psutil.Process(self.popen.pid).children():
+                with contextlib.suppress(psutil.NoSuchProcess):
+                    child.send_signal(number)
 
     def signal_tree(self, number: int) -> None:
         """Send a signal to the process and then to its children."""
-        for pid in self.tree():
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, number)
+        self.popen.send_signal(number)
+        self.signal_children(number)
 
     def end(self, number: int) -> None:
-        """Stop the process with a signal and wait for it to exit."""
-        if self.popen.poll() is None:
-            self.signal_tree(signal.SIGCONT)
-            if number == signal.SIGKILL:
-                self.signal_tree(number)
-            else:
-                self.popen.send_signal(number)
+        """Stop the process with a signal, even if it is frozen, and wait for it to exit."""
+        self.popen.send_signal(number)
+        self.signal_tree(signal.SIGCONT)
         try:
             self.popen.wait(15)
         except subprocess.TimeoutExpired:
-            self.signal_tree(signal.SIGKILL)
+            self.signal_children(signal.SIGKILL)
+            self.popen.kill()
             self.popen.wait(15)
 
 
@@ -190,7 +186,7 @@ class PostgresServer:
             cwd=self.folder,
             capture_output=True,
             text=True,
-            env={**os.environ, "LC_ALL": "C.UTF-8"},
+            env={**os.environ, "LC_ALL": "C"},
             check=False,
             **_server_user(),
         )
@@ -224,8 +220,14 @@ class PostgresServer:
         self._end(signal.SIGINT)
 
     def kill(self) -> None:
-        """Kill every server process."""
-        self._end(signal.SIGKILL)
+        """Crash the server: clients get no warning, and the next start needs recovery.
+
+        The parent process gets SIGQUIT, because after SIGKILL its shared memory would remain until the next reboot.
+        """
+        if self._process is not None:
+            self._process.popen.send_signal(signal.SIGSTOP)  # Otherwise it would replace its children.
+            self._process.signal_children(signal.SIGKILL)
+        self._end(signal.SIGQUIT)
 
     def _end(self, number: int) -> None:
         if self._process is not None:
@@ -336,8 +338,8 @@ def postgres_server(
     with server_folder() as folder:
         server = PostgresServer(folder, binaries, options=options, env=env)
         server.initdb()
-        server.start()
         try:
+            server.start()
             yield server
         finally:
             server.kill()

@@ -28,7 +28,7 @@ from redis.retry import Retry
 
 from tests.support import store_registry
 from tests.support.containers import container_port
-from tests.support.ports import free_port, keep_port
+from tests.support.ports import free_port, reserve_port
 from tests.support.programs import find_programs, skip_missing
 from tests.support.waiting import until
 
@@ -395,12 +395,7 @@ def _port_with_bus() -> int:
 
     def attempt() -> int:
         port = free_port()
-        if port + 10_000 > 65_535:
-            return 0
-        with contextlib.suppress(OSError):
-            keep_port(port + 10_000)
-            return port
-        return 0
+        return port if reserve_port(port + 10_000) else 0
 
     return until(attempt, "two free ports")
 

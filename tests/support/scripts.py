@@ -12,6 +12,7 @@ from typing import NamedTuple
 import pytest
 
 from leaselib import SQLiteStore
+from tests.support.processes import signal_group
 from tests.support.programs import PROJECT_ROOT
 
 SUPPORTED_VERSIONS = ("3.10", "3.11", "3.12", "3.13", "3.14", "3.15")
@@ -105,8 +106,7 @@ def running_script(folder, *parts, python=sys.executable, launcher=()):
         try:
             yield process
         finally:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
+            signal_group(process.pid, signal.SIGKILL)
 
 
 def run_script(folder, *parts, **options):

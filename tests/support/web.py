@@ -9,6 +9,7 @@ import urllib.error
 import urllib.request
 
 from leaselib import open_store
+from tests.support.processes import signal_group
 from tests.support.programs import PROJECT_ROOT
 from tests.support.waiting import until
 
@@ -101,11 +102,10 @@ class Project:
         try:
             yield process
         finally:
-            with contextlib.suppress(ProcessLookupError, subprocess.TimeoutExpired):
-                os.killpg(process.pid, signal.SIGTERM)
+            signal_group(process.pid, signal.SIGTERM)
+            with contextlib.suppress(subprocess.TimeoutExpired):
                 process.wait(20)
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
+            signal_group(process.pid, signal.SIGKILL)
             process.wait()
             print(self.output())  # pytest shows this if the test fails.
 

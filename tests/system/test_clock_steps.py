@@ -2,6 +2,7 @@
 
 import time
 
+import psutil
 import pytest
 
 from tests.support.clock_shim import SteppedClock
@@ -86,9 +87,10 @@ def test_jobs_continue_when_the_clock_is_set_back_and_corrected(cluster, clock):
 def test_ten_year_step_needs_no_extra_time_or_memory(cluster, clock):
     (instance,) = cluster.boot(1, TICK, env=clock.environment)
     cluster.wait("start", count=3)
-    memory_kb = instance.call("rss_kb")
+    process = psutil.Process(instance.pid)
+    memory_before = process.memory_info().rss
     stepped_at = step_forward(cluster, clock, 10 * YEAR_S)
-    assert instance.call("rss_kb") < memory_kb + 8_000
+    assert process.memory_info().rss < memory_before + 8_000 * 1024
     stop_and_check_missed_slots(cluster, stepped_at)
 
 

@@ -134,6 +134,7 @@ def test_child_forked_by_a_handler_exits_and_leaves_the_run_to_its_parent(cluste
     cluster.stop_all(EXIT_S)
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="The command lists its descriptors in /proc, which needs Linux.")
 def test_subprocess_with_preexec_fn_claims_nothing_and_inherits_no_connection(cluster):
     parent = cluster.spawn(job("quick", every_ms=200, overlap="allow"), then="run_subprocesses")
     last = cluster.wait("subprocess-ended", 20, count=2)

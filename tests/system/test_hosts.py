@@ -202,6 +202,7 @@ def test_notebook_hands_over_to_its_restarted_kernel(cluster):
     assert cluster.stored("work", start["slot"]).released
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="Only Linux has namespaces.")
 def test_container_needs_only_a_writable_store_directory(cluster, tmp_path):
     """Run as PID 1 and an unnamed user on a read-only root. Where namespaces are not permitted, only unset the user."""
     namespaces = ["--map-user=4711", "--map-group=4711", "--keep-caps", "--mount", "--pid", "--fork"]

@@ -4,7 +4,9 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 
+import psutil
 import pytest
 
 from tests.support.cluster import has_exited
@@ -129,6 +131,7 @@ def test_applications_sigterm_handler_is_kept(tmp_path, setup, output):
 
 @pytest.mark.long
 @pytest.mark.parametrize("process_name", [b"worker", "büro".encode(), b"\xff"])
+@pytest.mark.skipif(sys.platform != "linux", reason="leaselib finds such handlers in /proc, which needs Linux.")
 def test_sigterm_handler_installed_in_c_is_kept(tmp_path, process_name):
     setup = f"""
         import faulthandler
@@ -246,8 +249,8 @@ FORK_METHODS = {
 
 def all_threads_exited(pid):
     try:
-        return has_exited(pid) and len(os.listdir(f"/proc/{pid}/task")) <= 1
-    except OSError:
+        return has_exited(pid) and psutil.Process(pid).num_threads() <= 1
+    except psutil.NoSuchProcess:
         return True
 
 

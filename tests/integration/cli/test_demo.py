@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from leaselib.cli._demo.checks import RUNNERS
-from tests.support.cluster.instance import has_exited
+from tests.support.processes import has_exited
 from tests.support.terminal import TerminalProcess, terminal_environment
 from tests.support.waiting import until
 

@@ -120,6 +120,7 @@ def test_sqlite_needs_no_optional_packages(db):
     assert b"sync" in result.stdout
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="Only Linux has /dev/full.")
 def test_full_disk_gives_one_line_error(db):
     with Path("/dev/full").open("wb") as full:
         result = run(*LEASELIB, "status", db.url, stdout=full)

@@ -32,7 +32,7 @@ class Recorder(Transport):
 
 integrations = [LoggingIntegration(event_level=logging.ERROR)] if sys.argv[1] == "log-events" else []
 sentry_sdk.init(transport=Recorder(), integrations=integrations, auto_enabling_integrations=False)
-sentry_sdk.get_global_scope().set_tag("service", "shop")
+sentry_sdk.Scope.get_global_scope().set_tag("service", "shop")
 scheduler = Scheduler("memory://", around=scope, max_workers=1, catch_up=0, jitter=0, poll_interval=0.05)
 ended = queue.Queue()
 scheduler.on("failed", ended.put)

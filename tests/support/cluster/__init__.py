@@ -8,7 +8,7 @@ Times are seconds on the monotonic clock, which all processes of a machine share
 
 from tests.support.cluster.checks import assert_all_started, assert_invariants, assert_started_once
 from tests.support.cluster.controller import Cluster
-from tests.support.cluster.instance import Instance, has_exited
+from tests.support.cluster.instance import Instance
 from tests.support.cluster.journal import Fact
 from tests.support.cluster.recorder import Recorder
 from tests.support.cluster.stores import CLUSTER_STORES, all_runs, intercept_requests, start_audit
@@ -26,6 +26,7 @@ from tests.support.cluster.timing import (
     slots_between,
     wall_ms,
 )
+from tests.support.processes import has_exited
 
 __all__ = [
     "CLUSTER_STORES",

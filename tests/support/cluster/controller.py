@@ -8,18 +8,20 @@ import sqlite3
 import subprocess
 import sys
 import time
-from pathlib import Path
+
+import psutil
 
 from leaselib import open_store
 from leaselib._config.options import JobOptionsDict, job_options
 from leaselib._util.clock import from_ms
 from tests.support import history
 from tests.support.cluster.checks import assert_invariants, unreported_slots
-from tests.support.cluster.instance import Instance, has_exited
+from tests.support.cluster.instance import Instance
 from tests.support.cluster.journal import Journal
 from tests.support.cluster.stores import all_runs, start_audit
 from tests.support.cluster.timing import LEASE_S, OPTIONS, SLACK_S, wall_ms
 from tests.support.history import audit
+from tests.support.processes import has_exited
 from tests.support.programs import PROJECT_ROOT
 from tests.support.waiting import until
 
@@ -232,9 +234,8 @@ class Cluster:
         for fact in self.facts("forked"):
             pids.update(fact.get("children", ()))  # These may not have written a fact yet.
         for pid in pids - {instance.pid for instance in self.instances}:
-            with contextlib.suppress(OSError):  # The process has already exited.
-                is_ours = str(self.journal.path).encode() in Path(f"/proc/{pid}/environ").read_bytes()
-                if is_ours:
+            with contextlib.suppress(OSError, psutil.Error):  # The process has already exited.
+                if any(str(self.journal.path) in value for value in psutil.Process(pid).environ().values()):
                     os.kill(pid, signal.SIGKILL)
                     self.killed.add(pid)
                     until(lambda pid=pid: has_exited(pid), f"process {pid} to exit")

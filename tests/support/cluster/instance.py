@@ -5,24 +5,10 @@ import json
 import signal
 import subprocess
 import time
-from pathlib import Path
+
+import psutil
 
 from tests.support.cluster.timing import SLACK_S, STOP_FLUSH_S
-
-STOPPED = "T"
-ZOMBIE = "Z"
-
-
-def has_exited(pid):
-    """Return whether a process has exited, even if its parent has not collected its status."""
-    try:
-        return _process_state(pid) == ZOMBIE
-    except OSError:
-        return True
-
-
-def _process_state(pid):
-    return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
 
 
 class Instance:
@@ -48,9 +34,10 @@ class Instance:
 
     def freeze(self):
         """Suspend the process, but never inside a SQLite transaction, which would block every instance."""
+        process = psutil.Process(self.pid)
         while True:
             self.popen.send_signal(signal.SIGSTOP)
-            self._cluster.until(lambda: _process_state(self.pid) == STOPPED, "the process to be suspended")
+            self._cluster.until(lambda: process.status() == psutil.STATUS_STOPPED, "the process to be suspended")
             if self._cluster.store_is_free():
                 return time.monotonic()
             self.thaw()
