@@ -107,12 +107,22 @@ def _check_slots(cluster):
         if any(member.capacity.free < 1 for member in cluster.live_members()):
             # Later slots may still be waiting for a worker.
             last_ms -= max(job.option_ms("max_late"), min(job.option_ms("catch_up"), job.interval_ms))
+        holds = list(_holds(cluster, job))
         for slot_ms in job.slots(first_ms, last_ms):
             yield from guarantees.check_slots([(job.name, slot_ms)], explained)
             due_ms = slot_ms - cluster.store_offset_ms
             if _anyone_could_claim(cluster, job.name, due_ms, due_ms + allowed_ms + 1, allowed_ms):
-                deadlines[job.name, slot_ms] = slot_ms + allowed_ms
+                ready_ms = max([slot_ms, *(until_ms for late_ms, until_ms in holds if late_ms < slot_ms)])
+                deadlines[job.name, slot_ms] = ready_ms + allowed_ms
     yield from liveness.slot_deadlines(deadlines, _handled_times(cluster))
+
+
+def _holds(cluster, job):
+    """Yield each slot after recovery that started when the next was already due, and until when that one may wait."""
+    for entry in _claims(cluster.entries[cluster.settled_index :]):
+        is_new_run = entry.job == job.name and entry.response.outcome == "won" and entry.response.record.attempt == 1
+        if is_new_run and entry.request.overlap == "skip" and entry.now_ms >= entry.slot_ms + job.interval_ms:
+            yield entry.slot_ms, entry.now_ms + min(job.interval_ms, MAX_HOLD_MS)
 
 
 def _check_skip_reasons(cluster):

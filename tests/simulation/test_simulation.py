@@ -7,8 +7,10 @@ from dataclasses import replace
 import pytest
 
 from leaselib._core import Coordinator
+from leaselib._core.shard import ShardState
 from leaselib._model import lost_slots
 from leaselib._util.clock import from_ms
+from tests.mutation.table import edit_source
 from tests.simulation import pairs, runner, split_brain
 from tests.simulation.branches import BRANCHES
 from tests.simulation.checks import simulate
@@ -44,6 +46,7 @@ def test_invariants_hold(seed):
 @pytest.mark.parametrize(
     "seed",
     [
+        pytest.param(347, id="slots queue behind a late run"),
         pytest.param(720, id="delayed requests hold leases while instances start"),
         pytest.param(734, id="clock step undoes another"),
         pytest.param(1_447, id="failover restores a run that another has lost"),
@@ -175,6 +178,18 @@ def test_pause_explains_a_waiting_slot_only_by_listing_it(monkeypatch):
     monkeypatch.setattr(lost_slots, "add", lambda *_: ({}, []))
     (violation,) = simulate(plan)[1]
     assert f"slot {START_MS + slot_ms} of {pairs.JOB} did not run" in violation.text
+
+
+def test_slot_may_wait_for_a_late_run_for_only_one_interval(monkeypatch):
+    plan = pairs.base_plan()
+    job = replace(plan.jobs[0], interval_ms=1_000, min_duration_ms=700, max_duration_ms=700)
+    freeze = Fault("freeze", 900, target="i0", duration_ms=3_000)
+    plan = replace(plan, jobs=(job,), hosts=plan.hosts[:1], settled_ms=4_000, end_ms=12_000).adding([freeze])
+    assert simulate(plan)[1] == []
+
+    monkeypatch.setattr(ShardState, "end_wait", lambda *_: None)
+    edit_source(monkeypatch, "_core.planner:held_until_ms", "return min(", "return 500 + min(")
+    assert any("too late" in violation.text for violation in simulate(plan)[1])
 
 
 def test_exception_is_reported_with_a_replay_command(monkeypatch):

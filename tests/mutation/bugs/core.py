@@ -99,8 +99,8 @@ def missed_slot_is_not_caught_up(original, planner, slot_ms, attended_since_ms):
 edit(
     "slot_waits_too_long_for_a_late_run",
     "_core.planner:held_until_ms",
-    "run_started_ms + min(start.slot_ms - run_slot_ms, SHORT_RUN_MS), start.expires_ms, start.cutoff_ms",
-    "run_started_ms + 2 * SHORT_RUN_MS, rules.MAX_TIME_MS",
+    "return min(",
+    "return SHORT_RUN_MS + min(",
     Simulated("L8", seeds=[720]),
 )
 edit(
