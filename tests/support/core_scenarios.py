@@ -51,6 +51,17 @@ def create_dead_run(world: World, slot_ms: int = START_MS) -> None:
     assert world.store.claim("job", from_ms(slot_ms), f"dead-{slot_ms}", "dead", overlap="allow").outcome == "won"
 
 
+def create_finished_run(world: World, slot_ms: int) -> None:
+    """Let another runner start and finish a slot."""
+    create_dead_run(world, slot_ms)
+    finish_run(world, slot_ms)
+
+
+def finish_run(world: World, slot_ms: int) -> None:
+    """Record the success of a run in its runner's place."""
+    assert world.store.finish("job", from_ms(slot_ms), world.run(slot_ms).token, "success")
+
+
 def hourly(name: str = "job") -> JobSpec:
     return spec(name, every=3_600, max_attempts=5)
 

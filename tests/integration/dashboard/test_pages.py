@@ -40,6 +40,13 @@ def test_job_list_shows_state_and_success_rate(store):
     assert "api-1" in sync
 
 
+def test_failed_job_shows_that_its_last_run_was_interrupted(store):
+    run = store.add_run("sync", "running", lease=0.001)
+    until(lambda: store.now() >= run.lease_end, "the lease to expire")
+    assert store.claim("sync", run.slot, "next", "api-2", takeover_of=1, max_attempts=1).outcome == "interrupted"
+    assert fetch(dashboard(store)).findall(r'class="badge (failed|interrupted)') == ["interrupted"]
+
+
 def test_cancelled_run_says_so_until_it_has_stopped(store):
     run = store.add_run("sync", "running")
     app = dashboard(store, authorize=lambda *_: "ann")

@@ -3,14 +3,17 @@
 import pytest
 
 from leaselib._core import AttemptState
-from leaselib._core.attempts.leases import CONTINUING, HUNG
+from leaselib._core.attempts.leases import CONTINUING, HUNG, STALLED
 from leaselib._model.metadata import EntryKind, Progress, RunKey
 from tests.support.core_scenarios import (
     DEADLINE_MS,
+    END_EVENTS,
     HEARTBEAT_MS,
     LEASE_MS,
     MINUTE_MS,
+    TAKEOVER_BOUND_MS,
     fail_requests,
+    hourly,
     locked,
     running_attempt,
 )
@@ -87,3 +90,40 @@ def test_handler_that_hangs_during_a_stop_neither_fails_nor_hands_over_its_run()
     world.advance(LEASE_MS + 16_000)
     run = world.run(START_MS)
     assert (run.status, run.released) == ("running", False)
+
+
+def test_stall_during_an_outage_is_not_blamed_for_the_loss():
+    world, a, _ = running_attempt()
+    world.cut()
+    world.advance(2 * HEARTBEAT_MS)
+    a.freeze(LEASE_MS)
+    world.advance(LEASE_MS)
+    assert [(event.reason, event.error) for event in a.events("lost")] == [("unreachable", None)]
+
+
+def test_stall_is_explained_once_if_the_handler_continues_until_it_is_refused():
+    world, a, _ = running_attempt(on_store_loss="continue")
+    world.instance(hourly(), name="b")
+    a.freeze(TAKEOVER_BOUND_MS)
+    world.advance(TAKEOVER_BOUND_MS)
+    assert [(event.reason, event.error) for event in a.events("store_error", "lost")] == [
+        ("unreachable", STALLED),
+        ("refused", None),
+    ]
+
+
+def test_release_that_is_refused_at_once_is_not_reported_as_a_hand_over():
+    world, a, _ = running_attempt(Work(MINUTE_MS, abort_delay_ms=0))
+    world.store.purge("job", force=True)
+    a.stop()
+    world.advance(0)
+    assert a.summary(*END_EVENTS) == [("lost", "refused")]
+
+
+def test_failure_names_the_cancellation_that_aborted_the_handler():
+    world, a, _ = running_attempt(Work(MINUTE_MS, abort_delay_ms=2 * HEARTBEAT_MS))
+    for actor in ("first", "second"):
+        world.store.cancel("job", actor=actor)
+        world.advance(HEARTBEAT_MS)
+    world.advance(HEARTBEAT_MS)
+    assert [event.error for event in a.events("failed")] == [world.run(START_MS).error] == ["cancelled by first"]

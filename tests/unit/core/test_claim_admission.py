@@ -14,7 +14,7 @@ from tests.support.core_scenarios import (
     takeover_times,
     without_catch_up,
 )
-from tests.support.harness import START_MS, LocalTimes, Work, World, spec
+from tests.support.harness import START_MS, LocalTimes, Work, World, lost_request, spec
 
 
 def test_instance_does_not_take_over_until_one_of_its_hung_handlers_returns():
@@ -101,3 +101,20 @@ def test_manual_run_without_a_worker_is_reported_at_the_current_time():
     world.advance(1_234)
     a.run_now()
     assert [(event.reason, event.slot_ms) for event in a.events("skip")] == [("busy", START_MS + 1_234)]
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_outage_takes_the_worker_from_an_unsent_slot_which_waits_unless_its_job_is_removed(is_removed):
+    world = World()
+    a = world.instance(without_catch_up(jitter=10))
+    world.advance(MINUTE_MS)
+    world.inject(lost_request(100))
+    a.decide(lambda _: a.coordinator.refresh_job("job"))
+    world.advance(50)
+    assert a.decide(a.coordinator.jobs["job"].next_claim.send_now)
+    if is_removed:
+        a.remove()
+    world.advance(50)
+    dispatcher = a.coordinator.instance.dispatcher
+    waiting = [claim.slot_ms for claim in dispatcher.waiting(*dispatcher.lanes)]
+    assert (waiting, a.free_workers) == ([] if is_removed else [SLOT_MS], 4)

@@ -137,3 +137,14 @@ def test_stored_jobs_run_once_with_a_fraction_of_the_claims_and_are_unloaded():
     assert starts(world) == once_each(SLOT_MS)
     assert len(world.sent("claim")) < 3 * len(JOBS)
     assert not any(instance.coordinator.jobs for instance in instances)
+
+
+def test_preview_does_not_revive_a_job_that_was_removed_meanwhile():
+    world, b = behind_another_instance(JOBS[:12])
+    while not world.sent("preview"):
+        world.advance(1)
+    for job in JOBS[:12]:
+        b.remove(job)
+    world.requests.clear()
+    world.advance(MINUTE_MS)
+    assert world.sent("claim", "b") == []

@@ -6,7 +6,7 @@ import pytest
 
 from leaselib._core.attempts.leases import TOO_MANY_HUNG
 from tests.support.core_scenarios import END_EVENTS, HEARTBEAT_MS, LEASE_MS, heartbeat_times, running_attempt
-from tests.support.harness import START_MS, Work, World, spec
+from tests.support.harness import START_MS, Delivery, Work, World, spec
 
 
 def test_max_runtime_aborts_without_waiting_for_a_heartbeat():
@@ -91,3 +91,14 @@ def test_handler_keeps_its_lease_during_a_long_shutdown():
     a.stop()
     world.advance(3 * LEASE_MS)
     assert a.summary(*END_EVENTS) == [("success", None)]
+
+
+def test_cancellation_that_arrives_after_the_hang_does_not_count_the_handler_twice():
+    world, a, _ = running_attempt(Work(3 * LEASE_MS), max_runtime=1)
+    world.advance(LEASE_MS - 1_000)
+    world.store.cancel("job")
+    world.inject(Delivery(back_ms=2_000), "heartbeat")
+    world.advance(2 * LEASE_MS)
+    assert a.coordinator.instance.hung_handlers == {"job": 1}
+    world.advance(1_000)
+    assert not a.coordinator.instance.hung_handlers

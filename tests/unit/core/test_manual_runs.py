@@ -6,8 +6,16 @@ import pytest
 
 from leaselib._core import InstanceState, WorkerCapacity
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import without_catch_up
-from tests.support.harness import START_MS, Work, World, lost_response, spec
+from tests.support.core_scenarios import (
+    LEASE_MS,
+    SLOT_MS,
+    create_dead_run,
+    create_finished_run,
+    fail_requests,
+    locked,
+    without_catch_up,
+)
+from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
 
 
 def test_manual_run_uses_the_current_time_as_its_slot():
@@ -140,3 +148,54 @@ def test_manual_run_that_yields_the_only_worker_to_a_due_slot_is_reported_as_an_
     world.advance(10)
     assert a.manual_outcomes == ["overlap"]
     assert a.summary("skip", "start") == [("skip", "overlap"), ("start", "scheduled")]
+
+
+def test_manual_run_follows_a_due_slot_that_has_finished_elsewhere():
+    world = World()
+    a = world.instance(without_catch_up(jitter=10))
+    world.advance(61_000)
+    create_finished_run(world, SLOT_MS)
+    a.run_now()
+    world.advance(0)
+    assert a.manual_outcomes == ["won"]
+
+
+@pytest.mark.parametrize(("age_ms", "is_live"), [(0, True), (LEASE_MS, False)])
+def test_refusal_says_that_a_run_is_still_running_only_if_it_has_a_lease(age_ms, is_live):
+    world = World()
+    a = world.instance(without_catch_up())
+    world.advance(1_000)
+    create_dead_run(world)
+    world.advance(age_ms)
+    a.run_now()
+    world.advance(0)
+    (skip,) = a.events("skip")
+    assert (skip.reason, "still running" in str(skip.error)) == ("overlap", is_live)
+
+
+@pytest.mark.parametrize(
+    ("delivery", "outcome"), [(Delivery(back_ms=100), "overlap"), (lost_response(100), "timed out")]
+)
+def test_manual_claim_that_is_in_flight_at_a_stop_only_answers_its_caller(delivery, outcome):
+    world = World()
+    a = world.instance(without_catch_up())
+    world.advance(1_000)
+    create_dead_run(world)
+    world.inject(delivery, "claim")
+    a.run_now()
+    world.advance(50)
+    a.stop()
+    world.advance(1_000)
+    assert (list(map(str, a.manual_outcomes)), a.events("skip"), a.watched) == ([outcome], [], [])
+    assert (len(world.sent("claim")), a.coordinator.is_drained()) == (1, True)
+
+
+def test_manual_run_does_not_overtake_a_slot_whose_claim_has_failed():
+    world = World()
+    a = world.instance(without_catch_up())
+    fail_requests(world, locked(), lambda request: request.kind == "claim")
+    world.advance(60_200)
+    world.restore()
+    a.run_now()
+    world.advance(5_000)
+    assert (a.manual_outcomes, a.summary("start")) == (["overlap"], [("start", "scheduled")])

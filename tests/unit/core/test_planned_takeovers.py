@@ -6,23 +6,32 @@ from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import (
     HEARTBEAT_MS,
     LEASE_MS,
+    MINUTE_MS,
     create_dead_run,
+    fail_requests,
+    locked,
     running_attempt,
     takeover_times,
     without_catch_up,
 )
-from tests.support.harness import START_MS, Work, World, spec
+from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
+
+
+def backup_of_a_dead_run(**options):
+    """Return a world and an instance that is going to claim a dead run in half a second."""
+    world = World()
+    create_dead_run(world)
+    world.advance(LEASE_MS)
+    b = world.instance(without_catch_up(every=3_600, jitter=1, **options), name="b")
+    world.advance(0)
+    return world, b
 
 
 @pytest.mark.parametrize(
     ("overlap", "is_unconfirmed", "is_kept"), [("skip", False, False), ("skip", True, True), ("allow", False, True)]
 )
 def test_newer_live_run_ends_an_unsent_takeover_unless_runs_may_overlap(overlap, is_unconfirmed, is_kept):
-    world = World()
-    create_dead_run(world)
-    world.advance(LEASE_MS)
-    b = world.instance(without_catch_up(every=3_600, overlap=overlap, jitter=1), name="b")
-    world.advance(0)
+    world, b = backup_of_a_dead_run(overlap=overlap)
     job = b.coordinator.jobs["job"]
     job.takeovers[START_MS].unconfirmed = is_unconfirmed
     newer = world.store.claim("job", from_ms(world.now_ms), "newer", "c", overlap="allow").record
@@ -92,3 +101,63 @@ def test_takeover_waits_until_an_older_live_run_has_died_too():
     assert a.events("start") == []
     world.advance(LEASE_MS + 2 * HEARTBEAT_MS)
     assert [(event.slot_ms, event.reason) for event in a.events("start")] == [(START_MS, "takeover")]
+
+
+def test_repeated_suspensions_defer_a_takeover_only_once():
+    world, b = backup_of_a_dead_run()
+    for expected in ([], [("start", "takeover")]):
+        b.freeze(4 * HEARTBEAT_MS)
+        world.advance(4 * HEARTBEAT_MS)
+        assert b.summary("start") == expected
+
+
+def test_takeover_with_a_lost_response_is_resent_although_its_run_looks_live():
+    world, b = backup_of_a_dead_run()
+    world.inject(lost_response(), "claim", times=1)
+    world.advance(2_000)
+    b.run_now()
+    world.advance(2 * HEARTBEAT_MS)
+    assert (b.manual_outcomes, [event.attempt for event in b.events("success")]) == (["overlap"], [2])
+
+
+def test_takeover_that_was_brought_forward_is_not_retried_at_its_old_time():
+    world, b = backup_of_a_dead_run()
+    fail_requests(world, locked(), lambda request: request.kind == "claim" and request.body.takeover_of)
+    b.run_now()  # The refusal names the dead run.
+    world.advance(1_000)
+    assert takeover_times(world) == [START_MS + LEASE_MS + 100]
+
+
+def test_takeover_after_an_outage_does_not_wait_for_the_retries_of_a_slot():
+    world = World()
+    world.instance(without_catch_up(), name="b", share=0)
+    world.advance(1_000)
+    create_dead_run(world)
+    world.cut()
+    world.advance(MINUTE_MS)
+    fail_requests(world, locked(), lambda request: request.kind == "claim" and not request.body.takeover_of)
+    world.advance(3 * HEARTBEAT_MS)
+    first_slot_claim = world.sent("claim")[0]
+    assert first_slot_claim.sent_ms < takeover_times(world)[0] < first_slot_claim.sent_ms + 1_000
+
+
+def test_instance_without_loaded_jobs_does_not_scan():
+    world = World()
+    b = world.instance(without_catch_up(), name="b")
+    b.add_handler()
+    b.remove()
+    world.advance(LEASE_MS)
+    assert world.sent("find_jobs")
+    assert world.sent("scan") == []
+
+
+def test_suspension_during_a_scan_lets_the_runner_renew_first():
+    world = World()
+    b = world.instance(without_catch_up(every=3_600), name="b")
+    world.advance(0)
+    create_dead_run(world)
+    world.inject(Delivery(out_ms=LEASE_MS), "scan", times=1)
+    world.advance(2 * LEASE_MS)
+    assert b.summary("start") == [("start", "takeover")]
+    answered_ms = world.sent("scan")[0].sent_ms + LEASE_MS
+    assert takeover_times(world)[0] >= answered_ms + HEARTBEAT_MS

@@ -2,6 +2,7 @@
 
 import dataclasses
 
+from leaselib import Every
 from leaselib._core.claims.slots import ZONE_MISMATCH
 from leaselib._model.records import ClaimResponse
 from leaselib._util.clock import from_ms
@@ -11,6 +12,7 @@ from tests.support.core_scenarios import (
     SLOT_MS,
     TAKEOVER_BOUND_MS,
     create_dead_run,
+    create_finished_run,
     runner_and_backup,
     without_catch_up,
 )
@@ -91,3 +93,28 @@ def test_new_job_epoch_in_a_claim_response_stops_only_that_jobs_slot():
     world.advance(1_000)
     assert [(event.job, event.reason) for event in a.events("store_error")] == [("job", "reset")]
     assert [event.job for event in a.events("start") if event.slot_ms == SLOT_MS] == ["other"]
+
+
+def test_new_epoch_of_a_stored_job_is_not_a_data_loss():
+    """A stored job gets a new epoch whenever it expires and is put again."""
+    world = World()
+    epochs = {"job": "1-aa"}
+    world.inject(WithJobEpochs(epochs))
+    a = world.instance()
+    a.add_handler()
+    world.store.put_job("job", "send", Every(10))
+    world.advance(15_000)
+    epochs["job"] = f"{world.now_ms}-bb"
+    world.advance(10_000)
+    assert a.summary("store_error", "success") == [("success", None)] * 2
+
+
+def test_slot_before_a_deleted_run_is_claimed_once_and_then_lost():
+    world = World()
+    a = world.instance(spec(overlap="allow", jitter=10))
+    world.advance(MINUTE_MS)
+    create_finished_run(world, SLOT_MS + 1)
+    world.store.purge("job")
+    world.advance(10_000)
+    assert [claim.body.slot_ms for claim in world.sent("claim")] == [START_MS, SLOT_MS]
+    assert a.summary("skip") == [("skip", "late")]

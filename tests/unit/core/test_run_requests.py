@@ -6,7 +6,15 @@ from leaselib._core.claims.slots import RETRY_MS
 from leaselib._model.metadata import RunRequest, run_requests_of
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import MINUTE_MS, SLOT_MS, running_attempt, without_catch_up
+from tests.support.core_scenarios import (
+    MINUTE_MS,
+    SLOT_MS,
+    create_dead_run,
+    finish_run,
+    hourly,
+    running_attempt,
+    without_catch_up,
+)
 from tests.support.harness import START_MS, Work, World, lost_response, spec
 
 POLL_MS = 3_000
@@ -134,3 +142,16 @@ def test_refused_request_starts_soon_after_the_run_in_its_way_ends():
     first_ms, _, last_ms = (at_ms for at_ms, event in a.emitted if event.name == "start")
     assert last_ms - first_ms <= 2 * RETRY_MS
     assert a.coordinator.jobs["job"].run_requests == {}
+
+
+def test_request_passes_its_turn_to_a_slot_that_is_no_longer_held():
+    world = World()
+    world.work = lambda instance, attempt: Work(15_000)
+    world.advance(MINUTE_MS + 1_000)
+    create_dead_run(world)  # It starts after the next slot was due, so that slot is held.
+    a = world.polling_instance(hourly("first"), hourly("older"), spec(), workers=1)
+    world.advance(1_000)
+    finish_run(world, START_MS)
+    request_run(world)
+    world.advance(15_000)
+    assert [(event.job, event.slot_ms) for event in a.events("start")] == [("first", START_MS), ("job", SLOT_MS)]

@@ -5,13 +5,14 @@ import collections
 import pytest
 
 from leaselib import At, Every
+from leaselib._core import shard
 from leaselib._core.attempts.leases import TOO_MANY_HUNG
 from leaselib._core.jobs import due_scan, stored_poll, stored_rewind
 from leaselib._model.metadata import RunRequest
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import HEARTBEAT_MS, MINUTE_MS, TAKEOVER_BOUND_MS
-from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
+from tests.support.core_scenarios import HEARTBEAT_MS, MINUTE_MS, TAKEOVER_BOUND_MS, finish_run
+from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec, transient_error
 
 DUE_MS = START_MS + MINUTE_MS
 HOUR_MS = 60 * MINUTE_MS
@@ -465,3 +466,80 @@ def test_each_delayed_slot_runs_or_is_reported_exactly_once(cause, catch_up):
         started = [event.slot_ms for event in a.events("start") if event.job == "job"]
         skipped = [event.slot_ms + index * MINUTE_MS for event in a.events("skip") for index in range(event.count)]
         assert sorted(started + skipped) == list(range(DUE_MS, DUE_MS + 10 * MINUTE_MS, MINUTE_MS)), delay_ms
+
+
+def test_one_off_starts_as_soon_as_the_one_that_it_replaced_has_ended():
+    world = Cluster(work_ms=5_100)
+    world.worker()
+    world.put()
+    world.advance(MINUTE_MS)
+    world.put(At(from_ms(DUE_MS + 3_000)))
+    world.advance(5_100)
+    assert world.slots == [DUE_MS, DUE_MS + 3_000]
+
+
+def test_one_off_is_claimed_every_second_behind_a_late_run_on_another_instance():
+    world = Cluster(work_ms=HOUR_MS)
+    world.put()
+    world.advance(2 * MINUTE_MS)
+    a = world.worker()
+    world.advance(0)
+    a.kill()
+    world.put(At(from_ms(world.now_ms)))
+    world.worker("b")
+    world.advance(2_100)
+    finish_run(world, DUE_MS)
+    world.advance(900)
+    assert len(world.sent("claim", "b")) == 4
+    assert world.slots == [DUE_MS, DUE_MS + MINUTE_MS]
+
+
+def test_one_off_that_the_store_refuses_as_paused_is_not_skipped():
+    world = Cluster()
+    a = world.worker()
+    world.put()
+    world.inject(Delivery(out_ms=10), "claim")
+    world.advance(MINUTE_MS + 5)
+    world.store.pause("job")
+    world.advance(1_000)
+    assert (len(world.sent("claim")), world.slots) == (1, [])
+    world.store.resume("job")
+    world.advance(5_000)
+    assert (world.slots, a.events("skip")) == ([DUE_MS], [])
+
+
+def test_dead_run_of_an_unknown_handler_is_left_to_other_instances():
+    world = Cluster(work_ms=HOUR_MS)
+    a = world.worker(handlers=["old"], lease=3)
+    world.put(handler="old")
+    world.advance(MINUTE_MS)
+    a.kill()
+    world.put(At(from_ms(DUE_MS + 1_000)))
+    world.worker("b")
+    world.advance(3 * HEARTBEAT_MS)
+    assert {claim.body.slot_ms for claim in world.sent("claim", "b")} == {DUE_MS + 1_000}
+    assert world.run(DUE_MS).attempt == 1
+
+
+@pytest.mark.parametrize(("max_waiting", "stays_loaded"), [(2, False), (3, True)])
+def test_next_slot_waits_in_the_store_if_enough_jobs_wait_for_a_worker(max_waiting, stays_loaded, monkeypatch):
+    monkeypatch.setattr(shard, "MAX_WAITING_JOBS", max_waiting)
+    world = Cluster(work_ms=HOUR_MS)
+    a = world.worker(workers=1)
+    for name in "xyz":
+        world.put(Every(1), name)
+    world.advance(1_000)
+    assert (a.attempt().job.name in a.coordinator.jobs) is stays_loaded
+
+
+def test_outage_of_a_shard_is_not_reported_for_each_waiting_job():
+    world = Cluster(work_ms=HOUR_MS)
+    a = world.instance(workers=1, shard="x")
+    a.add_handler()
+    for number in range(5):
+        world.put(name=f"job{number}")
+    world.advance(MINUTE_MS)
+    world.inject(Delivery(error=transient_error("node is down"), shard_error=True))
+    world.advance(4 * HEARTBEAT_MS)
+    assert a.coordinator.main.is_down
+    assert 1 <= len(a.events("store_error")) <= 2, "the running job, and the one that routes the probe"

@@ -9,13 +9,16 @@ import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from leaselib import ConfigurationError
+from leaselib import ConfigurationError, Every
 from leaselib._model.metadata import LastSkip, LostSlots, Pause, ScheduleOverride
 from leaselib._model.registry import StoredDefinition
+from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations.action import MAX_REASON_LENGTH, clean_reason
 from leaselib._operations.transfer.codec import decode_line, encode_line
-from leaselib._operations.transfer.items import HandlerItem, JobItem, RunItem, StoredItem
+from leaselib._operations.transfer.exporting import ExportResult, export_lines
+from leaselib._operations.transfer.items import HandlerItem, Header, JobItem, RunItem, StoredItem
 from leaselib._operations.transfer.reading import MAX_REPORTED_LINES, InvalidExportError, read_export
+from leaselib.stores import MemoryStore
 
 JOB = {
     "type": "stored-job",
@@ -206,3 +209,11 @@ def test_memory_does_not_grow_with_the_file():
         assert tracemalloc.get_traced_memory()[1] < 50 * len(line)
     finally:
         tracemalloc.stop()
+
+
+@pytest.mark.parametrize("key", ["retention", "since"])
+def test_job_with_an_incomplete_record_is_left_out_and_the_export_has_no_end(key):
+    store = MemoryStore()
+    store.put_job("job", "send", Every(60))
+    store.send_request(UpdateJobMetadata.of("job", {key: None}))
+    assert [type(line) for line in export_lines(store, ExportResult(), 1)] == [Header]

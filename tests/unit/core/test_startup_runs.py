@@ -1,0 +1,95 @@
+"""Startup runs that meet busy workers, removals, refusals and store errors."""
+
+import pytest
+
+from leaselib._core.claims.startup import RECHECK_MS
+from leaselib._core.shard import MAX_HUNG_HANDLERS
+from leaselib.errors import StoreError
+from tests.support.core_scenarios import create_finished_run, hourly, without_catch_up
+from tests.support.harness import START_MS, Delivery, Work, World
+
+
+@pytest.fixture
+def world():
+    """Return a world in which no slot is recent enough to delay a startup run."""
+    world = World()
+    world.advance(120_000)
+    return world
+
+
+def on_start(name="job", **options):
+    return without_catch_up(name, every=3_600, run_on_start=True, **options)
+
+
+def with_busy_worker(world, duration_ms):
+    world.work = lambda instance, attempt: Work(duration_ms)
+    a = world.instance(hourly("other"), workers=1)
+    world.advance(0)
+    return a
+
+
+def test_job_added_just_after_another_does_not_wait_while_a_worker_is_free(world):
+    a = world.instance()
+    for name in ("first", "second"):
+        a.add(on_start(name))
+        world.advance(10)
+    assert [event.job for event in a.events("success")] == ["first", "second"]
+
+
+def test_store_is_read_only_for_the_runs_that_could_get_a_busy_worker(world):
+    a = with_busy_worker(world, 60_000)
+    for number in range(10):
+        a.add(on_start(f"job{number}"))
+    world.advance(RECHECK_MS)
+    world.requests.clear()
+    for _ in range(50):
+        a.decide(lambda _: a.coordinator.refresh_job("other"))  # Keeps the instance awake.
+        world.advance(RECHECK_MS // 10)
+    assert 0 < len([job for request in world.sent("states") for job in request.body.jobs if job != "other"]) <= 5
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_run_that_waits_for_a_worker_starts_unless_its_job_is_removed(world, is_removed):
+    a = with_busy_worker(world, RECHECK_MS // 2)
+    a.add(on_start())
+    world.advance(10)
+    if is_removed:
+        a.remove()
+    world.advance(RECHECK_MS)
+    assert [event.job for event in a.events("start")] == (["other"] if is_removed else ["other", "job"])
+
+
+def test_run_waits_until_a_hung_handler_returns(world):
+    a = world.instance(on_start())
+    a.coordinator.instance.hung_handlers["job"] = MAX_HUNG_HANDLERS
+    world.advance(3 * RECHECK_MS)
+    assert world.sent("claim") == []
+    a.coordinator.instance.hung_handlers.clear()
+    world.advance(2 * RECHECK_MS)
+    assert a.summary() == [("start", "manual"), ("success", None)]
+
+
+@pytest.mark.parametrize(("finished_ms", "waits"), [(START_MS, False), (START_MS - 1, True)])
+def test_run_waits_for_a_recent_slot_only_until_that_has_started(finished_ms, waits):
+    world = World()
+    create_finished_run(world, finished_ms)
+    world.advance(1_100)
+    a = world.instance(on_start(jitter=0.5, max_late=1))
+    world.advance(10)
+    assert a.summary("start") == ([] if waits else [("start", "manual")])
+
+
+def test_claim_that_can_never_win_is_not_repeated(world):
+    create_finished_run(world, world.now_ms + 500)
+    world.advance(1)
+    world.instance(on_start())
+    world.advance(5 * RECHECK_MS)
+    (claim,) = world.sent("claim")
+    assert world.run(claim.body.slot_ms) is None
+
+
+def test_run_survives_an_outage_with_a_permanent_error(world):
+    world.inject(Delivery(error=StoreError("wrong password")), "update_metadata", times=1)
+    a = world.instance(on_start())
+    world.advance(60_000)
+    assert a.summary("store_error", "skip", "start") == [("store_error", "permanent"), ("start", "manual")]
