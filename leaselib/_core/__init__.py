@@ -49,6 +49,7 @@ from leaselib._core.coordinator import Coordinator
 from leaselib._core.io.outbox import Batch, Channel
 from leaselib._core.io.store_health import StoreHealth
 from leaselib._core.jobs.code_jobs import CodeJob
+from leaselib._core.jobs.stored_jobs import build_job
 from leaselib._core.ports import Effects
 from leaselib._core.shard import InstanceState
 from leaselib._core.state.attempt import ActiveAttempt, AttemptState, TransactionState
@@ -72,4 +73,5 @@ __all__ = [
     "Timing",
     "TransactionState",
     "WorkerCapacity",
+    "build_job",
 ]

@@ -145,6 +145,11 @@ class Coordinator:
         """Claim a manual run. The result appears in the claim's `outcome`, and is `busy` if no worker is free."""
         return manual.run_now(self._shard, self.jobs[name], now_ms)
 
+    def run_detached(self, job: LoadedJob, now_ms: int) -> RunNowClaim:
+        """Claim a manual run of a job without adding the job, so that nothing else is ever claimed for it."""
+        job.removed = True
+        return manual.run_now(self._shard, job, now_ms)
+
     def report_busy(self, claim: RunNowClaim) -> None:
         """Emit the skip for a manual run that neither this instance nor another could start."""
         self._shard.emit_skip(claim, "busy", TOO_MANY_HUNG if self.instance.is_hung(claim.job) else None)
