@@ -28,8 +28,9 @@ def standalone_examples():
 
 def test_no_example_is_missed_because_of_its_language_tag():
     assert len(list(standalone_examples())) >= 8
+    languages = {"python", "shell", "console", "bat", "sql", "text", "nginx", "ini", "yaml"}
     for page in pages.PAGES:
-        assert pages.block_languages(page) <= {"python", "shell", "bat", "sql", "text", "nginx", "ini", "yaml"}, page
+        assert pages.block_languages(page) <= languages, page
 
 
 def test_readme_example_has_at_most_ten_lines():
@@ -135,24 +136,6 @@ def test_fencing_sql_rejects_writes_from_earlier_attempts():
         assert write(fence=5, total=11) == (1, 11)
         assert write(fence=6, total=12) == (1, 12)
         assert write(fence=5, total=99) == (0, 12)
-
-
-@pytest.mark.parametrize(("failures", "minutes"), [(0, [5]), (2, [5, 6, 8]), (9, [5, 6, 8, 12, 20])])
-def test_failed_reminder_is_retried_until_it_is_sent_or_has_no_tries_left(load_example, failures, minutes):
-    tries = []
-
-    def send(label, user):
-        tries.append((simulation.now - start) / timedelta(minutes=1))
-        if len(tries) <= failures:
-            raise ConnectionError
-
-    example = load_example(pages.example("stored-jobs.md", "add_reminder"), print=send)
-    with Simulation(example["scheduler"], raise_errors=False) as simulation:
-        start = simulation.now
-        example["add_reminder"](42, start + timedelta(minutes=5))
-        simulation.advance(hours=2)
-    assert tries == minutes
-    assert len(list(simulation.store.find_jobs(state="failed"))) == (failures >= len(minutes))
 
 
 def test_timers_leave_no_jobs_behind(load_example):

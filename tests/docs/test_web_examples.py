@@ -68,7 +68,7 @@ def django_project(project):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("position", "job"), list(enumerate(["clear_sessions", "clear_sessions", "report"])))
+@pytest.mark.parametrize(("position", "job"), list(enumerate([*["clear_sessions"] * 3, "report"])))
 def test_django_example_runs_its_job(django_project, position, job):
     job_modules = [block for block in pages.code_blocks("frameworks.md") if pages.file_name(block) == "shop/jobs.py"]
     django_project.write("shop/jobs.py", job_modules[position])
@@ -78,6 +78,42 @@ def test_django_example_runs_its_job(django_project, position, job):
     django_project.write("shop/tasks.py", tasks)
     with django_project.running("manage.py", "leaselib", "worker"):
         django_project.wait_for_success(job)
+
+
+INVOICE_MODEL = """
+from django.db import models
+
+class Invoice(models.Model):
+    email = models.EmailField()
+    text = models.TextField()
+    sent = models.BooleanField(default=False)
+"""
+
+INVOICE_TEST = """
+from unittest.mock import patch
+from django.test import TransactionTestCase
+from leaselib.integrations.django import scheduler
+from leaselib.testing import Simulation
+from shop.models import Invoice
+
+class MailTest(TransactionTestCase):
+    @patch("shop.jobs.send_mail", side_effect=[1, ConnectionError, 1, 1])
+    def test_only_the_failed_message_is_tried_again(self, send_mail):
+        Invoice.objects.bulk_create(Invoice(text=text) for text in "abc")
+        with Simulation(scheduler, instances=2, raise_errors=False) as simulation:
+            simulation.at_check(4, simulation.kill)
+            simulation.advance(minutes=20)
+        assert "takeover" in [event.reason for event in simulation.events]
+        assert [call.args[1] for call in send_mail.call_args_list] == ["a", "b", "b", "c"]
+"""
+
+
+@pytest.mark.long
+def test_invoices_are_mailed_once_despite_a_failure_and_a_crash(django_project):
+    add_example(django_project, "idempotency.md", "send_mail")
+    django_project.write("shop/models.py", INVOICE_MODEL)
+    django_project.write("shop/tests.py", INVOICE_TEST)
+    assert "Ran 1 test" in django_project.run("manage.py", "test", "shop")
 
 
 DJANGO_DASHBOARD_CHECKS = """
