@@ -8,7 +8,8 @@ from leaselib._model.records import epoch_ms
 from leaselib._model.views import Run
 from leaselib._monitoring.display import current_runs, is_being_cancelled, lease_state, pluralize
 from leaselib._monitoring.listing import JobFilter
-from leaselib._monitoring.views import JobView, ProgressView
+from leaselib._monitoring.timeouts import describe_timeouts
+from leaselib._monitoring.views import JobView
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
 from leaselib._util.suggestions import suggest_command
@@ -95,7 +96,7 @@ def _format_omissions(snapshot: Snapshot) -> list[str]:
 
 def _job_rows(job: JobView, now: datetime, shown_causes: set[str]) -> list[Row]:
     """Return one row per current run. The first row also describes the job itself."""
-    rows = [_run_row(run, job.progress.get(slot), now) for slot, run in current_runs(job).items()]
+    rows = [_run_row(job, run, now) for run in current_runs(job).values()]
     if not rows:
         rows = [Row({"JOB": job.name, "STATE": _state_without_runs(job)})]
     instances = [name for definition in job.versions for name in definition.running_instances]
@@ -122,9 +123,9 @@ def _state_without_runs(job: JobView) -> str:
     return "waiting" if job.handler is not None and not job.finished else "no runs"
 
 
-def _run_row(run: Run, progress: ProgressView | None, now: datetime) -> Row:
-    row = Row(run_cells(run, now))
-    if progress is not None:
+def _run_row(job: JobView, run: Run, now: datetime) -> Row:
+    row = Row(run_cells(run, now), describe_timeouts(job, run, now))
+    if (progress := job.progress.get(run.slot)) is not None:
         row.details.append(describe_progress(progress))
     if is_being_cancelled(run):
         waiting = "; waiting for the handler to stop" if lease_state(run, now) == "live" else ""

@@ -5,7 +5,8 @@ slot to the start of the attempt. Each gap, a range of slots without a run, is o
 were skipped or lost, and why.
 
 With SLOT or --attempts, the command also shows attempts, the traceback and logs. `expired` marks an attempt whose
-instance crashed or froze, and `handed-over` marks one whose instance shut down and released the run.
+instance crashed or froze, or whose handler hung, and `handed-over` marks one whose instance shut down and released
+the run.
 
 Exit codes: 0 on success; 1 if the store is unavailable, the job or slot is unknown, or the records are malformed.
 """
@@ -21,6 +22,7 @@ from leaselib._monitoring.display import format_slots
 from leaselib._monitoring.gaps import Gap
 from leaselib._monitoring.history import History, failed_runs, read_history, reruns_by_slot
 from leaselib._monitoring.overview import overview
+from leaselib._monitoring.timeouts import describe_timeouts
 from leaselib._monitoring.views import JobView
 from leaselib._operations.rerun_targets import SEARCHED_RUNS
 from leaselib._util.formatting import format_iso
@@ -70,7 +72,7 @@ def run(args: argparse.Namespace) -> ExitCode:
         print_json(fields | {"lost": lost, "gaps": [_encode_gap(gap) for gap in history.gaps]})
         return ExitCode.SUCCESS
     if history.runs:
-        print_lines(_format_history(history, reruns, now, args))
+        print_lines(_format_history(job, history, reruns, now, args))
     else:
         print_text("No failed runs recorded." if args.failed else "No runs recorded.")
         for gap in history.gaps:
@@ -101,7 +103,7 @@ def _search(store: Store, job: JobView, recent: list[Run], args: argparse.Namesp
 
 
 def _format_history(
-    history: History, reruns: Mapping[datetime, list[Run]], now: datetime, args: argparse.Namespace
+    job: JobView, history: History, reruns: Mapping[datetime, list[Run]], now: datetime, args: argparse.Namespace
 ) -> list[str]:
     columns = ["SLOT", "STATE", "TOKEN", "ATTEMPT", "TRIGGER", "RUNNER", "DELAY", "DURATION"]
     if not args.tokens:
@@ -111,7 +113,8 @@ def _format_history(
     rows = []
     for entry in history.entries():
         if isinstance(entry, Run):
-            rows.append(Row(run_cells(entry, now), list(describe(entry, reruns[entry.slot], now))))
+            details = [*describe_timeouts(job, entry, now), *describe(entry, reruns[entry.slot], now)]
+            rows.append(Row(run_cells(entry, now), details))
         else:
             rows.append(Row({}, [_format_gap(entry, now)]))
     return format_table(columns, rows) if is_full else format_table([*columns, "ERROR"], rows, optional=["DELAY"])

@@ -18,6 +18,7 @@ from leaselib._monitoring.display import (
 )
 from leaselib._monitoring.failures import error_line
 from leaselib._monitoring.history import History
+from leaselib._monitoring.timeouts import describe_timeouts
 from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
 from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_duration, format_iso
@@ -121,11 +122,17 @@ def active_run(run: Run, progress: ProgressView | None, now: datetime, forms: Jo
     return element(
         "div",
         element("p", f"Attempt {run.attempt} started {elapsed} ago on ", runner_name(run.runner), ". ", lease),
+        timeout_alert(forms.job, run, now),
         progress_report(progress, details=details) if progress else None,
         _cancellation(run, now, details=details) if is_being_cancelled(run) else forms.cancel_form(run),
         class_="active-run",
         data_key=format_iso(run.slot),
     )
+
+
+def timeout_alert(job: JobView, run: Run, now: datetime) -> Html | None:
+    sentences = describe_timeouts(job, run, now)
+    return alert("timeout", " ".join(sentences)) if sentences else None
 
 
 def _cancellation(run: Run, now: datetime, *, details: bool) -> Html:

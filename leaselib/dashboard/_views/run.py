@@ -27,7 +27,7 @@ from leaselib.dashboard._views.components import (
     text_block,
 )
 from leaselib.dashboard._views.forms import JobForms
-from leaselib.dashboard._views.job import active_run
+from leaselib.dashboard._views.job import active_run, timeout_alert
 from leaselib.dashboard._views.layout import Page
 
 ATTEMPT_COLUMNS = ("Attempt", "Outcome", "Started", "Duration", "Runner")
@@ -43,6 +43,7 @@ def run_page(report: RunReport, now: datetime, forms: JobForms, *, details: bool
     content = join(
         heading(join("Run of ", job_link(run.job)), run_badge(run, now)),
         active_run(run, forms.job.progress.get(run.slot), now, forms, details=details) if is_active else None,
+        None if is_active else timeout_alert(forms.job, run, now),
         definition_list(_summary(report, now)),
         None if is_active else forms.run_toolbar(run),
         _section(

@@ -174,3 +174,14 @@ def test_exit_with_status_0_after_a_request_to_stop_hands_the_run_over():
         app.run(lambda ctx: ctx.signal.wait() and sys.exit(0))
         app.wait("start")
     assert app.wait("success", "failed", "interrupted").handed_over
+
+
+def test_hang_is_reported_as_an_error_while_it_lasts(caplog):
+    unblock = threading.Event()
+    with started(lease=0.6, max_runtime=0.01, max_attempts=1, on_store_loss="continue") as app:
+        app.run(lambda: unblock.wait(60))
+        try:
+            assert app.wait("lost").reason == "timeout"
+        finally:
+            unblock.set()
+    assert [record.levelname for record in caplog.records if getattr(record, "event", "") == "lost"] == ["ERROR"]

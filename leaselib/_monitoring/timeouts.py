@@ -1,0 +1,46 @@
+"""Derive from a run's times which of its attempts exceeded `max_runtime`. A hung handler stores no error."""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta
+
+from leaselib._model.views import Attempt, Run
+from leaselib._monitoring.views import JobView
+from leaselib._util.formatting import format_duration
+
+
+def describe_timeouts(job: JobView, run: Run, now: datetime) -> list[str]:
+    """Return a sentence for each attempt that is known to have run longer than the job's `max_runtime`."""
+    sentences = []
+    for attempt in run.attempts:
+        limit_ms = _max_runtime_ms(job, attempt.runner)
+        if limit_ms is None:
+            continue
+        alive_until, has_ended = _last_known_state(run, attempt, now)
+        if (alive_until - attempt.started_at).total_seconds() * 1000 > limit_ms:
+            sentence = f"Timeout: attempt {attempt.number} exceeded max_runtime ({format_duration(limit_ms / 1000)})."
+            if not has_ended:
+                sentence += f" Its handler may still be running on {attempt.runner}."
+            sentences.append(sentence)
+    return sentences
+
+
+def _max_runtime_ms(job: JobView, runner: str) -> int | None:
+    """Return the limit in the runner's own definition, or else in the one that is in force."""
+    definitions = [definition for definition in job.versions if runner in definition.instances] or job.versions
+    limit_ms = definitions[0].options.get("max_runtime_ms") if definitions else None
+    return limit_ms if isinstance(limit_ms, int) else None
+
+
+def _last_known_state(run: Run, attempt: Attempt, now: datetime) -> tuple[datetime, bool]:
+    """Return until when an attempt's handler ran, and whether it ended then.
+
+    An attempt whose lease expired counts only until its last heartbeat, so that a crash does not pass for a timeout.
+    """
+    end = attempt.ended_at or now
+    lease = timedelta(seconds=run.lease)
+    if attempt.outcome == "expired":
+        return end - lease, False
+    if attempt.outcome in (None, "interrupted") and end >= run.lease_end:
+        return (run.lease_end, True) if run.released else (run.lease_end - lease, False)
+    return end, attempt.outcome is not None
