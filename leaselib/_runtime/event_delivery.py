@@ -103,10 +103,7 @@ class EventDelivery(Consumer[Callable[[], None]]):
     def _deliver(self, event: Event, failure: Failure | None) -> None:
         for listener in self._listeners.by_event[event.name].copy():
             close_stale_django_connections()
-            try:
+            with suppress(BaseException):  # It has been logged. Even SystemExit must not affect the other listeners.
                 self._listeners.call(listener, event)
-            except BaseException:  # noqa: BLE001  Even SystemExit must not affect the other listeners.
-                with suppress(BaseException):
-                    _log.exception("Listener %r for event %r raised an exception.", listener, event.name)
             close_stale_django_connections()
         self._event_log.log(event, failure)

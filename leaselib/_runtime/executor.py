@@ -24,6 +24,7 @@ from leaselib._model.records import Record
 from leaselib._model.views import Run
 from leaselib._process import detection
 from leaselib._process.failures import exit_status
+from leaselib._runtime.isolation import new_context
 from leaselib._runtime.log_capture import capture_logs
 from leaselib._subprocesses.supervisor import Limits
 from leaselib._util.clock import Clock, from_ms
@@ -84,6 +85,9 @@ class Executor(ABC):
 
     def call_handler(self) -> None:
         """Call the handler inside its `around` context managers, and keep its result. Exceptions propagate."""
+        new_context().run(self._call_with_log_tail)
+
+    def _call_with_log_tail(self) -> None:
         if self.attempt.job.options.log_tail == 0:
             self._call_inside_around()
         else:

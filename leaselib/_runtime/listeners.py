@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 
 from leaselib._config.callables import refuse_method, takes
+from leaselib._runtime.isolation import new_context
+from leaselib._util.logs import get_logger
 from leaselib.errors import ConfigurationError
 from leaselib.events import EVENT_NAMES, Event, Listener
+
+_log = get_logger("leaselib.scheduler")
 
 
 def check_event_name(name: str) -> None:
@@ -38,6 +42,14 @@ class Listeners:
         self.by_event[name].append(listener)
 
     def call(self, listener: Listener, event: Event) -> None:
-        """Call a listener in the framework's context."""
+        """Call a listener with its own context variables. Log its exception, which also propagates."""
+        try:
+            new_context().run(self._call_in_framework, listener, event)
+        except BaseException:
+            with suppress(BaseException):
+                _log.exception("Listener %r for event %r raised an exception.", listener, event.name)
+            raise
+
+    def _call_in_framework(self, listener: Listener, event: Event) -> None:
         with self.context():
             listener(event)

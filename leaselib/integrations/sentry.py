@@ -33,11 +33,6 @@ def scope(ctx: RunContext) -> Observation:
         ctx: The attempt's context, which the scheduler supplies.
     """
     with sentry_sdk.isolation_scope() as attempt_scope:
-        # The new scopes are copies of the worker thread's, which outlive every attempt.
-        attempt_scope.clear_breadcrumbs()
-        for inherited in (attempt_scope, sentry_sdk.Scope.get_current_scope()):
-            inherited.set_new_propagation_context()
-
         attempt_scope.set_transaction_name(handler_name_of(ctx._handle.record) or ctx.job, source="task")
         attempt_scope.set_tag("leaselib.job", ctx.job)
         attempt_scope.set_context(

@@ -374,3 +374,12 @@ def test_skipped_slot_of_a_job_in_code_can_be_rerun():
         simulation.advance(minutes=2)
         simulation.store.rerun("sync", "2026-01-01T00:02:00Z")
     assert slots == [1, 2]
+
+
+def test_listener_error_that_is_not_raised_is_logged(caplog):
+    scheduler = Scheduler("memory://")
+    scheduler.every(days=1, name="report")(lambda: None)
+    scheduler.on("success", lambda event: 1 / 0)
+    with Simulation(scheduler, raise_errors=False):
+        scheduler.run_now("report")
+    assert [record.exc_info[0] for record in caplog.records if record.levelname == "ERROR"] == [ZeroDivisionError]
