@@ -214,5 +214,5 @@ def job_options(given: Mapping[str, Any], caller: Callable[..., Any] | None = No
 
 
 _DEFAULTS = job_options({})
-_PUBLISHED_FIELDS = tuple(field_name(option) for option in STORABLE_OPTIONS if option != "log_tail")
-"""What a job in code shows to monitoring. With `log_tail`, its definition would differ from an older instance's."""
+_PUBLISHED_FIELDS = tuple(field_name(option) for option in OPTION_NAMES if option not in ("around", "ping"))
+"""What a job in code shows to monitoring. `around` is code, and the URLs in `ping` are secret."""

@@ -198,3 +198,9 @@ def test_configuration_error_is_a_value_error():
 def test_default_workers_depend_on_cpu_count(cpus: int | None, workers: int, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(os, "cpu_count", lambda: cpus)
     assert default_workers() == workers
+
+
+def test_monitoring_gets_every_changed_option_except_code_and_secrets():
+    shown = {"covers_missed": True, "run_on_start": True, "log_tail": 5, "max_attempts": 7}
+    hidden = {"around": lambda: None, "ping": "https://monitor.invalid/secret"}
+    assert job_options(shown | hidden).unusual() == shown
