@@ -13,6 +13,7 @@ from typing import Any, ParamSpec, Protocol, TypeVar
 
 import tenacity
 
+from leaselib._config.retrying import create_retrying
 from leaselib._model.checkpoints import encode_checkpoint, has_non_string_key
 from leaselib._model.enums import AbortReason
 from leaselib._model.records import Record
@@ -23,7 +24,7 @@ from leaselib._subprocesses.supervisor import CommandOwner
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.validation import check_bool, to_float, to_timedelta
-from leaselib.errors import Aborted, ConfigurationError
+from leaselib.errors import ConfigurationError
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -210,27 +211,22 @@ class RunContext:
         """Create a retry loop that ends when the handler should stop.
 
         Example:
-            for attempt in ctx.retrying(stop=tenacity.stop_after_attempt(5)):
+            for attempt in ctx.retrying(retry=ConnectionError, stop=5):
                 with attempt:
                     upload()
 
         Args:
             **options: Arguments for `tenacity.Retrying`, except `sleep`. The defaults are three tries, exponential
-                backoff from 1 to 60 seconds, and `reraise=True`.
+                backoff from 1 to 60 seconds, and `reraise=True`. Besides tenacity's strategies, `retry` takes an
+                exception class or a tuple of them, `stop` a number of tries, and `wait` a duration.
 
         Returns:
             A `tenacity.Retrying` that waits with `ctx.sleep()` and never retries `Aborted`.
 
         Raises:
-            ConfigurationError: `sleep` was given.
+            ConfigurationError: An option is invalid, or the body of the loop lacks `with attempt:`.
         """
-        if "sleep" in options:
-            raise ConfigurationError("ctx.retrying() always sleeps with ctx.sleep(). Use wait= to set the delay.")
-        options["retry"] = tenacity.retry_all(_NotAborted(), options.get("retry", tenacity.retry_if_exception_type()))
-        options.setdefault("stop", tenacity.stop_after_attempt(3))
-        options.setdefault("wait", tenacity.wait_exponential(max=60))
-        options.setdefault("reraise", True)
-        return tenacity.Retrying(sleep=self.sleep, **options)
+        return create_retrying(self.sleep, options)
 
     def run(
         self,
@@ -415,14 +411,6 @@ class RunContext:
 
     def __repr__(self) -> str:
         return f"<RunContext {self.job!r} {self.slot.isoformat()} attempt {self.attempt}>"
-
-
-class _NotAborted(tenacity.retry_base):
-    """Allows a retry after any return value, and after any exception except Aborted."""
-
-    def __call__(self, retry_state: tenacity.RetryCallState) -> bool:
-        outcome = retry_state.outcome
-        return outcome is None or not isinstance(outcome.exception(), Aborted)
 
 
 def _wait_seconds(argument: str, value: Any) -> float:

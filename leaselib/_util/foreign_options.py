@@ -46,6 +46,14 @@ _CELERY = {
     "time_limit": "Use max_runtime.",
 }
 _GUESSES = {"retries": _RETRY, "retry": _RETRY, "timeout": "Use max_runtime to limit how long a run may take."}
+_TIME_OF_DAY = "For a time of day, use cron(hour=9, minute=30)."
+_INTERVAL_GUESSES = {
+    "at": _TIME_OF_DAY,
+    "time": _TIME_OF_DAY,
+    "weekday": "For a day of the week, use cron(weekday='mon', hour=9).",
+    **dict.fromkeys(("month", "months"), "Months differ in length. Use cron(day=1) to run once a month."),
+    **dict.fromkeys(("year", "years"), "Years differ in length. Use cron(month=1, day=1) to run once a year."),
+}
 _METHODS = {
     "add_job": _ADD_JOB,
     "add_listener": "Use on().",
@@ -81,6 +89,8 @@ def unknown_option(name: object, valid_names: Collection[str]) -> ConfigurationE
         advice = f"It belongs to Celery. {_CELERY[str(name)]}"
     elif name in _GUESSES:
         advice = _GUESSES[str(name)]
+    elif name in _INTERVAL_GUESSES and "weeks" in valid_names:  # Only an interval takes weeks.
+        advice = _INTERVAL_GUESSES[str(name)]
     elif closest := closest_name(str(name), valid_names):
         advice = f"Did you mean {closest!r}?"
     else:

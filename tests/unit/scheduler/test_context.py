@@ -161,3 +161,40 @@ def test_cleanup_after_aborted_logs_no_warning(run, caplog):
 
     assert run(handler, max_runtime=0.01).startswith("Aborted")
     assert "caught Aborted" not in caplog.text
+
+
+@pytest.mark.parametrize("retry", [OSError, (KeyError, OSError), [OSError]])
+@pytest.mark.parametrize(("error", "tries"), [(None, 1), (ValueError, 1), (ConnectionError, 5)])
+def test_retrying_takes_plain_values(retry, error, tries):
+    waited = []
+    with pytest.raises(error) if error else contextlib.nullcontext():
+        for attempt in FakeContext().retrying(retry=retry, stop=5, wait=2):
+            with attempt:
+                waited.append(attempt.retry_state.idle_for)
+                if error:
+                    raise error
+    assert waited == [0, 2, 4, 6, 8][:tries]
+
+
+@pytest.mark.parametrize(
+    ("options", "advice"),
+    [
+        ({"retry": 3}, "use stop=5"),
+        ({"retry": ConnectionError()}, "exception class"),
+        ({"retry": tenacity.retry_if_exception_type}, "exception class"),
+        ({"stop": 0}, "number of tries"),
+        ({"stop": tenacity.stop_after_attempt}, "number of tries"),
+        ({"wait": tenacity.wait_exponential}, "wait"),
+        ({"tries": 5}, "stop=5"),
+    ],
+)
+def test_retrying_explains_invalid_options(options, advice):
+    with pytest.raises(ConfigurationError, match=advice):
+        FakeContext().retrying(**options)
+
+
+def test_retry_loop_without_a_with_block_ends_after_one_pass():
+    loop = iter(FakeContext().retrying())
+    next(loop)
+    with pytest.raises(ConfigurationError, match="with attempt:"):
+        next(loop)

@@ -8,7 +8,7 @@ from zoneinfo import ZoneInfo
 import pytest
 import pytz
 
-from leaselib import At, Cron, Every, Schedule, Scheduler
+from leaselib import At, ConfigurationError, Cron, Every, Schedule, Scheduler
 from leaselib.schedules import parse_schedule, schedule_warnings
 
 PARIS = ZoneInfo("Europe/Paris")
@@ -64,3 +64,34 @@ def test_each_entry_point_warns_and_keeps_the_slots(
 )
 def test_clear_intent_causes_no_warning(schedule: Schedule) -> None:
     assert schedule_warnings(schedule) == []
+
+
+@pytest.mark.parametrize(
+    ("hours", "zone", "warns"),
+    [
+        (24, "Europe/London", True),
+        (168, "Asia/Tokyo", True),
+        (1, "Asia/Kolkata", True),
+        (1, PARIS, False),
+        (24, "UTC", False),
+    ],
+)
+def test_interval_warns_if_the_ignored_zone_would_move_its_slots(hours, zone, warns):
+    schedule = Every(hours=hours, tz=zone)
+    assert schedule == Every(hours=hours)
+    assert ["tz has no effect" in message for message in schedule_warnings(schedule)] == [True] * warns
+
+
+def test_only_a_jobs_own_zone_is_reported_as_ignored(caplog):
+    scheduler = Scheduler("memory://", tz=PARIS)
+    scheduler.every(days=1, name="default")(lambda: None)
+    assert not caplog.text
+    scheduler.every(days=1, tz=PARIS, name="own")(lambda: None)
+    assert "tz has no effect" in caplog.text
+
+
+@pytest.mark.parametrize("option", ["at", "time", "weekday", "month", "months", "year", "years"])
+def test_calendar_option_of_an_interval_points_to_cron(option):
+    for create in (Every, Scheduler("memory://").every):
+        with pytest.raises(ConfigurationError, match=r"se cron\("):
+            create(**{option: 1})

@@ -1,0 +1,81 @@
+"""Builds the retry loop of `ctx.retrying()`. tenacity itself does not check its arguments."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Generator, Mapping
+from typing import Any
+
+import tenacity
+
+from leaselib._util.validation import check_int, duration_ms
+from leaselib.errors import Aborted, ConfigurationError
+
+
+def create_retrying(sleep: Callable[[float], None], options: Mapping[str, Any]) -> tenacity.Retrying:
+    """Return a loop that waits with `sleep` and never retries `Aborted`, or raise ConfigurationError."""
+    if "sleep" in options:
+        raise ConfigurationError("ctx.retrying() always sleeps with ctx.sleep(). Use wait= to set the delay.")
+    if unknown := options.keys() - inspect.signature(tenacity.Retrying).parameters.keys():
+        raise ConfigurationError(
+            f"ctx.retrying() has no option {min(unknown)!r}. It takes those of tenacity.Retrying, as in "
+            "ctx.retrying(retry=ConnectionError, stop=5, wait=2)."
+        )
+    arguments: dict[str, Any] = {
+        "reraise": True,
+        **options,
+        "retry": tenacity.retry_all(_NotAborted(), _retry_strategy(options.get("retry", Exception))),
+        "stop": _stop_strategy(options.get("stop", 3)),
+        "wait": _wait_strategy(options.get("wait", tenacity.wait_exponential(max=60))),
+    }
+    return _CheckedRetrying(sleep=sleep, **arguments)
+
+
+def _is_strategy(value: object) -> bool:
+    """Exclude classes, because tenacity would call one and take the new instance for a yes."""
+    return callable(value) and not isinstance(value, type)
+
+
+def _retry_strategy(value: Any) -> Any:
+    if _is_strategy(value):
+        return value
+    classes = tuple(value) if isinstance(value, tuple | list | set) else (value,)
+    if not all(isinstance(item, type) and issubclass(item, BaseException) for item in classes):
+        raise ConfigurationError(
+            "retry must be an exception class, a tuple of them, or a strategy such as tenacity.retry_if_result(...), "
+            f"got {value!r:.100}. To set the number of tries, use stop=5."
+        )
+    return tenacity.retry_if_exception_type(classes)
+
+
+def _stop_strategy(value: Any) -> Any:
+    if _is_strategy(value):
+        return value
+    return tenacity.stop_after_attempt(check_int("stop (the number of tries)", value, minimum=1))
+
+
+def _wait_strategy(value: Any) -> Any:
+    if _is_strategy(value):
+        return value
+    return tenacity.wait_fixed(duration_ms("wait", value or 0, min_ms=0) / 1000)
+
+
+class _NotAborted(tenacity.retry_base):
+    """Allows a retry after any return value, and after any exception except Aborted."""
+
+    def __call__(self, retry_state: tenacity.RetryCallState) -> bool:
+        outcome = retry_state.outcome
+        return outcome is None or not isinstance(outcome.exception(), Aborted)
+
+
+class _CheckedRetrying(tenacity.Retrying):
+    """Ends a loop whose body reports no outcome, which tenacity would repeat forever."""
+
+    def __iter__(self) -> Generator[tenacity.AttemptManager, None, None]:
+        for attempt in super().__iter__():
+            yield attempt
+            if attempt.retry_state.outcome is None:
+                raise ConfigurationError(
+                    "The loop over ctx.retrying() cannot tell whether its step succeeded. Inside "
+                    "`for attempt in ctx.retrying():`, put the step in a `with attempt:` block."
+                )
