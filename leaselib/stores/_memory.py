@@ -12,7 +12,7 @@ from itertools import islice, takewhile
 from leaselib._model import rules
 from leaselib._model.metadata import Entry
 from leaselib._model.records import ClaimRequest, JobRecord, JobState, Record
-from leaselib._model.requests import AnyRequest, FindJobs, FoundJobs, RawResponse
+from leaselib._model.requests import AnyRequest, FindJobs, FoundJobs, RawResponse, Release
 from leaselib._util import randomness
 from leaselib._util.clock import SYSTEM, Clock
 from leaselib.errors import StoreError
@@ -45,7 +45,8 @@ class MemoryData:
 class MemoryStore(Store):
     """A store in this process's memory, for tests and single-process applications.
 
-    After a fork, the parent and the child have independent copies of the data.
+    After a fork, the parent and the child have independent copies of the data. In the child's copy, unfinished runs
+    are handed over, so that its scheduler starts them again without waiting for their leases.
 
     Args:
         namespace: A name to show in messages. Two memory stores never share data.
@@ -67,6 +68,15 @@ class MemoryStore(Store):
     def _init_process_state(self) -> None:
         super()._init_process_state()
         self._lock = threading.Lock()
+
+    def _after_fork(self) -> None:
+        super()._after_fork()
+        # The parent's handlers do not exist here, and their outcomes will never reach this copy.
+        table = MemoryTable(self._data, self._clock.wall_ms(), self._epoch)
+        for job in self._data.running_jobs.copy():
+            for run in table.job_state(job, 0).unfinished:
+                if run.live(table.now_ms):
+                    execute_request(table, Release(job, run.slot_ms, run.token, None))
 
     def _open_connection(self) -> Connection:
         return _MemoryConnection(self)
