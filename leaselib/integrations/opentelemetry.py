@@ -10,6 +10,7 @@ from opentelemetry.context import Context
 
 from leaselib import Aborted, RunContext, __version__
 from leaselib._model.registry import handler_name_of
+from leaselib._runtime.failures import capture_failure, describe_error
 from leaselib._util.observers import Observation, observer
 
 # The outcome of an aborted attempt, by abort reason. Outcomes are named after the corresponding events.
@@ -44,6 +45,9 @@ def span(ctx: RunContext) -> Observation:
         error = yield
         if error is None:
             attempt_span.set_attribute("leaselib.outcome", _OUTCOME_IF_RETURNED.get(ctx.abort_reason, "success"))
+            if ctx.abort_reason == "cancelled":
+                attempt_span.set_attribute("error.type", "cancelled")
+                attempt_span.set_status(trace.StatusCode.ERROR, "The run was cancelled.")
         else:
             outcome = "failed" if ctx._handle.is_final(error) else _OUTCOME_IF_RAISED.get(ctx.abort_reason, "failed")
             attempt_span.set_attribute("leaselib.outcome", outcome)
@@ -54,6 +58,11 @@ def span(ctx: RunContext) -> Observation:
 def _record_error(attempt_span: trace.Span, error: BaseException) -> None:
     error_type = type(error)
     module_prefix = "" if error_type.__module__ == "builtins" else f"{error_type.__module__}."
-    attempt_span.set_attribute("error.type", module_prefix + error_type.__qualname__)
-    attempt_span.record_exception(error)
-    attempt_span.set_status(trace.StatusCode.ERROR, f"{error_type.__name__}: {error}")
+    type_name = module_prefix + error_type.__qualname__
+    attempt_span.set_attribute("error.type", type_name)
+    attempt_span.set_status(trace.StatusCode.ERROR, describe_error(error))
+    try:
+        attempt_span.record_exception(error)
+    except BaseException:  # noqa: BLE001  An error in the exception's __str__ must not replace the exception.
+        stacktrace = capture_failure(error).traceback
+        attempt_span.add_event("exception", {"exception.type": type_name, "exception.stacktrace": stacktrace})

@@ -125,11 +125,14 @@ def uri_of(path: Path) -> str:
 
 
 def _connect(path: str) -> sqlite3.Connection:
-    """Connect in autocommit mode, without SQLite's own busy timeout."""
+    """Connect in autocommit mode, without SQLite's own busy timeout.
+
+    Tracing libraries wrap `sqlite3.connect`, and would start a trace for every poll and heartbeat.
+    """
     uri = uri_of(Path(path))
     if sys.version_info >= (3, 12):
-        return sqlite3.connect(uri, uri=True, timeout=0, check_same_thread=False, autocommit=True)
-    return sqlite3.connect(uri, uri=True, timeout=0, check_same_thread=False, isolation_level=None)
+        return sqlite3.Connection(uri, uri=True, timeout=0, check_same_thread=False, autocommit=True)
+    return sqlite3.Connection(uri, uri=True, timeout=0, check_same_thread=False, isolation_level=None)
 
 
 def _prepare(db: sqlite3.Connection, config: SQLiteConfig) -> None:

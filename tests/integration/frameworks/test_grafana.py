@@ -26,6 +26,8 @@ QUERIES = {
     ]
     for panel in PANELS
 }
+TILES = [panel for panel in PANELS if panel["type"] == "stat"]
+INSTANCES = {'leaselib_instances{job="shop"}': "2x5"}
 COUNTERS = {
     # One sample a minute of a counter and of its creation time, and the events in the last three samples.
     "new": ("_ _ _ _ 24 24", "_ _ _ _ 1 1", 24),
@@ -75,12 +77,28 @@ def test_panels_have_unique_ids_and_queries():
     assert all(query for targets in QUERIES.values() for query in targets)
 
 
+def test_tiles_show_current_values_and_are_not_green_without_data():
+    for tile in TILES:
+        assert all(target["instant"] for target in tile["targets"])
+        assert tile["fieldConfig"]["defaults"]["thresholds"]["steps"][0]["color"] != "green"  # Used for "No data".
+
+
+@pytest.mark.system
+def test_tiles_have_a_value_only_while_an_instance_reports(tmp_path):
+    metrics = ("leaselib_instances", "leaselib_store_up", "leaselib_scheduler_stalled")
+    expectations = []
+    for values, results in (("1x5", 1), ("1 1 1 stale", 0)):
+        series = {f'{metric}{{job="shop"}}': values for metric in metrics}
+        expectations += [expectation(series, f"count({QUERIES[tile['title']][0]})", results) for tile in TILES]
+    check(tmp_path, expectations)
+
+
 @pytest.mark.system
 def test_active_runs_include_both_kinds_of_job(tmp_path):
     in_code = {f'leaselib_job_unfinished_runs{{{LABELS}, instance="{name}"}}': "2x5" for name in "ab"}
     stored = {f'leaselib_handler_running_jobs{{{LABELS}, instance="{name}"}}': "7x5" for name in "ab"}
     cases = [(in_code | stored, 9), (in_code, 2), (stored, 7)]
-    check(tmp_path, [expectation(series, QUERIES["Active runs"][0], count) for series, count in cases])
+    check(tmp_path, [expectation(series | INSTANCES, QUERIES["Active runs"][0], count) for series, count in cases])
 
 
 @pytest.mark.system

@@ -12,6 +12,8 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 from leaselib import At, Scheduler
 from leaselib.integrations.opentelemetry import span
+from leaselib.testing import Simulation
+from tests.support.runtime import RARELY, run_once
 from tests.support.waiting import until
 
 
@@ -144,3 +146,33 @@ def test_span_of_a_stored_job_is_named_after_its_handler(scheduler, exporter):
     (attempt,) = wait_for_spans(exporter, 1)
     assert attempt.name == attempt.attributes["leaselib.handler"] == "remind"
     assert attempt.attributes["leaselib.job"] == "remind:42"
+
+
+@pytest.mark.parametrize("raises", [False, True])
+def test_cancelled_run_is_an_error(exporter, raises):
+    scheduler = Scheduler("memory://", around=span)
+
+    def work(ctx):
+        scheduler.store.cancel("work")
+        ctx.signal.wait(60)
+        if raises:
+            ctx.check()
+
+    scheduler.add(work, RARELY)
+    with Simulation(scheduler):
+        scheduler.run_now("work")
+    (attempt,) = exporter.get_finished_spans()
+    assert (attempt.attributes["leaselib.outcome"], attempt.status.is_ok) == ("failed", False)
+    assert attempt.attributes["error.type"]
+
+
+@pytest.mark.parametrize("method", ["__str__", "__getattr__"])
+def test_broken_exception_class_is_not_replaced(exporter, method):
+    def work():
+        raise type("BrokenError", (Exception,), {method: lambda *_: 1 / 0})
+
+    assert run_once(work, around=span).error.startswith("BrokenError")
+    (attempt,) = exporter.get_finished_spans()
+    assert attempt.status.description.startswith("BrokenError")
+    (event,) = attempt.events
+    assert "in work" in event.attributes["exception.stacktrace"]

@@ -108,11 +108,17 @@ def test_claim_can_be_resent_after_a_failed_flush(store, monkeypatch):
 
 def test_store_does_not_depend_on_the_default_of_autocommit(store, monkeypatch):
     """A future Python release will change that default to False."""
-    connect = sqlite3.connect
+    connect = sqlite3.Connection
     default = {"autocommit": False} if sys.version_info >= (3, 12) else {}
-    monkeypatch.setattr(sqlite3, "connect", lambda *a, **k: connect(*a, **{**default, **k}))
+    monkeypatch.setattr(sqlite3, "Connection", lambda *a, **k: connect(*a, **{**default, **k}))
     assert store.claim("job", SLOT, "token", "runner", max_late=10**9).outcome == "won"
     assert store.probe().epoch == store.ping().epoch
+
+
+def test_store_bypasses_the_function_that_tracing_libraries_wrap(store, monkeypatch):
+    for module in (sqlite3, sqlite3.dbapi2):
+        monkeypatch.delattr(module, "connect")
+    assert store.claim("job", SLOT, "token", "runner", max_late=10**9).outcome == "won"
 
 
 def test_constructor_creates_no_files(tmp_path):
@@ -296,8 +302,7 @@ def test_file_without_wal_support_is_rejected(path, monkeypatch):
         def execute(self, statement, *arguments):
             return super().execute("SELECT 'delete'" if "journal_mode" in statement else statement, *arguments)
 
-    connect = sqlite3.connect
-    monkeypatch.setattr(sqlite3, "connect", lambda *a, **k: connect(*a, **k, factory=NoWal))
+    monkeypatch.setattr(sqlite3, "Connection", NoWal)
     error = repeatable_error(SQLiteStore(path))
     assert not error.transient
     assert "'delete'" in str(error)
