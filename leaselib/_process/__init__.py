@@ -6,13 +6,16 @@ handler interrupts.
 
 from __future__ import annotations
 
-from leaselib._process import fork, registry, shutdown
+from leaselib._process import alembic_hook, fork, registry, shutdown
+
+alembic_hook.protect_tables()  # An application may create its scheduler only in the processes that run jobs.
 
 
 def register_store(store: registry.ManagedStore) -> None:
     """Call `store.after_fork()` in every child process that is forked while the store exists."""
     registry.stores.add(store)
     fork.install_hooks()
+    alembic_hook.protect_tables()
 
 
 def register_scheduler(scheduler: registry.ManagedScheduler) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from urllib.parse import parse_qsl, unquote, urlsplit
+from urllib.parse import parse_qs, unquote, urlsplit
 
 from leaselib import Store
 from leaselib._process import detection
@@ -21,8 +21,10 @@ def shares_redis_database(store: Store, cache_url: str, default_database: object
         if url.scheme == "unix":
             server, in_path = (unquote(url.path), 0), ""
         else:
-            server, in_path = _server(url.hostname or "", url.port or _DEFAULT_PORT), url.path.strip("/")
-        database = int(dict(parse_qsl(url.query)).get("db") or in_path or str(default_database or 0))
+            server, in_path = _server(url.hostname or "", url.port or _DEFAULT_PORT), unquote(url.path).replace("/", "")
+        # Like redis-py, prefer the first `db` parameter, and ignore a path that is not a number.
+        fallback = in_path if in_path.isdecimal() else str(default_database or 0)
+        database = int(parse_qs(url.query).get("db", [fallback])[0])
     except ValueError:
         return False
     config = store._config

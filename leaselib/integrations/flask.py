@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
 import click
-from flask import Flask, appcontext_pushed, current_app, request, request_started
+from flask import Flask, current_app, request, request_started
 from flask.cli import run_command
 from flask.ctx import AppContext
 from werkzeug.serving import is_running_from_reloader
@@ -35,7 +35,7 @@ from leaselib._process import detection
 from leaselib._util.foreign_options import ForeignMethodHints
 from leaselib._util.logs import get_logger
 from leaselib.events import EventName, Listener
-from leaselib.integrations import _alembic, _caches, _command, _hosting
+from leaselib.integrations import _caches, _command, _hosting
 
 F = TypeVar("F", bound=Callable[..., Any])
 L = TypeVar("L", bound=Listener)
@@ -237,7 +237,6 @@ class Jobs(ForeignMethodHints):
         if is_server:
             scheduler._require_store()
         _warn_about_shared_cache(app, scheduler.store)
-        _alembic.protect_tables(scheduler.store)
         for register in self._registrations:
             register(scheduler)
         self._schedulers.add(scheduler)
@@ -249,13 +248,6 @@ class Jobs(ForeignMethodHints):
             _start_on_first_request(app, scheduler)
         elif start is None or start:
             scheduler.start()
-
-
-@appcontext_pushed.connect
-def _protect_tables(app: Flask, **_extra: Any) -> None:
-    """Cover an application that imports Flask-Migrate after `init_app`. Its commands run in an application context."""
-    if isinstance(scheduler := app.extensions.get("leaselib"), _hosting.HostedScheduler):
-        _alembic.protect_tables(scheduler.store)
 
 
 def _warn_about_shared_cache(app: Flask, store: Store) -> None:

@@ -9,6 +9,7 @@ from typing import Any
 
 from django.conf import settings
 from django.core import checks
+from django.utils.module_loading import import_string
 
 from leaselib import Cron, SQLiteStore
 from leaselib._process import detection
@@ -91,8 +92,17 @@ def _shares_store(cache: Mapping[str, Any]) -> bool:
     location = cache.get("LOCATION")
     urls = location if isinstance(location, list | tuple) else re.split("[;,]", str(location))
     options = cache.get("OPTIONS") or {}
-    database = options.get("CONNECTION_POOL_KWARGS", options).get("db")  # django-redis nests the driver's options.
+    database = (options.get("CONNECTION_POOL_KWARGS", {}) if _nests_options(cache) else options).get("db")
     return any(shares_redis_database(project_scheduler.configured_store, str(url), database) for url in urls)
+
+
+def _nests_options(cache: Mapping[str, Any]) -> bool:
+    """Detect django-redis, its fork for Valkey and their subclasses. They ignore a `db` at the top of OPTIONS."""
+    try:
+        modules = [base.__module__ for base in import_string(cache["BACKEND"]).__mro__]
+    except (ImportError, KeyError, AttributeError):  # Django reports an unusable backend.
+        return False
+    return any(module.startswith(("django_redis.", "django_valkey.")) for module in modules)
 
 
 def check_store_settings(**_arguments: Any) -> list[checks.CheckMessage]:

@@ -16,7 +16,6 @@ APPLICATION = """
 import os
 from flask import Flask
 from flask_sqlalchemy import SQLAlchemy
-from leaselib.integrations.flask import Jobs
 
 app = Flask(__name__)
 app.config.update(LEASELIB_URL=os.environ["STORE"], SQLALCHEMY_DATABASE_URI=os.environ["DATABASE"])
@@ -65,13 +64,18 @@ def operations(project):
         ("sqlite", f"Jobs(app); {IMPORT}; Migrate(app, db)"),
         ("sqlite", f"{IMPORT}; app.app_context().push(); Jobs(app); Migrate(app, db)"),
         ("sqlite", f"{IMPORT}; del app.config['LEASELIB_URL']; Jobs(app); Migrate(app, db)"),
+        ("sqlite", f"{IMPORT}; Migrate(app, db); Jobs()"),
+        ("sqlite", f"import leaselib; scheduler = leaselib.Scheduler(os.environ['STORE']); {IMPORT}; Migrate(app, db)"),
+        ("sqlite", f"import leaselib; {IMPORT}; Migrate(app, db)"),
+        ("postgres?schema=public&create=1", f"Jobs(); {IMPORT}; Migrate(app, db)"),
         ("postgres", f"{IMPORT}; Jobs(app); Migrate(app, db, include_schemas=True)"),
         ("postgres?schema=public&create=1", f"{IMPORT}; Jobs(app); Migrate(app, db)"),
     ],
     indirect=["project"],
 )
 def test_flask_migrate_drops_only_the_projects_own_tables(project, setup):
-    project.write("app.py", APPLICATION + setup)
+    imports = "from leaselib.integrations.flask import Jobs" if "Jobs" in setup else ""
+    project.write("app.py", imports + APPLICATION + setup)
     project.run("flask", "db", "init")
     replace(project, "migrations/env.py", r"\*\*conf_args", OWN_FILTERS + "**conf_args")
     output = project.run("flask", "db", "migrate")

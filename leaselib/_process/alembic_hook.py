@@ -9,21 +9,30 @@ from __future__ import annotations
 import functools
 import logging
 import re
+from collections import Counter
+from contextlib import suppress
 from typing import Any
 
-from leaselib import Store
 from leaselib._process import detection
 
 SQLITE_PREFIX = "leaselib_"
 POSTGRES_TABLES = frozenset({"board", "job_indexes", "jobs", "namespaces", "run_inputs", "runs", "schema_version"})
 
-_postgres_schemas = {"leaselib"}
+
+def protect_tables() -> None:
+    """Protect the tables of all stores, without being the first to import Alembic or Flask. Repeated calls are cheap.
+
+    The `alembic` command imports Alembic before the application. Under `flask db`, the application may import it after
+    leaselib, but the command then runs in an application context.
+    """
+    _register_if_loaded()
+    if signal := getattr(detection.loaded_module("flask"), "appcontext_pushed", None):
+        with suppress(RuntimeError):  # Before Flask 2.3, signals need an optional package.
+            signal.connect(_register_if_loaded)
 
 
-def protect_tables(store: Store) -> None:
-    """Protect a store's tables if this process has imported Alembic. Repeated calls are cheap."""
-    if detection.loaded_module("alembic.autogenerate") is not None:
-        _postgres_schemas.add(getattr(store, "schema", "leaselib"))
+def _register_if_loaded(_app: object = None, **_extra: object) -> None:
+    if hasattr(detection.loaded_module("alembic.autogenerate"), "comparators"):
         _register()
 
 
@@ -53,12 +62,22 @@ def _keep_tables(context: Any, upgrade: Any, _schemas: object) -> Any:
         return schema, getattr(operation, "table_name", "")
 
     dropped = [table_of(operation) for operation in upgrade.ops if isinstance(operation, DropTableOp)]
-    kept = [table for table in dropped if _belongs_to_store(*table)]
+    kept = _store_tables(dropped)
     upgrade.ops[:] = [operation for operation in upgrade.ops if table_of(operation) not in kept]
     if kept:  # The project's `env.py` usually disables all loggers but Alembic's.
         names = ", ".join(sorted(name for _, name in kept))
         logging.getLogger("alembic.autogenerate").info("Keeping leaselib's tables and their indexes: %s", names)
 
 
-def _belongs_to_store(schema: str, table: str) -> bool:
-    return table.startswith(SQLITE_PREFIX) or (schema in _postgres_schemas and table in POSTGRES_TABLES)
+def _store_tables(tables: list[tuple[str, str]]) -> list[tuple[str, str]]:
+    """Select the tables of stores from pairs of a schema and a name.
+
+    This process may not know the store's URL, so any schema with most of a store's tables counts as that of a store.
+    """
+    counts = Counter(schema for schema, name in tables if name in POSTGRES_TABLES)
+    schemas = {"leaselib", *(schema for schema, count in counts.items() if count > len(POSTGRES_TABLES) / 2)}
+    return [
+        (schema, name)
+        for schema, name in tables
+        if name.startswith(SQLITE_PREFIX) or (schema in schemas and name in POSTGRES_TABLES)
+    ]
