@@ -2,6 +2,7 @@
 
 import logging
 import sys
+import threading
 import traceback
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass

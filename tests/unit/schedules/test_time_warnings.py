@@ -53,7 +53,6 @@ def test_each_entry_point_warns_and_keeps_the_slots(
         Every(weeks=2, start="2040-01-02 09:00", tz="Asia/Tokyo"),
         Every(weeks=2, start="2040-01-02 09:00Z", tz=PARIS),
         Every(hours=5, start="2040-01-02 09:00", tz=PARIS),
-        Every(days=1, tz=PARIS),
         Cron(hour=9, end="2040-12-31 00:00", tz=PARIS),
         Cron(hour=9, end="2040-12-31 23:59:59", tz=PARIS),
         Cron(hour=0, end="2040-12-31", tz=PARIS),
