@@ -184,7 +184,8 @@ class Scheduler(ForeignMethodHints):
         # Check the options first, so that every(minute=5) reports the typo and not a missing interval.
         job_options({**self._defaults, **options}, Scheduler.every)
         parts: dict[str, Any] = {"seconds": seconds, "minutes": minutes, "hours": hours, "days": days, "weeks": weeks}
-        schedule = Every(interval, **parts, start=start, end=end, tz=chosen_zone(tz) or self._tz, local_time=local_time)
+        zone = tz if start is None and end is None else chosen_zone(tz) or self._tz  # An unused zone causes a warning.
+        schedule = Every(interval, **parts, start=start, end=end, tz=zone, local_time=local_time)
         return lambda func: self.add(func, schedule, name=name, args=args, kwargs=kwargs, replace=replace, **options)
 
     def cron(

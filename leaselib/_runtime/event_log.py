@@ -122,6 +122,8 @@ def _level_for(name: str, reason: str | None, has_error: bool) -> int:
         return logging.INFO  # A run that moves between instances appears in both logs.
     if _is_loss(name, reason):
         return logging.WARNING
+    if name == "lost" and reason == "timeout":
+        return logging.ERROR  # The handler hangs, so no `failed` event may ever report the run.
     if name == "success" and has_error:
         return logging.WARNING  # The handler raised after committing ctx.finish().
     if reason == "repeated" and has_error:
