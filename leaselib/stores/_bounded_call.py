@@ -38,6 +38,7 @@ class BoundedCall(Generic[T]):
             call = Call(self._thread_name, self._function)
             self._pending = call
         if not call.done.wait(deadline.left()):
+            call.timed_out = True
             return None
         self._pending = None
         return call
@@ -51,6 +52,7 @@ class Call(Generic[T]):
     def __init__(self, thread_name: str, function: Callable[[], T]) -> None:
         self.done = threading.Event()
         self.error: BaseException | None = None
+        self.timed_out = False  # Whether a caller has given up waiting for it.
         self._function = function
         self._pid = os.getpid()
         self._started_ms = clock.SYSTEM.boot_ms()

@@ -18,6 +18,7 @@ from psycopg.conninfo import conninfo_to_dict
 from leaselib._util.validation import check_bool, check_int, check_name
 from leaselib.errors import ConfigurationError
 from leaselib.stores._connection import MAX_IDLE_CONNECTIONS
+from leaselib.stores._tcp import KEEPALIVE_IDLE_S, KEEPALIVE_INTERVAL_S
 from leaselib.stores._urls import clean_url, may_hold_a_password, unknown_parameter
 from leaselib.stores.postgres._schema import DEFAULT_SCHEMA, check_schema
 
@@ -27,7 +28,11 @@ _INVALID_URL = (
     "and write the characters @ / ? # % in the password as %40 %2F %3F %23 %25."
 )
 _STORE_OPTIONS = ("namespace", "schema", "create", "max_connections", "role")
-_DEFAULT_PARAMETERS = {"fallback_application_name": "leaselib", "keepalives_idle": "15", "keepalives_interval": "5"}
+_DEFAULT_PARAMETERS = {
+    "fallback_application_name": "leaselib",
+    "keepalives_idle": str(KEEPALIVE_IDLE_S),
+    "keepalives_interval": str(KEEPALIVE_INTERVAL_S),
+}
 # SQLAlchemy URLs name a driver, as in postgresql+psycopg://.
 _SCHEME = re.compile(r"postgres(ql)?(\+\w+)?://", re.IGNORECASE)
 # asyncpg and JDBC URLs use `ssl` in place of `sslmode`.

@@ -153,7 +153,7 @@ class PostgresConnection:
     def _discard_session(self, error: BaseException | None) -> None:
         """Close the session after an error. If the server is read-only, prefer another address from now on."""
         if self._session is not None and _is_read_only(error):
-            self._connector.mark_failed(self._session.address)
+            self._connector.mark_failed(self._session.target)
         self.close()
 
 

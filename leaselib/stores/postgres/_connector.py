@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
 
 from psycopg import Error, OperationalError
 from psycopg.conninfo import conninfo_attempts
 
 from leaselib.stores._bounded_call import BoundedCall, describe_failure
 from leaselib.stores._connection import Deadline
+from leaselib.stores._resolver import Resolver
 from leaselib.stores.postgres._config import PostgresConfig, is_valid_password
-from leaselib.stores.postgres._session import Session, address_of
-
-Target = Mapping[str, Any]
-"""The libpq parameters for one address."""
+from leaselib.stores.postgres._session import Session, Target
 
 
 class Connector:
@@ -23,14 +20,13 @@ class Connector:
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
         # psycopg.connect uses the same function to expand the parameters into one target per address.
-        self._lookup = BoundedCall("resolver", lambda: conninfo_attempts(dict(config.parameters)))
+        self._resolver: Resolver[Target] = Resolver(lambda: conninfo_attempts(dict(config.parameters)))
         provider = config.password_provider
         self._password_call = None if provider is None else BoundedCall("credentials", provider)
-        self._failed_addresses: list[str] = []  # The most recent failure comes last.
 
     def connect(self, deadline: Deadline) -> Session:
         """Open a session, or raise a psycopg.Error that lists the failure of each address."""
-        targets = self._prioritize(self._resolve(deadline))
+        targets = self._resolve(deadline)
         login = self._fetch_password(deadline)
         errors = []
         for target in targets:
@@ -38,27 +34,24 @@ class Connector:
             available_s = deadline.left() if target is targets[-1] else deadline.left() / 2
             try:
                 connect_deadline = Deadline(min(available_s, self._config.connect_timeout_s))
-                return Session({**target, **login}, connect_deadline, self._config.role)
+                return Session(target, login, connect_deadline, self._config.role)
             except Error as error:
-                self.mark_failed(address_of(target))
+                self.mark_failed(target)
                 errors.append(error)
         combined = _combine(errors)
         if login and "authentication failed" in str(combined):
             combined.sqlstate = None  # The error is transient, because the next password may be accepted.
         raise combined
 
-    def mark_failed(self, address: str) -> None:
+    def mark_failed(self, target: Target) -> None:
         """Make later connections try this address last."""
-        others = [other for other in self._failed_addresses if other != address]
-        self._failed_addresses = [*others, address]
+        self._resolver.mark_failed(target)
 
     def _resolve(self, deadline: Deadline) -> Sequence[Target]:
-        call = self._lookup.run(deadline)
-        if call is None:
-            raise OperationalError(f"Could not resolve the host name within {deadline.seconds:.3g} s. Check DNS.")
-        if (error := call.error) is not None:
-            raise OperationalError(str(error))
-        return call.result
+        try:
+            return self._resolver.resolve(deadline)
+        except OSError as error:
+            raise OperationalError(str(error)) from error
 
     def _fetch_password(self, deadline: Deadline) -> dict[str, str]:
         """Return the libpq parameter with the current password, or nothing if the password is static."""
@@ -75,14 +68,6 @@ class Connector:
                 f"The password function must return non-empty text, got a value of type {type(password).__name__}."
             )
         return {"password": password}
-
-    def _prioritize(self, targets: Sequence[Target]) -> list[Target]:
-        """Move addresses that have failed to the end, and forget those that the hosts no longer resolve to."""
-        current = {address_of(target) for target in targets}
-        failed = [address for address in self._failed_addresses if address in current]
-        self._failed_addresses = failed
-        rank = {address: position for position, address in enumerate(failed, start=1)}
-        return sorted(targets, key=lambda target: rank.get(address_of(target), 0))
 
 
 def _combine(errors: Sequence[Error]) -> Error:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import selectors
+import socket
 from collections.abc import Mapping
 from selectors import EVENT_READ, EVENT_WRITE
 from typing import Any
@@ -16,43 +17,50 @@ from typing import Any
 from psycopg import OperationalError, pq
 from psycopg.conninfo import make_conninfo
 
+from leaselib.stores import _tcp
 from leaselib.stores._connection import Deadline
 from leaselib.stores.postgres._errors import connect_error, server_error
 
 Row = list[str]
+Target = Mapping[str, Any]
+"""The libpq parameters for one address."""
 
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)  # Windows has no poll().
 _OUTCOME_UNKNOWN = "The outcome is unknown; it is safe to resend the request with the same token."
 _STANDBY_WAIT_FUNCTION = "SyncRepWaitForLSN"
 
-
-def address_of(parameters: Mapping[str, Any]) -> str:
-    """Return a key that identifies the server behind single-host connection parameters."""
-    host = parameters.get("hostaddr") or parameters.get("host")
-    return f"{host}:{parameters.get('port')}"
+# A reset that is sent during an outage is lost, and by default the server would keep that session for two hours. If it
+# is sending a large response, it would also keep the batch's locks. A pooler reports a process ID of its own, so the
+# condition leaves its shared sessions unchanged.
+_DETECT_LOST_CLIENT = (
+    "SELECT set_config('tcp_keepalives_idle', '60', false), set_config('tcp_user_timeout', '30000', false) "
+    "WHERE pg_backend_pid() = {pid}"
+)
 
 
 class Session:
     """One autocommit session. All failures are raised as psycopg.Error."""
 
-    def __init__(self, parameters: Mapping[str, Any], deadline: Deadline, role: str | None = None) -> None:
+    def __init__(self, target: Target, login: Mapping[str, str], deadline: Deadline, role: str | None = None) -> None:
         """Connect to one address. It must already be resolved, or libpq would resolve it while holding the GIL."""
-        self.address = address_of(parameters)
+        self.target = target
         self._pid = os.getpid()
-        self._pgconn = pq.PGconn.connect_start(make_conninfo("", **parameters).encode())
-        try:
-            self._complete_handshake(deadline)
-        except BaseException:
-            self.close()
-            raise
-        self._pgconn.nonblocking = 1
-        # A pooler rejects a role among the startup parameters, and may not keep one that is set for the session.
-        self._prefix = "" if role is None else f"SET LOCAL ROLE {self.quote_literal(role)}; "
-
+        self._prefix = ""
+        self._pgconn = pq.PGconn.connect_start(make_conninfo("", **{**target, **login}).encode())
         # The handler must not refer to self: a reference cycle would keep an abandoned session open.
         sources: list[str] = []
         self._pgconn.notice_handler = lambda notice: sources.append(_field(notice, pq.DiagnosticField.SOURCE_FUNCTION))
         self._notice_sources = sources
+        try:
+            self._complete_handshake(deadline)
+            self._pgconn.nonblocking = 1
+            self.query(_DETECT_LOST_CLIENT.format(pid=self._pgconn.backend_pid), deadline)
+        except BaseException:
+            self.close()
+            raise
+        if role is not None:
+            # A pooler rejects a role among the startup parameters, and may not keep one that is set for the session.
+            self._prefix = f"SET LOCAL ROLE {self.quote_literal(role)}; "
 
     def close(self) -> None:
         """End the session, unless it was inherited from a parent process."""
@@ -76,10 +84,12 @@ class Session:
         unknown, and the caller must close the session.
         """
         self._notice_sources.clear()
+        self._set_reset_on_close(enabled=True)
         self._pgconn.send_query((self._prefix + sql).encode())
         while self._pgconn.flush():
             self._receive(EVENT_READ | EVENT_WRITE, deadline)
         result = self._read_results(deadline)[-1]
+        self._set_reset_on_close(enabled=False)  # The server logs every reset.
 
         if _STANDBY_WAIT_FUNCTION in self._notice_sources:
             # The primary has committed, but the commit could be lost in a failover.
@@ -98,6 +108,7 @@ class Session:
                 raise connect_error(_decode(self._pgconn.error_message))
             events = EVENT_READ if state == pq.PollingStatus.READING else EVENT_WRITE
             if not self._wait_for_socket(events, deadline.left()):
+                self._set_reset_on_close(enabled=True)
                 raise OperationalError(f"Could not connect within {deadline.seconds:.3g} s")
             state = self._pgconn.connect_poll()
 
@@ -115,6 +126,15 @@ class Session:
         if not self._wait_for_socket(events, deadline.left()):
             raise OperationalError(f"The server did not respond within {deadline.seconds:.3g} s. {_OUTCOME_UNKNOWN}")
         self._pgconn.consume_input()
+
+    def _set_reset_on_close(self, *, enabled: bool) -> None:
+        if self._pgconn.status == pq.ConnStatus.BAD:  # libpq has closed the socket.
+            return
+        borrowed = socket.socket(fileno=self._pgconn.socket)
+        try:
+            _tcp.set_reset_on_close(borrowed, enabled=enabled)
+        finally:
+            borrowed.detach()
 
     def _wait_for_socket(self, events: int, timeout_s: float) -> bool:
         with _Selector() as selector:

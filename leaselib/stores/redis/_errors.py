@@ -68,7 +68,7 @@ _PERMANENT_ERRORS = {
     ),
 }
 # Host names and paths are removed before matching, because they may contain words such as "password".
-_LOCATIONS = re.compile(r"\S+:[0-9]+|\S*/\S+|the host name '\S+'")
+_LOCATIONS = re.compile(r"\S+:[0-9]+|\S*/\S+")
 _FULL_SERVER = "used memory > 'maxmemory'"
 _TRANSIENT_ADVICE = {
     "SSL|Timeout connecting|closed by server|reset by peer|violation of protocol": (

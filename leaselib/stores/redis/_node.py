@@ -1,6 +1,6 @@
 """Connections to individual servers. This is the only module that uses redis-py's connection internals.
 
-redis-py connects and parses replies. Its retries are disabled, and every wait is limited by the caller's deadline.
+redis-py authenticates and parses replies. Its retries are disabled, and every wait is limited by the caller's deadline.
 """
 
 from __future__ import annotations
@@ -8,9 +8,7 @@ from __future__ import annotations
 import inspect
 import math
 import socket
-import threading
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import Any
 
 import redis
@@ -18,12 +16,13 @@ from redis.backoff import NoBackoff
 from redis.exceptions import AskError, MovedError, TryAgainError
 from redis.retry import Retry
 
-from leaselib._util import clock, threads
+from leaselib._util import clock
 from leaselib.errors import ConfigurationError
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis._config import Address, Mode, RedisConfig
 from leaselib.stores.redis._credentials import Credentials, provider_error
 from leaselib.stores.redis._errors import DRIVER_ERRORS
+from leaselib.stores.redis._sockets import SocketOpener, connect_timeout_s
 
 _REDIRECTS = {"ASK": AskError, "MOVED": MovedError, "TRYAGAIN": TryAgainError}
 
@@ -83,7 +82,8 @@ class NodeConnection:
         After `health_check_interval` of idleness, the server must also reply to a PING. A refusal counts as a reply.
         """
         try:
-            if self._driver.can_read():
+            # The driver takes the error of a failed keepalive for a read that has timed out, and so for good health.
+            if self._driver._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) or self._driver.can_read():
                 return False
             if clock.SYSTEM.boot_ns() - self._last_used_ns > self._health_check_interval_s * 1e9:
                 self.call("PING", deadline=Deadline(deadline.left() / 4))
@@ -101,12 +101,26 @@ class NodeConnection:
         self._driver._sock.settimeout(min(deadline.left(), self._socket_timeout_s))
 
 
+class _TcpDriver(redis.Connection):
+    """A redis-py connection that uses a socket which is already open."""
+
+    open_socket: socket.socket
+
+    def _connect(self) -> socket.socket:
+        self.open_socket.settimeout(self.socket_timeout)
+        return self.open_socket
+
+
+class _TlsDriver(redis.SSLConnection, _TcpDriver):
+    """The same with TLS. redis-py wraps the socket of `_TcpDriver`, and checks the certificate against `host`."""
+
+
 class Connector:
     """Opens connections within a deadline that also covers name resolution."""
 
     def __init__(self, config: RedisConfig) -> None:
         self._config = config
-        self._lookups: dict[str, threading.Thread] = {}
+        self._openers: dict[Address, SocketOpener] = {}
         provider = config.server_options.get("credential_provider")
         self._credentials = None if provider is None else Credentials(provider)
         _check_tls_support(config.server_options)
@@ -123,44 +137,31 @@ class Connector:
     def _open(self, address: Address, options: Mapping[str, Any], deadline: Deadline) -> NodeConnection:
         # The driver's own health check would reconnect without a deadline.
         arguments = {**options, "protocol": 2, "retry": Retry(NoBackoff(), 0), "health_check_interval": 0}
-        keepalive = arguments.pop("socket_keepalive", True)
-        driver_class: Any
+        arguments.pop("socket_keepalive", None)
         if self._config.mode is Mode.UNIX:
-            driver_class = redis.UnixDomainSocketConnection
-            arguments.update(path=address.host)
-        else:
-            self._wait_for_resolver(address.host, deadline)
-            driver_class = redis.SSLConnection if self._config.tls else redis.Connection
-            arguments.update(host=address.host, port=address.port, socket_keepalive=keepalive)
-        driver = driver_class(**arguments)
-        # Leave half of the time for the host's second address and for the command itself.
-        available_s = deadline.left() / 2
-        driver.socket_timeout = min(available_s, options.get("socket_timeout", math.inf))
-        driver.socket_connect_timeout = min(available_s, options.get("socket_connect_timeout", driver.socket_timeout))
-        # Skip CLIENT SETINFO, which costs round trips and needs another permission.
-        driver.lib_name = None
-        driver.lib_version = None
-        driver.driver_info = None
-        driver.connect()
-        return NodeConnection(address, driver, options)
+            driver = redis.UnixDomainSocketConnection(path=address.host, **arguments)  # type: ignore[no-untyped-call]
+            _handshake(driver, options, deadline)
+            return NodeConnection(address, driver, options)
+        driver_class: Any = _TlsDriver if self._config.tls else _TcpDriver
+        tcp_driver = driver_class(host=address.host, port=address.port, **arguments)
+        tcp_driver.open_socket = self._openers.setdefault(address, SocketOpener(address)).open(options, deadline)
+        try:
+            _handshake(tcp_driver, options, deadline)
+        except BaseException:
+            tcp_driver.open_socket.close()
+            raise
+        return NodeConnection(address, tcp_driver, options)
 
-    def _wait_for_resolver(self, host: str, deadline: Deadline) -> None:
-        """Raise TimeoutError if the resolver hangs. It has no timeout, so it runs in one thread per host."""
 
-        def resolve() -> None:
-            with suppress(OSError, UnicodeError):  # The driver repeats the lookup and reports the error.
-                socket.getaddrinfo(host, None)
-
-        thread = self._lookups.get(host)
-        if thread is None or not thread.is_alive():
-            try:
-                thread = threads.spawn(f"lookup-{host}", resolve)
-            except RuntimeError:  # Threads cannot start during interpreter shutdown.
-                return
-            self._lookups[host] = thread
-        thread.join(deadline.left())
-        if thread.is_alive():
-            raise TimeoutError(f"the host name {host!r} was not resolved in time")
+def _handshake(driver: Any, options: Mapping[str, Any], deadline: Deadline) -> None:
+    """Let the driver set up TLS, authenticate and select the database."""
+    driver.socket_timeout = min(deadline.left() / 2, options.get("socket_timeout", math.inf))
+    driver.socket_connect_timeout = connect_timeout_s(options, deadline)
+    # Skip CLIENT SETINFO, which costs round trips and needs another permission.
+    driver.lib_name = None
+    driver.lib_version = None
+    driver.driver_info = None
+    driver.connect()
 
 
 def _typed_redirect(error: redis.ResponseError) -> Any:

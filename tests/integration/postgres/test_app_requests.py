@@ -129,7 +129,7 @@ def test_second_transaction_waits_for_the_first(server, store, admin, app_connec
 
 
 def test_callers_settings_are_used_and_kept(server, store, app_connection):
-    settings = "SELECT name, setting FROM pg_settings WHERE name !~ '^(tcp_keepalives|plpgsql)'"
+    settings = "SELECT name, setting FROM pg_settings WHERE name !~ '^(tcp_|client_connection_check|plpgsql)'"
     app_connection.execute("SET search_path = nowhere; SET lock_timeout = '50ms'")
     before = app_connection.execute(settings).fetchall()
     assert store._send_in_transaction(app_connection, CREATE._replace(job="other"))

@@ -2,10 +2,20 @@
 
 -- Detect a vanished client within 30 seconds instead of the default two hours, until the transaction ends. The run
 -- cannot be taken over while the transaction is open.
-CREATE OR REPLACE FUNCTION {schema}.shorten_keepalive_8() RETURNS void LANGUAGE sql AS $function$
-    SELECT set_config('tcp_keepalives_idle', '15', true),
+CREATE OR REPLACE FUNCTION {schema}.shorten_keepalive_8() RETURNS void LANGUAGE plpgsql AS $function$
+BEGIN
+    -- Keepalive covers an idle connection, and tcp_user_timeout one on which a response is unacknowledged.
+    PERFORM set_config('tcp_keepalives_idle', '15', true),
         set_config('tcp_keepalives_interval', '5', true),
-        set_config('tcp_keepalives_count', '3', true)
+        set_config('tcp_keepalives_count', '3', true),
+        set_config('tcp_user_timeout', '30000', true);
+    BEGIN
+        -- Otherwise the server looks at the connection only when a long statement has ended.
+        PERFORM set_config('client_connection_check_interval', '1000', true);
+    EXCEPTION WHEN undefined_object OR invalid_parameter_value THEN
+        NULL;  -- PostgreSQL 13 lacks the setting, and some operating systems do not support it.
+    END;
+END
 $function$;
 
 -- Return whether the attempt still holds its run. If it does, the run cannot be taken over, superseded or released
