@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import chain
+from itertools import chain, islice
 from typing import Any
 
 from leaselib._model.metadata import DECODE_ERRORS, EntryKind
@@ -32,6 +32,7 @@ from leaselib._util import clock
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis import _codec
+from leaselib.stores.redis._codec import Operation
 from leaselib.stores.redis._config import RedisConfig
 from leaselib.stores.redis._errors import DRIVER_ERRORS, is_full_server, malformed_data_error
 from leaselib.stores.redis._executor import Access, Result, ScriptExecutor
@@ -48,6 +49,8 @@ RECLAIMED_JOBS = 500
 """How many expired jobs are deleted when a full server has refused a write."""
 RECLAIM_INTERVAL_NS = 5_000_000_000
 """How long a process waits before it looks again, if a full server had no expired job."""
+
+_Results = Sequence[Result | StoreError]
 
 
 @dataclass(frozen=True)
@@ -162,39 +165,43 @@ class RedisConnection:
 
     def _run_operations(self, requests: Sequence[AnyRequest], deadline: Deadline) -> list[Any]:
         """Send the batch's script calls. Return a response, an error or one of `_UNFINISHED` for each request."""
-        must_search = self._keyspace.sharded or not self._shared.cursors.is_migrated  # Any entry may be wrong.
-        encoded = [
-            [] if must_search and type(request) is FindJobs else _codec.encode_request(request, self._keyspace)
-            for request in requests
-        ]
+        encoded = [self._encode(request) for request in requests]
         all_operations = list(chain.from_iterable(encoded))
-        results = iter(self._executor.run(all_operations, deadline, self._required_access(requests)))
-        responses: list[Any] = []
-        written: dict[Node, dict[int, str | None]] = {}  # The jobs by their position in the batch.
-        for request, operations in zip(requests, encoded, strict=True):
-            if type(request) is GetJobStates:
-                states = [self._decode(request, operation.keys, next(results)) for operation in operations]
-                responses.append(_find_store_failure(states) or states)
-            elif type(request) is PreviewClaims:
-                previews = [next(results) for _ in operations]
-                outcomes = [preview.value if isinstance(preview, Result) else None for preview in previews]
-                responses.append(_find_store_failure(previews) or outcomes)
-            elif type(request) is FindJobs and must_search:
-                responses.append(_NeedsSearch(request))
-            elif type(request) is FindJobs and request.index_name == "abandoned":
-                responses.append(_search_if_any(request, next(results)))
-            elif type(request) is ScanExpired or type(request) is ListJobs:
-                result = next(results)
-                responses.append(result if isinstance(result, StoreError) else _NeedsRecords(request, result))
-            else:
-                keys, result = operations[0].keys, next(results)
-                response = self._decode(request, keys, result)
-                if self._config.wait_replicas and isinstance(result, Result) and _needs_replication(request, response):
-                    written.setdefault(result.node, {})[len(responses)] = keys.job
-                responses.append(response)
-        for node, jobs in written.items():
-            self._confirm_replication(node, jobs, responses, deadline)
+        all_results = iter(self._executor.run(all_operations, deadline, self._required_access(requests)))
+        results = [list(islice(all_results, len(operations))) for operations in encoded]
+        responses = list(map(self._build_response, requests, encoded, results))
+        if self._config.wait_replicas:
+            for node, jobs in _writes_to_confirm(requests, encoded, results, responses).items():
+                self._confirm_replication(node, jobs, responses, deadline)
         return responses
+
+    def _encode(self, request: AnyRequest) -> Sequence[Operation]:
+        """Return a request's operations. A query has none if any index entry may be wrong, since it needs a search."""
+        if type(request) is FindJobs and (self._keyspace.sharded or not self._shared.cursors.is_migrated):
+            return []
+        return _codec.encode_request(request, self._keyspace)
+
+    def _build_response(self, request: AnyRequest, operations: Sequence[Operation], results: _Results) -> Any:
+        """Combine the results of one request's operations."""
+        if type(request) is GetJobStates:
+            pairs = zip(operations, results, strict=True)
+            states = [self._decode(request, operation.keys, result) for operation, result in pairs]
+            return _find_store_failure(states) or states
+        if type(request) is PreviewClaims:
+            outcomes = [result.value if isinstance(result, Result) else None for result in results]
+            return _find_store_failure(results) or outcomes
+        if type(request) is FindJobs and not operations:
+            return _NeedsSearch(request)
+
+        (operation,), (result,) = operations, results
+        if isinstance(result, StoreError):
+            return result
+        if type(request) is FindJobs and request.index_name == "abandoned":
+            # The result only names candidates. An idle store has none, which saves the second step.
+            return _NeedsSearch(request) if result.value else FoundJobs(jobs=(), total=0)
+        if type(request) is ScanExpired or type(request) is ListJobs:
+            return _NeedsRecords(request, result)
+        return self._decode(request, operation.keys, result)
 
     def _required_access(self, requests: Sequence[AnyRequest]) -> Access:
         access = Access.READ
@@ -272,11 +279,20 @@ class RedisConnection:
                 responses[position] = error
 
 
-def _search_if_any(request: FindJobs, candidates: Result | StoreError) -> FoundJobs | _NeedsSearch | StoreError:
-    """Answer a query at once if it has no candidates, as on an idle store."""
-    if isinstance(candidates, StoreError):
-        return candidates
-    return _NeedsSearch(request) if candidates.value else FoundJobs(jobs=(), total=0)
+def _writes_to_confirm(
+    requests: Sequence[AnyRequest],
+    encoded: Sequence[Sequence[Operation]],
+    results: Sequence[_Results],
+    responses: Sequence[object],
+) -> dict[Node, dict[int, str | None]]:
+    """Return, for each node, the writes that must wait for its replicas: their jobs by their position in the batch."""
+    writes: dict[Node, dict[int, str | None]] = {}
+    for position, request in enumerate(requests):
+        if _needs_replication(request, responses[position]):
+            (operation,), (result,) = encoded[position], results[position]
+            if isinstance(result, Result):
+                writes.setdefault(result.node, {})[position] = operation.keys.job
+    return writes
 
 
 def _find_store_failure(results: Sequence[object]) -> StoreError | None:

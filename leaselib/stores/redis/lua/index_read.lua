@@ -1,5 +1,9 @@
 -- Reading the indexes. See _index_reader.py for the client's part.
 --
+-- A query selects the jobs from (min_ms, min_name) up to max_ms, ordered by time and then by name. Each way to read an
+-- index returns { rows, count }. The rows are the page given by offset and limit, as { job, time, job, time, ... }. The
+-- count covers all selected jobs. It may stop at count_limit, and is 0 if that limit is 0.
+--
 -- Older ACLs grant no command that counts, so each count falls back to listing the members.
 
 local HAS_NO_TIMES = { all = true, code = true, failed = true, requested = true, running = true }
@@ -8,29 +12,36 @@ local function members(index, max, offset, limit)
   return call('ZRANGEBYSCORE', index_keys[index], '-inf', max, 'LIMIT', offset, limit)
 end
 
-local function read_by_name(key, first, last, offset, limit, count_limit)
-  local names = call('ZRANGEBYLEX', key, first, last, 'LIMIT', offset, limit)
-  if count_limit == 0 then return names, 0 end
-  return names, try(call, 'ZLEXCOUNT', key, first, last) or #call('ZRANGEBYLEX', key, first, last, 'LIMIT', 0, count_limit)
+-- Return a page of the members between two bounds of ZRANGEBYLEX, and their count.
+local function read_lexical_range(key, first, last, query)
+  local page = call('ZRANGEBYLEX', key, first, last, 'LIMIT', query.offset, query.limit)
+  if query.count_limit == 0 then return page, 0 end
+  local count = try(call, 'ZLEXCOUNT', key, first, last)
+  if count then return page, count end
+  return page, #call('ZRANGEBYLEX', key, first, last, 'LIMIT', 0, query.count_limit)
 end
 
-local function read_due(handler, min, min_name, max, ...)
-  local prefix = due_prefix(handler, min)
-  local found, count = read_by_name(index_keys.due, '[' .. prefix .. min_name, '(' .. due_prefix(handler, max + 1), ...)
-  local time_start = #encode(handler) + 1
+-- Read one handler's part of the index `due`. A member consists of the handler, a time of fixed width, and the job.
+local function read_due(handler, query)
+  local prefix = due_prefix(handler, query.min_ms)
+  local first = '[' .. prefix .. query.min_name
+  local last = '(' .. due_prefix(handler, query.max_ms + 1)
+  local page, count = read_lexical_range(index_keys.due, first, last, query)
+  local time_start, time_end = #encode(handler) + 1, #prefix
   local rows = {}
-  for i, member in ipairs(found) do
-    rows[2 * i - 1] = string.sub(member, #prefix + 1)
-    rows[2 * i] = format_integer(string.sub(member, time_start, #prefix) + MIN_TIME_MS)
+  for i, member in ipairs(page) do
+    local job = string.sub(member, time_end + 1)
+    local time = string.sub(member, time_start, time_end) + MIN_TIME_MS
+    rows[2 * i - 1], rows[2 * i] = job, format_integer(time)
   end
   return { rows, count }
 end
 
--- Read an index in which every time is 0, starting at a name.
-local function read_from_name(key, min_name, ...)
-  local names, count = read_by_name(key, '[' .. min_name, '+', ...)
+-- Read an index in which every time is 0, so that Redis can seek to min_name.
+local function read_by_name(key, query)
+  local page, count = read_lexical_range(key, '[' .. query.min_name, '+', query)
   local rows = {}
-  for i, name in ipairs(names) do rows[2 * i - 1], rows[2 * i] = name, 0 end
+  for i, job in ipairs(page) do rows[2 * i - 1], rows[2 * i] = job, 0 end
   return { rows, count }
 end
 
@@ -56,20 +67,29 @@ local function count_before(key, time, name)
   return low
 end
 
-local function read_by_time(key, min, min_name, max, offset, limit, count_limit)
-  local skipped = min_name ~= '' and min <= max and count_before(key, min, min_name) or 0
-  local rows = call('ZRANGEBYSCORE', key, min, max, 'WITHSCORES', 'LIMIT', offset + skipped, limit)
-  if count_limit == 0 then return { rows, 0 } end
-  local total = try(call, 'ZCOUNT', key, min, max)
-  return { rows, total and total - skipped or #call('ZRANGEBYSCORE', key, min, max, 'LIMIT', skipped, count_limit) }
+-- Read an index whose scores are the times. Redis can seek only to min_ms, so the jobs before min_name are skipped.
+local function read_by_time(key, query)
+  local min_ms, max_ms = query.min_ms, query.max_ms
+  local skipped = 0
+  if query.min_name ~= '' and min_ms <= max_ms then skipped = count_before(key, min_ms, query.min_name) end
+  local rows = call('ZRANGEBYSCORE', key, min_ms, max_ms, 'WITHSCORES', 'LIMIT', skipped + query.offset, query.limit)
+  if query.count_limit == 0 then return { rows, 0 } end
+  local count = try(call, 'ZCOUNT', key, min_ms, max_ms)
+  if count then return { rows, count - skipped } end
+  return { rows, #call('ZRANGEBYSCORE', key, min_ms, max_ms, 'LIMIT', skipped, query.count_limit) }
 end
 
--- Return [[job, time, job, time, ...], count]. The count may exceed its limit.
-function operations.read_index(_, _, index, handler, min, min_name, max, ...)
-  if index == 'due' then return encode(read_due(handler, min, min_name, max, ...)) end
-  local key = index_keys[index]
-  local can_seek = min_name ~= '' and HAS_NO_TIMES[index] and min == 0 and max >= 0
-  return encode(can_seek and try(read_from_name, key, min_name, ...) or read_by_time(key, min, min_name, max, ...))
+function operations.read_index(_, _, index, handler, min_ms, min_name, max_ms, offset, limit, count_limit)
+  local query = {
+    min_ms = min_ms, min_name = min_name, max_ms = max_ms, offset = offset, limit = limit, count_limit = count_limit,
+  }
+  if index == 'due' then return encode(read_due(handler, query)) end
+  local starts_at_name = min_name ~= '' and min_ms == 0 and max_ms >= 0
+  if HAS_NO_TIMES[index] and starts_at_name then
+    local found = try(read_by_name, index_keys[index], query)  -- Older ACLs refuse this.
+    if found then return encode(found) end
+  end
+  return encode(read_by_time(index_keys[index], query))
 end
 
 -- Return the members of an index whose time has come. A limit of -1 means all.
@@ -96,9 +116,13 @@ function operations.list_jobs()
   local in_job_set = to_set(names)
   local is_code = to_set(call('ZREVRANGEBYSCORE', index_keys.code, '+inf', '-inf'))
   for _, name in ipairs(call('ZREVRANGEBYSCORE', index_keys.all, '+inf', '-inf')) do
-    -- A forgotten job is listed again if the clock is set back.
-    local forgotten = sharded and is_code[name] and not in_job_set[name] and load_indexed(name).forgotten
-    if not is_code[name] or (forgotten and now <= forgotten) then names[#names + 1] = name end
+    if not is_code[name] then
+      names[#names + 1] = name
+    elseif sharded and not in_job_set[name] then
+      -- A forgotten job is listed again if the clock is set back.
+      local forgotten_ms = load_indexed(name).forgotten
+      if forgotten_ms and now <= forgotten_ms then names[#names + 1] = name end
+    end
   end
   return encode(names)
 end
