@@ -434,9 +434,9 @@ def store_under_test() -> Iterator[store_registry.StoreUnderTest]:
 
 
 class PgBouncer:
-    """PgBouncer in transaction mode, with at most `pool` server connections."""
+    """PgBouncer in transaction mode, with at most `pool` server connections and further lines of `settings`."""
 
-    def __init__(self, folder: Path, server: PostgresServer, pool: int = 1) -> None:
+    def __init__(self, folder: Path, server: PostgresServer, pool: int = 1, settings: str = "") -> None:
         self.folder = folder
         self.port = free_port()
         program = require_program("pgbouncer")
@@ -445,7 +445,7 @@ class PgBouncer:
             f"[databases]\n* = user=postgres host=127.0.0.1 port={server.port}\n"
             f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\nunix_socket_dir =\n"
             f"auth_type = any\npool_mode = transaction\ndefault_pool_size = {pool}\nmax_client_conn = 200\n"
-            f"admin_users = admin\nserver_login_retry = 1\n"
+            f"admin_users = admin\nserver_login_retry = 1\n{settings}"
         )
         config.chmod(0o644)
         self._argv = [program, config]
@@ -483,10 +483,10 @@ class PgBouncer:
 
 
 @contextlib.contextmanager
-def pgbouncer(server: PostgresServer, pool: int = 1) -> Iterator[PgBouncer]:
+def pgbouncer(server: PostgresServer, pool: int = 1, settings: str = "") -> Iterator[PgBouncer]:
     """Run PgBouncer in front of a server."""
     with server_folder() as folder:
-        bouncer = PgBouncer(folder, server, pool)
+        bouncer = PgBouncer(folder, server, pool, settings)
         bouncer.start()
         try:
             yield bouncer

@@ -25,6 +25,8 @@ INSTALL_HINTS = {
     "apache2": "apt-get install apache2-bin",
     "mod_wsgi": "apt-get install libapache2-mod-wsgi-py3",
     "cc": "apt-get install gcc libc6-dev",
+    "ip": "apt-get install iproute2",
+    "nft": "apt-get install nftables",
     "unshare": "apt-get install util-linux",
 }
 

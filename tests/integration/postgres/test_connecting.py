@@ -2,12 +2,12 @@
 
 import socket
 import sys
-import threading
 
 import pytest
 
 from leaselib import StoreError
 from leaselib._util import threads
+from tests.support.resolver import fake_resolver
 from tests.support.sql_stores import (
     raises_transient,
 )
@@ -15,29 +15,10 @@ from tests.support.sql_stores import (
 pytestmark = pytest.mark.system
 
 
-class FakeResolver:
-    """A replacement for socket.getaddrinfo. libpq's own resolver does not know these names."""
-
-    def __init__(self):
-        self.addresses = {"db.test": ["127.0.0.1"]}
-        self.lookups = 0
-        self.responding = threading.Event()
-        self.responding.set()
-
-    def __call__(self, host, port, **options):
-        self.lookups += 1
-        assert self.responding.wait(30)
-        if host not in self.addresses:
-            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
-        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, port)) for address in self.addresses[host]]
-
-
 @pytest.fixture
-def resolver(store, monkeypatch):
-    resolver = FakeResolver()
-    monkeypatch.setattr(socket, "getaddrinfo", resolver)
-    yield resolver
-    resolver.responding.set()
+def resolver(store):
+    with fake_resolver() as resolver:
+        yield resolver
 
 
 @pytest.fixture

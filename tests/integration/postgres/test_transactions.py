@@ -58,6 +58,7 @@ def test_keepalive_is_shortened_for_the_transaction_only(operation, app_connecti
     default_s = detection_time_s()
     assert operation(app_connection)
     assert detection_time_s() == 30
+    assert app_connection.execute("SHOW tcp_user_timeout").fetchone() == ("30000" if sys.platform == "linux" else "0",)
     app_connection.commit()
     assert detection_time_s() == default_s > 3600
 

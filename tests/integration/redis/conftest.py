@@ -7,6 +7,7 @@ import pytest
 from leaselib.stores.redis import RedisStore
 from tests.support.proxy import Proxy
 from tests.support.redis_servers import ALL_LABELS, RedisCluster, RedisServer, program, replica_of
+from tests.support.resolver import fake_resolver
 
 
 @pytest.fixture(params=ALL_LABELS)
@@ -59,3 +60,9 @@ def cluster(shared_cluster):
     """A healthy, empty Redis Cluster."""
     shared_cluster.reset()
     return shared_cluster
+
+
+@pytest.fixture
+def resolver():
+    with fake_resolver() as resolver:
+        yield resolver

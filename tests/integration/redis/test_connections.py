@@ -14,7 +14,7 @@ import pytest
 
 from leaselib._model.requests import Purge
 from tests.support.claims import assert_transient, claim, due, win
-from tests.support.redis_data import MILLISECOND, scan
+from tests.support.redis_data import MILLISECOND, assert_permanent, scan
 from tests.support.redis_stand_ins import command_filter
 from tests.support.waiting import until
 
@@ -139,19 +139,16 @@ def test_timeout_covers_the_handshake(url, connect):
         assert_times_out(store.ping, 0.3)
 
 
-@pytest.mark.timing
-def test_timeout_covers_name_resolution(monkeypatch, connect):
-    release = threading.Event()
+def test_error_reply_on_a_used_connection_keeps_its_cause(primary, connect):
+    def reject_if_revoked(command):
+        return [b"AUTH", b"nobody", b"wrong"] if is_revoked else command
 
-    def hang(*args, **kwargs):
-        release.wait(20)
-        raise socket.gaierror
-
-    monkeypatch.setattr(socket, "getaddrinfo", hang)
-    try:
-        assert_times_out(connect("redis://some-host.example").ping, 0.3)
-    finally:
-        release.set()
+    is_revoked = False
+    with command_filter(primary, reject_if_revoked) as address:
+        store = connect(f"redis://{address}")
+        store.ping()
+        is_revoked = True
+        assert_permanent(store.ping, "username or password")
 
 
 def test_killed_idle_connection_is_replaced(server, store):

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.system
         redis.ResponseError("UNBLOCKED force unblock from blocking operation, instance state changed"),
         redis.ConnectionError("Error 111 connecting to authentication-db:6379. Connection refused."),
         redis.ConnectionError("Error 2 connecting to unix:/run/password/s. No such file"),
-        TimeoutError("the host name 'moved' was not resolved in time"),
+        redis.ConnectionError("Error connecting to moved:6379: Could not resolve the host name within 5 s."),
     ],
     ids=str,
 )

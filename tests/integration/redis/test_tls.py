@@ -61,6 +61,12 @@ def test_wrong_host_name_is_rejected_unless_the_check_is_disabled(certificates, 
         assert connect(f"{url}&ssl_check_hostname=false").ping()
 
 
+def test_certificate_must_match_the_name_rather_than_its_address(certificates, tls_port, resolver, connect):
+    store = connect(f"rediss://db.test:{tls_port}?ssl_ca_certs={certificates.authority}")
+    assert_permanent(store.ping, "certificate verification.*db.test")
+    assert resolver.lookups == 1
+
+
 def test_expired_certificate_is_rejected(certificates, connect):
     expired = certificates.issue("expired", "IP:127.0.0.1", days=0)  # Recent versions of OpenSSL refuse -1.
     issued = int(time.time())

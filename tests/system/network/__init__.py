@@ -1,0 +1,1 @@
+"""Stores and leases while the kernel drops real packets."""
