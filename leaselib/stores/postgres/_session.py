@@ -33,7 +33,7 @@ _STANDBY_WAIT_FUNCTION = "SyncRepWaitForLSN"
 # is sending a large response, it would also keep the batch's locks. A pooler reports a process ID of its own, so the
 # condition leaves its shared sessions unchanged.
 _DETECT_LOST_CLIENT = (
-    "SELECT set_config('tcp_keepalives_idle', '60', false), set_config('tcp_user_timeout', '30000', false) "
+    "SELECT set_config('tcp_keepalives_idle', '60', false), set_config('tcp_user_timeout', '30s', false) "
     "WHERE pg_backend_pid() = {pid}"
 )
 

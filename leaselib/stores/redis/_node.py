@@ -138,19 +138,21 @@ class Connector:
         # The driver's own health check would reconnect without a deadline.
         arguments = {**options, "protocol": 2, "retry": Retry(NoBackoff(), 0), "health_check_interval": 0}
         arguments.pop("socket_keepalive", None)
+        driver_class: Any
         if self._config.mode is Mode.UNIX:
-            driver = redis.UnixDomainSocketConnection(path=address.host, **arguments)  # type: ignore[no-untyped-call]
+            driver_class = redis.UnixDomainSocketConnection
+            driver = driver_class(path=address.host, **arguments)
             _handshake(driver, options, deadline)
             return NodeConnection(address, driver, options)
-        driver_class: Any = _TlsDriver if self._config.tls else _TcpDriver
-        tcp_driver = driver_class(host=address.host, port=address.port, **arguments)
-        tcp_driver.open_socket = self._openers.setdefault(address, SocketOpener(address)).open(options, deadline)
+        driver_class = _TlsDriver if self._config.tls else _TcpDriver
+        driver = driver_class(host=address.host, port=address.port, **arguments)
+        driver.open_socket = self._openers.setdefault(address, SocketOpener(address)).open(options, deadline)
         try:
-            _handshake(tcp_driver, options, deadline)
+            _handshake(driver, options, deadline)
         except BaseException:
-            tcp_driver.open_socket.close()
+            driver.open_socket.close()
             raise
-        return NodeConnection(address, tcp_driver, options)
+        return NodeConnection(address, driver, options)
 
 
 def _handshake(driver: Any, options: Mapping[str, Any], deadline: Deadline) -> None:

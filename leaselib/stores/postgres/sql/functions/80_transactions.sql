@@ -8,10 +8,10 @@ BEGIN
     PERFORM set_config('tcp_keepalives_idle', '15', true),
         set_config('tcp_keepalives_interval', '5', true),
         set_config('tcp_keepalives_count', '3', true),
-        set_config('tcp_user_timeout', '30000', true);
+        set_config('tcp_user_timeout', '30s', true);
     BEGIN
         -- Otherwise the server looks at the connection only when a long statement has ended.
-        PERFORM set_config('client_connection_check_interval', '1000', true);
+        PERFORM set_config('client_connection_check_interval', '1s', true);
     EXCEPTION WHEN undefined_object OR invalid_parameter_value THEN
         NULL;  -- PostgreSQL 13 lacks the setting, and some operating systems do not support it.
     END;
