@@ -1,7 +1,9 @@
 """Run many seeds, and shrink a failing plan to the faults that matter."""
 
 import multiprocessing
+import shlex
 import signal
+import sys
 import traceback
 from collections import Counter
 from dataclasses import dataclass, field
@@ -103,12 +105,13 @@ def describe_failure(result):
     plan = result.plan
     invariants = {violation.id for violation in result.violations}
     kept = shrink(plan, lambda candidate: violated_invariants(candidate) & invariants)
+    faults = ",".join(map(str, kept)) or "none"
     lines = [
         f"seed {plan.seed}: {len(result.violations)} violations",
         *(relative_times(str(violation)) for violation in result.violations[:5]),
         *map(str, plan.jobs),
         f"instances={len(plan.hosts)} workers={plan.workers} shard={plan.shard!r} settled_ms={plan.settled_ms}",
         *(f"fault {index}: {plan.faults[index]}" for index in kept),
-        f"replay: python -m tests.simulation --seed {plan.seed} --faults {','.join(map(str, kept)) or 'none'}",
+        f"replay: {shlex.quote(sys.executable)} -m tests.simulation --seed {plan.seed} --faults {faults}",
     ]
     return "\n  ".join(lines)

@@ -2,6 +2,8 @@
 
 import itertools
 import re
+import shlex
+import sys
 from dataclasses import replace
 
 import pytest
@@ -198,4 +200,4 @@ def test_exception_is_reported_with_a_replay_command(monkeypatch):
     assert [violation.id for violation in result.violations] == ["crash"]
     text = runner.describe_failure(result)
     assert "ZeroDivisionError" in text
-    assert "replay: python -m tests.simulation --seed 0 --faults none" in text
+    assert f"replay: {shlex.quote(sys.executable)} -m tests.simulation --seed 0 --faults none" in text

@@ -1,6 +1,8 @@
 """Every due slot runs or is accounted for on a busy day, and repairs do the missing work once, on every store."""
 
 import re
+import shlex
+import sys
 
 import pytest
 
@@ -13,7 +15,7 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 def assert_days_pass(backend, seeds, new_store):
     for seed in seeds:
         _, violations = run_day(seed, store_arguments=new_store())
-        replay = f"python -m tests.simulation.workday --store {backend} --seed {seed}"
+        replay = f"{shlex.quote(sys.executable)} -m tests.simulation.workday --store {backend} --seed {seed}"
         assert not violations, "\n".join([*map(str, violations[:10]), f"replay: {replay}"])
 
 
