@@ -86,8 +86,8 @@ class Scheduler(ForeignMethodHints):
         store: A `Store`, a URL for `open_store`, or the `Path` of a SQLite file.
         runner: This instance's name. The default combines the host name, the process ID and a random suffix.
         max_workers: The most handlers that run at once on this instance. The default is `min(32, cpus + 4)`.
-        stop_timeout: How long `stop()` waits for handlers. The default is 1 second under a debug reloader, and 2
-            under mod_wsgi.
+        stop_timeout: How long `stop()` waits for handlers. The default is 25 seconds under the `worker` commands, 1
+            under a debug reloader, and 2 under mod_wsgi.
         handle_sigterm: Whether to hand runs over on SIGTERM, if the application does not handle that signal.
         tz: The time zone of schedules that do not name one, such as `Europe/Paris`, or `local` for this machine's.
         poll_interval: How often to check the store for run requests, operator actions and stored jobs. The default
@@ -117,6 +117,8 @@ class Scheduler(ForeignMethodHints):
         elif stop_timeout is DEFAULT_STOP_TIMEOUT_S and detection.is_mod_wsgi():
             stop_timeout = APACHE_STOP_TIMEOUT_S
         self._stop_timeout_ms = duration_ms("stop_timeout", stop_timeout, min_ms=0)
+        self._has_default_stop_timeout = stop_timeout is DEFAULT_STOP_TIMEOUT_S
+        self._on_stop_signal: Callable[[], None] = lambda: None
         self._tz = chosen_zone(tz) or DEFAULT_ZONE
         self._defaults: dict[str, Any] = dict(options)
         job_options(self._defaults, Scheduler.__init__)
@@ -887,7 +889,11 @@ class Scheduler(ForeignMethodHints):
             while self._is_started() and not signal_received():
                 clock.sleep(STOP_POLL_INTERVAL_S)
             if signal_received():
+                self._on_stop_signal()
                 self.stop()
+
+    def _is_simulated(self) -> bool:
+        return self._launcher is not self._process
 
     def _after_fork(self) -> None:
         self._process.after_fork()

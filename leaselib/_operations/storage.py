@@ -16,6 +16,7 @@ from leaselib._model.views import Instance, Run
 from leaselib._operations.creation_clock import CreationClock
 from leaselib._operations.local_jobs import LocalJobs
 from leaselib._util import clock
+from leaselib._util.suggestions import Invocation
 from leaselib._util.validation import timeout_s
 from leaselib.errors import StoreError
 
@@ -37,6 +38,7 @@ class Storage(Protocol):
     sharded: bool
     wait_replicas: int
     _creation_clock: CreationClock
+    _invocation: Invocation
     _local_jobs: LocalJobs
 
     @property

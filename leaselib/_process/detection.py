@@ -81,7 +81,15 @@ def disabled_reason() -> str | None:
         return "this process is a pool worker; call start() from a task or initializer to run jobs in it"
     if is_reloader_parent():
         return "this process only watches files for a debug reloader"
+    if _is_run_here_command():
+        return "`leaselib run --here` runs only the job that it names"
     return None
+
+
+def _is_run_here_command() -> bool:
+    """Read the command line, because an application may call `start()` before its framework runs the command."""
+    arguments = iter(sys.argv[1:])
+    return all(word in arguments for word in ("leaselib", "run", "--here"))  # In this order.
 
 
 def _is_disabled_by_environment() -> bool:
@@ -120,6 +128,12 @@ def _is_loading_application() -> bool:
         if _package(frame) in _POOL_PACKAGES:
             break  # In a forked child, the remaining frames are the parent's.
     return False
+
+
+def importing_module() -> str | None:
+    """Return the innermost module that this thread is importing, such as a `wsgi` that calls an application factory."""
+    modules = (module for module, function in map(_function, _current_stack()) if function == "<module>")
+    return next((module for module in modules if module != "__main__"), None)
 
 
 def loading_django_command() -> str | None:

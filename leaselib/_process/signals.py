@@ -82,9 +82,23 @@ def exit_on_signals() -> Iterator[None]:
         yield
 
 
+def interrupt_on_signals() -> contextlib.AbstractContextManager[object]:
+    """Treat the signals that would kill the process like Ctrl-C."""
+    return _hooked(filter(_has_default_action, (*TERMINATION_SIGNALS, *SERVICE_SIGNALS)), kind=_InterruptHook)
+
+
+class _InterruptHook(SignalHook):
+    """Leaves `received` unset, or the interrupted handler's failure would be held back for a `stop()`."""
+
+    def __call__(self, _number: int, _frame: FrameType | None) -> None:
+        raise KeyboardInterrupt
+
+
 @contextlib.contextmanager
-def _hooked(numbers: Iterable[signal.Signals], handler: SignalHandler | None = None) -> Iterator[list[SignalHook]]:
-    hooks = [SignalHook(number, handler) for number in numbers] if _in_main_thread() else []
+def _hooked(
+    numbers: Iterable[signal.Signals], handler: SignalHandler | None = None, kind: type[SignalHook] = SignalHook
+) -> Iterator[list[SignalHook]]:
+    hooks = [kind(number, handler) for number in numbers] if _in_main_thread() else []
     try:
         yield hooks
     finally:

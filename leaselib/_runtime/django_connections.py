@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import sys
+import threading
 
+from leaselib._process import detection
 from leaselib._util.logs import get_logger
 
 _log = get_logger("leaselib.engine")
@@ -16,7 +18,12 @@ def close_stale_django_connections() -> None:
         return
     conf = sys.modules.get("django.conf")
     try:
-        if conf is not None and conf.settings.configured:
+        if conf is not None and conf.settings.configured and not _is_thread_of_test():
             close()
     except Exception:  # noqa: BLE001  This must not change a run's outcome or stop the delivery of events.
         _log.exception("Django could not close this thread's database connections.")
+
+
+def _is_thread_of_test() -> bool:
+    """Return whether a test has called `run --here`. Closing its connections would end its transaction."""
+    return threading.current_thread() is threading.main_thread() and detection.is_django_test()

@@ -85,7 +85,7 @@ class Engine:
         self.phase = Phase.RUNNING
         self.handlers_ended = False
         self.shards: dict[str, SchedulerThread] = {}
-        self.events = EventDelivery(application.listeners, settings, store._command_url)
+        self.events = EventDelivery(application.listeners, settings, store._invocation)
         self._store = store
         self._settings = settings
         self._pings = Pings(settings)
@@ -211,10 +211,13 @@ class Engine:
         return coordinator
 
     def _claim_manual_run(self, coordinator: Coordinator, name: str, deadline_ms: int) -> RunNowClaim:
-        claim = coordinator.run_now(name, clock.SYSTEM.boot_ms())
+        claim = self._queue_manual_claim(coordinator, name)
         self._wake_threads()
         self._group.wait_for(lambda: claim.outcome is not None, deadline_ms)
         return claim
+
+    def _queue_manual_claim(self, coordinator: Coordinator, name: str) -> RunNowClaim:
+        return coordinator.run_now(name, clock.SYSTEM.boot_ms())
 
     def _has_queued_manual_run(self, name: str) -> bool:
         queued = self._workers.pool.queue
@@ -269,8 +272,7 @@ class Engine:
 
     def _ping_failure(self, job: str, slot_ms: int, handler: str | None = None) -> None:
         """Queue the failure ping for a slot that has no runner to send it."""
-        coordinator = self._coordinator_of(job)
-        owner = self._instance.handlers.get(handler or "") if coordinator is None else coordinator.jobs[job]
+        owner = self._instance.find_job(job) or self._instance.handlers.get(handler or "")
         if owner is not None and owner.options.ping is not None:
             self._pings.put("failed", job, owner.options.ping, slot_ms)
 

@@ -18,7 +18,7 @@ from leaselib._runtime.listeners import Listeners
 from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
-from leaselib._util.suggestions import URL_PLACEHOLDER
+from leaselib._util.suggestions import UNKNOWN_STORE, Invocation, invoked_as
 from leaselib.events import Event, EventName
 
 QUEUE_SIZE = 10_000
@@ -59,14 +59,15 @@ class EventDelivery(Consumer[Callable[[], None]]):
     """
 
     def __init__(
-        self, listeners: Listeners, settings: RuntimeSettings = DEFAULT_SETTINGS, store_url: str = URL_PLACEHOLDER
+        self, listeners: Listeners, settings: RuntimeSettings = DEFAULT_SETTINGS, invocation: Invocation = UNKNOWN_STORE
     ) -> None:
         super().__init__("events", settings)
         self.dropped = 0
         self._listeners = listeners
         self._queue: deque[Callable[[], None]] = deque(maxlen=QUEUE_SIZE)
         self._drops_reported = 0
-        self._event_log = EventLog(store_url)
+        self._event_log = EventLog()
+        self._invocation = invocation
 
     def is_wanted(self, name: str, reason: str | None = None, error: str | None = None) -> bool:
         """Return whether such an event has a listener or would be logged."""
@@ -89,6 +90,10 @@ class EventDelivery(Consumer[Callable[[], None]]):
         self.close()
         self._consume_if_no_thread()
         self.join(timeout_ms / 1000)
+
+    def _run(self) -> None:
+        with invoked_as(self._invocation):
+            super()._run()
 
     def _take(self) -> Callable[[], None] | None:
         self._changed.wait_for(lambda: self._queue or self._closed)

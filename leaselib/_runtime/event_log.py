@@ -11,7 +11,7 @@ from leaselib._model.metadata import LOST_REASONS, MAX_SKIP_COUNT, format_skip_c
 from leaselib._runtime.failures import Failure, describe_error
 from leaselib._util.formatting import escape
 from leaselib._util.logs import LibraryLogger, get_logger
-from leaselib._util.suggestions import URL_PLACEHOLDER, suggest_command
+from leaselib._util.suggestions import suggest_command
 from leaselib.events import Event
 
 _scheduler_log = get_logger("leaselib.scheduler")
@@ -44,8 +44,7 @@ def is_logged(name: str, reason: str | None, error: str | None) -> bool:
 class EventLog:
     """Logs one instance's events. When many jobs lose slots at once, it warns with a summary instead of each event."""
 
-    def __init__(self, store_url: str = URL_PLACEHOLDER) -> None:
-        self._store_url = store_url
+    def __init__(self) -> None:
         self._period_start: datetime | None = None
         self._lost_events = 0
         self._next_summary = 0
@@ -63,7 +62,7 @@ class EventLog:
         if event.handed_over or (_is_loss(event.name, event.reason) and self._count_loss(event)):
             level = logging.INFO
         needs_advice = level == logging.WARNING and _is_loss(event.name, event.reason)
-        _write(event, level, failure, _explain_loss(event, self._store_url) if needs_advice else "")
+        _write(event, level, failure, _explain_loss(event) if needs_advice else "")
 
     def _count_loss(self, event: Event) -> bool:
         """Count the slots of an event, and return whether a summary stands in for its warning."""
@@ -89,7 +88,7 @@ class EventLog:
                 format_skip_count(self._lost_slots.total()),
                 self._period_start,
                 ", ".join(f"{format_skip_count(count)} {reason}" for reason, count in self._lost_slots.most_common()),
-                suggest_command("status --lost", url=self._store_url),
+                suggest_command("status --lost"),
             )
 
 
@@ -143,15 +142,15 @@ def _make_record(logger: logging.Logger, level: int, event: Event, advice: str) 
     return record
 
 
-def _explain_loss(event: Event, store_url: str) -> str:
+def _explain_loss(event: Event) -> str:
     job = str(event.job)
     subject, pronoun = ("These slots are", "them") if (event.count or 1) > 1 else ("This slot is", "it")
     if event.count == MAX_SKIP_COUNT:
         subject = f"These {format_skip_count(event.count)} slots are"
     return (
-        f"{subject} lost, because {_LOSS_CAUSES[str(event.reason)]}. Unless the job has covers_missed=True, run "
-        f"{pronoun} with {suggest_command('rerun --lost', job, url=store_url)} or drop {pronoun} with "
-        f"{suggest_command('dismiss', job, url=store_url)}."
+        f"{subject} lost, because {_LOSS_CAUSES[str(event.reason)]}. Run "
+        f"{pronoun} with {suggest_command('rerun --lost', job)} or drop {pronoun} with "
+        f"{suggest_command('dismiss', job)}."
     )
 
 

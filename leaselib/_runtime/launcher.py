@@ -183,6 +183,10 @@ class ProcessLauncher:
     def _runner_name(self) -> str:
         if self._runner is not None and not self._forked:
             return self._runner
+        return self.unique_runner_name()
+
+    def unique_runner_name(self) -> str:
+        """Return a name that no other instance has, even if they all have the same configured name."""
         prefix = self._runner or socket.gethostname() or "host"
         return f"{prefix[:MAX_RUNNER_PREFIX_LENGTH]}-{os.getpid()}-{randomness.SYSTEM.token()[:6]}"
 

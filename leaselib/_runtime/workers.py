@@ -78,6 +78,14 @@ class Workers:
                     MAIN_THREAD_ADVICE if "interpreter shutdown" in error else THREAD_LIMIT_ADVICE,
                 )
 
+    def run_in_this_thread(self, attempt: ActiveAttempt) -> None:
+        """Execute an attempt in the caller's thread instead of the pool."""
+        self._heartbeats.add_worker()
+        try:
+            self._execute_and_end(attempt)
+        finally:
+            self._heartbeats.remove_worker()
+
     def _spawn(self, work: Callable[[], None]) -> None:
         """Start a worker and its heartbeat thread."""
         self._heartbeats.add_worker()

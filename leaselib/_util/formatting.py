@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
+import unicodedata
 from datetime import datetime
 
 _LARGE_UNITS_S = {"d": 86_400, "h": 3600, "min": 60}
 
 
+def is_displayable(char: str) -> bool:
+    """Return whether a character is printable, or a space of any width."""
+    return char.isprintable() or unicodedata.category(char) == "Zs"
+
+
 def escape(text: str) -> str:
     """Escape unprintable characters, so that text from a store cannot add lines or control a terminal."""
-    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode("ascii") for char in text)
+    if text.isprintable():
+        return text
+    return "".join(char if is_displayable(char) else char.encode("unicode_escape").decode("ascii") for char in text)
 
 
 def format_iso(instant: datetime) -> str:

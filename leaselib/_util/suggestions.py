@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 import shlex
 import sys
@@ -9,6 +10,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import NamedTuple
+
+from leaselib._util.formatting import is_displayable
 
 URL_PLACEHOLDER = "URL"
 SUGGESTION = re.compile(r"`(?=[^`]*leaselib)[^`]*`")
@@ -29,20 +32,22 @@ class Invocation(NamedTuple):
     needs_url: bool = True
 
 
+UNKNOWN_STORE = Invocation()
+
 _invocation: ContextVar[Invocation] = ContextVar("leaselib_invocation")
 
 
 @contextmanager
 def invoked_as(invocation: Invocation) -> Iterator[None]:
-    """Use this invocation in the commands that the current thread suggests."""
-    token = _invocation.set(invocation)
+    """Use this invocation in the commands that the current thread suggests. An enclosing one takes precedence."""
+    token = _invocation.set(_invocation.get(invocation))
     try:
         yield
     finally:
         _invocation.reset(token)
 
 
-def suggest_command(command: str, *names: str, url: str = URL_PLACEHOLDER) -> str:
+def suggest_command(command: str, *names: str) -> str:
     """Return a command in backticks, such as `leaselib rerun URL sync --lost` for ("rerun --lost", "sync").
 
     Call this while building the message, not at import: the program and the URL depend on `invoked_as`.
@@ -50,12 +55,11 @@ def suggest_command(command: str, *names: str, url: str = URL_PLACEHOLDER) -> st
     Args:
         command: The subcommand and its options.
         names: The arguments after the URL, such as a job and a slot. They are quoted for the shell.
-        url: The store's URL, for a message that does not come from the CLI.
     """
-    program, url, needs_url = _invocation.get(Invocation(url=url))
+    program, url, needs_url = _invocation.get(UNKNOWN_STORE)
     subcommand, *options = command.split()
     words = [*program, subcommand]
-    if needs_url or any("://" in name for name in names):  # Such a name would be taken for the URL.
+    if needs_url or any(map(is_taken_for_store, names)):
         words.append(url)
     if any(name.startswith("-") for name in names):
         words += [*options, "--", *names]
@@ -64,7 +68,21 @@ def suggest_command(command: str, *names: str, url: str = URL_PLACEHOLDER) -> st
     return f"`{' '.join(map(_quote, words))}`"
 
 
+def is_taken_for_store(argument: str) -> bool:
+    """Return whether the CLI reads an argument as the store's URL. A web address can only be the name of a job."""
+    scheme, separator, _ = argument.partition("://")
+    return bool(separator) and not scheme.endswith(("http", "https"))
+
+
 def _quote(word: str) -> str:
     if sys.platform == "win32":
         return word if re.fullmatch(r"[\w:/\\.=-]+", word) else '"' + word.replace('"', '""') + '"'
-    return shlex.quote(word)
+    # A backtick would end the suggestion, and logs and terminals show other characters only as escape sequences.
+    parts = itertools.groupby(word, lambda char: char != "`" and is_displayable(char))
+    return "".join((shlex.quote if is_plain else _spell_out)("".join(chars)) for is_plain, chars in parts) or "''"
+
+
+def _spell_out(text: str) -> str:
+    """Return an ASCII expression that every POSIX shell expands to the text."""
+    octal = "".join(f"\\{byte:03o}" for byte in text.encode(errors="surrogateescape"))
+    return f"\"$(printf '{octal}')\""

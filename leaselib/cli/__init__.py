@@ -14,6 +14,7 @@ from leaselib.cli._output import ExitCode, print_error, print_json
 from leaselib.cli._parser import COMMANDS as COMMANDS
 from leaselib.cli._parser import build_parser, parse_arguments
 from leaselib.errors import ConfigurationError, StoreError
+from leaselib.scheduler import Scheduler
 from leaselib.stores import Store, is_safe_to_show, mask_url
 
 __all__ = ["build_parser", "main"]
@@ -36,17 +37,23 @@ def main(argv: Sequence[str] | None = None, *, default_url: str | None = None) -
 
 
 def run_command(
-    argv: Sequence[str], default_url: str | None, test_store: Store | None = None, host_program: Sequence[str] = ()
+    argv: Sequence[str],
+    default_url: str | None,
+    given_store: Store | None = None,
+    host_program: Sequence[str] = (),
+    scheduler: Scheduler | None = None,
 ) -> int:
     """Run a command as `main` does.
 
-    `test_store` is the open store that `default_url` stands for in a test. `host_program` is the framework's command
-    that the user has typed, such as `flask leaselib`.
+    Args:
+        given_store: The store that `default_url` stands for, if no URL leads to it, as in a test.
+        host_program: The framework's command that the user has typed, such as `flask leaselib`.
+        scheduler: The scheduler of that framework's application.
     """
     _prepare_streams()
     try:
-        args = parse_arguments(list(argv), default_url)
-        args.test_store = test_store if args.url == default_url else None
+        args = parse_arguments(list(argv), default_url, scheduler)
+        args.given_store, args.scheduler = (given_store, scheduler) if args.url == default_url else (None, None)
         with invoked_as(current_invocation(args.url, default_url, host_program)):
             code = args.run(args)
         sys.stdout.flush()

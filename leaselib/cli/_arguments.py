@@ -11,6 +11,7 @@ URL_VARIABLE = "LEASELIB_URL"
 MIN_SECONDS = 0.01
 MAX_SECONDS = 86_400
 MAX_INTEGER = 10**9
+MAX_PORT = 65_535
 DEFAULT_JOB_LIMIT = 100
 DEFAULT_JSON_JOB_LIMIT = 1_000
 STATE_FILTERS = {
@@ -40,16 +41,21 @@ def seconds(text: str) -> float:
     )
 
 
-def integer(text: str) -> int:
+def integer(text: str, maximum: int = MAX_INTEGER) -> int:
     """Parse a positive integer."""
     cause = ""
     try:
         value = parse_int(clean_text(text))
-        if 1 <= value <= MAX_INTEGER:
+        if 1 <= value <= maximum:
             return value
     except ParseError as error:
         cause = explain(error)
-    raise ArgumentTypeError(f"expected an integer from 1 to {MAX_INTEGER}, got {text!r:.100}.{cause}")
+    raise ArgumentTypeError(f"expected an integer from 1 to {maximum}, got {text!r:.100}.{cause}")
+
+
+def port(text: str) -> int:
+    """Parse a TCP port."""
+    return integer(text, MAX_PORT)
 
 
 def add_store(parser: ArgumentParser) -> None:
@@ -111,6 +117,16 @@ def add_selectors(parser: ArgumentParser) -> None:
     """Add the arguments that `read_selectors` evaluates."""
     add_handler(parser)
     parser.add_argument("--prefix", metavar="TEXT", help="Select the jobs whose names begin with this text.")
+
+
+def add_health_port(parser: ArgumentParser) -> None:
+    parser.add_argument(
+        "--health-port",
+        type=port,
+        metavar="PORT",
+        help="Serve a liveness probe over HTTP on this port of all interfaces. It responds with 503 if the scheduler "
+        "is stalled or hung calls block a job, and otherwise with 200, even while the store is unavailable.",
+    )
 
 
 def add_yes(parser: ArgumentParser) -> None:

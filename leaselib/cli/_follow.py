@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+from datetime import datetime
 
 from leaselib._model.views import Run
 from leaselib._util import clock
@@ -38,6 +39,12 @@ def follow_run(store: Store, started: Run, args: argparse.Namespace) -> ExitCode
     return ExitCode.SUCCESS if result.status in ("running", "success") else ExitCode.FAILURE
 
 
+def print_changes(previous: Run | None, current: Run, previous_time: datetime, now: datetime) -> None:
+    """Print what has happened to a run since it was last seen."""
+    for text in (*run_changes(previous, current, previous_time, now), *describe_result(current)):
+        print_text(f"{format_time(now, now)}  {text}")
+
+
 def _follow(store: Store, current: Run, args: argparse.Namespace) -> Run:
     """Print the run's changes until it ends, or only once with --detach. Return its last state."""
     previous = None
@@ -45,8 +52,7 @@ def _follow(store: Store, current: Run, args: argparse.Namespace) -> Run:
     while True:
         now = store.now(timeout=args.timeout)
         if not args.json:
-            for text in (*run_changes(previous, current, previous_time, now), *describe_result(current)):
-                print_text(f"{format_time(now, now)}  {text}")
+            print_changes(previous, current, previous_time, now)
         if current.status != "running" or args.detach:
             return current
         clock.sleep(POLL_INTERVAL_S)

@@ -28,8 +28,12 @@ def find_host_program(options: Sequence[str]) -> list[str]:
     if "leaselib" not in sys.argv[1:]:
         return []
     arguments = sys.argv[1 : sys.argv.index("leaselib", 1)]
-    # The arguments of an application factory may include a URL with a password.
-    return [*_launcher(), *("APP" if "://" in word else word for word in arguments), "leaselib", *options]
+    return [*_launcher(), *map(mask_application, arguments), "leaselib", *options]
+
+
+def mask_application(argument: str) -> str:
+    """Hide the call of an application factory if it includes a URL, which may have a password."""
+    return "APP" if "://" in argument else argument
 
 
 def _own_program() -> list[str]:

@@ -6,6 +6,7 @@ Job names and errors come from a store that others can write to. They are escape
 from __future__ import annotations
 
 import importlib.util
+import io
 import json
 import os
 import shutil
@@ -56,6 +57,12 @@ def colorize(text: str, color: Color | None) -> str:
     if color is None or not _supports_color():
         return text
     return f"\x1b[{color.value}m{text}\x1b[0m"
+
+
+def flush_each_line() -> None:
+    """Make the lines that jobs print appear at once, even if standard output is a pipe or file."""
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)
 
 
 def print_text(text: str, color: Color | None = None, indent: int = 4) -> None:

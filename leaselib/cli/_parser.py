@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import argparse
 import inspect
-import itertools
+import re
 import sys
 import textwrap
 from collections.abc import Sequence
 from typing import Any, NoReturn, Protocol
 
+from leaselib._util.suggestions import is_taken_for_store
 from leaselib._version import __version__
 from leaselib.cli._commands import (
     audit,
@@ -41,6 +42,7 @@ from leaselib.cli._commands import (
 )
 from leaselib.cli._output import ExitCode
 from leaselib.errors import ConfigurationError
+from leaselib.scheduler import Scheduler
 
 
 class Command(Protocol):
@@ -84,10 +86,11 @@ COMMANDS: dict[str, Command] = {
 ALIASES = {"audit": ["log"]}
 POSITIONALS = ("url", "job", "slot")
 """The positional arguments that commands use, in command-line order."""
+_LITERAL = "\0"  # No argument of a process can contain it.
 
 EPILOG = """
-Run `leaselib COMMAND --help` for details. Only worker, cron and import create a missing store. No command
-prints a store's password.
+Run `leaselib COMMAND --help` for details. Only worker, cron, import and `run --here` create a missing store. No
+command prints a store's password.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 130 interrupted by Ctrl-C.
 """
@@ -112,7 +115,7 @@ class _Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         self.print_usage(sys.stderr)
-        raise ConfigurationError(message)
+        raise ConfigurationError(message.replace(_LITERAL, ""))
 
 
 def build_parser() -> argparse.ArgumentParser:
@@ -125,31 +128,32 @@ def build_parser() -> argparse.ArgumentParser:
     return parser
 
 
-def parse_arguments(argv: Sequence[str], default_url: str | None) -> argparse.Namespace:
-    """Parse a command line. The URL may be omitted if there is a default."""
-    parser, subparsers = _build_parsers(default_url)
+def parse_arguments(
+    argv: Sequence[str], default_url: str | None, scheduler: Scheduler | None = None
+) -> argparse.Namespace:
+    """Parse a command line. The URL may be omitted if there is a default. `scheduler` is a framework's."""
+    parser, subparsers = _build_parsers(default_url, scheduler)
     if not argv:
         parser.print_help(sys.stderr)
         sys.exit(ExitCode.USAGE)
     if argv[0] not in subparsers:
         return parser.parse_args(argv)  # Prints the help, the version or an error.
     # Only a parser without subcommands can accept options between its positional arguments.
-    arguments = list(argv[1:])
-    if default_url and _starts_names_with_separator(arguments):
-        arguments.insert(0, default_url)
-    args = subparsers[argv[0]].parse_intermixed_args(arguments)
+    args = subparsers[argv[0]].parse_intermixed_args(_mark_literals(argv[1:]))
+    vars(args).update({name: text.removeprefix(_LITERAL) for name, text in vars(args).items() if isinstance(text, str)})
     if default_url:
         _insert_omitted_url(args, default_url)
     return args
 
 
-def _starts_names_with_separator(arguments: list[str]) -> bool:
-    """Return whether `--` protects a name and there is no URL. Without an earlier name, argparse ignores the `--`."""
-    is_protected = any(first == "--" and second.startswith("-") for first, second in itertools.pairwise(arguments))
-    return is_protected and not any("://" in argument for argument in arguments)
+def _mark_literals(arguments: Sequence[str]) -> list[str]:
+    """Protect the values that some versions of argparse drop or take for options: `--`, and those that follow it."""
+    end = arguments.index("--") + 1 if "--" in arguments else len(arguments)
+    options = [re.sub(r"^(--[\w-]+=)--$", rf"\1{_LITERAL}--", argument) for argument in arguments[:end]]
+    return options + [_LITERAL + name for name in arguments[end:]]
 
 
-def _build_parsers(default_url: str | None) -> tuple[_Parser, dict[str, _Parser]]:
+def _build_parsers(default_url: str | None, scheduler: Scheduler | None = None) -> tuple[_Parser, dict[str, _Parser]]:
     parser = _Parser(
         "leaselib", description="Monitor and manage scheduled jobs.", epilog=EPILOG, formatter_class=_HelpFormatter
     )
@@ -166,7 +170,7 @@ def _build_parsers(default_url: str | None) -> tuple[_Parser, dict[str, _Parser]
             formatter_class=_HelpFormatter,
             allow_abbrev=False,
         )
-        subparser.set_defaults(run=command.run, url=default_url, test_store=None, json=False)
+        subparser.set_defaults(run=command.run, url=default_url, scheduler=scheduler, given_store=None, json=False)
         command.add_arguments(subparser)
     return parser, subparsers.choices
 
@@ -175,5 +179,5 @@ def _insert_omitted_url(args: argparse.Namespace, default_url: str) -> None:
     """Shift the positional arguments if argparse took a job name for the URL, as in `leaselib pause JOB`."""
     names = [name for name in POSITIONALS if name in args]
     values = [getattr(args, name) for name in names]
-    if "://" not in args.url and values[-1] is None:
+    if not is_taken_for_store(args.url) and values[-1] is None:
         vars(args).update(zip(names, [default_url, *values[:-1]], strict=True))

@@ -23,6 +23,10 @@ from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import MemoryStore, NotInitializedError, SQLiteStore, Store, mask_url, open_store, suggest_job
 
 
+class UnknownJobError(StoreError):
+    """The store has no job of the given name."""
+
+
 class Snapshot(NamedTuple):
     """The state of a store at one moment.
 
@@ -51,7 +55,7 @@ class Snapshot(NamedTuple):
 
 def open_shared_store(args: argparse.Namespace) -> AbstractContextManager[Store]:
     """Open the store at `args.url`, and create it if necessary."""
-    return closing(_open_url(args.url)) if args.test_store is None else nullcontext(args.test_store)
+    return closing(_open_url(args.url)) if args.given_store is None else nullcontext(args.given_store)
 
 
 def _open_url(url: str) -> Store:
@@ -64,8 +68,8 @@ def _open_url(url: str) -> Store:
 @contextmanager
 def open_existing_store(args: argparse.Namespace) -> Iterator[Store]:
     """Open the store at `args.url` without creating a file, schema or namespace. Existing jobs can still be changed."""
-    if args.test_store is not None:
-        yield args.test_store
+    if args.given_store is not None:
+        yield args.given_store
         return
     with closing(_open_url(args.url).read_only()) as view:
         if isinstance(view, SQLiteStore):
@@ -128,7 +132,7 @@ def read_selection(store: Store, args: argparse.Namespace) -> Snapshot:
 def require_job(store: Store, name: str, timeout: float) -> JobStatus:
     """Return a job's status. Raise StoreError if the job is unknown or has been removed."""
     if not await_registration(store, lambda: _has_job(store, name, timeout), timeout):
-        raise _unknown_job(store, name, timeout)
+        raise unknown_job(store, name, timeout)
     return store.status([name], timeout=timeout)[0]
 
 
@@ -146,7 +150,7 @@ def select_jobs(listing: JobListing, job_filter: str | None, state: JobFilter, l
         return JobPage([job_filter] if listing.matches(job_filter, state) else [], has_more=False)
     page = listing.page(state, job_filter, 0, limit)
     if not page.names and not page.truncated and state == "all":
-        raise _unknown_job(listing.store, job_filter, listing.timeout)
+        raise unknown_job(listing.store, job_filter, listing.timeout)
     return page
 
 
@@ -163,7 +167,7 @@ def _has_job(store: Store, name: str, timeout: float) -> bool:
     return store._local_jobs.get(name) is not None or store.has_job(name, timeout=timeout)
 
 
-def _unknown_job(store: Store, name: str, timeout: float) -> StoreError:
+def unknown_job(store: Store, name: str, timeout: float) -> StoreError:
     if "://" in name:  # A misplaced URL may contain a password.
         name = mask_url(name)
-    return StoreError(f"Unknown job {name!r:.100}. {suggest_job(store, name, timeout)}")
+    return UnknownJobError(f"Unknown job {name!r:.100}. {suggest_job(store, name, timeout)}")

@@ -12,14 +12,17 @@ from leaselib._process import detection
 from leaselib.cli import run_command
 from leaselib.cli._arguments import URL_VARIABLE
 from leaselib.cli._invocation import find_host_program
-from leaselib.cli._output import ExitCode, print_error, print_text
-from leaselib.integrations._hosting import HostedScheduler, UnconfiguredStore
+from leaselib.cli._output import ExitCode, print_error
+from leaselib.integrations._hosting import HostedScheduler
 from leaselib.stores import sqlite_url
 
 HELP = (
-    "Run or manage scheduled jobs. Use `worker` to run jobs until SIGTERM or Ctrl-C. Any other `leaselib` subcommand, "
-    "such as `status`, `runs JOB`, `watch` or `check`, uses this application's store."
+    "Run or manage scheduled jobs. Use `worker` to run jobs until SIGTERM or Ctrl-C, and `run JOB --here` to run one "
+    "job in this process. Any other `leaselib` subcommand, such as `status`, `runs JOB`, `watch` or `check`, uses this "
+    "application's store."
 )
+STORE_OBJECT_URL = "application://store"
+"""What commands display if the application's setting is a `Store` instead of a URL."""
 
 
 def run(
@@ -35,35 +38,28 @@ def run(
     `url` is the application's store setting. `host_options` are the framework's options that suggested commands repeat.
     """
     needs_store = arguments and {"-h", "--help", "--version"}.isdisjoint(arguments)
-    if needs_store and isinstance(scheduler.store, UnconfiguredStore):
-        print_error(str(scheduler.store.error))
+    if needs_store and (error := scheduler._store_error()):
+        print_error(str(error))
         return ExitCode.USAGE
-    match list(arguments):
-        case ["worker"]:
-            logging.basicConfig(level=log_level)  # This has no effect if the application has configured logging.
-            scheduler.run_forever()
-            return ExitCode.SUCCESS
-        case ["worker", "-h" | "--help"]:
-            print_text(HELP)
-            return ExitCode.SUCCESS
-        case ["worker", *_]:
-            print_error("worker takes no arguments. Set its options in the application's settings.")
-            return ExitCode.USAGE
+    program = find_host_program(host_options)
+    if program:
+        scheduler._suggest_program(program)
+    if needs_store and arguments[0] == "worker":
+        logging.basicConfig(level=log_level)  # This has no effect if the application has configured logging.
     if isinstance(url, os.PathLike):
         url = sqlite_url(str(Path(url).expanduser()))
     try:
-        return _run_on_store(
-            scheduler, url if isinstance(url, str) else None, arguments, find_host_program(host_options)
-        )
+        return _run_on_store(scheduler, url if isinstance(url, str) else None, arguments, program)
     except SystemExit as exit_request:  # argparse exits after printing the help.
         return int(exit_request.code or 0)
 
 
 def _run_on_store(scheduler: Scheduler, url: str | None, arguments: Sequence[str], program: Sequence[str]) -> int:
-    """In tests, use the scheduler's own store. No URL leads to a simulation's jobs or to uncommitted ones."""
-    is_simulated = scheduler._launcher is not scheduler._process
-    if not is_simulated and not detection.is_django_test():
-        return run_command(arguments, url or os.environ.get(URL_VARIABLE), host_program=program)
-    code = run_command(arguments, "memory://" if is_simulated else url, scheduler.store)
+    """Use the scheduler's own store if no URL leads to it: it is an object, simulated, or has uncommitted jobs."""
+    is_test = scheduler._is_simulated() or detection.is_django_test()
+    if url is not None and not is_test:
+        return run_command(arguments, url, host_program=program, scheduler=scheduler)
+    url = "memory://" if scheduler._is_simulated() else url or os.environ.get(URL_VARIABLE) or STORE_OBJECT_URL
+    code = run_command(arguments, url, scheduler.store, () if is_test else program, scheduler)
     scheduler._poll_stored_jobs()
     return code

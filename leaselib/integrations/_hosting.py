@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, NoReturn, TypeVar
 
@@ -46,10 +46,15 @@ class UnconfiguredStore(Store):
         return "<unconfigured store>"
 
     def fail(self, *_arguments: object, **_options: object) -> NoReturn:
-        """Raise a copy of the error, so that tracebacks do not accumulate."""
-        raise copy.copy(self.error) from self.error.__cause__
+        """Raise the error."""
+        _raise_copy(self.error)
 
     send_batch = diagnose = repair = _open_connection = _send_in_transaction = _confirm = _finish_in_transaction = fail
+
+
+def _raise_copy(error: Exception) -> NoReturn:
+    """Raise a copy of an error, so that tracebacks do not accumulate."""
+    raise copy.copy(error) from error.__cause__
 
 
 def _open_or_defer(url: str | Store) -> Store:
@@ -73,7 +78,7 @@ class HostedScheduler(Scheduler):
 
     def start(self) -> Scheduler:
         """Start running jobs. See `Scheduler.start`."""
-        if not isinstance(self.store, UnconfiguredStore):
+        if self._store_error() is None:
             return super().start()
         if not (detection.disabled_reason() or detection.loading_django_command()):
             self._require_store()
@@ -81,8 +86,16 @@ class HostedScheduler(Scheduler):
 
     def _require_store(self) -> None:
         """Raise the error in the store's settings, if there is one."""
-        if isinstance(self.store, UnconfiguredStore):
-            self.store.fail()
+        if error := self._store_error():
+            _raise_copy(error)
+
+    def _store_error(self) -> Exception | None:
+        return self.store.error if isinstance(self.store, UnconfiguredStore) else None
+
+    def _suggest_program(self, program: Sequence[str]) -> None:
+        """Make the log suggest a framework's command, which needs no URL and so no password."""
+        store = self._process.store
+        store._invocation = store._invocation._replace(program=tuple(program), needs_url=False)
 
     def add(self, func: F, schedule: Schedule, **options: Any) -> F:
         """Register a job. See `Scheduler.add`."""

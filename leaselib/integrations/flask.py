@@ -26,7 +26,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
 import click
 from flask import Flask, current_app, request, request_started
-from flask.cli import run_command
+from flask.cli import ScriptInfo, run_command
 from flask.ctx import AppContext
 from werkzeug.serving import is_running_from_reloader
 
@@ -34,6 +34,7 @@ from leaselib import ConfigurationError, MemoryStore, Schedule, Scheduler, Store
 from leaselib._process import detection
 from leaselib._util.foreign_options import ForeignMethodHints
 from leaselib._util.logs import get_logger
+from leaselib.cli._invocation import mask_application
 from leaselib.events import EventName, Listener
 from leaselib.integrations import _caches, _command, _hosting
 
@@ -234,6 +235,7 @@ class Jobs(ForeignMethodHints):
         is_server = _is_known_server()
         app_context = _app_context_after_loading(app) if is_server else app.app_context
         scheduler = _hosting.HostedScheduler(url, app_context, options)
+        scheduler._suggest_program(_flask_program(app))
         if is_server:
             scheduler._require_store()
         _warn_about_shared_cache(app, scheduler.store)
@@ -335,6 +337,17 @@ def _start_on_first_request(app: Flask, scheduler: Scheduler) -> None:
         request_started.disconnect(on_request, app)
 
     request_started.connect(on_request, app, weak=False)
+
+
+def _flask_program(app: Flask) -> list[str]:
+    """Return the `flask leaselib` command that loads this application."""
+    context = click.get_current_context(silent=True)
+    script = context.find_object(ScriptInfo) if context else None
+    if script is not None:
+        target = script.app_import_path
+    else:
+        target = os.environ.get("FLASK_APP") or detection.importing_module() or app.name
+    return ["flask", "--app", mask_application(target), "leaselib"] if target else ["flask", "leaselib"]
 
 
 def _cli_command(scheduler: _hosting.HostedScheduler, url: object) -> click.Command:

@@ -61,7 +61,7 @@ from leaselib._process import register_store
 from leaselib._util import clock
 from leaselib._util.batching import batched
 from leaselib._util.clock import from_ms, to_ms
-from leaselib._util.suggestions import URL_PLACEHOLDER
+from leaselib._util.suggestions import UNKNOWN_STORE
 from leaselib._util.validation import Duration, check_bool, check_choice, check_int, check_name, duration_ms, timeout_s
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import Schedule
@@ -109,8 +109,8 @@ class Store:
     wait_replicas = 0
     can_preview_claims = False
     is_read_only = False
-    _command_url = URL_PLACEHOLDER
-    """What the commands that the log suggests call this store. It holds no secret."""
+    _invocation = UNKNOWN_STORE
+    """How to run a `leaselib` command on this store. Log messages show it, so it must not include a password."""
 
     def __init__(self, namespace: str = "default") -> None:
         self.namespace = check_name("namespace", namespace)

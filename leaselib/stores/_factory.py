@@ -10,7 +10,7 @@ from leaselib._util.validation import clean_text
 from leaselib.errors import ConfigurationError
 from leaselib.stores._base import Store
 from leaselib.stores._memory import MemoryStore
-from leaselib.stores._urls import clean_url, is_safe_to_show, mask_url, unknown_parameter
+from leaselib.stores._urls import clean_url, mask_url, unknown_parameter
 
 _EXAMPLES = (
     "memory://, sqlite:///relative.db, sqlite:////absolute.db, redis://host:6379/0, rediss://..., unix:///socket, "
@@ -60,19 +60,13 @@ def open_store(url: str | os.PathLike[str]) -> Store:
         case "redis" | "rediss" | "valkey" | "valkeys" | "unix":
             from leaselib.stores.redis import RedisStore
 
-            return _remember_url(RedisStore.from_url(url), url)
+            return RedisStore.from_url(url)
         case "postgresql" | "postgres":
             from leaselib.stores.postgres import PostgresStore
 
-            return _remember_url(PostgresStore.from_url(url), url)
+            return PostgresStore.from_url(url)
     shown = re.split(r"[\s=]", scheme)[0]  # The rest of a libpq "key=value" string may include a password.
     raise ConfigurationError(f"Unknown store type {shown!r:.50}. Use one of: {_EXAMPLES}")
-
-
-def _remember_url(store: Store, url: str) -> Store:
-    if is_safe_to_show(url):
-        store._command_url = url
-    return store
 
 
 def _parse_local_url(url: str) -> tuple[str, str]:

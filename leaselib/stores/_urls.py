@@ -7,6 +7,7 @@ from collections.abc import Collection
 from typing import Any
 from urllib.parse import quote
 
+from leaselib._util.suggestions import UNKNOWN_STORE, Invocation
 from leaselib._util.validation import clean_text, closest_name
 from leaselib.errors import ConfigurationError
 
@@ -89,6 +90,20 @@ def is_safe_to_show(url: str) -> bool:
     """Return whether a URL has no password, and only parameters that are known to hold no secret."""
     base, _, query = url.partition("?")
     return mask_url(base) == base and all(_PUBLIC_PARAMETER.fullmatch(pair) for pair in query.split("&") if pair)
+
+
+def invocation_for(url: str, **parameters: tuple[str, str]) -> Invocation:
+    """Return how to run a command on a server's store, without its URL if that may hold a secret.
+
+    `parameters` has the value in effect and the default of each URL parameter that an argument can also set.
+    """
+    url = clean_text(url)
+    if not is_safe_to_show(url):
+        return UNKNOWN_STORE
+    base, _, query = url.partition("?")
+    pairs = [pair for pair in query.split("&") if pair and pair.partition("=")[0] not in parameters]
+    pairs += [f"{name}={quote(value, safe='')}" for name, (value, default) in parameters.items() if value != default]
+    return Invocation(url=f"{base}?{'&'.join(pairs)}" if pairs else base)
 
 
 def mask_url(url: str) -> str:

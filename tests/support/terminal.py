@@ -79,6 +79,9 @@ class TerminalProcess:
         with self._output_changed:
             assert self._output_changed.wait_for(lambda: text in self.text, TIMEOUT_S), f"no {text!r} in:\n{self.text}"
 
+    def enter(self, line):
+        os.write(self._terminal, f"{line}\n".encode())
+
     def press_ctrl_c(self):
         os.write(self._terminal, b"\x03")
 

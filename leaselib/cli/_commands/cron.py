@@ -8,13 +8,13 @@ Give each different crontab its own store or namespace, because identical lines 
 
 A comment above a job sets its name and options, as in `# leaselib: name=backup max_runtime=2h`.
 
-Exit codes: 0 after a stop signal or a successful --check; 2 for an error in the file or a usage error.
+Exit codes: 0 after a stop signal or a successful --check; 1 if --health-port is in use; 2 for an error in the file or a
+usage error.
 """
 
 from __future__ import annotations
 
 import argparse
-import logging
 import os
 import re
 import signal
@@ -33,9 +33,9 @@ from leaselib._subprocesses.crontab import CrontabJob, parse_crontab
 from leaselib._subprocesses.crontab_syntax import split_input
 from leaselib._util import clock
 from leaselib.cli import _arguments
-from leaselib.cli._commands.worker import LOG_FORMAT
 from leaselib.cli._open_files import make_room_for_commands
 from leaselib.cli._output import ExitCode, print_error, print_lines
+from leaselib.cli._service import serve
 from leaselib.cli._table import Row, format_table
 from leaselib.context import RunContext
 from leaselib.errors import Aborted, ConfigurationError, LeaselibError
@@ -90,6 +90,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="N",
         help=f"Run at most N commands at once here (default: the number of jobs, but at least {MIN_WORKERS}).",
     )
+    _arguments.add_health_port(parser)
 
 
 def run(args: argparse.Namespace) -> ExitCode:
@@ -130,11 +131,10 @@ def _run(args: argparse.Namespace) -> ExitCode:
     scheduler = Scheduler(args.url, max_workers=max_workers, stop_timeout=args.stop_timeout, **defaults)
     for job in crontab.jobs:
         scheduler.add(_handler(job), job.schedule, name=job.name, **job.options)
-    logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)
     if sys.platform != "win32" and os.getpid() == 1:
         # The first process of a container inherits the daemons that commands leave. This lets the kernel collect them.
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)
-    scheduler.run_forever()
+    serve(scheduler, args.health_port)
     return ExitCode.SUCCESS
 
 

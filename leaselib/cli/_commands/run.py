@@ -5,6 +5,10 @@ One of the running instances executes the job, even if it is paused. Ctrl-C stop
 This is an extra run: a waiting one-off still runs at its own time. The command says so and, on a terminal, offers to
 move the one-off to now instead, as `leaselib reschedule JOB --at now` does.
 
+With --here, `manage.py leaselib run` and `flask leaselib run` execute the job themselves, under a normal lease, and
+run nothing else. They show its output and traceback, and `breakpoint()` works. Ctrl-C interrupts the job and fails the
+run. A slot that is due goes first if an instance is running, and is otherwise listed as lost.
+
 Exit codes: 0 if the run succeeded or, with --detach, is running; 1 if it failed, was interrupted or did not start in
 time, if the store is unavailable or read-only, or if the job is unknown.
 """
@@ -17,22 +21,53 @@ from leaselib._model.records import JobState
 from leaselib._model.slots import is_waiting_one_off
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
+from leaselib._util.suggestions import suggest_command
 from leaselib.cli import _arguments
 from leaselib.cli._follow import add_follow_arguments, follow_run
 from leaselib.cli._interaction import confirm, is_interactive
 from leaselib.cli._output import ExitCode, print_text
-from leaselib.cli._store import open_existing_store, require_job
-from leaselib.stores import Store
+from leaselib.cli._store import UnknownJobError, open_existing_store, require_job
+from leaselib.errors import ConfigurationError, StoreError
+from leaselib.stores import NotInitializedError, RunRefusedError, Store
+
+HERE_COMMANDS = "`python manage.py leaselib run JOB --here` or `flask leaselib run JOB --here`"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     _arguments.add_store(parser)
     _arguments.add_job(parser)
+    parser.add_argument("--here", action="store_true", help="Run the job in this process. No server is needed.")
     add_follow_arguments(parser)
     _arguments.add_yes(parser)
 
 
 def run(args: argparse.Namespace) -> ExitCode:
+    if args.here and args.scheduler is None:
+        raise ConfigurationError(f"--here needs the application's code and store. Use {HERE_COMMANDS}, without a URL.")
+    if args.here and args.detach:
+        raise ConfigurationError("--detach would end the process in which --here runs the job. Remove one of them.")
+    if args.here and not args.scheduler._is_simulated():  # A simulation runs every job in this process.
+        from leaselib.cli._run_here import run_here  # Only a command that runs jobs loads the core.
+
+        return run_here(args.scheduler, args)
+    try:
+        return _request_run(args)
+    except StoreError as error:
+        if not _needs_instance(error, args):
+            raise
+        command = HERE_COMMANDS if args.scheduler is None else suggest_command("run --here", args.job)
+        raise StoreError(f"{error} To run the job without a server, use {command}.") from error
+
+
+def _needs_instance(error: StoreError, args: argparse.Namespace) -> bool:
+    """Return whether the error means that no instance has the job, or that none has ever had it."""
+    if isinstance(error, RunRefusedError):
+        return error.outcome == "no-instance"
+    is_defined_here = args.scheduler is not None and args.job in args.scheduler.jobs
+    return is_defined_here and isinstance(error, NotInitializedError | UnknownJobError)
+
+
+def _request_run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store:
         require_job(store, args.job, args.timeout)
         if _move_one_off_instead(store, args):

@@ -2,16 +2,20 @@
 
 Import MODULE from the current directory or the installed packages, and run the Scheduler called NAME until SIGTERM or
 Ctrl-C. NAME may also be a function without arguments that returns a Scheduler. SIGHUP, SIGQUIT and SIGUSR2 also stop
-it, unless the program handles them.
+it, unless the program handles them. `manage.py leaselib worker` and `flask leaselib worker` run the application's
+scheduler, and take no MODULE:NAME.
 
-Exit codes: 0 after SIGTERM or Ctrl-C; 1 if the program raises an exception while it is loaded; 2 for a usage error.
+When it stops, the command waits 25 seconds for running jobs, unless the scheduler sets `stop_timeout`. Lines that jobs
+print appear at once, even in a pipe.
+
+Exit codes: 0 after SIGTERM or Ctrl-C; 1 if the program raises an exception while it is loaded, or --health-port is in
+use; 2 for a usage error.
 """
 
 from __future__ import annotations
 
 import argparse
 import inspect
-import logging
 import sys
 import traceback
 from importlib import import_module
@@ -20,11 +24,12 @@ from types import ModuleType
 
 from leaselib._process import signals
 from leaselib._util.validation import clean_text
-from leaselib.cli._output import ExitCode, print_error
+from leaselib.cli import _arguments
+from leaselib.cli._output import ExitCode, flush_each_line, print_error
+from leaselib.cli._service import serve_as_worker
 from leaselib.errors import ConfigurationError
 from leaselib.scheduler import Scheduler
 
-LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 DEFAULT_NAME = "scheduler"
 
 
@@ -33,6 +38,9 @@ class _TargetError(ConfigurationError):
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
+    _arguments.add_health_port(parser)
+    if parser.get_default("scheduler") is not None:
+        return
     parser.add_argument(
         "target",
         metavar="MODULE:NAME",
@@ -43,7 +51,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 @signals.exit_on_signals()
 def run(args: argparse.Namespace) -> ExitCode:
+    if args.scheduler is not None:
+        serve_as_worker(args.scheduler, args.health_port)
+        return ExitCode.SUCCESS
     module_name, name = _parse_target(args.target)
+    flush_each_line()  # The module may run the scheduler itself.
     sys.path.insert(0, str(Path.cwd()))
     try:
         scheduler = _find_scheduler(_import(module_name), name)
@@ -53,11 +65,10 @@ def run(args: argparse.Namespace) -> ExitCode:
         traceback.print_exc()
         print_error(f"Loading {module_name} raised the exception above.")
         return ExitCode.FAILURE
-    logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)  # This has no effect if the program has done so.
     if scheduler._process.was_stopped:  # The module itself has called run_forever(), until SIGTERM.
         print_error(f"Exiting, because {module_name} ran and stopped the scheduler while it was imported.")
     else:
-        scheduler.run_forever()
+        serve_as_worker(scheduler, args.health_port)
     return ExitCode.SUCCESS
 
 

@@ -27,6 +27,7 @@ class ProjectScheduler(HostedScheduler):
         self._url = settings.url
         super().__init__(settings.url, _wait_for_apps, settings.options)
         self.configured_store = super().store  # Unlike `store`, this stays the same in tests.
+        self._suggest_program(["python", "manage.py", "leaselib"])
 
     @property
     def url(self) -> str | Store:

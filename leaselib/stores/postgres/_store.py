@@ -13,6 +13,7 @@ from leaselib.stores._connection import MAX_IDLE_CONNECTIONS, Connection, Deadli
 from leaselib.stores._drivers import reject_installed_driver
 from leaselib.stores._finding import Finding
 from leaselib.stores._repair import finish_repair
+from leaselib.stores._urls import invocation_for
 from leaselib.stores.postgres import _diagnostics
 from leaselib.stores.postgres._schema import DEFAULT_SCHEMA
 
@@ -89,6 +90,10 @@ class PostgresStore(Store):
         self.display_url = config.display_url
         self.max_connections = config.max_connections
         super().__init__(config.namespace)
+        if password is None:  # Otherwise the URL alone cannot log in.
+            self._invocation = invocation_for(
+                url, namespace=(self.namespace, "default"), schema=(self.schema, DEFAULT_SCHEMA)
+            )
 
     @classmethod
     def from_url(cls, url: str) -> PostgresStore:

@@ -12,6 +12,7 @@ from leaselib.errors import ConfigurationError
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._drivers import reject_installed_driver
 from leaselib.stores._finding import Finding
+from leaselib.stores._urls import invocation_for
 from leaselib.stores.redis._config import CredentialProvider, parse_config
 
 if TYPE_CHECKING:
@@ -66,6 +67,8 @@ class RedisStore(Store):
         self.wait_replicas = self._config.wait_replicas
         self.wait_timeout = self._config.wait_timeout_s
         super().__init__(self._config.namespace)
+        if credential_provider is None:  # Otherwise the URL alone cannot log in.
+            self._invocation = invocation_for(url, namespace=(self.namespace, "default"))
 
     @classmethod
     def from_url(cls, url: str) -> RedisStore:

@@ -10,6 +10,7 @@ from typing import Any, TypeVar, cast
 from leaselib._model import rules
 from leaselib._model.requests import AnyRequest, Finish, GetRun, Request
 from leaselib._util.clock import SYSTEM, Clock
+from leaselib._util.suggestions import Invocation
 from leaselib._util.validation import check_bool, check_choice
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._connection import Connection
@@ -63,7 +64,7 @@ class SQLiteStore(Store):
         self.clock = clock
         self.allow_network_fs = check_bool("allow_network_fs", allow_network_fs)
         super().__init__(namespace)
-        self._command_url = sqlite_url(self.path, self.namespace)
+        self._invocation = Invocation(url=sqlite_url(self.path, self.namespace))
 
     def __repr__(self) -> str:
         return f"SQLiteStore({self.path!r}, namespace={self.namespace!r})"

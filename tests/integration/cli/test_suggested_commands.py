@@ -14,12 +14,14 @@ import pytest
 
 import leaselib
 from leaselib import Every, SQLiteStore
-from leaselib._util.suggestions import invoked_as, suggest_command
+from leaselib._util.formatting import escape
+from leaselib._util.suggestions import Invocation, invoked_as, suggest_command
 from leaselib.cli._invocation import current_invocation
 from leaselib.cli._parser import parse_arguments
-from tests.support.cli import ShiftedClock, TerminalInput
+from tests.support.cli import AWKWARD_NAMES, ShiftedClock, TerminalInput
 from tests.support.fast_polling import override_timing
 from tests.support.waiting import until
+from tests.support.web import Project
 
 PACKAGE = Path(leaselib.__file__).parent
 SCRIPTS = Path(sys.executable).parent
@@ -50,15 +52,22 @@ def job():
 
 
 @pytest.fixture
-def url(tmp_path, job):
-    """Return a URL that needs quotes, of a store whose paused job has lost three slots."""
+def overdue_url(tmp_path, job):
+    """Return a URL that needs quotes, of a store whose job is three slots behind."""
     clock = ShiftedClock()
     with closing(SQLiteStore(tmp_path / "my jobs.db", namespace="shop", clock=clock)) as store:
         first = store.now().replace(microsecond=0) - timedelta(hours=2.5)
         with clock.frozen(ago=3 * 3600):
             store.put_job(job, "sync", Every(hours=1, start=first))
-        store.pause(job)
     return f"sqlite:///{tmp_path}/my jobs.db?namespace=shop"
+
+
+@pytest.fixture
+def url(overdue_url, job):
+    """Return that URL after a pause has made the three slots lost."""
+    with closing(leaselib.open_store(overdue_url)) as store:
+        store.pause(job)
+    return overdue_url
 
 
 @pytest.fixture
@@ -82,13 +91,17 @@ def test_commands_for_lost_slots(cli, paste, url, set_terminal_width, width):
     assert "No jobs found" in cli("status", url, "--lost").out
 
 
+@pytest.mark.parametrize("paused", ["sync", None])
+def test_command_that_a_store_method_logs(cli, overdue_url, caplog, paused):
+    with closing(leaselib.open_store(overdue_url)) as store:
+        store.pause(paused)
+    (command,) = suggested(caplog.text)
+    assert "3 " in cli(*shlex.split(command)[1:]).out
+
+
+@pytest.mark.usefixtures("overdue_url")
 def test_commands_in_the_log_work_in_another_directory(cli, tmp_path, monkeypatch, caplog):
     monkeypatch.chdir(tmp_path)
-    clock = ShiftedClock()
-    with closing(SQLiteStore("my jobs.db", namespace="shop", clock=clock)) as store:
-        first = store.now().replace(microsecond=0) - timedelta(hours=2.5)
-        with clock.frozen(ago=3 * 3600):
-            store.put_job("sync", "sync", Every(hours=1, start=first))
     scheduler = leaselib.Scheduler("sqlite:///my jobs.db?namespace=shop")
     scheduler.handler("sync")(lambda: None)
     with scheduler:
@@ -102,15 +115,84 @@ def test_commands_in_the_log_work_in_another_directory(cli, tmp_path, monkeypatc
 @pytest.mark.parametrize("name", ["a b", "a?b#c", "50%25", "a&namespace=b", "a:b@c", "größe", "\udcff", "it's'"])
 def test_url_in_the_log_names_the_same_sqlite_store(tmp_path, name):
     store = SQLiteStore(tmp_path / name, namespace="a&b c")
-    assert repr(leaselib.open_store(store._command_url)) == repr(store)
+    assert repr(leaselib.open_store(store._invocation.url)) == repr(store)
 
 
 @pytest.mark.parametrize("scheme", ["redis", "postgresql"])
 def test_log_shows_a_server_url_unless_it_has_a_password(scheme):
     public = f"{scheme}://localhost/0?namespace=shop"
-    assert leaselib.open_store(public)._command_url == public
+    assert leaselib.open_store(public)._invocation.url == public
     for secret in (f"{scheme}://ann:s3cret@localhost/0", f"{public}&password=s3cret"):
-        assert leaselib.open_store(secret)._command_url == "URL"
+        assert leaselib.open_store(secret)._invocation.url == "URL"
+
+
+@pytest.mark.parametrize(
+    "create",
+    [
+        lambda: leaselib.RedisStore("redis://localhost/2"),
+        lambda: leaselib.RedisStore("redis://localhost?db=2&namespace=overridden", "a&b c"),
+        lambda: leaselib.PostgresStore("postgresql://localhost/shop?sslmode=require", "a&b c", schema="jobs"),
+        lambda: leaselib.PostgresStore("postgresql://localhost/shop?namespace=shop", "overridden"),
+    ],
+)
+def test_url_in_the_log_names_a_store_that_was_built_directly(create):
+    store = create()
+    assert leaselib.open_store(store._invocation.url)._location() == store._location()
+
+
+def test_log_shows_no_url_that_lacks_the_password():
+    assert leaselib.PostgresStore("postgresql://localhost/shop", password="s3cret")._invocation.url == "URL"
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("needs_url", [True, False])
+def test_any_name_survives_the_message_the_shell_and_the_parser(needs_url):
+    url = "sqlite:///jobs.db"
+    names = [*AWKWARD_NAMES, "--", "-", "a\u3000b", "\xa0", " a  b ", "a`b", "\u202e'\ue000", "https://example.com/a"]
+    with invoked_as(Invocation(url=url if needs_url else "URL", needs_url=needs_url)):
+        commands = suggested(escape(" ".join(suggest_command("rerun --lost", name) for name in names)))
+    script = "\n".join([r"""leaselib() { printf '%s\t' "$@"; echo; }""", *commands])
+    lines = subprocess.check_output(["/bin/sh", "-c", script], encoding="utf-8").splitlines()
+    parsed = [parse_arguments(line.split("\t")[:-1], None if needs_url else url) for line in lines]
+    assert [(args.url, args.job) for args in parsed] == [(url, name) for name in names]
+
+
+@pytest.mark.parametrize("selection", [["--", "--"], ["--reason=--", "--", "--"], ["--prefix=--"]])
+@pytest.mark.parametrize("has_url", [True, False])
+def test_two_dashes_select_only_that_job(cli, db, selection, has_url):
+    for name in ("--", "other"):
+        db.store.put_job(name, "sync", Every(hours=1))
+    assert cli("pause", *[db.url] * has_url, *selection, default_url=db.url).code == 0
+    assert [job.name for job in db.store.find_jobs(state="paused")] == ["--"]
+
+
+@pytest.mark.system
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("started", "program"),
+    [
+        ("flask --app shop leaselib worker", " --app shop leaselib"),
+        ("flask --app shop run --port 0", "flask --app shop leaselib"),
+        ("waitress --listen 127.0.0.1:0 wsgi:app", "flask --app shop leaselib"),
+        ("manage.py leaselib worker", " manage.py leaselib"),
+        ("waitress --listen 127.0.0.1:0 --call django.core.wsgi:get_wsgi_application", "python manage.py leaselib"),
+    ],
+)
+def test_log_of_a_project_suggests_its_own_command(tmp_path, overdue_url, started, program):
+    project = Project(tmp_path)
+    handler = ".handler('sync')(lambda: None)"
+    project.write("shop.py", FLASK_APP.format(url=overdue_url).rstrip() + handler)
+    project.write("wsgi.py", "from shop import app")
+    project.write("production.py", DJANGO_SETTINGS.format(url=overdue_url) + "INSTALLED_APPS += ['feeds']")
+    project.write("feeds/jobs.py", f"from leaselib.integrations.django import scheduler\nscheduler{handler}")
+    project.write("manage.py", MANAGE_PY)
+    project.environment |= {"DJANGO_SETTINGS_MODULE": "production", "PATH": str(SCRIPTS)}
+    with project.running(*started.split()):
+        until(lambda: "slots are lost" in project.output(), "the warning", 60)
+    command = suggested(project.output())[0]
+    assert command.endswith(f"{program} rerun sync --lost")
+    options = {"cwd": tmp_path, "env": project.environment, "stdin": subprocess.DEVNULL}
+    assert b"Queued 3 reruns" in subprocess.check_output(["/bin/sh", "-c", command], **options)
 
 
 @pytest.mark.long_except(job=["sync"])

@@ -61,6 +61,11 @@ class RolledBack(Checks, TestCase):
         is_default_store = scheduler.settings.test_url is None
         assert [job.name for job in scheduler.find_jobs(prefix="new")] == (["new"] if is_default_store else [])
 
+    def test_run_here_keeps_the_transaction(self):
+        put("before")
+        call_command("leaselib", "run", "count_sessions", "--here", stdout=io.StringIO())
+        assert self.exists("before")
+
     def test_command_sees_the_same_jobs_as_the_scheduler(self):
         put("uncommitted")
         output = io.StringIO()

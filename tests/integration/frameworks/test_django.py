@@ -485,7 +485,7 @@ def test_djangos_tests_can_put_jobs_in_their_transactions(project, request, data
         test_url = project.url.removesuffix("/postgres")
         project.append(SETTINGS_FILE, f"LEASELIB['TEST_URL'] = {test_url + '/test_postgres'!r}")
     project.write("shop/tests.py", Path(__file__).with_name("django_stored_job_tests.py").read_text())
-    assert "Ran 8 tests" in project.run("manage.py", "test", "--noinput")
+    assert "Ran 9 tests" in project.run("manage.py", "test", "--noinput")
     with contextlib.closing(open_store(project.url)) as store:
         assert list(store.find_jobs()) == []
 

@@ -1,0 +1,75 @@
+"""A short-lived instance that executes one extra run in the caller's thread.
+
+It has no jobs or handlers, so it claims nothing else. It does not report its presence, so nobody counts on it, and no
+job seems to have been dropped by a deploy.
+"""
+
+from __future__ import annotations
+
+from leaselib._core import ActiveAttempt, AttemptState, Coordinator, LoadedJob, RunNowClaim, Timing, build_job
+from leaselib._model.records import JobState
+from leaselib._model.registry import STORED_DEFINITION_KEY
+from leaselib._model.slots import read_schedule
+from leaselib._runtime.engine import Engine
+from leaselib._runtime.interface import Application
+from leaselib._runtime.settings import RuntimeSettings
+from leaselib._util import clock
+from leaselib.stores import Store
+
+NOT_CALLED = "The command ended before it had called the handler."
+
+
+def load_job(application: Application, state: JobState) -> LoadedJob | None:
+    """Return a job as an instance would run it, or None if the application lacks the job or its handler.
+
+    Raises:
+        ConfigurationError: A stored job is malformed, or its handler does not accept its arguments.
+    """
+    facts = state.facts
+    if facts.is_stored:
+        definition = str(state.metadata.get(STORED_DEFINITION_KEY, ""))
+        return build_job(application.handlers, state.job, definition, facts.version)
+    job = next((job for job in application.create_jobs() if job.name == state.job), None)
+    if job is not None:
+        job.schedule = read_schedule(facts.override_schedule) or job.schedule  # It decides the run's time zone.
+    return job
+
+
+class SingleRunEngine(Engine):
+    """An engine for one run of one job. Call `run_now`, then `execute` if that has won, and always `stop`.
+
+    Attributes:
+        attempt: The attempt, once the claim has won.
+    """
+
+    def __init__(self, store: Store, runner: str, application: Application, job: LoadedJob) -> None:
+        self.attempt: ActiveAttempt | None = None
+        self._job = job
+        super().__init__(store, runner, application, RuntimeSettings(timing=Timing().without_control()))
+        self._uses_pings = job.options.ping is not None
+        if store.sharded:
+            with self.lock:
+                self.route_stored_job(job.name)
+
+    def start_attempt(self, attempt: ActiveAttempt) -> None:
+        self.attempt = attempt
+
+    def execute(self, attempt: ActiveAttempt) -> None:
+        """Call the handler, and give the store as long as a lease to record the outcome."""
+        with self.lock:
+            self._workers.run_in_this_thread(attempt)
+            self._group.wait_for(lambda: not self.attempts(), clock.SYSTEM.boot_ms() + self._job.options.lease_ms)
+
+    def stop(self, timeout_ms: int) -> bool:
+        """Fail a run that was won but not executed, because another instance would take it over."""
+        with self.lock:
+            attempt = self.attempt
+            if attempt is not None and attempt.state is AttemptState.WON:
+                self.shards[attempt.shard].coordinator.end_attempt(attempt, clock.SYSTEM.boot_ms(), NOT_CALLED)
+        return super().stop(timeout_ms)
+
+    def _coordinator_of(self, job: str) -> Coordinator | None:  # noqa: ARG002
+        return next((shard.coordinator for shard in self.shards.values()), None)
+
+    def _queue_manual_claim(self, coordinator: Coordinator, name: str) -> RunNowClaim:  # noqa: ARG002
+        return coordinator.run_detached(self._job, clock.SYSTEM.boot_ms())

@@ -1,0 +1,136 @@
+"""Execute one run in this process, for `run --here`."""
+
+from __future__ import annotations
+
+import argparse
+import logging
+import sys
+from contextlib import redirect_stdout
+
+from leaselib._core import ActiveAttempt, LoadedJob
+from leaselib._model.lost_slots import describe_dropped
+from leaselib._model.records import JobState
+from leaselib._model.slots import is_waiting_one_off
+from leaselib._operations.manual_runs import ManualRuns
+from leaselib._process import signals
+from leaselib._runtime.failures import Failure
+from leaselib._runtime.single_run import SingleRunEngine, load_job
+from leaselib._util.clock import from_ms
+from leaselib._util.formatting import escape, format_iso
+from leaselib._util.suggestions import suggest_command
+from leaselib.cli import _json
+from leaselib.cli._follow import print_changes
+from leaselib.cli._interaction import agrees
+from leaselib.cli._output import ExitCode, flush_each_line, print_json, print_warnings
+from leaselib.cli._service import LOG_FORMAT
+from leaselib.cli._store import unknown_job
+from leaselib.errors import StoreError
+from leaselib.scheduler import Scheduler
+from leaselib.stores import Store
+
+_REDUNDANT_EVENTS = ("success", "failed", "stopped")
+
+
+def run_here(scheduler: Scheduler, args: argparse.Namespace) -> ExitCode:
+    """Run the job in the current thread, and return the command's exit code."""
+    store = scheduler.store
+    state = store.job_states([args.job], 0, args.timeout)[args.job]
+    if isinstance(state, StoreError):
+        raise state
+    job = load_job(scheduler._application, state)
+    if job is None:
+        raise _missing_job(store, state, args.timeout)
+    if is_waiting_one_off(state) and not _accepts_second_run(state, args):
+        return ExitCode.FAILURE
+    _show_output()
+    _clear_the_way(store, job, args)
+    with signals.interrupt_on_signals(), redirect_stdout(sys.stderr if args.json else sys.stdout):
+        attempt = _claim_and_execute(scheduler, job)
+    failure = attempt.ending.trace
+    if isinstance(failure, Failure):
+        print(*map(escape, failure.traceback.split("\n")), sep="\n", file=sys.stderr)
+    if _report_outcome(store, attempt, args):
+        return ExitCode.SUCCESS
+    was_interrupted = isinstance(failure, Failure) and isinstance(failure.exception, KeyboardInterrupt)
+    return ExitCode.INTERRUPTED if was_interrupted else ExitCode.FAILURE
+
+
+def _missing_job(store: Store, state: JobState, timeout: float) -> StoreError:
+    if not state.facts.is_defined:
+        return unknown_job(store, state.job, timeout)
+    handler = f"the handler {state.facts.handler!r} of " if state.facts.is_stored else ""
+    return StoreError(
+        f"This application does not define {handler}job {state.job!r}. Omit --here to ask an instance that does."
+    )
+
+
+def _accepts_second_run(state: JobState, args: argparse.Namespace) -> bool:
+    warning = (
+        f"Job {state.job!r} is a one-off, and will also run for its scheduled time, "
+        f"{format_iso(from_ms(state.metadata['due']))}. To prevent that, use {suggest_command('delete', state.job)} "
+        "after this run has succeeded."
+    )
+    print_warnings([warning])
+    return agrees(args, "Run it here anyway?")
+
+
+def _show_output() -> None:
+    """Show what the job prints and, unless the application has configured logging, what it logs."""
+    flush_each_line()
+    console = logging.StreamHandler()
+    console.addFilter(
+        lambda record: record.name != "leaselib.scheduler" or getattr(record, "event", None) not in _REDUNDANT_EVENTS
+    )
+    logging.basicConfig(level=logging.INFO, format=LOG_FORMAT, handlers=[console])
+
+
+def _clear_the_way(store: Store, job: LoadedJob, args: argparse.Namespace) -> None:
+    action = ManualRuns(store, actor=args.actor, reason=args.reason, timeout=args.timeout)
+    settlement = action.prepare_own_run(job.name, args.wait, allows_overlap=job.options.overlap == "allow")
+    if settlement is None or "lost" not in settlement.changes or job.options.covers_missed:
+        return
+    warning = (
+        f"Job {job.name!r} has slots since {format_iso(from_ms(settlement.skipped[0].first_ms))} that no instance has "
+        f"started. They are now listed as lost. Run them with {suggest_command('rerun --lost', job.name)} or, if this "
+        f"run does their work, drop them with {suggest_command('dismiss', job.name)}."
+    )
+    print_warnings([warning, describe_dropped(settlement.dropped)] if settlement.dropped else [warning])
+
+
+def _claim_and_execute(scheduler: Scheduler, job: LoadedJob) -> ActiveAttempt:
+    engine = SingleRunEngine(scheduler.store, scheduler._process.unique_runner_name(), scheduler._application, job)
+    try:
+        outcome = engine.run_now(job.name, forward=lambda: False)
+        attempt = engine.attempt
+        if attempt is None:
+            raise StoreError(
+                f"Job {job.name!r} did not start ({outcome}), because it has just been started or changed elsewhere. "
+                f"Check {suggest_command('runs', job.name)}, and try again."
+            )
+        started = attempt.record.to_run()
+        print_changes(None, started, started.started_at, started.started_at)
+        engine.execute(attempt)
+        return attempt
+    finally:
+        engine.stop(0)
+
+
+def _report_outcome(store: Store, attempt: ActiveAttempt, args: argparse.Namespace) -> bool:
+    """Print the outcome that the store has recorded, and return whether it is a success."""
+    started = attempt.record.to_run()
+    unconfirmed = (
+        f"The handler {'failed' if attempt.ending.error else 'returned'}, but the store has not confirmed that "
+        f"outcome, so another instance may repeat the run. Check {suggest_command('runs', started.job)}."
+    )
+    try:
+        run = store.get(started.job, started.slot, timeout=args.timeout)
+        now = store.now(timeout=args.timeout)
+    except StoreError as error:
+        raise StoreError(f"{unconfirmed} {error}") from error
+    if run is None or run.token != started.token or run.status == "running":
+        raise StoreError(unconfirmed)
+    if args.json:
+        print_json(_json.encode_run_detail(run, [], now))
+    else:
+        print_changes(started, run, started.started_at, now)
+    return run.status == "success"

@@ -1,0 +1,345 @@
+"""`run --here` executes one run in the command's process, and leaves everything else alone."""
+
+import os
+import re
+import signal
+import sqlite3
+import sys
+import threading
+from contextlib import closing
+from datetime import timedelta
+
+import pytest
+from flask import Flask, current_app
+
+from leaselib import At, Cron, Every, Scheduler
+from leaselib.cli import _run_here
+from leaselib.integrations.flask import Jobs
+from leaselib.testing import Simulation
+from tests.support.cli import CommandResult
+from tests.support.terminal import TerminalProcess
+from tests.support.waiting import until
+
+FAR_AWAY = Every(hours=1, start="2200-01-01T00:00Z")
+
+
+class Shop:
+    """A Flask application with the job `report` and the handler `send`. Both append to `calls`."""
+
+    def __init__(self, store):
+        self.app = Flask("shop")
+        self.app.config["LEASELIB_URL"] = store
+        Jobs(self.app)
+        self.scheduler = self.app.extensions["leaselib"]
+        self.calls = []
+        self.define(lambda: self.calls.append("report"))
+        self.scheduler.handler("send")(lambda to="all": self.calls.append(to))
+
+    def define(self, func, schedule=FAR_AWAY, **options):
+        self.scheduler.add(func, schedule, name="report", replace=True, **options)
+
+    def cli(self, *arguments):
+        result = self.app.test_cli_runner().invoke(args=["leaselib", *arguments], catch_exceptions=False)
+        return CommandResult(result.exit_code, result.stdout, result.stderr)
+
+    def run(self, job="report", *options):
+        return self.cli("run", job, "--here", *options)
+
+
+@pytest.fixture
+def shop(db):
+    return Shop(db.store)
+
+
+def put_overdue(db, **options):
+    """Store an hourly job with three due slots, the last of which became due a second ago."""
+    first = db.store.now().replace(microsecond=0) - timedelta(hours=2, seconds=1)
+    with db.clock.frozen(ago=3 * 3600):
+        db.store.put_job("digest", "send", Every(hours=1, start=first), **options)
+
+
+def lost_count(store, job):
+    return sum(span.slot_count for span in store.job_states([job], 0)[job].facts.lost)
+
+
+def test_runs_only_the_named_job_once(store):
+    shop = Shop(store)
+    shop.define(lambda: shop.calls.append(current_app.name), Every(hours=1), run_on_start=True, catch_up=7200, jitter=0)
+    shop.scheduler.add(lambda: shop.calls.append("other"), Every(1), name="other", run_on_start=True, jitter=0)
+    store.put_job("due", "send", At(store.now()), jitter=0)
+    store.put_job("paused", "send", FAR_AWAY, kwargs={"to": "ann"}, paused=True)
+    assert [shop.run(job).code for job in ("report", "paused")] == [0, 0]
+    assert shop.calls == ["shop", "ann"]
+    assert [(run.reason, run.status) for run in store.runs("report") + store.runs("paused")] == [
+        ("manual", "success")
+    ] * 2
+    assert store.get_job("paused").paused
+    assert store.instances() == []
+
+
+def test_shows_output_and_result_and_tells_listeners_and_the_audit_log(shop):
+    shop.define(lambda: print("12 rows") or {"rows": 12})
+    shop.scheduler.on("success", lambda event: shop.calls.append(event.job))
+    started, printed, ended, result = shop.run("report", "--reason", "a trial").out.splitlines()
+    assert "attempt 1 started" in started
+    assert printed == "12 rows"
+    assert "success after" in ended
+    assert result.endswith('result: {"rows": 12}')
+    assert shop.calls == ["report"]
+    assert "a trial" in shop.cli("audit").out
+
+
+def test_json_is_not_mixed_with_printed_lines(shop):
+    shop.define(lambda: print("12 rows"))
+    result = shop.run("report", "--json")
+    assert result.json()["status"] == "success"
+    assert "12 rows" in result.err
+
+
+@pytest.mark.parametrize(
+    ("func", "code", "error"),
+    [
+        (lambda: 1 / 0, 1, "ZeroDivisionError"),
+        (lambda: sys.exit(3), 1, "SystemExit"),
+        (lambda: signal.raise_signal(signal.SIGINT), 130, "KeyboardInterrupt"),
+    ],
+)
+def test_failure_shows_its_traceback_and_leaves_nothing_to_take_over(shop, db, func, code, error):
+    shop.define(func)
+    result = shop.run()
+    assert (result.code, result.err.count("Traceback")) == (code, 1)
+    assert error in result.err
+    assert [run.status for run in db.store.runs("report")] == ["failed"]
+
+
+def test_ctrl_c_before_the_handler_leaves_nothing_to_take_over(shop, db, monkeypatch):
+    monkeypatch.setattr(_run_here, "print_changes", lambda *_: signal.raise_signal(signal.SIGINT))
+    assert (shop.run().code, shop.calls) == (130, [])
+    assert [run.status for run in db.store.runs("report")] == ["failed"]
+
+
+def test_run_can_be_cancelled(shop, db):
+    shop.define(lambda ctx: db.store.cancel("report") and ctx.sleep(60), heartbeat=0.1)
+    result = shop.run()
+    assert result.code == 1
+    assert "cancelled" in result.out
+
+
+def test_run_has_the_zone_of_an_overridden_schedule(shop, db):
+    shop.define(lambda ctx: shop.calls.append(ctx.local_slot.utcoffset()))
+    db.store.reschedule("report", Cron("0 6 * * *", tz="Asia/Tokyo"))
+    assert (shop.run().code, shop.calls) == (0, [timedelta(hours=9)])
+
+
+@pytest.mark.parametrize("state", ["running", "released"])
+def test_unfinished_run_is_neither_overlapped_nor_taken_over(shop, db, state):
+    db.add_run("report", state)
+    before = db.store.runs("report")
+    result = shop.run()
+    assert (result.code, shop.calls, db.store.runs("report")) == (1, [], before)
+    assert "is already running" in result.err
+
+
+@pytest.mark.parametrize(("options", "lost"), [({}, 3), ({"paused": True}, 0), ({"overlap": "allow"}, 0)])
+def test_slots_that_the_run_supersedes_are_listed(shop, db, options, lost):
+    put_overdue(db, **options)
+    result = shop.run("digest")
+    assert (result.code, shop.calls, lost_count(db.store, "digest")) == (0, ["all"], lost)
+    assert ("listed as lost" in result.err) is bool(lost)
+
+
+def test_success_covers_missed_slots(shop, db):
+    shop.scheduler.handler("send", replace=True, covers_missed=True)(lambda: None)
+    put_overdue(db)
+    assert (shop.run("digest").err, lost_count(db.store, "digest")) == ("", 0)
+
+
+def test_queued_reruns_are_left_to_the_servers(shop, db):
+    put_overdue(db)
+    shop.run("digest")
+    assert "Queued 3 reruns" in shop.cli("rerun", "digest", "--lost").out
+    assert shop.run("digest").code == 0
+    assert [run.rerun_of for run in db.store.runs("digest")] == [None, None]
+
+
+def test_due_slot_is_left_to_a_busy_server(shop, db):
+    server = Scheduler(db.url, max_workers=1, jitter=0)
+    is_free = threading.Event()
+    server.add(lambda: is_free.wait(60), FAR_AWAY, name="long")
+    server.handler("send")(lambda: shop.calls.append("server"))
+    with server:
+        server.run_now("long")
+        until(db.store.instances, "the server to register")
+        put_overdue(db)
+        refusal = shop.run("digest", "--wait", "0.01")
+        is_free.set()
+        assert "must start first" in refusal.err
+        until(lambda: [run for run in db.store.runs("digest") if run.status == "success"], "the due slot")
+        assert shop.run("digest").code == 0
+    assert shop.calls == ["server", "all"]
+
+
+@pytest.mark.parametrize("hours", [-1, 1])
+def test_one_off_stays_due_with_a_warning(shop, db, hours):
+    db.store.put_job("reminder", "send", At(db.store.now() + timedelta(hours=hours)))
+    before = db.store.job_states(["reminder"], 0)["reminder"].facts.due_ms
+    assert "will also run" in shop.run("reminder").err
+    assert (shop.calls, db.store.job_states(["reminder"], 0)["reminder"].facts.due_ms) == (["all"], before)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "message"),
+    [
+        (["reprot"], 1, "Did you mean 'report'?"),
+        (["foreign"], 1, "does not define the handler 'print'"),
+        (["outdated"], 2, "subject"),
+        (["report", "--detach"], 2, "Remove one"),
+        (["sqlite:///other.db", "report"], 2, "without a URL"),
+    ],
+)
+def test_mistakes(shop, db, arguments, code, message):
+    db.store.put_job("foreign", "print", FAR_AWAY)
+    db.store.put_job("outdated", "send", FAR_AWAY, kwargs={"subject": "Hello"})
+    result = shop.run(*arguments)
+    assert (result.code, shop.calls) == (code, [])
+    assert message in result.err
+
+
+@pytest.mark.parametrize(("options", "code"), [([], 1), (["--here"], 2)])
+def test_plain_command_names_those_of_the_frameworks(cli, db, options, code):
+    db.add_run("report")
+    result = cli("run", db.url, "report", *options)
+    assert result.code == code
+    assert "manage.py leaselib run JOB --here" in result.err
+
+
+@pytest.mark.usefixtures("cli")
+def test_refusals_in_a_new_project_name_the_flag(tmp_path):
+    shop = Shop(f"sqlite:///{tmp_path}/new.db")
+    shop.scheduler.add(lambda: None, FAR_AWAY, name="unregistered")
+    assert "report --here`" in shop.cli("run", "report").err
+    assert shop.run().code == 0
+    for job in ("report", "unregistered"):
+        assert f"{job} --here`" in shop.cli("run", job).err
+    shop.scheduler.store.close()
+
+
+def test_unavailable_store_runs_nothing(tmp_path):
+    (tmp_path / "jobs.db").write_text("This is not a database." * 10)
+    shop = Shop(f"sqlite:///{tmp_path}/jobs.db")
+    assert (shop.run().code, shop.calls) == (1, [])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("recovers", "code", "status"), [(True, 0, "success"), (False, 1, "running")])
+def test_outage_when_the_handler_returns(shop, db, recovers, code, status):
+    with closing(sqlite3.connect(db.path, check_same_thread=False)) as rival:
+        shop.define(lambda: rival.execute("BEGIN IMMEDIATE").close(), lease=6)
+        shop.scheduler.on("store_error", lambda _: recovers and rival.rollback())
+        result = shop.run()
+        assert (result.code, db.store.runs("report")[0].status) == (code, status)
+    assert ("has not confirmed" in result.err) is not recovers
+
+
+def test_run_that_was_taken_over_is_no_success(shop, db):
+    def lose_the_lease(ctx):
+        db.clock.offset_s += 60
+        db.add_run("report", slot=ctx.slot, ago=0)
+
+    shop.define(lose_the_lease)
+    result = shop.run()
+    assert result.code == 1
+    assert "The handler returned, but the store has not confirmed" in result.err
+
+
+def test_simulation_runs_the_job(shop):
+    with Simulation(shop.scheduler):
+        assert (shop.run().code, shop.calls) == (0, ["report"])
+
+
+JOBS = """
+import os, sys, time
+
+def debug():
+    total = 6 * 7
+    breakpoint()
+    print("total is", total)
+
+def sleep():
+    try:
+        print("sleeping in", os.getpid(), "now")
+        time.sleep(60)
+    finally:
+        print("cleaned up")
+
+def command(ctx):
+    ctx.run([sys.executable, "-uc", f"import time; print('sleeping in {os.getpid()} now'); time.sleep(60)"])
+
+def other():
+    pass
+
+for func in (debug, sleep, command, other):
+    scheduler.every(hours=1, lease=3, run_on_start=True, jitter=0)(func)
+scheduler.start()
+"""
+FLASK_APP = """
+from flask import Flask
+from leaselib.integrations.flask import Jobs
+
+app = Flask(__name__)
+app.config["LEASELIB_URL"] = "sqlite:///leases.db"
+Jobs(app)
+scheduler = app.extensions["leaselib"]
+"""
+DJANGO_SETTINGS = """
+INSTALLED_APPS = ["leaselib.integrations.django", "reports"]
+LEASELIB = {"URL": "sqlite:///leases.db"}
+"""
+
+
+@pytest.fixture
+def on_terminal(tmp_path, monkeypatch):
+    """Return a function that runs a job of an application which calls `start()` while it loads."""
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "app.py").write_text(FLASK_APP + JOBS)
+    (tmp_path / "settings.py").write_text(DJANGO_SETTINGS)
+    (tmp_path / "reports").mkdir()
+    (tmp_path / "reports/jobs.py").write_text("from leaselib.integrations.django import scheduler" + JOBS)
+    return lambda framework, job: TerminalProcess(
+        sys.executable, "-m", framework, "leaselib", "run", job, "--here", DJANGO_SETTINGS_MODULE="settings"
+    )
+
+
+@pytest.mark.system
+@pytest.mark.long
+@pytest.mark.parametrize("framework", ["flask", "django"])
+def test_debugger_outlasts_the_lease(on_terminal, db, framework):
+    with on_terminal(framework, "debug") as terminal:
+        terminal.wait_for("(Pdb)")
+        (run,) = db.store.runs("debug")
+        until(lambda: db.store.now() > run.lease_end + timedelta(seconds=1), "the end of the first lease")
+        assert db.store.runs("debug")[0].lease_end > db.store.now()
+        terminal.enter("total += 1")
+        terminal.enter("continue")
+        terminal.wait_for("total is 43")
+        assert terminal.wait_exit() == 0
+    assert [(run.attempt, run.status) for run in db.store.runs("debug")] == [(1, "success")]
+    assert (db.store.jobs(), db.store.instances()) == (["debug"], [])
+
+
+@pytest.mark.system
+@pytest.mark.long_except(job=["sleep"], name=["SIGTERM"])
+@pytest.mark.parametrize(
+    ("job", "name"), [("sleep", "Ctrl-C"), ("command", "Ctrl-C"), ("sleep", "SIGTERM"), ("sleep", "SIGHUP")]
+)
+def test_signal_interrupts_the_job(on_terminal, db, job, name):
+    with on_terminal("flask", job) as terminal:
+        terminal.wait_for(" now")
+        if name == "Ctrl-C":
+            terminal.press_ctrl_c()
+        else:
+            os.kill(int(re.search(r"sleeping in (\d+)", terminal.text)[1]), getattr(signal, name))
+        assert terminal.wait_exit() == 130
+    assert [(run.status, run.error) for run in db.store.runs(job)] == [("failed", "KeyboardInterrupt")]
+    assert ("cleaned up" in terminal.text) is (job == "sleep")
+    assert db.store.jobs() == [job]
