@@ -2,6 +2,7 @@
 
 import os
 import signal
+import sys
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -20,6 +21,9 @@ pytest_plugins = [
     "tests.support.virtual_programs",
 ]
 
+OPTIONAL_SUITES = ("extended", "long")
+"""The markers of tests that need --long."""
+
 # A slow example indicates a busy machine, not a bug.
 settings.register_profile("no deadline", settings.default, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("no deadline")
@@ -34,7 +38,7 @@ def pytest_addoption(parser):
     parser.addoption(
         "--long",
         action="store_true",
-        help="also run the host, browser and long suites, and test Valkey, Redis Cluster and other server versions",
+        help="also run the `extended` and `long` tests, which include Valkey, Redis Cluster and other server versions",
     )
     parser.addoption(
         "--effort",
@@ -49,6 +53,7 @@ def pytest_configure(config):
     store_registry.chosen_stores(config.getoption("--stores"))  # Report an unknown name once, not once per file.
     # Otherwise each of several hundred child processes would compile leaselib again.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    sys.dont_write_bytecode = False
     restore_default_signals()
     install_deliberate_bug()
 
@@ -83,19 +88,25 @@ def pytest_generate_tests(metafunc):
     metafunc.parametrize("store_name", parameters)
 
 
-def is_extra_case(item):
-    """Return whether the test's `long_except` marker leaves this case to --long."""
-    marker = item.get_closest_marker("long_except")
+def is_extra_case(item, suite):
+    """Return whether the test's `extended_except` or `long_except` marker leaves this case to that suite."""
+    marker = item.get_closest_marker(f"{suite}_except")
     if marker is None:
         return False
     exempt = {"store_name"} if item.config.getoption("--stores") else set()
     return any(item.callspec.params[name] not in values for name, values in marker.kwargs.items() if name not in exempt)
 
 
+def is_optional(item):
+    return any(marker.name in OPTIONAL_SUITES for marker in item.iter_markers())
+
+
 @pytest.hookimpl(tryfirst=True)  # `-m long` must see the markers that this adds.
 def pytest_collection_modifyitems(config, items):
-    for item in filter(is_extra_case, items):
-        item.add_marker(pytest.mark.long)
+    for item in items:
+        for suite in OPTIONAL_SUITES:
+            if is_extra_case(item, suite):
+                item.add_marker(suite)
     if os.environ.get("LEASELIB_TEST_RETRY_TIMING"):
         for item in items:
             if item.get_closest_marker("timing"):
@@ -103,8 +114,8 @@ def pytest_collection_modifyitems(config, items):
 
     selected_by_id = any("::" in argument for argument in config.args)
     if not (config.getoption("--long") or selected_by_id):
-        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("long")])
-        items[:] = [item for item in items if not item.get_closest_marker("long")]
+        config.hook.pytest_deselected(items=[item for item in items if is_optional(item)])
+        items[:] = [item for item in items if not is_optional(item)]
 
 
 def pytest_unconfigure():

@@ -163,6 +163,8 @@ class FailingTest:
         with STORES[self.store].factory(request.getfixturevalue("tmp_path")) as correct:
             correct.store.ping()  # This skips the test if the server is not installed.
         command = [sys.executable, "-m", "pytest", "-x", "--stores", self.store, f"tests/{self.path}"]
+        if "::" not in self.path:
+            command += ["--long", "-m", "not long"]  # Include the extended tests.
         with installed(bug):
             output = subprocess.run(command, cwd=PROJECT_ROOT, capture_output=True, text=True).stdout
         print(output)

@@ -400,14 +400,14 @@ def _shimmed_admin() -> psycopg.Connection[Any]:
 
 
 def _empty_tables(schema: str) -> None:
-    """Remove all data from a schema on the server with the adjustable clock."""
+    """Delete all data from a schema without firing triggers. TRUNCATE is slower, because it replaces each file."""
     query = """
-        SELECT string_agg(oid::regclass::text, ', ') FROM pg_class
+        SELECT string_agg('DELETE FROM ' || oid::regclass::text, '; ') FROM pg_class
         WHERE relnamespace = to_regnamespace(%s) AND relkind = 'r' AND relname <> 'schema_version'
     """
-    ((tables,),) = _shimmed_admin().execute(query, [schema], prepare=False)
-    if tables:
-        _shimmed_admin().execute(f"TRUNCATE {tables}".encode())
+    ((deletions,),) = _shimmed_admin().execute(query, [schema], prepare=False)
+    if deletions:
+        _shimmed_admin().execute(f"SET LOCAL session_replication_role = replica; {deletions}".encode(), prepare=False)
 
 
 @contextlib.contextmanager

@@ -1,8 +1,10 @@
 """Find the external programs that tests need, and skip tests when one is missing."""
 
 import os
+import shlex
 import shutil
 import stat
+import sys
 from pathlib import Path
 from typing import NoReturn
 
@@ -15,7 +17,7 @@ ROOT_SERVERS_FOLDER = Path("/var/cache/leaselib-test-servers")
 SYSTEM_FOLDERS = ["/usr/sbin", "/usr/local/sbin"]
 """Folders that hold servers on Debian but are not on an ordinary user's PATH."""
 
-_FROM_CONDA_FORGE = "python -m tests.support.conda_forge"
+_FROM_CONDA_FORGE = f"{shlex.quote(sys.executable)} -m tests.support.conda_forge"
 INSTALL_HINTS = {
     "redis-server": f"apt-get install redis-server, or {_FROM_CONDA_FORGE}",
     "valkey-server": f"{_FROM_CONDA_FORGE} --all",

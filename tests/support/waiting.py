@@ -17,7 +17,7 @@ def until(condition: Callable[[], T], what: str = "the condition", within_s: flo
     retrying = tenacity.Retrying(
         retry=tenacity.retry_if_result(lambda result: not result),
         stop=tenacity.stop_after_delay(within_s),
-        wait=tenacity.wait_fixed(0.01),
+        wait=tenacity.wait_incrementing(start=0.01, increment=0.001, max=0.04),
     )
     try:
         return retrying(condition)
