@@ -39,6 +39,7 @@ INCLUDED_FILES = {
 PLACEHOLDERS = {file: MANUAL / f"{page}.md" for page, file in INCLUDED_FILES.items()}
 
 RELATIVE_LINK = re.compile(r"(!?)\[([^][]+)\]\(([\w./-]+)(#[^)]*)?\)")
+LISTED_FILE = re.compile(r"^- \[`(.+)`\]\(\1\): (.+)$", re.MULTILINE)
 PICTURE = re.compile(r'<picture>.*?srcset="(.*?)".*?src="(.*?)" alt="(.*?)">\s*</picture>', re.DOTALL)
 
 
@@ -61,6 +62,18 @@ def include_file(app: Sphinx, page: str, source: list[str]) -> None:
     if file := INCLUDED_FILES.get(page):
         app.env.note_dependency(str(file))
         source[0] = file.read_text("utf-8")
+
+
+def show_example_code(_app: Sphinx, page: str, source: list[str]) -> None:
+    """Replace an example project's list of files with their contents."""
+
+    def replace(item: re.Match[str]) -> str:
+        file, description = item.groups()
+        language = "python" if file.endswith(".py") else "text"
+        return f"### {file}\n\n{description}:\n\n```{{literalinclude}} {file}\n:language: {language}\n```\n"
+
+    if page.startswith("examples/"):
+        source[0] = LISTED_FILE.sub(replace, source[0])
 
 
 def resolve_links(_app: Sphinx, page: str, source: list[str]) -> None:
@@ -93,5 +106,5 @@ def convert_pictures(_app: Sphinx, _page: str, source: list[str]) -> None:
 
 
 def setup(app: Sphinx) -> None:
-    for adapt in (include_file, resolve_links, add_navigation, convert_pictures):
+    for adapt in (include_file, show_example_code, resolve_links, add_navigation, convert_pictures):
         app.connect("source-read", adapt)

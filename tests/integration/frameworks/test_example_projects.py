@@ -116,7 +116,7 @@ class FlaskExample(Example):
         )
 
     def run_tests(self):
-        assert "2 passed" in self.run("pytest")
+        assert "3 passed" in self.run("pytest")
 
     def run_in_application(self, code):
         self.write("chore.py", f"from app import *\napp = create_app()\napp.app_context().push()\n{code}")
@@ -150,8 +150,8 @@ class DjangoExample(Example):
         self.run("manage.py", "shell", "-c", "from django.core.cache import cache; assert cache.clear()")
 
     def run_tests(self):
-        assert "Ran 2 tests" in self.run("manage.py", "test")
-        assert "2 passed" in self.run("pytest", "-p", "django", "--ds", "website.settings", "reminders/tests.py")
+        assert "Ran 3 tests" in self.run("manage.py", "test")
+        assert "3 passed" in self.run("pytest", "-p", "django", "--ds", "website.settings", "reminders/tests.py")
 
 
 @pytest.fixture(params=[FlaskExample, DjangoExample], ids=lambda example: example.name)
@@ -188,7 +188,7 @@ def test_manuals_test_of_a_view_passes(tmp_path):
     example = FlaskExample(tmp_path / "project")
     example.write("conftest.py", pages.example("testing.md", "# conftest.py"))
     example.append("test_app.py", pages.example("testing.md", "# test_app.py"))
-    assert "3 passed" in example.run("pytest")
+    assert "4 passed" in example.run("pytest")
     assert f"starts on {Simulation(Scheduler('memory://')).now.date()}" in pages.read("testing.md")
 
 

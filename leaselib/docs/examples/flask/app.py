@@ -3,16 +3,23 @@
 import logging
 import os
 import secrets
-from datetime import datetime, timedelta, timezone
+import smtplib
+from contextlib import suppress
+from datetime import date, datetime, timedelta, timezone
+from email.message import EmailMessage
 from uuid import uuid4
 
 from flask import Blueprint, Flask, current_app, request
+from flask.typing import ResponseReturnValue
 from flask_migrate import Migrate, upgrade
 from flask_sqlalchemy import SQLAlchemy
+from sqlalchemy.orm import Mapped, mapped_column
 
-from leaselib import At
+from leaselib import At, Event, RunContext, StoreError
 from leaselib.dashboard import dashboard
 from leaselib.integrations.flask import Jobs
+
+MAX_TRIES = 5
 
 logging.basicConfig(level=logging.INFO)
 db = SQLAlchemy()
@@ -21,47 +28,122 @@ views = Blueprint("views", __name__)
 
 
 class Reminder(db.Model):
-    id = db.Column(db.String(32), primary_key=True)
-    text = db.Column(db.Text, nullable=False)
-    sent = db.Column(db.Boolean, nullable=False, default=False)
+    id: Mapped[str] = mapped_column(db.String(32), primary_key=True)
+    text: Mapped[str] = mapped_column(db.Text)
+    sent_on: Mapped[date | None]
 
 
-@jobs.every(minutes=1)
-def delete_sent_reminders():
-    db.session.execute(db.delete(Reminder).filter_by(sent=True))
+def today() -> date:
+    return datetime.now(timezone.utc).date()
+
+
+def mail(subject: str, body: str) -> None:
+    """Send a message, or only log it if no mail server is configured."""
+    config = current_app.config
+    if current_app.testing or not config["SMTP_HOST"]:
+        current_app.logger.info("Mail %r: %r", subject, body)
+        return
+    message = EmailMessage()
+    message["Subject"] = subject
+    message["From"] = message["To"] = config["MAIL_TO"]
+    message.set_content(body)
+    with smtplib.SMTP(config["SMTP_HOST"], config["SMTP_PORT"], timeout=10) as server:
+        server.send_message(message)
+
+
+@jobs.every(minutes=5, covers_missed=True, max_runtime="2min")
+def delete_sent_reminders() -> None:
+    """Keep sent reminders for 30 days, so that a report can still be rerun."""
+    db.session.execute(db.delete(Reminder).where(Reminder.sent_on < today() - timedelta(days=30)))
     db.session.commit()
 
 
-@jobs.handler("remind")
-def remind(reminder_id):
+@jobs.cron(hour=4, name="nightly-report", catch_up="23h", max_runtime="30min")
+def nightly_report(ctx: RunContext) -> None:
+    day = ctx.local_slot.date() - timedelta(days=1)
+    count = db.session.scalar(db.select(db.func.count()).where(Reminder.sent_on == day))
+    ctx.check()
+    mail(f"Report for {day}", f"Reminders sent: {count}")
+
+
+def add_reminder(reminder_id: str, when: datetime, tries: int = 0, connection: object = None) -> None:
+    kwargs = {"reminder_id": reminder_id, "tries": tries}
+    jobs.scheduler.put_job(f"remind:{reminder_id}", "remind", At(when), kwargs=kwargs, connection=connection)
+
+
+@jobs.handler("remind", max_runtime="2min")
+def remind(reminder_id: str, tries: int = 0) -> None:
+    """Send a reminder. If that fails, try again after 1, 2, 4 and 8 minutes."""
     reminder = db.session.get(Reminder, reminder_id)
-    if reminder and not reminder.sent:  # The row may be gone, and a run starts again after a crash.
-        current_app.logger.info("Reminder: %r", reminder.text)
-        reminder.sent = True
-        db.session.commit()
+    if reminder is None or reminder.sent_on:  # It has been deleted or sent.
+        return
+    try:
+        mail("Reminder", reminder.text)
+    except OSError as error:
+        if tries + 1 >= MAX_TRIES:
+            raise RuntimeError(f"Gave up after {MAX_TRIES} tries: {error}") from error
+        add_reminder(reminder_id, jobs.scheduler.store.now() + timedelta(minutes=2**tries), tries + 1)
+        raise
+    reminder.sent_on = today()
+    db.session.commit()
+    current_app.logger.info("Reminder: %r", reminder.text)
+
+
+PROBLEMS = {
+    "failed": "failed",
+    "lost": "hangs or lost its lease",
+    "interrupted": "did not finish",
+    "blocked": "is blocked by a long run",
+    "overdue": "has not started",
+    "skip": "has lost slots",
+}
+quiet_until: dict[str, datetime] = {}
+
+
+@jobs.on("failed")
+@jobs.on("lost")
+@jobs.on("interrupted")
+@jobs.on("blocked")
+@jobs.on("overdue")
+@jobs.on("skip")
+def mail_problem(event: Event) -> None:
+    """Mail each kind of problem at most once an hour."""
+    if event.handed_over or (event.name == "skip" and event.reason not in ("missed", "busy", "late")):
+        return  # A deploy, or a slot that was skipped on purpose.
+    subject = f"{event.handler or event.job} {PROBLEMS[event.name]}"
+    details = event.error or event.reason or ""
+    if event.name == "failed":
+        subject += f" ({details.partition(':')[0]})"  # The exception's class.
+    if event.at < quiet_until.get(subject, event.at):
+        return
+    if event.name == "failed" and event.job and event.slot:
+        with suppress(StoreError):
+            run = jobs.scheduler.store.get(event.job, event.slot)
+            details = (run and run.traceback) or details
+    mail(subject, f"{event.job} at {event.slot}\n\n{details}\n\n`leaselib status` lists all problems.")
+    quiet_until[subject] = event.at + timedelta(hours=1)
 
 
 @views.post("/reminders")
-def create_reminder():
+def create_reminder() -> ResponseReturnValue:
     text, seconds = request.form.get("text"), request.form.get("seconds", -1, type=int)
     if not text or not 0 <= seconds <= 365 * 86400:
         return {"error": "Send a text, and a delay of at most one year in seconds."}, 400
-    due = At(datetime.now(timezone.utc) + timedelta(seconds=seconds))
+    when = datetime.now(timezone.utc) + timedelta(seconds=seconds)
     reminder = Reminder(id=uuid4().hex, text=text)
     db.session.add(reminder)
-    name, kwargs = f"remind:{reminder.id}", {"reminder_id": reminder.id}
     if current_app.config["LEASELIB_URL"] == current_app.config["SQLALCHEMY_DATABASE_URI"]:
-        jobs.scheduler.put_job(name, "remind", due, kwargs=kwargs, connection=db.session.connection())
+        add_reminder(reminder.id, when, connection=db.session.connection())
         db.session.commit()  # This commits the row and its job together.
     else:
         db.session.commit()
-        jobs.scheduler.put_job(name, "remind", due, kwargs=kwargs)
-    return {"job": name}, 201
+        add_reminder(reminder.id, when)
+    return {"job": f"remind:{reminder.id}"}, 201
 
 
 @views.get("/jobs/")
 @views.get("/jobs/<_page>")
-def jobs_dashboard(_page=""):
+def jobs_dashboard(_page: str = "") -> ResponseReturnValue:
     password = os.environ.get("DASHBOARD_PASSWORD", "")
     given = getattr(request.authorization, "password", None) or ""
     if current_app.debug or (password and secrets.compare_digest(given.encode(), password.encode())):
@@ -69,11 +151,15 @@ def jobs_dashboard(_page=""):
     return "Enter DASHBOARD_PASSWORD.", 401, {"WWW-Authenticate": 'Basic realm="Jobs"'}
 
 
-def create_app(**config):
+def create_app(**config: object) -> Flask:
     app = Flask(__name__)
     database_url = os.environ.get("DATABASE_URL") or f"sqlite:///{app.root_path}/db.sqlite3"
     app.config["SQLALCHEMY_DATABASE_URI"] = database_url
     app.config["LEASELIB_URL"] = os.environ.get("LEASELIB_URL") or database_url
+    app.config["LEASELIB_START"] = os.environ.get("LEASELIB_START")
+    app.config["MAIL_TO"] = os.environ.get("MAIL_TO", "admin@example.com")
+    app.config["SMTP_HOST"] = os.environ.get("SMTP_HOST")
+    app.config["SMTP_PORT"] = int(os.environ.get("SMTP_PORT", "25"))
     app.config.update(config)
     db.init_app(app)
     Migrate(app, db)

@@ -1,3 +1,6 @@
+from datetime import date, datetime, timedelta
+
+from django.core import mail
 from django.test import TransactionTestCase
 from django.utils import timezone
 
@@ -7,17 +10,28 @@ from reminders.models import Reminder
 
 
 class JobTests(TransactionTestCase):
-    def test_reminder_is_sent_when_due(self):
+    def test_reminder_is_sent_when_due(self) -> None:
         with Simulation(scheduler, at=timezone.now()) as simulation:
             scheduler.pause("delete_sent_reminders")
             self.client.post("/reminders", {"text": "Tea", "seconds": 180})
             simulation.advance(minutes=2)
-            assert not Reminder.objects.get().sent
+            assert not Reminder.objects.get().sent_on
             simulation.advance(minutes=2)
-            assert Reminder.objects.get().sent
+            assert Reminder.objects.get().sent_on
 
-    def test_only_sent_reminders_are_deleted(self):
-        Reminder.objects.bulk_create([Reminder(text="Tea", sent=True), Reminder(text="Lunch")])
+    def test_only_old_reminders_are_deleted(self) -> None:
+        Reminder.objects.create(text="Tea", sent_on=timezone.localdate() - timedelta(days=31))
+        Reminder.objects.create(text="Lunch")
         with Simulation(scheduler) as simulation:
-            simulation.advance(minutes=2)
+            simulation.advance(minutes=6)
         assert Reminder.objects.get().text == "Lunch"
+
+    def test_report_is_sent_after_downtime(self) -> None:
+        Reminder.objects.create(text="Tea", sent_on=date(2026, 3, 1))
+        midnight = datetime(2026, 3, 2, tzinfo=timezone.get_default_timezone())
+        with Simulation(scheduler, "nightly-report", at=midnight) as simulation:
+            simulation.kill()
+            simulation.advance(hours=9)
+            simulation.start()
+            simulation.advance(minutes=1)
+        assert [(sent.subject, sent.body) for sent in mail.outbox] == [("Report for 2026-03-01", "Reminders sent: 1")]

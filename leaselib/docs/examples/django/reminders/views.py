@@ -6,13 +6,12 @@ from django import forms
 from django.conf import settings
 from django.core.cache import cache
 from django.db import connection, transaction
-from django.http import HttpResponse, JsonResponse
+from django.http import HttpRequest, HttpResponse, JsonResponse
 from django.utils import timezone
 from django.utils.crypto import constant_time_compare
 
-from leaselib import At
-from leaselib.integrations.django import scheduler
 from leaselib.integrations.django.dashboard import dashboard
+from reminders.jobs import add_reminder
 from reminders.models import Reminder
 
 dashboard_pages = dashboard()
@@ -23,26 +22,25 @@ class ReminderForm(forms.Form):
     seconds = forms.IntegerField(min_value=0, max_value=365 * 86400)
 
 
-def count_reminders(_request):
-    return JsonResponse({"waiting": cache.get_or_set("waiting", Reminder.objects.filter(sent=False).count, 10)})
+def count_reminders(_request: HttpRequest) -> HttpResponse:
+    return JsonResponse({"waiting": cache.get_or_set("waiting", Reminder.objects.filter(sent_on=None).count, 10)})
 
 
 @transaction.atomic
-def create_reminder(request):
+def create_reminder(request: HttpRequest) -> HttpResponse:
     form = ReminderForm(request.POST)
     if not form.is_valid():
         return JsonResponse(form.errors, status=400)
-    due = At(timezone.now() + timedelta(seconds=form.cleaned_data["seconds"]))
-    reminder = Reminder.objects.create(text=form.cleaned_data["text"])
-    name, kwargs = f"remind:{reminder.id}", {"reminder_id": str(reminder.id)}
+    when = timezone.now() + timedelta(seconds=form.cleaned_data["seconds"])
+    reminder_id = str(Reminder.objects.create(text=form.cleaned_data["text"]).id)
     if "DATABASE" in settings.LEASELIB:  # The row and its job commit together.
-        scheduler.put_job(name, "remind", due, kwargs=kwargs, connection=connection)
+        add_reminder(reminder_id, when, connection=connection)
     else:
-        transaction.on_commit(lambda: scheduler.put_job(name, "remind", due, kwargs=kwargs))
-    return JsonResponse({"job": name}, status=201)
+        transaction.on_commit(lambda: add_reminder(reminder_id, when))
+    return JsonResponse({"job": f"remind:{reminder_id}"}, status=201)
 
 
-def jobs_dashboard(request):
+def jobs_dashboard(request: HttpRequest) -> HttpResponse:
     """Ask for a password. In a project with logins, use `staff_member_required(dashboard())` instead."""
     password = os.environ.get("DASHBOARD_PASSWORD")
     expected = "Basic " + base64.b64encode(f"admin:{password}".encode()).decode()

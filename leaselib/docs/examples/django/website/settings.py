@@ -27,4 +27,15 @@ if "sqlite" in DATABASES["default"].get("ENGINE", ""):
 if cache_url := os.environ.get("CACHE_URL"):
     CACHES = {"default": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": cache_url}}
 
-LEASELIB = {"URL": os.environ["LEASELIB_URL"]} if os.environ.get("LEASELIB_URL") else {"DATABASE": "default"}
+MAIL_TO = DEFAULT_FROM_EMAIL = os.environ.get("MAIL_TO", "admin@example.com")
+EMAIL_HOST = os.environ.get("SMTP_HOST", "")
+EMAIL_PORT = int(os.environ.get("SMTP_PORT", "25"))
+EMAIL_TIMEOUT = 10
+if not EMAIL_HOST:
+    EMAIL_BACKEND = "django.core.mail.backends.console.EmailBackend"
+
+LEASELIB = {"TIME_ZONE": TIME_ZONE, "START": os.environ.get("LEASELIB_START")}
+if store_url := os.environ.get("LEASELIB_URL"):
+    LEASELIB["URL"] = store_url
+else:
+    LEASELIB["DATABASE"] = "default"

@@ -7,9 +7,9 @@ revision = ${repr(up_revision)}
 down_revision = ${repr(down_revision)}
 
 
-def upgrade():
+def upgrade() -> None:
     ${upgrades or "pass"}
 
 
-def downgrade():
+def downgrade() -> None:
     ${downgrades or "pass"}

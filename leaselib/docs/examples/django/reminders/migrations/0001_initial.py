@@ -11,7 +11,7 @@ class Migration(migrations.Migration):
             fields=[
                 ("id", models.UUIDField(default=uuid4, primary_key=True, serialize=False)),
                 ("text", models.TextField()),
-                ("sent", models.BooleanField(default=False)),
+                ("sent_on", models.DateField(null=True)),
             ],
         ),
     )

@@ -1,0 +1,301 @@
+"""The recipes, combined in one file, do each piece of work once through failures, deploys and repairs."""
+
+import re
+import shlex
+import sys
+from collections import defaultdict
+from contextlib import ExitStack
+from datetime import datetime, timedelta, timezone
+from types import SimpleNamespace
+
+import pytest
+import requests
+from flask import Flask
+from sqlalchemy import text
+
+import leaselib
+from leaselib import Every
+from leaselib.cli import run_command
+from leaselib.integrations.flask import Jobs
+from leaselib.testing import Simulation
+from tests.docs import pages
+
+PAGE = "recipes.md"
+BEFORE_REPORT = datetime(2026, 3, 1, 2, 59, tzinfo=timezone.utc)
+BEFORE_BILLING = BEFORE_REPORT + timedelta(hours=2)
+
+
+class Shop:
+    """The reader's own code. `done` records its work, and `faults` holds what happens in a function's next calls."""
+
+    RATES_URL = "https://rates.invalid/"
+
+    def __init__(self, engine):
+        self.engine = engine
+        self.done = defaultdict(list)
+        self.faults = defaultdict(list)
+
+    def work(self, kind, item):
+        if self.faults[kind] and (fault := self.faults[kind].pop(0)):
+            fault()
+        self.done[kind].append(item)
+
+    def build_report(self, day):
+        self.work("build", day)
+
+    def send_report(self, day, report):
+        self.work("report", str(day))
+
+    def mail_admins(self, subject, body):
+        self.work("alert", subject)
+        self.last_alert = body
+
+    def save_rates(self, rates):
+        self.work("rates", rates)
+
+    def is_waiting(self, reminder_id):
+        return reminder_id not in self.done["marked"]
+
+    def send_reminder(self, reminder_id):
+        self.work("reminder", reminder_id)
+
+    def mark_sent(self, reminder_id):
+        self.work("marked", reminder_id)
+
+    def customers_to_bill(self, month):
+        return [1, 2, 3]
+
+    def charge(self, customer_id, month, idempotency_key):
+        self.work("charge", idempotency_key)
+
+    def send_receipt(self, customer_id, month):
+        self.work("receipt", f"{month}:{customer_id}")
+
+
+def fail():
+    raise ConnectionError("no answer")
+
+
+def recipes():
+    """Return the blocks of jobs.py: those that create the scheduler, and those that use it."""
+    blocks = [block for block in pages.code_blocks(PAGE) if pages.file_name(block) == "jobs.py"]
+    setup = [block for block in blocks if "Scheduler(" in block]
+    return setup, [block for block in blocks if block not in setup]
+
+
+class Application:
+    """The page's code, and the actions of its operator."""
+
+    def __init__(self, code, scheduler, stack):
+        self.code, self.scheduler, self._stack = code, scheduler, stack
+
+    def start(self, *jobs, at=BEFORE_REPORT):
+        self.simulation = self._stack.enter_context(Simulation(self.scheduler, *jobs, at=at, raise_errors=False))
+        return self.simulation
+
+    def restart(self):
+        self.simulation.start()
+        self.simulation.advance(minutes=2)
+
+    def repair(self, job):
+        """Run the page's commands for a job twice, because repeating them must be safe."""
+        for line in 2 * pages.example(PAGE, job, "shell").splitlines():
+            assert run_command(shlex.split(line)[1:], "sqlite:///jobs.db", self.simulation.store) == 0
+            self.simulation.advance(seconds=20)
+
+
+@pytest.fixture
+def database(load_example, monkeypatch):
+    monkeypatch.setenv("DATABASE_URL", "sqlite:///shop.db")
+    module = SimpleNamespace(**load_example(pages.example(PAGE, "# database.py")))
+    monkeypatch.setitem(sys.modules, "database", module)
+    with module.engine.begin() as connection:
+        connection.execute(text(pages.example(PAGE, "CREATE TABLE", "sql")))
+    yield module
+    module.engine.dispose()
+
+
+@pytest.fixture
+def shop(database, monkeypatch):
+    monkeypatch.setitem(sys.modules, "shop", Shop(database.engine))
+    return sys.modules["shop"]
+
+
+@pytest.fixture
+def api(monkeypatch):
+    """The next outcomes of requests, as status codes or as functions that raise. Later requests succeed."""
+    outcomes = []
+
+    def get(url, timeout):
+        outcome = outcomes.pop(0) if outcomes else 200
+        response = requests.Response()
+        response.status_code = outcome() if callable(outcome) else outcome
+        response.json = lambda: {"USD": 1.1}
+        return response
+
+    monkeypatch.setattr(requests, "get", get)
+    return outcomes
+
+
+@pytest.fixture(params=["plain", pytest.param("flask", marks=pytest.mark.long)])
+def app(request, load_example, database, shop, api):
+    setup, body = map("".join, recipes())
+    with ExitStack() as stack:
+        if request.param == "plain":
+            code = load_example(setup + body)
+            yield Application(code, code["scheduler"], stack)
+        else:
+            flask, jobs = Flask(__name__), Jobs()
+            body = body.replace("@scheduler.", "@jobs.").replace("scheduler.", "jobs.scheduler.")
+            code = load_example(body, jobs=jobs, shop=shop)
+            flask.config.update(LEASELIB_URL="sqlite:///jobs.db", LEASELIB_AROUND=database.session_scope)
+            jobs.init_app(flask)
+            stack.enter_context(flask.app_context())
+            yield Application(code, jobs.scheduler, stack)
+
+
+def test_each_report_is_sent_once(app, shop):
+    shop.faults.update(report=[fail], build=[None, app.scheduler.stop])
+    simulation = app.start("nightly-report")
+    simulation.advance(minutes=2)
+    app.scheduler.stop()
+    simulation.advance(days=3, hours=10)
+    app.restart()  # A deploy interrupts the report that this catches up.
+    assert (len(shop.done["build"]), shop.done["report"]) == (2, [])
+    app.restart()
+    assert shop.done["report"] == ["2026-03-03"]
+    app.repair("nightly-report")
+    assert sorted(shop.done["report"]) == ["2026-02-28", "2026-03-01", "2026-03-02", "2026-03-03"]
+    assert shop.done["alert"] == ["nightly-report failed (ConnectionError)", "nightly-report has lost slots"]
+
+
+def test_frequent_failures_are_mailed_once_an_hour_with_a_traceback(app, shop):
+    app.scheduler.add(fail, Every(minutes=10), name="sync")
+    simulation = app.start("sync")
+    simulation.advance(minutes=55)
+    assert shop.done["alert"] == ["sync failed (ConnectionError)"]
+    assert re.search(r"(?s)Traceback.*in fail\n.*ConnectionError: no answer", shop.last_alert)
+    simulation.advance(minutes=20)
+    assert len(shop.done["alert"]) == 2
+
+
+def test_alert_that_could_not_be_sent_does_not_hold_back_the_next(app, shop):
+    shop.faults["alert"] = [fail]
+    app.scheduler.add(fail, Every(minutes=1), name="sync")
+    app.start("sync").advance(minutes=3)
+    assert shop.done["alert"] == ["sync failed (ConnectionError)"]
+
+
+def test_failed_rerun_is_mailed_with_its_own_traceback(app, shop):
+    shop.faults["report"] = [fail, lambda: 1 / 0]
+    app.start("nightly-report").advance(minutes=2)
+    app.repair("nightly-report")
+    assert re.search(r"(?s)Traceback.*ZeroDivisionError", shop.last_alert)
+    assert shop.done["report"] == ["2026-02-28"]
+
+
+def test_pause_sends_no_alert(app, shop):
+    simulation = app.start("nightly-report")
+    app.scheduler.pause("nightly-report")
+    simulation.advance(minutes=5)
+    assert shop.done["alert"] == shop.done["report"] == []
+
+
+def time_out():
+    raise requests.Timeout
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "status", "seconds"),
+    [([503, time_out, 429, 502], "success", 15), ([503] * 5, "failed", 15), ([401], "failed", 0)],
+)
+def test_only_temporary_api_errors_are_retried(app, shop, api, outcomes, status, seconds):
+    api += outcomes
+    simulation = app.start("refresh_rates")
+    simulation.advance(minutes=2)
+    (run,) = simulation.store.runs("refresh_rates")
+    assert (run.status, run.ended_at - run.started_at) == (status, timedelta(seconds=seconds))
+    assert (len(shop.done["rates"]), len(shop.done["alert"])) == (status == "success", status == "failed")
+
+
+def test_one_success_makes_up_for_an_api_outage_with_a_deploy(app, shop, api):
+    api += [503] * 10 + [lambda: (app.scheduler.stop(), time_out())]
+    simulation = app.start("refresh_rates")
+    simulation.advance(minutes=32)
+    assert api == shop.done["rates"] == []
+    app.restart()
+    assert run_command(["rerun", "--all-failures"], "sqlite:///jobs.db", simulation.store) == 0
+    simulation.advance(minutes=1)
+    assert (len(shop.done["rates"]), len(shop.done["alert"])) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("failures", "minutes", "errors"),
+    [(0, [1], []), (2, [1, 2, 4], ["ConnectionError"]), (5, [1, 2, 4, 8, 16], ["ConnectionError", "RuntimeError"])],
+)
+def test_each_reminder_is_sent_once(app, shop, failures, minutes, errors):
+    shop.faults["reminder"] = [fail] * failures * 2
+    simulation = app.start()
+    for reminder_id in (1, 2):
+        app.code["add_reminder"](reminder_id, simulation.now + timedelta(minutes=1))
+    simulation.advance(minutes=minutes[-1] + 1)
+    slots = sorted(run.slot for run in simulation.store.runs("remind:1"))
+    assert [(slot - BEFORE_REPORT) / timedelta(minutes=1) for slot in slots] == minutes
+    app.repair("remind")
+    assert sorted(shop.done["reminder"]) == [1, 2]
+    assert len(simulation.store.runs("remind:1")) == failures + 1
+    assert shop.done["alert"] == [f"remind failed ({error})" for error in errors]
+
+
+def test_reminder_that_fails_during_a_deploy_is_sent_once(app, shop):
+    shop.faults["reminder"] = [lambda: (app.scheduler.stop(), fail())]
+    simulation = app.start()
+    app.code["add_reminder"](1, simulation.now)
+    simulation.advance(seconds=5)
+    app.restart()
+    app.repair("remind")
+    assert [run.status for run in simulation.store.runs("remind:1")] == ["success", "success"]
+    assert shop.done["reminder"] == [1]
+
+
+def test_finished_steps_are_not_repeated(app, shop):
+    shop.faults.update(charge=[app.scheduler.stop], receipt=[None, fail])
+    simulation = app.start("billing", at=BEFORE_BILLING)
+    simulation.advance(minutes=2)
+    assert (len(shop.done["charge"]), len(shop.done["receipt"])) == (1, 0)
+    app.restart()
+    assert (len(shop.done["charge"]), len(shop.done["receipt"])) == (2, 1)
+    app.repair("billing")
+    assert len(shop.done["receipt"]) == 3
+    app.scheduler.stop()
+    simulation.advance(days=10)
+    app.restart()
+    app.scheduler.run_now("billing")
+    assert shop.done["charge"] == shop.done["receipt"] == ["2026-02:1", "2026-02:2", "2026-02:3"]
+
+
+@pytest.mark.parametrize("fault", ["exception", "lost connection", "deploy"])
+def test_session_does_not_outlive_its_run(app, shop, database, fault):
+    session = database.Session
+    faults = {"exception": fail, "lost connection": lambda: session.connection().invalidate()}
+    shop.faults["book"] = [faults.get(fault, app.scheduler.stop)]
+
+    @app.scheduler.every(minutes=2)
+    def book(ctx):
+        session.execute(text("INSERT INTO finished_step VALUES (:name)"), {"name": f"{ctx.slot:%M} {ctx.fence}"})
+        shop.work("book", ctx.slot)
+        ctx.check()
+        session.commit()
+
+    simulation = app.start("book")
+    simulation.advance(seconds=70)
+    app.restart()
+    assert run_command(["rerun", "--all-failures"], "sqlite:///jobs.db", simulation.store) == 0
+    simulation.advance(seconds=20)
+    with database.session_scope():
+        assert sorted(name[:2] for name in session.scalars(text("SELECT name FROM finished_step"))) == ["00", "02"]
+
+
+@pytest.mark.parametrize("name", ["flask", "django"])
+def test_example_project_requires_the_current_wheel(name):
+    assert f"./leaselib-{leaselib.__version__}-py3-none-any.whl" in pages.read(f"examples/{name}/requirements.txt")
