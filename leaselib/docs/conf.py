@@ -7,6 +7,7 @@ import os
 import re
 from pathlib import Path
 
+from docutils import nodes
 from sphinx.application import Sphinx
 from sphinx.util import logging
 
@@ -38,6 +39,7 @@ INCLUDED_FILES = {
 }
 PLACEHOLDERS = {file: MANUAL / f"{page}.md" for page, file in INCLUDED_FILES.items()}
 
+MIN_STACKED_COLUMNS = 3
 RELATIVE_LINK = re.compile(r"(!?)\[([^][]+)\]\(([\w./-]+)(#[^)]*)?\)")
 LISTED_FILE = re.compile(r"^- \[`(.+)`\]\(\1\): (.+)$", re.MULTILINE)
 PICTURE = re.compile(r'<picture>.*?srcset="(.*?)".*?src="(.*?)" alt="(.*?)">\s*</picture>', re.DOTALL)
@@ -105,6 +107,20 @@ def convert_pictures(_app: Sphinx, _page: str, source: list[str]) -> None:
     source[0] = PICTURE.sub(f"{light}\n{dark}", source[0])
 
 
+def label_cells(_app: Sphinx, document: nodes.document, _page: str) -> None:
+    """Repeat a wide table's column titles in its cells, so that manual.css can stack them on a phone."""
+    for table in document.findall(nodes.table):
+        titles, *rows = table.findall(nodes.row)
+        if len(titles) < MIN_STACKED_COLUMNS:
+            continue
+        table["classes"].append("stacked")
+        for row in rows:
+            for title, cell in zip(titles, row, strict=True):
+                if title.astext() and cell.astext():
+                    cell[0].insert(0, nodes.inline(text=f"{title.astext()}: ", classes=["column-title"]))
+
+
 def setup(app: Sphinx) -> None:
     for adapt in (include_file, show_example_code, resolve_links, add_navigation, convert_pictures):
         app.connect("source-read", adapt)
+    app.connect("doctree-resolved", label_cells)

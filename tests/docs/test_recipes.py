@@ -1,8 +1,11 @@
 """The recipes, combined in one file, do each piece of work once through failures, deploys and repairs."""
 
+import builtins
 import re
 import shlex
+import symtable
 import sys
+import threading
 from collections import defaultdict
 from contextlib import ExitStack
 from datetime import datetime, timedelta, timezone
@@ -19,6 +22,7 @@ from leaselib.cli import run_command
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
 from tests.docs import pages
+from tests.support.waiting import until
 
 PAGE = "recipes.md"
 BEFORE_REPORT = datetime(2026, 3, 1, 2, 59, tzinfo=timezone.utc)
@@ -154,6 +158,13 @@ def app(request, load_example, database, shop, api):
             yield Application(code, jobs.scheduler, stack)
 
 
+@pytest.mark.parametrize("block", recipes()[1], ids=lambda block: re.findall(r"def (\w+)", block)[-1])
+def test_recipe_needs_no_other_recipe(load_example, shop, block):
+    code = load_example(recipes()[0][0] + block)
+    functions = symtable.symtable(block, PAGE, "exec").get_children()
+    assert {name for function in functions for name in function.get_globals()} <= {*code, *dir(builtins)}
+
+
 def test_each_report_is_sent_once(app, shop):
     shop.faults.update(report=[fail], build=[None, app.scheduler.stop])
     simulation = app.start("nightly-report")
@@ -192,6 +203,30 @@ def test_failed_rerun_is_mailed_with_its_own_traceback(app, shop):
     app.repair("nightly-report")
     assert re.search(r"(?s)Traceback.*ZeroDivisionError", shop.last_alert)
     assert shop.done["report"] == ["2026-02-28"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("instances", "max_attempts"), [(1, 3), (2, 3), (2, 1)])
+def test_hung_report_is_mailed_and_sent_once(load_example, shop, instances, max_attempts):
+    limits = f'catch_up="2d", max_runtime=2, lease=3, max_attempts={max_attempts}'
+    report = pages.example(PAGE, "def nightly_report").replace('catch_up="23h", max_runtime="30min"', limits)
+    program = "".join([*recipes()[0], report, pages.example(PAGE, "def mail_problem")])
+    wake_up = threading.Event()
+    shop.faults["build"] = [wake_up.wait]
+    with ExitStack() as stack:
+        scheduler, *_ = [stack.enter_context(load_example(program)["scheduler"]) for _ in range(instances)]
+        stack.callback(wake_up.set)
+        until(lambda: shop.done["alert"], "the alert", 40)
+        assert shop.done["alert"][0] == "nightly-report hangs or lost its lease"
+        if instances == 2:
+            until(lambda: scheduler.store.runs("nightly-report")[0].status != "running", "the run to end", 40)
+        wake_up.set()
+        if max_attempts == 1:
+            until(lambda: "nightly-report did not finish" in shop.done["alert"], "the second alert", 40)
+            assert shop.done["report"] == []
+            scheduler.rerun("nightly-report")
+        until(lambda: len(shop.done["build"]) == 2 and shop.done["report"], "both calls", 40)
+    assert len(shop.done["report"]) == 1
 
 
 def test_pause_sends_no_alert(app, shop):
@@ -299,3 +334,8 @@ def test_session_does_not_outlive_its_run(app, shop, database, fault):
 @pytest.mark.parametrize("name", ["flask", "django"])
 def test_example_project_requires_the_current_wheel(name):
     assert f"./leaselib-{leaselib.__version__}-py3-none-any.whl" in pages.read(f"examples/{name}/requirements.txt")
+
+
+def test_procfile_has_the_commands_that_the_django_example_is_tested_with():
+    tested = pages.read("examples/django/Procfile").replace("env LEASELIB_START=false ", "")
+    assert pages.example(PAGE, "gunicorn", "text") == tested

@@ -1,14 +1,20 @@
 """The example projects start as their pages say, and their jobs survive a project's chores."""
 
+import asyncio
 import base64
+import email
 import json
 import os
+import re
+import shlex
 import shutil
 import signal
+import threading
 import urllib.error
 import urllib.request
 from collections import Counter
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
+from datetime import timedelta
 from unittest import mock
 from uuid import uuid4
 
@@ -57,7 +63,7 @@ class Example(Project):
         super().__init__(folder)
         self.url = f"sqlite:///{folder}/db.sqlite3"
         self.port = free_port()
-        for name in ("DATABASE_URL", "LEASELIB_URL", "CACHE_URL", "SECRET_KEY", "PYTEST_ADDOPTS"):
+        for name in (*pages.table(f"examples/{self.name}/README.md", "Variable"), "PYTEST_ADDOPTS"):
             self.environment.pop(name, None)
         self.environment.update(PORT=str(self.port), PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
         self.reminders = {}
@@ -81,6 +87,17 @@ class Example(Project):
         self.reminders[job] = text
         return job
 
+    @contextmanager
+    def process(self, kind):
+        """Run a line of the Procfile in the background."""
+        lines = dict(line.split(": ") for line in (self.folder / "Procfile").read_text().splitlines())
+        words = [word for word in shlex.split(lines[kind]) if word not in ("env", "python")]
+        variables = dict(word.split("=") for word in words if "=" in word)
+        with ExitStack() as stack:
+            with mock.patch.dict(self.environment, variables, GUNICORN_CMD_ARGS=f"--bind 127.0.0.1:{self.port}"):
+                process = stack.enter_context(self.running(*words[len(variables) :]))
+            yield process
+
     def wait_until_sent(self, job):
         self.wait_for_success(job)
         assert f"Reminder: {self.reminders[job]!r}" in self._output_file.read_text()
@@ -88,10 +105,11 @@ class Example(Project):
 
 class FlaskExample(Example):
     name = "flask"
+    program, jobs_file = "flask", "app.py"
     application = "app:create_app()"
 
     def install(self):
-        self.append("app.py", OBSERVERS)
+        self.append(self.jobs_file, OBSERVERS)
         self.run("flask", "db", "upgrade")
 
     def build(self):
@@ -125,10 +143,11 @@ class FlaskExample(Example):
 
 class DjangoExample(Example):
     name = "django"
+    program, jobs_file = "manage.py", "reminders/jobs.py"
     application = "website.wsgi"
 
     def install(self):
-        self.append("reminders/jobs.py", f"jobs = scheduler\n{OBSERVERS}")
+        self.append(self.jobs_file, f"jobs = scheduler\n{OBSERVERS}")
         assert "leaselib.W" not in self.run("manage.py", "migrate")
 
     def build(self):
@@ -246,3 +265,90 @@ def test_jobs_survive_chores(example, example_store):
     assert {len(store.runs(job)) for job in example.reminders} == {1}
     successes = Counter((example.folder / "successes.txt").read_text().splitlines())
     assert set(successes.values()) == {1}, successes.most_common(5)
+
+
+class Mailbox:
+    """An aiosmtpd handler. It always accepts alerts, but can refuse or hold the messages that jobs send."""
+
+    def __init__(self):
+        self.alerts, self.work = [], []
+        self.refuses = False
+        self.holding, self.released = threading.Event(), threading.Event()
+
+    async def handle_DATA(self, _server, _session, envelope):
+        message = email.message_from_bytes(envelope.content)
+        subject, body = message["Subject"], message.get_payload(decode=True).decode().strip()
+        if not subject.startswith(("Reminder", "Report")):
+            self.alerts.append((subject, body))
+            return "250 OK"
+        if self.refuses:
+            return "451 Try again later"
+        self.holding.set()
+        await asyncio.to_thread(self.released.wait, 60)
+        self.work.append(body if subject == "Reminder" else subject)
+        return "250 OK"
+
+
+@pytest.fixture
+def mailbox(example):
+    from aiosmtpd.controller import Controller
+
+    server = Controller(Mailbox(), hostname="127.0.0.1", port=free_port(), server_hostname="localhost")
+    server.start()
+    example.environment.update(SMTP_HOST="127.0.0.1", SMTP_PORT=str(server.port))
+    yield server.handler
+    server.stop()
+
+
+@pytest.mark.timeout(400)
+def test_work_is_done_once_through_a_failure_a_deploy_and_a_repair(example, example_store, mailbox):
+    store = example_store
+    # At any time of day, one report is due and the next is far off. The retries take seconds instead of minutes.
+    report_slot = store.now() - timedelta(hours=2)
+    code = (example.folder / example.jobs_file).read_text().replace("hour=4", f"hour={report_slot.hour}")
+    example.write(example.jobs_file, code.replace("minutes=2**tries", "seconds=1"))
+
+    def statuses(job):
+        return [run.status for run in store.runs(job)]
+
+    def suggested_repairs():
+        output = example.run(example.program, "leaselib", "failures")
+        return [shlex.split(command) for command in re.findall(r"`(?:python )?([^`]* rerun [^`]*)`", output)]
+
+    with example.process("release") as release:
+        assert release.wait(60) == 0
+    with example.process("web") as web:
+        until(lambda: responds(example.port), "the web server", 60)
+        mailbox.refuses = True
+        failing = [example.remind(0) for _ in range(5)]
+        with example.process("worker") as old_worker:
+            until(lambda: all(statuses(job) == ["failed"] * 5 for job in failing), "the last tries", 90)
+            assert statuses("nightly-report") == ["failed"]
+            mailbox.refuses = False
+            in_flight = example.remind(0)
+            assert mailbox.holding.wait(60)
+            old_worker.terminate()
+            until(lambda: "Stopping. Waiting" in example.output(), "the worker to wait for the reminder")
+            mailbox.released.set()
+            old_worker.wait(60)
+        web.send_signal(signal.SIGHUP)
+        between_workers = example.remind(0)
+        with example.process("worker") as new_worker:
+            example.wait_until_sent(between_workers)
+            assert mailbox.work == [example.reminders[in_flight], example.reminders[between_workers]]
+            repair = suggested_repairs()[0]
+            example.run(*repair)
+            until(lambda: all(statuses(job)[0] == "success" for job in [*failing, "nightly-report"]), "the repair", 60)
+            assert suggested_repairs() == []
+            assert "Queued" not in example.run(*repair)
+
+    report = f"Report for {report_slot.date() - timedelta(days=1)}"
+    assert Counter(mailbox.work) == Counter([report, *example.reminders.values()])
+    assert {len(statuses(job)) for job in failing} == {6}
+    assert example.started_pids() == {old_worker.pid, new_worker.pid}
+    assert sorted(subject for subject, _ in mailbox.alerts) == [
+        "nightly-report failed (SMTPDataError)",
+        "remind failed (RuntimeError)",
+        "remind failed (SMTPDataError)",
+    ]
+    assert all("Traceback" in body for _, body in mailbox.alerts)
