@@ -68,7 +68,7 @@ def test_comparison_ignores_only_what_varies():
     assert not matches(shown, "10:30:00Z failed 1 instance-2 2 min\nA new hint\n")
 
 
-@pytest.mark.long
+@pytest.mark.extended
 @pytest.mark.system
 @pytest.mark.parametrize("program", ["flask", "manage.py"])
 def test_quickstart(project, program):
@@ -88,6 +88,7 @@ def test_quickstart(project, program):
         check_page("quickstart.md", lambda arguments: project.run(program, "leaselib", *arguments))
 
 
+@pytest.mark.extended
 def test_concepts_history_and_repairs(load_example, cli_on):
     send = Mock(side_effect=[None, ConnectionError("no answer"), None, None, None])
     scheduler = load_example(pages.example("concepts.md", "def report"), print=send)["scheduler"]
@@ -102,6 +103,7 @@ def test_concepts_history_and_repairs(load_example, cli_on):
     assert [call.args[1].hour for call in send.call_args_list] == [1, 2, 4, 2, 3]
 
 
+@pytest.mark.extended
 def test_upcoming_runs(load_example, cli_on):
     scheduler = load_example(pages.example("schedules.md", "nightly-report"))["scheduler"]
     scheduler.remove("sync")  # Its place in the list depends on the time of day.
@@ -124,3 +126,30 @@ def test_store_check(tmp_path, monkeypatch, cli_on):
     with closing(open_store(URL)) as store:
         store.ping()
         check_page("deployment.md", cli_on(store))
+
+
+def test_quickstart_hand_over(load_example, capsys):
+    scheduler = load_example(pages.example("quickstart.md", "# worker.py").replace("logging.basic", "# "))["scheduler"]
+    with Simulation(scheduler) as simulation:
+        simulation.after_checkpoint(4, scheduler.stop)
+        simulation.advance(seconds=65)
+        simulation.start()
+        simulation.advance(seconds=15)
+    assert "3 in attempt 1\n" + pages.example("quickstart.md", "attempt 2", "text") in capsys.readouterr().out
+
+
+WAITING_JOB = """
+@scheduler.every(minutes=5)
+def report(ctx):
+    print("Reporting")
+    ctx.sleep(300)
+"""
+
+
+@pytest.mark.extended
+@pytest.mark.system
+def test_stopping_worker(project):
+    project.write("jobs.py", f"from leaselib import Scheduler\nscheduler = Scheduler({URL!r})\n{WAITING_JOB}")
+    with project.running("leaselib", "worker", "jobs:scheduler"):
+        until(lambda: "Reporting" in project.output(), "the run", 40)
+    assert pages.example("deployment.md", "Stopping", "text") in project.output()
