@@ -382,7 +382,7 @@ class RunContext:
         Roll back after any exception. Errors from the database driver propagate unchanged.
 
         Args:
-            connection: A psycopg or sqlite3 connection with an open transaction, or SQLAlchemy's wrapper of one.
+            connection: A psycopg, sqlite3 or SQLAlchemy connection, or `django.db.connection`, in a transaction.
 
         Raises:
             Aborted: Another attempt holds the run, or the handler should stop.
@@ -399,7 +399,7 @@ class RunContext:
         it to be the first statement, commit within one lease. The rules of `confirm()` apply.
 
         Args:
-            connection: A psycopg or sqlite3 connection with an open transaction, or SQLAlchemy's wrapper of one.
+            connection: A psycopg, sqlite3 or SQLAlchemy connection, or `django.db.connection`, in a transaction.
 
         Raises:
             Aborted: Another attempt holds the run, or the handler should stop.
