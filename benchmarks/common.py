@@ -6,11 +6,12 @@ import contextlib
 import math
 import os
 import platform
+import shlex
 import sqlite3
 import statistics
 import sys
 import tempfile
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import TypeVar
@@ -106,3 +107,19 @@ def versions(stores: Mapping[str, str], *packages: str) -> str:
         with contextlib.suppress(PackageNotFoundError):
             summary.append(f"{'redis-py' if package == 'redis' else package} {version(package)}")
     return ", ".join(summary)
+
+
+def missing_packages(requirements: Iterable[str]) -> list[str]:
+    missing = []
+    for requirement in dict.fromkeys(requirements):
+        try:
+            version(requirement.partition("<")[0])
+        except PackageNotFoundError:
+            missing.append(requirement)
+    return missing
+
+
+def require_packages(requirements: Iterable[str]) -> None:
+    """Exit with an installation command if any of these packages is missing."""
+    if missing := missing_packages(requirements):
+        sys.exit(f"Install the other libraries first: pip install {shlex.join(missing)}")

@@ -15,10 +15,9 @@ import shlex
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from importlib.metadata import PackageNotFoundError, version
 
 from chart import Column, Row, draw
-from common import STORES, markdown_table, medians, number, store_url, versions
+from common import STORES, markdown_table, medians, missing_packages, number, store_url, versions
 from harness import Figures, measure, measure_backlog, throughput
 from libraries import BACKLOGS, LIBRARIES
 
@@ -46,17 +45,6 @@ CHART_NOTES = [
     "CPU time: of the instance's processes, not of the store's server.",
     "Duplicates: slots that ran more than once with two instances. The other figures use one.",
 ]
-
-
-def missing_packages(names: Iterable[str]) -> list[str]:
-    """Return the packages that these libraries need and that are not installed."""
-    missing = []
-    for package in [package for name in names for package in LIBRARIES[name].packages]:
-        try:
-            version(package.partition("<")[0])
-        except PackageNotFoundError:
-            missing.append(package)
-    return missing
 
 
 def compare_scheduled(servers: Mapping[str, str], peers: Sequence[str], rounds: int) -> Results:
@@ -140,7 +128,7 @@ def main() -> None:
     for name in options.libraries.split(","):
         if name not in LIBRARIES:
             parser.error(f"Unknown library {name!r}. Choose from: {', '.join(LIBRARIES)}.")
-        if missing := missing_packages([name]):
+        if missing := missing_packages(LIBRARIES[name].packages):
             print(f"{name} is skipped. Install it with: pip install {shlex.join(missing)}", file=sys.stderr)
         elif name != "leaselib":
             peers.append(name)

@@ -1,0 +1,167 @@
+"""Measure how long work stops, and how much is lost or repeated, when an instance is killed or deployed.
+
+    python benchmarks/bench_failover.py [--libraries leaselib dbos] [--faults deploy] [--rounds 1]
+
+README.md describes the method. Trials mostly sleep, so they overlap, each with its own server.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from common import require_packages, store_url
+from failover_programs import JOBS, LIBRARIES, STEP_S, record
+from failover_results import FAULTS, Case, Journal, Results, fault_tables
+
+HERE = Path(__file__).resolve().parent
+PACKAGES = [package for library in LIBRARIES.values() for package in library.packages]
+STEPS_BEFORE_FAULT = 5
+GRACE_PERIOD_S = 30
+RESTART_DELAY_S = 2
+PHASE_SPREAD_S = 5
+"""The rounds spread the fault over this period, so that it meets the libraries' timers at different points."""
+STAGGER_S = 6
+TIMEOUT_S = 300
+JOURNALS_HELP = "Keep the journals and logs of failover trials in this folder, and reuse the finished trials in it."
+
+
+class Trial:
+    """Two instances of one library, which suffer one fault."""
+
+    def __init__(self, case: Case, folder: Path, url: str) -> None:
+        self.case, self.folder, self.url = case, folder, url
+        self.instances: dict[str, list[subprocess.Popen[bytes]]] = {}
+
+    def wait_for(self, what: str, condition: Callable[[Journal], object], interval_s: float = 0.1) -> None:
+        deadline = time.monotonic() + TIMEOUT_S
+        while not condition(Journal(self.folder)):
+            has_crashed = any(process.poll() is not None for group in self.instances.values() for process in group)
+            if has_crashed or time.monotonic() > deadline:
+                problem = "A process exited" if has_crashed else "The trial timed out"
+                log = (self.folder / "log").read_text(errors="replace")[-2000:]
+                raise RuntimeError(f"{self.folder.name}: {problem} before {what}. The log ends:\n{log}")
+            time.sleep(interval_s)
+
+    def start(self, name: str) -> None:
+        environment = {
+            **os.environ,
+            "PYTHONPATH": os.pathsep.join([str(HERE), str(HERE.parent)]),
+            "FAILOVER_URL": self.url,
+            "FAILOVER_INSTANCE": name,
+            "FAILOVER_SETTINGS": self.case.settings,
+        }
+        starts = len(Journal(self.folder).times("ready"))
+        with (self.folder / "log").open("ab") as log:
+            options = {"cwd": self.folder, "env": environment, "stdout": log, "stderr": log, "start_new_session": True}
+            for program in LIBRARIES[self.case.library].programs:
+                code = f"import failover_programs; failover_programs.{program.__name__}()"
+                self.instances.setdefault(name, []).append(subprocess.Popen([sys.executable, "-c", code], **options))
+        self.wait_for(f"instance {name} started", lambda journal: len(journal.times("ready")) > starts)
+
+    def terminate(self, name: str) -> None:
+        """Send SIGTERM, and wait until the instance has exited or the grace period is over."""
+        deadline = time.monotonic() + GRACE_PERIOD_S
+        for process in self.instances[name]:
+            process.terminate()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            for process in self.instances[name]:
+                process.wait(deadline - time.monotonic())
+
+    def kill(self, name: str) -> None:
+        for process in self.instances.pop(name):
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+
+    def restart(self, name: str) -> None:
+        self.kill(name)
+        time.sleep(RESTART_DELAY_S)
+        self.start(name)
+
+    def run(self, phase_s: float) -> None:
+        self.start("a")
+        self.wait_for("the jobs started", lambda journal: len(journal.times("waiting")) == len(JOBS))
+        self.start("b")
+        self.wait_for("the first tick", lambda journal: journal.times("tick"))
+        time.sleep(phase_s)
+        (self.folder / "go").touch()
+        time.sleep((STEPS_BEFORE_FAULT + 0.5) * STEP_S)
+        record("load", os.getloadavg()[0], self.folder)
+        record("fault", folder=self.folder)
+        if self.case.fault == "kill":
+            self.kill("a")
+        elif self.case.fault == "restart":
+            self.restart("a")
+        else:
+            for name in ("a", "b"):
+                self.terminate(name)
+                self.restart(name)
+        self.wait_for("the jobs ended", lambda journal: journal.is_decided(time.time()), interval_s=1)
+        record("load", os.getloadavg()[0], self.folder)
+        record("end", folder=self.folder)
+
+    def close(self) -> None:
+        for name in list(self.instances):
+            self.kill(name)
+
+
+def run_trial(case: Case, folder: Path, phase_s: float) -> None:
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir(parents=True)
+    with store_url(LIBRARIES[case.library].store) as url, contextlib.closing(Trial(case, folder, url)) as trial:
+        trial.run(phase_s)
+    print(f"Finished {folder.name}", file=sys.stderr)
+
+
+def compare(
+    rounds: int,
+    journals: Path | None,
+    libraries: Iterable[str] = LIBRARIES,
+    faults: Iterable[str] = FAULTS,
+    stagger_s: float = STAGGER_S,
+) -> Results:
+    """Run each case once per round. Starting a process takes most of a trial's CPU time, so stagger the trials."""
+    cases = [Case(fault, name, each) for fault in faults for name in libraries for each in LIBRARIES[name].settings]
+    with tempfile.TemporaryDirectory() as temporary, ThreadPoolExecutor(len(cases) * rounds) as pool:
+
+        def folder(case: Case, index: int) -> Path:
+            return Path(journals or temporary, f"{'-'.join(case)}-{index + 1}")
+
+        trials = []
+        for index in range(rounds):
+            for case in reversed(cases):  # The longest trials go first.
+                if not Journal(folder(case, index)).times("end"):
+                    trials.append(pool.submit(run_trial, case, folder(case, index), PHASE_SPREAD_S * index / rounds))
+                    time.sleep(stagger_s)
+        for trial in trials:
+            trial.result()
+        return {case: [Journal(folder(case, index)) for index in range(rounds)] for case in cases}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--libraries", nargs="+", choices=LIBRARIES, default=LIBRARIES)
+    parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--stagger", type=float, default=STAGGER_S, help="Start a trial every this many seconds.")
+    parser.add_argument("--journals", type=Path, help=JOURNALS_HELP)
+    options = parser.parse_args()
+    if options.rounds < 1:
+        parser.error(f"--rounds must be at least 1, not {options.rounds}.")
+    require_packages(package for name in options.libraries for package in LIBRARIES[name].packages)
+    print(fault_tables(compare(options.rounds, options.journals, options.libraries, options.faults, options.stagger)))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,236 @@
+"""The setup of each library that bench_failover.py compares. Each program is one process of an instance.
+
+The programs run in their trial's folder. They read the store's URL, the instance's name and the name of the settings
+from the environment, and write the work that they do to the trial's journal.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+import signal
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+URL, INSTANCE, SETTINGS = (os.environ.get(f"FAILOVER_{key}", "") for key in ("URL", "INSTANCE", "SETTINGS"))
+TUNED = SETTINGS == "tuned"
+TICK_S = 5
+STEP_S = 1
+STOP_TIMEOUT_S = 25
+TUNED_DETECTION_S = 10
+"""How long an instance may be silent before a tuned setup treats it as dead."""
+
+
+class Job(NamedTuple):
+    steps: int
+    has_checkpoints: bool
+
+
+JOBS = {
+    "short_plain": Job(20, False),
+    "long_plain": Job(45, False),
+    "short_checkpoints": Job(20, True),
+    "long_checkpoints": Job(45, True),
+}
+
+
+def record(event: str, value: float = 0, folder: Path = Path()) -> None:
+    """Append a line to the journal."""
+    with (folder / "journal").open("a") as journal:
+        journal.write(f"{time.time()} {INSTANCE or '-'} {event} {value}\n")
+
+
+def step(job: str, number: int) -> None:
+    """Do one unit of work. The first waits for the second instance, so that all jobs meet the fault equally far in."""
+    if not Path("go").exists():
+        record("waiting")
+    while not Path("go").exists():
+        time.sleep(0.1)
+    time.sleep(STEP_S)
+    record(job, number)
+
+
+def work(job: str, check: Callable[[], None] = lambda: None) -> None:
+    """Run a job without a library's help. A file stands in for a checkpoint in the application's database."""
+    steps, has_checkpoints = JOBS[job]
+    checkpoint, draft = Path(job), Path(f"{job}.{os.getpid()}")
+    for number in range(int(checkpoint.read_text()) if checkpoint.exists() else 0, steps):
+        step(job, number)
+        if has_checkpoints:
+            draft.write_text(str(number + 1))
+            draft.replace(checkpoint)
+            check()
+
+
+def jobs_to_enqueue() -> list[str]:
+    """Return the jobs on the trial's first start, to be enqueued as the library's scheduler would."""
+    try:
+        Path("enqueued").touch(exist_ok=False)
+    except FileExistsError:
+        return []
+    return list(JOBS)
+
+
+def leaselib_scheduler() -> Any:
+    from leaselib import Scheduler
+
+    def with_checkpoints(ctx: Any, job: str) -> None:
+        for number in range(ctx.resume or 0, JOBS[job].steps):
+            ctx.check()
+            step(job, number)
+            ctx.checkpoint(number + 1, flush=True)
+
+    cron = Path("cron")
+    if not cron.exists():
+        cron.write_text(time.strftime("%S %M %H * * *", time.gmtime(time.time() + 5)))
+    scheduler = Scheduler(URL, **({"lease": TUNED_DETECTION_S} if TUNED else {}))
+    scheduler.every(TICK_S, name="tick")(lambda ctx: record("tick", ctx.slot.timestamp()))
+    for name, job in JOBS.items():
+        handler = with_checkpoints if job.has_checkpoints else lambda ctx, job: work(job)
+        scheduler.cron(cron.read_text(), tz="UTC", name=name)(functools.partial(handler, job=name))
+    record("ready")
+    return scheduler
+
+
+def leaselib() -> None:
+    from leaselib.cli import main
+
+    main(["worker", f"{__name__}:leaselib_scheduler"])
+
+
+def celery_app() -> Any:
+    from celery import Celery
+
+    app = Celery("failover", broker=URL)
+    app.conf.update(redbeat_redis_url=URL, beat_schedule={"tick": {"task": "tick", "schedule": TICK_S}})
+    # Without late acknowledgement, Celery never repeats an interrupted task.
+    app.conf.update(task_acks_late=True, task_reject_on_worker_lost=True, worker_prefetch_multiplier=1)
+    if TUNED:
+        app.conf.update(
+            broker_transport_options={
+                "visibility_timeout": 60,  # It must exceed the longest task, or healthy tasks run twice.
+                "unacked_restore_interval": 2,
+                "unacked_restore_throttle": 1,
+            },
+            worker_soft_shutdown_timeout=STOP_TIMEOUT_S,
+            redbeat_lock_timeout=TUNED_DETECTION_S,
+            beat_max_loop_interval=2,
+        )
+
+    @app.task(name="tick", bind=True)
+    def tick(task: Any) -> None:
+        record("tick", task.request.sent_at)
+
+    app.task(name="work")(work)
+    return app
+
+
+def celery_worker() -> None:
+    if TUNED:
+        os.environ["REMAP_SIGTERM"] = "SIGQUIT"  # SIGTERM then starts a soft shutdown, which requeues unfinished tasks.
+    from celery.signals import worker_ready
+
+    @worker_ready.connect
+    def on_ready(**_: Any) -> None:
+        for job in jobs_to_enqueue():
+            app.send_task("work", [job])
+        record("ready")
+
+    app = celery_app()
+    app.worker_main(["worker", f"--concurrency={len(JOBS) + 1}", f"--hostname={INSTANCE}@localhost", "--loglevel=INFO"])
+
+
+def celery_beat() -> None:
+    from celery.signals import before_task_publish
+
+    before_task_publish.connect(lambda headers, **_: headers.update(sent_at=time.time()), weak=False)
+    celery_app().start(["beat", "--scheduler=redbeat.RedBeatScheduler", "--loglevel=INFO"])
+
+
+def procrastinate() -> None:
+    from procrastinate import App, PsycopgConnector
+    from procrastinate.exceptions import JobAborted
+
+    app = App(connector=PsycopgConnector(conninfo=URL))
+    app.periodic(cron=f"* * * * * */{TICK_S}")(app.task(name="tick")(lambda timestamp: record("tick", timestamp)))
+
+    @app.task(name="work", pass_context=True, retry=True)
+    def abortable_work(context: Any, job: str) -> None:
+        def check() -> None:
+            if context.should_abort():
+                raise JobAborted
+
+        work(job, check)
+
+    # The documented task runs every ten minutes. Put the fault midway, so that the time of day does not decide a trial.
+    every_ten_minutes = f"{(time.gmtime().tm_min + 5) % 10}-59/10 * * * *"
+
+    @app.periodic(cron=every_ten_minutes if SETTINGS == "defaults" else "* * * * * */2")
+    @app.task(name="retry_stalled", queueing_lock="retry_stalled")
+    async def retry_stalled(timestamp: int) -> None:
+        threshold = {"seconds_since_heartbeat": TUNED_DETECTION_S} if TUNED else {}
+        for stalled in await app.job_manager.get_stalled_jobs(**threshold):
+            await app.job_manager.retry_job(stalled)
+
+    if jobs := jobs_to_enqueue():
+        with app.open():
+            app.schema_manager.apply_schema()
+            for job in jobs:
+                abortable_work.defer(job=job)
+    record("ready")
+    tuning = {"update_heartbeat_interval": 2, "fetch_job_polling_interval": 2, "shutdown_graceful_timeout": 0}
+    app.run_worker(concurrency=10, **({} if SETTINGS == "defaults" else tuning))
+
+
+def dbos() -> None:
+    from dbos import DBOS
+
+    DBOS(config={"name": "failover", "system_database_url": URL, "executor_id": INSTANCE})
+    durable_record, durable_step, durable_work = (DBOS.step()(function) for function in (record, step, work))
+
+    @DBOS.workflow()
+    def tick(slot: Any, context: None) -> None:
+        durable_record("tick", slot.timestamp())
+
+    @DBOS.workflow()
+    def workflow(job: str) -> None:
+        if JOBS[job].has_checkpoints:
+            for number in range(JOBS[job].steps):
+                durable_step(job, number)
+        else:
+            durable_work(job)
+
+    def drain(*_: Any) -> None:
+        DBOS.destroy(workflow_completion_timeout_sec=STOP_TIMEOUT_S)
+        os._exit(0)  # A normal exit would wait for steps whose results can no longer be saved.
+
+    if TUNED:
+        signal.signal(signal.SIGTERM, drain)
+    DBOS.launch()
+    schedule = {"schedule_name": "tick", "workflow_fn": tick, "schedule": f"*/{TICK_S} * * * * *", "context": None}
+    DBOS.apply_schedules([{**schedule, "automatic_backfill": TUNED}])
+    for job in jobs_to_enqueue():
+        DBOS.start_workflow(workflow, job)
+    record("ready")
+    threading.Event().wait()
+
+
+class Library(NamedTuple):
+    label: str
+    store: str
+    programs: tuple[Callable[[], None], ...]
+    packages: tuple[str, ...]
+    settings: tuple[str, ...] = ("defaults", "tuned")
+
+
+LIBRARIES = {
+    "leaselib": Library("leaselib", "postgres", (leaselib,), ()),
+    "celery": Library("Celery + RedBeat", "redis", (celery_worker, celery_beat), ("celery", "celery-redbeat")),
+    "procrastinate": Library(
+        "procrastinate", "postgres", (procrastinate,), ("procrastinate",), ("defaults", "cautious", "tuned")
+    ),
+    "dbos": Library("DBOS", "postgres", (dbos,), ("dbos",)),
+}
