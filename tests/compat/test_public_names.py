@@ -1,7 +1,7 @@
-"""Every public name of an earlier release still exists and accepts the same arguments.
+"""Every public name of the first release still exists and accepts the same arguments.
 
 Each line of `public_names.txt` has a name, followed by its positional parameters, a `*` and its keyword parameters.
-Inherited members are listed only under the base class. Add lines for each release, and never remove one.
+Inherited members are listed only under the base class. Never remove a line. `test_released_api.py` covers later names.
 """
 
 import inspect

@@ -1,0 +1,79 @@
+"""The public API of the previous release still exists, and accepts the same calls with the same defaults."""
+
+import contextlib
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import griffe
+import pytest
+
+from tests.docs.api.outline import PAGES
+from tests.support.programs import PROJECT_ROOT
+from tests.support.releases import PREVIOUS_RELEASE, extract_release
+
+pytestmark = [pytest.mark.long, pytest.mark.system]
+
+# A release may change constants and private base classes. runtime_api.py lists the public bases.
+ALLOWED_KINDS = (griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE, griffe.BreakageKind.CLASS_REMOVED_BASE)
+DOCUMENTED_IN_PRIVATE_MODULES = [item.path for page in PAGES for item in page.items if "._" in item.path]
+
+# For each expected report: a file of the previous release, a pattern in it, and the replacement.
+DELIBERATE_BREAKS = {
+    "Scheduler.put_job: Public object was removed": ("scheduler.py", r"def put_job\(", "def store_job("),
+    "RunContext.run: Public object was removed": ("context.py", r"def run\(", "def execute("),
+    "Store.acts: Public object was removed": ("stores/_base.py", "acts = audit_log", ""),
+    "ProgressView.part: Public object was removed": ("_monitoring/views.py", r"\bpart\b", "share"),
+    "Scheduler.handler: Parameter default was changed": ("scheduler.py", "replace: bool = False", "replace=True"),
+    "RunContext.checkpoint: Parameter is now required": ("context.py", "flush: bool = False", "flush"),
+    "RunContext.sleep: Positional parameter was moved": ("context.py", r"def sleep\(self,", "def sleep(self, unit,"),
+    "leaselib.At: Removed": ("__init__.py", '"At",', ""),
+    "leaselib.RedisStore: Removed": ("__init__.py", '"RedisStore": .*', ""),
+    "Scheduler.__init__(handle_sigterm=): Removed": ("scheduler.py", "handle_sigterm: bool", "sigterm: bool"),
+    "base ValueError of leaselib.ConfigurationError: Removed": ("errors.py", ", ValueError", ""),
+    "job option covers_missed: Removed": ("_config/options.py", r"covers_missed: bool\n    around", "around"),
+    "stored job option jitter: Removed": ("_config/options.py", r"    jitter: Duration\n", ""),
+    "URL parameter role: Removed": ("stores/postgres/_config.py", r', "role"\)', ")"),
+    "leaselib dashboard --acts: Removed": ("cli/_commands/dashboard.py", '"--acts"', '"--actions"'),
+}
+
+
+def load_source(folder):
+    return griffe.load("leaselib", search_paths=[folder], try_relative_path=False, allow_inspection=False)
+
+
+def load_runtime_api(folder):
+    """Run runtime_api.py, which fails if using a name causes a warning."""
+    command = [sys.executable, "-W", "error", Path(__file__).with_name("runtime_api.py")]
+    return set(subprocess.check_output(command, env={**os.environ, "PYTHONPATH": str(folder)}, text=True).splitlines())
+
+
+def find_breaking_changes(old_folder, new_folder):
+    old, new = load_source(old_folder), load_source(new_folder)
+    changes = list(griffe.find_breaking_changes(old, new))
+    for path in DOCUMENTED_IN_PRIVATE_MODULES:
+        with contextlib.suppress(KeyError):  # The class is new.
+            changes += griffe.find_breaking_changes(old.modules_collection[path], new.modules_collection[path])
+    reports = {f"{change.obj.path}: {change.kind.value}" for change in changes if change.kind not in ALLOWED_KINDS}
+    reports |= {f"{line}: Removed" for line in load_runtime_api(old_folder) - load_runtime_api(new_folder)}
+    return "\n".join(sorted(reports))
+
+
+def test_no_breaking_change_since_the_previous_release(tmp_path):
+    changes = find_breaking_changes(extract_release(PREVIOUS_RELEASE, tmp_path), PROJECT_ROOT)
+    assert not changes, f"Keep these working. See Compatibility in leaselib/docs/contributing.md.\n{changes}"
+
+
+def test_deliberate_breaks_are_reported(tmp_path):
+    released = extract_release(PREVIOUS_RELEASE, tmp_path)
+    broken = shutil.copytree(released, tmp_path / "broken")
+    for name, pattern, replacement in DELIBERATE_BREAKS.values():
+        path = broken / "leaselib" / name
+        source, count = re.subn(pattern, replacement, path.read_text("utf-8"))
+        assert count, f"{name} no longer contains {pattern!r}. Update DELIBERATE_BREAKS."
+        path.write_text(source, "utf-8")
+    changes = find_breaking_changes(released, broken)
+    assert not [report for report in DELIBERATE_BREAKS if report not in changes], changes
