@@ -5,6 +5,8 @@ import dataclasses
 import importlib
 import inspect
 import re
+import shlex
+import sys
 from datetime import datetime, timezone
 from typing import Any
 
@@ -14,7 +16,7 @@ from tests.docs import pages, reference
 from tests.docs.api import objects, outline
 from tests.support.programs import PROJECT_ROOT
 
-REGENERATE = "Run `python -m tests.docs.reference` and commit the result."
+REGENERATE = f"Run `{shlex.quote(sys.executable)} -m tests.docs.reference` and commit the result."
 NOT_IN_THE_API_REFERENCE = (objects.DJANGO_PACKAGE, "leaselib.testing.fixtures", "leaselib.docs")
 ITEMS = [(f"api/{page.file}", item) for page in outline.PAGES for item in page.items]
 

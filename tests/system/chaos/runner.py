@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import secrets
+import shlex
+import sys
 import threading
 import time
 from collections import Counter
@@ -90,7 +92,8 @@ class Result:
 
     def report(self) -> str:
         """Return the problems, the faults and the command that repeats them."""
-        command = f"python -m tests.system.chaos --store {self.store} --seconds {self.seconds:g} --seed {self.seed}"
+        python = shlex.quote(sys.executable)
+        command = f"{python} -m tests.system.chaos --store {self.store} --seconds {self.seconds:g} --seed {self.seed}"
         problems = "\n".join(f"  {problem}" for problem in self.problems[:25])
         faults = "\n".join(f"  {fault}" for fault in self.faults)
         return (
