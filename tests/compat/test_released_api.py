@@ -30,6 +30,7 @@ DELIBERATE_BREAKS = {
     "Scheduler.handler: Parameter default was changed": ("scheduler.py", "replace: bool = False", "replace=True"),
     "RunContext.checkpoint: Parameter is now required": ("context.py", "flush: bool = False", "flush"),
     "RunContext.sleep: Positional parameter was moved": ("context.py", r"def sleep\(self,", "def sleep(self, unit,"),
+    "rules.is_listed: Public object was removed": ("_model/rules/__init__.py", r'"?\bis_listed"?,', ""),
     "leaselib.At: Removed": ("__init__.py", '"At",', ""),
     "leaselib.RedisStore: Removed": ("__init__.py", '"RedisStore": .*', ""),
     "Scheduler.__init__(handle_sigterm=): Removed": ("scheduler.py", "handle_sigterm: bool", "sigterm: bool"),
@@ -53,6 +54,8 @@ def load_runtime_api(folder):
 
 def find_breaking_changes(old_folder, new_folder):
     old, new = load_source(old_folder), load_source(new_folder)
+    for module in old["stores.protocol.rules"].final_target.modules.values():
+        module.public = False  # Only what this package exports is public, but griffe includes all submodules.
     changes = list(griffe.find_breaking_changes(old, new))
     for path in DOCUMENTED_IN_PRIVATE_MODULES:
         with contextlib.suppress(KeyError):  # The class is new.
