@@ -74,6 +74,14 @@ def jobs_to_enqueue() -> list[str]:
     return list(JOBS)
 
 
+def after_trial_start(seconds: int) -> time.struct_time:
+    """Return a time for a schedule. It is the same for every process of the trial."""
+    path = Path("began")
+    if not path.exists():
+        path.touch()
+    return time.gmtime(path.stat().st_mtime + seconds)
+
+
 def leaselib_scheduler() -> Any:
     from leaselib import Scheduler
 
@@ -83,14 +91,12 @@ def leaselib_scheduler() -> Any:
             step(job, number)
             ctx.checkpoint(number + 1, flush=True)
 
-    cron = Path("cron")
-    if not cron.exists():
-        cron.write_text(time.strftime("%S %M %H * * *", time.gmtime(time.time() + 5)))
+    daily = time.strftime("%S %M %H * * *", after_trial_start(5))
     scheduler = Scheduler(URL, **({"lease": TUNED_DETECTION_S} if TUNED else {}))
     scheduler.every(TICK_S, name="tick")(lambda ctx: record("tick", ctx.slot.timestamp()))
     for name, job in JOBS.items():
         handler = with_checkpoints if job.has_checkpoints else lambda ctx, job: work(job)
-        scheduler.cron(cron.read_text(), tz="UTC", name=name)(functools.partial(handler, job=name))
+        scheduler.cron(daily, tz="UTC", name=name)(functools.partial(handler, job=name))
     record("ready")
     return scheduler
 
@@ -166,7 +172,7 @@ def procrastinate() -> None:
         work(job, check)
 
     # The documented task runs every ten minutes. Put the fault midway, so that the time of day does not decide a trial.
-    every_ten_minutes = f"{(time.gmtime().tm_min + 5) % 10}-59/10 * * * *"
+    every_ten_minutes = f"{after_trial_start(6 * 60).tm_min % 10}-59/10 * * * *"
 
     @app.periodic(cron=every_ten_minutes if SETTINGS == "defaults" else "* * * * * */2")
     @app.task(name="retry_stalled", queueing_lock="retry_stalled")

@@ -76,10 +76,10 @@ def _median(values: Sequence[float], unit: str = "", *, with_range: bool = True)
     return f"{median}{unit} ({low}–{high})" if with_range and low != high else f"{median}{unit}"
 
 
-def _job_cell(trials: Sequence[Journal], job: str) -> str:
-    pause = _median([trial.pause_s(job) for trial in trials], " s")
+def _job_cell(trials: Sequence[Journal], job: str, *, with_range: bool = True) -> str:
+    pause = _median([trial.pause_s(job) for trial in trials], " s", with_range=with_range)
     repeated = [trial.repeated(job) for trial in trials if trial.is_complete(job)]
-    return f"{pause} / {_median(repeated)}" if repeated else pause
+    return f"{pause} / {_median(repeated, with_range=with_range)}" if repeated else pause
 
 
 def fault_tables(results: Results) -> str:
@@ -103,13 +103,8 @@ def fault_tables(results: Results) -> str:
 
 
 def summary_table(results: Results) -> str:
-    """Format the median pause of the long plain job, with each library's default and tuned settings."""
-
-    def pause(case: Case) -> str:
-        return _median([trial.pause_s("long_plain") for trial in results[case]], " s", with_range=False)
-
-    def cell(fault: str, library: str) -> str:
-        return f"{pause(Case(fault, library, 'defaults'))} (tuned: {pause(Case(fault, library, 'tuned'))})"
-
-    rows = [[library.label, *(cell(fault, name) for fault in FAULTS)] for name, library in LIBRARIES.items()]
-    return markdown_table(["Library", *FAULTS.values()], rows)
+    """Format the medians of the long plain job, with a row for each setup."""
+    rows: dict[str, list[str]] = {}
+    for case, trials in results.items():
+        rows.setdefault(case.label, [case.label]).append(_job_cell(trials, "long_plain", with_range=False))
+    return markdown_table(["Setup", *FAULTS.values()], list(rows.values()))

@@ -1,6 +1,6 @@
 """Measure the published figures, and write them to benchmarks/README.md, peers.svg and the project's README.
 
-    python benchmarks/publish.py [idle] [scheduled] [one-offs] [instances] [repair] [storage] [import] [--rounds 3]
+    python benchmarks/publish.py [failover] [idle] [scheduled] [one-offs] [instances] [repair] [storage] [import]
 
 Run it on an idle Linux machine. Each part is saved as soon as it has been measured.
 """
@@ -11,20 +11,22 @@ import argparse
 import contextlib
 import os
 import re
-import shlex
 import sys
 import textwrap
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+import bench_failover
 import peers
 from bench_import import import_table
 from bench_repair import repair_table
 from bench_scaling import scaling_table
 from bench_storage import storage_table
 from bench_ten_jobs import idle_table
-from common import STORES, number, store_url, versions
+from common import STORES, number, require_packages, store_url, versions
+from failover_results import fault_tables, summary_table
+from libraries import LIBRARIES
 
 HERE = Path(__file__).parent
 MIN_ROUNDS = 3
@@ -40,11 +42,11 @@ def replace(page: Path, pattern: str, text: str) -> None:
     page.write_text(updated, "utf-8")
 
 
-def write_section(name: str, text: str) -> None:
-    """Replace the text between a section's two markers in README.md."""
+def write_section(name: str, text: str, page: Path = HERE / "README.md") -> None:
+    """Replace the text between a section's two markers."""
     begin, end = f"<!-- begin {name} -->", f"<!-- end {name} -->"
     print(text, flush=True)
-    replace(HERE / "README.md", f"(?s){begin}.*?{end}", f"{begin}\n\n{text}\n\n{end}")
+    replace(page, f"(?s){begin}.*?{end}", f"{begin}\n\n{text}\n\n{end}")
 
 
 def headline(results: peers.Results) -> str:
@@ -63,21 +65,32 @@ def headline(results: peers.Results) -> str:
     return textwrap.fill(text, 130, subsequent_indent="  ")
 
 
-def scheduled(servers: Servers, rounds: int) -> str:
-    results = peers.compare_scheduled(servers, peers.PEERS, rounds)
+def failover(servers: Servers, options: argparse.Namespace) -> str:
+    results = bench_failover.compare(options.rounds, options.journals)
+    write_section("failover", summary_table(results), HERE.parent / "README.md")
+    return fault_tables(results)
+
+
+def scheduled(servers: Servers, options: argparse.Namespace) -> str:
+    results = peers.compare_scheduled(servers, peers.PEERS, options.rounds)
     (HERE / "peers.svg").write_text(peers.scheduled_chart(results), "utf-8")
     replace(HERE.parent / "README.md", HEADLINE, headline(results))
     return peers.scheduled_table(results)
 
 
-PARTS: dict[str, Callable[[Servers, int], str]] = {
-    "idle": lambda servers, rounds: idle_table(),
+PARTS: dict[str, Callable[[Servers, argparse.Namespace], str]] = {
+    "failover": failover,
+    "idle": lambda servers, options: idle_table(),
     "scheduled": scheduled,
-    "one-offs": lambda servers, rounds: peers.one_off_table(peers.compare_one_offs(servers, peers.PEERS, rounds)),
-    "instances": lambda servers, rounds: scaling_table({kind: servers[kind] for kind in ("redis", "postgres")}, rounds),
-    "repair": lambda servers, rounds: repair_table(),
-    "storage": lambda servers, rounds: storage_table(),
-    "import": lambda servers, rounds: import_table(),
+    "one-offs": lambda servers, options: peers.one_off_table(
+        peers.compare_one_offs(servers, peers.PEERS, options.rounds)
+    ),
+    "instances": lambda servers, options: scaling_table(
+        {kind: servers[kind] for kind in ("redis", "postgres")}, options.rounds
+    ),
+    "repair": lambda servers, options: repair_table(),
+    "storage": lambda servers, options: storage_table(),
+    "import": lambda servers, options: import_table(),
 }
 
 
@@ -85,20 +98,21 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="*", default=list(PARTS))
     parser.add_argument("--rounds", type=int, default=MIN_ROUNDS)
+    parser.add_argument("--journals", type=Path, help=bench_failover.JOURNALS_HELP)
     options = parser.parse_args()
     if unknown := set(options.parts) - set(PARTS):
         parser.error(f"Unknown part {min(unknown)!r}. Choose from: {', '.join(PARTS)}.")
     if options.rounds < MIN_ROUNDS:
         parser.error(f"Published figures need at least {MIN_ROUNDS} rounds. For a quick look, run peers.py.")
-    if missing := peers.missing_packages(peers.PEERS):
-        sys.exit(f"Install the other libraries first: pip install {shlex.join(missing)}")
+    require_packages([*(each for name in peers.PEERS for each in LIBRARIES[name].packages), *bench_failover.PACKAGES])
     load = f"The load average before the measurement was {os.getloadavg()[0]:.1f}; an idle machine has 0."
     with contextlib.ExitStack() as stack:
         servers = {kind: stack.enter_context(store_url(kind)) for kind in STORES}
-        write_section("machine", textwrap.fill(f"The setup was: {versions(servers, *peers.PACKAGES)}. {load}", 130))
+        setup = versions(servers, *peers.PACKAGES, "dbos")
+        write_section("machine", textwrap.fill(f"The setup was: {setup}. {load}", 130))
         for name in options.parts:
             began = time.monotonic()
-            write_section(name, PARTS[name](servers, options.rounds))
+            write_section(name, PARTS[name](servers, options))
             print(f"{name} took {time.monotonic() - began:.0f} s at load {os.getloadavg()[0]:.1f}.", file=sys.stderr)
 
 
