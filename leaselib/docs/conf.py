@@ -39,7 +39,6 @@ INCLUDED_FILES = {
 }
 PLACEHOLDERS = {file: MANUAL / f"{page}.md" for page, file in INCLUDED_FILES.items()}
 
-MIN_STACKED_COLUMNS = 3
 RELATIVE_LINK = re.compile(r"(!?)\[([^][]+)\]\(([\w./-]+)(#[^)]*)?\)")
 LISTED_FILE = re.compile(r"^- \[`(.+)`\]\(\1\): (.+)$", re.MULTILINE)
 PICTURE = re.compile(r'<picture>.*?srcset="(.*?)".*?src="(.*?)" alt="(.*?)">\s*</picture>', re.DOTALL)
@@ -108,12 +107,9 @@ def convert_pictures(_app: Sphinx, _page: str, source: list[str]) -> None:
 
 
 def label_cells(_app: Sphinx, document: nodes.document, _page: str) -> None:
-    """Repeat a wide table's column titles in its cells, so that manual.css can stack them on a phone."""
+    """Repeat each table's column titles in its cells, so that manual.css can stack them on a phone."""
     for table in document.findall(nodes.table):
         titles, *rows = table.findall(nodes.row)
-        if len(titles) < MIN_STACKED_COLUMNS:
-            continue
-        table["classes"].append("stacked")
         for row in rows:
             for title, cell in zip(titles, row, strict=True):
                 if title.astext() and cell.astext():

@@ -141,7 +141,7 @@ def api(monkeypatch):
     return outcomes
 
 
-@pytest.fixture(params=["plain", pytest.param("flask", marks=pytest.mark.long)])
+@pytest.fixture(params=["plain", pytest.param("flask", marks=pytest.mark.extended)])
 def app(request, load_example, database, shop, api):
     setup, body = map("".join, recipes())
     with ExitStack() as stack:
@@ -206,8 +206,10 @@ def test_failed_rerun_is_mailed_with_its_own_traceback(app, shop):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("instances", "max_attempts"), [(1, 3), (2, 3), (2, 1)])
-def test_hung_report_is_mailed_and_sent_once(load_example, shop, instances, max_attempts):
+@pytest.mark.parametrize(
+    ("instances", "max_attempts", "ending"), [(1, 3, "failed (Aborted)"), (2, 3, None), (2, 1, "did not finish")]
+)
+def test_hung_report_is_mailed_and_sent_once(load_example, shop, instances, max_attempts, ending):
     limits = f'catch_up="2d", max_runtime=2, lease=3, max_attempts={max_attempts}'
     report = pages.example(PAGE, "def nightly_report").replace('catch_up="23h", max_runtime="30min"', limits)
     program = "".join([*recipes()[0], report, pages.example(PAGE, "def mail_problem")])
@@ -221,8 +223,8 @@ def test_hung_report_is_mailed_and_sent_once(load_example, shop, instances, max_
         if instances == 2:
             until(lambda: scheduler.store.runs("nightly-report")[0].status != "running", "the run to end", 40)
         wake_up.set()
-        if max_attempts == 1:
-            until(lambda: "nightly-report did not finish" in shop.done["alert"], "the second alert", 40)
+        if ending:
+            until(lambda: f"nightly-report {ending}" in shop.done["alert"], "the second alert", 40)
             assert shop.done["report"] == []
             scheduler.rerun("nightly-report")
         until(lambda: len(shop.done["build"]) == 2 and shop.done["report"], "both calls", 40)
