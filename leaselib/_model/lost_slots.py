@@ -69,9 +69,9 @@ def replace_all(facts: JobFacts, entries: Sequence[LostSlots], lost_at_ms: int =
     return {"lost": [lost.to_json() for lost in entries], "lost_at": max(lost_at_ms, (facts.lost_at_ms or 0) + 1)}
 
 
-def remove_before(facts: JobFacts, time_ms: int) -> dict[str, object]:
-    """Return the changes that take the ranges which end before a time off the list."""
-    entries = [lost for lost in facts.lost if lost.last_ms >= time_ms]
+def remove_within(facts: JobFacts, times: range) -> dict[str, object]:
+    """Return the changes that take the ranges which end within a period off the list."""
+    entries = [lost for lost in facts.lost if lost.last_ms not in times]
     return {} if entries == facts.lost else replace_all(facts, entries)
 
 

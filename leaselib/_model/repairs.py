@@ -1,46 +1,62 @@
-"""Which slots of a job need a rerun, and how the outcome of a rerun changes the job's record.
+"""Which work of a job is missing, and how a success or a dismissal changes the job's record.
 
-A slot *needs a rerun* if it is lost or one of the job's kept failures, and no run for it has succeeded. The record
-lists exactly those slots, except between the end of a rerun and the update that records it. `review` computes that
-update. An instance stores it, and whoever starts reruns or exports the job applies it to their own copy.
+| job | one piece of work is | a repair |
+| --- | --- | --- |
+| recurring | a slot | reruns each lost or failed slot |
+| with `covers_missed` | everything since the last success | is one extra run |
+| one-off | the job, however often it has put itself again | reruns the last try |
+
+An extra run stands for no slot. A failed one is repeated only if no slot is missing, and any later success closes it.
+
+The record lags behind between the end of a run and the update that records its effect. `review` computes that update.
+An instance stores it, and code that shows, reruns or exports the job applies it to its own copy.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from leaselib._model import lost_slots, rules, run_requests
-from leaselib._model.metadata import LAST_REQUEST_KEY, REPAIRED
-from leaselib._model.records import JobRecord, JobState, Record
+from leaselib._model import lost_slots, registry, rules, run_requests
+from leaselib._model.metadata import LAST_REQUEST_KEY, REPAIRED, RunRequest
+from leaselib._model.records import IMPORT_RUNNER, JobRecord, JobState, Record
 from leaselib._model.requests import GetRun, ListRuns, Request
-from leaselib._model.slots import schedule_of
+from leaselib._model.slots import has_slot, is_waiting_one_off, schedule_of
 from leaselib.schedules import At, Schedule
+
+REVIEWED_RUNS = 100
+"""How much of the history a frequent review reads, as after each rerun. It is the default `history_size`."""
 
 RunsResponse = Record | Sequence[Record] | None
 """The response to one of the requests from `reads`."""
 
 
 class Review(NamedTuple):
-    """A job with the outcomes of all its ended reruns recorded.
+    """A job with the effects of all its ended runs recorded.
 
     Attributes:
-        state: The job after `changes`. Each of its lost slots needs a rerun.
-        failures: The kept failures, oldest run first.
+        state: The job after `changes`.
+        failures: The kept failures, oldest run first. Some may be kept only for their tracebacks.
+        open_failures: Those whose work is still missing.
         changes: What the stored record lacks.
     """
 
     state: JobState
     failures: list[Record]
+    open_failures: list[Record]
     changes: dict[str, object]
 
     def failed_slots_ms(self, now_ms: int) -> list[int]:
         """Return the failed slots that need a rerun. The one that failed last comes last."""
-        failures, missed_ms = self.failures, missed_last_slot_ms(self.state, now_ms)
-        if isinstance(schedule_of(self.state), At):  # A one-off is one piece of work, so only its last try counts.
-            failures = [run for run in failures if run == self.state.newest and missed_ms is None]
-        slots_ms = [*(run.original_ms for run in failures), missed_ms]
-        return [slot_ms for slot_ms in dict.fromkeys(reversed(slots_ms)) if slot_ms is not None][::-1]
+        slots_ms = [*(run.original_ms for run in self.open_failures), missed_last_slot_ms(self.state, now_ms)]
+        distinct_ms = [slot_ms for slot_ms in dict.fromkeys(reversed(slots_ms)) if slot_ms is not None][::-1]
+        return distinct_ms[-1:] if is_repaired_by_one_run(self.state) else distinct_ms
+
+    def unattended_slots_ms(self, now_ms: int) -> list[int]:
+        """Return the failed slots to point out, oldest first: those that are neither being rerun nor listed as lost."""
+        slots_ms = {run.original_ms for run in self.open_failures}.intersection(self.failed_slots_ms(now_ms))
+        slots_ms -= run_requests.slots_being_rerun(self.state, now_ms)
+        return sorted(slot_ms for slot_ms in slots_ms if not lost_slots.is_lost(self.state, slot_ms))
 
     def needs(self, slot_ms: int, now_ms: int) -> bool:
         """Return whether a slot needs a rerun."""
@@ -50,81 +66,222 @@ class Review(NamedTuple):
         """Return the latest slot that needs a rerun, whether it failed or was lost."""
         return max([*self.failed_slots_ms(now_ms), *lost_slots.removable_ends_ms(self.state)], default=None)
 
+    def portable_state(self) -> JobState:
+        """Return the job without the failed extra runs that need no rerun. An import would make them slots."""
+        extra_ms = _extra_slots_ms(self.state, self.failures) - {run.original_ms for run in self.open_failures}
+        kept_ms = [run.slot_ms for run in self.failures if run.original_ms not in extra_ms]
+        return _with_changes(self.state, {"failures": kept_ms or None})
+
+
+# The kinds of job
+
+
+def has_covers_missed(state: JobState) -> bool:
+    """Return whether the record shows that option. A stored job gets it from its handler, which only instances know."""
+    newest = registry.newest_registration(registry.registrations_of(state.metadata).values())
+    return newest is not None and bool(newest.fields().get("covers_missed"))
+
+
+def is_one_off(state: JobState) -> bool:
+    """Return whether a job's schedule is a single time."""
+    return isinstance(schedule_of(state), At)
+
+
+def is_repaired_by_one_run(state: JobState) -> bool:
+    """Return whether the record shows that one success does all of a job's missing work."""
+    return is_one_off(state) or has_covers_missed(state)
+
+
+def lost_slots_to_rerun(state: JobState, after_ms: int = rules.MIN_TIME_MS) -> Iterator[int]:
+    """Yield the lost slots after a time that need a rerun, oldest first. With `covers_missed`, one stands for all."""
+    if has_covers_missed(state):
+        return (lost.last_ms for lost in state.facts.lost[-1:] if lost.last_ms > after_ms)
+    return lost_slots.oldest_first(state, after_ms)
+
+
+def is_repair(state: JobState, request: RunRequest) -> bool:
+    """Return whether a request is for missing work, and not for an extra run or a deliberate repetition."""
+    slot_ms = request.rerun_of_ms
+    if slot_ms is None:
+        return False
+    return request.is_queued or slot_ms in state.facts.failure_slots or lost_slots.is_lost(state, slot_ms)
+
+
+# Reviews
+
 
 def reads(state: JobState, searched_runs: int) -> list[Request[Any]]:
     """Return the requests for the runs that `review` needs: those of ended reruns, and the kept failures.
 
-    A kept failure may belong to a slot that has succeeded: release 0.4 keeps repaired failures, and an operator can
-    name any slot for a rerun, which may then fail. Only the history shows this, so `searched_runs` of it are read too.
+    Once a job has had a manual run, a kept failure may concern work that has succeeded before or since. Only the
+    history shows this, so `searched_runs` of it are read too.
     """
-    slots_ms = {*dict(_ended_reruns_ms(state)), *state.facts.failure_slots}
-    if state.newest is not None:
-        slots_ms.discard(state.newest.slot_ms)
+    newest = state.newest
+    slots_ms = {*_ended_reruns_ms(state), *state.facts.failure_slots}
+    if newest is not None:
+        slots_ms.discard(newest.slot_ms)
     requests: list[Request[Any]] = [GetRun(state.job, slot_ms) for slot_ms in sorted(slots_ms)]
-    if state.facts.failure_slots and LAST_REQUEST_KEY in state.metadata:
+    has_manual_run = LAST_REQUEST_KEY in state.metadata or (newest is not None and _is_extra(state, newest))
+    if state.facts.failure_slots and has_manual_run:
         requests.append(ListRuns(state.job, searched_runs))
     return requests
 
 
 def review(state: JobState, responses: Iterable[RunsResponse], custom: Schedule | None = None) -> Review:
-    """Apply the outcomes of a job's ended reruns, given the responses to `reads`. An instance passes its schedule."""
+    """Apply the effects of a job's ended runs, given the responses to `reads`. An instance passes its schedule."""
     runs: dict[int, Record] = {}
     for response in (state.newest, *responses):
         runs.update((run.slot_ms, run) for run in ([response] if isinstance(response, Record) else response or ()))
-    succeeded_ms = {run.original_ms for run in runs.values() if run.status == "success"}
-    # If a rerun has been deleted, its outcome is unknown, so its slot stays listed.
-    repaired_ms = {slot_ms for run_ms, slot_ms in _ended_reruns_ms(state) if {run_ms, slot_ms} & succeeded_ms}
+    successes = [run for _, run in sorted(runs.items()) if run.status == "success"]
+    last_success = successes[-1] if successes else None
+
+    changes = _record_reruns(state, runs, successes, custom)
+    changes |= cover(_with_changes(state, changes), last_success, covers_missed=has_covers_missed(state))
+    after = _with_changes(state, changes)
+    failures = [runs[slot_ms] for slot_ms in kept_failures_ms(after) if slot_ms in runs]
+    return Review(after, failures, _open_failures(after, failures, last_success), changes)
+
+
+def _with_changes(state: JobState, changes: Mapping[str, object]) -> JobState:
+    return state._replace(metadata=rules.update_metadata(JobRecord(metadata=state.metadata), changes).metadata)
+
+
+def _record_reruns(
+    state: JobState, runs: dict[int, Record], successes: list[Record], custom: Schedule | None
+) -> dict[str, object]:
+    """Return the changes that take the slots of successful reruns off the lists, and delete the ended requests."""
+    succeeded_ms = {run.original_ms for run in successes}
+    # A request may have been served by an extra run. If its run has been deleted, the slot stays listed.
+    repaired_ms = {slot_ms for run_ms, slot_ms in _ended_reruns_ms(state).items() if {run_ms, slot_ms} & succeeded_ms}
 
     changes = lost_slots.remove(state, repaired_ms, custom)
     if (skip := state.facts.last_skip) is not None and skip.slot_ms in repaired_ms and skip.reason != REPAIRED:
         changes["skipped"] = list(skip._replace(reason=REPAIRED))
-    changes |= _drop_failures(state, runs, succeeded_ms | repaired_ms)
-    changes |= {key: None for key, request in run_requests.ended(state).items() if request.is_queued}
-
-    after = state._replace(metadata=rules.update_metadata(JobRecord(metadata=state.metadata), changes).metadata)
-    failures = [runs[slot_ms] for slot_ms in kept_failures_ms(after) if slot_ms in runs]
-    return Review(after, failures, changes)
+    last_success_ms = successes[-1].slot_ms if successes else rules.MIN_TIME_MS
+    changes |= _drop_failures(state, runs, succeeded_ms | repaired_ms, extra_runs_before_ms=last_success_ms)
+    return changes | {key: None for key, request in run_requests.ended(state).items() if request.is_queued}
 
 
-def cover(state: JobState, slot_ms: int) -> dict[str, object]:
-    """Return the changes by which a success does the work of all earlier lost slots and queued reruns."""
-    changes = lost_slots.remove_before(state.facts, slot_ms)
-    for key, request in run_requests.queued(state, slot_ms).items():
-        if (request.rerun_of_ms or 0) < slot_ms:
-            changes[key] = request._replace(slot_ms=slot_ms).to_json()  # `review` records the repair.
+def _ended_reruns_ms(state: JobState) -> dict[int, int]:
+    """Return the slots that the runs of ended requests were to repair, by the runs' own slots."""
+    ended = run_requests.ended(state).values()
+    return {one.slot_ms: one.rerun_of_ms for one in ended if one.slot_ms is not None and one.rerun_of_ms is not None}
+
+
+def cover(state: JobState, run: Record | None, *, covers_missed: bool) -> dict[str, object]:
+    """Return the changes that drop the lost slots and queued reruns whose work a run has done besides its own."""
+    covered = _covered_times(state, run, covers_missed=covers_missed)
+    if not covered:
+        return {}
+    changes = lost_slots.remove_within(state.facts, covered)
+    for key, request in run_requests.queued(state, covered.stop).items():
+        if request.rerun_of_ms is not None and request.rerun_of_ms in covered:
+            changes[key] = None
+    if not is_repaired_by_one_run(state):  # Only this instance knows that the failures are covered.
+        later_ms = [slot_ms for slot_ms in state.facts.failure_slots if slot_ms not in covered]
+        if later_ms != state.facts.failure_slots:
+            changes["failures"] = later_ms or None
     return changes
 
 
-def _ended_reruns_ms(state: JobState) -> list[tuple[int, int]]:
-    """Return the slot of each ended request's run, with the slot that it was to repair."""
-    ended = run_requests.ended(state).values()
-    return [(one.slot_ms, one.rerun_of_ms) for one in ended if one.slot_ms is not None and one.rerun_of_ms is not None]
+def _covered_times(state: JobState, run: Record | None, *, covers_missed: bool) -> range:
+    if run is None or run.status != "success":
+        return range(0)
+    if covers_missed and run.rerun_of_ms is None:
+        return range(rules.MIN_TIME_MS, run.slot_ms)
+    if isinstance(schedule := schedule_of(state), At):  # Earlier lost slots are from a time when the job recurred.
+        return range(schedule.slot_ms, run.slot_ms)
+    return range(0)
 
 
-def _drop_failures(state: JobState, runs: dict[int, Record], succeeded_ms: set[int]) -> dict[str, object]:
-    """Return the changes that stop keeping the failures of slots that have succeeded, and redundant failed reruns."""
+# Failures
+
+
+def may_have_open_failures(state: JobState) -> bool:
+    """Return False if the record alone shows that no kept failure needs a rerun."""
+    if not kept_failures_ms(state) or is_waiting_one_off(state) or (state.unfinished and is_one_off(state)):
+        return False
+    return counts_as_failed(state) or not is_repaired_by_one_run(state)
+
+
+def _open_failures(state: JobState, failures: list[Record], last_success: Record | None) -> list[Record]:
+    if not may_have_open_failures(state):
+        return []
+    if has_covers_missed(state):
+        return failures[-1:]
+    extra_ms = _extra_slots_ms(state, failures)
+    of_slots = [run for run in failures if run.original_ms not in extra_ms]
+    schedule = schedule_of(state)
+    if isinstance(schedule, At) and last_success is not None and last_success.slot_ms >= schedule.slot_ms:
+        return [run for run in of_slots if run.original_ms > last_success.slot_ms]  # It was put again for a past time.
+    if of_slots or state.facts.lost or not counts_as_failed(state):
+        return of_slots
+    return failures[-1:]  # Only extra runs have failed, and no success has followed them.
+
+
+def _extra_slots_ms(state: JobState, runs: Iterable[Record]) -> set[int]:
+    return {run.slot_ms for run in runs if _is_extra(state, run)}
+
+
+def _is_extra(state: JobState, run: Record) -> bool:
+    """Return whether a run is known to stand for no slot."""
+    if run.rerun_of_ms is not None or run.reason in ("scheduled", "catch-up"):
+        return False
+    if run.reason == "manual" and run.runner != IMPORT_RUNNER:
+        return True
+    # A takeover or an import has replaced the reason, so only a schedule that was already in force can tell.
+    facts, schedule = state.facts, schedule_of(state)
+    if schedule is None or isinstance(schedule, At) or facts.since_ms is None:  # A one-off's slot can move.
+        return False
+    since_ms = max(facts.since_ms, 0 if facts.override is None else facts.override.since_ms)
+    return run.slot_ms >= since_ms and not has_slot(schedule, run.slot_ms)
+
+
+def _drop_failures(
+    state: JobState, runs: Mapping[int, Record], done_ms: set[int], *, extra_runs_before_ms: int
+) -> dict[str, object]:
+    """Return the changes that drop the failures of slots that are done, of old extra runs and of redundant reruns."""
     listed_ms = state.facts.failure_slots
     originals_ms = {slot_ms: runs[slot_ms].original_ms if slot_ms in runs else slot_ms for slot_ms in listed_ms}
-    open_ms = [slot_ms for slot_ms in listed_ms if originals_ms[slot_ms] not in succeeded_ms]
+    old_runs = (run for run in runs.values() if run.slot_ms < extra_runs_before_ms)
+    closed_ms = done_ms | _extra_slots_ms(state, old_runs)
+    open_ms = [slot_ms for slot_ms in listed_ms if originals_ms[slot_ms] not in closed_ms]
 
-    # The list is short, so failed reruns of listed slots make room on it. The last one stays: it explains the
-    # failed state, and shows where a bulk rerun continues.
+    # A failed rerun is redundant if its slot is listed anyway, and it could push another slot off the bounded list.
+    # Only the last failed rerun is kept, because it has the job's latest error, and a bulk rerun continues after it.
     last_rerun_ms = max((slot_ms for slot_ms in open_ms if originals_ms[slot_ms] != slot_ms), default=None)
     kept_ms: list[int] = []
+    represented_ms: set[int] = set()
     for slot_ms in open_ms:
         original_ms = originals_ms[slot_ms]
-        is_listed = any(originals_ms[other_ms] == original_ms for other_ms in kept_ms if other_ms in runs)
-        is_redundant = original_ms != slot_ms and (is_listed or lost_slots.is_lost(state, original_ms))
+        is_redundant = original_ms != slot_ms and (
+            original_ms in represented_ms or lost_slots.is_lost(state, original_ms)
+        )
         if slot_ms == last_rerun_ms or not is_redundant:
             kept_ms.append(slot_ms)
+            if slot_ms in runs:
+                represented_ms.add(original_ms)
     if kept_ms == listed_ms:
         return {}
 
     changes: dict[str, object] = {"failures": kept_ms or None}
-    last_original_ms = originals_ms[listed_ms[-1]]
-    if last_original_ms in succeeded_ms and all(originals_ms[slot_ms] < last_original_ms for slot_ms in kept_ms):
-        changes["failed"] = None  # The last failure's slot has succeeded, and no later slot is still failed.
+    if listed_ms[-1] not in open_ms and all(originals_ms[slot_ms] < max(done_ms) for slot_ms in kept_ms):
+        changes["failed"] = None  # The last failure is closed, and no slot after the last done one is still failed.
     return changes
+
+
+def dismiss_failures(state: JobState, failures: Sequence[Record], slots_ms: set[int]) -> dict[str, object]:
+    """Return the changes that keep some failed or lost slots from being rerun as failures."""
+    if not slots_ms:
+        return {}
+    runs = {run.slot_ms: run for run in failures}
+    # Failed extra runs go too, or a repair would repeat one of them in place of the dismissed slots.
+    return _drop_failures(state, runs, slots_ms, extra_runs_before_ms=rules.MAX_TIME_MS)
+
+
+def counts_as_failed(state: JobState) -> bool:
+    """Return whether a one-off was missed, or a run failed and none for that slot or a later one has succeeded."""
+    return state.facts.has_failed or has_unrecorded_failure(state)
 
 
 def kept_failures_ms(state: JobState) -> list[int]:

@@ -42,7 +42,9 @@ def ended(state: JobState) -> dict[str, RunRequest]:
 def slots_being_rerun(state: JobState, now_ms: int) -> set[int]:
     """Return the slots that have a pending or a started rerun."""
     slots_ms = [request.rerun_of_ms for request in pending(state, now_ms).values()]
-    slots_ms += [run.rerun_of_ms for run in state.unfinished]
+    for run in state.unfinished:  # An extra run that serves a request does not name the slot itself.
+        served = (request for request in state.facts.run_requests.values() if request.slot_ms == run.slot_ms)
+        slots_ms += [run.rerun_of_ms, *(request.rerun_of_ms for request in served)]
     return {slot_ms for slot_ms in slots_ms if slot_ms is not None}
 
 

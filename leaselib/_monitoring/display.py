@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sized
 from datetime import datetime
 from typing import Literal
 
@@ -30,7 +30,8 @@ LEFT_OUT = {
     "queued": "a run is already queued",
     "running": "a run has not finished",
     "waiting": "the one-off has a new time, at which it runs anyway",
-    "deleted": "the failed run has been deleted, or its slot has succeeded since",
+    "deleted": "the failed run has been deleted, or its work is done. Dismiss the failure to clear the failed state",
+    "extra": "only an extra run has failed. Rerun the job's lost slots instead",
     "removed": "the job has been removed",
     "earlier": "earlier failed slots. Rerun them with --all-failures, or from the job's page in the dashboard",
     "older": f"any failures before the kept ones, of which there are up to {MAX_KEPT_FAILURES}. Rerun those by slot",
@@ -124,6 +125,16 @@ def format_slots(first: datetime, last: datetime, count: int, now: datetime) -> 
 def format_slot_count(count: int, noun: str = "slot") -> str:
     """Return a number of slots with its noun, such as `1 slot` or `1,000+ slots`."""
     return f"1 {noun}" if count == 1 else f"{format_skip_count(count)} {noun}s"
+
+
+def has_earlier_failures(job: JobView) -> bool:
+    """Return whether a job has more failed slots than its failed state already shows."""
+    return len(job.failed_slots) > (1 if job.failed else 0)
+
+
+def describe_failed_slots(slots: Sized) -> str:
+    """Return text such as `2 failed slots still need a rerun`."""
+    return f"{pluralize(len(slots), 'failed slot')} still {'needs' if len(slots) == 1 else 'need'} a rerun"
 
 
 def describe_left_out(counts: Mapping[str, int]) -> list[str]:

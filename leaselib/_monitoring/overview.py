@@ -7,10 +7,12 @@ from datetime import datetime, timedelta
 
 from leaselib._model.metadata import Progress, RunKey
 from leaselib._model.records import JobState, optional_time, pause_view
+from leaselib._model.repairs import has_covers_missed
 from leaselib._model.views import Instance, JobStatus, Run
 from leaselib._monitoring import conditions
 from leaselib._monitoring.causes import overdue_cause
 from leaselib._monitoring.definitions import MAX_FORMER_INSTANCES, DefinedJob, Version, define, read_fleet
+from leaselib._monitoring.failed_slots import read_failed_slots
 from leaselib._monitoring.failures import JobFailure, count_queued_reruns, read_failures
 from leaselib._monitoring.views import JobDefinition, JobView, LostSlotsView, ProgressView
 from leaselib._util.clock import from_ms, to_ms
@@ -45,6 +47,19 @@ def overview(
     """
     if names is None:
         names = store.jobs(timeout=timeout)
+    return read_views(store, names, instances, now, timeout, with_failed_slots=True)
+
+
+def read_views(
+    store: Store,
+    names: list[str],
+    instances: list[Instance] | None,
+    now: datetime | None,
+    timeout: float,
+    *,
+    with_failed_slots: bool,
+) -> list[JobView]:
+    """Return what `overview` does. Finding the failed slots reads each kept failure, so callers can do without."""
     if not names:
         return []
     if now is None:
@@ -56,13 +71,16 @@ def overview(
     failed = [job.state for job in jobs.values() if isinstance(job, DefinedJob) and conditions.has_failed(job)]
     failures = read_failures(store, failed, timeout)
     read_ms = to_ms(store.now(timeout=timeout))  # A job may have been resumed since `now`.
+    listed = [job.state for job in jobs.values() if isinstance(job, DefinedJob) and not job.dropped]
+    failed_slots = read_failed_slots(store, listed, read_ms, timeout) if with_failed_slots else {}
     views = []
     for name, job in jobs.items():
         if isinstance(job, StoreError):
             unreadable = DefinedJob(state=JobState(name), versions=[], instances=[], since_ms=0)
-            views.append(_build_view(unreadable, JobStatus(name, error=str(job)), reports, None, now))
+            views.append(_build_view(unreadable, JobStatus(name, error=str(job)), reports, None, (), now))
         else:
-            views.append(_build_view(job, job.state.to_status(read_ms), reports, failures.get(name), now))
+            status = job.state.to_status(read_ms)
+            views.append(_build_view(job, status, reports, failures.get(name), failed_slots.get(name, ()), now))
     return views
 
 
@@ -84,7 +102,12 @@ def _read_progress(store: Store, states: Iterable[JobState | StoreError], timeou
 
 
 def _build_view(
-    job: DefinedJob, status: JobStatus, reports: dict[RunKey, Progress], failure: JobFailure | None, now: datetime
+    job: DefinedJob,
+    status: JobStatus,
+    reports: dict[RunKey, Progress],
+    failure: JobFailure | None,
+    failed_slots: tuple[datetime, ...],
+    now: datetime,
 ) -> JobView:
     facts = job.state.facts
     now_ms = to_ms(now)
@@ -129,6 +152,8 @@ def _build_view(
         handler_paused=handler_paused,
         waiting_one_off=conditions.waits_for_last_slot(job),
         blocked_on=tuple(sorted(instance.name for instance in job.hung_instances)),
+        failed_slots=failed_slots,
+        covers_missed=has_covers_missed(job.state),
     )
 
 

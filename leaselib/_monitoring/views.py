@@ -111,8 +111,8 @@ class JobView:
         defined_at: When the schedule of the newest definition began to apply.
         failed: Whether a one-off was missed, or the last run did not succeed. A successful rerun of an earlier slot
             does not count.
-        failures: The slots of the most recent unsuccessful runs, newest first. A successful rerun removes its slot's
-            failures. Other successes do not.
+        failures: The slots of the most recent unsuccessful runs, newest first. A successful rerun or a dismissal
+            removes its slot's failures. See `failed_slots` for those that need a rerun.
         blocked_since: The first slot that an unfinished run has held up, if the job counts as blocked.
         removed: Whether the job was removed, or dropped from the code by a deploy.
         handler: For a stored job, the name of its handler.
@@ -129,6 +129,9 @@ class JobView:
         handler_paused: The active pause of a waiting stored job's handler.
         waiting_one_off: Whether the last slot of a stored job has yet to start.
         blocked_on: An alias of `hung_on`.
+        failed_slots: The failed slots that still need a rerun and have none queued, oldest first. A one-off or a job
+            with `covers_missed` has at most one.
+        covers_missed: Whether a job in code has that option. The store does not know the options of a handler.
     """
 
     name: str
@@ -165,6 +168,8 @@ class JobView:
     handler_paused: Override | None = None
     waiting_one_off: bool = False
     blocked_on: tuple[str, ...] = ()
+    failed_slots: tuple[datetime, ...] = ()
+    covers_missed: bool = False
 
     @property
     def hung_on(self) -> tuple[str, ...]:

@@ -1,42 +1,85 @@
-"""Take lost slots off a job's list without running them."""
+"""Take lost or failed slots off a job's lists without running them."""
 
 from __future__ import annotations
 
 from datetime import datetime
+from typing import Literal, NamedTuple
 
-from leaselib._model import lost_slots
+from leaselib._model import lost_slots, repairs
 from leaselib._model.records import JobState
 from leaselib._operations.action import Action
+from leaselib._operations.rerun_targets import read_review
 from leaselib._operations.updates import Change, update_job
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.timeparse import to_datetime
 
+Target = int | Literal["lost", "failures"]
+"""What to dismiss: one slot, all lost slots or all failed slots."""
+_NO_FAILURES: dict[str, object] = {"failures": None, "failed": None}
 
-def plan_dismissal(state: JobState, slot_ms: int | None = None) -> Change | None:
-    """Return the change that dismisses one failed run, one lost slot or all lost slots, or None if there is none."""
-    if slot_ms in (failures_ms := state.facts.failure_slots):
-        kept: dict[str, object] = {"failures": [other_ms for other_ms in failures_ms if other_ms != slot_ms] or None}
-        return Change(kept | ({"failed": None} if slot_ms == failures_ms[-1] else {}), state.facts.expected("failures"))
-    if not state.facts.lost:
-        return None
-    changes = lost_slots.replace_all(state.facts, []) if slot_ms is None else lost_slots.remove(state, [slot_ms])
-    return Change(changes, state.facts.expected(lost_slots.GUARD_KEY)) if changes else None
+
+class Dismissal(NamedTuple):
+    """The change that dismisses slots, which is None if there are none, and their number."""
+
+    change: Change | None
+    slot_count: int
+
+
+def plan_dismissal(state: JobState, review: repairs.Review, target: Target, now_ms: int) -> Dismissal:
+    """Plan a dismissal. A lost slot takes its failed reruns with it, or it would come back as a failure."""
+    facts = state.facts
+    needed_ms = set(review.failed_slots_ms(now_ms))
+    if target == "failures":
+        has_failures = bool(needed_ms) or facts.has_failed
+        changes = _NO_FAILURES if has_failures else {}
+        return _dismissal(state, changes, len(needed_ms) or 1)
+
+    failed_ms = needed_ms | {run.original_ms for run in review.failures}
+    if target == "lost":
+        changes = lost_slots.replace_all(facts, []) if facts.lost else {}
+        slots_ms = {slot_ms for slot_ms in failed_ms if lost_slots.is_lost(state, slot_ms)}
+        count = sum(lost.slot_count for lost in facts.lost)
+    else:
+        original_ms = next((run.original_ms for run in review.failures if run.slot_ms == target), target)
+        changes = lost_slots.remove(state, [original_ms])
+        slots_ms = failed_ms & {original_ms}
+        count = 1
+    if needed_ms and needed_ms <= slots_ms:  # Earlier tries of the same work must not take their place.
+        return _dismissal(state, changes | _NO_FAILURES, count)
+    return _dismissal(state, changes | repairs.dismiss_failures(state, review.failures, slots_ms), count)
+
+
+def _dismissal(state: JobState, changes: dict[str, object], count: int) -> Dismissal:
+    if all(state.metadata.get(key) == value for key, value in changes.items()):
+        return Dismissal(None, 0)
+    return Dismissal(Change(changes, state.facts.expected(lost_slots.GUARD_KEY, "failures")), count)
 
 
 class Dismissing(Action):
-    """Dismisses the lost slots of one job."""
+    """Dismisses slots of one job. Each method returns their number."""
 
     def dismiss(self, job: str, slot: datetime | str | None) -> int:
-        self._check_known(job)
-        slot_ms = None if slot is None else to_ms(to_datetime("slot", slot, from_ms(self._now_ms()), upcoming=False))
-        listed_count = 0
+        """Dismiss one lost or failed slot, or all lost slots."""
+        if slot is None:
+            return self._apply(job, "lost")
+        return self._apply(job, to_ms(to_datetime("slot", slot, from_ms(self._now_ms()), upcoming=False)))
 
-        def plan(state: JobState, _: int) -> Change | None:
-            nonlocal listed_count
-            listed_count = sum(lost.slot_count for lost in state.facts.lost)
-            return plan_dismissal(state, slot_ms)
+    def dismiss_failures(self, job: str) -> int:
+        """Dismiss all failed slots."""
+        return self._apply(job, "failures")
+
+    def _apply(self, job: str, target: Target) -> int:
+        self._check_known(job)
+        count = 0
+
+        def plan(state: JobState, now_ms: int) -> Change | None:
+            nonlocal count
+            change, count = plan_dismissal(state, read_review(self._store, state, self._timeout), target, now_ms)
+            return change
 
         if not update_job(self._store, job, plan, timeout=self._timeout):
             return 0
-        self._audit(self._record(job, "dismiss")._replace(slot_ms=slot_ms))
-        return listed_count if slot_ms is None else 1
+        slot_ms = target if isinstance(target, int) else None
+        selection = "failures" if target == "failures" else None
+        self._audit(self._record(job, "dismiss")._replace(slot_ms=slot_ms, selection=selection))
+        return count

@@ -10,11 +10,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import takewhile
 
-from leaselib._model import lost_slots, run_requests
+from leaselib._model import lost_slots, repairs, run_requests
 from leaselib._model.fleet import Fleet
 from leaselib._model.pauses import is_paused
 from leaselib._model.records import JobState
 from leaselib._model.rules import MIN_TIME_MS
+from leaselib._model.slots import schedule_of
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.queued_reruns import fill_queue, find_obstacle, plan_queue
 from leaselib._operations.rerun_targets import read_review
@@ -27,7 +28,7 @@ from leaselib.errors import LeaselibError
 
 MIN_POLL_INTERVAL_S = 0.02
 MAX_POLL_INTERVAL_S = 0.25
-"""Half of `REFILL_CHECK_MS`, after which an instance notices a refilled queue only when it polls."""
+"""An instance reads a queue again `REFILL_CHECK_MS` after it has run empty. This is short enough to refill it first."""
 
 
 @dataclass
@@ -41,6 +42,7 @@ class RepairProgress:
         remaining: The slots that are still to be tried. A long range is counted only up to `MAX_SKIP_COUNT`.
         waiting: How many jobs are held up, by cause: `pause` or `instance`.
         skipped: How many jobs were left out entirely or in part, by cause.
+        overlapped: By job, the current slots that were skipped during the repair because the job was running.
         errors: The jobs that could not be read or changed.
     """
 
@@ -50,6 +52,7 @@ class RepairProgress:
     remaining: int = 0
     waiting: Counter[str] = field(default_factory=Counter)
     skipped: Counter[str] = field(default_factory=Counter)
+    overlapped: dict[str, set[int]] = field(default_factory=dict)
     errors: JobErrors = field(default_factory=JobErrors)
 
 
@@ -75,6 +78,7 @@ class _JobRepair:
 
     def plan(self, state: JobState, now_ms: int) -> Change | None:
         """Count the reruns that have ended, and return the change that refills the queue. Pass a reviewed state."""
+        self._note_overlaps(self.state, state)
         self.state = state
         if find_obstacle(state) is not None:
             self.is_finished = True
@@ -89,12 +93,31 @@ class _JobRepair:
         adopted_ms = {slot_ms for slot_ms in active_ms - self._awaited_ms if lost_slots.is_lost(state, slot_ms)}
         self._awaited_ms = (self._awaited_ms - ended_ms) | (adopted_ms - self._failed_ms)
 
-        later_ms = lost_slots.oldest_first(state, self._queued_until_ms)
+        later_ms = repairs.lost_slots_to_rerun(state, self._queued_until_ms)
         in_scope_ms = takewhile(lambda slot_ms: slot_ms <= self._until_ms, later_ms)
         untried_ms = (slot_ms for slot_ms in in_scope_ms if slot_ms not in self._failed_ms)
         self._planned_ms, cause = fill_queue(state, untried_ms, now_ms)
         self.is_finished = not self._planned_ms and not self._awaited_ms and cause != "limit"
         return plan_queue(state, self._planned_ms, now_ms)
+
+    def _note_overlaps(self, before: JobState, state: JobState) -> None:
+        """Collect the skipped slots as they occur, because a long repair pushes them out of the history."""
+        previous, skip = before.facts.last_skip, state.facts.last_skip
+        if skip == previous or repairs.has_covers_missed(state):
+            return
+        slots_ms = self._progress.overlapped.setdefault(state.job, set())
+        if previous is not None and (skip is None or skip.slot_ms == previous.slot_ms):
+            slots_ms.discard(previous.slot_ms)  # The slot has started or been rerun after all.
+        if skip is None or skip.reason != "overlap":
+            return
+        seen_ms = self._until_ms if previous is None else previous.slot_ms
+        schedule = schedule_of(state)
+        slot_ms: int | None = skip.slot_ms
+        for _ in range(skip.streak):
+            if slot_ms is None or slot_ms <= seen_ms:
+                break
+            slots_ms.add(slot_ms)
+            slot_ms = None if schedule is None else schedule.latest_ms(slot_ms - 1)
 
     def on_queued(self) -> None:
         """Note that the last plan has been stored."""

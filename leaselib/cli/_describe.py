@@ -11,11 +11,13 @@ from leaselib._model.fleet import count_workers
 from leaselib._model.views import Instance, Override, Run
 from leaselib._monitoring.display import (
     age_s,
+    describe_failed_slots,
     format_lost,
     format_run_duration,
     format_skip,
     format_slot_count,
     format_state,
+    has_earlier_failures,
     last_harmless_skip,
     last_progress,
     pluralize,
@@ -33,6 +35,7 @@ class Condition(Enum):
 
     STORED = auto()
     FAILED = auto()
+    FAILED_SLOTS = auto()
     QUEUED = auto()
     OVERDUE = auto()
     OVERDUE_CAUSE = auto()
@@ -58,6 +61,8 @@ def _describe_problems(job: JobView, now: datetime) -> dict[Condition, str]:
     lines = {}
     if job.last_error:
         lines[Condition.FAILED] = f"error: {job.last_error}"
+    if has_earlier_failures(job):
+        lines[Condition.FAILED_SLOTS] = describe_failed_slots(job.failed_slots)
     if job.queued_reruns:
         lines[Condition.QUEUED] = f"{pluralize(job.queued_reruns, 'rerun')} queued"
     if job.overdue_since:
@@ -103,6 +108,8 @@ def _describe_skips(job: JobView, now: datetime) -> dict[Condition, str]:
         earlier = sum(lost.count for lost in job.lost[1:])
         more = f"; and {format_slot_count(earlier, 'earlier slot')}" if earlier else ""
         lines[Condition.LOST] = format_lost(job.lost[0], now) + more
+        if job.covers_missed:
+            lines[Condition.LOST] += "; the next success does this work"
     if skip := last_harmless_skip(job):
         lines[Condition.SKIPPED] = format_skip(skip, now)
     return lines

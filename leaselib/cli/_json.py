@@ -107,6 +107,7 @@ def _encode_job(job: JobView, now: datetime, *, tokens: bool) -> JsonObject:
         "last_error": job.last_error,
         "overdue_cause": job.overdue_cause,
         "lost": encode_lost(job),
+        "failed_slots": job.failed_slots,
         "queued_reruns": job.queued_reruns,
         "handler_paused": job.handler_paused and encode_view(job.handler_paused),
     }

@@ -13,6 +13,7 @@ from leaselib._monitoring.views import JobView
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
 from leaselib._util.suggestions import suggest_command
+from leaselib.cli._advice import advise_on_failed_slots
 from leaselib.cli._describe import (
     Condition,
     abbreviate_names,
@@ -47,12 +48,14 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
         "online": describe_workers(running),
         "jobs": _format_job_counts(snapshot),
     }
+    if jobs := snapshot.jobs_with_failed_slots:
+        others = " and other jobs" if len(jobs) > 1 else ""
+        fields["failed"] = f"slots of {jobs[0]}{others} still need a rerun. {advise_on_failed_slots()}"
     if snapshot.lost_slots.value:
         slots = snapshot.lost_slots.of("slot")
         fields["lost"] = (
             f"{slots} that nobody ran; see {suggest_command('status --lost')}, then use "
-            f"{suggest_command('rerun --lost')} or {suggest_command('dismiss --all')}. Jobs with "
-            "covers_missed=True clear theirs at their next success"
+            f"{suggest_command('rerun --lost')} or {suggest_command('dismiss --all')}"
         )
     if snapshot.paused_handlers:
         fields["paused"] = f"handlers {', '.join(snapshot.paused_handlers):.500}"

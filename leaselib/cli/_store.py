@@ -9,6 +9,7 @@ from contextlib import AbstractContextManager, closing, contextmanager, nullcont
 from typing import NamedTuple
 
 from leaselib._model.views import Instance, JobStatus
+from leaselib._monitoring.failed_slots import failed_slots_in_code
 from leaselib._monitoring.listing import JobCount, JobFilter, JobListing, JobPage
 from leaselib._monitoring.overview import overview
 from leaselib._monitoring.store_clock import ClockReading, read_clock
@@ -36,6 +37,7 @@ class Snapshot(NamedTuple):
         has_more: Whether the limit has cut off the selection.
         search_incomplete: Whether the search gave up before it had examined every job.
         lost_slots: The number of lost slots.
+        jobs_with_failed_slots: Those of the selected jobs and of the jobs in code that have `JobView.failed_slots`.
     """
 
     clock: ClockReading
@@ -46,6 +48,7 @@ class Snapshot(NamedTuple):
     search_incomplete: bool = False
     lost_slots: JobCount = JobCount(0)
     paused_handlers: tuple[str, ...] = ()
+    jobs_with_failed_slots: tuple[str, ...] = ()
 
     @property
     def errors(self) -> list[str]:
@@ -117,6 +120,7 @@ def read_selection(store: Store, args: argparse.Namespace) -> Snapshot:
     counts = listing.counts()
     clock = read_clock(store, timeout)
     jobs = overview(store, page.names, instances, clock.now, timeout=timeout)
+    with_failed_slots = {*failed_slots_in_code(listing), *(job.name for job in jobs if job.failed_slots)}
     return Snapshot(
         clock=clock,
         jobs=jobs,
@@ -126,6 +130,7 @@ def read_selection(store: Store, args: argparse.Namespace) -> Snapshot:
         search_incomplete=page.truncated,
         lost_slots=listing.count_lost_slots(),
         paused_handlers=tuple(sorted(listing.fleet.paused_handlers(listing.now_ms))),
+        jobs_with_failed_slots=tuple(sorted(with_failed_slots)),
     )
 
 

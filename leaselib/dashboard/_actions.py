@@ -12,6 +12,7 @@ from leaselib._monitoring.display import describe_left_out, pluralize
 from leaselib._monitoring.failures import cause_key, read_failure
 from leaselib._monitoring.overview import overview
 from leaselib._operations.bulk import BulkActions, BulkResult
+from leaselib._operations.dismissing import Dismissing
 from leaselib._operations.rescheduling import Rescheduling
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
@@ -80,6 +81,10 @@ def _run(store: Store, form: Submission) -> None:
 
 def _rerun(store: Store, form: Submission) -> Run:
     slot = _slot(form)
+    if "if_needed" in form.fields:
+        (job,) = overview(store, [form.job])
+        if not job.failed_slots and not job.lost:
+            raise ActionRejectedError("This job needs no rerun any more. Nothing was changed.")
     if "time" in form.fields:  # The user has chosen one slot of a gap.
         slot = parse_time(form.fields["time"], store.now(), upcoming=False)
     try:
@@ -147,6 +152,17 @@ def _queue_reruns(store: Store, form: Submission, selection: Selection) -> str |
 def _dismiss(store: Store, form: Submission) -> None:
     if not store.dismiss(form.job, reason=form.reason, actor=form.actor):
         raise ActionRejectedError("This job has no lost slots any more. Nothing was changed.")
+
+
+def _dismiss_failure(store: Store, form: Submission) -> None:
+    if not store.dismiss(form.job, _slot(form), reason=form.reason, actor=form.actor):
+        raise ActionRejectedError("This slot is no longer listed as failed. Nothing was changed.")
+
+
+def _dismiss_failures(store: Store, form: Submission) -> None:
+    action = Dismissing(store, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S)
+    if not action.dismiss_failures(form.job):
+        raise ActionRejectedError("This job has no failed slots any more. Nothing was changed.")
 
 
 def _dismiss_all(store: Store, form: Submission) -> str | None:
@@ -319,6 +335,20 @@ ACTIONS = {
         title="Dismiss lost slots",
         button="Dismiss the slots",
         confirmation="Lost slots dismissed.",
+    ),
+    "dismiss_failure": Action(
+        perform=_dismiss_failure,
+        permissions=DISMISS_PERMISSIONS,
+        title="Dismiss",
+        button="Dismiss this slot",
+        confirmation="Failed slot dismissed.",
+    ),
+    "dismiss_failures": Action(
+        perform=_dismiss_failures,
+        permissions=DISMISS_PERMISSIONS,
+        title="Dismiss failed slots",
+        button="Dismiss the slots",
+        confirmation="Failed slots dismissed.",
     ),
     "dismiss_all": Action(
         perform=_dismiss_all,

@@ -159,7 +159,9 @@ class Dashboard:
     def _show_failures(self, request: Request, now: datetime) -> Page:
         report = self._queries.failure_report()
         forms = self._form_factory(request)(ALL_JOBS)
-        return failures_page(report, request.query.get("handler", ""), now, forms, details=self._details)
+        handler = request.query.get("handler", "")
+        failed_slots = {} if handler else self._queries.failed_slots()
+        return failures_page(report, failed_slots, handler, now, forms, details=self._details)
 
     def _show_job(self, request: Request, now: datetime) -> Page:
         job = self._find_job(request.query.get("name", ""), now)

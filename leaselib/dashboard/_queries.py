@@ -17,6 +17,7 @@ from leaselib._model.fleet import Fleet
 from leaselib._model.views import AuditEntry, Run
 from leaselib._monitoring.definitions import read_fleet
 from leaselib._monitoring.display import current_runs
+from leaselib._monitoring.failed_slots import failed_slots_in_code
 from leaselib._monitoring.failures import failure_groups
 from leaselib._monitoring.handlers import handler_summaries
 from leaselib._monitoring.history import History, failed_runs, read_history, reruns_by_slot, runs_at
@@ -171,6 +172,7 @@ class Queries:
         self._listing = _CachedQuery(self._count_jobs, ttl_ms=0)  # Cached only while it is slow.
         self.handlers = _CachedQuery(lambda: handler_summaries(self._new_listing()), ttl_ms=0)
         self.failure_report = _CachedQuery(lambda: failure_groups(self._new_listing()), ttl_ms=0)
+        self.failed_slots = _CachedQuery(lambda: failed_slots_in_code(self._new_listing()), ttl_ms=0)
         self._findings = _CachedQuery(lambda: self._store.diagnose(timeout=TIMEOUT_S), ttl_ms=30_000)
         self._histories: dict[str, _CachedHistory] = {}
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from leaselib import ConfigurationError, Run, Store
 from leaselib._model.requests import FindJobs
 from leaselib._monitoring.listing import JobListing
-from leaselib._monitoring.overview import overview, run_histories
+from leaselib._monitoring.overview import read_views, run_histories
 from leaselib._monitoring.views import JobView
 from leaselib._util.batching import batched
 from leaselib._util.clock import from_ms
@@ -57,7 +57,9 @@ def read_samples(store: Store, timeout_s: float) -> Iterator[Sample]:
     yield Sample(name="leaselib_cluster_busy_workers", value=fleet.workers.busy)
 
     names = set(store.indexed_jobs(FindJobs("code"), timeout=timeout_s))
-    views = overview(store, sorted(names), fleet.instances, from_ms(listing.now_ms), timeout=timeout_s)
+    views = read_views(
+        store, sorted(names), fleet.instances, from_ms(listing.now_ms), timeout_s, with_failed_slots=False
+    )
     jobs = [job for job in views if _is_current(job)]
     successes = _last_successes(store, jobs, timeout_s)
     for job in jobs:

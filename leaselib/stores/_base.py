@@ -424,6 +424,8 @@ class Store:
     ) -> Run:
         """Start a new manual run whose `ctx.slot` is an earlier slot. Its success repairs a lost or failed slot.
 
+        A job with `covers_missed` is repaired by an extra run instead, whose `rerun_of` is None.
+
         Args:
             job: The job's name.
             slot: The slot of an ended run, or any past slot of the schedule that is no longer due. The default is the
@@ -452,11 +454,11 @@ class Store:
         actor: str | None = None,
         timeout: float = DEFAULT_TIMEOUT_S,
     ) -> int:
-        """Take lost slots off a job's list without running them. A rerun that is already queued still runs.
+        """Take lost or failed slots off a job's lists without running them. A rerun that is already queued still runs.
 
         Args:
             job: The job's name.
-            slot: The slot to dismiss, or None for all of the job's lost slots.
+            slot: The lost or failed slot to dismiss, or None for all of the job's lost slots.
             reason: The reason to record in the audit log.
             actor: Who performs the action. The default is `user@host`.
             timeout: The time limit per round trip, in seconds.

@@ -16,6 +16,7 @@ from leaselib._model.records import Record, truncate_error
 from leaselib._model.requests import AnyRequest, Finish, GetRun, HeartbeatResponse, Release
 from leaselib._model.run_input import RERUN_INPUT_PREFIX
 from leaselib.errors import StoreError
+from leaselib.schedules import At
 
 NOT_COMMITTED = (
     "The transaction passed to ctx.finish(connection) was not committed, so nothing was recorded. "
@@ -57,7 +58,7 @@ class AttemptLifecycle:
     """Moves attempts through the states of `AttemptState`.
 
     `on_unfinished(attempt, now_ms)` is called when an attempt closes without having finished its run.
-    `on_repair(job, run)` is called after a rerun has ended, and after any run of a job with `covers_missed`.
+    `on_repair(job, run)` is called after a run that may have done the work of other slots.
     """
 
     def __init__(
@@ -142,7 +143,8 @@ class AttemptLifecycle:
         if (job := self._shard.jobs.get(attempt.job.name)) is not None:
             self._shard.end_wait(job, now_ms)
         is_rerun = (attempt.record.run_input or "").startswith(RERUN_INPUT_PREFIX)
-        if is_rerun or attempt.job.options.covers_missed:
+        may_complete_one_off = attempt.record.reason != "scheduled" and isinstance(attempt.job.schedule, At)
+        if is_rerun or may_complete_one_off or attempt.job.options.covers_missed:
             self._on_repair(attempt.job, attempt.record._replace(status="success" if succeeded else "failed"))
 
     def report_hand_over(self, attempt: ActiveAttempt) -> None:

@@ -138,7 +138,8 @@ class RequestedClaim(ManualClaim):
     def admit(self, store_ms: int, now_ms: int) -> bool:
         if self.expire(store_ms, now_ms):
             return False
-        if self.run_request.rerun_of_ms is not None and (self.job.awaits_plan or self.job.awaits_review):
+        can_wait = self.run_request.is_queued or self.run_request.rerun_of_ms is not None
+        if can_wait and (self.job.awaits_plan or self.job.awaits_review):
             self.resolve("busy", now_ms)  # A slot may be due although it has no claim.
             return False
         return ManualClaim.admit(self, store_ms, now_ms)

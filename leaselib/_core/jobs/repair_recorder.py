@@ -1,4 +1,4 @@
-"""Records the repairs of a job's slots: by a rerun, or by a later run of a job that has `covers_missed`."""
+"""Records the repairs of a job's slots: by a rerun, or by a later success that covers them."""
 
 from __future__ import annotations
 
@@ -11,11 +11,10 @@ from leaselib._core.shard import ShardState
 from leaselib._core.state.job import LoadedJob
 from leaselib._model import repairs, run_requests
 from leaselib._model.records import JobState, Record
+from leaselib._model.repairs import REVIEWED_RUNS
 from leaselib._model.requests import GetJobStates, UpdateJobMetadata
 from leaselib.errors import StoreError
 
-REVIEWED_RUNS = 100
-"""How much of the history is read for `repairs.review`. This can follow every rerun, so it is the default size."""
 REFILL_CHECK_MS = 500
 """A job that runs out of queued reruns is read once more after this time, because its queue may be refilled."""
 
@@ -32,23 +31,29 @@ class RepairRecorder:
         self._own_reruns: deque[Record] = deque(maxlen=REVIEWED_RUNS)
 
     def after_run(self, job: LoadedJob, run: Record) -> None:
-        """React to the end of a rerun on this instance, or of any run of a job with `covers_missed`."""
-        if run.rerun_of_ms is not None or run.status != "success":
-            if run.status == "success":
+        """React to the end of a run on this instance that may have been a repair."""
+        succeeded = run.status == "success"
+        if run.rerun_of_ms is not None:
+            if succeeded:
                 self._own_reruns.append(run)
             self._look_for_ended_reruns(job)
-        else:
-            self._cover(job, run.slot_ms)
+        elif succeeded:
+            self._read(job, partial(self._cover, job, run))
+
+    def on_requests(self, job: LoadedJob, state: JobState) -> None:
+        """Record what the ended runs mean for a job that was loaded with run requests."""
+        self._cover(job, state.newest, state)
+        self._record_ended_reruns(job, state)
 
     # Reruns
 
     def _look_for_ended_reruns(self, job: LoadedJob) -> None:
         if self._shard.stopping:  # Jobs are no longer loaded, and this may be the last instance.
-            self._read(job, partial(self.record_ended_reruns, job))
+            self._read(job, partial(self._record_ended_reruns, job))
         else:
             self._shard.load_job(job.name)  # This also starts the next queued rerun.
 
-    def record_ended_reruns(self, job: LoadedJob, state: JobState) -> None:
+    def _record_ended_reruns(self, job: LoadedJob, state: JobState) -> None:
         """Record the outcomes of the reruns that a state shows to have ended, in one update."""
         if not any(one.is_queued or one.rerun_of_ms is not None for one in run_requests.ended(state).values()):
             return
@@ -72,7 +77,8 @@ class RepairRecorder:
     def _store_review(self, job: LoadedJob, state: JobState, responses: list[repairs.RunsResponse]) -> None:
         ended_ms = {request.slot_ms for request in run_requests.ended(state).values()}
         own = [run for run in self._own_reruns if run.job == job.name and run.slot_ms in ended_ms]
-        after, _, changes = repairs.review(state, [own, *responses], custom=job.schedule)
+        review = repairs.review(state, [own, *responses], custom=job.schedule)
+        after = review.state
 
         def on_response(updated: bool, now_ms: int) -> None:
             if not updated:
@@ -80,21 +86,18 @@ class RepairRecorder:
             elif after.facts.lost and not after.facts.run_requests and not self._shard.stopping:
                 self._shard.reload_timers.push(job.name, now_ms + REFILL_CHECK_MS)
 
-        if changes:
-            self._update(state, changes, on_response)
+        if review.changes:
+            self._update(state, review.changes, on_response)
 
-    # covers_missed
+    # Successes that cover other slots
 
-    def _cover(self, job: LoadedJob, slot_ms: int) -> None:
-        def on_state(state: JobState) -> None:
-            if changes := repairs.cover(state, slot_ms):
-                self._update(state, changes, on_response)
-
+    def _cover(self, job: LoadedJob, run: Record | None, state: JobState) -> None:
         def on_response(updated: bool, now_ms: int) -> None:
             if not updated:
-                self._read(job, on_state)
+                self._read(job, partial(self._cover, job, run))
 
-        self._read(job, on_state)
+        if changes := repairs.cover(state, run, covers_missed=job.options.covers_missed):
+            self._update(state, changes, on_response)
 
     # Requests
 

@@ -74,7 +74,7 @@ def export_lines(store: Storage, result: ExportResult, timeout: float) -> Iterat
                 if isinstance(state, StoreError):
                     raise state
                 review = read_review(store, state, timeout)
-                job = job_item(review.state, now_ms, [*review.failures, *_older_runs(store, state, timeout)])
+                job = job_item(review.portable_state(), now_ms, [*review.failures, *_older_runs(store, state, timeout)])
             except StoreError as error:
                 if error.job is None:
                     raise

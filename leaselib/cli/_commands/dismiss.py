@@ -1,11 +1,12 @@
-"""Dismiss lost slots that need no rerun.
+"""Dismiss lost or failed slots that need no rerun.
 
-A dismissed slot no longer counts as lost, but `leaselib rerun JOB SLOT` still accepts it. A rerun that is
-already queued still runs.
+Without SLOT, the command dismisses the lost slots, or the failed slots with --all-failures. A dismissed slot is no
+longer listed or rerun in bulk, but `leaselib rerun JOB SLOT` still accepts it. A rerun that is already queued still
+runs.
 
 On a terminal, the command asks before it dismisses the slots of many jobs, unless you pass --yes.
 
-Exit codes: 0 on success, even if no slot was lost; 1 if SLOT cannot be dismissed, the store is unavailable or
+Exit codes: 0 on success, even if no slot was listed; 1 if SLOT cannot be dismissed, the store is unavailable or
 read-only, the job is unknown, or you declined.
 """
 
@@ -15,9 +16,12 @@ import argparse
 from dataclasses import replace
 
 from leaselib._monitoring.display import format_slot_count, pluralize
+from leaselib._monitoring.overview import overview
+from leaselib._operations.dismissing import Dismissing
 from leaselib._operations.selection import Selection
 from leaselib._util.suggestions import suggest_command
 from leaselib.cli import _arguments, _json
+from leaselib.cli._advice import print_failed_slots
 from leaselib.cli._bulk import bulk_actions, describe_no_match, read_selectors, report_errors
 from leaselib.cli._interaction import agrees
 from leaselib.cli._output import ExitCode, print_json, print_text
@@ -31,6 +35,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("job", metavar="JOB", nargs="?", help="The job name.")
     _arguments.add_slot(parser, default="all lost slots of the job")
     parser.add_argument("--all", "--lost", action="store_true", help="Select every job that has lost slots.")
+    parser.add_argument(
+        "--all-failures",
+        action="store_true",
+        help="Dismiss the failed slots instead of the lost ones: those of the selected jobs, or else of every job.",
+    )
     _arguments.add_selectors(parser)
     _arguments.add_yes(parser)
     _arguments.add_audit_fields(parser)
@@ -39,40 +48,57 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> ExitCode:
     selection = read_selectors(args)
-    if args.job is None and selection is None and not args.all:
-        raise ConfigurationError("Give JOB, or select jobs with --all, --handler or --prefix.")
+    if args.job is None and selection is None and not (args.all or args.all_failures):
+        raise ConfigurationError("Give JOB, or select jobs with --all, --all-failures, --handler or --prefix.")
+    if args.all_failures and (args.slot is not None or args.all):
+        raise ConfigurationError("--all-failures cannot be combined with SLOT, --all or --lost. Use one at a time.")
     with open_existing_store(args) as store:
         if args.job is not None:
             return _dismiss_one(store, args)
-        return _dismiss_many(store, args, replace(selection or Selection(), state="lost"))
+        selection = replace(selection or Selection(), state="failures" if args.all_failures else "lost")
+        return _dismiss_many(store, args, selection)
+
+
+def _noun(args: argparse.Namespace) -> str:
+    if args.slot is not None:
+        return "slot"
+    return "failed slot" if args.all_failures else "lost slot"
 
 
 def _dismiss_one(store: Store, args: argparse.Namespace) -> ExitCode:
     require_job(store, args.job, args.timeout)
-    count = store.dismiss(args.job, args.slot, reason=args.reason, actor=args.actor, timeout=args.timeout)
+    action = Dismissing(store, reason=args.reason, actor=args.actor, timeout=args.timeout)
+    count = action.dismiss_failures(args.job) if args.all_failures else action.dismiss(args.job, args.slot)
     if args.slot is not None and not count:
         raise StoreError(
-            f"Slot {args.slot!r:.100} of job {args.job!r} is not lost, or is part of a range that can only be "
-            f"dismissed whole. {suggest_command('runs', args.job)} lists the lost slots. Omit SLOT to dismiss them all."
+            f"Slot {args.slot!r:.100} of job {args.job!r} is not lost or failed, or is part of a range that can only "
+            f"be dismissed whole. {suggest_command('runs', args.job)} lists the slots. Omit SLOT to dismiss all lost "
+            "slots."
         )
     if args.json:
         print_json({"job": args.job, "dismissed": count, **_json.mark_capped(count)})
-    elif count:
-        print_text(f"Dismissed {format_slot_count(count, 'lost slot')} of {args.job}.")
+        return ExitCode.SUCCESS
+    if count:
+        print_text(f"Dismissed {format_slot_count(count, _noun(args))} of {args.job}.")
     else:
-        print_text(f"Job {args.job} has no lost slots.")
+        print_text(f"Job {args.job} has no {_noun(args)}s.")
+    (job,) = overview(store, [args.job], timeout=args.timeout)
+    if job.queued_reruns:
+        print_text(f"It still has {pluralize(job.queued_reruns, 'queued rerun')}, which will run.")
+    if job.failed_slots:
+        print_failed_slots({job.name: job.failed_slots})
     return ExitCode.SUCCESS
 
 
 def _dismiss_many(store: Store, args: argparse.Namespace, selection: Selection) -> ExitCode:
-    if not agrees(args, f"Dismiss the lost slots of all selected jobs ({selection.describe()})?"):
+    if not agrees(args, f"Dismiss the {_noun(args)}s of all selected jobs ({selection.describe()})?"):
         return ExitCode.FAILURE
     with bulk_actions(store, args) as bulk:
         result = bulk.dismiss(selection)
     if args.json:
         print_json({"jobs": result.changed, "errors": result.errors.count})
     elif result.matched:
-        print_text(f"Dismissed the lost slots of {pluralize(result.changed, 'job')}.")
+        print_text(f"Dismissed the {_noun(args)}s of {pluralize(result.changed, 'job')}.")
     else:
         print_text(describe_no_match(selection))
     return report_errors(result.errors)

@@ -4,6 +4,8 @@ Errors that differ only in numbers, addresses or quoted values form one group, a
 status has its own group. QUEUED counts the jobs that wait for a rerun. To rerun a group, pass its error or a part of it
 to `leaselib rerun --error`.
 
+Below the table are the jobs in code whose failed slots still need a rerun, even if a later run has succeeded.
+
 Exit codes: 0 on success, even if jobs have failed; 1 if the store is unavailable.
 """
 
@@ -12,12 +14,14 @@ from __future__ import annotations
 import argparse
 from datetime import datetime
 
+from leaselib._monitoring.failed_slots import failed_slots_in_code
 from leaselib._monitoring.failures import FailureGroup, failure_groups
 from leaselib._monitoring.listing import JobListing
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
 from leaselib._util.suggestions import suggest_command
 from leaselib.cli import _arguments, _json
+from leaselib.cli._advice import print_failed_slots
 from leaselib.cli._describe import abbreviate_names
 from leaselib.cli._output import ExitCode, print_json, print_lines, print_text
 from leaselib.cli._store import open_existing_store
@@ -38,22 +42,25 @@ def run(args: argparse.Namespace) -> ExitCode:
         listing = JobListing(store, None, args.timeout)
         report = failure_groups(listing, handler=args.handler)
         total = listing.count("failed") if report.capped else report.examined
+        failed_slots = failed_slots_in_code(listing) if args.handler is None else {}
     now = from_ms(listing.now_ms)
     shown = report.groups[: args.limit]
     omitted = len(report.groups) - len(shown)
     if args.json:
         groups = [_json.encode_view(group, "key") for group in shown]
-        print_json({"now": now, "groups": groups, "more_groups": omitted, "more_jobs": report.capped})
+        more = {"more_groups": omitted, "more_jobs": report.capped}
+        print_json({"now": now, "groups": groups, **more, "failed_slots": failed_slots})
         return ExitCode.SUCCESS
     if shown:
         print_lines(format_table(COLUMNS, [_row(group, now) for group in shown]))
-    else:
+    elif not failed_slots:
         print_text("No failed jobs found.")
     if omitted:
         print_text(f"{omitted:,} more not shown. Increase --limit to see all.")
     if report.capped:
         rerun = suggest_command("rerun --failed")
         print_text(f"This covers the first {report.examined:,} of {total} failed jobs. {rerun} covers all.")
+    print_failed_slots(failed_slots)
     return ExitCode.SUCCESS
 
 

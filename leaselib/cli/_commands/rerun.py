@@ -3,6 +3,9 @@
 The handler receives the original scheduled time as `ctx.slot`. The original run stays unchanged, and
 `leaselib runs URL JOB SLOT` shows the link between the two. Ctrl-C stops waiting but does not cancel the run.
 
+A job with covers_missed=True gets one extra run instead, which does all of its missing work. Of a one-off, only the
+last try is rerun, and only if no further try is waiting.
+
 With --failed, --all-failures, --lost, --handler, --prefix or --error, the command queues the reruns in the store and
 exits. A job's reruns start oldest first as workers become free, also after a restart, but not while the job or its
 handler is paused. Repeating the command does not queue a slot twice, nor one that has succeeded. Unless a recurring
@@ -10,7 +13,8 @@ job has overlap="allow", it skips the slots that come due while one of its rerun
 this before it queues anything. On a terminal, --lost then asks whether to continue, unless you pass --yes.
 
 A job's queue holds 40 reruns. With --follow, --lost keeps refilling it until each lost slot has been tried once. It is
-safe to interrupt and repeat that command. A slot whose rerun fails stays listed as lost.
+safe to interrupt and repeat that command. A slot whose rerun fails stays listed as lost. The summary names the
+slots that were skipped meanwhile.
 
 Exit codes: 0 if the reruns were queued, or the rerun succeeded or, with --detach, is running; 1 if it failed or did not
 start in time, if --follow could not repair a slot, if SLOT is not a past slot of the job, if the store is unavailable
@@ -22,7 +26,9 @@ from __future__ import annotations
 import argparse
 from dataclasses import replace
 
+from leaselib._model.repairs import is_repaired_by_one_run
 from leaselib._monitoring.display import describe_left_out, pluralize
+from leaselib._monitoring.failed_slots import failed_slots_in_code
 from leaselib._monitoring.failures import has_error, read_failure
 from leaselib._monitoring.listing import JobListing
 from leaselib._operations.bulk import BulkResult
@@ -30,6 +36,7 @@ from leaselib._operations.queued_reruns import INCREMENTAL_WARNING, OVERLAP_WARN
 from leaselib._operations.selection import Selection
 from leaselib._util.formatting import format_time
 from leaselib.cli import _arguments
+from leaselib.cli._advice import print_failed_slots
 from leaselib.cli._bulk import bulk_actions, describe_no_match, read_selectors, report_errors
 from leaselib.cli._follow import add_follow_arguments, follow_run
 from leaselib.cli._interaction import agrees
@@ -37,7 +44,6 @@ from leaselib.cli._long_repair import follow_lost_slots
 from leaselib.cli._output import ExitCode, print_json, print_text, print_warnings
 from leaselib.cli._store import open_existing_store, require_job
 from leaselib.errors import ConfigurationError
-from leaselib.schedules import At
 from leaselib.stores import Store
 
 
@@ -58,7 +64,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         dest="state",
         action="store_const",
         const="failures",
-        help="Queue a rerun of each kept failure, up to 100 for a job, even if later runs have succeeded.",
+        help="Queue a rerun of each failed slot that still needs one, even if later runs have succeeded.",
     )
     states.add_argument(
         "--lost", dest="state", action="store_const", const="lost", help="Queue a rerun of each slot that nobody ran."
@@ -89,6 +95,8 @@ def run(args: argparse.Namespace) -> ExitCode:
         if not args.json and started.rerun_of is not None:
             original, slot = (format_time(one, started.started_at) for one in (started.rerun_of, started.slot))
             print_text(f"Rerunning slot {original} of {args.job} as slot {slot}.")
+        elif not args.json:
+            print_text(f"Job {args.job} has covers_missed=True, so one extra run does its missing work.")
         return follow_run(store, started, args)
 
 
@@ -107,16 +115,20 @@ def _queue_reruns(store: Store, selection: Selection, args: argparse.Namespace) 
     with bulk_actions(store, args) as bulk:
         result = bulk.rerun(selection)
     _print_result(result, selection, as_json=args.json)
+    if selection == Selection(state="failed") and not args.json:
+        print_failed_slots(failed_slots_in_code(listing))
+    elif selection.state == "failed" and not result.matched and not args.json:
+        print_text("To rerun the failed slots of a job that has succeeded since, use --all-failures instead.")
     if result.runs and not listing.fleet.running:
         print_warnings(["No instance is running. The reruns wait until one starts."])
     return report_errors(result.errors)
 
 
 def _find_warnings(listing: JobListing, selection: Selection) -> list[str]:
-    """Return the warnings about reruns of the selected jobs. Only recurring jobs have any."""
+    """Return the warnings about reruns of the selected jobs. A job that one run repairs has none."""
     warnings: list[str] = []
     for job in listing.read(selection.candidates(listing.store, listing.timeout)):
-        if not isinstance(job.schedule, At) and selection.matches(job.state):
+        if not is_repaired_by_one_run(job.state) and selection.matches(job.state):
             warnings = [INCREMENTAL_WARNING]
             if not job.allows_overlap:
                 return [OVERLAP_WARNING, *warnings]

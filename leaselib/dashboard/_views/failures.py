@@ -5,9 +5,10 @@ from __future__ import annotations
 from datetime import datetime
 
 from leaselib._monitoring.display import pluralize
+from leaselib._monitoring.failed_slots import FailedSlots
 from leaselib._monitoring.failures import FailureGroup, FailureReport
 from leaselib._operations.queued_reruns import OVERLAP_WARNING
-from leaselib.dashboard._html import element, join
+from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._views.components import Row, heading, job_link, note, relative_time, table, with_actions
 from leaselib.dashboard._views.forms import Forms, hidden, toolbar
 from leaselib.dashboard._views.layout import Page
@@ -18,7 +19,9 @@ MAX_NAMED_JOBS = 3
 RERUN_NOTE = f"The reruns are queued and take turns with other jobs. {OVERLAP_WARNING}"
 
 
-def failures_page(report: FailureReport, handler: str, now: datetime, forms: Forms, *, details: bool) -> Page:
+def failures_page(
+    report: FailureReport, failed_slots: FailedSlots, handler: str, now: datetime, forms: Forms, *, details: bool
+) -> Page:
     """Render the groups of one handler, or all. Without `details`, omit the errors."""
     groups = [group for group in report.groups if not handler or group.handler == handler]
     total = sum(len(group.jobs) for group in groups)
@@ -26,17 +29,31 @@ def failures_page(report: FailureReport, handler: str, now: datetime, forms: For
     scope = note(f"This covers every failed job{' of this handler' if handler else ''}. {RERUN_NOTE}")
     rerun_all = forms.form("rerun_failed", scope, hidden("handler", handler), title="Rerun all failed jobs")
     capped = f"Only the first {report.examined:,} failed jobs were examined. A rerun also covers the others."
+    empty = "No job's latest run has failed." if failed_slots else "No failed jobs found."
     content = join(
         heading(
             join("Failures of ", element("bdi", handler)) if handler else "Failures",
             count=f"{'at least ' if report.capped else ''}{pluralize(total, 'job')}",
         ),
         toolbar(rerun_all) if rows or report.capped else None,
-        table("Failures", with_actions(COLUMNS, rows), rows, "failures", "No failed jobs found."),
+        table("Failures", with_actions(COLUMNS, rows), rows, "failures", empty),
         note(f"Showing the {MAX_GROUPS} most common of {len(groups):,} causes.") if len(groups) > MAX_GROUPS else None,
         note(capped) if report.capped else None,
+        _failed_slots(failed_slots, now) if failed_slots else None,
     )
     return Page(title="Failures", tab="failures", content=content)
+
+
+def _failed_slots(failed_slots: FailedSlots, now: datetime) -> Html:
+    rows = [
+        Row(job, [job_link(job), f"{len(slots):,}", relative_time(slots[-1], now)])
+        for job, slots in failed_slots.items()
+    ]
+    return join(
+        element("h2", "Failed slots that still need a rerun"),
+        note("A later success does not repair an earlier slot. Rerun or dismiss these slots on each job's page."),
+        table("Failed slots", ("Job", "Failed slots", "Latest"), rows, "failed-slots"),
+    )
 
 
 def _row(group: FailureGroup, now: datetime, forms: Forms, *, details: bool) -> Row:

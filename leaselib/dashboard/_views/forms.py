@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import datetime
 
 from leaselib._model.slots import read_schedule
 from leaselib._model.views import Run
+from leaselib._monitoring.display import format_slot_count, pluralize
 from leaselib._monitoring.gaps import Gap
 from leaselib._monitoring.views import JobView
 from leaselib._operations.queued_reruns import INCREMENTAL_WARNING, OVERLAP_WARNING
@@ -25,8 +25,9 @@ from leaselib.stores import MAX_REASON_LENGTH
 SCHEDULE_LABEL = "Schedule, such as “every 5 min” or “0 6 * * 1-5 Europe/Paris”."
 TIME_LABEL = "New time, such as “in 2h” or “tomorrow 09:00 Europe/Paris”."
 RESET_HINT = "Leave empty to use the schedule in code."
-LOST_SLOTS_NOTE = f"{OVERLAP_WARNING} {INCREMENTAL_WARNING}"
-DISMISS_NOTE = "The slots do not run, and no longer count as lost. Reruns that are already queued still run."
+NO_REPAIR_NOTE = "This is an extra run. It repairs no failed or lost slot, so rerun those instead."
+RERUN_NOTE = f"{OVERLAP_WARNING} {INCREMENTAL_WARNING}"
+DISMISS_NOTE = "The slots do not run, and are no longer listed. Reruns that are already queued still run."
 EXTRA_RUN_NOTE = "This is an extra run: the one-off will still run at its time. To run it only once, use “Move to now”."
 
 
@@ -75,26 +76,47 @@ class JobForms(Forms):
         resume = self.form("resume") if job.has_own_pause else None
         if job.removed:
             return toolbar(resume, self.form("purge"))
-        failed_slot = _failed_final_slot(job)
-        is_one_off = job.waiting_one_off or isinstance(read_schedule(job.schedule), At)
-        has_other_failures = not is_one_off and any(slot != failed_slot for slot in job.failures)
         preview = element("button", "Preview the next runs", name="preview", value="1")
+        dismissal = note(DISMISS_NOTE)
         return toolbar(
-            self.form("run", note(EXTRA_RUN_NOTE) if job.waiting_one_off else None),
-            self._move_form() if job.waiting_one_off else None,
-            None if failed_slot is None else self.form("rerun", hidden("slot", to_ms(failed_slot))),
-            self.form("rerun_failures", note(OVERLAP_WARNING)) if has_other_failures else None,
-            self.form("rerun_lost", note(LOST_SLOTS_NOTE)) if job.lost and not job.missed else None,
-            self.form("dismiss", note(DISMISS_NOTE)) if job.lost else None,
+            *self._run_forms(),
+            self.form("dismiss_failures", dismissal) if job.failed_slots else None,
+            self.form("dismiss", dismissal) if job.lost else None,
             resume if job.has_own_pause else self.form("pause", duration_field()),
             self.form("reschedule", _schedule_field(job), button=preview),
             self.form("purge"),
             None if job.handler is None else self.form("delete"),
         )
 
+    def _run_forms(self) -> list[Html | None]:
+        """Return the forms that start runs. If one run does all the missing work, there is only one."""
+        job = self.job
+        if job.waiting_one_off:
+            return [self.form("run", note(EXTRA_RUN_NOTE)), self._move_form()]
+        missing = [*job.failed_slots, *(lost.last for lost in job.lost)]
+        if missing and (job.covers_missed or _is_one_off(job)):
+            # A page that is out of date must not repeat a slot that has been repaired since.
+            fields = hidden("slot", to_ms(max(missing))), hidden("if_needed", 1)
+            button = element("button", "Start 1 run")
+            return [self.form("rerun", *fields, title="Rerun (1 run)", button=button) or self.form("run")]
+        failed = pluralize(len(job.failed_slots), "failed slot")
+        lost = format_slot_count(sum(lost.count for lost in job.lost), "lost slot")
+        return [
+            self.form("run", note(NO_REPAIR_NOTE) if missing else None),
+            self.form("rerun_failures", note(RERUN_NOTE), title=f"Rerun {failed}") if job.failed_slots else None,
+            self.form("rerun_lost", note(RERUN_NOTE), title=f"Rerun {lost}") if job.lost else None,
+        ]
+
     def run_toolbar(self, run: Run) -> Html | None:
         """Return the forms that apply to a finished run."""
-        return None if self.job.removed else toolbar(self.form("rerun", hidden("slot", to_ms(run.slot))))
+        job = self.job
+        needs_rerun = (run.rerun_of or run.slot) in job.failed_slots
+        is_replaced_try = _is_one_off(job) and run.status != "success" and not needs_rerun
+        if job.removed or is_replaced_try:
+            return None
+        slot = hidden("slot", to_ms(run.slot))
+        dismiss = self.form("dismiss_failure", slot, note(DISMISS_NOTE)) if needs_rerun else None
+        return toolbar(self.form("rerun", slot), dismiss)
 
     def gap_form(self, gap: Gap) -> Html | None:
         """Return the form that runs one slot of a gap. The toolbar has it for a missed one-off."""
@@ -114,14 +136,8 @@ class JobForms(Forms):
         return self.form("move", note(f"The one-off runs {timing} instead of at its time."))
 
 
-def _failed_final_slot(job: JobView) -> datetime | None:
-    """Return the slot that failed or was missed, for a one-off or another job that has no further slot."""
-    if job.missed and job.skipped:
-        return job.skipped.slot
-    is_past_one_off = isinstance(read_schedule(job.schedule), At) and job.next is None and not job.waiting_one_off
-    if job.failed and job.failures and not job.unfinished and (job.finished or is_past_one_off):
-        return job.failures[0]
-    return None
+def _is_one_off(job: JobView) -> bool:
+    return isinstance(read_schedule(job.schedule), At)
 
 
 def confirmation(action: str) -> Html:

@@ -10,7 +10,9 @@ from typing import NamedTuple
 from leaselib._model.slots import read_schedule, slots_from
 from leaselib._model.views import Run
 from leaselib._monitoring.display import (
+    describe_failed_slots,
     format_slot_count,
+    has_earlier_failures,
     is_being_cancelled,
     lease_left_s,
     lease_state,
@@ -173,6 +175,8 @@ def _missing_runs(job: JobView, now: datetime, *, details: bool) -> Iterator[tup
     if job.overdue:
         cause = overdue_cause(job, details=details)
         yield "Overdue", join("The run due ", relative_time(job.overdue, now), " did not start. ", cause)
+    if has_earlier_failures(job):
+        yield "Failed slots", f"{describe_failed_slots(job.failed_slots)}. Dismiss any whose work is no longer needed."
     if job.missed and job.skipped:
         yield "Missed", join("The run due ", relative_time(job.skipped.slot, now), " did not start within its limit.")
     elif job.lost:

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 
 from leaselib._model.views import Run
+from leaselib._monitoring.display import describe_failed_slots, has_earlier_failures
 from leaselib._monitoring.listing import JobFilter
 from leaselib._monitoring.views import JobView
 from leaselib.dashboard._html import Html, element, join
@@ -21,6 +22,7 @@ from leaselib.dashboard._views.components import (
     heading,
     job_badges,
     job_link,
+    job_url,
     live_run,
     note,
     overdue_cause,
@@ -32,7 +34,7 @@ from leaselib.dashboard._views.components import (
     table,
     worker_summary,
 )
-from leaselib.dashboard._views.forms import DISMISS_NOTE, LOST_SLOTS_NOTE, Forms, hidden, toolbar
+from leaselib.dashboard._views.forms import DISMISS_NOTE, RERUN_NOTE, Forms, hidden, toolbar
 from leaselib.dashboard._views.layout import Page
 
 COLUMNS = ("Job", "State", "Next run", "Recent runs", "Success rate", "Runner")
@@ -79,7 +81,7 @@ def _lost_slot_actions(listing: JobList, forms: Forms) -> Html | None:
     return join(
         element("p", total, data_key="lost"),
         toolbar(
-            forms.form("rerun_all_lost", scope, note(LOST_SLOTS_NOTE)),
+            forms.form("rerun_all_lost", scope, note(RERUN_NOTE)),
             forms.form("dismiss_all", scope, note(DISMISS_NOTE)),
         ),
     )
@@ -140,6 +142,8 @@ def _trouble(job: JobView, *, details: bool) -> Iterator[Html]:
         yield element("small", element("bdi", job.last_error))
     if job.failed and job.failures and not job.missed:
         yield element("small", element("a", "View the failure", href=run_url(job.name, job.failures[0])))
+    if has_earlier_failures(job):
+        yield element("small", element("a", describe_failed_slots(job.failed_slots), href=job_url(job.name)))
     if cause := overdue_cause(job, details=details):
         yield element("small", cause)
 

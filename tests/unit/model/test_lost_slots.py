@@ -13,7 +13,7 @@ from leaselib._model.lost_slots import (
     is_lost,
     oldest_first,
     remove,
-    remove_before,
+    remove_within,
 )
 from leaselib._model.metadata import MAX_LOST_ENTRIES, LostSlots
 from leaselib._model.records import JobState
@@ -85,7 +85,7 @@ def test_list_can_be_read_and_cut_from_any_time(time_ms):
     assert list(oldest_first(state, time_ms)) == [slot_ms for slot_ms in SLOTS_MS if slot_ms > time_ms]
     whole = job("every 1 min", [ranges[0], [360_000, 360_000, "late", 1, "Custom()"], [420_000, 600_000, "busy", 4]])
     assert count_between(whole, time_ms, 540_000) == sum(time_ms <= slot_ms <= 540_000 for slot_ms in SLOTS_MS)
-    remaining = remove_before(state.facts, time_ms).get("lost", ranges) or []
+    remaining = remove_within(state.facts, range(time_ms)).get("lost", ranges) or []
     assert remaining == [entry for entry in ranges if entry[1] >= time_ms]
 
 
@@ -95,7 +95,7 @@ def test_slot_in_the_ranges_of_two_schedules_is_yielded_once():
 
 
 def test_cut_that_removes_nothing_writes_nothing():
-    assert remove_before(job("every 1 min", [[60_000, 60_000, "busy", 1]]).facts, 60_000) == {}
+    assert remove_within(job("every 1 min", [[60_000, 60_000, "busy", 1]]).facts, range(60_000)) == {}
 
 
 def test_warning_names_the_ends_of_the_dropped_ranges():

@@ -1,0 +1,29 @@
+"""Say what to do about failed slots."""
+
+from __future__ import annotations
+
+from leaselib._monitoring.display import describe_failed_slots
+from leaselib._monitoring.failed_slots import FailedSlots
+from leaselib._util.suggestions import suggest_command
+from leaselib.cli._output import print_text
+
+MAX_NAMED_JOBS = 20
+
+
+def advise_on_failed_slots(*job: str) -> str:
+    """Return the commands that repair or dismiss the failed slots of one job, or of all jobs."""
+    return (
+        f"Fix the cause, then use {suggest_command('rerun --all-failures', *job)}. If the work is done or no longer "
+        f"needed, use {suggest_command('dismiss --all-failures', *job)}."
+    )
+
+
+def print_failed_slots(failed_slots: FailedSlots) -> None:
+    """Print a line for each job, and what to do. Print nothing if there are none."""
+    jobs = sorted(failed_slots)
+    for job in jobs[:MAX_NAMED_JOBS]:
+        print_text(f"Job {job}: {describe_failed_slots(failed_slots[job])}.")
+    if len(jobs) > MAX_NAMED_JOBS:
+        print_text(f"Other jobs with failed slots: {len(jobs) - MAX_NAMED_JOBS:,}.")
+    if jobs:
+        print_text(advise_on_failed_slots(*jobs) if len(jobs) == 1 else advise_on_failed_slots())

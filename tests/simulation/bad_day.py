@@ -1,0 +1,194 @@
+"""A seeded bad day of a small Flask application, judged by the work that its functions have done.
+
+The application has a report for each slot, an incremental export, and reminders that retry as the manual shows. After
+outages, downtimes, extra runs and cancellations, an operator runs the repairs that the commands suggest.
+
+To replay a day with its output, run `python tests/simulation/bad_day.py SEED`. This file uses only public names, so
+that it also runs on earlier releases.
+"""
+
+import itertools
+import logging
+import random
+import re
+import shlex
+import sys
+from collections import Counter
+from datetime import timedelta
+
+from flask import Flask
+
+from leaselib import At, Every, overview
+from leaselib.integrations.flask import Jobs
+from leaselib.testing import Simulation
+
+INTERVAL = timedelta(minutes=1)
+HISTORY_SIZE = 20
+"""Small enough that each day trims. A job keeps no more failures than this, so the report fails no more often."""
+MAX_TRIES = 3
+STEPS = 24
+MAX_REPAIR_ROUNDS = 8
+REPAIRS = ["--failed", "--all-failures", "--lost", "--lost --follow", "report", "export"]
+
+
+class Application:
+    """The three jobs, and the work that they have done."""
+
+    def __init__(self, *, stored):
+        self.reports = Counter()
+        self.periods = []
+        self.reminders = {}
+        self.is_broken = False
+        self.jobs_to_cancel = set()
+        self._failed_reports = 0
+        self._stored = stored
+
+        self.flask = Flask(__name__)
+        self.flask.config.update(LEASELIB_URL="memory://", LEASELIB_HISTORY_SIZE=HISTORY_SIZE)
+        Jobs(self.flask)
+        self.scheduler = scheduler = self.flask.extensions["leaselib"]
+        scheduler.handler("remind")(self.remind)
+        for function, options in ((self.report, {}), (self.export, {"covers_missed": True})):
+            if stored:
+                scheduler.handler(function.__name__, **options)(function)
+            else:
+                scheduler.every(INTERVAL, **options)(function)
+
+    def put_recurring_jobs(self):
+        for name in ("report", "export") if self._stored else ():
+            self.scheduler.put_job(name, name, Every(INTERVAL))
+
+    def _call_service(self, ctx):
+        if ctx.job in self.jobs_to_cancel:
+            self.jobs_to_cancel.remove(ctx.job)
+            self.scheduler.store.cancel(ctx.job)
+            ctx.sleep(20)
+        if self.is_broken:
+            raise ConnectionError("The service is down.")
+
+    def report(self, ctx):
+        if self._failed_reports < HISTORY_SIZE:
+            self._failed_reports += self.is_broken or ctx.job in self.jobs_to_cancel
+            self._call_service(ctx)
+        self.reports[ctx.slot] += 1
+
+    def export(self, ctx):
+        since = ctx.previous and ctx.previous.slot
+        ctx.sleep(2)
+        self._call_service(ctx)
+        self.periods.append((since, ctx.slot))
+
+    def add_reminder(self, name, when, tries=0):
+        self.reminders.setdefault(name, 0)
+        self.scheduler.put_job(name, "remind", At(when), kwargs={"tries": tries})
+
+    def remind(self, ctx, tries):
+        try:
+            self._call_service(ctx)
+        except ConnectionError:
+            if tries + 1 < MAX_TRIES:
+                self.add_reminder(ctx.job, self.scheduler.store.now() + timedelta(minutes=2**tries), tries + 1)
+            raise
+        self.reminders[ctx.job] += 1
+
+
+class Day:
+    """What happens to the application, and what its operator does."""
+
+    def __init__(self, seed):
+        self.random = random.Random(seed)
+        self.app = Application(stored=seed % 2 == 1)
+        self._instance_count = self.random.choice([1, 2])
+        self._runners = (f"instance-{number}" for number in itertools.count(1))
+        self.simulation = Simulation(self.app.scheduler, instances=self._instance_count, raise_errors=False)
+
+    def command(self, *words):
+        result = self.app.flask.test_cli_runner().invoke(args=["leaselib", *words], catch_exceptions=False)
+        print(f"{self.simulation.now:%H:%M:%S} $", *words, f"\n{result.output}")
+        return " ".join(result.output.split())
+
+    def switch_service(self):
+        self.app.is_broken = not self.app.is_broken
+
+    def downtime(self):
+        for runner in itertools.islice(self._runners, self._instance_count):
+            self.simulation.kill(runner)
+        self.simulation.advance(minutes=self.random.uniform(1, 12))
+        for _ in range(self._instance_count):
+            self.simulation.start()
+
+    def new_reminder(self):
+        self.app.add_reminder(f"remind:{len(self.app.reminders)}", self.simulation.now + timedelta(seconds=3))
+
+    def cancellation(self):
+        self.app.jobs_to_cancel.add(self.random.choice(["report", "export", *list(self.app.reminders)[-1:]]))
+
+    def extra_run(self):
+        """Try a recurring job, or a reminder that has given up. An extra run of any other one would repeat it."""
+        given_up = [job.name for job in overview(self.simulation.store) if job.finished and job.failed]
+        self.command("run", self.random.choice(["report", "export", *given_up]), "--detach")
+
+    def early_repair(self):
+        words = self.random.choice([*REPAIRS, *self.app.reminders]).split()
+        self.command("rerun", *words, "--yes" if "--follow" in words else "--detach")
+
+    def follow_advice(self):
+        """Start with the failed jobs, then run each suggested rerun. Return whether the suggestions have ended."""
+        output = self.command("rerun", "--failed")
+        for _ in range(MAX_REPAIR_ROUNDS):
+            self.simulation.advance(seconds=20)
+            output += self.command("status") + self.command("failures")
+            suggestions = re.findall(r"`[^`]*leaselib rerun ([^`]*)`", output)
+            suggestions += re.findall(r"Rerun them with (--[\w-]+)", output)
+            if not suggestions:
+                return True
+            output = "".join(self.command("rerun", *shlex.split(words)) for words in dict.fromkeys(suggestions))
+        return False
+
+    def play(self):
+        """Return what was done too often or not at all."""
+        app = self.app
+        common = [self.switch_service, self.new_reminder, self.extra_run, self.early_repair]
+        with self.simulation as simulation:
+            app.put_recurring_jobs()
+            simulation.advance(seconds=70)
+            for step in self.random.choices([*common, *common, self.downtime, self.cancellation], k=STEPS):
+                step()
+                simulation.advance(seconds=self.random.choice([0, 1, 7, 45, 200]))
+            app.is_broken = False
+            app.jobs_to_cancel.clear()
+            simulation.advance(minutes=self.random.choice([0, 3, HISTORY_SIZE + 2]))
+            extra_reports = self._extra_reports()
+            has_ended = self.follow_advice()
+            simulation.advance(minutes=3)  # The last waiting try, or a run that is being cancelled, ends.
+            has_ended &= self.follow_advice()
+            problems = self._count_work() | {
+                "advice without end": not has_ended,
+                "several extra runs repeated": self._extra_reports() > extra_reports + 1,
+                "still failed": [job.name for job in overview(simulation.store) if job.failed or job.lost],
+            }
+        return {problem: details for problem, details in problems.items() if details}
+
+    def _extra_reports(self):
+        return sum(count for slot, count in self.app.reports.items() if Every(INTERVAL).latest(slot) != slot)
+
+    def _count_work(self):
+        app = self.app
+        first = min(app.reports)
+        slots = [first + number * INTERVAL for number in range((self.simulation.now - first) // INTERVAL)]
+        skips = [event for event in self.simulation.events if (event.job, event.reason) == ("report", "overlap")]
+        return {
+            "report repeated": [slot for slot, count in app.reports.items() if count > 1],
+            "report missing": set(slots) - set(app.reports) - {event.slot for event in skips},
+            "period repeated": [new for old, new in itertools.pairwise(app.periods) if not new[0] or new[0] < old[1]],
+            "period missing": app.periods[-1][1] < slots[-1]
+            or [new for old, new in itertools.pairwise(app.periods) if new[0] and new[0] > old[1]],
+            "reminder repeated": [name for name, count in app.reminders.items() if count > 1],
+            "reminder missing": [name for name, count in app.reminders.items() if count == 0],
+        }
+
+
+if __name__ == "__main__":
+    logging.disable()
+    for argument in sys.argv[1:]:
+        print(f"Seed {argument}:", Day(int(argument)).play())
