@@ -205,7 +205,7 @@ class CompletionRequest(PendingRequest[bool | HeartbeatResponse]):
         if attempt.state is AttemptState.CLOSED:
             return
         accepted = response.renewed if isinstance(response, HeartbeatResponse) else response
-        if not accepted and attempt.in_transaction and self._completion is not Completion.SUCCESS:
+        if not accepted and attempt.in_transaction:
             self._check_for_commit()
             return
 

@@ -134,7 +134,7 @@ class ClaimSender:
             self._on_won(claim, response.record, sent_ms, now_ms)
         else:
             claim.release_worker()
-            if not claim.withdrawn and not shard.stopping:
+            if not claim.withdrawn:
                 self._on_refused(claim, response, now_ms)
         if isinstance(claim, SlotClaim):
             self._contention.observe(response.outcome)
@@ -202,7 +202,7 @@ class ClaimSender:
         shard = self._shard
         claim.release_worker()
         claim.unconfirmed = True
-        if claim.withdrawn or shard.stopping:
+        if claim.withdrawn:
             claim.on_outage(error, now_ms)
             shard.withdraw(claim, now_ms)
         else:

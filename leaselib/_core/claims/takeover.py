@@ -75,7 +75,7 @@ class TakeoverClaim(Claim):
         return self._request(token, runner, self.run_job.options.max_late_ms, self.takeover_of, **fields)
 
     def on_response(self, response: ClaimResponse, now_ms: int) -> None:
-        if response.outcome == "overlap" and not self.withdrawn:
+        if response.outcome == "overlap":
             self.shard.claim_after_backup_delay(self, now_ms)
 
     def on_error(self, error: StoreError, now_ms: int) -> None:
