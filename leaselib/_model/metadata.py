@@ -186,6 +186,8 @@ class LastLocalTime(NamedTuple):
 
 
 REQUEST_KEY_PREFIX = "request:"
+REPETITION_ID_PREFIX = "again-"
+"""Starts the ID of a request to repeat a slot that has succeeded. Release 0.5 would reject a new field for this."""
 QUEUED_DEADLINE_MS = 9_000_000_000_000
 """The deadline of a run request that never expires."""
 LAST_REQUEST_KEY = "last_request"

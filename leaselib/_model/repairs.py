@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from leaselib._model import lost_slots, registry, rules, run_requests
-from leaselib._model.metadata import LAST_REQUEST_KEY, REPAIRED, RunRequest
+from leaselib._model.metadata import LAST_REQUEST_KEY, REPAIRED, REPETITION_ID_PREFIX, RunRequest
 from leaselib._model.records import IMPORT_RUNNER, JobRecord, JobState, Record
 from leaselib._model.requests import GetRun, ListRuns, Request
 from leaselib._model.slots import has_slot, is_waiting_one_off, schedule_of
@@ -99,12 +99,10 @@ def lost_slots_to_rerun(state: JobState, after_ms: int = rules.MIN_TIME_MS) -> I
     return lost_slots.oldest_first(state, after_ms)
 
 
-def is_repair(state: JobState, request: RunRequest) -> bool:
-    """Return whether a request is for missing work, and not for an extra run or a deliberate repetition."""
-    slot_ms = request.rerun_of_ms
-    if slot_ms is None:
-        return False
-    return request.is_queued or slot_ms in state.facts.failure_slots or lost_slots.is_lost(state, slot_ms)
+def as_served(request_id: str, request: RunRequest, *, covers_missed: bool) -> RunRequest:
+    """Turn the repair of a job with `covers_missed` into an extra run, which does the missing work and no other."""
+    is_repair = not request_id.startswith(REPETITION_ID_PREFIX)
+    return request._replace(rerun_of_ms=None) if covers_missed and is_repair else request
 
 
 # Reviews

@@ -64,7 +64,7 @@ def _condition_changes(old: JobView | None, new: JobView, now: datetime) -> Iter
     for condition, text in after.items():
         if condition is Condition.NO_INSTANCE and new.handler is None:
             continue  # Reported once for the instance instead of once per job.
-        if condition in (Condition.FAILED, Condition.OVERDUE_CAUSE):
+        if condition in (Condition.FAILED, Condition.FAILED_SLOTS, Condition.OVERDUE_CAUSE):
             continue  # These only explain a change that has a line of its own.
         still_overdue = condition is Condition.OVERDUE and condition in before
         if text != before.get(condition) and not still_overdue:

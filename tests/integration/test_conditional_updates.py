@@ -24,6 +24,7 @@ from leaselib._model.run_input import RunInput
 from leaselib._monitoring.overdue import find_overdue
 from leaselib._operations import manual_runs
 from leaselib._operations.bulk import BulkActions
+from leaselib._operations.dismissing import Dismissing
 from leaselib._operations.selection import Selection
 from leaselib._operations.transfer.importing import Importer
 from leaselib._operations.transfer.reading import read_export
@@ -218,6 +219,8 @@ ACTORS = {
     "import": import_job,
 }
 RARE_ACTORS = {
+    "dismiss failures": lambda store, name: Dismissing(store, actor=name, reason="", timeout=10).dismiss_failures(JOB),
+    "dismiss failure": lambda store, name: store.dismiss(JOB, from_ms(START_MS + 60_000), actor=name),
     "wait": lambda store, _: store.clock.advance(61),
     "put now": lambda store, _: one_off(store),
     "put unread": put_after_another_job,
@@ -231,6 +234,7 @@ RARE_ACTORS = {
     "fail": lambda store, _: run(
         store, JOB, "failed", slot_ms=store.clock.wall_ms() + 500, reason="manual", sets_due=False
     ),
+    "fail slot": lambda store, _: run(store, JOB, "failed"),
     "skip": lambda store, _: update(store, skipped=[START_MS + 240_000, "paused", 1]),
     "succeed": lambda store, _: run(store, JOB, slot_ms=store.clock.wall_ms() + 500, reason="manual", sets_due=False),
     "claim next": lambda store, _: claim(store, JOB, START_MS + 60_000).outcome,
@@ -297,6 +301,7 @@ HISTORIES = {
 RARE_HISTORIES = {
     "overdue after a run": [stored, does("wait"), lambda store: run(store, JOB), downtime],
     "finished one-off": [does("put a time"), lambda store: store.clock.advance(3_600), lambda store: run(store, JOB)],
+    "failed": [stored, does("wait"), lambda store: run(store, JOB, "failed"), does("wait")],
     "undefined": [run_without_definition],
     "undefined and paused": [lambda store: update(store, paused=[None, START_MS, "first", ""])],
     "due too late": [
@@ -443,6 +448,8 @@ def keys_changed_by(history, rival):
 RARE_RACES = [
     Race("all paused", "put paused", "pause"),
     Race("due too late", "scan", "claim next"),
+    Race("failed", "dismiss failure", "fail slot"),
+    Race("failed", "dismiss failures", "fail slot"),
     Race("finished one-off", "put a time paused", "delete"),
     Race("in code", "run now and give up", "claim request"),
     Race("lost one-off", "put unread", "delete"),

@@ -77,7 +77,7 @@ def run(args: argparse.Namespace) -> ExitCode:
         print_text("No failed runs recorded." if args.failed else "No runs recorded.")
         for gap in history.gaps:
             print_text(_format_gap(gap, now))
-    if history.gaps:
+    if history.gaps and not job.covers_missed:
         print_text(_gap_hint(job, history.gaps[0]))
     return ExitCode.SUCCESS
 

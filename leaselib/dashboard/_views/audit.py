@@ -24,7 +24,7 @@ COLUMNS = ("Time", "Actor", "Action", "Reason")
 PHRASES = {
     "run": "ran",
     "rerun": "reran",
-    "dismiss": "dismissed lost slots of",
+    "dismiss": "dismissed slots of",
     "pause": "paused",
     "resume": "resumed",
     "reschedule": "rescheduled",

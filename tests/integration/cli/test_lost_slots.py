@@ -80,7 +80,7 @@ def test_runs_shows_each_gap_in_its_place(cli, db):
 
 def test_one_slot_or_all_slots_of_a_job_can_be_dismissed(cli, db):
     middle = format_iso(lose_three_slots(db, "sync") + HOUR)
-    assert cli("dismiss", db.url, "sync", middle, "--reason", "stale").out == "Dismissed 1 lost slot of sync.\n"
+    assert cli("dismiss", db.url, "sync", middle, "--reason", "stale").out == "Dismissed 1 slot of sync.\n"
     assert lost_counts(db) == {"sync": 2}
     assert "dismiss slot" in cli("audit", db.url).out
     repeated = cli("dismiss", db.url, "sync", middle)

@@ -68,15 +68,15 @@ def repaired_slot_stays_listed(original, state):
 
 
 @wrapper("_operations.dismissing:plan_dismissal", Workday("S43", first=14))
-def dismissal_of_one_slot_takes_all(original, state, slot_ms=None):
-    return original(state)
+def dismissal_of_one_slot_takes_all(original, state, review, target, now_ms):
+    return original(state, review, "lost", now_ms)
 
 
 # Repairs
 
 
 @wrapper("_model.repairs:_drop_failures", Workday("S44", first=2_024))
-def repaired_failure_still_needs_a_rerun(original, *args):
+def repaired_failure_still_needs_a_rerun(original, *args, **kwargs):
     return {}
 
 

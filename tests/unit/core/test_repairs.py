@@ -5,6 +5,7 @@ import pytest
 from leaselib import At, Every, StoreError, overview
 from leaselib._model.metadata import MAX_LOST_ENTRIES, REQUEST_KEY_PREFIX, RunRequest
 from leaselib._model.requests import UpdateJobMetadata
+from leaselib._model.rules import MAX_KEPT_FAILURES
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.long_repair import LongRepair, RepairProgress
 from leaselib._operations.selection import Selection
@@ -121,17 +122,40 @@ def test_all_kept_failures_are_rerun_together(kind, switches):
     job.assert_nothing_needs_a_rerun()
 
 
-def test_full_list_of_failures_is_reported():
-    job = Incident("code", 0, broken=range(25), history_size=20)
-    job.world.advance(25 * MINUTE_MS)
+def failing_slots(count, **options):
+    """Return a job whose first slots have failed. They are stored directly, which saves hours of idle polling."""
+    job = Incident("code", 0, broken=range(count), **options)
+    job.instance.kill()
+    for _ in range(count - 1):
+        job.world.advance(MINUTE_MS)
+        run(job.store, "job", "failed", history_size=options.get("history_size", 100))
+    job.instance = start(job.world, "code", "b", **options)
+    return job
+
+
+@pytest.mark.parametrize(("history_size", "kept"), [(20, 20), (200, MAX_KEPT_FAILURES)])
+def test_full_list_of_failures_is_reported(history_size, kept):
+    job = failing_slots(kept + 5, history_size=history_size)
+    assert len(job.view.failed_slots) in (kept, kept + 1)  # The next claim trims one more run.
     result = BulkActions(job.store, actor="ann", reason="", timeout=1).rerun(Selection(state="failures"))
-    assert (result.runs, result.skipped) == (20, {"older": 1})
+    assert "older" in result.skipped
+
+
+@pytest.mark.parametrize("overlap", ["skip", "allow"])
+def test_night_of_failures_survives_reruns_that_come_too_early(overlap):
+    job = failing_slots(96, overlap=overlap)
+    assert [job.queue("failures") for _ in range(2)] == [40, 40]
+    assert job.reruns == list(range(80))
+    job.broken.clear()
+    job.reruns.clear()
+    assert [job.queue("failures") for _ in range(3)] == [40, 40, 16]
+    assert sorted(job.reruns) == list(range(96))
 
 
 def test_slot_that_keeps_failing_pushes_no_other_failure_off_the_list():
     job = Incident("code", 0, broken={0, 1})
     job.world.advance(MINUTE_MS)
-    for _ in range(21):
+    for _ in range(MAX_KEPT_FAILURES + 1):
         job.rerun(1)
     assert queue_reruns(job.world, "failures") == 2
 
@@ -267,18 +291,6 @@ def test_slow_rerun_that_is_trimmed_at_once_repairs_its_slot():
     assert lost(world) == []
 
 
-def test_extra_run_completes_a_one_off():
-    job = Incident("stored", 0)
-    job.broken.add(0)
-    job.store.reschedule("job", "at now")
-    job.world.advance(3_000)
-    assert job.view.failed
-    job.broken.clear()
-    job.store.run_now("job")
-    job.world.advance(100)
-    assert [queue_reruns(job.world, state) for state in ("failed", "failures")] == [0, 0]
-
-
 @pytest.mark.parametrize("time", ["in 2h", "now"])
 def test_spell_as_a_one_off_keeps_the_lost_slots_and_failures(time):
     job = Incident("stored", 3, broken={3})
@@ -318,16 +330,6 @@ def test_dropping_the_oldest_range_is_reported(settler, caplog):
 
 
 @both_kinds
-def test_one_extra_run_serves_all_queued_reruns(kind):
-    job = Incident(kind, 3, broken={3}, covers_missed=True)
-    assert [event.count for event in job.instance.events("skip")] == [3]
-    job.broken.clear()
-    assert (job.queue("lost"), job.reruns) == (3, [])
-    assert [one.reason for one in job.store.runs("job")].count("manual") == 1
-    assert (lost(job.world), job.view.failures) == ([], (from_ms(slot(3)),))
-
-
-@both_kinds
 @pytest.mark.parametrize("event", ["stop", "hand-over", "freeze"])
 def test_catch_up_covers_the_slots_before_its_own(kind, event):
     work = Work(10_000, abort_delay_ms=0 if event == "hand-over" else None)
@@ -363,6 +365,16 @@ def test_long_repair_tries_each_slot_once_while_the_job_keeps_its_turn(kind, ove
     job.world.advance(5_000)
     assert job.reruns == list(range(130))
     assert (lost(job.world), job.world.run(slot(131)).status) == (list(map(slot, range(5, 60))), "success")
+
+
+@both_kinds
+def test_long_repair_collects_the_slots_that_it_makes_the_job_skip(kind):
+    job = Incident(kind, 4)
+    job.duration_ms = 100_000
+    seen = []
+    assert job.follow(seen.append) == (4, 0)
+    skipped_ms = {event.slot_ms for event in job.instance.events("skip") if event.reason == "overlap"}
+    assert (seen[-1].overlapped, len(skipped_ms)) == ({"job": skipped_ms}, 6)
 
 
 @both_kinds

@@ -1,0 +1,26 @@
+"""After a bad day and the suggested repairs, each report, period and reminder has been done once."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.simulation import bad_day
+from tests.support.releases import extract_release
+
+
+@pytest.mark.long_except(seed=[2, 3])
+@pytest.mark.parametrize("seed", range(30))
+def test_all_work_is_done_once(seed):
+    assert bad_day.Day(seed).play() == {}
+
+
+@pytest.mark.long
+@pytest.mark.system
+def test_defects_of_release_0_5_are_detected(tmp_path):
+    environment = os.environ | {"PYTHONPATH": str(extract_release("c04b6a74", tmp_path))}
+    command = [sys.executable, bad_day.__file__, *map(str, range(10))]
+    output = subprocess.run(command, env=environment, capture_output=True, text=True, check=True).stdout
+    for problem in ("report missing", "period repeated", "reminder repeated"):
+        assert problem in output
