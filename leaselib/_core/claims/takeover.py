@@ -14,6 +14,10 @@ from leaselib._model.records import ClaimRequest, ClaimResponse, Record
 from leaselib.errors import StoreError
 
 MAX_LIVE_RUNS_PER_JOB = 100
+RUN_IS_LOCKED = (
+    "The lease has ended, but the run cannot be taken over while a transaction that has called ctx.confirm() or "
+    "ctx.finish() is open. If this lasts, find it in pg_stat_activity and end it with pg_terminate_backend()."
+)
 
 
 @dataclass(slots=True, eq=False)
@@ -75,8 +79,13 @@ class TakeoverClaim(Claim):
         return self._request(token, runner, self.run_job.options.max_late_ms, self.takeover_of, **fields)
 
     def on_response(self, response: ClaimResponse, now_ms: int) -> None:
+        if self.withdrawn:
+            return
         if response.outcome == "overlap":
             self.shard.claim_after_backup_delay(self, now_ms)
+        elif _is_held_by_transaction(response):
+            error = StoreError(RUN_IS_LOCKED, locked=True)
+            self.shard.health.record_job_error(self.job, ErrorScope.LOCKED_RUN, error, self.slot_ms)
 
     def on_error(self, error: StoreError, now_ms: int) -> None:
         shard = self.shard
@@ -91,6 +100,14 @@ class TakeoverClaim(Claim):
             _drop(shard, self.job, self.slot_ms)
 
 
+def _is_held_by_transaction(response: ClaimResponse) -> bool:
+    """Return whether the store treats another attempt as running although its lease has ended."""
+    record = response.record
+    if response.outcome != "running" or record is None:
+        return False
+    return record.token != response.token and not record.live(response.now_ms)
+
+
 def _drop(shard: ShardState, job: LoadedJob, slot_ms: int) -> None:
     """Drop the takeover claim for a run, if there is one."""
     claim = job.takeovers.pop(slot_ms, None)
@@ -99,6 +116,7 @@ def _drop(shard: ShardState, job: LoadedJob, slot_ms: int) -> None:
         shard.instance.dispatcher.discard(shard.lane, claim)
         if not job.takeovers:
             shard.health.clear_job_error(job, ErrorScope.TAKEOVER)
+            shard.health.clear_job_error(job, ErrorScope.LOCKED_RUN)
 
 
 class Takeovers:

@@ -21,6 +21,7 @@ class ErrorScope(Enum):
 
     CLAIM = auto()
     TAKEOVER = auto()
+    LOCKED_RUN = auto()  # A takeover is refused because a transaction holds the run.
     LOADING = auto()
     SHARD = auto()  # The job reports the outage of its shard on behalf of all jobs there.
 

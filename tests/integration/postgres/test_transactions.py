@@ -14,7 +14,7 @@ from psycopg import IsolationLevel
 from psycopg.errors import SerializationFailure
 from psycopg.rows import dict_row
 
-from leaselib import ConfigurationError
+from leaselib import At, ConfigurationError, Scheduler
 from leaselib._util.clock import to_ms
 from leaselib.stores.postgres import VERSION, grants_sql
 from leaselib.stores.postgres._codec import encode_batch
@@ -24,6 +24,7 @@ from tests.support.sql_stores import (
     MS,
     claim_request,
     raises_transient,
+    record_events,
     start_run,
 )
 from tests.support.waiting import until
@@ -61,6 +62,24 @@ def test_keepalive_is_shortened_for_the_transaction_only(operation, app_connecti
     assert app_connection.execute("SHOW tcp_user_timeout").fetchone() == ("30000" if sys.platform == "linux" else "0",)
     app_connection.commit()
     assert detection_time_s() == default_s > 3600
+
+
+def test_blocked_takeover_is_reported_once(server, store, slot, operation, app_connection, caplog):
+    server.sql(EXPIRE_LEASES)
+    assert operation(app_connection)
+    backup = Scheduler(store, heartbeat=0.1, jitter=0)
+    backup.add(lambda: None, At(slot), name="job")
+    events = record_events(backup, "store_error", "store_ok", "success")
+    with backup:
+        until(lambda: events, "the report")
+        requests = set()
+        claims = "SELECT query_start FROM pg_stat_activity WHERE application_name = 'leaselib' AND query ~ 'Claim'"
+        until(lambda: requests.update(server.sql(claims)) or len(requests) > 3, "further claims")
+        app_connection.rollback()
+        until(lambda: events[-1].name == "success", "the takeover")
+    assert [event.name for event in events] == ["store_error", "store_ok", "success"]
+    assert (events[0].job, events[0].reason) == ("job", "locked")
+    assert "pg_stat_activity" in caplog.text
 
 
 def test_confirm_returns_whether_the_attempt_holds_the_run(server, store, slot, app_connection):
