@@ -292,7 +292,7 @@ def kept_failures_ms(state: JobState) -> list[int]:
 def has_unrecorded_failure(state: JobState) -> bool:
     """Return whether the newest run failed under a release that did not record outcomes. Registration adds it."""
     newest = state.newest
-    if newest is None or state.facts.is_defined or newest.rerun_of_ms is not None:
+    if newest is None or state.facts.is_defined or newest.rerun_of_ms is not None or newest.runner == IMPORT_RUNNER:
         return False
     return newest.status in ("failed", "interrupted") and newest.slot_ms not in state.facts.failure_slots
 

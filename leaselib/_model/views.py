@@ -229,7 +229,7 @@ class Instance:
         seen: When it last reported. Instances report about every 30 seconds.
         alive: Whether it has reported within 90 seconds and has not stopped or restarted since.
         jobs: The schedule and non-default options of each of its jobs. Durations are in milliseconds. The mapping is
-            read from the store when it is first used, which can raise `StoreError`.
+            read from the store when it is first used, which can raise `StoreError`. It omits `around` and `ping`.
         stopped: Whether it shut down cleanly.
         report: The stored form of this value, for internal use.
     """

@@ -30,7 +30,7 @@ LEFT_OUT = {
     "queued": "a run is already queued",
     "running": "a run has not finished",
     "waiting": "the one-off has a new time, at which it runs anyway",
-    "deleted": "the failed run has been deleted, or its work is done. Dismiss the failure to clear the failed state",
+    "deleted": "the failed run has been deleted, or its work is done",
     "extra": "only an extra run has failed. Rerun the job's lost slots instead",
     "removed": "the job has been removed",
     "earlier": "earlier failed slots. Rerun them with --all-failures, or from the job's page in the dashboard",

@@ -64,7 +64,7 @@ class JobDefinition:
 
     Attributes:
         schedule: The schedule, in the format of `Schedule.describe()`.
-        options: The options that differ from their defaults. Durations are in milliseconds.
+        options: The options that differ from their defaults, except `around` and `ping`. Durations are in milliseconds.
         instances: The names of the instances, running ones first. Only the last few of the others are named.
         alive: The number of running instances.
         since: When the first of the instances started.

@@ -96,8 +96,9 @@ class _JobRepair:
         later_ms = repairs.lost_slots_to_rerun(state, self._queued_until_ms)
         in_scope_ms = takewhile(lambda slot_ms: slot_ms <= self._until_ms, later_ms)
         untried_ms = (slot_ms for slot_ms in in_scope_ms if slot_ms not in self._failed_ms)
-        self._planned_ms, cause = fill_queue(state, untried_ms, now_ms)
-        self.is_finished = not self._planned_ms and not self._awaited_ms and cause != "limit"
+        choice = fill_queue(state, untried_ms, now_ms)
+        self._planned_ms = choice.slots_ms
+        self.is_finished = not self._planned_ms and not self._awaited_ms and choice.cause != "limit"
         return plan_queue(state, self._planned_ms, now_ms)
 
     def _note_overlaps(self, before: JobState, state: JobState) -> None:

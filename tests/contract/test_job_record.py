@@ -252,7 +252,7 @@ def test_job_counts_as_failed_until_a_run_succeeds(driver, ending):
     assert driver.metadata()["failures"] == [driver.slot_ms(-1)]
 
 
-@pytest.mark.parametrize(("history_size", "kept"), [(0, 0), (3, 3), (25, min(22, rules.MAX_KEPT_FAILURES))])
+@pytest.mark.parametrize(("history_size", "kept"), [(0, 0), (3, 3), (25, 22)])
 def test_successes_do_not_evict_the_most_recent_failures(driver, history_size, kept):
     for at in range(-50, -28):
         driver.finish(driver.win(at), "failed", "error")
@@ -264,6 +264,13 @@ def test_successes_do_not_evict_the_most_recent_failures(driver, history_size, k
     failed = [at for at in driver.slots() if at < -28]
     assert failed == list(range(-28 - kept, -28))
     assert len(driver.runs()) == kept + max(5, history_size + 1)
+
+
+def test_job_lists_only_its_most_recent_failures(driver):
+    times = [number / 10 - 50 for number in range(rules.MAX_KEPT_FAILURES + 2)]
+    for at in times:
+        driver.finish(driver.win(at), "failed", "error")
+    assert driver.metadata()["failures"] == [driver.slot_ms(at) for at in times[2:]]
 
 
 def test_last_success_outlives_later_failures_and_reruns(driver):

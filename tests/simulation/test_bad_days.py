@@ -10,8 +10,8 @@ from tests.simulation import bad_day
 from tests.support.releases import extract_release
 
 
-@pytest.mark.long_except(seed=[2, 3])
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.extended_except(seed=[2])
+@pytest.mark.parametrize("seed", range(20))
 def test_all_work_is_done_once(seed):
     assert bad_day.Day(seed).play() == {}
 

@@ -22,7 +22,7 @@ STATUS = (
 JOB = (
     "job schedule next overdue overdue_since versions last unfinished counts skipped paused rescheduled error counted "
     "failed blocked_since hung_on definitions_differ handler kwargs handler_missing finished "
-    "last_error overdue_cause lost queued_reruns handler_paused"
+    "last_error overdue_cause lost failed_slots queued_reruns handler_paused"
 )
 INSTANCE = "name version workers since seen alive jobs handlers stopped busy_workers hung blocked"
 OVERRIDE = "since by why until schedule"
@@ -61,7 +61,7 @@ SNAPSHOTS = {
         "handlers": "handler waiting due running failed counts_capped oldest_due paused instances hung_on blocked_on",
     },
     "upcoming": {"": "now runs more_runs", "runs": "at job handler schedule"},
-    "failures": {"": "now groups more_groups more_jobs"},
+    "failures": {"": "now groups more_groups more_jobs failed_slots"},
     "rerun --failed": {"": "matched jobs queued skipped errors"},
     "dismiss sync": {"": "job dismissed"},
     "dismiss --all": {"": "jobs errors"},

@@ -49,7 +49,8 @@ def test_counts_last_100_runs_and_lists_older_unfinished_run(cli, db):
     assert job["counted"] == sum(job["counts"].values()) == 100
     assert job["counts"]["failed"] == 10
     assert [run["slot"] for run in job["unfinished"]] == [format_iso(old_slot)]
-    latest, older = cli("status", db.url).out.splitlines()[-2:]
+    latest, failed_slots, older = cli("status", db.url).out.splitlines()[-3:]
+    assert failed_slots.strip() == "11 failed slots still need a rerun"
     assert "90 ok, 10 failed, 1 unfinished" in latest
     assert "success" in latest
     assert "old-runner" in older

@@ -51,7 +51,7 @@ def test_bulk_action_covers_the_listed_jobs_that_the_user_may_change(store, acti
     location = fetch(app, "/act", form).headers["Location"]
     assert 'class="confirmation"' in fetch(app, location.removeprefix(".")).body
     assert repaired(store) == expected
-    assert re.search(r"ann (reran|dismissed lost slots of) jobs \( lost", fetch(app, "/audit").text)
+    assert re.search(r"ann (reran|dismissed slots of) jobs \( lost", fetch(app, "/audit").text)
 
 
 @pytest.mark.parametrize("action", ["rerun_lost", "dismiss"])

@@ -141,6 +141,7 @@ def test_full_list_of_failures_is_reported(history_size, kept):
     assert "older" in result.skipped
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("overlap", ["skip", "allow"])
 def test_night_of_failures_survives_reruns_that_come_too_early(overlap):
     job = failing_slots(96, overlap=overlap)

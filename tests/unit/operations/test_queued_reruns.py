@@ -23,7 +23,7 @@ FULL_QUEUE = {key: request for slot_ms in FULL for key, request in queued(slot_m
         ("failed", job(failed=True, failures=[M], **queued(M)), [], "queued"),
         ("failed", job(run(NOW, "running"), failed=True, failures=[M]), [], "running"),
         ("failed", job(failed=True, failures=[3 * M]), [], "deleted"),
-        ("failed", job(failures=[M]), [], "deleted"),
+        ("failed", job(failures=[M]), [], None),
         ("failures", job(failures=[2 * M, M, 9 * M], **queued(4 * M)), [1, 2], None),
         ("failures", job(text=ONE_OFF.describe()), [8], None),
         ("failures", job(failures=[3 * M]), [], "deleted"),
@@ -44,7 +44,7 @@ def test_planner_queues_the_slots_that_need_a_rerun(monkeypatch, selected, state
     planner = RerunPlanner(None, 1, selected)
     change = planner.plan(state, NOW)
     slots_ms = [minute * M for minute in minutes]
-    assert planner.choices == {"job": (slots_ms, cause)}
+    assert planner.choices == {"job": (slots_ms, cause, False)}
     requests = list(run_requests_of(change.changes).values()) if change else []
     assert requests == [(QUEUED_DEADLINE_MS + turn, None, slot_ms) for turn, slot_ms in enumerate(sorted(slots_ms))]
 

@@ -1,0 +1,45 @@
+"""Failed slots stay in view after a later success, until they are rerun or dismissed."""
+
+import pytest
+
+from leaselib import overview
+from leaselib._util.formatting import format_iso
+
+
+@pytest.fixture
+def slots(db):
+    """Return the two slots at which `report` failed before it succeeded. `export` has covered its failures."""
+    hourly = {"schedule": "every 1 h"}
+    db.add_instance("api-1", {"report": hourly, "export": hourly | {"covers_missed": True}})
+    for job in ("export", "report"):
+        failed = [db.add_run(job, "failed", ago=ago, error="ValueError") for ago in (90, 80)]
+        db.add_run(job)
+    return failed
+
+
+@pytest.mark.parametrize("command", ["status", "failures", "rerun --failed", "dismiss report"])
+def test_commands_point_to_failed_slots_but_not_to_covered_ones(cli, db, slots, command):
+    name, *arguments = command.split()
+    result = cli(name, db.url, *arguments)
+    assert (result.code, result.out.count("2 failed slots still need a rerun")) == (0, 1)
+    assert result.out.count("--all-failures`") == 2
+
+
+def test_queued_reruns_are_not_suggested_again(cli, db, slots):
+    assert cli("rerun", db.url, "--all-failures").out == "Queued 2 reruns of 1 job.\n"
+    assert "--all-failures" not in cli("status", db.url).out + cli("failures", db.url).out
+    assert "2 queued reruns, which will run" in cli("dismiss", db.url, "report", "--all-failures").out
+
+
+@pytest.mark.parametrize("selection", [[], ["report"], ["--prefix", "rep"]])
+def test_failed_slots_are_dismissed_singly_and_together(cli, db, slots, selection):
+    assert cli("dismiss", db.url, "report", format_iso(slots[0])).code == 0
+    assert cli("failures", db.url, "--json").json()["failed_slots"] == {"report": [format_iso(slots[1])]}
+    assert cli("dismiss", db.url, *selection, "--all-failures").out.startswith("Dismissed")
+    assert [len(job.failures) for job in overview(db.store)] == [2, 0]
+    assert cli("failures", db.url).out == "No failed jobs found.\n"
+
+
+@pytest.mark.parametrize("arguments", [["--lost"], ["report", "03:00"]])
+def test_ambiguous_dismissal_is_refused(cli, db, slots, arguments):
+    assert cli("dismiss", db.url, *arguments, "--all-failures").code == 2

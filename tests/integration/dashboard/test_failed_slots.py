@@ -1,0 +1,46 @@
+"""Finding, rerunning and dismissing failed slots."""
+
+import pytest
+
+from leaselib import overview
+from leaselib._util.clock import to_ms
+from leaselib.dashboard import dashboard
+from tests.support.dashboard import SampleStore, allow_all, fetch, hidden_fields
+
+
+@pytest.fixture
+def store():
+    store = SampleStore()
+    store.add_instance({"sync": {"schedule": "every 1 h"}})
+    for status in ("failed", "failed", "success"):
+        store.add_run("sync", status)
+    return store
+
+
+@pytest.mark.parametrize("url", ["/", "/failures", "/job?name=sync"])
+def test_failed_slots_stay_in_view_until_they_are_dismissed(store, url):
+    app = dashboard(store, authorize=allow_all)
+    assert "still need a rerun" in fetch(app, url).text
+    page = fetch(app, "/job?name=sync")
+    assert "Rerun 2 failed slots" in page.text
+    assert [fetch(app, "/act", hidden_fields(page.body, "dismiss_failures")).status for _ in range(2)] == [303, 409]
+    assert "still need" not in fetch(app, url).text
+
+
+def test_one_failed_slot_is_dismissed_on_its_page(store):
+    app = dashboard(store, authorize=allow_all)
+    first, second = overview(store)[0].failed_slots
+    form = hidden_fields(fetch(app, f"/run?job=sync&slot={to_ms(first)}").body, "dismiss_failure")
+    assert [fetch(app, "/act", form).status for _ in range(2)] == [303, 409]
+    assert overview(store)[0].failed_slots == (second,)
+
+
+def test_failed_one_off_has_one_repair_button_that_repeats_no_success(store):
+    earlier_try = store.add_run("mail", "failed")
+    store.add_failed_one_off("mail", "ValueError")
+    app = dashboard(store, authorize=allow_all)
+    assert "act rerun" not in fetch(app, f"/run?job=mail&slot={to_ms(earlier_try.slot)}").body
+    page = fetch(app, "/job?name=mail")
+    assert page.findall(r"<summary>(R\w*un[^<]*)") == ["Rerun (1 run)"]
+    store.add_run("mail")
+    assert "needs no rerun any more" in fetch(app, "/act", hidden_fields(page.body, "rerun")).text
