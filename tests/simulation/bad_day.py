@@ -3,7 +3,7 @@
 The application has a report for each slot, an incremental export, and reminders that retry as the manual shows. After
 outages, downtimes, extra runs and cancellations, an operator runs the repairs that the commands suggest.
 
-To replay a day with its output, run `python tests/simulation/bad_day.py SEED`. This file uses only public names, so
+To replay a day with its output, run `python -m tests.simulation.bad_day SEED`. This file uses only public names, so
 that it also runs on earlier releases.
 """
 
@@ -14,13 +14,16 @@ import re
 import shlex
 import sys
 from collections import Counter
+from contextlib import contextmanager
 from datetime import timedelta
+from types import SimpleNamespace
 
 from flask import Flask
 
-from leaselib import At, Every, overview
+from leaselib import Every, overview
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
+from tests.docs import pages
 
 INTERVAL = timedelta(minutes=1)
 HISTORY_SIZE = 20
@@ -41,13 +44,14 @@ class Application:
         self.is_broken = False
         self.jobs_to_cancel = set()
         self._failed_reports = 0
+        self._contexts = {}
         self._stored = stored
 
         self.flask = Flask(__name__)
         self.flask.config.update(LEASELIB_URL="memory://", LEASELIB_HISTORY_SIZE=HISTORY_SIZE)
-        Jobs(self.flask)
+        Jobs(self.flask, around=self._note_context)
         self.scheduler = scheduler = self.flask.extensions["leaselib"]
-        scheduler.handler("remind")(self.remind)
+        self.add_reminder = self._install_reminder_recipe()
         for function, options in ((self.report, {}), (self.export, {"covers_missed": True})):
             if stored:
                 scheduler.handler(function.__name__, **options)(function)
@@ -78,18 +82,22 @@ class Application:
         self._call_service(ctx)
         self.periods.append((since, ctx.slot))
 
-    def add_reminder(self, name, when, tries=0):
-        self.reminders.setdefault(name, 0)
-        self.scheduler.put_job(name, "remind", At(when), kwargs={"tries": tries})
+    def _install_reminder_recipe(self):
+        """Run the manual's code, but without its flag against sending twice, which would hide a repetition."""
+        shop = SimpleNamespace(is_waiting=lambda _: True, send_reminder=self._send_reminder, mark_sent=lambda _: None)
+        names = {"scheduler": self.scheduler, "shop": shop}
+        exec(pages.example("recipes.md", "def add_reminder"), names)
+        names["MAX_TRIES"] = MAX_TRIES
+        return names["add_reminder"]
 
-    def remind(self, ctx, tries):
-        try:
-            self._call_service(ctx)
-        except ConnectionError:
-            if tries + 1 < MAX_TRIES:
-                self.add_reminder(ctx.job, self.scheduler.store.now() + timedelta(minutes=2**tries), tries + 1)
-            raise
-        self.reminders[ctx.job] += 1
+    def _send_reminder(self, number):
+        self._call_service(self._contexts[f"remind:{number}"])
+        self.reminders[f"remind:{number}"] += 1
+
+    @contextmanager
+    def _note_context(self, ctx):
+        self._contexts[ctx.job] = ctx
+        yield
 
 
 class Day:
@@ -118,7 +126,9 @@ class Day:
             self.simulation.start()
 
     def new_reminder(self):
-        self.app.add_reminder(f"remind:{len(self.app.reminders)}", self.simulation.now + timedelta(seconds=3))
+        number = len(self.app.reminders)
+        self.app.reminders[f"remind:{number}"] = 0
+        self.app.add_reminder(number, self.simulation.now + timedelta(seconds=3))
 
     def cancellation(self):
         self.app.jobs_to_cancel.add(self.random.choice(["report", "export", *list(self.app.reminders)[-1:]]))

@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from tests.simulation import bad_day
+from tests.support.programs import PROJECT_ROOT
 from tests.support.releases import extract_release
 
 
@@ -19,7 +20,9 @@ def test_all_work_is_done_once(seed):
 @pytest.mark.long
 @pytest.mark.system
 def test_defects_of_release_0_5_are_detected(tmp_path):
-    environment = os.environ | {"PYTHONPATH": str(extract_release("c04b6a74", tmp_path))}
+    environment = os.environ | {
+        "PYTHONPATH": os.pathsep.join(map(str, [extract_release("c04b6a74", tmp_path), PROJECT_ROOT]))
+    }
     command = [sys.executable, bad_day.__file__, *map(str, range(10))]
     output = subprocess.run(command, env=environment, capture_output=True, text=True, check=True).stdout
     for problem in ("report missing", "period repeated", "reminder repeated"):

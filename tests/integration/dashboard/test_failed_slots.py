@@ -6,6 +6,7 @@ from leaselib import overview
 from leaselib._util.clock import to_ms
 from leaselib.dashboard import dashboard
 from tests.support.dashboard import SampleStore, allow_all, fetch, hidden_fields
+from tests.support.stored_runs import run
 
 
 @pytest.fixture
@@ -42,5 +43,5 @@ def test_failed_one_off_has_one_repair_button_that_repeats_no_success(store):
     assert "act rerun" not in fetch(app, f"/run?job=mail&slot={to_ms(earlier_try.slot)}").body
     page = fetch(app, "/job?name=mail")
     assert page.findall(r"<summary>(R\w*un[^<]*)") == ["Rerun (1 run)"]
-    store.add_run("mail")
+    run(store, "mail", slot_ms=to_ms(store.now()), reason="manual", sets_due=False)
     assert "needs no rerun any more" in fetch(app, "/act", hidden_fields(page.body, "rerun")).text
