@@ -7,7 +7,7 @@ import inspect
 import re
 import sys
 import textwrap
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, NoReturn, Protocol
 
 from leaselib._util.suggestions import is_taken_for_store
@@ -124,7 +124,7 @@ def build_parser() -> argparse.ArgumentParser:
     Returns:
         A parser with one subparser per command. It does not depend on the environment.
     """
-    parser, _ = _build_parsers(default_url=None)
+    parser, _ = _build_parsers(COMMANDS, default_url=None)
     return parser
 
 
@@ -132,7 +132,8 @@ def parse_arguments(
     argv: Sequence[str], default_url: str | None, scheduler: Scheduler | None = None
 ) -> argparse.Namespace:
     """Parse a command line. The URL may be omitted if there is a default. `scheduler` is a framework's."""
-    parser, subparsers = _build_parsers(default_url, scheduler)
+    names = argv[:1] if argv and argv[0] in COMMANDS else COMMANDS  # Building all subparsers would slow each command.
+    parser, subparsers = _build_parsers(names, default_url, scheduler)
     if not argv:
         parser.print_help(sys.stderr)
         sys.exit(ExitCode.USAGE)
@@ -153,13 +154,16 @@ def _mark_literals(arguments: Sequence[str]) -> list[str]:
     return options + [_LITERAL + name for name in arguments[end:]]
 
 
-def _build_parsers(default_url: str | None, scheduler: Scheduler | None = None) -> tuple[_Parser, dict[str, _Parser]]:
+def _build_parsers(
+    names: Iterable[str], default_url: str | None, scheduler: Scheduler | None = None
+) -> tuple[_Parser, dict[str, _Parser]]:
     parser = _Parser(
         "leaselib", description="Monitor and manage scheduled jobs.", epilog=EPILOG, formatter_class=_HelpFormatter
     )
     parser.add_argument("--version", action="version", version=f"leaselib {__version__}")
     subparsers = parser.add_subparsers(title="commands", metavar="COMMAND", required=True)
-    for name, command in COMMANDS.items():
+    for name in names:
+        command = COMMANDS[name]
         summary, _, details = (inspect.getdoc(command) or "").partition("\n\n")
         subparser = subparsers.add_parser(
             name,
