@@ -84,6 +84,7 @@ def test_tiles_show_current_values_and_are_not_green_without_data():
 
 
 @pytest.mark.system
+@pytest.mark.extended
 def test_tiles_have_a_value_only_while_an_instance_reports(tmp_path):
     metrics = ("leaselib_instances", "leaselib_store_up", "leaselib_scheduler_stalled")
     expectations = []

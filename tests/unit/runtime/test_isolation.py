@@ -79,6 +79,7 @@ def test_handler_sees_what_around_sets():
 
 
 @pytest.mark.system
+@pytest.mark.extended
 def test_django_forgets_language_and_zone_but_reuses_its_connections(tmp_path):
     project = Project(tmp_path)
     project.write("program.py", DJANGO_PROGRAM)
