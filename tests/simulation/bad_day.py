@@ -49,7 +49,8 @@ class Application:
 
         self.flask = Flask(__name__)
         self.flask.config.update(LEASELIB_URL="memory://", LEASELIB_HISTORY_SIZE=HISTORY_SIZE)
-        Jobs(self.flask, around=self._note_context)
+        self.flask.config["LEASELIB_AROUND"] = self._note_context
+        Jobs(self.flask)
         self.scheduler = scheduler = self.flask.extensions["leaselib"]
         self.add_reminder = self._install_reminder_recipe()
         for function, options in ((self.report, {}), (self.export, {"covers_missed": True})):

@@ -184,8 +184,12 @@ def abandoned_stored_runs_are_ignored(original, poll, response, *args):
 
 @wrapper("_core.planner:plan", Workday("L18"))
 def late_one_off_is_given_up(original, schedule, options, account, situation):
-    if account.runs_however_late and account.owed_ms is not None and situation.store_ms - account.owed_ms > 5_000:
-        account = account._replace(refused_ms=account.owed_ms)
+    if (
+        account.runs_however_late
+        and account.unsettled_ms is not None
+        and situation.store_ms - account.unsettled_ms > 5_000
+    ):
+        account = account._replace(refused_ms=account.unsettled_ms)
     return original(schedule, options, account, situation)
 
 
