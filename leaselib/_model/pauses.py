@@ -46,18 +46,37 @@ def paused_periods(facts: JobFacts, handler_pause: Pause | None, schedule: Sched
     """Return the periods up to now whose slots are skipped because of a pause. No earlier slot can start any more."""
     periods = []
     if facts.pause is not None:
-        end_ms = min(pause_end_ms([facts.pause], now_ms), now_ms + 1)
-        if facts.paused_from_ms is not None:
-            periods.append(range(covered_from_ms(schedule, facts.paused_from_ms), end_ms))
-        elif facts.pause.is_resume:  # Older stored formats do not say when a resumed pause began.
-            periods.append(range(rules.MIN_TIME_MS, end_ms))
-        else:
-            periods.append(range(covered_from_ms(schedule, facts.pause.since_ms), end_ms))
-    if handler_pause is not None:
-        end_ms = min(pause_end_ms([handler_pause], now_ms), now_ms + 1)
-        # The store does not enforce this pause. So if no slot fell into it, a slot that was waiting can still run.
-        if end_ms > handler_pause.since_ms:
-            last_ms = latest_slot_ms(schedule, end_ms - 1)
-            if last_ms is not None and last_ms >= handler_pause.since_ms:
-                periods.append(range(covered_from_ms(schedule, handler_pause.since_ms), last_ms + 1))
+        periods.append(_period_of_job(facts.pause, facts.paused_from_ms, schedule, now_ms))
+    if handler_pause is not None and (period := _period_of_handler(handler_pause, schedule, now_ms)) is not None:
+        periods.append(period)
     return periods
+
+
+def _period_of_job(pause: Pause, paused_from_ms: int | None, schedule: Schedule, now_ms: int) -> range:
+    """Return the period of a job's own pause. A resume overwrites `pause`, so `paused_from_ms` keeps its start."""
+    if paused_from_ms is not None:
+        start_ms = covered_from_ms(schedule, paused_from_ms)
+    elif pause.is_resume:
+        start_ms = rules.MIN_TIME_MS  # Older stored formats do not say when a resumed pause began.
+    else:
+        start_ms = covered_from_ms(schedule, pause.since_ms)
+    return range(start_ms, _end_so_far_ms(pause, now_ms))
+
+
+def _period_of_handler(pause: Pause, schedule: Schedule, now_ms: int) -> range | None:
+    """Return the period up to the last slot in a handler's pause, or None if no slot fell into that pause.
+
+    The store does not enforce this pause. So without such a slot, one that was waiting can still run afterwards.
+    """
+    end_ms = _end_so_far_ms(pause, now_ms)
+    if end_ms <= pause.since_ms:
+        return None
+    last_ms = latest_slot_ms(schedule, end_ms - 1)
+    if last_ms is None or last_ms < pause.since_ms:
+        return None
+    return range(covered_from_ms(schedule, pause.since_ms), last_ms + 1)
+
+
+def _end_so_far_ms(pause: Pause, now_ms: int) -> int:
+    """Return the exclusive end of the part of a pause that is not in the future."""
+    return min(pause_end_ms([pause], now_ms), now_ms + 1)

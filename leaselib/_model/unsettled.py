@@ -4,6 +4,13 @@ Normally that is the job's due time, which may be in the future. Two things can 
 
 - During a deploy, instances have different schedules for a job in code, and each claim sets the due time from its own.
 - A due time that was set while the store's clock was ahead skips slots after the clock has been corrected.
+
+A job in code has two readings. Operators and monitoring use `first_unsettled_ms`, which knows only the record. An
+instance uses `first_unsettled_for_instance_ms`, which can fall back on its own position. The two must agree whenever
+the due time is right: it is a slot of the instance's schedule, it skips no future slot, and any slot between the
+instance's position and the due time was settled by a claim or by `settling`. Otherwise a pause would list a slot as
+lost that an instance then runs, or the other way round. With a wrong due time they may differ, and the instance knows
+better.
 """
 
 from __future__ import annotations

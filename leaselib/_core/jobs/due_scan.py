@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import partial
 from typing import NamedTuple
 
@@ -98,34 +99,41 @@ class DueScan:
         shard.outbox.send(Query(request, on_page, self._on_error, uses_metadata_table=True, purpose=purpose))
 
     def _on_page(self, cursor: Cursor, room: int, limit: int, found: FoundJobs, now_ms: int) -> None:
-        instance = self._instance
-        shard = instance.host
+        """Load the jobs of a page, and read the next page unless this was the last one or enough jobs are loaded."""
         self._in_progress = False
-        store_ms = shard.store_ms(now_ms)
-        early_room = MAX_EARLY_JOBS - sum(len(other.stored_jobs) + len(other.stale_jobs) for other in instance.shards)
-        is_all_stuck = True
-        for entry in found.jobs:
-            if self._is_stuck(entry, now_ms):
-                continue
-            is_all_stuck = False
+        startable = (entry for entry in found.jobs if not self._is_stuck(entry, now_ms))
+        room_left = self._load_jobs(startable, room, now_ms)
+        is_last_page = len(found.jobs) != limit
+        if room_left is None or is_last_page or self._instance.host.stopping:
+            return
+        following = cursor.after(found.jobs)
+        if cursor == self._start and all(self._is_stuck(entry, now_ms) for entry in found.jobs):
+            self._start = following  # Until the next rescan, scans skip this page.
+        self._read_page(following, room_left, PAGE_SIZE, now_ms)
+
+    def _load_jobs(self, entries: Iterable[IndexedJob], room: int, now_ms: int) -> int | None:
+        """Load jobs while `room` more due ones may wait. Return what is left of it, or None if a job did not fit."""
+        instance = self._instance
+        store_ms = instance.host.store_ms(now_ms)
+        loaded_count = sum(len(shard.stored_jobs) + len(shard.stale_jobs) for shard in instance.shards)
+        for entry in entries:
             is_due = entry.time_ms <= store_ms
-            if (room if is_due else early_room) <= 0:
+            fits = room > 0 if is_due else loaded_count < MAX_EARLY_JOBS
+            if not fits:
                 self.has_more = is_due
-                return
+                return None
             job = instance.find_job(entry.job)
             if job is not None and _is_planned(job, entry):
-                room -= job.next_claim is not None and job.next_claim.ticket is not None
+                if _waits_for_worker(job):
+                    room -= 1
             elif entry not in self._loaded:
-                room -= is_due
-                early_room -= 1
-                self._expected_waiting += is_due
                 self._loaded.add(entry)
-                shard.load_job(entry.job)
-        if len(found.jobs) == limit and not shard.stopping:
-            following = cursor.after(found.jobs)
-            if is_all_stuck and cursor == self._start:
-                self._start = following
-            self._read_page(following, room, PAGE_SIZE, now_ms)
+                instance.host.load_job(entry.job)
+                loaded_count += 1
+                if is_due:
+                    room -= 1
+                    self._expected_waiting += 1
+        return room
 
     def _is_stuck(self, entry: IndexedJob, now_ms: int) -> bool:
         """Return whether a job cannot start for now, and has a retry planned."""
@@ -146,6 +154,10 @@ class DueScan:
     def _on_error(self, error: StoreError, now_ms: int) -> None:
         self._in_progress = False
         self.has_more = False
+
+
+def _waits_for_worker(job: LoadedJob) -> bool:
+    return job.next_claim is not None and job.next_claim.ticket is not None
 
 
 def _is_planned(job: LoadedJob, entry: IndexedJob) -> bool:

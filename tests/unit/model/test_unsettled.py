@@ -1,5 +1,7 @@
 """Which slot of a job is the first that has neither a run nor a reason for having none."""
 
+import itertools
+
 import pytest
 
 from leaselib._model.rules import horizon_ms
@@ -81,3 +83,28 @@ def test_slot_that_started_early_is_settled_unless_the_clock_was_ahead(build):
     state, earliest_ms = build(run(11 * M), due=12 * M), 11 * M - horizon_ms(0)
     assert first_unsettled_ms(state, MINUTELY, earliest_ms) == 12 * M
     assert first_unsettled_ms(state, MINUTELY, earliest_ms - 1) == 11 * M
+
+
+def settled_in_each_way(minute):
+    """Yield the runs and metadata of a job whose last settled slot is at a minute."""
+    first = run(M)
+    yield [run(minute * M)], {}
+    yield [run(minute * M, "running")], {}
+    yield [run(minute * M, "failed", reason="takeover")], {}
+    yield [first], {"skipped": [minute * M, "overlap", 1]}
+    yield [first], {"skipped": [minute * M, "paused", 1]}
+    yield [], {"skipped": [minute * M, "missed", 1], "lost": [lost(1, minute)]}
+    yield [run(minute * M)], {"skipped": [(minute + 1) * M, "late", 1]}
+
+
+@pytest.mark.parametrize("due", range(3, 12))
+def test_record_and_instance_agree_while_the_due_time_is_right(due):
+    positions_ms = [minute * M + offset_ms for minute in range(12) for offset_ms in (0, 1)]
+    extra_runs = [[], [run(NOW, reason="manual")]]
+    cases = itertools.product(settled_in_each_way(due - 1), extra_runs, positions_ms, [None, M])
+    for (runs, metadata), extra, own_due_ms, changed_ms in cases:
+        state = job(*runs, *extra, due=due * M, since=M, **metadata)
+        of_instance = first_unsettled_for_instance_ms(
+            state, MINUTELY, NOW, own_due_ms=own_due_ms, changed_ms=changed_ms
+        )
+        assert of_instance == first_unsettled_ms(state, MINUTELY, NOW) == due * M, (state, own_due_ms)
