@@ -43,14 +43,14 @@ class Trial:
         self.case, self.folder, self.url = case, folder, url
         self.instances: dict[str, list[subprocess.Popen[bytes]]] = {}
 
-    def wait_for(self, what: str, condition: Callable[[Journal], object], interval_s: float = 0.1) -> None:
+    def wait_for(self, what: str, condition: Callable[[Journal], object], interval_s: float = 0.25) -> None:
         deadline = time.monotonic() + TIMEOUT_S
         while not condition(Journal(self.folder)):
             has_crashed = any(process.poll() is not None for group in self.instances.values() for process in group)
             if has_crashed or time.monotonic() > deadline:
                 problem = "A process exited" if has_crashed else "The trial timed out"
                 log = (self.folder / "log").read_text(errors="replace")[-2000:]
-                raise RuntimeError(f"{self.folder.name}: {problem} before {what}. The log ends:\n{log}")
+                raise RuntimeError(f"{problem} before {what}. The log ends:\n{log}")
             time.sleep(interval_s)
 
     def start(self, name: str) -> None:
@@ -63,9 +63,9 @@ class Trial:
         }
         starts = len(Journal(self.folder).times("ready"))
         with (self.folder / "log").open("ab") as log:
-            options = {"cwd": self.folder, "env": environment, "stdout": log, "stderr": log, "start_new_session": True}
+            options = {"cwd": self.folder, "env": environment, "stdout": log, "stderr": log}
             for program in LIBRARIES[self.case.library].programs:
-                code = f"import failover_programs; failover_programs.{program.__name__}()"
+                code = f"import os; os.setpgrp(); import failover_programs; failover_programs.{program.__name__}()"
                 self.instances.setdefault(name, []).append(subprocess.Popen([sys.executable, "-c", code], **options))
         self.wait_for(f"instance {name} started", lambda journal: len(journal.times("ready")) > starts)
 
@@ -82,6 +82,7 @@ class Trial:
         for process in self.instances.pop(name):
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
+            process.kill()  # It may not have created its group yet.
             process.wait()
 
     def restart(self, name: str) -> None:
@@ -119,8 +120,12 @@ class Trial:
 def run_trial(case: Case, folder: Path, phase_s: float) -> None:
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
-    with store_url(LIBRARIES[case.library].store) as url, contextlib.closing(Trial(case, folder, url)) as trial:
-        trial.run(phase_s)
+    try:
+        with store_url(LIBRARIES[case.library].store) as url, contextlib.closing(Trial(case, folder, url)) as trial:
+            trial.run(phase_s)
+    except Exception as error:
+        print(f"Failed {folder.name}: {error}", file=sys.stderr)  # The other trials continue.
+        raise
     print(f"Finished {folder.name}", file=sys.stderr)
 
 

@@ -171,7 +171,7 @@ def procrastinate() -> None:
 
         work(job, check)
 
-    # The documented task runs every ten minutes. Put the fault midway, so that the time of day does not decide a trial.
+    # Put the fault midway between two runs of this task, so that the time of day does not decide a trial.
     every_ten_minutes = f"{after_trial_start(6 * 60).tm_min % 10}-59/10 * * * *"
 
     @app.periodic(cron=every_ten_minutes if SETTINGS == "defaults" else "* * * * * */2")
