@@ -31,6 +31,7 @@ def project(request, tmp_path):
     import sqlalchemy
 
     project = Project(tmp_path)
+    project.write("sitecustomize.py", "")  # It would import leaselib first, and these tests are about import order.
     backend, _, query = request.param.partition("?")
     with ExitStack() as stack:
         url = stack.enter_context(postgres_server()).url() if backend == "postgres" else project.url
