@@ -91,6 +91,7 @@ def test_invalid_port(cli, port):
 
 
 @pytest.mark.system
+@pytest.mark.extended
 @pytest.mark.long_except(command=["flask leaselib worker"])
 @pytest.mark.parametrize(
     ("command", "timeout_s"),

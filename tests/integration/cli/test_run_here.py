@@ -328,6 +328,7 @@ def test_debugger_outlasts_the_lease(on_terminal, db, framework):
 
 
 @pytest.mark.system
+@pytest.mark.extended
 @pytest.mark.long_except(job=["sleep"], name=["SIGTERM"])
 @pytest.mark.parametrize(
     ("job", "name"), [("sleep", "Ctrl-C"), ("command", "Ctrl-C"), ("sleep", "SIGTERM"), ("sleep", "SIGHUP")]
