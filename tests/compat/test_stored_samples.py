@@ -123,6 +123,7 @@ def assert_work_continues(store, sample):
         assert claim("died", interrupted.slot).outcome == "superseded"
 
 
+@pytest.mark.extended_except(sample=["3"])
 @pytest.mark.parametrize("sample", ["1", "2", "3"], indirect=True)
 def test_sample_without_job_records_is_listed_and_filtered(url):
     with closing(open_store(url)) as store:

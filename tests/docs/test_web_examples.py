@@ -11,7 +11,7 @@ from tests.support.ports import free_port
 from tests.support.waiting import until
 from tests.support.web import responds
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.extended, pytest.mark.system]
 
 SETTINGS_FILE = "website/settings.py"
 

@@ -505,6 +505,7 @@ def unexplained(races):
     return [(race, differences) for race in races for differences in anomalies(race)]
 
 
+@pytest.mark.extended_except(actor=["put", "pause"])
 @pytest.mark.parametrize("actor", UPDATERS)
 def test_rival_in_between_acts_as_if_it_came_before_or_after(actor):
     assert unexplained(Race(history, actor, rival) for history in HISTORIES for rival in ACTORS) == []
@@ -529,6 +530,7 @@ def is_needed(site, key):
     return any(any(anomalies(race, lambda *one: one == (site, key))) and not any(anomalies(race)) for race in races)
 
 
+@pytest.mark.extended
 def test_every_guard_in_the_source_is_reached_and_each_of_its_keys_is_needed():
     keys = {(site, key) for scene in scenes() for site, added in guards_of(*scene).items() for key in added}
     reached = {site for scene in scenes() for site in guards_of(*scene)}
@@ -540,6 +542,7 @@ def test_every_guard_in_the_source_is_reached_and_each_of_its_keys_is_needed():
     }
 
 
+@pytest.mark.extended_except(scan_after_ms=[10000])
 @pytest.mark.parametrize("scan_after_ms", [0, 10_000, 25_000])
 def test_instance_that_starts_during_a_removal_registers_the_job_again_and_keeps_its_history(scan_after_ms):
     world = World()

@@ -218,6 +218,7 @@ def locked(postgres, request, monkeypatch):
         yield store, holder
 
 
+@pytest.mark.extended
 @pytest.mark.system
 @pytest.mark.parametrize("name", CHANGES)
 def test_change_waits_for_a_lock_until_its_timeout(locked, name):

@@ -83,6 +83,7 @@ def target(request, tmp_path):
         yield under_test.connect("target")
 
 
+@pytest.mark.extended_except(target=["sqlite"])
 def test_jobs_continue_in_the_other_store(store, target):
     past_ms = (to_ms(min(store.now(), target.now())) // HOUR_MS - 1) * HOUR_MS
     fill(store, past_ms)
@@ -134,6 +135,7 @@ def take_over(store, job, max_attempts):
     return response.outcome, response.run.reason if response.outcome == "won" else None, response.run.checkpoint
 
 
+@pytest.mark.extended_except(target=["sqlite"])
 def test_max_attempts_applies_as_in_the_old_store(target):
     old = MemoryStore()
     histories = [endings for count in (1, 2, 3) for endings in product(("crash", "hand-over"), repeat=count)]
@@ -160,6 +162,7 @@ class FailingStore(MemoryStore):
         return responses + [StoreError("The connection was lost.")] * (len(requests) - allowed)
 
 
+@pytest.mark.extended
 def test_import_can_be_resumed_after_each_request(old, new, clock):
     fill(old, to_ms(old.now()) - HOUR_MS)
     end_attempts(old, "crashed", ["crash"] * 3)

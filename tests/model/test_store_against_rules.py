@@ -311,6 +311,7 @@ class Mirror:
         return self.at(now_ms).delete_expired(job)
 
 
+@pytest.mark.extended
 @DEPTHS
 @pytest.mark.timeout(900)  # Shrinking a failure is slow.
 def test_store_matches_the_rules_on_generated_operations(sut: StoreUnderTest, effort: int, percent: int) -> None:

@@ -38,6 +38,7 @@ def dropped(monkeypatch):
     return outcomes
 
 
+@pytest.mark.extended
 def test_guarantees_hold_in_bursts(dropped, effort):
     for seed in range(4 * effort):
         violations = runner.run_plan(burst_plan(seed)).violations

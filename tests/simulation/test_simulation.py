@@ -95,12 +95,14 @@ def test_plans_cover_every_kind_of_fault():
     assert kinds == {*FAULTS, SPLIT, *PERMANENT_FAULTS, *OPERATOR_ACTIONS}
 
 
+@pytest.mark.extended
 def test_seed_determines_the_history():
     first, repeated, other = [simulate(make_plan(seed))[0].digest() for seed in (0, 0, 1)]
     assert first == repeated
     assert first != other
 
 
+@pytest.mark.extended
 def test_timeline_uses_relative_times_and_original_fault_numbers():
     plan = make_plan(5)
     kept = [1, len(plan.faults) - 1]

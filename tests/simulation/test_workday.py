@@ -19,6 +19,7 @@ def assert_days_pass(backend, seeds, new_store):
         assert not violations, "\n".join([*map(str, violations[:10]), f"replay: {replay}"])
 
 
+@pytest.mark.extended
 @pytest.mark.long_except(backend=["sqlite", "redis"])
 @pytest.mark.parametrize(("backend", "seed"), [("memory", 0), ("sqlite", 2_022), ("redis", 10), ("postgres", 7)])
 def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):

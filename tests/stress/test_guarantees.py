@@ -15,6 +15,7 @@ def assert_guarantees(workload, seeds, new_store):
         assert not violations, f"{workload}, seed {seed}:\n" + "\n".join(map(str, violations[:10]))
 
 
+@pytest.mark.extended
 @pytest.mark.long_except(workload=["busy", "restarts"])
 @pytest.mark.parametrize(("backend", "workload"), [*(("memory", name) for name in WORKLOADS), ("redis", "restarts")])
 def test_guarantees_hold(workload, new_store, effort):

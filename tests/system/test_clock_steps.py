@@ -8,7 +8,7 @@ import pytest
 from tests.support.clock_shim import SteppedClock
 from tests.support.cluster import LEASE_S, SLACK_S, assert_all_started, assert_started_once, due_in, slots_between
 
-pytestmark = [pytest.mark.system, pytest.mark.timing]
+pytestmark = [pytest.mark.extended, pytest.mark.system, pytest.mark.timing]
 
 TICK_MS = 400
 TICK = {"name": "tick", "do": "quick", "every_ms": TICK_MS}

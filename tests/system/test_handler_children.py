@@ -4,7 +4,7 @@ import pytest
 
 from tests.support.web import Project
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.extended, pytest.mark.system]
 
 APPLICATION = """
 import multiprocessing, os, sys, threading, time

@@ -7,7 +7,7 @@ from tests.support.scripts import PRELUDE, PYTHONS, Outcome, run_script, stored_
 from tests.support.waiting import until
 from tests.support.web import Project, responds
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.extended, pytest.mark.system]
 
 HANDED_OVER = Outcome(status=0, output="", runs=["handed-over"])
 IMPORT_POOLS = "from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor"

@@ -76,6 +76,7 @@ def test_sigterm_under_uvicorn_hands_over_despite_a_non_daemon_thread(tmp_path):
     assert run_script(tmp_path, script) == Outcome(status=-signal.SIGTERM, output="aborted\n", runs=["handed-over"])
 
 
+@pytest.mark.extended
 def test_sigterm_stops_all_schedulers_at_once(tmp_path):
     """Every scheduler in the process takes part, so the barrier breaks if any stop waits for another."""
     script = """
@@ -96,6 +97,7 @@ def test_sigterm_stops_all_schedulers_at_once(tmp_path):
     assert run_script(tmp_path, script) == Outcome(status=-signal.SIGTERM, output="passed;" * 4, runs=[])
 
 
+@pytest.mark.extended
 def test_pid_1_of_a_container_exits_on_sigterm(tmp_path):
     """The kernel ignores default signal actions for PID 1. Imitate that if PID namespaces are not permitted."""
     launcher = ["unshare", "--pid", "--fork", "--kill-child"]
@@ -107,6 +109,7 @@ def test_pid_1_of_a_container_exits_on_sigterm(tmp_path):
     assert outcome == Outcome(status=128 + signal.SIGTERM, output="aborted\n", runs=["handed-over"])
 
 
+@pytest.mark.extended
 def test_sigterm_handling_can_be_disabled(tmp_path):
     setup = "scheduler = Scheduler('sqlite:///jobs.db', handle_sigterm=False)"
     outcome = run_script(tmp_path, setup, "start_work(); send_sigterm(); idle()")
@@ -144,6 +147,7 @@ def test_sigterm_handler_installed_in_c_is_kept(tmp_path, process_name):
     assert (tmp_path / "trace").read_text()
 
 
+@pytest.mark.extended
 def test_handler_that_chains_to_leaselibs_decides_the_exit_status(tmp_path):
     script = """
         def chain_and_exit(number, frame):
@@ -184,6 +188,7 @@ def test_pool_worker_gets_the_original_signal_handlers(tmp_path, parent):
     assert "True" in run_script(tmp_path, script, FORKING_PARENTS[parent]).output
 
 
+@pytest.mark.extended
 @pytest.mark.long_except(parent=["main thread"], age_s=[0])
 @pytest.mark.parametrize("parent", FORKING_PARENTS)
 @pytest.mark.parametrize("age_s", [0, 1.5], ids=["before its scheduler starts", "after its scheduler starts"])
@@ -200,6 +205,7 @@ def test_forked_child_can_be_terminated(tmp_path, parent, age_s):
     assert "-15" in run_script(tmp_path, script, FORKING_PARENTS[parent]).output
 
 
+@pytest.mark.extended
 def test_commands_run_by_a_forked_child_do_not_inherit_blocked_signals(tmp_path):
     script = """
         scheduler.start()
@@ -254,6 +260,7 @@ def all_threads_exited(pid):
         return True
 
 
+@pytest.mark.extended
 @pytest.mark.long_except(method=["os.fork"])
 @pytest.mark.parametrize("method", FORK_METHODS)
 def test_forked_child_runs_jobs_and_hands_them_over_when_it_exits(tmp_path, method):
@@ -273,6 +280,7 @@ def test_forked_child_runs_jobs_and_hands_them_over_when_it_exits(tmp_path, meth
             assert attempt.outcome == "handed-over"
 
 
+@pytest.mark.extended
 def test_disabled_scheduler_logs_the_reason_and_starts_nothing(tmp_path, monkeypatch):
     monkeypatch.setenv("LEASELIB_DISABLED", "1")
     script = """
@@ -325,6 +333,7 @@ start_work()
     ],
     ids=["start", "run_forever"],
 )
+@pytest.mark.extended
 def test_sigbreak_hands_over(tmp_path, activity, status):
     outcome = run_script(tmp_path, WINDOWS_SIGNALS, activity)
     assert (outcome.status, outcome.runs) == (status, ["handed-over"])
@@ -343,6 +352,7 @@ SIGNAL_DURING_IMPORT = """
 """
 
 
+@pytest.mark.extended
 @pytest.mark.long_except(name=["SIGTERM"])
 @pytest.mark.parametrize("name", ["SIGTERM", "SIGINT"])
 @pytest.mark.parametrize(

@@ -88,6 +88,7 @@ def test_background_threads_import_nothing(url, tmp_path):
     assert run_program(RUNNING_PROGRAM, tmp_path, url) == []
 
 
+@pytest.mark.extended
 @pytest.mark.system
 @pytest.mark.parametrize("servers", [redis_servers, postgres_servers], ids=["redis", "postgres"])
 def test_background_threads_import_nothing_to_reach_a_server(servers, tmp_path):

@@ -111,6 +111,7 @@ def test_usage_error_exits_2_with_hint(cli, command_line, hint, tmp_path, monkey
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.extended_except(location=["user:c4n4ry@HOST/x", "HOST/x?password=c4n4ry"])
 @pytest.mark.long_except(scheme=["redis", "postgresql"])
 @pytest.mark.parametrize(
     "scheme", ["redis", "rediss", "valkey", "redis+sentinel", "redis+cluster", "postgresql", "odd"]

@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.terminal import LEASELIB, TIMEOUT_S, TerminalProcess, terminal_environment
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.extended, pytest.mark.system]
 CYAN = "\x1b[36m"
 WITHOUT_EXTRAS = (
     sys.executable,

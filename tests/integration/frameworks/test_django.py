@@ -109,6 +109,7 @@ make_server("127.0.0.1", int(sys.argv[1]), application).serve_forever()
 """
 
 
+@pytest.mark.extended
 @pytest.mark.long_except(start=[True])
 @pytest.mark.parametrize("start", [True, False])
 def test_unknown_server_starts_jobs_on_its_first_request_unless_disabled(project, start):
@@ -143,6 +144,7 @@ def job():
 """
 
 
+@pytest.mark.extended
 def test_handler_waits_for_applications_listed_after_leaselib(project):
     project.write("shop/apps.py", SLOW_APP_CONFIG)
     project.write("shop/jobs.py", JOB_NEEDING_READY_APP)
@@ -454,6 +456,7 @@ unittest.main("shop.tests")
 """
 
 
+@pytest.mark.extended
 @pytest.mark.long_except(settings=[""])
 @pytest.mark.parametrize(
     ("command", "settings"),
@@ -475,6 +478,7 @@ def test_djangos_tests_do_not_write_to_the_real_store(project, command, settings
     assert (project.folder / "test.db").exists() is ("TEST_URL" in settings)
 
 
+@pytest.mark.extended
 @pytest.mark.long_except(database=["sqlite"])
 @pytest.mark.parametrize("database", ["sqlite", "postgres", "postgres with TEST_URL"])
 def test_djangos_tests_can_put_jobs_in_their_transactions(project, request, database):
@@ -558,6 +562,7 @@ print("zones:", *(job.schedule.tz for job in scheduler.jobs.values()))
 """
 
 
+@pytest.mark.extended
 @pytest.mark.long_except(warns=[True])
 @pytest.mark.parametrize(
     ("setting", "zones", "warns"),

@@ -77,6 +77,7 @@ def create_app(**config):
     return app
 
 
+@pytest.mark.extended
 @pytest.mark.system
 @pytest.mark.parametrize(
     "command", SERVERS + [pytest.param(command, marks=pytest.mark.long) for command in LONG_SERVERS]
@@ -104,6 +105,7 @@ def test_only_the_worker_command_starts_jobs(project):
     assert project.started_pids() == {worker.pid}
 
 
+@pytest.mark.extended
 @pytest.mark.system
 @pytest.mark.parametrize(("options", "reloads"), [("", False), ("debug=True", True)])
 def test_app_run_starts_jobs_without_a_request(project, options, reloads):
@@ -167,6 +169,7 @@ def test_unknown_server_starts_jobs_on_its_first_request(project):
         assert project.started_pids() == {process.pid}
 
 
+@pytest.mark.extended
 @pytest.mark.system
 @pytest.mark.parametrize("server", ["waitress --listen", pytest.param("gunicorn --bind", marks=pytest.mark.long)])
 def test_handler_waits_until_the_application_is_loaded(project, server):

@@ -465,6 +465,7 @@ app = make_wsgi_app(registry)
 """
 
 
+@pytest.mark.extended
 @pytest.mark.system
 def test_metrics_use_the_default_registry(tmp_path):
     project = Project(tmp_path)

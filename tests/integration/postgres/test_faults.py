@@ -22,7 +22,7 @@ from tests.support.sql_stores import (
 )
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.extended, pytest.mark.system]
 
 TIMEOUT_TOLERANCE_S = 2.0
 

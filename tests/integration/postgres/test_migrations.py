@@ -20,7 +20,7 @@ from tests.support.sql_stores import (
     wait_for_increase,
 )
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.extended, pytest.mark.system]
 
 LEGACY_CLAIM_OPTIONS = ["old", 30_000, 3, "allow", 99_999, 0, 9, "scheduled", None]
 

@@ -35,7 +35,7 @@ from tests.support.redis_servers import (
 )
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.extended, pytest.mark.system]
 UNUSUAL_NAMES = ("{", "}", "{}", "}{", "{a}b", "{a", "a}", "{}{x}", "{{a}}", "*", "é{ü}💥", "a:b", "runs", "x" * 200)
 
 

@@ -15,7 +15,7 @@ from leaselib import CommandError, ConfigurationError, LeaselibError, Scheduler
 from leaselib.testing import Simulation
 from tests.system.commands.helpers import ended_run, started_pids
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.extended, pytest.mark.system]
 
 APPLICATION = """
 import dataclasses, os, threading, time, urllib.error

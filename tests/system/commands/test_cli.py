@@ -14,7 +14,7 @@ from leaselib import SQLiteStore
 from tests.support.waiting import until
 from tests.system.commands.helpers import POSIX_ONLY, ended_run, read
 
-pytestmark = [pytest.mark.system, POSIX_ONLY]
+pytestmark = [pytest.mark.extended, pytest.mark.system, POSIX_ONLY]
 
 CRONTAB = r"""
 GREETING = " grüß dich "

@@ -12,7 +12,7 @@ from leaselib._process.detection import current_user
 from leaselib.cli import main
 from tests.system.commands.helpers import POSIX_ONLY, ended_run, read
 
-pytestmark = [pytest.mark.system, POSIX_ONLY]
+pytestmark = [pytest.mark.extended, pytest.mark.system, POSIX_ONLY]
 
 STYLES = {
     "cron.d": (["hourly /", "weekly", "sessions", "raid", "renew -q", "0027"], []),

@@ -12,7 +12,11 @@ from tests.support.programs import require_program
 from tests.system.commands.helpers import ended_run, existing, read, started_pids
 from tests.system.commands.test_supervision import INSTANCE, shell, wait_until_gone
 
-pytestmark = [pytest.mark.system, pytest.mark.skipif(sys.platform != "linux", reason="This needs Linux.")]
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.system,
+    pytest.mark.skipif(sys.platform != "linux", reason="This needs Linux."),
+]
 
 WORK = "trap '' TERM; sleep 600 & echo $$ $! > pids; wait"
 UNTIL_STARTED = "until [ -s pids ]; do sleep 0.05; done"

@@ -15,7 +15,7 @@ from tests.support.waiting import until
 from tests.system.commands.helpers import FAMILY, POSIX_ONLY, existing, read, started_pids
 from tests.system.commands.test_supervision import STUBBORN, blocked_store, shell, wait_until_gone
 
-pytestmark = [pytest.mark.system, POSIX_ONLY]
+pytestmark = [pytest.mark.extended, pytest.mark.system, POSIX_ONLY]
 
 WAIT = "echo $PPID $$ > pids; until [ -e go ]; do sleep 0.05; done"
 """A command that runs until the file `go` exists."""

@@ -18,7 +18,7 @@ from tests.support.programs import require_program
 from tests.support.waiting import until
 from tests.system.commands.helpers import FAMILY, POSIX_ONLY, ended_run, existing, read, started_pids
 
-pytestmark = [pytest.mark.system, POSIX_ONLY]
+pytestmark = [pytest.mark.extended, pytest.mark.system, POSIX_ONLY]
 
 LINUX_ONLY = pytest.mark.skipif(sys.platform != "linux", reason="This needs Linux.")
 STUBBORN = f"trap '' TERM; {FAMILY}"

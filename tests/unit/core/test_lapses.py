@@ -42,6 +42,7 @@ def reported(instance):
     return sum(event.count for event in instance.events("skip") if event.reason == "missed")
 
 
+@pytest.mark.extended_except(minutes=[1])
 @both_kinds
 @pytest.mark.parametrize("cause", ["freeze", "outage"])
 @pytest.mark.parametrize("minutes", [1, 8])

@@ -45,6 +45,7 @@ def late_day(kind, names, obstacle, work_ms, job_count=1):
     return world, [event for instance in instances for event in instance.events("start", "skip")]
 
 
+    @pytest.mark.extended_except(names=['a'])
 @pytest.mark.parametrize("kind", ["code", "stored"])
 @pytest.mark.parametrize("names", ["a", "abc"])
 @pytest.mark.parametrize("obstacle", ["lock", "outage", "freeze"])
@@ -61,6 +62,7 @@ class TestJobThatWasHeldUp:
             assert previous.started_at < from_ms(slot_ms) <= previous.ended_at
         assert world.run(END_MS).started_at < from_ms(END_MS + 1_000)
 
+    @pytest.mark.extended_except(names=['a'])
     def test_does_not_stay_behind_if_it_is_longer(self, kind, names, obstacle):
         world, events = late_day(kind, names, obstacle, work_ms=7_000)
         assert {event.reason for event in events if event.name == "skip"} == {"overlap"}
@@ -69,6 +71,7 @@ class TestJobThatWasHeldUp:
         assert (last.started_at - last.slot).total_seconds() < 1
 
 
+@pytest.mark.extended_except(max_waiting=[5], kind=['stored'])
 @pytest.mark.parametrize("kind", ["code", "stored"])
 @pytest.mark.parametrize("max_waiting", [5, 1_000])
 def test_many_jobs_that_were_held_up_run_every_slot(kind, max_waiting, monkeypatch):
@@ -108,6 +111,7 @@ def test_queued_rerun_does_not_make_held_slots_overlap():
     assert [event.slot_ms - START_MS for event in a.events("start")[:4]] == [5_000, 10_000, 15_000, 20_000]
 
 
+@pytest.mark.extended_except(outage_ms=[16000])
 @pytest.mark.parametrize("kind", ["code", "stored"])
 @pytest.mark.parametrize("outage_ms", [8_000, 16_000, 40_000])
 @pytest.mark.parametrize("head_start_ms", [0, 3_000])

@@ -11,6 +11,7 @@ from tests.support.harness import START_MS, Delivery, Work, World, spec, transie
 WRITES = ("claim", "heartbeat", "finish", "release", "probe")
 
 
+@pytest.mark.extended_except(every=[600])
 @pytest.mark.parametrize("every", [10, 600, 86_400])
 @pytest.mark.parametrize("refused", [(), WRITES], ids=["unreachable", "full"])
 def test_outage_emits_one_error_and_a_prompt_store_ok(every: int, refused):

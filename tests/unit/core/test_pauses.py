@@ -146,6 +146,7 @@ def test_history_shows_every_slot(kind):
     assert program.gaps() == expected
 
 
+@pytest.mark.extended
 @built_in
 @pytest.mark.parametrize("failing", [{3}, set(range(2, 60, 2)), set(range(3, 70))], ids=["one", "many", "all"])
 def test_deleted_runs_are_no_gap(kind, failing):

@@ -205,11 +205,13 @@ def test_deferred_slot_runs_even_after_max_late(heartbeat: float):
     assert b.summary("start", "skip") == [("start", "scheduled")]
 
 
+@pytest.mark.extended_except(seed=[0])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_outages_cost_no_healthy_runner_its_run(seed):
     assert runs_lost_in_outage(random.Random(seed)) == []
 
 
+@pytest.mark.extended_except(seed=[0])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_shard_outages_cost_no_healthy_runner_its_run(seed):
     assert runs_lost_in_shard_outage(random.Random(seed)) == []

@@ -76,6 +76,7 @@ class Incident:
             self.rerun()
 
 
+@pytest.mark.extended_except(overlap=["skip"], kind=["code"])
 @both_kinds
 @pytest.mark.parametrize("then", ["nothing", "trimming", "export"])
 @pytest.mark.parametrize("overlap", ["skip", "allow"])
@@ -161,6 +162,7 @@ def test_slot_that_keeps_failing_pushes_no_other_failure_off_the_list():
     assert queue_reruns(job.world, "failures") == 2
 
 
+@pytest.mark.extended_except(kind=["code"])
 @both_kinds
 @pytest.mark.parametrize("number", [0, 1], ids=["repaired", "succeeded"])
 def test_named_slot_that_has_succeeded_runs_with_a_warning_and_never_again(kind, number, caplog):
@@ -350,6 +352,7 @@ def test_catch_up_covers_the_slots_before_its_own(kind, event):
 # Long repairs
 
 
+@pytest.mark.extended_except(overlap=["skip"], kind=["stored"])
 @both_kinds
 @pytest.mark.parametrize("overlap", ["skip", "allow"])
 def test_long_repair_tries_each_slot_once_while_the_job_keeps_its_turn(kind, overlap):

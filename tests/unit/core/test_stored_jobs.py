@@ -348,6 +348,7 @@ def test_timed_pause_that_ended_without_instances_misses_no_slot():
     assert [(event.job, event.reason, event.count) for event in a.events("skip")] == [("recurring", "paused", 6)]
 
 
+@pytest.mark.extended_except(work_ms=[3000, 3520])
 @pytest.mark.parametrize("work_ms", range(3_000, 4_000, 130))
 def test_waiting_one_off_is_not_superseded_by_run_requests(work_ms):
     world = Cluster(work_ms)

@@ -315,6 +315,7 @@ LOGGING_SETUPS = {
 }
 
 
+@pytest.mark.extended_except(setup=["dictConfig"], when=["late"])
 @pytest.mark.long_except(setup=["none", "dictConfig"])
 @pytest.mark.system
 @pytest.mark.parametrize("when", ["early", "late"])

@@ -47,6 +47,7 @@ def test_fields_select_these_slots(fields: dict[str, Any], first: str, second: s
     assert parse_schedule(schedule.describe()) == schedule
 
 
+@pytest.mark.extended
 @settings(max_examples=40, deadline=None, derandomize=True)
 @given(
     st.fixed_dictionaries(

@@ -219,6 +219,7 @@ def test_rare_dates_are_found_in_both_directions(
         assert (schedule.next(started), schedule.latest(second)) == (first, second)
 
 
+@pytest.mark.extended_except(zone=["UTC"])
 @pytest.mark.parametrize(
     ("expression", "zone"),
     [
@@ -240,6 +241,7 @@ def test_search_is_bounded_from_any_start_time(expression: str, zone: str) -> No
             schedule.latest(instant)
 
 
+@pytest.mark.extended
 def test_expression_that_daylight_saving_always_skips_is_rejected() -> None:
     _cron_search._spans.cache_clear()
     message = r"'\*/15 2 \* 3 0#2' America/New_York never matches: .*always skips its times"
