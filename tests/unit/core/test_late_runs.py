@@ -45,8 +45,8 @@ def late_day(kind, names, obstacle, work_ms, job_count=1):
     return world, [event for instance in instances for event in instance.events("start", "skip")]
 
 
-    @pytest.mark.extended_except(names=['a'])
 @pytest.mark.parametrize("kind", ["code", "stored"])
+@pytest.mark.extended_except(names=["a"])
 @pytest.mark.parametrize("names", ["a", "abc"])
 @pytest.mark.parametrize("obstacle", ["lock", "outage", "freeze"])
 class TestJobThatWasHeldUp:
@@ -62,7 +62,6 @@ class TestJobThatWasHeldUp:
             assert previous.started_at < from_ms(slot_ms) <= previous.ended_at
         assert world.run(END_MS).started_at < from_ms(END_MS + 1_000)
 
-    @pytest.mark.extended_except(names=['a'])
     def test_does_not_stay_behind_if_it_is_longer(self, kind, names, obstacle):
         world, events = late_day(kind, names, obstacle, work_ms=7_000)
         assert {event.reason for event in events if event.name == "skip"} == {"overlap"}
@@ -71,7 +70,7 @@ class TestJobThatWasHeldUp:
         assert (last.started_at - last.slot).total_seconds() < 1
 
 
-@pytest.mark.extended_except(max_waiting=[5], kind=['stored'])
+@pytest.mark.extended_except(max_waiting=[5], kind=["stored"])
 @pytest.mark.parametrize("kind", ["code", "stored"])
 @pytest.mark.parametrize("max_waiting", [5, 1_000])
 def test_many_jobs_that_were_held_up_run_every_slot(kind, max_waiting, monkeypatch):
