@@ -93,7 +93,8 @@ def is_extra_case(item, suite):
     marker = item.get_closest_marker(f"{suite}_except")
     if marker is None:
         return False
-    exempt = {"store_name"} if item.config.getoption("--stores") else set()
+    is_store_exempt = item.config.getoption("--stores") or "store_name" not in item.fixturenames
+    exempt = {"store_name"} if is_store_exempt else set()
     return any(item.callspec.params[name] not in values for name, values in marker.kwargs.items() if name not in exempt)
 
 

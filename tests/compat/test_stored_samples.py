@@ -172,6 +172,7 @@ def test_killed_upgrade_loses_nothing_and_the_next_one_succeeds(url, sample, bac
         assert_work_continues(store, sample)
 
 
+@pytest.mark.extended
 def test_program_written_for_the_first_release_works(tmp_path):
     command = [sys.executable, "-W", "error", str(SAMPLES / "1" / "program.py")]
     result = subprocess.run(

@@ -14,6 +14,8 @@ from leaselib.stores._base import Store
 from tests.support.ids import text_id
 from tests.support.store_driver import JOB, StoreDriver
 
+pytestmark = pytest.mark.extended_except(store_name=["memory", "sqlite"])
+
 UNUSUAL_NAMES = [
     "*",
     "?",

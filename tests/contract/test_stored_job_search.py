@@ -10,6 +10,8 @@ from leaselib._model.registry import STORED_DEFINITION_KEY
 from leaselib._model.requests import FindJobs, GetJobStates
 from leaselib._operations import storage
 
+pytestmark = pytest.mark.extended_except(store_name=["memory", "sqlite"])
+
 
 def names(store, **conditions):
     return sorted(job.name for job in store.find_jobs(**conditions))

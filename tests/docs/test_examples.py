@@ -37,6 +37,7 @@ def test_readme_example_has_at_most_ten_lines():
     assert len(pages.example(pages.README, "Scheduler").splitlines()) <= 10
 
 
+@pytest.mark.extended
 @pytest.mark.system
 @pytest.mark.parametrize("block", list(standalone_examples()))
 def test_example_runs_as_a_script(project, block):

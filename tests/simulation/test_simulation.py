@@ -39,6 +39,7 @@ def assert_pairs_pass(first, step):
         assert runner.run_plan(plan).violations == [], description
 
 
+@pytest.mark.extended_except(seed=[0, 1])
 @pytest.mark.parametrize("seed", range(DEFAULT_SEEDS))
 def test_invariants_hold(seed):
     assert_seed_passes(seed)

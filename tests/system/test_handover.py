@@ -69,6 +69,7 @@ def test_only_crashes_count_against_max_attempts(cluster):
     assert (run.status, run.attempt, run.handovers) == ("interrupted", 4, 2)
 
 
+@pytest.mark.extended
 def test_second_sigterm_does_not_interrupt_the_shutdown(cluster):
     (instance,) = cluster.boot(1, {"name": "slow", "do": "ignore_abort", "every_ms": due_in(0.2)}, lease=LONG_LEASE_S)
     start = cluster.wait("start")

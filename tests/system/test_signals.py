@@ -119,6 +119,7 @@ def test_sigterm_handling_can_be_disabled(tmp_path):
 INSTALL_HANDLER = "signal.signal(signal.SIGTERM, lambda *_: print('handled', flush=True))"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("setup", "output"),
     [

@@ -82,6 +82,7 @@ def test_program_that_only_stores_jobs_loads_no_runtime(tmp_path):
     assert not set(loaded) & {*LOADED_BY_START, *LOADED_ON_USE, "tenacity"}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("url", ["memory://", "sqlite:///jobs.db"])
 def test_background_threads_import_nothing(url, tmp_path):
     """A child that is forked during such an import would block when it imports the same module."""

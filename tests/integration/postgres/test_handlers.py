@@ -15,7 +15,7 @@ from tests.support.sql_stores import (
 )
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.extended, pytest.mark.system]
 
 INSERT_EFFECT = "INSERT INTO effects VALUES ('x')"
 

@@ -83,6 +83,7 @@ def test_operation_is_one_command_unless_it_must_discover_keys(server, connect):
             assert sent == [b"EVALSHA"] * expected, name
 
 
+@pytest.mark.extended
 def test_flushed_script_is_sent_again(server, store):
     for name, operation in every_operation(store).items():
         server.client().script_flush()
@@ -182,6 +183,7 @@ def run_job_in_child(store, slot, job):
     return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
 
+@pytest.mark.extended
 def test_forked_child_uses_its_own_connections(store):
     run = win(store, due(store))
     jobs = {f"child-{number}" for number in range(10)}

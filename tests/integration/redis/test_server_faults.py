@@ -199,6 +199,7 @@ def test_client_limit_is_a_transient_error(server, store):
     assert store.ping()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["primary", "cluster"])
 def test_refused_write_makes_a_full_server_delete_its_expired_jobs(request, connect, kind):
     deployment = request.getfixturevalue(kind)

@@ -94,6 +94,7 @@ def test_lost_connection_is_not_blamed_on_tls(server, store):
     assert "TLS" not in str(caught.value)
 
 
+@pytest.mark.extended
 def test_tls_options_apply_to_sentinels_and_the_primary(primary, certificates, connect):
     """Both endpoints need every option: a private authority, a client certificate and no host name check."""
     context = server_context(certificates, "DNS:elsewhere.example")

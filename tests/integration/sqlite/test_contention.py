@@ -191,6 +191,7 @@ def _claims_until_killed(pipe, path):
         pipe.send(n)
 
 
+@pytest.mark.extended
 def test_acknowledged_claims_survive_a_process_crash(store, path):
     with child(_claims_until_killed, str(path)) as (pipe, process):
         while receive(pipe) < 50:

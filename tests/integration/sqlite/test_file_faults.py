@@ -90,6 +90,7 @@ def test_all_processes_switch_to_the_new_file_after_a_replacement(store, path, c
         moved.close()
 
 
+@pytest.mark.extended
 def test_waiting_claim_goes_to_the_replacement_file(store, path):
     epoch = store.ping().epoch
     blocker = sqlite3.connect(path, isolation_level=None)
@@ -136,6 +137,7 @@ def fill_up(store):
     raise AssertionError("the store never filled up")
 
 
+@pytest.mark.extended
 def test_full_database_is_transient_and_keeps_the_connection(store):
     store.ping()
     connection = pooled_file(store)
@@ -201,6 +203,7 @@ def folder():
         yield Path(name)
 
 
+@pytest.mark.extended
 def test_missing_permissions_are_reported_with_advice(folder):
     folder.chmod(0o755)
     for name in ("readonly", "locked", "hidden"):
@@ -222,6 +225,7 @@ def test_missing_permissions_are_reported_with_advice(folder):
     assert all("that this user can read and write, in an existing" in text for text, _ in result.values()), result
 
 
+@pytest.mark.extended
 def test_history_and_file_size_are_bounded(path):
 
     clock = ManualClock()

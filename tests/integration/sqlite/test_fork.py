@@ -50,6 +50,7 @@ def _claim_and_leave(pipe, path):
     store.close()
 
 
+@pytest.mark.extended
 def test_child_keeps_its_writes_after_other_processes_close_the_file(store, path):
     """If the child relied on inherited locks, the last other process would delete its -wal file."""
     assert claim(store, "job", slot(0), "0", overlap="allow") == "won"

@@ -90,6 +90,7 @@ def add_recurring(world, instance, kind, name, every):
         world.store.put_job(name, "report", Every(every))
 
 
+@pytest.mark.extended_except(backlogs=[3], kind=["stored"])
 @pytest.mark.parametrize("kind", ["code", "stored"])
 @pytest.mark.parametrize(("every", "long_runs_from_ms"), [(5, 1_000), (30, 31_000)], ids=["new", "has run"])
 @pytest.mark.parametrize("backlogs", [1, 3])

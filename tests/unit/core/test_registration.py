@@ -42,6 +42,7 @@ def test_restart_with_the_same_jobs_writes_nothing():
     assert world.sent("update_metadata", "b") == []
 
 
+@pytest.mark.extended_except(interval_s=[3600])
 @pytest.mark.parametrize(("interval_s", "expected_span_ms"), [(0.5, range(550, 800)), (HOUR_S, range(200))])
 def test_registration_yields_to_waiting_claims_but_completes(interval_s, expected_span_ms):
     """Three rounds are spaced out if frequent jobs keep claims waiting, and follow each other at once otherwise."""

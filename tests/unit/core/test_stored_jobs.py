@@ -73,6 +73,7 @@ def test_recurring_job_runs_every_slot_once(seconds):
     assert world.slots == [START_MS + number * interval_ms for number in range(1, 21)]
 
 
+@pytest.mark.extended
 def test_only_instances_with_the_handler_run_the_job():
     world = Cluster()
     world.worker("a", handlers=["other"])
@@ -450,6 +451,7 @@ def test_polling_slows_down_while_a_backlog_waits_for_workers(monkeypatch):
     assert 40 <= len(polls) <= 80
 
 
+@pytest.mark.extended
 @pytest.mark.long_except(cause=["no free worker"], catch_up=[300])
 @pytest.mark.parametrize("cause", ["no free worker", "frozen process"])
 @pytest.mark.parametrize("catch_up", [0, 300])

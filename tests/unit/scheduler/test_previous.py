@@ -16,6 +16,7 @@ def hourly(handler, **options):
     return scheduler, Simulation(scheduler, at=START, raise_errors=False)
 
 
+@pytest.mark.extended
 @pytest.mark.long_except(history_size=[1])
 @pytest.mark.parametrize("history_size", [0, 1, 3, 100])
 def test_last_success_survives_trimming_even_if_no_run_has_asked_for_it(history_size):

@@ -136,6 +136,7 @@ def check_window(expression: str, zone: str, start: datetime, oracle_start: date
     assert backward[::-1] == expected
 
 
+@pytest.mark.extended
 @checks
 @given(st.one_of(FIVE_FIELDS, SIX_FIELDS), st.sampled_from(ZONES), INSTANTS)
 def test_next_and_latest_are_inverses(expression: str, zone: str, instant: datetime) -> None:
@@ -202,6 +203,7 @@ def wraps(text: str) -> bool:
     return any(int(first) > int(last) for first, last in ends)
 
 
+@pytest.mark.extended
 @checks
 @given(
     MINUTES.filter(lambda text: not wraps(text)), CRONSIM_DAYS, st.sampled_from(["*", "2", "*/3", "4-9"]),

@@ -277,6 +277,7 @@ def test_slots_before_1970_use_historical_offsets() -> None:
 # --- counting --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.extended
 def test_count_includes_both_ends_and_stops_at_the_limit() -> None:
     schedule = Cron("*/15 * * * *")
     noon, one = ms(2026, 1, 1, 12), ms(2026, 1, 1, 13)
@@ -345,6 +346,7 @@ def test_description_contains_expression_and_zone() -> None:
     assert repr(Cron("0 6 * * *")) == "<cron '0 6 * * *' UTC>"
 
 
+@pytest.mark.extended
 def test_threads_can_share_a_schedule() -> None:
     schedules = [Cron(e, z) for e in ("*/7 * * * *", "30 1,2,3 * * *") for z in ("Europe/Paris", "America/Havana")]
 
