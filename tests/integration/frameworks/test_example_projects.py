@@ -9,6 +9,7 @@ import re
 import shlex
 import shutil
 import signal
+import subprocess
 import threading
 import urllib.error
 import urllib.request
@@ -313,7 +314,10 @@ def test_work_is_done_once_through_a_failure_a_deploy_and_a_repair(example, exam
 
     def suggested_repairs():
         output = example.run(example.program, "leaselib", "failures")
-        return [shlex.split(command) for command in re.findall(r"`(?:python )?([^`]* rerun [^`]*)`", output)]
+        return re.findall(r"`([^`\n]* rerun [^`\n]*)`", output)
+
+    def paste(command):
+        return subprocess.check_output(shlex.split(command), cwd=example.folder, env=example.environment, text=True)
 
     with example.process("release") as release:
         assert release.wait(60) == 0
@@ -337,10 +341,10 @@ def test_work_is_done_once_through_a_failure_a_deploy_and_a_repair(example, exam
             example.wait_until_sent(between_workers)
             assert mailbox.work == [example.reminders[in_flight], example.reminders[between_workers]]
             repair = suggested_repairs()[0]
-            example.run(*repair)
+            paste(repair)
             until(lambda: all(statuses(job)[0] == "success" for job in [*failing, "nightly-report"]), "the repair", 60)
             assert suggested_repairs() == []
-            assert "Queued" not in example.run(*repair)
+            assert "Queued" not in paste(repair)
 
     report = f"Report for {report_slot.date() - timedelta(days=1)}"
     assert Counter(mailbox.work) == Counter([report, *example.reminders.values()])
