@@ -131,6 +131,12 @@ def run_now_and_give_up(store, name):
         return store.run_now(JOB, actor=name).reason
 
 
+def prepare_run_here(store, name):
+    action = manual_runs.ManualRuns(store, actor=name, reason="", timeout=10)
+    settlement = action.prepare_own_run(JOB, wait=60, allows_overlap=False)
+    return settlement and settlement.skipped
+
+
 def update(store, **changes):
     store.send_request(UpdateJobMetadata.of(JOB, changes))
 
@@ -229,6 +235,7 @@ RARE_ACTORS = {
     "put replicated": with_replicas(lambda store, _: store.put_job(JOB, "send", MINUTELY, catch_up=0)),
     "resume replicated": with_replicas(ACTORS["resume"]),
     "run now and give up": run_now_and_give_up,
+    "run here": prepare_run_here,
     "claim request": lambda store, _: start_requested_run(store, is_queued=False),
     "claim late": lambda store, _: claim(store, JOB, START_MS + 240_000, max_late_ms=0).outcome,
     "fail": lambda store, _: run(
@@ -455,6 +462,9 @@ RARE_RACES = [
     Race("lost one-off", "put unread", "delete"),
     Race("one-off", "put denser", "claim"),
     Race("overdue", "put replicated", "put"),
+    Race("overdue", "run here", "claim"),
+    Race("overdue", "run here", "put a schedule"),
+    Race("overdue", "run here", "run here"),
     Race("overdue", "picky worker", "delete, wait, scan"),
     Race("overdue after a run", "worker", "claim late"),
     Race("overdue in code", "run on start", "reschedule unreadable"),

@@ -25,8 +25,8 @@ def short_list_is_filled_with_adjacent_losses(patch):
 edit(
     "pause_does_not_settle_first",
     "_model.settling:settle_before_pause",
-    "if facts.due_ms is None or",
-    "if True or facts.due_ms is None or",
+    "return _settle_waiting(",
+    "return None and _settle_waiting(",
     Workday("S42", first=2),
 )
 edit(
