@@ -84,10 +84,10 @@ def test_retries_of_a_lost_request_leave_no_connections_on_the_server(network, u
 @pytest.mark.parametrize("kind", STORES)
 def test_idle_connection_that_died_is_replaced_before_the_next_call(network, url, connect):
     network.configure_tcp(keepalive_probes=1)
-    store = connect(url)
-    port = urlsplit(url).port
-    network.cut_port(port)
-    until(lambda: not network.sockets(f"state established dport = {port}"), "keepalive to fail", 30)
+    store = connect(url.replace("127.0.0.1", "127.0.0.2"))
+    assert network.sockets("state established dst 127.0.0.2")
+    network.drop("ip protocol tcp")
+    until(lambda: not network.sockets("state established dst 127.0.0.2"), "keepalive to fail", 30)
     network.heal()
     assert store.ping()
 
