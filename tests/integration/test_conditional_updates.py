@@ -309,6 +309,7 @@ RARE_HISTORIES = {
     "overdue after a run": [stored, does("wait"), lambda store: run(store, JOB), downtime],
     "finished one-off": [does("put a time"), lambda store: store.clock.advance(3_600), lambda store: run(store, JOB)],
     "failed": [stored, does("wait"), lambda store: run(store, JOB, "failed"), does("wait")],
+    "failure repaired": [stored, does("wait"), does("fail slot"), does("rerun failed"), does("claim rerun")],
     "undefined": [run_without_definition],
     "undefined and paused": [lambda store: update(store, paused=[None, START_MS, "first", ""])],
     "due too late": [
@@ -470,6 +471,7 @@ RARE_RACES = [
     Race("overdue in code", "run on start", "reschedule unreadable"),
     Race("rerun ended", "worker", "delete"),
     Race("rerun ended", "worker", "fail, succeed"),
+    Race("failure repaired", "worker", "wait, fail slot, succeed"),
     Race("queued", "worker", "skip"),
     Race("lost rerun ended", "worker", "dismiss"),
     Race("undefined", "put unread", "dismiss"),
