@@ -85,6 +85,11 @@ def only_the_last_failure_needs_a_rerun(original, *args):
     return original(*args)[-1:]
 
 
+@wrapper("_model.repairs:_is_extra", Workday("L23", first=2_000))
+def later_success_closes_a_failed_slot(original, state, run):
+    return run.rerun_of_ms is None
+
+
 @wrapper("_model.rules.runs:note_lapse", Workday("S42", first=2_002))
 def slots_of_a_lapse_count_as_overlaps(original, run, now_ms):
     return run

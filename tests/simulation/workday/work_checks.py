@@ -55,9 +55,25 @@ def _check_repairs(day, listed, done):
     if listed.lost_count < len(lost):
         yield Violation("L23", f"{job} had {len(lost)} lost slots at {listed.at_ms}, but showed {listed.lost_count}")
     failed = {slot_ms for slot_ms in listed.failed_ms if not _was_withdrawn(day, job, slot_ms)}
+    failed -= _closed_by_success(day, job, records[-1].schedule)
     for kind, slots_ms in (("lost", lost), ("failed", failed - _dismissed_slots(day, job))):
         if missing := sorted(slots_ms - done):
             yield Violation("L23", f"the {kind} slots {missing[:5]} of {job} have not succeeded after the bulk repairs")
+
+
+def _closed_by_success(day, job, schedule):
+    """Return the times of the extra runs, and of a one-off's try, whose work a later successful run has done."""
+    interval_ms, start_ms = schedule
+    attempts = day.entries("attempt", job)
+    successes = [attempt for attempt in attempts if attempt.status == "success"]
+    closed_ms = set()
+    for slot_ms in {attempt.slot_ms for attempt in attempts if attempt.rerun_of_ms is None}:
+        later = [success for success in successes if success.slot_ms > slot_ms]
+        is_extra = day.first_win(job, slot_ms).reason == "manual"
+        is_one_off = not interval_ms and slot_ms >= start_ms
+        if any(is_extra or (is_one_off and success.rerun_of_ms is None) for success in later):
+            closed_ms.add(slot_ms)
+    return closed_ms
 
 
 def _was_withdrawn(day, job, slot_ms):

@@ -88,5 +88,6 @@ INVARIANTS = {
     "L21": "A slot waits only while no worker is idle and other sources have fewer runs or take turns with its own.",
     "L22": "In the end, each slot has run, was skipped, is listed as lost, or was repaired or dismissed. A past slot "
     "can be rerun, and a successful rerun takes it off the list.",
-    "L23": "Once handlers work again, the bulk reruns make each lost slot and each kept failure succeed.",
+    "L23": "Once handlers work again, the bulk reruns make each lost slot and each kept failure succeed. A failed "
+    "one-off or extra run needs only a later success of its job.",
 }
