@@ -47,7 +47,7 @@ open_store(sys.argv[1]).ping()
 pytestmark = pytest.mark.system
 
 
-@pytest.fixture(params=["sqlite", "redis", "postgres"])
+@pytest.fixture(params=["sqlite", "redis", pytest.param("postgres", marks=pytest.mark.extended)])
 def backend(request):
     return request.param
 

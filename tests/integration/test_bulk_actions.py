@@ -16,7 +16,7 @@ from leaselib._util.clock import from_ms, to_ms
 from tests.support.instance_info import register_instance
 from tests.support.stored_runs import queued_slots, run, run_queued, state_of
 
-pytestmark = pytest.mark.default_stores
+pytestmark = [pytest.mark.default_stores, pytest.mark.extended_except(store_name=["memory", "sqlite"])]
 
 FAILED = Selection(state="failed")
 LOST = Selection(state="lost")

@@ -371,6 +371,7 @@ def test_long_repair_tries_each_slot_once_while_the_job_keeps_its_turn(kind, ove
     assert (lost(job.world), job.world.run(slot(131)).status) == (list(map(slot, range(5, 60))), "success")
 
 
+@pytest.mark.extended
 @both_kinds
 def test_long_repair_collects_the_slots_that_it_makes_the_job_skip(kind):
     job = Incident(kind, 4)
