@@ -32,7 +32,7 @@ def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
     [
         ("memory", 11, 5),
         ("memory", 16, 5),
-        ("memory", 603, 2),  # A later success closes a failed one-off, and a failed extra run.
+        ("memory", 603, 5),  # Other runs do the work of failed one-offs and extra runs.
         ("memory", 1_000, 5),
         ("memory", 1_005, 5),
         ("memory", 2_000, 20),

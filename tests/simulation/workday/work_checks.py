@@ -3,6 +3,7 @@
 A slot has succeeded once a handler has returned from it and the store has accepted that outcome.
 """
 
+import math
 from collections import defaultdict
 from itertools import combinations, pairwise
 
@@ -62,18 +63,19 @@ def _check_repairs(day, listed, done):
 
 
 def _closed_by_success(day, job, schedule):
-    """Return the times of the extra runs, and of a one-off's try, whose work a later successful run has done."""
+    """Return the times of the extra runs, and of a one-off's try, whose work another successful run has done."""
     interval_ms, start_ms = schedule
     attempts = day.entries("attempt", job)
     successes = [attempt for attempt in attempts if attempt.status == "success"]
-    closed_ms = set()
-    for slot_ms in {attempt.slot_ms for attempt in attempts if attempt.rerun_of_ms is None}:
-        later = [success for success in successes if success.slot_ms > slot_ms]
-        is_extra = day.first_win(job, slot_ms).reason == "manual"
-        is_one_off = not interval_ms and slot_ms >= start_ms
-        if any(is_extra or (is_one_off and success.rerun_of_ms is None) for success in later):
-            closed_ms.add(slot_ms)
-    return closed_ms
+    done_until_ms = max((success.rerun_of_ms or success.slot_ms for success in successes), default=-math.inf)
+    is_done_one_off = not interval_ms and start_ms <= done_until_ms
+
+    def is_closed(slot_ms):
+        if day.first_win(job, slot_ms).reason == "manual":
+            return is_done_one_off or any(success.slot_ms > slot_ms for success in successes)
+        return is_done_one_off and start_ms <= slot_ms <= done_until_ms
+
+    return {attempt.slot_ms for attempt in attempts if attempt.rerun_of_ms is None and is_closed(attempt.slot_ms)}
 
 
 def _was_withdrawn(day, job, slot_ms):
