@@ -1,8 +1,10 @@
 """Keys, namespaces, trimming and malformed data."""
 
+import gc
 import json
 import secrets
 import tempfile
+import warnings
 from datetime import datetime, timezone
 from urllib.parse import quote
 
@@ -45,7 +47,10 @@ def test_unix_socket(connect):
         with RedisServer({"port": "0", "unixsocket": path}):
             store = connect(f"unix://{quote(path)}?db=2&namespace=n")
             exercise_store(store)
-        assert_transient(store.ping)
+        with warnings.catch_warnings():  # redis-py 5.0 does not close a Unix socket that fails to connect.
+            warnings.filterwarnings("ignore", "unclosed <socket", ResourceWarning)
+            assert_transient(store.ping)
+            gc.collect()
 
 
 def test_keys_have_no_ttl(server, store):
