@@ -93,3 +93,12 @@ def later_success_closes_a_failed_slot(original, state, run):
 @wrapper("_model.rules.runs:note_lapse", Workday("S42", first=2_002))
 def slots_of_a_lapse_count_as_overlaps(original, run, now_ms):
     return run
+
+
+edit(
+    "lost_slot_cannot_be_named",
+    "_operations.rerun_targets:is_past_slot",
+    "return True",
+    "return False",
+    Workday("L22", first=2_000),
+)

@@ -4,7 +4,8 @@ import math
 
 from tests.simulation.workday import workers
 from tests.simulation.workday.day import source_of
-from tests.simulation.workday.plan import HEARTBEAT_MS
+from tests.simulation.workday.ledger import listed_slots
+from tests.simulation.workday.plan import HEARTBEAT_MS, Definition
 from tests.support.history import Violation
 
 
@@ -72,6 +73,9 @@ def _check_refusal(day, call, subject, *, was_stored):
         return
     if day.healthy_parts(call.at_ms, call.ended_ms) != [(call.at_ms, call.ended_ms)]:
         return
+    was_unlisted = call.slot_ms in listed_slots(records[0]) - listed_slots(records[-1])
+    if was_unlisted and not Definition(*records[-1].schedule).has_slot(call.slot_ms):
+        return  # Only the list showed that an earlier schedule had this slot. The ledger checks why it has left.
     if call.refusal is None and call.slot_ms is not None and not records[-1].is_hidden:
         yield Violation("L22", f"{subject} to rerun slot {call.slot_ms} failed: {call.error}")
     if not was_stored:

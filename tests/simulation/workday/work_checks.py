@@ -79,12 +79,16 @@ def _closed_by_success(day, job, schedule):
 
 
 def _was_withdrawn(day, job, slot_ms):
-    """Return whether the job has been deleted since a slot, or was a one-off then and has got a new time."""
-    for before, after in pairwise(day.entries("record", job)):
+    """Return whether the job has since been deleted or become a one-off, or was a one-off and has got a new time."""
+    records = day.entries("record", job)
+    for before, after in pairwise(records):
         if before.schedule not in (None, after.schedule) and slot_ms <= after.at_ms:
             interval_ms, start_ms = before.schedule
             if after.schedule is None or (not interval_ms and start_ms <= slot_ms):
                 return True
+            win = day.first_win(job, slot_ms)
+            if interval_ms and not records[-1].schedule[0] and win is not None and win.at_ms <= after.at_ms:
+                return True  # It counts as an earlier try.
     return False
 
 
