@@ -151,7 +151,7 @@ class RequestedClaim(ManualClaim):
     def resolve(self, outcome: str | StoreError, now_ms: int) -> None:
         """Try again, or forget the request. If it is still pending, the next poll finds it again."""
         shard = self.shard
-        if outcome in _RETRIED_OUTCOMES and not self.withdrawn:
+        if outcome in _RETRIED_OUTCOMES:
             self.token = None
             self.has_yielded = False
             shard.claim_at(self, now_ms + (QUEUED_RETRY_MS if self.run_request.is_queued else RETRY_MS))
