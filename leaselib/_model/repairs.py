@@ -67,10 +67,10 @@ class Review(NamedTuple):
         return max([*self.failed_slots_ms(now_ms), *lost_slots.removable_ends_ms(self.state)], default=None)
 
     def portable_state(self) -> JobState:
-        """Return the job without the failed extra runs that need no rerun. An import would make them slots."""
-        extra_ms = _extra_slots_ms(self.state, self.failures) - {run.original_ms for run in self.open_failures}
-        kept_ms = [run.slot_ms for run in self.failures if run.original_ms not in extra_ms]
-        return _with_changes(self.state, {"failures": kept_ms or None})
+        """Return the job without the failures whose work is done. An export lacks the history that shows this."""
+        if is_waiting_one_off(self.state):
+            return self.state
+        return _with_changes(self.state, {"failures": [run.slot_ms for run in self.open_failures] or None})
 
 
 # The kinds of job
@@ -79,7 +79,9 @@ class Review(NamedTuple):
 def has_covers_missed(state: JobState) -> bool:
     """Return whether the record shows that option. A stored job gets it from its handler, which only instances know."""
     newest = registry.newest_registration(registry.registrations_of(state.metadata).values())
-    return newest is not None and bool(newest.fields().get("covers_missed"))
+    if newest is None:
+        return registry.SIMULATED_COVERS_MISSED_KEY in state.metadata
+    return bool(newest.fields().get("covers_missed"))
 
 
 def is_one_off(state: JobState) -> bool:
@@ -292,7 +294,8 @@ def kept_failures_ms(state: JobState) -> list[int]:
 def has_unrecorded_failure(state: JobState) -> bool:
     """Return whether the newest run failed under a release that did not record outcomes. Registration adds it."""
     newest = state.newest
-    if newest is None or state.facts.is_defined or newest.rerun_of_ms is not None or newest.runner == IMPORT_RUNNER:
+    records_outcomes = state.facts.is_defined or registry.IMPORTED_SCHEDULE_KEY in state.metadata
+    if newest is None or records_outcomes or newest.rerun_of_ms is not None:
         return False
     return newest.status in ("failed", "interrupted") and newest.slot_ms not in state.facts.failure_slots
 

@@ -18,7 +18,7 @@ from leaselib._core import (
 )
 from leaselib._model.enums import AbortReason, EventReason
 from leaselib._model.records import Record
-from leaselib._model.registry import IMPORTED_SCHEDULE_KEY
+from leaselib._model.registry import IMPORTED_SCHEDULE_KEY, SIMULATED_COVERS_MISSED_KEY
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._runtime.event_delivery import build_event
 from leaselib._runtime.event_log import EventLog
@@ -132,8 +132,12 @@ class SimulatedInstance(CoreDriver):
         return self.coordinator.stopping
 
     def add_job(self, job: CodeJob) -> None:
-        # Simulated instances do not register their jobs, but operator actions need the schedule.
-        self._store.send_request(UpdateJobMetadata.of(job.name, {IMPORTED_SCHEDULE_KEY: job.schedule_text}))
+        # Simulated instances do not register their jobs, but operator actions need these two facts.
+        facts = {
+            IMPORTED_SCHEDULE_KEY: job.schedule_text,
+            SIMULATED_COVERS_MISSED_KEY: job.options.covers_missed or None,
+        }
+        self._store.send_request(UpdateJobMetadata.of(job.name, facts))
         self.decide(lambda _: self.coordinator.add_job(job))
 
     def remove_job(self, name: str) -> None:

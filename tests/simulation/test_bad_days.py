@@ -27,3 +27,21 @@ def test_defects_of_release_0_5_are_detected(tmp_path):
     output = subprocess.run(command, env=environment, capture_output=True, text=True, check=True).stdout
     for problem in ("report missing", "period repeated", "reminder repeated"):
         assert problem in output
+
+
+@pytest.mark.parametrize("seed", [0, 1], ids=["code", "stored"])
+def test_failing_repair_ends_and_can_be_dismissed(seed):
+    day = bad_day.Day(seed)
+    with day.simulation as simulation:
+        day.app.put_recurring_jobs()
+        simulation.advance(minutes=1)
+        day.switch_service()
+        day.downtime()
+        simulation.advance(seconds=70)
+        assert "Reruns: 0 done" in day.command("rerun", "--lost", "--follow")
+        simulation.advance(minutes=1)
+        day.command("dismiss", "--lost")
+        day.command("dismiss", "--all-failures")
+        status = day.command("status")
+    assert "0 failed" in status
+    assert "rerun" not in status

@@ -13,6 +13,7 @@ from leaselib._model import repairs, run_requests
 from leaselib._model.records import JobState, Record
 from leaselib._model.repairs import REVIEWED_RUNS
 from leaselib._model.requests import GetJobStates, UpdateJobMetadata
+from leaselib._model.rules import is_original_success
 from leaselib.errors import StoreError
 
 REFILL_CHECK_MS = 500
@@ -32,13 +33,12 @@ class RepairRecorder:
 
     def after_run(self, job: LoadedJob, run: Record) -> None:
         """React to the end of a run on this instance that may have been a repair."""
-        succeeded = run.status == "success"
-        if run.rerun_of_ms is not None:
-            if succeeded:
-                self._own_reruns.append(run)
-            self._look_for_ended_reruns(job)
-        elif succeeded:
+        if is_original_success(run):
             self._read(job, partial(self._cover, job, run))
+            return
+        if run.status == "success":
+            self._own_reruns.append(run)
+        self._look_for_ended_reruns(job)
 
     def on_requests(self, job: LoadedJob, state: JobState) -> None:
         """Record what the ended runs mean for a job that was loaded with run requests."""

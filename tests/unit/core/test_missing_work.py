@@ -149,12 +149,15 @@ def test_extra_run_completes_a_one_off(ending, is_queued):
 
 
 @each_ending
-def test_failed_extra_run_does_not_reopen_a_completed_one_off(ending):
+@pytest.mark.parametrize("complete", [Incident.rerun, extra_run])
+def test_failed_extra_run_does_not_reopen_a_completed_one_off(ending, complete):
     job = one_off(ending)
     job.broken.clear()
-    job.rerun()
+    complete(job)
     job.broken.add(0)
     extra_run(job)
+    job.assert_nothing_needs_a_rerun()
+    job.switch_stores()
     job.assert_nothing_needs_a_rerun()
 
 
@@ -171,12 +174,13 @@ def test_one_off_that_is_put_again_after_its_success_is_new_work(offset_ms):
 
 def test_one_off_is_not_rerun_beside_its_next_try():
     job = one_off("failed")
+    first_try = job.view.last
     job.duration_ms = 1_000
     failed_try = extra_run(job)
     job.store.reschedule("job", "in 1h")
     job.world.advance(2_000)
     assert (job.view.failed, job.view.failed_slots, job.queue("failures")) == (True, (), 0)
-    for named in (None, failed_try.slot):
+    for named in (None, first_try.slot, failed_try.slot):
         with pytest.raises(StoreError, match=r"twice.*reschedule"):
             job.store.rerun("job", named)
 

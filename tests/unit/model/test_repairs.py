@@ -99,12 +99,13 @@ def test_failed_rerun_stands_in_for_a_deleted_failure():
 @pytest.mark.parametrize(
     ("state", "expected"),
     [
-        (job(failed(2), failures=[1]), [1, 2]),
-        (job(run(2, "interrupted")), [2]),
-        (job(failed(2), failures=[2]), [2]),
-        (job(failed(2), since=0), []),
-        (job(failed(2, 1)), []),
-        (job(run(2)), []),
+        (job(failed(2), text=None, failures=[1]), [1, 2]),
+        (job(run(2, "interrupted"), text=None), [2]),
+        (job(failed(2), text=None, failures=[2]), [2]),
+        (job(failed(2), text=None, since=0), []),
+        (job(failed(2)), []),
+        (job(failed(2, 1), text=None), []),
+        (job(run(2), text=None), []),
     ],
 )
 def test_failure_from_before_outcomes_were_recorded_is_kept(state, expected):
