@@ -131,14 +131,14 @@ def wrap(text: str, indent: int) -> list[str]:
         end = _line_end(remaining, length)
         if end == len(remaining):
             break
-        lines.append(remaining[:end].rstrip())
-        remaining = " " * indent + remaining[end:].lstrip()
+        lines.append(remaining[:end].rstrip(" "))
+        remaining = " " * indent + remaining[end:].lstrip(" ")
     return [*lines, remaining]
 
 
 def _line_end(text: str, length: int) -> int:
     """Return where to break a text of which `length` characters fit. A suggested command stays whole, to be pasted."""
-    start = len(text) - len(text.lstrip())
+    start = len(text) - len(text.lstrip(" "))
     breakable = SUGGESTION.sub(lambda command: command[0].replace(" ", "_"), text)
     if (last_space := breakable.rfind(" ", start, length + 1)) >= 0:
         return last_space

@@ -5,8 +5,10 @@ from urllib.parse import quote
 
 import pytest
 
+from leaselib import overview
 from leaselib._util.clock import to_ms
 from leaselib.dashboard import dashboard
+from leaselib.dashboard._views.forms import JobForms
 from leaselib.dashboard._views.job import active_run
 from tests.support.dashboard import PageParser, fetch
 from tests.support.instance_info import report_progress
@@ -63,7 +65,8 @@ def test_cancelled_run_waits_for_no_handler_once_its_lease_has_expired(store):
     store.add_run("sync", "running")
     store.cancel("sync", actor="bob")
     (run,) = store.runs("sync")
-    html = str(active_run(run, None, run.lease_end, forms=None, details=True))
+    forms = JobForms("sync", lambda action: None, overview(store)[0])
+    html = str(active_run(run, None, run.lease_end, forms, details=True))
     assert "cancelled by bob" in html
     assert "Waiting" not in html
 
