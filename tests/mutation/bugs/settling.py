@@ -1,5 +1,6 @@
 """Deliberate bugs in the account of the slots that did not run."""
 
+from leaselib._model.rules import update_metadata
 from tests.mutation.detectors import Workday
 from tests.mutation.table import bug, edit, wrapper
 
@@ -102,3 +103,9 @@ edit(
     "return False",
     Workday("L22", first=2_000),
 )
+
+
+@wrapper("_model.rules.claims:record_due", Workday("S40", first=2_000))
+def started_slot_is_also_listed(original, job, request, now_ms):
+    job = original(job, request, now_ms)
+    return update_metadata(job, {"lost": job.metadata.get("lost") or [[request.slot_ms, request.slot_ms, "late", 1]]})

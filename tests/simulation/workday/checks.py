@@ -11,7 +11,7 @@ from tests.simulation.workday import workers
 from tests.simulation.workday.alert_checks import check_alerts
 from tests.simulation.workday.client_checks import check_clients
 from tests.simulation.workday.day import POLL_MS, START_UP_MS, source_of
-from tests.simulation.workday.ledger import check_ledger
+from tests.simulation.workday.ledger import check_ledger, listed_slots
 from tests.simulation.workday.plan import (
     CODE,
     DEFAULT_MAX_LATE_MS,
@@ -344,7 +344,9 @@ def _check_records(day, job):
     for call in day.entries("call", job):
         if call.attempt > 1 or call.is_manual:
             continue
-        if day.is_recorded_as_lost(job, call.slot_ms):
+        # The time of a one-off can lie between two lost slots of an earlier schedule.
+        is_lost = day.is_recorded_as_lost(job, call.slot_ms)
+        if is_lost and any(call.slot_ms in listed_slots(record) for record in day.entries("record", job)):
             yield Violation("S40", f"slot {call.slot_ms} of {job} ran at {call.at_ms}, but is recorded as lost")
         skips = [one for one in day.entries("event", job) if one.name == "skip" and one.slot_ms == call.slot_ms]
         if call.reason == "catch-up" and any(one.reason == "overlap" and one.at_ms < call.at_ms - 100 for one in skips):
