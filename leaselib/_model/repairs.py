@@ -173,9 +173,12 @@ def cover(state: JobState, run: Record | None, *, covers_missed: bool) -> dict[s
     covered = _covered_times(state, run, covers_missed=covers_missed)
     if not covered:
         return {}
-    changes = lost_slots.remove_within(state.facts, covered)
+    # A one-off that is put for a past time can precede slots that were lost while the job recurred.
+    changes = lost_slots.remove_within(state.facts, covered if covers_missed else covered[:1])
+    after = _with_changes(state, changes)
     for key, request in run_requests.queued(state, covered.stop).items():
-        if request.rerun_of_ms is not None and request.rerun_of_ms in covered:
+        slot_ms = request.rerun_of_ms
+        if slot_ms is not None and slot_ms in covered and not lost_slots.is_lost(after, slot_ms):
             changes[key] = None
     if not is_repaired_by_one_run(state):  # Only this instance knows that the failures are covered.
         later_ms = [slot_ms for slot_ms in state.facts.failure_slots if slot_ms not in covered]

@@ -128,3 +128,9 @@ def test_last_slot_needs_a_rerun_if_it_can_no_longer_start(state, is_missed):
     review = repairs.review(state, [])
     assert review.needs(8 * M, NOW) == is_missed
     assert review.latest_slot_ms(NOW) == (8 * M if is_missed else None)
+
+
+@pytest.mark.parametrize("rerun_of", [None, 7 * M])
+def test_one_off_for_a_past_time_covers_no_slot_that_was_lost_while_the_job_recurred(rerun_of):
+    state = stored_job(text=ONCE, lost=[lost(7, 7), lost(9, 10)], **queued(9 * M))
+    assert repairs.cover(state, run(NOW, rerun_of=rerun_of), covers_missed=False) == {}
