@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
+from contextvars import ContextVar
 from datetime import datetime, timedelta, tzinfo
 from itertools import islice
 from types import MappingProxyType
@@ -77,6 +78,11 @@ _log = get_logger("leaselib.scheduler")
 
 RunningAttempt = Run
 """The type of the items in `Scheduler.running`."""
+
+_around_run_forever: ContextVar[Callable[[Scheduler], AbstractContextManager[object]]] = ContextVar(
+    "leaselib_around_run_forever", default=nullcontext
+)
+"""What the command that runs this program adds to `run_forever()`, such as a liveness probe."""
 
 
 class Scheduler(ForeignMethodHints):
@@ -884,7 +890,7 @@ class Scheduler(ForeignMethodHints):
     def run_forever(self) -> None:
         """Start the scheduler and block until it stops. In the main thread, SIGTERM and SIGINT stop it."""
         imports.expose_modules_being_imported()
-        with signals.catch_stop_signals() as signal_received:
+        with _around_run_forever.get()(self), signals.catch_stop_signals() as signal_received:
             self.start()
             while self._is_started() and not signal_received():
                 clock.sleep(STOP_POLL_INTERVAL_S)

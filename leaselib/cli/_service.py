@@ -3,45 +3,51 @@
 from __future__ import annotations
 
 import logging
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 
 from leaselib.cli._output import flush_each_line, print_error
-from leaselib.scheduler import Scheduler
+from leaselib.scheduler import Scheduler, _around_run_forever
 
 LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 WORKER_STOP_TIMEOUT_MS = 25_000
-"""Kubernetes, Heroku and ECS kill a process 30 seconds after SIGTERM."""
-MAX_NAMED_JOBS = 10
+"""Plain functions cannot be handed over, so they get most of the 30 seconds that Kubernetes, Heroku and ECS allow."""
+MAX_ANNOUNCED_JOBS = 10
 
 
-def serve(scheduler: Scheduler, health_port: int | None) -> None:
-    """Run the scheduler until a stop signal."""
+@contextmanager
+def service(health_port: int | None, default_stop_timeout_ms: int | None = None) -> Iterator[None]:
+    """Make `run_forever()` serve the probe and announce its stop, even if a module calls it while it is imported."""
+
+    @contextmanager
+    def around_run_forever(scheduler: Scheduler) -> Iterator[None]:
+        logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)  # This has no effect if the program has done so.
+        scheduler._on_stop_signal = partial(_announce_wait, scheduler)
+        if default_stop_timeout_ms is not None and scheduler._has_default_stop_timeout:
+            scheduler._stop_timeout_ms = default_stop_timeout_ms
+        with ExitStack() as stack:
+            if health_port is not None:
+                from leaselib.cli._liveness import liveness_probe  # Importing http.server would slow every command.
+
+                stack.enter_context(liveness_probe(health_port, scheduler.health))
+            yield
+
     flush_each_line()
-    logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)  # This has no effect if the program has done so.
-    scheduler._on_stop_signal = partial(_announce_wait, scheduler)
-    with ExitStack() as stack:
-        if health_port is not None:
-            from leaselib.cli._liveness import liveness_probe  # Importing http.server would slow every command.
-
-            stack.enter_context(liveness_probe(health_port, scheduler.health))
-        scheduler.run_forever()
-
-
-def serve_as_worker(scheduler: Scheduler, health_port: int | None) -> None:
-    """Serve with a default stop timeout that lets plain functions finish, because they cannot be handed over."""
-    if scheduler._has_default_stop_timeout:
-        scheduler._stop_timeout_ms = WORKER_STOP_TIMEOUT_MS
-    serve(scheduler, health_port)
+    token = _around_run_forever.set(around_run_forever)
+    try:
+        yield
+    finally:
+        _around_run_forever.reset(token)
 
 
 def _announce_wait(scheduler: Scheduler) -> None:
     names = sorted({run.job for run in scheduler.running})
     if not names:
         return
-    more = f" and {len(names) - MAX_NAMED_JOBS} more" if len(names) > MAX_NAMED_JOBS else ""
+    more = f" and {len(names) - MAX_ANNOUNCED_JOBS} more" if len(names) > MAX_ANNOUNCED_JOBS else ""
     with suppress(OSError):  # After SIGHUP, the terminal is gone.
         print_error(
             f"Stopping. Waiting up to {scheduler._stop_timeout_ms / 1000:g} s (stop_timeout) for running jobs: "
-            f"{', '.join(names[:MAX_NAMED_JOBS])}{more}."
+            f"{', '.join(names[:MAX_ANNOUNCED_JOBS])}{more}."
         )

@@ -35,7 +35,7 @@ from leaselib._util import clock
 from leaselib.cli import _arguments
 from leaselib.cli._open_files import make_room_for_commands
 from leaselib.cli._output import ExitCode, print_error, print_lines
-from leaselib.cli._service import serve
+from leaselib.cli._service import service
 from leaselib.cli._table import Row, format_table
 from leaselib.context import RunContext
 from leaselib.errors import Aborted, ConfigurationError, LeaselibError
@@ -134,7 +134,8 @@ def _run(args: argparse.Namespace) -> ExitCode:
     if sys.platform != "win32" and os.getpid() == 1:
         # The first process of a container inherits the daemons that commands leave. This lets the kernel collect them.
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)
-    serve(scheduler, args.health_port)
+    with service(args.health_port):
+        scheduler.run_forever()
     return ExitCode.SUCCESS
 
 

@@ -25,8 +25,8 @@ from types import ModuleType
 from leaselib._process import signals
 from leaselib._util.validation import clean_text
 from leaselib.cli import _arguments
-from leaselib.cli._output import ExitCode, flush_each_line, print_error
-from leaselib.cli._service import serve_as_worker
+from leaselib.cli._output import ExitCode, print_error
+from leaselib.cli._service import WORKER_STOP_TIMEOUT_MS, service
 from leaselib.errors import ConfigurationError
 from leaselib.scheduler import Scheduler
 
@@ -51,11 +51,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 @signals.exit_on_signals()
 def run(args: argparse.Namespace) -> ExitCode:
-    if args.scheduler is not None:
-        serve_as_worker(args.scheduler, args.health_port)
-        return ExitCode.SUCCESS
-    module_name, name = _parse_target(args.target)
-    flush_each_line()  # The module may run the scheduler itself.
+    with service(args.health_port, WORKER_STOP_TIMEOUT_MS):
+        if args.scheduler is None:
+            return _load_and_run(args.target)
+        args.scheduler.run_forever()
+    return ExitCode.SUCCESS
+
+
+def _load_and_run(target: str) -> ExitCode:
+    module_name, name = _parse_target(target)
     sys.path.insert(0, str(Path.cwd()))
     try:
         scheduler = _find_scheduler(_import(module_name), name)
@@ -68,7 +72,7 @@ def run(args: argparse.Namespace) -> ExitCode:
     if scheduler._process.was_stopped:  # The module itself has called run_forever(), until SIGTERM.
         print_error(f"Exiting, because {module_name} ran and stopped the scheduler while it was imported.")
     else:
-        serve_as_worker(scheduler, args.health_port)
+        scheduler.run_forever()
     return ExitCode.SUCCESS
 
 

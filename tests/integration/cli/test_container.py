@@ -31,6 +31,7 @@ def report():
 """
 FILES = {
     "plain.py": "import os, leaselib\nscheduler = leaselib.Scheduler(os.environ['LEASELIB_URL'])" + JOB,
+    "script.py": "from plain import scheduler\nscheduler.run_forever()",
     "impatient.py": "import leaselib\nscheduler = leaselib.Scheduler('sqlite:///jobs.db', stop_timeout=10)" + JOB,
     "app.py": "import flask\nfrom leaselib.integrations.flask import Jobs\napp = flask.Flask(__name__)\n"
     "app.config['LEASELIB_URL'] = 'sqlite:///jobs.db'\nscheduler = Jobs(app)" + JOB,
@@ -97,6 +98,7 @@ def test_invalid_port(cli, port):
     ("command", "timeout_s"),
     [
         ("leaselib worker plain", 25),
+        ("leaselib worker script", 25),
         ("flask leaselib worker", 25),
         ("django leaselib worker --settings settings", 25),
         ("leaselib worker impatient", 10),
