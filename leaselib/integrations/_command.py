@@ -57,9 +57,10 @@ def run(
 def _run_on_store(scheduler: Scheduler, url: str | None, arguments: Sequence[str], program: Sequence[str]) -> int:
     """Use the scheduler's own store if no URL leads to it: it is an object, simulated, or has uncommitted jobs."""
     is_test = scheduler._is_simulated() or detection.is_django_test()
+    url = url or os.environ.get(URL_VARIABLE) or None
     if url is not None and not is_test:
         return run_command(arguments, url, host_program=program, scheduler=scheduler)
-    url = "memory://" if scheduler._is_simulated() else url or os.environ.get(URL_VARIABLE) or STORE_OBJECT_URL
+    url = "memory://" if scheduler._is_simulated() else url or STORE_OBJECT_URL
     code = run_command(arguments, url, scheduler.store, () if is_test else program, scheduler)
     scheduler._poll_stored_jobs()
     return code
