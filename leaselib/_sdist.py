@@ -1,4 +1,7 @@
-"""The setuptools command that builds the source distribution. Only setup.cfg refers to this module."""
+"""The setuptools command that builds the source distribution. Only setup.cfg refers to this module.
+
+It takes the place of a MANIFEST.in, because the project keeps a fixed set of files at its top level.
+"""
 
 from setuptools.command.sdist import sdist
 

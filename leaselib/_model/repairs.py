@@ -52,7 +52,7 @@ class Review(NamedTuple):
         distinct_ms = [slot_ms for slot_ms in dict.fromkeys(reversed(slots_ms)) if slot_ms is not None][::-1]
         return distinct_ms[-1:] if is_repaired_by_one_run(self.state) else distinct_ms
 
-    def unattended_slots_ms(self, now_ms: int) -> list[int]:
+    def slots_to_report_ms(self, now_ms: int) -> list[int]:
         """Return the failed slots to point out, oldest first: those that are neither being rerun nor listed as lost."""
         slots_ms = {run.original_ms for run in self.open_failures}.intersection(self.failed_slots_ms(now_ms))
         slots_ms -= run_requests.slots_being_rerun(self.state, now_ms)

@@ -26,7 +26,7 @@ def read_failed_slots(store: Store, states: Iterable[JobState], now_ms: int, tim
     found = {}
     for batch in batched(filter(repairs.may_have_open_failures, states), _JOBS_PER_BATCH):
         for review in read_reviews(store, batch, repairs.REVIEWED_RUNS, timeout):
-            if slots_ms := review.unattended_slots_ms(now_ms):
+            if slots_ms := review.slots_to_report_ms(now_ms):
                 found[review.state.job] = tuple(map(from_ms, slots_ms))
     return found
 

@@ -108,7 +108,7 @@ def _complete_since_ms(state: JobState, runs: list[Run]) -> int | None:
     slots_ms = [to_ms(run.slot) for run in runs]
     if state.facts.has_deleted_runs:
         exempt_ms = {*state.facts.failure_slots, *(run.slot_ms for run in state.unfinished)}
-        # A rerun takes failures off the list, and they stay until they are trimmed.
+        # A repair or dismissal takes failures off the list, but their runs stay until they are trimmed.
         exempt_ms |= {to_ms(run.slot) for run in runs if run.status != "success"}
         slots_ms = [slot_ms for slot_ms in slots_ms if slot_ms not in exempt_ms][_OTHER_SURVIVORS:]
     return min(slots_ms, default=None)

@@ -32,7 +32,7 @@ def plan_dismissal(state: JobState, review: repairs.Review, target: Target, now_
     if target == "failures":
         has_failures = bool(needed_ms) or facts.has_failed
         changes = _NO_FAILURES if has_failures else {}
-        return _dismissal(state, changes, len(needed_ms) or 1)
+        return _dismissal(state, changes, len(needed_ms) or 1)  # A job can count as failed without needing a rerun.
 
     failed_ms = needed_ms | {run.original_ms for run in review.failures}
     if target == "lost":

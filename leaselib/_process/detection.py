@@ -89,7 +89,8 @@ def disabled_reason() -> str | None:
 def _is_run_here_command() -> bool:
     """Read the command line, because an application may call `start()` before its framework runs the command."""
     arguments = iter(sys.argv[1:])
-    return all(word in arguments for word in ("leaselib", "run", "--here"))  # In this order.
+    # Each test consumes the iterator, so the words must come in this order.
+    return all(word in arguments for word in ("leaselib", "run", "--here"))
 
 
 def _is_disabled_by_environment() -> bool:

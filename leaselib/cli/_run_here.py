@@ -12,6 +12,7 @@ from leaselib._model.lost_slots import describe_dropped
 from leaselib._model.records import JobState
 from leaselib._model.slots import is_waiting_one_off
 from leaselib._operations.manual_runs import ManualRuns
+from leaselib._operations.settling import describe_losses
 from leaselib._process import signals
 from leaselib._runtime.failures import Failure
 from leaselib._runtime.single_run import SingleRunEngine, load_job
@@ -90,9 +91,8 @@ def _clear_the_way(store: Store, job: LoadedJob, args: argparse.Namespace) -> No
     if settlement is None or "lost" not in settlement.changes or job.options.covers_missed:
         return
     warning = (
-        f"Job {job.name!r} has slots since {format_iso(from_ms(settlement.skipped[0].first_ms))} that no instance has "
-        f"started. They are now listed as lost. Run them with {suggest_command('rerun --lost', job.name)} or, if this "
-        f"run does their work, drop them with {suggest_command('dismiss', job.name)}."
+        f"Job {job.name!r} {describe_losses(settlement)} Run them with {suggest_command('rerun --lost', job.name)} or, "
+        f"if this run does their work, drop them with {suggest_command('dismiss', job.name)}."
     )
     print_warnings([warning, describe_dropped(settlement.dropped)] if settlement.dropped else [warning])
 
