@@ -3,6 +3,7 @@
 from collections import Counter
 
 from tests.simulation.plan import OPERATOR_ACTIONS
+from tests.support.history.job_model import has_lapsed
 
 BRANCHES = (
     # Claims
@@ -65,7 +66,7 @@ def _claim_branches(entry):
         is_foreign_run = outcome == "running" and record.token != entry.token
         if is_foreign_run and entry.request.takeover_of is None and not record.live(entry.now_ms):
             yield "late duplicate"
-    elif record.started_ms == entry.now_ms and not record.has_lapsed:
+    elif record.started_ms == entry.now_ms and not has_lapsed(record):
         yield "won"
         yield record.reason
         if record.attempt > 1 and record.checkpoint is not None:

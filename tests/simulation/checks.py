@@ -15,6 +15,7 @@ from tests.simulation.store import SimulatedStore
 from tests.support import history
 from tests.support.harness import START_MS
 from tests.support.history import Violation, guarantees, liveness, processes
+from tests.support.history.job_model import has_lapsed
 
 AFTERMATH_MS = 15_000
 """After a fault ends, timeouts, backoff and deferred claims can delay a takeover for this long."""
@@ -197,7 +198,7 @@ def _was_rightly_lost(cluster, job, slot_ms, by_ms):
         if event.reason == "missed" and at_ms <= by_ms and (job.name, slot_ms) in _skipped_slots(cluster, event):
             options = member.spec(job).options
             runs = _unfinished_runs(cluster, job.name, at_ms) if options.overlap == "skip" else []
-            is_lapsed = any(run.has_lapsed and run.slot_ms < slot_ms <= run.started_ms for run in runs)
+            is_lapsed = any(has_lapsed(run) and run.slot_ms < slot_ms <= run.started_ms for run in runs)
             return is_lapsed or at_ms >= slot_ms + options.catch_up_ms
     return False
 
@@ -205,7 +206,7 @@ def _was_rightly_lost(cluster, job, slot_ms, by_ms):
 def _was_held_briefly(cluster, job, slot_ms, since_ms):
     """Return whether a slot waited no longer than it may for an earlier slot's run, which started after it was due."""
     for run in _unfinished_runs(cluster, job, since_ms + REQUEST_ALLOWANCE_MS):
-        started_ms = run.start_of_attempt_ms(1)
+        started_ms = (*run.past, run)[0].started_ms
         if run.live(since_ms) and run.slot_ms < slot_ms <= started_ms:
             until_ms = started_ms + min(slot_ms - run.slot_ms, MAX_HOLD_MS) + REQUEST_ALLOWANCE_MS
             claims = [((entry.job, entry.slot_ms), entry.now_ms) for entry in _claims(cluster.entries)]
@@ -291,7 +292,7 @@ def _check_manual_runs(cluster):
     started = Counter()
     for entry in _claims(cluster.entries):
         for record in entry.puts:
-            is_start = record.started_ms == entry.now_ms and not record.has_lapsed
+            is_start = record.started_ms == entry.now_ms and not has_lapsed(record)
             if record.reason == "manual" and record.token == entry.token and is_start:
                 started[entry.job] += 1
     for job, count in started.items():

@@ -18,6 +18,7 @@ from tests.simulation.plan import DISTURBANCES, MAX_REQUEST_MS, SLOWDOWNS
 from tests.simulation.store import SimulatedStore
 from tests.support.harness import START_MS, StoreClock, Work, World
 from tests.support.history import Entry, History, JobProfile
+from tests.support.history.job_model import has_lapsed
 
 
 class Cluster(World):
@@ -175,7 +176,7 @@ class Cluster(World):
         if entry.op == "release" and entry.puts and self._owner(entry.token).stopped_ms is not None:
             self.stop_releases.append((entry.job, entry.slot_ms))
         won = entry.response.record if entry.op == "claim" and entry.response.outcome == "won" else None
-        if won is not None and won.started_ms == entry.now_ms and not won.has_lapsed:
+        if won is not None and won.started_ms == entry.now_ms and not has_lapsed(won):
             self.record_fact("decided", self._owner(entry.token), entry.response.record, overlap=entry.request.overlap)
             self._record_passing_checks(entry.response.record)
 

@@ -21,6 +21,7 @@ from urllib.parse import parse_qs, unquote, urlsplit, urlunsplit
 from leaselib._model.records import ClaimRequest, PastAttempt, Record
 from leaselib.stores.redis._codec import decode_record
 from tests.support.history.base import Entry, JobProfile
+from tests.support.history.job_model import has_lapsed
 
 COLUMNS = (
     "slot_ms", "status", "attempt", "handovers", "token", "runner", "fence", "lease_ms", "lease_end_ms", "released",
@@ -237,7 +238,7 @@ def _same_transaction(first: Record | None, record: Record | None) -> bool:
     if first is None:
         return record is None
     started = first.status == "running" and first.lease_end_ms == first.started_ms + first.lease_ms
-    if first.has_lapsed:  # The renewal that ends a lapse has the same times as a start.
+    if has_lapsed(first):  # The renewal that ends a lapse has the same times as a start.
         return False
     if record is None:
         return started

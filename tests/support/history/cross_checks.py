@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from leaselib._model.records import Record
 from tests.support.history.base import History, Violation
+from tests.support.history.job_model import has_lapsed
 from tests.support.history.processes import Attempt
 
 
@@ -17,7 +18,7 @@ def check(history: History, attempts: dict[str, Attempt]) -> Iterator[Violation]
     for entry in history.decisions:
         if entry.op == "claim":
             for record in entry.puts:
-                is_start = record.started_ms == entry.now_ms and not record.has_lapsed
+                is_start = record.started_ms == entry.now_ms and not has_lapsed(record)
                 if record.token == entry.token and is_start and record.status == "running":
                     won.setdefault(entry.token, []).append(record)
         elif entry.op == "finish" and entry.response is True:

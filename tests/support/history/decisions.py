@@ -13,7 +13,15 @@ from dataclasses import dataclass
 from leaselib._model.records import ClaimRequest, ClaimResponse, Record, truncate_error
 from tests.support.history import job_record
 from tests.support.history.base import Entry, Violation
-from tests.support.history.job_model import EARLY_MS, LATE_TOLERANCE_MS, TRIM_MARGIN_MS, JobModel, is_one_off, stays_due
+from tests.support.history.job_model import (
+    EARLY_MS,
+    LATE_TOLERANCE_MS,
+    TRIM_MARGIN_MS,
+    JobModel,
+    has_lapsed,
+    is_one_off,
+    stays_due,
+)
 
 Problems = Iterator[tuple[str, str]]
 
@@ -349,7 +357,7 @@ def _expected_leases(job: JobModel, entry: Entry, record: Record) -> tuple[int, 
         moves_lease = (record.lease_end_ms, record.released) != (before.lease_end_ms, before.released)
         if record.status != "running" or not moves_lease or before.lease_end_ms > entry.now_ms:
             return before.started_ms, before.past
-        if any(past.number == before.attempt for past in before.past):  # Only an attempt's first lapse is added.
+        if has_lapsed(before):  # Only an attempt's first lapse is added.
             return entry.now_ms, before.past
     outcome = "handed-over" if before.released else "expired"
     closed = (before.attempt, before.runner, before.started_ms, before.lease_end_ms, outcome)

@@ -23,6 +23,11 @@ def counted_starts(run) -> int:
     return run.attempt - completed_handovers
 
 
+def has_lapsed(run: Record) -> bool:
+    """Return whether a run's past holds an expired lease of its current attempt."""
+    return any(past.number == run.attempt for past in run.past)
+
+
 def is_one_off(request: ClaimRequest) -> bool:
     """Return whether a claim is for the last slot of a stored job."""
     return request.version is not None and request.sets_due and request.next_slot_ms is None
@@ -31,8 +36,8 @@ def is_one_off(request: ClaimRequest) -> bool:
 def stays_due(entry: Entry) -> bool:
     """Return whether a refusal leaves a one-off, or a slot of the blocking run's lapse, due without a skip."""
     outcome, run = entry.response.outcome, entry.response.record
-    has_lapsed = outcome == "overlap" and run is not None and run.attempt in [past.number for past in run.past]
-    if has_lapsed and run.slot_ms < entry.slot_ms <= run.started_ms <= entry.now_ms + EARLY_MS:
+    is_after_lapse = outcome == "overlap" and run is not None and has_lapsed(run)
+    if is_after_lapse and run.slot_ms < entry.slot_ms <= run.started_ms <= entry.now_ms + EARLY_MS:
         return True
     return is_one_off(entry.request) and outcome in ("overlap", "paused", "superseded", "late")
 
