@@ -19,8 +19,9 @@ from typing import Any, NamedTuple
 
 from leaselib._model import lost_slots, registry, rules, run_requests
 from leaselib._model.metadata import LAST_REQUEST_KEY, REPAIRED, REPETITION_ID_PREFIX, RunRequest
-from leaselib._model.records import IMPORT_RUNNER, JobRecord, JobState, Record
+from leaselib._model.records import IMPORT_RUNNER, JobState, Record
 from leaselib._model.requests import GetRun, ListRuns, Request
+from leaselib._model.rules.jobs import with_changes
 from leaselib._model.slots import has_slot, is_waiting_one_off, schedule_of
 from leaselib.schedules import At, Schedule
 
@@ -70,7 +71,7 @@ class Review(NamedTuple):
         """Return the job without the failures whose work is done. An export lacks the history that shows this."""
         if is_waiting_one_off(self.state):
             return self.state
-        return _with_changes(self.state, {"failures": [run.slot_ms for run in self.open_failures] or None})
+        return with_changes(self.state, {"failures": [run.slot_ms for run in self.open_failures] or None})
 
 
 # The kinds of job
@@ -136,14 +137,10 @@ def review(state: JobState, responses: Iterable[RunsResponse], custom: Schedule 
     last_success = successes[-1] if successes else None
 
     changes = _record_reruns(state, runs, successes, custom)
-    changes |= cover(_with_changes(state, changes), last_success, covers_missed=has_covers_missed(state))
-    after = _with_changes(state, changes)
+    changes |= cover(with_changes(state, changes), last_success, covers_missed=has_covers_missed(state))
+    after = with_changes(state, changes)
     failures = [runs[slot_ms] for slot_ms in kept_failures_ms(after) if slot_ms in runs]
     return Review(after, failures, _open_failures(after, failures, last_success), changes)
-
-
-def _with_changes(state: JobState, changes: Mapping[str, object]) -> JobState:
-    return state._replace(metadata=rules.update_metadata(JobRecord(metadata=state.metadata), changes).metadata)
 
 
 def _record_reruns(
@@ -175,7 +172,7 @@ def cover(state: JobState, run: Record | None, *, covers_missed: bool) -> dict[s
         return {}
     # A one-off that is put for a past time can precede slots that were lost while the job recurred.
     changes = lost_slots.remove_within(state.facts, covered if covers_missed else covered[:1])
-    after = _with_changes(state, changes)
+    after = with_changes(state, changes)
     for key, request in run_requests.queued(state, covered.stop).items():
         slot_ms = request.rerun_of_ms
         if slot_ms is not None and slot_ms in covered and not lost_slots.is_lost(after, slot_ms):

@@ -87,7 +87,9 @@ def _show_output() -> None:
 
 def _clear_the_way(store: Store, job: LoadedJob, args: argparse.Namespace) -> None:
     action = ManualRuns(store, actor=args.actor, reason=args.reason, timeout=args.timeout)
-    settlement = action.prepare_own_run(job.name, args.wait, allows_overlap=job.options.overlap == "allow")
+    settlement = action.prepare_own_run(
+        job.name, job.schedule.describe(), args.wait, allows_overlap=job.options.overlap == "allow"
+    )
     if settlement is None or "lost" not in settlement.changes or job.options.covers_missed:
         return
     warning = (

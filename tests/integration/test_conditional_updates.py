@@ -133,7 +133,7 @@ def run_now_and_give_up(store, name):
 
 def prepare_run_here(store, name):
     action = manual_runs.ManualRuns(store, actor=name, reason="", timeout=10)
-    settlement = action.prepare_own_run(JOB, wait=60, allows_overlap=False)
+    settlement = action.prepare_own_run(JOB, MINUTELY.describe(), wait=60, allows_overlap=False)
     return settlement and settlement.skipped
 
 

@@ -19,7 +19,7 @@ from leaselib._model.metadata import (
     run_requests_of,
     schedule_override_of,
 )
-from leaselib._model.records import ClaimRequest, JobRecord, Record
+from leaselib._model.records import ClaimRequest, JobRecord, JobState, Record
 from leaselib._model.rules.limits import (
     LATE_TOLERANCE_MS,
     MAX_KEPT_FAILURES,
@@ -216,6 +216,11 @@ def update_metadata(job: JobRecord, changes: Mapping[str, object]) -> JobRecord:
     if None in metadata.values():
         metadata = {key: value for key, value in metadata.items() if value is not None}
     return JobRecord(job.fence, job.floor_ms, job.ended, metadata)  # type: ignore[arg-type]
+
+
+def with_changes(state: JobState, changes: Mapping[str, object]) -> JobState:
+    """Return a copy of a job's state as it would be after a metadata update."""
+    return state._replace(metadata=update_metadata(JobRecord(metadata=state.metadata), changes).metadata)
 
 
 def purge(job: JobRecord, slots: tuple[int, ...], has_other_runs: bool, now_ms: int) -> JobRecord | None:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from leaselib._model import registry, rules
 from leaselib._model.checkpoints import encode_payload
 from leaselib._model.metadata import REQUEST_KEY_PREFIX, short_digest
-from leaselib._model.records import IMPORT_RUNNER, ClaimRequest, JobRecord, JobState
+from leaselib._model.records import IMPORT_RUNNER, ClaimRequest, JobState
 from leaselib._model.requests import Finish, Heartbeat, Release, Request
+from leaselib._model.rules.jobs import with_changes
 from leaselib._model.run_input import RunInput
 from leaselib._model.run_requests import after_caller_left
 from leaselib._operations.pause_plans import bulk_pause_changes, pause_changes
@@ -131,7 +132,7 @@ def plan_restore(job: JobItem, state: JobState, now_ms: int) -> Change:
     else:  # The first instance accounts for the slots from the due one on.
         changes = {"due": job.code_due_ms, registry.IMPORTED_SCHEDULE_KEY: job.code_schedule}
         changes.update(removed=job.hidden_until_ms and now_ms, expires=job.hidden_until_ms)
-    created = state._replace(metadata=rules.update_metadata(JobRecord(metadata=state.metadata), changes).metadata)
+    created = with_changes(state, changes)
     changes |= queue_changes(created, job.reruns, now_ms) | _started_reruns(job)
     if job.pause is not None:
         changes |= bulk_pause_changes(job.pause, job.own_pause) if job.is_bulk_pause else pause_changes(job.pause)

@@ -13,10 +13,12 @@ import pytest
 from flask import Flask, current_app
 
 from leaselib import At, Cron, Every, Scheduler
+from leaselib._util.clock import to_ms
 from leaselib.cli import _run_here
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
 from tests.support.cli import CommandResult
+from tests.support.job_records import Records
 from tests.support.terminal import TerminalProcess
 from tests.support.waiting import until
 
@@ -146,6 +148,13 @@ def test_slots_that_the_run_supersedes_are_listed(shop, db, options, lost):
     result = shop.run("digest")
     assert (result.code, shop.calls, lost_count(db.store, "digest")) == (0, ["all"], lost)
     assert ("listed as lost" in result.err) is bool(lost)
+
+
+def test_due_slot_is_listed_even_if_no_instance_has_registered_the_job(shop, db):
+    due = db.store.now().replace(microsecond=0) - timedelta(minutes=5)
+    shop.define(lambda: None, Every(hours=1, start=due))
+    Records(db.store).update("report", due=to_ms(due))
+    assert (shop.run().code, lost_count(db.store, "report")) == (0, 1)
 
 
 def test_success_covers_missed_slots(shop, db):
