@@ -155,6 +155,7 @@ def create_app(**config: object) -> Flask:
     app = Flask(__name__)
     database_url = os.environ.get("DATABASE_URL") or f"sqlite:///{app.root_path}/db.sqlite3"
     app.config["SQLALCHEMY_DATABASE_URI"] = database_url
+    app.config["SQLALCHEMY_ENGINE_OPTIONS"] = {"pool_pre_ping": True}  # Jobs then survive a restart of the database.
     app.config["LEASELIB_URL"] = os.environ.get("LEASELIB_URL") or database_url
     app.config["LEASELIB_START"] = os.environ.get("LEASELIB_START")
     app.config["MAIL_TO"] = os.environ.get("MAIL_TO", "admin@example.com")
