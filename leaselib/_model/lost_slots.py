@@ -15,6 +15,8 @@ from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_iso
 from leaselib.schedules import Schedule
 
+NEEDS_NO_RERUN = "The job's next success does this work, so it needs no rerun."
+"""The explanation in the `skip` event when a job with `covers_missed` loses slots."""
 GUARD_KEY = "lost_at"
 """What an update of the list must expect, because stores cannot compare the list itself. Every update changes it."""
 

@@ -7,6 +7,7 @@ from collections import Counter
 from datetime import datetime, timedelta
 from functools import cache
 
+from leaselib._model.lost_slots import NEEDS_NO_RERUN
 from leaselib._model.metadata import LOST_REASONS, MAX_SKIP_COUNT, format_skip_count
 from leaselib._runtime.failures import Failure, describe_error
 from leaselib._util.formatting import escape
@@ -61,7 +62,7 @@ class EventLog:
         level = _level_for(event.name, event.reason, event.error is not None)
         if event.handed_over or (_is_loss(event.name, event.reason) and self._count_loss(event)):
             level = logging.INFO
-        needs_advice = level == logging.WARNING and _is_loss(event.name, event.reason)
+        needs_advice = level == logging.WARNING and _is_loss(event.name, event.reason) and event.error != NEEDS_NO_RERUN
         _write(event, level, failure, _explain_loss(event) if needs_advice else "")
 
     def _count_loss(self, event: Event) -> bool:

@@ -45,3 +45,15 @@ def test_failing_repair_ends_and_can_be_dismissed(seed):
         status = day.command("status")
     assert "0 failed" in status
     assert "rerun" not in status
+
+
+@pytest.mark.parametrize("seed", [0, 1], ids=["code", "stored"])
+def test_log_suggests_a_rerun_only_for_the_job_that_needs_one(seed, caplog):
+    day = bad_day.Day(seed)
+    with day.simulation as simulation:
+        day.app.put_recurring_jobs()
+        simulation.advance(seconds=70)
+        day.downtime()
+        simulation.advance(seconds=1)
+    messages = {record.job: record.getMessage() for record in caplog.records if getattr(record, "event", "") == "skip"}
+    assert {job: "--lost" in text for job, text in messages.items()} == {"report": True, "export": False}
