@@ -33,6 +33,7 @@ def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
         ("memory", 11, 5),
         ("memory", 16, 5),
         ("memory", 603, 5),  # Other runs do the work of failed one-offs and extra runs.
+        ("memory", 634, 1),  # A source spends its turns on claims that the store refuses.
         ("memory", 1_000, 5),
         ("memory", 1_005, 5),
         ("memory", 1_610, 1),  # A dismissal overtakes a rerun, and a job with a failed slot becomes a one-off.

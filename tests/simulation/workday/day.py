@@ -30,6 +30,8 @@ class Instance:
     calls: list[SimpleNamespace] = field(default_factory=list)
     wasted_turns: list[tuple[int, str]] = field(default_factory=list)
     """When a source's turn went to a claim whose job or request had changed meanwhile, and which source it was."""
+    refused_claims: list[SimpleNamespace] = field(default_factory=list)
+    """Its claims for slots that had already started or were paused. Each has also used a turn."""
 
 
 @dataclass
@@ -116,6 +118,9 @@ class Day:
                 instance.calls.append(entry)
             elif entry.kind == "claim" and entry.outcome in ("rescheduled", "gone") and instance is not None:
                 instance.wasted_turns.append((entry.at_ms, source_of(entry.job)))
+            elif entry.kind == "claim" and entry.outcome in ("running", "finished", "paused") and instance is not None:
+                entry.source = source_of(entry.job)
+                instance.refused_claims.append(entry)
             elif entry.kind == "down":
                 instance.until_ms = entry.at_ms
             if entry.kind in ("add", "remove") and (ended := current.pop((instance.name, entry.job), None)):

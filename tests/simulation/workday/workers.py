@@ -64,6 +64,7 @@ def _passed_over(instance, source, slot_ms, since_ms, until_ms, is_short):
     """Look for consecutive starts of younger slots of the same source, or of sources that had at least as many runs."""
     passed = []
     wasted_ms = [at_ms for at_ms, one in instance.wasted_turns if one == source]
+    wasted_ms += [one.at_ms for one in instance.refused_claims if one.source == source and one.slot_ms <= slot_ms]
     for call in _new_runs(instance, since_ms, until_ms):
         if passed and any(passed[-1].at_ms <= at_ms <= call.at_ms for at_ms in wasted_ms):
             passed.clear()
