@@ -18,12 +18,14 @@ def advise_on_failed_slots(*job: str) -> str:
     )
 
 
-def print_failed_slots(failed_slots: FailedSlots) -> None:
+def print_failed_slots(failed_slots: FailedSlots, *, has_failed_stored_jobs: bool = False) -> None:
     """Print a line for each job, and what to do. Print nothing if there are none."""
     jobs = sorted(failed_slots)
     for job in jobs[:MAX_NAMED_JOBS]:
         print_text(f"Job {job}: {describe_failed_slots(failed_slots[job])}.")
     if len(jobs) > MAX_NAMED_JOBS:
         print_text(f"Other jobs with failed slots: {len(jobs) - MAX_NAMED_JOBS:,}.")
-    if jobs:
-        print_text(advise_on_failed_slots(*jobs) if len(jobs) == 1 else advise_on_failed_slots())
+    if len(jobs) > 1 or has_failed_stored_jobs:
+        print_text(advise_on_failed_slots())
+    elif jobs:
+        print_text(advise_on_failed_slots(*jobs))

@@ -60,7 +60,8 @@ def run(args: argparse.Namespace) -> ExitCode:
     if report.capped:
         rerun = suggest_command("rerun --failed")
         print_text(f"This covers the first {report.examined:,} of {total} failed jobs. {rerun} covers all.")
-    print_failed_slots(failed_slots)
+    has_stored = any(group.handler and group.queued < len(group.jobs) for group in report.groups)
+    print_failed_slots(failed_slots, has_failed_stored_jobs=has_stored and args.handler is None)
     return ExitCode.SUCCESS
 
 
