@@ -38,6 +38,7 @@ def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
         ("memory", 1_005, 5),
         ("memory", 1_610, 1),  # A dismissal overtakes a rerun, and a job with a failed slot becomes a one-off.
         ("memory", 1_615, 1),  # A job becomes a one-off whose time lies between two lost slots.
+        ("memory", 1_644, 1),  # A denser schedule replaces a slot that is just due.
         ("memory", 2_000, 20),
         ("sqlite", 2_007, 3),
         ("redis", 2_023, 3),

@@ -36,6 +36,7 @@ edit(
     "if facts.due_ms is None or",
     "if True or facts.due_ms is None or",
     Workday("S42", first=10),
+    Workday("L20", first=1_644),
 )
 edit(
     "schedule_change_ignores_the_end_of_a_handlers_pause",

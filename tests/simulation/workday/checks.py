@@ -138,9 +138,16 @@ def _stored_slots(day):
             later = editions[index + 1 :]
             last_ms = later[0].since_ms if later else day.end_ms
             for slot_ms in edition.definition.slots(edition.since_ms + 1, last_ms):
-                ends_ms = [one.began_ms for one in later if not one.definition.has_slot(slot_ms)]
+                ends_ms = [one.began_ms for one in later if _replaces(one, edition, slot_ms)]
                 ends_ms += [at_ms for at_ms in deletions_ms if at_ms >= edition.since_ms]
                 yield Slot(job, slot_ms, edition.definition, min([*ends_ms, _next_pause_ms(day, job, slot_ms)]))
+
+
+def _replaces(new, old, slot_ms):
+    """Return whether an edition lacks a slot, or is denser and already has a later slot while this one is just due."""
+    interval_ms = new.definition.interval_ms
+    has_later_slot = 0 < interval_ms < old.definition.interval_ms and slot_ms + interval_ms <= new.since_ms
+    return not new.definition.has_slot(slot_ms) or (has_later_slot and new.began_ms - slot_ms <= JUST_DUE_MS)
 
 
 # What became of them
