@@ -344,7 +344,7 @@ def test_work_is_done_once_through_a_failure_a_deploy_and_a_repair(example, exam
             paste(repair)
             until(lambda: all(statuses(job)[0] == "success" for job in [*failing, "nightly-report"]), "the repair", 60)
             assert suggested_repairs() == []
-            assert "Queued" not in paste(repair)
+            assert "Queued 0 reruns" in paste(repair)
 
     report = f"Report for {report_slot.date() - timedelta(days=1)}"
     assert Counter(mailbox.work) == Counter([report, *example.reminders.values()])
