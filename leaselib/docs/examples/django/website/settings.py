@@ -34,7 +34,7 @@ EMAIL_TIMEOUT = 10
 if not EMAIL_HOST:
     EMAIL_BACKEND = "django.core.mail.backends.console.EmailBackend"
 
-LEASELIB = {"TIME_ZONE": TIME_ZONE, "START": os.environ.get("LEASELIB_START")}
+LEASELIB = {"TIME_ZONE": TIME_ZONE, "START": os.environ.get("LEASELIB_START", "true")}
 if store_url := os.environ.get("LEASELIB_URL"):
     LEASELIB["URL"] = store_url
 else:
