@@ -101,8 +101,7 @@ class DueScan:
     def _on_page(self, cursor: Cursor, room: int, limit: int, found: FoundJobs, now_ms: int) -> None:
         """Load the jobs of a page, and read the next page unless this was the last one or enough jobs are loaded."""
         self._in_progress = False
-        startable = (entry for entry in found.jobs if not self._is_stuck(entry, now_ms))
-        room_left = self._load_jobs(startable, room, now_ms)
+        room_left = self._load_jobs(found.jobs, room, now_ms)
         is_last_page = len(found.jobs) != limit
         if room_left is None or is_last_page or self._instance.host.stopping:
             return
@@ -117,6 +116,8 @@ class DueScan:
         store_ms = instance.host.store_ms(now_ms)
         loaded_count = sum(len(shard.stored_jobs) + len(shard.stale_jobs) for shard in instance.shards)
         for entry in entries:
+            if self._is_stuck(entry, now_ms):
+                continue
             is_due = entry.time_ms <= store_ms
             fits = room > 0 if is_due else loaded_count < MAX_EARLY_JOBS
             if not fits:
@@ -124,7 +125,8 @@ class DueScan:
                 return None
             job = instance.find_job(entry.job)
             if job is not None and _is_planned(job, entry):
-                if _waits_for_worker(job):
+                waits_for_worker = job.next_claim is not None and job.next_claim.ticket is not None
+                if waits_for_worker:
                     room -= 1
             elif entry not in self._loaded:
                 self._loaded.add(entry)
@@ -154,10 +156,6 @@ class DueScan:
     def _on_error(self, error: StoreError, now_ms: int) -> None:
         self._in_progress = False
         self.has_more = False
-
-
-def _waits_for_worker(job: LoadedJob) -> bool:
-    return job.next_claim is not None and job.next_claim.ticket is not None
 
 
 def _is_planned(job: LoadedJob, entry: IndexedJob) -> bool:
