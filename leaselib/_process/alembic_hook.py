@@ -28,7 +28,7 @@ def protect_tables() -> None:
     _register_if_loaded()
     if signal := getattr(detection.loaded_module("flask"), "appcontext_pushed", None):
         with suppress(RuntimeError):  # Before Flask 2.3, signals need an optional package.
-            signal.connect(_register_if_loaded)
+            signal.connect(_register_if_loaded, weak=False)  # A weak reference's cleanup can raise at exit.
 
 
 def _register_if_loaded(_app: object = None, **_extra: object) -> None:
