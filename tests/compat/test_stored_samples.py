@@ -39,8 +39,7 @@ class Connection(sqlite3.Connection):
             os._exit(9)
         return super().execute(statement, *args)
 
-connect = sqlite3.connect
-sqlite3.connect = lambda *args, **kwargs: connect(*args, **kwargs, factory=Connection)
+sqlite3.Connection = Connection
 open_store(sys.argv[1]).ping()
 """
 

@@ -1,6 +1,6 @@
 """The dashboard in Chromium: automatic refresh, forms and accessibility."""
 
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from importlib import resources
 
 import pytest
@@ -297,12 +297,12 @@ def test_action_is_refused_once_permission_is_withdrawn(page, store, action):
     else:
         finished = store.add_run("sync", "failed")
         store.add_run("sync", "running")
-        Records(store).lose("sync", finished.slot)
+        Records(store).lose("sync", finished.slot - timedelta(minutes=1))
     if action == "resume":
         store.pause("sync")
     if action == "resume_handler":
         store.pause(handler="remind")
-    route = f"run?job=sync&slot={to_ms(finished.slot)}" if action == "rerun" else "job?name=sync"
+    route = f"run?job=sync&slot={to_ms(finished.slot)}" if action in ("rerun", "dismiss_failure") else "job?name=sync"
     route = (ACTIONS[action].page or route).removeprefix("./")
     allowed = True
 

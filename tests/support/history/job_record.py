@@ -69,6 +69,11 @@ def check_trimmed_failure(job: JobModel, request: ClaimRequest, run: Record) -> 
         yield "S22", f"the {run.status} run {run.slot_ms} was trimmed after only {len(later)} later failures"
 
 
+def _claimed_ms(run) -> int:
+    """Return when a run's latest attempt was claimed. After a lapse, `started_ms` is the time of a renewal instead."""
+    return next((past.started_ms for past in run.past if past.number == run.attempt), run.started_ms)
+
+
 def check_expiry(job: JobModel, now_ms: int) -> Problems:
     """Check the deletion of a whole job."""
     expires_ms = job.metadata.get("expires")
@@ -78,5 +83,5 @@ def check_expiry(job: JobModel, now_ms: int) -> Problems:
     if unfinished := job.running_slots if is_stored else job.live_slots(now_ms):
         yield "S22", f"{job.name!r} was deleted with the unfinished runs {sorted(unfinished)}"
     # Without a version, only its age keeps a late claim from repeating a deleted run.
-    if not is_stored and any(now_ms - run.started_ms <= LATE_TOLERANCE_MS for run in job.runs.values()):
+    if not is_stored and any(now_ms - _claimed_ms(run) <= LATE_TOLERANCE_MS for run in job.runs.values()):
         yield "S22", f"{job.name!r} was deleted while a late claim could still repeat one of its runs"
