@@ -354,6 +354,14 @@ def job_expires_with_an_unfinished_run(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "has_expired", lambda original, job, unfinished, now_ms: original(job, (), now_ms))
 
 
+@bug(Walks("S22", walks=2_000))
+def job_expires_before_its_late_claims(patch: pytest.MonkeyPatch) -> None:
+    def has_expired(original, job, unfinished, now_ms):
+        return original(job._replace(fence=0, floor_ms=None), unfinished, now_ms)
+
+    _wrap(patch, "has_expired", has_expired)
+
+
 @wrapper("_model.rules.claims:find_live_run", Simulated("S1"))
 def overlap_is_not_checked(original, *args):
     return None

@@ -44,8 +44,22 @@ def _check_displaced_slots(day, job):
         is_unchanged = all(one.schedule == record.schedule for one in day.records_between(job, since_ms, win.at_ms))
         is_steady = is_unchanged and day.is_calm(job, since_ms, win.at_ms)
         claims = [one for one in day.entries("claim", job) if one.slot_ms == due_ms and one.at_ms >= win.at_ms]
-        if is_steady and claims and claims[0].outcome in ("overlap", "superseded"):
+        if (
+            is_steady
+            and claims
+            and claims[0].outcome in ("overlap", "superseded")
+            and not _lacks_slot(day, win, due_ms)
+        ):
             yield Violation("S37", f"the manual run {win.slot_ms} of {job} displaced slot {due_ms}")
+
+
+def _lacks_slot(day, win, slot_ms):
+    """Return whether the winner's own code has a schedule without a slot, which only another program has."""
+    calls = [
+        call for call in day.entries("call", win.job) if (call.slot_ms, call.instance) == (win.slot_ms, win.instance)
+    ]
+    schedules = [call.definition for call in calls if call.source == "code"]
+    return any((slot_ms - schedule.start_ms) % schedule.interval_ms for schedule in schedules)
 
 
 def _check_run_request(day, call):
