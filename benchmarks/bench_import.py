@@ -13,7 +13,7 @@ from pathlib import Path
 
 from common import markdown_table, medians, number
 
-ROUNDS = 9
+ROUNDS = 31
 DEPENDENCIES = "import croniter, tenacity"
 STATEMENTS = [
     DEPENDENCIES,
