@@ -100,12 +100,15 @@ def sparkline(runs: Sequence[Run], now: datetime) -> Html | None:
             paths[run.status] += _bar_path(x, bottom=MAX_BAR_HEIGHT + 5, height=3)
     counts = ", ".join(f"{count} {status}" for status, count in Counter(run.status for run in runs).items())
     summary = f"median {format_duration(statistics.median(durations_s))}, maximum {format_duration(longest_s)}"
+    width, full_height = len(runs) * (BAR_WIDTH + BAR_GAP) - BAR_GAP, MAX_BAR_HEIGHT + 5
     return element(
         "svg",
         *(element("path", class_=f"bar-{status}", d=path) for status, path in paths.items()),
         class_="sparkline",
-        width=len(runs) * (BAR_WIDTH + BAR_GAP) - BAR_GAP,
-        height=MAX_BAR_HEIGHT + 5,
+        width=width,
+        height=full_height,
+        viewBox=f"0 0 {width} {full_height}",
+        preserveAspectRatio="none",  # In a narrow column, the bars become thinner.
         role="img",
         aria_label=f"last {pluralize(len(runs), 'run')}: {counts}; {summary}",
     )

@@ -250,6 +250,16 @@ def test_failure_can_be_found_understood_and_rerun(page, failed_store, color_sch
         expect(page.get_by_role("link", name="Failed 0")).to_be_visible()
 
 
+def test_charts_stay_in_their_column_beside_long_errors(page, store, url):
+    for _ in range(30):
+        store.add_run("sync", "failed", "no route to host " * 10)
+    page.goto(url)
+    for width in (375, 800, 1024, 1280):
+        page.set_viewport_size({"width": width, "height": 800})
+        bars, cell = (page.locator(part).bounding_box() for part in (".sparkline path", "td:has(.sparkline)"))
+        assert bars["x"] + bars["width"] <= cell["x"] + cell["width"], width
+
+
 def assert_accessible(page):
     page.evaluate("for (const details of document.querySelectorAll('details')) details.open = true")
     page.evaluate((resources.files("axe_playwright_python") / "axe.min.js").read_text("utf-8"))
