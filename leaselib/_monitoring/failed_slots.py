@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from datetime import datetime
 
 from leaselib._model import repairs
@@ -31,8 +31,8 @@ def read_failed_slots(store: Store, states: Iterable[JobState], now_ms: int, tim
     return found
 
 
-def failed_slots_in_code(listing: JobListing) -> FailedSlots:
+def failed_slots_in_code(listing: JobListing, except_jobs: Container[str] = ()) -> FailedSlots:
     """Return the failed slots of the jobs in code. No index lists them, and stored jobs can be too many to read."""
-    states = [job.state for job in listing.sample("code").jobs if not job.dropped]
+    states = [job.state for job in listing.sample("code").jobs if not job.dropped and job.state.job not in except_jobs]
     candidates = list(filter(repairs.may_have_open_failures, states))[:MAX_REVIEWED_JOBS]
     return read_failed_slots(listing.store, candidates, listing.now_ms, listing.timeout)

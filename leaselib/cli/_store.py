@@ -120,7 +120,8 @@ def read_selection(store: Store, args: argparse.Namespace) -> Snapshot:
     counts = listing.counts()
     clock = read_clock(store, timeout)
     jobs = overview(store, page.names, instances, clock.now, timeout=timeout)
-    with_failed_slots = {*failed_slots_in_code(listing), *(job.name for job in jobs if job.failed_slots)}
+    with_failed_slots = [job.name for job in jobs if job.failed_slots]
+    with_failed_slots += failed_slots_in_code(listing, except_jobs=set(page.names))
     return Snapshot(
         clock=clock,
         jobs=jobs,
