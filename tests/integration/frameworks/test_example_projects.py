@@ -39,7 +39,7 @@ import os, pathlib
 
 @jobs.on("success")
 def record(event):
-    if event.runner == "instance-1":
+    if event.runner.startswith("instance-"):
         return  # A simulation in the project's tests has its own store.
     with open("successes.txt", "a") as file:
         file.write(f"{event.job} {event.slot}\\n")
@@ -118,6 +118,8 @@ class FlaskExample(Example):
             assert "/reminders" in self.run("flask", "routes")
 
     def migrate(self):
+        self.run("flask", "db", "migrate")
+        assert len(list(self.folder.glob("migrations/versions/*.py"))) == 1, "an empty migration was generated"
         self.append("app.py", "class Tag(db.Model):\n    id = db.Column(db.Integer, primary_key=True)")
         assert "Detected added table 'tag'" in self.run("flask", "db", "migrate")
         assert "Running upgrade 0001" in self.run("flask", "db", "upgrade")
