@@ -6,7 +6,7 @@ Each command takes a file lock that its child inherits, so the next attempt sees
 """
 
 import logging
-import multiprocessing
+import multiprocessing.connection
 import os
 import signal
 import threading
@@ -29,6 +29,8 @@ pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timing, POSIX_ON
 JOBS = 10
 FAULTS_PER_JOB = 10
 FAULTS = ("kill", "freeze", "partition")
+# Starting a process polls all others. If two threads poll one that has exited, multiprocessing reports exit code 255.
+POLLING = threading.Lock()
 COMMAND = """
 trap '' TERM
 exec 9> $LEASELIB_JOB.lock
@@ -68,11 +70,18 @@ class Instance:
 
     def start(self):
         self.process = multiprocessing.get_context("forkserver").Process(target=serve, args=self.arguments)
-        self.process.start()
+        with POLLING:
+            self.process.start()
+
+    def wait(self):
+        """Wait for the process to exit, and return its exit code."""
+        assert multiprocessing.connection.wait([self.process.sentinel], 30)
+        with POLLING:
+            return self.process.exitcode
 
     def kill(self):
         self.process.kill()
-        self.process.join()
+        self.wait()
 
     def close(self):
         self.kill()
@@ -113,8 +122,7 @@ def break_runner(job, instances, fault, *, while_stopping):
     until(lambda: len(journal(job)) > len(before), f"the takeover after a {fault}")
     repair()
     if while_stopping and fault != "kill":
-        instance.process.join(30)
-        assert instance.process.exitcode == 0
+        assert instance.wait() == 0
         instance.start()
 
 
