@@ -273,5 +273,5 @@ class Instance:
 
     @property
     def supported(self) -> bool:
-        """Whether its leaselib release can share a store with this one."""
+        """Whether this release can read its list of jobs. That does not mean that the two may share a store."""
         return self.report is None or self.report.group is not None

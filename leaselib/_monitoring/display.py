@@ -26,6 +26,11 @@ SKIP_REASONS = {
     "busy": "no worker was free in time",
     "repeated": "an instance with different time zone data had already run it",
 }
+CANCEL_WARNING = (
+    "A function that does not call ctx.check() or ctx.sleep() keeps running, and can finish its work although the run "
+    "counts as failed. If that work is done or unwanted, dismiss the slot after the run has ended, or a repair "
+    "reruns it."
+)
 LEFT_OUT = {
     "queued": "a run is already queued",
     "running": "a run has not finished",

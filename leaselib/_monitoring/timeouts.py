@@ -20,7 +20,7 @@ def describe_timeouts(job: JobView, run: Run, now: datetime) -> list[str]:
         if (alive_until - attempt.started_at).total_seconds() * 1000 > limit_ms:
             sentence = f"Timeout: attempt {attempt.number} exceeded max_runtime ({format_duration(limit_ms / 1000)})."
             if not has_ended:
-                sentence += f" Its handler may still be running on {attempt.runner}."
+                sentence += f" Its handler may still be running on {attempt.runner}, until that process restarts."
             sentences.append(sentence)
     return sentences
 

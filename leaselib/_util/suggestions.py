@@ -47,7 +47,7 @@ def invoked_as(invocation: Invocation) -> Iterator[None]:
         _invocation.reset(token)
 
 
-def suggest_command(command: str, *names: str) -> str:
+def suggest_command(command: str, *names: str, handler: str | None = None) -> str:
     """Return a command in backticks, such as `leaselib rerun URL sync --lost` for ("rerun --lost", "sync").
 
     Call this while building the message, not at import: the program and the URL depend on `invoked_as`.
@@ -55,9 +55,12 @@ def suggest_command(command: str, *names: str) -> str:
     Args:
         command: The subcommand and its options.
         names: The arguments after the URL, such as a job and a slot. They are quoted for the shell.
+        handler: The value of `--handler`, if any.
     """
     program, url, needs_url = _invocation.get(UNKNOWN_STORE)
     subcommand, *options = command.split()
+    if handler is not None:
+        options.append(f"--handler={handler}")
     words = [*program, subcommand]
     if needs_url or any(map(is_taken_for_store, names)):
         words.append(url)

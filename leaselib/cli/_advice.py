@@ -10,12 +10,11 @@ from leaselib.cli._output import print_text
 MAX_NAMED_JOBS = 20
 
 
-def advise_on_failed_slots(*job: str) -> str:
-    """Return the commands that repair or dismiss the failed slots of one job, or of all jobs."""
-    return (
-        f"Fix the cause, then use {suggest_command('rerun --all-failures', *job)}. If the work is done or no longer "
-        f"needed, use {suggest_command('dismiss --all-failures', *job)}."
-    )
+def advise_on_failed_slots(*job: str, handler: str | None = None) -> str:
+    """Return the commands that repair or dismiss the failed slots of one job, of a handler's jobs, or of all jobs."""
+    rerun = suggest_command("rerun --all-failures", *job, handler=handler)
+    dismiss = suggest_command("dismiss --all-failures", *job, handler=handler)
+    return f"Fix the cause, then use {rerun}. If the work is done or no longer needed, use {dismiss}."
 
 
 def print_failed_slots(failed_slots: FailedSlots, *, has_failed_stored_jobs: bool = False) -> None:

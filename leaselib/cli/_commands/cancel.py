@@ -12,10 +12,12 @@ import argparse
 from datetime import datetime
 
 from leaselib._model.views import Run
-from leaselib._util.formatting import format_time
+from leaselib._monitoring.display import CANCEL_WARNING
+from leaselib._util.formatting import format_iso, format_time
+from leaselib._util.suggestions import suggest_command
 from leaselib._util.timeparse import parse_time
 from leaselib.cli import _arguments, _json
-from leaselib.cli._output import ExitCode, print_json, print_text
+from leaselib.cli._output import ExitCode, print_json, print_text, print_warnings
 from leaselib.cli._store import open_existing_store, require_job, store_warnings
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import Store
@@ -45,6 +47,8 @@ def run(args: argparse.Namespace) -> ExitCode:
     else:
         for run in cancelled:
             print_text(f"Cancelled {run.job} (slot {format_time(run.slot, now)}) on {run.runner}.")
+        example = suggest_command("dismiss", cancelled[0].job, format_iso(cancelled[0].slot))
+        print_warnings([f"{CANCEL_WARNING} For example, use {example}."])
     return ExitCode.SUCCESS
 
 

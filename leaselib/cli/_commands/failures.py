@@ -21,7 +21,7 @@ from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
 from leaselib._util.suggestions import suggest_command
 from leaselib.cli import _arguments, _json
-from leaselib.cli._advice import print_failed_slots
+from leaselib.cli._advice import advise_on_failed_slots, print_failed_slots
 from leaselib.cli._describe import abbreviate_names
 from leaselib.cli._output import ExitCode, print_json, print_lines, print_text
 from leaselib.cli._store import open_existing_store
@@ -61,7 +61,10 @@ def run(args: argparse.Namespace) -> ExitCode:
         rerun = suggest_command("rerun --failed")
         print_text(f"This covers the first {report.examined:,} of {total} failed jobs. {rerun} covers all.")
     has_stored = any(group.handler and group.queued < len(group.jobs) for group in report.groups)
-    print_failed_slots(failed_slots, has_failed_stored_jobs=has_stored and args.handler is None)
+    if args.handler is None:
+        print_failed_slots(failed_slots, has_failed_stored_jobs=has_stored)
+    elif has_stored:
+        print_text(advise_on_failed_slots(handler=args.handler))
     return ExitCode.SUCCESS
 
 

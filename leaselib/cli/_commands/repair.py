@@ -4,6 +4,7 @@ Instances find due jobs through indexes, and listings and alerts read them too. 
 after the Redis Cluster node that holds them has lost its data, or after the last instance of leaselib 0.1 has stopped.
 
 The command changes no job and no run. Instances may keep running, and an interrupted repair can be started again.
+To redo failed or lost slots, use `leaselib rerun` instead.
 
 Exit codes: 0 on success; 1 if the store is unavailable or some jobs are malformed.
 """

@@ -3,8 +3,8 @@
 The handler receives the original scheduled time as `ctx.slot`. The original run stays unchanged, and
 `leaselib runs URL JOB SLOT` shows the link between the two. Ctrl-C stops waiting but does not cancel the run.
 
-A job with covers_missed=True gets one extra run instead, which does all of its missing work. Of a one-off, only the
-last try is rerun, and only if no further try is waiting.
+A job with covers_missed=True gets one extra run instead, which does all of its missing work. Only the last try
+of a one-off is rerun, and only if no further try is waiting.
 
 With --failed, --all-failures, --lost, --handler, --prefix or --error, the command queues the reruns in the store and
 exits. A job's reruns start oldest first as workers become free, also after a restart, but not while the job or its

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from leaselib._model.slots import read_schedule
 from leaselib._model.views import Run
-from leaselib._monitoring.display import format_slot_count, pluralize
+from leaselib._monitoring.display import CANCEL_WARNING, format_slot_count, pluralize
 from leaselib._monitoring.gaps import Gap
 from leaselib._monitoring.views import JobView
 from leaselib._operations.queued_reruns import INCREMENTAL_WARNING, OVERLAP_WARNING
@@ -129,7 +129,7 @@ class JobForms(Forms):
         return self.form("rerun", slot, _labelled("Slot to run: the first of this gap, or any later one", time))
 
     def cancel_form(self, run: Run) -> Html | None:
-        return self.form("cancel", hidden("slot", to_ms(run.slot)))
+        return self.form("cancel", hidden("slot", to_ms(run.slot)), note(CANCEL_WARNING))
 
     def _move_form(self) -> Html | None:
         timing = "when its pause ends" if self.job.paused else "now"

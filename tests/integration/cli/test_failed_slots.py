@@ -1,9 +1,13 @@
 """Failed slots stay in view after a later success, until they are rerun or dismissed."""
 
+import re
+import shlex
+
 import pytest
 
-from leaselib import overview
+from leaselib import At, overview
 from leaselib._util.formatting import format_iso
+from tests.support.stored_runs import run
 
 
 @pytest.fixture
@@ -38,6 +42,28 @@ def test_failed_slots_are_dismissed_singly_and_together(cli, db, slots, selectio
     assert cli("dismiss", db.url, *selection, "--all-failures").out.startswith("Dismissed")
     assert [len(job.failures) for job in overview(db.store)] == [2, 0]
     assert cli("failures", db.url).out == "No failed jobs found.\n"
+
+
+def suggested(subcommand, text):
+    return shlex.split(re.search(rf"`[^`]*leaselib ({subcommand} [^`]*)`", text)[1])
+
+
+@pytest.mark.parametrize("handler", ["mail", "-send mail"])
+def test_failures_of_a_handler_suggest_a_repair_of_only_its_jobs(cli, db, slots, handler):
+    db.store.put_job("mail:1", handler, At(db.store.now()))
+    run(db.store, "mail:1", "failed")
+    output = cli("failures", db.url, f"--handler={handler}").out
+    assert cli(*suggested("rerun", output)).out == "Queued 1 rerun of 1 job.\n"
+
+
+def test_cancel_says_how_to_keep_a_repair_from_repeating_the_run(cli, db):
+    db.add_instance("api-1", {"sync": {"schedule": "every 1 h"}})
+    slot = db.add_run("sync", "running")
+    warning = cli("cancel", db.url, "sync").err
+    assert db.store.finish("sync", slot, "secret-token-1", "failed", error="cancelled")
+    assert overview(db.store)[0].failed_slots == (slot,)
+    assert cli(*suggested("dismiss", warning)).code == 0
+    assert cli("rerun", db.url, "--all-failures", "--json").json()["queued"] == 0
 
 
 @pytest.mark.parametrize("arguments", [["--lost"], ["report", "03:00"]])
