@@ -40,7 +40,10 @@ LEFT_OUT = {
     "removed": "the job has been removed",
     "earlier": "earlier failed slots. Rerun them with --all-failures, or from the job's page in the dashboard",
     "older": f"any failures before the kept ones, of which there are up to {MAX_KEPT_FAILURES}. Rerun those by slot",
-    "limit": f"only {MAX_QUEUED_RERUNS} reruns of a job can wait. Repeat the action later. With --lost, add --follow",
+    "limit": (
+        f"only {MAX_QUEUED_RERUNS} reruns of a job can wait. Repeat the action later. For lost slots, the command "
+        "rerun --lost --follow has no such limit"
+    ),
     "schedule": (
         "some slots cannot be determined, because the schedule is unknown, custom or has changed. They stay listed as "
         "lost. After an import, start the application and repeat the action"

@@ -24,7 +24,7 @@ MAX_ERROR_LINE_LENGTH = 200
 MISSED = "Missed: no instance started the run in time"
 UNKNOWN = "The run did not succeed, and its error is no longer stored"
 _INTERRUPTIONS = {
-    "max_attempts": "Interrupted: every attempt died with its instance (max_attempts)",
+    "max_attempts": "Interrupted: every attempt hung or died with its instance (max_attempts)",
     "superseded": "Interrupted: its lease ended and a newer run started (superseded)",
 }
 _VALUE = re.compile(r"""('[^']*'|"[^"]*"|[^\s@]+@\S+|\b[0-9a-f]{8}-[0-9a-f-]{27}\b|\b\w*\d\w*\b|\*)""")

@@ -1,11 +1,17 @@
-"""Say what to do about failed slots."""
+"""Say what to do about failed and lost slots."""
 
 from __future__ import annotations
 
+from leaselib._model.repairs import is_repaired_by_one_run
 from leaselib._monitoring.display import describe_failed_slots
 from leaselib._monitoring.failed_slots import FailedSlots
+from leaselib._operations.rerun_targets import read_review
+from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.formatting import format_iso
 from leaselib._util.suggestions import suggest_command
-from leaselib.cli._output import print_text
+from leaselib.cli._output import print_text, print_warnings
+from leaselib.errors import StoreError
+from leaselib.stores import Store
 
 MAX_NAMED_JOBS = 20
 
@@ -28,3 +34,28 @@ def print_failed_slots(failed_slots: FailedSlots, *, has_failed_stored_jobs: boo
         print_text(advise_on_failed_slots())
     elif jobs:
         print_text(advise_on_failed_slots(*jobs))
+
+
+def warn_after_extra_run(store: Store, job: str, timeout: float) -> None:
+    """Warn if a slot still needs a rerun, because the extra run may have done the same work."""
+    try:
+        slot_ms = _latest_missing_slot_ms(store, job, timeout)
+    except StoreError as error:  # Failing the command would invite a second run.
+        print_warnings([f"Could not check whether job {job!r} has slots that need a rerun. {error}"])
+        return
+    if slot_ms is not None:
+        slot = format_iso(from_ms(slot_ms))
+        warning = (
+            f"An extra run repairs no slot, so slot {slot} still needs a rerun. If this run does that slot's work, "
+            f"use {suggest_command('dismiss', job, slot)}, or the next repair repeats it."
+        )
+        print_warnings([warning])
+
+
+def _latest_missing_slot_ms(store: Store, job: str, timeout: float) -> int | None:
+    state = store.job_states([job], 0, timeout)[job]
+    if isinstance(state, StoreError):
+        raise state
+    if is_repaired_by_one_run(state):
+        return None
+    return read_review(store, state, timeout).latest_slot_ms(to_ms(store.now(timeout=timeout)))

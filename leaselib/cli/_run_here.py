@@ -20,6 +20,7 @@ from leaselib._util.clock import from_ms
 from leaselib._util.formatting import escape, format_iso
 from leaselib._util.suggestions import suggest_command
 from leaselib.cli import _json
+from leaselib.cli._advice import warn_after_extra_run
 from leaselib.cli._follow import print_changes
 from leaselib.cli._interaction import agrees
 from leaselib.cli._output import ExitCode, flush_each_line, print_json, print_warnings
@@ -51,6 +52,7 @@ def run_here(scheduler: Scheduler, args: argparse.Namespace) -> ExitCode:
     if isinstance(failure, Failure):
         print(*map(escape, failure.traceback.split("\n")), sep="\n", file=sys.stderr)
     if _report_outcome(store, attempt, args):
+        warn_after_extra_run(store, job.name, args.timeout)
         return ExitCode.SUCCESS
     was_interrupted = isinstance(failure, Failure) and isinstance(failure.exception, KeyboardInterrupt)
     return ExitCode.INTERRUPTED if was_interrupted else ExitCode.FAILURE

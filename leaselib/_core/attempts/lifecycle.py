@@ -15,6 +15,8 @@ from leaselib._model.enums import EventReason
 from leaselib._model.records import Record, truncate_error
 from leaselib._model.requests import AnyRequest, Finish, GetRun, HeartbeatResponse, Release
 from leaselib._model.run_input import RERUN_INPUT_PREFIX
+from leaselib._util.clock import from_ms
+from leaselib._util.formatting import format_iso
 from leaselib.errors import StoreError
 from leaselib.schedules import At
 
@@ -52,6 +54,16 @@ def choose_completion(attempt: ActiveAttempt, *, ran: bool) -> tuple[Completion,
     if attempt.abort.reason in ("stopping", "unreachable") or attempt.ending.error is None:
         return Completion.EXPIRE, attempt.ending.error
     return Completion.FAILURE, attempt.ending.error
+
+
+def _describe_late_return(attempt: ActiveAttempt) -> str:
+    """Say that a handler has returned, which the run's record may not show."""
+    slot = format_iso(from_ms(attempt.record.original_ms))
+    cause = "hanging" if attempt.abort.cancel_message is None else "its cancellation"
+    return (
+        f"Job {attempt.job.name!r}: The handler for slot {slot} returned without an error after {cause}. If it has "
+        "done its work and the slot is listed as failed, dismiss the slot instead of rerunning it."
+    )
 
 
 class AttemptLifecycle:
@@ -118,6 +130,8 @@ class AttemptLifecycle:
             attempt.job.last_duration_ms = attempt.ending.duration_ms
         attempt.ending.error = None if error is None else truncate_error(error)
         attempt.ending.trace = trace
+        if ran and error is None and (attempt.abort.hung or attempt.abort.cancel_message is not None):
+            self._shard.effects.warn(_describe_late_return(attempt))
         if attempt.abort.reason == "refused" and attempt.lease.lost:
             self.close(attempt, now_ms, run_finished=False)
             return

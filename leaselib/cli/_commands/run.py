@@ -23,6 +23,7 @@ from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
 from leaselib._util.suggestions import suggest_command
 from leaselib.cli import _arguments
+from leaselib.cli._advice import warn_after_extra_run
 from leaselib.cli._follow import add_follow_arguments, follow_run
 from leaselib.cli._interaction import confirm, is_interactive
 from leaselib.cli._output import ExitCode, print_text
@@ -73,7 +74,10 @@ def _request_run(args: argparse.Namespace) -> ExitCode:
         if _move_one_off_instead(store, args):
             return ExitCode.SUCCESS
         started = store.run_now(args.job, wait=args.wait, reason=args.reason, actor=args.actor, timeout=args.timeout)
-        return follow_run(store, started, args)
+        code = follow_run(store, started, args)
+        if code == ExitCode.SUCCESS:
+            warn_after_extra_run(store, args.job, args.timeout)
+        return code
 
 
 def _move_one_off_instead(store: Store, args: argparse.Namespace) -> bool:

@@ -14,6 +14,7 @@ from flask import Flask, current_app
 
 from leaselib import At, Cron, Every, Scheduler
 from leaselib._util.clock import to_ms
+from leaselib._util.formatting import format_iso
 from leaselib.cli import _run_here
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
@@ -77,6 +78,42 @@ def test_runs_only_the_named_job_once(store):
     ] * 2
     assert store.get_job("paused").paused
     assert store.instances() == []
+
+
+@pytest.mark.parametrize("covers_missed", [False, True])
+@pytest.mark.parametrize("fault", ["failure", "downtime"])
+def test_report_is_sent_once_if_the_advice_after_an_extra_run_is_followed(shop, fault, covers_missed):
+    def report():
+        assert not is_broken
+        shop.calls.append("report")
+
+    shop.define(report, Cron(hour=4), covers_missed=covers_missed)
+    with Simulation(shop.scheduler, raise_errors=False) as simulation:
+        is_broken = False
+        simulation.advance(days=1)
+        is_broken = True
+        if fault == "downtime":
+            simulation.kill()
+        simulation.advance(hours=5)
+        simulation.start()
+        simulation.advance(minutes=1)
+        is_broken = False
+        advice = re.findall(r"leaselib (dismiss [^`]*)`", shop.cli("run", "report").err)
+        assert len(advice) == (not covers_missed)
+        for command in (*advice, "rerun --all-failures", "rerun --lost"):
+            assert shop.cli(*command.split()).code == 0
+        simulation.advance(minutes=1)
+    assert shop.calls == ["report"] * 2  # One for each day.
+
+
+def test_success_warns_of_a_failed_slot_but_not_of_a_failed_extra_run(shop, db):
+    slot = db.add_run("report", "failed", ago=60)
+    assert f"slot {format_iso(slot)} still needs a rerun" in shop.run().err
+    db.store.dismiss("report", slot)
+    shop.define(lambda: 1 / 0)
+    assert shop.run().code == 1
+    shop.define(lambda: None)
+    assert shop.run().err == ""
 
 
 def test_shows_output_and_result_and_tells_listeners_and_the_audit_log(shop):

@@ -42,6 +42,18 @@ def test_store_decides_whether_a_hung_handler_may_still_finish(others: int, repo
     assert a.free_workers == 4
 
 
+@pytest.mark.parametrize("error", [None, "boom"])
+@pytest.mark.parametrize(("cause", "duration_ms"), [("hang", 90_000), ("cancel", 10_000), ("cancel", 90_000)])
+def test_return_that_the_record_does_not_show_is_logged(cause, duration_ms, error):
+    world, a, _ = running_attempt(Work(duration_ms, error), max_runtime=15)
+    world.instance(spec(every=3_600, max_attempts=1), name="b")
+    if cause == "cancel":
+        world.store.cancel("job")
+    world.advance(100_000)
+    assert world.run(START_MS).status in ("failed", "interrupted")
+    assert sum("returned without an error" in warning for warning in a.warnings) == (error is None)
+
+
 def test_next_slot_runs_on_an_instance_with_a_hung_handler():
     world, a, _ = running_attempt(every=30, max_runtime=10)
     world.work = lambda instance, attempt: Work(10)
