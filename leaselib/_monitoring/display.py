@@ -31,6 +31,7 @@ CANCEL_WARNING = (
     "counts as failed. If that work is done or unwanted, dismiss the slot after the run has ended, or a repair "
     "reruns it."
 )
+UNLISTED_FAILURES = "If a recurring stored job has succeeded again, its earlier failures are not listed here."
 LEFT_OUT = {
     "queued": "a run is already queued",
     "running": "a run has not finished",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from leaselib._model.repairs import is_repaired_by_one_run
 from leaselib._monitoring.display import describe_failed_slots
 from leaselib._monitoring.failed_slots import FailedSlots
@@ -16,24 +18,27 @@ from leaselib.stores import Store
 MAX_NAMED_JOBS = 20
 
 
-def advise_on_failed_slots(*job: str, handler: str | None = None) -> str:
-    """Return the commands that repair or dismiss the failed slots of one job, of a handler's jobs, or of all jobs."""
-    rerun = suggest_command("rerun --all-failures", *job, handler=handler)
-    dismiss = suggest_command("dismiss --all-failures", *job, handler=handler)
-    return f"Fix the cause, then use {rerun}. If the work is done or no longer needed, use {dismiss}."
+def advise_on_failed_slots(job: str, *, is_only_job: bool = False, handler: str | None = None) -> str:
+    """Return the commands that repair all failed slots, or those of a handler, and that dismiss those of one job.
+
+    A dismissal of all jobs could drop work that the output does not show, so it is never suggested.
+    """
+    rerun = suggest_command("rerun --all-failures", *([job] if is_only_job else []), handler=handler)
+    dismiss = suggest_command("dismiss --all-failures", job)
+    return f"Fix the cause, then use {rerun}. If a job's work is done or no longer needed, dismiss it, as in {dismiss}."
 
 
-def print_failed_slots(failed_slots: FailedSlots, *, has_failed_stored_jobs: bool = False) -> None:
-    """Print a line for each job, and what to do. Print nothing if there are none."""
+def print_failed_slots(failed_slots: FailedSlots, stored_jobs: Sequence[str] = (), handler: str | None = None) -> None:
+    """Print a line for each job with failed slots, and what to do about those and the failed stored jobs."""
     jobs = sorted(failed_slots)
     for job in jobs[:MAX_NAMED_JOBS]:
         print_text(f"Job {job}: {describe_failed_slots(failed_slots[job])}.")
     if len(jobs) > MAX_NAMED_JOBS:
         print_text(f"Other jobs with failed slots: {len(jobs) - MAX_NAMED_JOBS:,}.")
-    if len(jobs) > 1 or has_failed_stored_jobs:
-        print_text(advise_on_failed_slots())
+    if stored_jobs:
+        print_text(advise_on_failed_slots(stored_jobs[0], handler=handler))
     elif jobs:
-        print_text(advise_on_failed_slots(*jobs))
+        print_text(advise_on_failed_slots(jobs[0], is_only_job=len(jobs) == 1))
 
 
 def warn_after_extra_run(store: Store, job: str, timeout: float) -> None:

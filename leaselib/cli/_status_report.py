@@ -50,7 +50,7 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
     }
     if jobs := snapshot.jobs_with_failed_slots:
         others = " and other jobs" if len(jobs) > 1 else ""
-        fields["failed"] = f"slots of {jobs[0]}{others} still need a rerun. {advise_on_failed_slots()}"
+        fields["failed"] = f"slots of {jobs[0]}{others} still need a rerun. {advise_on_failed_slots(jobs[0])}"
     if snapshot.lost_slots.value:
         slots = snapshot.lost_slots.of("slot")
         fields["lost"] = (

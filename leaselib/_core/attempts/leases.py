@@ -18,7 +18,10 @@ STALLED = (
     "This process stalled and could not renew the lease in time. It was suspended or overloaded, or a call held the "
     "GIL. Use a longer lease if such pauses are expected."
 )
-HUNG = "The handler ignored the request to stop for a whole lease. Call ctx.check() regularly and set I/O timeouts."
+HUNG = (
+    "The handler ignored the request to stop for a whole lease. Restart this process to end the call. Call "
+    "ctx.check() regularly and set I/O timeouts."
+)
 TOO_MANY_HUNG = (
     f"{MAX_HUNG_HANDLERS} handlers of this job are hung. This instance will not claim the job until one of them "
     "returns or the process restarts."

@@ -22,7 +22,7 @@ from leaselib._operations.selection import Selection
 from leaselib._util.suggestions import suggest_command
 from leaselib.cli import _arguments, _json
 from leaselib.cli._advice import print_failed_slots
-from leaselib.cli._bulk import bulk_actions, describe_no_match, read_selectors, report_errors
+from leaselib.cli._bulk import JobNames, bulk_actions, describe_no_match, read_selectors, report_errors
 from leaselib.cli._interaction import agrees
 from leaselib.cli._output import ExitCode, print_json, print_text
 from leaselib.cli._store import open_existing_store, require_job
@@ -93,12 +93,17 @@ def _dismiss_one(store: Store, args: argparse.Namespace) -> ExitCode:
 def _dismiss_many(store: Store, args: argparse.Namespace, selection: Selection) -> ExitCode:
     if not agrees(args, f"Dismiss the {_noun(args)}s of all selected jobs ({selection.describe()})?"):
         return ExitCode.FAILURE
-    with bulk_actions(store, args) as bulk:
+    names = JobNames(keep_all=False)
+    with bulk_actions(store, args, names.observe) as bulk:
         result = bulk.dismiss(selection)
     if args.json:
         print_json({"jobs": result.changed, "errors": result.errors.count})
     elif result.matched:
         print_text(f"Dismissed the {_noun(args)}s of {pluralize(result.changed, 'job')}.")
+        for job in sorted(names.changed):
+            print_text(f"  {job}")
+        if unnamed := result.changed - len(names.changed):
+            print_text(f"  and {unnamed:,} more")
     else:
         print_text(describe_no_match(selection))
     return report_errors(result.errors)

@@ -14,6 +14,7 @@ from __future__ import annotations
 import argparse
 from datetime import datetime
 
+from leaselib._monitoring.display import UNLISTED_FAILURES
 from leaselib._monitoring.failed_slots import failed_slots_in_code
 from leaselib._monitoring.failures import FailureGroup, failure_groups
 from leaselib._monitoring.listing import JobListing
@@ -21,7 +22,7 @@ from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
 from leaselib._util.suggestions import suggest_command
 from leaselib.cli import _arguments, _json
-from leaselib.cli._advice import advise_on_failed_slots, print_failed_slots
+from leaselib.cli._advice import print_failed_slots
 from leaselib.cli._describe import abbreviate_names
 from leaselib.cli._output import ExitCode, print_json, print_lines, print_text
 from leaselib.cli._store import open_existing_store
@@ -43,6 +44,7 @@ def run(args: argparse.Namespace) -> ExitCode:
         report = failure_groups(listing, handler=args.handler)
         total = listing.count("failed") if report.capped else report.examined
         failed_slots = failed_slots_in_code(listing) if args.handler is None else {}
+        has_stored_jobs = listing.count("all") != listing.count("code")
     now = from_ms(listing.now_ms)
     shown = report.groups[: args.limit]
     omitted = len(report.groups) - len(shown)
@@ -60,11 +62,10 @@ def run(args: argparse.Namespace) -> ExitCode:
     if report.capped:
         rerun = suggest_command("rerun --failed")
         print_text(f"This covers the first {report.examined:,} of {total} failed jobs. {rerun} covers all.")
-    has_stored = any(group.handler and group.queued < len(group.jobs) for group in report.groups)
-    if args.handler is None:
-        print_failed_slots(failed_slots, has_failed_stored_jobs=has_stored)
-    elif has_stored:
-        print_text(advise_on_failed_slots(handler=args.handler))
+    to_rerun = [group.jobs[0] for group in report.groups if group.handler and group.queued < len(group.jobs)]
+    print_failed_slots(failed_slots, to_rerun, args.handler)
+    if has_stored_jobs:
+        print_text(f"{UNLISTED_FAILURES} Its row in {suggest_command('status', handler=args.handler)} shows them.")
     return ExitCode.SUCCESS
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from leaselib._monitoring.display import pluralize
+from leaselib._monitoring.display import UNLISTED_FAILURES, pluralize
 from leaselib._monitoring.failed_slots import FailedSlots
 from leaselib._monitoring.failures import FailureGroup, FailureReport
 from leaselib._operations.queued_reruns import OVERLAP_WARNING
@@ -40,6 +40,7 @@ def failures_page(
         note(f"Showing the {MAX_GROUPS} most common of {len(groups):,} causes.") if len(groups) > MAX_GROUPS else None,
         note(capped) if report.capped else None,
         _failed_slots(failed_slots, now) if failed_slots else None,
+        note(f"{UNLISTED_FAILURES} Its row under Jobs shows them."),
     )
     return Page(title="Failures", tab="failures", content=content)
 

@@ -26,6 +26,7 @@ SCHEDULE_LABEL = "Schedule, such as “every 5 min” or “0 6 * * 1-5 Europe/P
 TIME_LABEL = "New time, such as “in 2h” or “tomorrow 09:00 Europe/Paris”."
 RESET_HINT = "Leave empty to use the schedule in code."
 NO_REPAIR_NOTE = "This is an extra run. It repairs no failed or lost slot, so rerun those instead."
+REPETITION_NOTE = "This slot is not listed as failed. If its work has been done, a rerun repeats it."
 RERUN_NOTE = f"{OVERLAP_WARNING} {INCREMENTAL_WARNING}"
 DISMISS_NOTE = "The slots do not run, and are no longer listed. Reruns that are already queued still run."
 EXTRA_RUN_NOTE = "This is an extra run: the one-off will still run at its time. To run it only once, use “Move to now”."
@@ -116,7 +117,7 @@ class JobForms(Forms):
             return None
         slot = hidden("slot", to_ms(run.slot))
         dismiss = self.form("dismiss_failure", slot, note(DISMISS_NOTE)) if needs_rerun else None
-        return toolbar(self.form("rerun", slot), dismiss)
+        return toolbar(self.form("rerun", slot, None if needs_rerun else note(REPETITION_NOTE)), dismiss)
 
     def gap_form(self, gap: Gap) -> Html | None:
         """Return the form that runs one slot of a gap. The toolbar has it for a missed one-off."""

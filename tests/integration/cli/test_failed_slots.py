@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 
-from leaselib import At, overview
+from leaselib import At, Every, overview
 from leaselib._util.formatting import format_iso
 from tests.support.stored_runs import run
 
@@ -54,6 +54,27 @@ def test_failures_of_a_handler_suggest_a_repair_of_only_its_jobs(cli, db, slots,
     run(db.store, "mail:1", "failed")
     output = cli("failures", db.url, f"--handler={handler}").out
     assert cli(*suggested("rerun", output)).out == "Queued 1 rerun of 1 job.\n"
+
+
+@pytest.mark.parametrize("command", ["status", "status report", "failures", "failures --handler mail"])
+def test_suggested_dismissal_drops_the_work_of_only_one_job(cli, db, slots, command):
+    for job in ("mail:1", "mail:2"):
+        db.store.put_job(job, "mail", At(db.store.now()))
+        run(db.store, job, "failed")
+    name, *arguments = command.split()
+    assert cli(*suggested("dismiss", cli(name, db.url, *arguments).out)).code == 0
+    remaining = [job.name for job in overview(db.store) if job.failed_slots]
+    assert len(remaining) == 2
+    _total, *names = cli("dismiss", db.url, "--all-failures").out.splitlines()
+    assert [name.strip() for name in names] == remaining
+
+
+def test_failures_points_to_the_failed_slots_of_a_stored_job_that_has_recovered(cli, db):
+    with db.clock.frozen(ago=30):
+        db.store.put_job("digest", "mail", Every(seconds=10))
+    for status in ("failed", "success"):
+        run(db.store, "digest", status)
+    assert "1 failed slot still needs a rerun" in cli(*suggested("status", cli("failures", db.url).out)).out
 
 
 def test_cancel_says_how_to_keep_a_repair_from_repeating_the_run(cli, db):
