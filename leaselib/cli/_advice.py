@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from leaselib._model.repairs import is_repaired_by_one_run
+from leaselib._model.run_requests import slots_being_rerun
 from leaselib._monitoring.display import describe_failed_slots
 from leaselib._monitoring.failed_slots import FailedSlots
 from leaselib._operations.rerun_targets import read_review
@@ -25,7 +26,7 @@ def advise_on_failed_slots(job: str, *, is_only_job: bool = False, handler: str 
     """
     rerun = suggest_command("rerun --all-failures", *([job] if is_only_job else []), handler=handler)
     dismiss = suggest_command("dismiss --all-failures", job)
-    return f"Fix the cause, then use {rerun}. If a job's work is done or no longer needed, dismiss it, as in {dismiss}."
+    return f"Fix the cause, then use {rerun}. To drop all failed slots of one job instead, name it, as in {dismiss}."
 
 
 def print_failed_slots(failed_slots: FailedSlots, stored_jobs: Sequence[str] = (), handler: str | None = None) -> None:
@@ -44,23 +45,25 @@ def print_failed_slots(failed_slots: FailedSlots, stored_jobs: Sequence[str] = (
 def warn_after_extra_run(store: Store, job: str, timeout: float) -> None:
     """Warn if a slot still needs a rerun, because the extra run may have done the same work."""
     try:
-        slot_ms = _latest_missing_slot_ms(store, job, timeout)
+        warning = _describe_missing_slot(store, job, timeout)
     except StoreError as error:  # Failing the command would invite a second run.
-        print_warnings([f"Could not check whether job {job!r} has slots that need a rerun. {error}"])
-        return
-    if slot_ms is not None:
-        slot = format_iso(from_ms(slot_ms))
-        warning = (
-            f"An extra run repairs no slot, so slot {slot} still needs a rerun. If this run does that slot's work, "
-            f"use {suggest_command('dismiss', job, slot)}, or the next repair repeats it."
-        )
+        warning = f"Could not check whether job {job!r} has slots that need a rerun. {error}"
+    if warning is not None:
         print_warnings([warning])
 
 
-def _latest_missing_slot_ms(store: Store, job: str, timeout: float) -> int | None:
+def _describe_missing_slot(store: Store, job: str, timeout: float) -> str | None:
     state = store.job_states([job], 0, timeout)[job]
     if isinstance(state, StoreError):
         raise state
-    if is_repaired_by_one_run(state):
+    now_ms = to_ms(store.now(timeout=timeout))
+    slot_ms = None if is_repaired_by_one_run(state) else read_review(store, state, timeout).latest_slot_ms(now_ms)
+    if slot_ms is None:
         return None
-    return read_review(store, state, timeout).latest_slot_ms(to_ms(store.now(timeout=timeout)))
+    slot = format_iso(from_ms(slot_ms))
+    if slot_ms in slots_being_rerun(state, now_ms):
+        return f"Besides this extra run, a rerun of slot {slot} is queued or running."
+    return (
+        f"This is an extra run, and slot {slot} still needs a rerun. If this run has succeeded and done that slot's "
+        f"work, use {suggest_command('dismiss', job, slot)}, or the next repair repeats it."
+    )

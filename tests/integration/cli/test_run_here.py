@@ -116,6 +116,13 @@ def test_success_warns_of_a_failed_slot_but_not_of_a_failed_extra_run(shop, db):
     assert shop.run().err == ""
 
 
+def test_dismissal_is_not_suggested_for_a_slot_whose_rerun_is_queued(shop, db):
+    db.add_instance("api-1", {"report": {"schedule": FAR_AWAY.describe()}})
+    db.add_run("report", "failed", ago=60)
+    assert "Queued 1 rerun" in shop.cli("rerun", "--all-failures").out
+    assert shop.run().err.endswith("is queued or running.\n")
+
+
 def test_shows_output_and_result_and_tells_listeners_and_the_audit_log(shop):
     shop.define(lambda: print("12 rows") or {"rows": 12})
     shop.scheduler.on("success", lambda event: shop.calls.append(event.job))
