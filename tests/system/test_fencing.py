@@ -120,6 +120,8 @@ def test_repeated_freezes_shorter_than_the_lease_cause_no_takeover(cluster):
     start = cluster.wait("start")
     runner = cluster.instance_of(start)
     for _ in range(3):
+        # Only a second heartbeat shows that the runner has read the response to the first, and moved its deadline.
+        cluster.wait_heartbeat("work", start["slot"])
         cluster.wait_heartbeat("work", start["slot"])
         frozen_at = runner.freeze()
         cluster.wait_until(frozen_at + lease_s / 2)
