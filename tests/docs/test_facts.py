@@ -22,6 +22,7 @@ from leaselib.stores.postgres import grants_sql
 from leaselib.stores.redis._errors import ACL_RULES
 from tests.docs import pages
 from tests.support.programs import PROJECT_ROOT
+from tests.support.releases import RELEASES
 
 HOUR_MS = 3_600_000
 
@@ -167,9 +168,18 @@ def test_cron_forms_documented_as_invalid_are_rejected(expression):
         leaselib.Cron(expression)
 
 
-def test_changelog_covers_the_version_and_every_public_name():
+def test_changelog_identifies_this_version_and_every_release():
     changelog = pages.read(pages.CHANGELOG)
-    assert f"## [{leaselib.__version__}]" in changelog
+    newest, *earlier = changelog.split("\n## ")[1:]
+    version = leaselib.__version__
+    assert newest.startswith("[Unreleased]\n" if ".dev" in version else f"[{version}] - 20")
+    for section in earlier:
+        assert re.match(r"\[[\d.]+\] - \d{4}-\d\d-\d\d\n\nCommit `[0-9a-f]{8}`", section), section[:50]
+    assert [commit for commit in RELEASES if f"Commit `{commit}" not in changelog] == []
+
+
+def test_changelog_covers_every_public_name():
+    changelog = pages.read(pages.CHANGELOG)
     mentioned = set(re.findall(r"\w+", " ".join(pages.code_spans(changelog))))
     assert {*leaselib.__all__, *COMMANDS, *EVENT_NAMES} <= mentioned
 
