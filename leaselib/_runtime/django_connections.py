@@ -1,9 +1,16 @@
-"""Gives handlers and listeners the database connection handling that Django gives to requests."""
+"""Closes the database and cache connections that handlers and listeners open through Django.
+
+Django keeps connections per thread, and relies on the thread's next request to expire them. A thread of ours may have
+no next call, so it keeps them only while it goes straight from one call to another.
+"""
 
 from __future__ import annotations
 
 import sys
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
 
 from leaselib._process import detection
 from leaselib._util.logs import get_logger
@@ -11,17 +18,63 @@ from leaselib._util.logs import get_logger
 _log = get_logger("leaselib.engine")
 
 
+def uses_django() -> bool:
+    """Return whether the application has loaded Django's settings."""
+    settings = getattr(sys.modules.get("django.conf"), "settings", None)
+    return settings is not None and bool(settings.configured)
+
+
 def close_stale_django_connections() -> None:
-    """Close this thread's broken or expired Django connections, as Django does around each request."""
+    """Close this thread's broken or expired database connections, as Django does between requests."""
     close = getattr(sys.modules.get("django.db"), "close_old_connections", None)
-    if close is None:
-        return
-    conf = sys.modules.get("django.conf")
+    if close is not None:
+        with _logging_errors():
+            if uses_django() and not _is_thread_of_test():
+                close()
+
+
+def close_django_connections() -> None:
+    """Close all of this thread's database and cache connections, whatever `CONN_MAX_AGE` says."""
+    databases = getattr(sys.modules.get("django.db"), "connections", None)
+    with _logging_errors():
+        if databases is not None and uses_django() and not _is_thread_of_test():
+            databases.close_all()
+    for cache in cache_clients().values():
+        with _logging_errors():
+            cache.close()
+            _disconnect_redis(cache)
+
+
+def cache_clients() -> dict[str, Any]:
+    """Return the cache clients that exist in the current `contextvars` context, by alias."""
+    caches: Any = getattr(sys.modules.get("django.core.cache"), "caches", None)
+    existing = getattr(caches, "_connections", None)
+    if existing is None or not uses_django():
+        return {}
+    return {alias: caches[alias] for alias in caches if hasattr(existing, alias)}
+
+
+def use_cache_clients(clients: dict[str, Any]) -> None:
+    """Make the result of `cache_clients` available in the current context."""
+    for alias, client in clients.items():
+        sys.modules["django.core.cache"].caches[alias] = client
+
+
+def _disconnect_redis(cache: object) -> None:
+    """Close the sockets of Django's own Redis backend, whose `close()` leaves them to the garbage collector."""
+    for pool in getattr(vars(cache).get("_cache"), "_pools", {}).values():
+        try:
+            pool.disconnect(inuse_connections=False)  # A subclass may share its pools with the threads of requests.
+        except TypeError:  # The blocking pool of older versions of redis-py lacks that parameter.
+            pool.disconnect()
+
+
+@contextmanager
+def _logging_errors() -> Iterator[None]:
     try:
-        if conf is not None and conf.settings.configured and not _is_thread_of_test():
-            close()
+        yield
     except Exception:  # noqa: BLE001  This must not change a run's outcome or stop the delivery of events.
-        _log.exception("Django could not close this thread's database connections.")
+        _log.exception("Django could not close this thread's connections.")
 
 
 def _is_thread_of_test() -> bool:

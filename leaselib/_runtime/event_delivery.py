@@ -11,7 +11,7 @@ from typing import Any, cast
 from leaselib._model.records import Record
 from leaselib._model.registry import handler_name_of
 from leaselib._runtime.consumer import Consumer
-from leaselib._runtime.django_connections import close_stale_django_connections
+from leaselib._runtime.django_connections import close_django_connections, close_stale_django_connections
 from leaselib._runtime.event_log import EventLog, is_logged
 from leaselib._runtime.failures import Failure
 from leaselib._runtime.listeners import Listeners
@@ -104,10 +104,11 @@ class EventDelivery(Consumer[Callable[[], None]]):
         if self.dropped > self._drops_reported:
             self._drops_reported = self.dropped
             _log.warning("Listeners are too slow: %d events have been dropped so far.", self._drops_reported)
+        if not self._queue:
+            close_django_connections()  # Log handlers may have opened some too.
 
     def _deliver(self, event: Event, failure: Failure | None) -> None:
         for listener in self._listeners.by_event[event.name].copy():
-            close_stale_django_connections()
             with suppress(BaseException):  # It has been logged. Even SystemExit must not affect the other listeners.
                 self._listeners.call(listener, event)
             close_stale_django_connections()

@@ -24,7 +24,8 @@ from leaselib._model.records import Record
 from leaselib._model.views import Run
 from leaselib._process import detection
 from leaselib._process.failures import exit_status
-from leaselib._runtime.isolation import new_context
+from leaselib._runtime.flask_contexts import call_and_pop_contexts
+from leaselib._runtime.isolation import call_isolated
 from leaselib._runtime.log_capture import capture_logs
 from leaselib._subprocesses.supervisor import Limits
 from leaselib._util.clock import Clock, from_ms
@@ -85,7 +86,7 @@ class Executor(ABC):
 
     def call_handler(self) -> None:
         """Call the handler inside its `around` context managers, and keep its result. Exceptions propagate."""
-        new_context().run(self._call_with_log_tail)
+        call_isolated(self._call_with_log_tail)
 
     def _call_with_log_tail(self) -> None:
         if self.attempt.job.options.log_tail == 0:
@@ -106,8 +107,8 @@ class Executor(ABC):
         if around is None:
             self._call_and_keep_result(call, context)
         else:
-            with around(context):
-                self._call_and_keep_result(call, context)
+            with around(context):  # It may push a Flask context, which must be the innermost one again at the end.
+                call_and_pop_contexts(self._call_and_keep_result, call, context)
 
     def _call_and_keep_result(self, call: Callable[[RunContext], object], context: RunContext) -> None:
         try:

@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import sys
-from contextlib import suppress
+from collections.abc import Callable
 from contextvars import Context
 
+from leaselib._runtime.django_connections import cache_clients, use_cache_clients
+from leaselib._runtime.flask_contexts import call_and_pop_contexts
 
-def new_context() -> Context:
-    """Return a context that is empty except for the calling thread's Django cache clients.
 
-    Django keeps those in a context variable. Each call would otherwise open its own connections to a Redis cache,
-    which only the garbage collector closes. Database connections belong to the thread, and need no such care.
+def call_isolated(function: Callable[..., object], *arguments: object) -> None:
+    """Call a function with empty context variables, and pop the Flask contexts that it leaves.
+
+    Django also keeps its cache clients in a context variable. They pass from the thread to the call and back, so that
+    the thread reuses and closes them together with its database connections.
     """
     context = Context()
-    caches = getattr(sys.modules.get("django.core.cache"), "caches", None)
-    apps = getattr(sys.modules.get("django.apps"), "apps", None)
-    if caches is not None and apps is not None and apps.ready:
-        for alias in caches:
-            with suppress(Exception):  # A misconfigured cache raises again in the code that uses it.
-                context.run(caches.__setitem__, alias, caches[alias])
-    return context
+    if "django.core.cache" in sys.modules:
+        context.run(use_cache_clients, cache_clients())
+    try:
+        context.run(call_and_pop_contexts, function, *arguments)
+    finally:
+        if "django.core.cache" in sys.modules:
+            use_cache_clients(context.run(cache_clients))

@@ -7,7 +7,8 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
 
 from leaselib._config.callables import refuse_method, takes
-from leaselib._runtime.isolation import new_context
+from leaselib._runtime.flask_contexts import call_and_pop_contexts
+from leaselib._runtime.isolation import call_isolated
 from leaselib._util.logs import get_logger
 from leaselib.errors import ConfigurationError
 from leaselib.events import EVENT_NAMES, Event, Listener
@@ -44,7 +45,7 @@ class Listeners:
     def call(self, listener: Listener, event: Event) -> None:
         """Call a listener with its own context variables. Log its exception, which also propagates."""
         try:
-            new_context().run(self._call_in_framework, listener, event)
+            call_isolated(self._call_in_framework, listener, event)
         except BaseException:
             with suppress(BaseException):
                 _log.exception("Listener %r for event %r raised an exception.", listener, event.name)
@@ -52,4 +53,4 @@ class Listeners:
 
     def _call_in_framework(self, listener: Listener, event: Event) -> None:
         with self.context():
-            listener(event)
+            call_and_pop_contexts(listener, event)

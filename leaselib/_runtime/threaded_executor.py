@@ -10,7 +10,6 @@ from leaselib._core import ActiveAttempt
 from leaselib._model.enums import AbortReason
 from leaselib._process import fork
 from leaselib._process.failures import child_exit_marker, exit_status, wait_for_pending_stop
-from leaselib._runtime.django_connections import close_stale_django_connections
 from leaselib._runtime.executor import BLOCKED_MESSAGE, COMMAND_GRACE_MS, Executor
 from leaselib._runtime.failures import Failure, capture_failure, release_frames
 from leaselib._runtime.heartbeats import Heartbeats
@@ -34,7 +33,6 @@ class ThreadedExecutor(Executor):
     def run(self) -> Failure | None:
         """Call the handler and return its failure, if any. The caller does not hold the engine lock."""
         marker = child_exit_marker()
-        close_stale_django_connections()
         failure = self._call_and_capture()
         if self._group.in_forked_child():
             # The handler forked and the child returned here. The run belongs to the parent.
@@ -46,7 +44,6 @@ class ThreadedExecutor(Executor):
             self.attempt.ending.error_is_final = self.is_final(failure.exception)
             release_frames(failure.exception)
             wait_for_pending_stop(failure.exception, marker, self._must_stop)
-        close_stale_django_connections()
         return failure
 
     def _call_and_capture(self) -> Failure | None:

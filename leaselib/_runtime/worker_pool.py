@@ -82,7 +82,7 @@ class WorkerPool(Generic[Task]):
     def _work(self) -> None:
         with self._condition:
             self._wakeup_pending = False
-            while self._wait_for_task():
+            while self.wait_for_task(self._idle_timeout_s):
                 self._run(self._take())
 
     def _take(self) -> Task:
@@ -90,12 +90,12 @@ class WorkerPool(Generic[Task]):
         self.wake_one()
         return task
 
-    def _wait_for_task(self) -> bool:
-        """Wait until there is a task, the idle timeout passes or the pool closes. Return whether there is a task."""
+    def wait_for_task(self, timeout_s: float) -> bool:
+        """In a worker, wait until there is a task, the time passes or the pool closes. Return whether there is one."""
         timed_out = False
         while not (self.queue or timed_out or self._closed):
             self._idle_workers += 1
-            timed_out = not self._condition.wait(self._idle_timeout_s)
+            timed_out = not self._condition.wait(timeout_s)
             self._idle_workers -= 1
             self._wakeup_pending = False
         return bool(self.queue)

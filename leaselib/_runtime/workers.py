@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import itertools
+import sys
 import threading
 from collections.abc import Callable, Mapping
 from functools import partial
 
 from leaselib._core import ActiveAttempt
+from leaselib._runtime.django_connections import close_django_connections, close_stale_django_connections, uses_django
 from leaselib._runtime.failures import Failure
 from leaselib._runtime.heartbeats import Heartbeats
 from leaselib._runtime.scheduler_thread import SchedulerThread
@@ -22,6 +24,8 @@ THREAD_LIMIT_ADVICE = "Lower max_workers or raise the process's thread limit."
 MAIN_THREAD_ADVICE = "Keep the main thread alive, or use Python 3.12.3 or newer."
 
 MAX_START_WAIT_S = 0.002
+NEXT_RUN_WAIT_S = 0.1
+"""How long a worker keeps its Django connections. In a backlog, the next run arrives after one claim."""
 
 _log = get_logger("leaselib.engine")
 
@@ -103,6 +107,9 @@ class Workers:
     def _run(self, attempt: ActiveAttempt) -> None:
         try:
             self._execute_and_end(attempt)
+            if uses_django() and not self.pool.wait_for_task(NEXT_RUN_WAIT_S):
+                with self._group.unlocked:
+                    close_django_connections()
         except BaseException:  # noqa: BLE001  The pool requires that this method does not raise.
             self._group.report_internal_error()
 
@@ -130,7 +137,10 @@ class Workers:
         self._executors[attempt] = executor
         try:
             with self._group.unlocked:
-                return executor.run()
+                failure = executor.run()
+                if "django.db" in sys.modules:
+                    close_stale_django_connections()
+                return failure
         finally:
             del self._executors[attempt]
 

@@ -3,9 +3,11 @@
 from contextlib import nullcontext
 from contextvars import ContextVar
 
+import flask
 import pytest
 
 from leaselib import At, Scheduler
+from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
 from tests.support.runtime import RARELY, EventRecorder
 from tests.support.web import Project
@@ -78,9 +80,55 @@ def test_handler_sees_what_around_sets():
     assert tenant.get() == "nobody"
 
 
+@pytest.mark.parametrize("pushes", ["app", "request", "app app", "app request", "request app", "request app request"])
+@pytest.mark.parametrize("setup", ["plain", "around", "around without pop", "extension"])
+@pytest.mark.parametrize("error", [None, OSError("refused")])
+def test_flask_contexts_that_a_call_leaves_pushed_are_torn_down(pushes, setup, error, caplog):
+    app = flask.Flask(__name__)
+    app.config["LEASELIB_URL"] = "memory://"
+    pushed, teardowns = [], []
+    app.teardown_appcontext(teardowns.append)
+
+    def push():
+        for kind in pushes.split():
+            (app.app_context() if kind == "app" else app.test_request_context()).push()
+
+    def job():
+        push()
+        if error:
+            raise error
+
+    Jobs(app)
+    around = {"around": app.app_context, "around without pop": lambda: nullcontext(push())}.get(setup)
+    scheduler = app.extensions["leaselib"] if setup == "extension" else Scheduler("memory://", around=around)
+    scheduler.add(job, RARELY, name="job")
+    status = "failed" if error else "success"
+    scheduler.on(status, lambda event: push())
+    with (
+        flask.appcontext_pushed.connected_to(lambda sender: pushed.append(sender), app),
+        Simulation(scheduler, raise_errors=False),
+    ):
+        scheduler.run_now("job")
+        assert scheduler.store.runs("job")[0].status == status
+    assert len(teardowns) == len(pushed) >= 2
+    assert (teardowns[0], teardowns[-1]) == (error, None)
+    assert "Could not tear down" not in caplog.text
+
+
+def test_failing_teardown_is_logged_and_does_not_fail_the_run(caplog):
+    app = flask.Flask(__name__)
+    app.teardown_appcontext(lambda error: 1 / 0)
+    scheduler = Scheduler("memory://")
+    scheduler.add(lambda: [app.app_context().push() for _ in range(2)], RARELY, name="job")
+    with Simulation(scheduler):
+        scheduler.run_now("job")
+        assert scheduler.store.runs("job")[0].status == "success"
+    assert caplog.text.count("Could not tear down") == 2
+
+
 @pytest.mark.system
 @pytest.mark.extended
-def test_django_forgets_language_and_zone_but_reuses_its_connections(tmp_path):
+def test_django_forgets_language_and_zone_but_reuses_its_clients(tmp_path):
     project = Project(tmp_path)
     project.write("program.py", DJANGO_PROGRAM)
     assert project.run("program.py").splitlines() == [*["en-us UTC"] * 3, "2 clients"]
