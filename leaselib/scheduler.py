@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import ContextVar
 from datetime import datetime, timedelta, tzinfo
+from functools import partial
 from itertools import islice
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
@@ -581,7 +582,8 @@ class Scheduler(ForeignMethodHints):
         """Start a run now, under the usual lease rules.
 
         The method asks the running instances, and waits a few seconds for one of them, if this scheduler is not
-        running, all its workers are busy, or the job is a stored job.
+        running, all its workers are busy, or the job is a stored job. In a server's master process, as with
+        `gunicorn --preload`, it returns `won` at once, and the next worker that starts claims the run.
 
         Args:
             name: The name of a job that is registered here, or of a stored job.
@@ -595,11 +597,15 @@ class Scheduler(ForeignMethodHints):
             StoreError: The claim failed or got no response. If it reached the store, the run may still execute.
         """
         self._launcher.start_if_pending()
+        if self._launcher.start_pending:  # Only a server's master still waits.
+            self._check_runnable(name)
+            self._process.leave_run_to_workers(partial(self.run_now, name))
+            return "won"
         runtime = self._launcher.runtime
         if runtime is not None and name in self._jobs:
             return runtime.run_now(name, forward=lambda: self._forward_run(name, runtime.runner))
-        if runtime is not None and not self._facts_of(check_name("job", name)).is_stored:
-            self._check_job(name)
+        if runtime is not None:
+            self._check_runnable(name)
         try:
             self.store.run_now(name, wait=self._wait_s(REQUESTED_RUN_TIMEOUT_S), actor=self.runner)
         except RunRefusedError as refusal:
@@ -610,6 +616,10 @@ class Scheduler(ForeignMethodHints):
                 raise ConfigurationError(f"{refusal} This scheduler is not started: {cause}.") from None
             raise ConfigurationError(str(refusal)) from None
         return "won"
+
+    def _check_runnable(self, name: str) -> None:
+        if name not in self._jobs and not self._facts_of(check_name("job", name)).is_stored:
+            self._check_job(name)
 
     def _forward_run(self, name: str, runner: str) -> bool:
         """Ask the other instances to run a job, and return whether one started it."""
@@ -854,6 +864,8 @@ class Scheduler(ForeignMethodHints):
 
         This method only logs a message if `LEASELIB_DISABLED=1` is set, in the parent process of a debug reloader, and
         while the application loads in a pool worker, a handler's child process or a Django command that is no server.
+        The same applies in RQ's process for one task. In a server's master process, the start takes effect in each
+        worker that it forks.
 
         Returns:
             This scheduler.
@@ -903,6 +915,9 @@ class Scheduler(ForeignMethodHints):
 
     def _after_fork(self) -> None:
         self._process.after_fork()
+
+    def _leave_jobs_to_workers(self) -> None:
+        self._process.leave_jobs_to_workers()
 
     def _use_launcher(self, launcher: Launcher | None) -> None:
         """Run jobs through another launcher, such as a simulation's. None restores the default."""

@@ -1,7 +1,7 @@
 """Process-wide concerns: forks, signals, interpreter exit and host detection.
 
-Nothing in this package takes a lock. A lock could be held by another thread during a fork, or by the code that a signal
-handler interrupts.
+Avoid locks here. A lock could be held by another thread during a fork, or by the code that a signal handler interrupts.
+The package's only lock, in `fork`, is taken before each fork and replaced in the child.
 """
 
 from __future__ import annotations

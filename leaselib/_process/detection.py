@@ -6,6 +6,7 @@ All inspection of call stacks and `sys.modules` is confined to this module. Any 
 from __future__ import annotations
 
 import getpass
+import itertools
 import math
 import os
 import sys
@@ -13,7 +14,7 @@ import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import FrameType, ModuleType
-from typing import Any
+from typing import Any, Literal
 
 from leaselib._util import clock, threads
 from leaselib._util.logs import get_logger
@@ -29,6 +30,8 @@ _WEB_SERVERS = {"cheroot", "daphne", "granian", "gunicorn", "hypercorn", "mod_ws
 _APPLICATION_LOADERS = _WEB_SERVERS | {"flask", "__main__"}
 # These packages create worker processes that they may kill at any time.
 _POOL_PACKAGES = {"multiprocessing", "multiprocess", "concurrent", "billiard", "celery", "joblib", "loky", "torch"}
+# These packages call os.fork() on behalf of other code.
+_FORK_WRAPPERS = {"billiard", "eventlet", "gevent", "leaselib", "multiprocessing"}
 
 # Functions to look for on a stack, as (module, function).
 _RELOADER_LOOPS = {
@@ -47,12 +50,16 @@ _FORK_SERVER = ("multiprocessing.forkserver", "main")
 _SPAWNED_CHILD = ("multiprocessing.spawn", "_main")  # Also in the children of a fork server.
 _HYPERCORN_PARENT = ("hypercorn.run", "run")
 _GUNICORN_WORKER = ("gunicorn.workers.base", "init_process")
+_GUNICORN_MASTER_SETUP = {("gunicorn.app.base", "__init__"), ("gunicorn.app.base", "run")}
+_GUNICORN_MASTER_LOOP = ("gunicorn.arbiter", "run")
+_PROCESS_FORK = ("multiprocessing.popen_fork", "_launch")
 _POOL_TASK = ("concurrent.futures.thread", "run")
 
 _HANDLER_MARK = "leaselib_started_by_handler"
 
 _log = get_logger("leaselib.scheduler")
 _forked_by_handler = False
+_master_pid: int | None = None
 
 
 def loaded_module(name: str) -> ModuleType | None:
@@ -79,6 +86,8 @@ def disabled_reason() -> str | None:
         return "a handler started this process; call start() from its main function to run jobs in it"
     if is_pool_worker() and _is_loading_application():
         return "this process is a pool worker; call start() from a task or initializer to run jobs in it"
+    if _is_rq_work_horse():
+        return "RQ ends this process after one task; run jobs in the web server or in a dedicated worker"
     if is_reloader_parent():
         return "this process only watches files for a debug reloader"
     if _is_run_here_command():
@@ -103,9 +112,7 @@ def _is_disabled_by_environment() -> bool:
 
 def start_delay_s() -> float:
     """Return how long to wait before starting. Infinity means that only forked children run jobs."""
-    if _is_uwsgi_master():
-        return math.inf  # One of our threads could hold the GIL when uWSGI forks.
-    if _is_fork_server():
+    if is_master():
         return math.inf
     if is_loading_process_target():
         return START_DELAY_S
@@ -114,9 +121,36 @@ def start_delay_s() -> float:
     return 0
 
 
+def is_master() -> bool:
+    """Return whether a server forks its workers from this process, which therefore runs no jobs.
+
+    The workers would inherit a job's connections and locks, and the server would reap a job's child processes.
+    """
+    return _master_pid == os.getpid() or _is_gunicorn_master() or _is_uwsgi_master() or _is_fork_server()
+
+
+def mark_master() -> None:
+    """Record that a server has forked this process. If a script starts the server, nothing reveals that earlier."""
+    global _master_pid  # noqa: PLW0603
+    _master_pid = os.getpid()
+
+
+def fork_purpose() -> Literal["command", "server", "celery", "unknown"]:
+    """In a fork hook, return whether the child will execute a command, or be a worker of a web server or of Celery."""
+    for frame in _current_stack():
+        if frame.f_code.co_name == "_execute_child":  # subprocess runs the hooks with `preexec_fn`, and under gevent.
+            return "command"
+        package = _package(frame)
+        if package in _WEB_SERVERS or package == "tornado":
+            return "server"
+        if package not in _FORK_WRAPPERS:
+            return "celery" if package == "celery" else "unknown"
+    return "unknown"
+
+
 def is_task_process() -> bool:
     """Return whether this process exists for someone else's task, and would cut off any run when that task ends."""
-    return is_pool_worker() or is_handler_child()
+    return is_pool_worker() or is_handler_child() or _is_rq_work_horse()
 
 
 def _is_loading_application() -> bool:
@@ -218,6 +252,26 @@ def is_gunicorn_worker_exiting() -> bool:
     return False
 
 
+def gunicorn_start_hook() -> str | None:
+    """Return the name of the hook with which gunicorn is setting up a new worker in this thread, if any."""
+    for frame, caller in itertools.pairwise(_current_stack()):
+        if _package(caller) == "gunicorn" and frame.f_code.co_name in ("post_fork", "post_worker_init"):
+            return frame.f_code.co_name
+    return None
+
+
+def _is_gunicorn_master() -> bool:
+    for frame in (*_current_stack(), *_thread_stack(threading.main_thread())):  # gevent hides the second stack.
+        # The stack of a forked child begins with a copy of the master's.
+        if _function(frame) == _PROCESS_FORK:
+            return False
+        if _function(frame) == _GUNICORN_MASTER_LOOP:
+            return getattr(frame.f_locals.get("self"), "pid", None) in (None, os.getpid())
+        if _function(frame) in _GUNICORN_MASTER_SETUP:
+            return True
+    return False
+
+
 def _is_uwsgi_master() -> bool:
     uwsgi = loaded_module("uwsgi")
     return uwsgi is not None and uwsgi.worker_id() == 0 and uwsgi.masterpid() in (0, os.getpid())
@@ -265,6 +319,12 @@ def is_pool_worker() -> bool:
     """Return whether a library created this process to run its own tasks."""
     process = multiprocessing_process()
     return process is not None and _is_defined_by_pool_package(process._target or process)
+
+
+def _is_rq_work_horse() -> bool:
+    """Return whether RQ has forked or spawned this process for one task. It ends the process with `os._exit`."""
+    entry_points = ("fork_work_horse", "main_work_horse")  # Their module differs between versions of RQ.
+    return any(_package(frame) == "rq" and frame.f_code.co_name in entry_points for frame in _current_stack())
 
 
 def _current_process(package: str) -> object:

@@ -10,7 +10,7 @@ import threading
 from importlib import import_module
 from typing import NoReturn
 
-from leaselib._process import detection, registry, shutdown, signals
+from leaselib._process import detection, fork_guard, registry, shutdown, signals
 from leaselib._process.once import once
 from leaselib._util.logs import get_logger
 
@@ -64,6 +64,8 @@ def _unblock_signals() -> None:
 def _continue_parent() -> None:
     _fork_lock.release()
     _unblock_signals()
+    if not _forking_thread.is_handler:
+        fork_guard.after_fork_in_parent()
 
 
 def _initialize_child() -> None:

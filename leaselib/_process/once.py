@@ -1,8 +1,9 @@
-"""One-time installation of process-wide hooks."""
+"""Functions that run only once: in a process, or among its forked children."""
 
 from __future__ import annotations
 
 import functools
+import os
 from collections.abc import Callable
 
 
@@ -20,5 +21,20 @@ def once(function: Callable[[], None]) -> Callable[[], None]:
         except IndexError:
             return
         claimed()
+
+    return wrapper
+
+
+def once_among_children(function: Callable[[], object]) -> Callable[[], None]:
+    """Return a function that each forked child may call once. Only the first caller runs the original."""
+    reader, writer = os.pipe()
+    os.write(writer, b"1")
+    os.close(writer)  # Later readers get an empty result instead of waiting.
+
+    def wrapper() -> None:
+        is_first = os.read(reader, 1)
+        os.close(reader)
+        if is_first:
+            function()
 
     return wrapper

@@ -25,6 +25,12 @@ class ManagedScheduler(Protocol):
     def _after_fork(self) -> None:
         """Restart as a new instance in a forked child."""
 
+    def _is_started(self) -> bool:
+        """Return whether the scheduler is running, or its start is pending."""
+
+    def _leave_jobs_to_workers(self) -> None:
+        """Stop claiming runs in this process, but still start in its forked children."""
+
 
 class WeakRegistry(Generic[T]):
     """A weak collection that any thread may add to or iterate without a lock.

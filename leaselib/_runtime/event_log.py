@@ -124,6 +124,8 @@ def _level_for(name: str, reason: str | None, has_error: bool) -> int:
         return logging.WARNING
     if name == "lost" and reason == "timeout":
         return logging.ERROR  # The handler hangs, so no `failed` event may ever report the run.
+    if reason == "permanent":
+        return logging.ERROR  # No job runs here until someone corrects the store's settings or permissions.
     if name == "success" and has_error:
         return logging.WARNING  # The handler raised after committing ctx.finish().
     if reason == "repeated" and has_error:

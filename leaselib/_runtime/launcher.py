@@ -17,10 +17,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from leaselib._process import detection, fork, imports, shutdown, signals
+from leaselib._process.once import once_among_children
 from leaselib._runtime.interface import Application
 from leaselib._util import clock, randomness, threads
 from leaselib._util.logs import get_logger
-from leaselib.stores import Store, open_store
+from leaselib.errors import LeaselibError
+from leaselib.stores import MemoryStore, Store, open_store
 
 if TYPE_CHECKING:
     from leaselib._core import CodeJob
@@ -29,6 +31,8 @@ if TYPE_CHECKING:
 MAX_JOBS_FOR_NEXT_SLOT = 1000
 """With more jobs, the start message omits the next slot because it takes too long to compute."""
 MAX_RUNNER_PREFIX_LENGTH = 150
+MASTER_STOP_TIMEOUT_MS = 86_400_000
+"""A master stays alive, so a handler that has already begun in it keeps its lease and finishes."""
 
 _log = get_logger("leaselib.scheduler")
 
@@ -69,6 +73,7 @@ class ProcessLauncher:
         self._stop_at_exit = stop_at_exit
         self._last_stop_result = True
         self._forked = False
+        self._runs_for_workers: list[Callable[[], object]] = []
         self._early_exit_hint = shutdown.EarlyExitHint()
 
     def start(self) -> None:
@@ -89,11 +94,29 @@ class ProcessLauncher:
         with self.lock:
             if self.start_pending and detection.is_task_process():
                 self.start_pending = False  # An import requested the start before the role of this process was known.
-            if self.start_pending:
+            if self.start_pending and not detection.is_master():
                 self._start_engine()
+
+    def leave_run_to_workers(self, run_now: Callable[[], object]) -> None:
+        """In a server's master, let the first worker call `run_now`. With a memory store, each worker has its own."""
+        is_shared = not isinstance(self.store, MemoryStore)
+        self._runs_for_workers.append(once_among_children(run_now) if is_shared else run_now)
+
+    def leave_jobs_to_workers(self) -> None:
+        """Stop an engine that was started before this process became a server's master. Do not wait for it."""
+        with self.lock:
+            if self.runtime is not None and not self.runtime.stopping:
+                self.start_pending = True
+                threads.spawn_without_waiting("stop", partial(self.runtime.stop, MASTER_STOP_TIMEOUT_MS))
 
     def stop(self, timeout_ms: int) -> bool:
         self._early_exit_hint.disable()
+        if self.start_pending and (hook := detection.gunicorn_start_hook()):
+            _log.error(
+                "No jobs run in this worker, because gunicorn's %s hook calls stop(). The master runs no jobs either. "
+                "Remove that call: only one worker starts each run.",
+                hook,
+            )
         with self.lock:
             engine = self.runtime
             self.start_pending = False
@@ -162,7 +185,15 @@ class ProcessLauncher:
             self.start_if_pending()
         else:
             self.start_pending = False
+        self._start_runs_left_by_master()
         fork.exit_after_application_threads()
+
+    def _start_runs_left_by_master(self) -> None:
+        while self._runs_for_workers and self._is_running() and not self.start_pending:
+            try:
+                self._runs_for_workers.pop(0)()
+            except (LeaselibError, OSError) as error:
+                _log.error("Could not carry out the run_now() that the server's master has called: %s", error)
 
     def _start_engine(self) -> None:
         detection.mark_spawned_children()

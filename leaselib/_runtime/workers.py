@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from leaselib._core import ActiveAttempt
+from leaselib._process import fork_guard
 from leaselib._runtime.django_connections import close_django_connections, close_stale_django_connections, uses_django
 from leaselib._runtime.failures import Failure
 from leaselib._runtime.heartbeats import Heartbeats
@@ -92,6 +93,7 @@ class Workers:
 
     def _spawn(self, work: Callable[[], None]) -> None:
         """Start a worker and its heartbeat thread."""
+        fork_guard.note_handler_thread()
         self._heartbeats.add_worker()
         try:
             self._group.spawn(f"worker-{next(self._thread_numbers)}", partial(self._thread_main, work))

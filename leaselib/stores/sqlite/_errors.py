@@ -34,7 +34,8 @@ _LOCK_ADVICE = (
 )
 _PATH_ADVICE = (
     "Use a file that this user can read and write, in an existing, writable directory. "
-    "SQLite creates -wal and -shm files next to it."
+    "SQLite creates -wal and -shm files next to it. If a server changes its user, as with gunicorn's --user, "
+    "use chown to give that user the directory and all three files."
 )
 _DAMAGE_ADVICE = (
     "The file was not modified. Check that the path is correct. If the file is damaged, stop all programs that use it "

@@ -1,0 +1,50 @@
+"""Keep jobs out of a process that forks workers, or warn where they must stay in it.
+
+A forked worker inherits the connections that handlers have opened, and the locks that they hold. Two workers that share
+a database connection receive each other's rows.
+"""
+
+from __future__ import annotations
+
+import os
+
+from leaselib._process import detection, registry
+from leaselib._util.logs import get_logger
+
+_log = get_logger("leaselib.scheduler")
+# These hold process IDs, so that a child does not inherit its parent's state.
+_has_run_handlers: set[int] = set()
+_has_warned: set[int] = set()
+
+
+def note_handler_thread() -> None:
+    """Record that this process is about to call handlers."""
+    _has_run_handlers.add(os.getpid())
+
+
+def after_fork_in_parent() -> None:
+    """React to a fork that no handler has caused."""
+    purpose = detection.fork_purpose()
+    if purpose == "command":
+        return
+    if purpose == "server":
+        detection.mark_master()
+        for scheduler in registry.schedulers:
+            scheduler._leave_jobs_to_workers()
+    # Celery's pool may replace a child only days later, when nobody is reading the log.
+    will_fork_again = purpose == "celery" and any(scheduler._is_started() for scheduler in registry.schedulers)
+    if will_fork_again or os.getpid() in _has_run_handlers:
+        _warn_once()
+
+
+def _warn_once() -> None:
+    if os.getpid() in _has_warned:
+        return
+    _has_warned.add(os.getpid())
+    _log.warning(
+        "Process %d runs jobs and also forks child processes. They inherit the jobs' connections and locks, so they "
+        "can receive each other's database rows, or hang. Set LEASELIB_DISABLED=1 for this program, and run the jobs "
+        "in a dedicated worker, such as `leaselib worker`. If your own code forks, you can use multiprocessing's "
+        "'spawn' start method instead.",
+        os.getpid(),
+    )
