@@ -18,6 +18,7 @@ from leaselib.integrations._hosting import UnconfiguredStore
 from leaselib.integrations.django._scheduler import project_scheduler
 
 TAG = "leaselib"
+_DEFAULT_POOL_SIZE = 4  # That of psycopg_pool.
 _UTC_NAMES = ("UTC", "Etc/UTC", "GMT", "Etc/GMT")
 
 
@@ -114,4 +115,30 @@ def check_store_settings(**_arguments: Any) -> list[checks.CheckMessage]:
     return [checks.Warning(str(store.error), hint=hint, id="leaselib.W004")]
 
 
-CHECKS = (check_time_zone, check_shared_sqlite_file, check_shared_cache, check_store_settings)
+def check_connection_pools(**_arguments: Any) -> list[checks.CheckMessage]:
+    """Warn if the jobs in a web server can hold all connections of a pool. Each keeps one until it ends."""
+    at_once = project_scheduler.max_workers
+    if not project_scheduler._application.handlers:
+        at_once = min(at_once, len(project_scheduler.jobs))
+    return [
+        checks.Warning(
+            f"The pool of database {alias!r} has {size} connections, and {at_once} jobs can run at once. Each keeps "
+            "its connection until it ends, so web requests may have to wait.",
+            hint=f"Set 'pool': {{'max_size': {at_once + _DEFAULT_POOL_SIZE}}} in DATABASES[{alias!r}]['OPTIONS'], or "
+            "set LEASELIB['MAX_WORKERS'] below the size of the pool.",
+            id="leaselib.W005",
+        )
+        for alias, database in settings.DATABASES.items()
+        if project_scheduler.settings.start and (size := _pool_size(database)) and size <= at_once
+    ]
+
+
+def _pool_size(database: Mapping[str, Any]) -> int | None:
+    pool = (database.get("OPTIONS") or {}).get("pool")
+    if not pool or "oracle" in str(database.get("ENGINE")):  # Oracle's pool has other options.
+        return None
+    options = pool if isinstance(pool, Mapping) else {}
+    return int(options.get("max_size") or options.get("min_size", _DEFAULT_POOL_SIZE))
+
+
+CHECKS = (check_time_zone, check_shared_sqlite_file, check_shared_cache, check_store_settings, check_connection_pools)
