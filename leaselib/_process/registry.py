@@ -32,6 +32,13 @@ class ManagedScheduler(Protocol):
         """Stop claiming runs in this process, but still start in its forked children."""
 
 
+class StoppedEngine(Protocol):
+    """An engine whose handlers have outlasted `stop()`. Their threads keep it from being collected."""
+
+    def cut_off_jobs(self) -> list[tuple[str, int]]:
+        """Return the job and the lease deadline, on the boot clock, of each handler that is still running."""
+
+
 class WeakRegistry(Generic[T]):
     """A weak collection that any thread may add to or iterate without a lock.
 
@@ -56,3 +63,4 @@ class WeakRegistry(Generic[T]):
 
 stores: WeakRegistry[ManagedStore] = WeakRegistry()
 schedulers: WeakRegistry[ManagedScheduler] = WeakRegistry()
+stopped_engines: WeakRegistry[StoppedEngine] = WeakRegistry()

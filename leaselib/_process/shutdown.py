@@ -42,6 +42,11 @@ def stop_all_schedulers() -> None:
         scheduler.stop()
 
 
+def cut_off_jobs() -> list[tuple[str, int]]:
+    """Return the job and the lease deadline of each handler that is still running after `stop()`."""
+    return [job for engine in registry.stopped_engines for job in engine.cut_off_jobs()]
+
+
 def stop_at_exit(stop: Callable[[], object]) -> None:
     """Call a started scheduler's `stop` at exit, before the `atexit` callbacks that were registered earlier."""
     atexit.register(stop)
@@ -108,17 +113,29 @@ def _stop_before_pools_close() -> None:
 def _stop_when_serving_ends() -> None:
     """Stop all schedulers now or, if the application's threads are still serving, once they have finished."""
     if not _is_serving():
-        stop_all_schedulers()
+        _stop_and_warn_about_pools()
         return
 
     def wait_and_stop() -> None:
         while _is_serving():
             clock.sleep(THREAD_POLL_INTERVAL_S)
-        stop_all_schedulers()
+        _stop_and_warn_about_pools()
 
     # The main thread must not wait here, because the serving threads may be waiting for it to finish.
     with contextlib.suppress(RuntimeError):  # Python 3.12 may refuse new threads by now. Step 3 still applies.
         threading.Thread(target=wait_and_stop, name=f"{threads.PREFIX}exit", daemon=False).start()
+
+
+def _stop_and_warn_about_pools() -> None:
+    stop_all_schedulers()
+    if detection.pool_threads():
+        for job, _ in cut_off_jobs():
+            _log.warning(
+                "Job %r keeps running while Python waits for a concurrent.futures pool. The worker commands exit when "
+                "its lease ends, but in any other program it can then run beside its next attempt. Call ctx.check() "
+                "in the pool's tasks.",
+                job,
+            )
 
 
 def _is_serving() -> bool:

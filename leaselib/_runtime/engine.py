@@ -39,6 +39,7 @@ from leaselib._core import (
 from leaselib._model.enums import EventReason
 from leaselib._model.records import Record
 from leaselib._monitoring.overdue import GIVE_UP_MS, find_blocked, find_overdue
+from leaselib._process import registry
 from leaselib._runtime.event_delivery import EventDelivery, build_event
 from leaselib._runtime.executor import BLOCKED_MESSAGE
 from leaselib._runtime.health import Health
@@ -388,6 +389,13 @@ class Engine:
                 _log_abandoned_handler(attempt.record)
         return self.handlers_ended
 
+    def cut_off_jobs(self) -> list[tuple[str, int]]:
+        """Return the job and the lease deadline of each handler that is still running."""
+        if self._group.in_forked_child():
+            return []
+        with self.lock:
+            return [(attempt.job.name, attempt.lease.deadline_ms) for attempt in self._workers.busy_threads().values()]
+
     def _wait_for_handlers(self, deadline_ms: int) -> list[ActiveAttempt]:
         """Return the attempts still running at the deadline. If there are none, wait longer for pending requests."""
         with self.lock:
@@ -416,6 +424,8 @@ class Engine:
             self._wake_threads()
             self.emit("stopped")
             busy_threads = self._workers.busy_threads()
+        if busy_threads:
+            registry.stopped_engines.add(self)
         try:
             self.events.flush(self._settings.flush_ms)
             self._pings.close(self._settings.flush_ms)

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 
+from leaselib.cli._forced_exit import exit_before_takeover
 from leaselib.cli._output import flush_each_line, print_error
 from leaselib.scheduler import Scheduler, _around_run_forever
 
@@ -39,6 +40,7 @@ def service(health_port: int | None, default_stop_timeout_ms: int | None = None)
         yield
     finally:
         _around_run_forever.reset(token)
+        exit_before_takeover()
 
 
 def _announce_wait(scheduler: Scheduler) -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.ports import free_port
-from tests.support.scripts import PRELUDE, PYTHONS, Outcome, run_script, stored_runs
+from tests.support.scripts import PRELUDE, PYTHONS, Outcome, run_script, running_script, stored_runs
 from tests.support.waiting import until
 from tests.support.web import Project, responds
 
@@ -162,3 +162,34 @@ def test_group_sigterm_hands_over_while_gunicorn_finishes_a_request(tmp_path):
         until(lambda: responds(port) or server.poll() is not None, "the request")
         server.wait(20)
     assert [run.released for run in stored_runs(tmp_path)] == [True]
+
+
+def outlasting_job(pool, seconds):
+    return f"""
+        scheduler = Scheduler("sqlite:///jobs.db", lease=3, stop_timeout=0, catch_up=0)
+
+        @scheduler.every(days=300, run_on_start=True)
+        def work():
+            with {pool} as pool:
+                pool.submit(int).result()
+                task = pool.submit(time.sleep, {seconds})
+                send_sigterm()
+                task.result()
+    """
+
+
+@pytest.mark.parametrize("pool", ["ThreadPoolExecutor(1)", "ProcessPoolExecutor(1, mp_context=forking)"])
+def test_worker_command_does_not_let_a_pool_keep_a_handler_running_past_its_lease(tmp_path, pool):
+    worker = "from leaselib.cli import main; main(['worker', '__main__'])"
+    with running_script(tmp_path, IMPORT_POOLS, outlasting_job(pool, 300), worker) as process:
+        _, errors = process.communicate(timeout=30)  # This also waits for the pool's process, which shares the pipe.
+    assert process.returncode == 1
+    assert "because the lease of job 'work' has ended" in errors
+
+
+def test_other_programs_are_warned_and_exit_by_themselves(tmp_path):
+    program = "import atexit; atexit.register(print, 'clean exit'); scheduler.run_forever()"
+    with running_script(tmp_path, IMPORT_POOLS, outlasting_job("ThreadPoolExecutor(1)", 5), program) as process:
+        output, errors = process.communicate(timeout=30)
+    assert (process.returncode, output) == (0, "clean exit\n")
+    assert "Job 'work' keeps running while Python waits for a concurrent.futures pool" in errors

@@ -1,0 +1,46 @@
+"""End a worker command before a handler that it has cut off can work beside the run's next attempt.
+
+Handlers run in daemon threads, which end with the process. But Python first waits for `concurrent.futures` pools and
+non-daemon threads, while no lease is renewed. Only leaselib's own commands may end that wait.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+from functools import partial
+from importlib import import_module
+from typing import NoReturn
+
+from leaselib._process import detection, shutdown
+from leaselib._util import clock, threads
+from leaselib.cli._output import ExitCode, print_error
+
+
+def exit_before_takeover() -> None:
+    """Limit the interpreter's shutdown. Call this after `stop()`, because Python 3.12 may refuse new threads later."""
+    if shutdown.cut_off_jobs() and threading.current_thread() is threading.main_thread():
+        exiting = threading.Event()
+        shutdown.at_main_thread_exit(exiting.set)
+        threads.spawn("forced-exit", partial(_watch_leases, exiting))
+
+
+def _watch_leases(exiting: threading.Event) -> None:
+    exiting.wait()
+    clock.sleep(shutdown.POOL_TASK_WAIT_MS / 1000)  # Idle pools close in this time.
+    while detection.pool_threads() or detection.serving_threads():
+        for job, deadline_ms in shutdown.cut_off_jobs():
+            if deadline_ms <= clock.SYSTEM.boot_ms():
+                _exit_now(job)
+        clock.sleep(shutdown.THREAD_POLL_INTERVAL_S)
+
+
+def _exit_now(job: str) -> NoReturn:
+    try:
+        print_error(f"Exiting without waiting for threads and pools, because the lease of job {job!r} has ended.")
+        sys.stdout.flush()
+    finally:
+        for child in import_module("multiprocessing").active_children():
+            child.kill()
+        os._exit(ExitCode.FAILURE)
