@@ -885,7 +885,7 @@ class Scheduler(ForeignMethodHints):
 
         Args:
             timeout: The longest wait for handlers; `stop_timeout` by default. Pending store requests, events and
-                pings may each take another 2 seconds.
+                pings may each take another 2 seconds. There is no wait for a handler that is already hung.
 
         Returns:
             Whether all handlers, other than the caller, ended in time.
@@ -900,15 +900,22 @@ class Scheduler(ForeignMethodHints):
         self.stop()
 
     def run_forever(self) -> None:
-        """Start the scheduler and block until it stops. In the main thread, SIGTERM and SIGINT stop it."""
+        """Start the scheduler and block until it stops. In the main thread, SIGTERM and SIGINT stop it.
+
+        A second Ctrl-C ends the wait for running handlers, as if `stop_timeout` had passed.
+        """
         imports.expose_modules_being_imported()
-        with _around_run_forever.get()(self), signals.catch_stop_signals() as signal_received:
+        with _around_run_forever.get()(self), signals.catch_stop_signals(self._cancel_wait) as signal_received:
             self.start()
             while self._is_started() and not signal_received():
                 clock.sleep(STOP_POLL_INTERVAL_S)
             if signal_received():
                 self._on_stop_signal()
                 self.stop()
+
+    def _cancel_wait(self) -> None:
+        if (engine := self._process.runtime) is not None:
+            engine.cancel_wait()
 
     def _is_simulated(self) -> bool:
         return self._launcher is not self._process

@@ -23,6 +23,8 @@ STOP_SIGNALS = (*TERMINATION_SIGNALS, signal.SIGINT)
 # Other cron programs reload on these, and some container images name one as their STOPSIGNAL.
 SERVICE_SIGNALS = tuple(getattr(signal, name) for name in ("SIGHUP", "SIGQUIT", "SIGUSR2") if hasattr(signal, name))
 EXIT_POLL_INTERVAL_S = 0.1
+SAME_KEY_PRESS_MS = 100
+"""One Ctrl-C can arrive twice: from the terminal, and from a parent process that forwards it."""
 
 
 class SignalHook:
@@ -58,13 +60,23 @@ def stop_signal_received() -> bool:
 
 
 @contextlib.contextmanager
-def catch_stop_signals() -> Iterator[Callable[[], bool]]:
+def catch_stop_signals(on_second_ctrl_c: Callable[[], None]) -> Iterator[Callable[[], bool]]:
     """Catch the stop signals within the block, and yield a function that returns whether one has arrived.
 
+    A SIGINT after the first signal calls `on_second_ctrl_c`, in a new thread so that it can take locks.
     Only the main thread can install signal handlers. In other threads the function always returns False.
     """
     arrived_earlier = _in_main_thread() and stop_signal_received()
-    with _hooked(STOP_SIGNALS) as hooks:
+    first_ms: int | None = None
+
+    def on_signal(number: int, _frame: FrameType | None) -> None:
+        nonlocal first_ms
+        if first_ms is None:
+            first_ms = clock.SYSTEM.boot_ms()
+        elif number == signal.SIGINT and clock.SYSTEM.boot_ms() - first_ms > SAME_KEY_PRESS_MS:
+            threads.spawn_without_waiting("ctrl-c", on_second_ctrl_c)
+
+    with _hooked(STOP_SIGNALS, on_signal) as hooks:
         yield lambda: arrived_earlier or any(hook.received for hook in hooks)
 
 

@@ -49,6 +49,7 @@ from leaselib._runtime.pings import PING_EVENTS, Pings, ends_without_runner
 from leaselib._runtime.scheduler_thread import SchedulerThread
 from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
 from leaselib._runtime.shard_lookup import ShardLookup
+from leaselib._runtime.stop_warnings import describe_running_handler, describe_unconfirmed_outcome
 from leaselib._runtime.thread_group import ThreadGroup
 from leaselib._runtime.workers import Workers
 from leaselib._util import clock, randomness
@@ -91,6 +92,7 @@ class Engine:
         self._settings = settings
         self._pings = Pings(settings)
         self._uses_pings = False
+        self._wait_cancelled = False
         self._group = ThreadGroup(settings)
         self.lock = self._group.lock
         self._heartbeats = Heartbeats(self._group, self.shards, self._wake_threads)
@@ -338,6 +340,7 @@ class Engine:
             stalled=unstarted_ms > self._settings.stall_ms or any(shard.is_stalled(now_ms) for shard in shards),
             oldest_unstarted_age=unstarted_ms / 1000,
             blocked_jobs=tuple(name for shard in shards for name in shard.coordinator.hung_jobs()),
+            store_misconfigured=store_ms is None and any(outage.error_is_permanent for outage in outages),
         )
 
     def _outages(self) -> list[StoreHealth]:
@@ -380,14 +383,25 @@ class Engine:
                 shard.coordinator.stop(clock.SYSTEM.boot_ms())
             self._wake_threads()
         try:
-            unfinished = self._wait_for_handlers(deadline_ms)
-            self.handlers_ended = not unfinished
+            with self.lock:
+                remaining = self._wait_for_handlers(deadline_ms)
+                self.handlers_ended = all(attempt.state is AttemptState.COMPLETING for attempt in remaining)
+                unconfirmed = [attempt for attempt in remaining if attempt.state is AttemptState.COMPLETING]
         finally:
             self._close()
-        for attempt in unfinished:
+        for attempt in remaining:
             if attempt.state is AttemptState.RUNNING:
-                _log_abandoned_handler(attempt.record)
+                _log.warning("%s", describe_running_handler(attempt))
+        for attempt in unconfirmed:
+            if not attempt.ending.released:
+                _log.warning("%s", describe_unconfirmed_outcome(attempt))
         return self.handlers_ended
+
+    def cancel_wait(self) -> None:
+        """Make the current or coming `stop` go on as if its timeout had passed."""
+        with self.lock:
+            self._wait_cancelled = True
+            self._group.changed.notify_all()
 
     def cut_off_jobs(self) -> list[tuple[str, int]]:
         """Return the job and the lease deadline of each handler that is still running."""
@@ -397,22 +411,25 @@ class Engine:
             return [(attempt.job.name, attempt.lease.deadline_ms) for attempt in self._workers.busy_threads().values()]
 
     def _wait_for_handlers(self, deadline_ms: int) -> list[ActiveAttempt]:
-        """Return the attempts still running at the deadline. If there are none, wait longer for pending requests."""
-        with self.lock:
-            own_attempt = self._workers.busy_threads().get(threading.current_thread())
+        """Wait for the handlers that are not hung, and then a little longer for pending requests.
 
-            def other_attempts() -> list[ActiveAttempt]:
-                return [attempt for attempt in self.attempts() if attempt is not own_attempt]
+        Return the attempts that remain. The caller holds the lock.
+        """
+        own_attempt = self._workers.busy_threads().get(threading.current_thread())
 
-            def unfinished() -> list[ActiveAttempt]:
-                return [attempt for attempt in other_attempts() if attempt.state is not AttemptState.COMPLETING]
+        def remaining() -> list[ActiveAttempt]:
+            return [attempt for attempt in self.attempts() if attempt is not own_attempt]
 
-            def is_drained() -> bool:
-                return not other_attempts() and not any(shard.has_pending_requests() for shard in self.shards.values())
+        def have_ended() -> bool:
+            return all(attempt.state is AttemptState.COMPLETING or attempt.abort.hung for attempt in remaining())
 
-            if self._group.wait_for(lambda: not unfinished(), deadline_ms):
-                self._group.wait_for(is_drained, deadline_ms + self._settings.flush_ms)
-            return unfinished()
+        def is_drained() -> bool:
+            only_hung = all(attempt.state is AttemptState.RUNNING and attempt.abort.hung for attempt in remaining())
+            return only_hung and not any(shard.has_pending_requests() for shard in self.shards.values())
+
+        if self._group.wait_for(lambda: self._wait_cancelled or have_ended(), deadline_ms):
+            self._group.wait_for(lambda: self._wait_cancelled or is_drained(), deadline_ms + self._settings.flush_ms)
+        return remaining()
 
     def _close(self) -> None:
         with self.lock:
@@ -457,16 +474,3 @@ def _cannot_start(name: str, cause: StoreError) -> StoreError:
 
 def _log_skipped_scan(error: Exception) -> None:
     _log.info("Skipped the scan for overdue jobs: %s", error)
-
-
-def _log_abandoned_handler(record: Record) -> None:
-    _log.warning(
-        "The handler of job %r (slot %s) is still running after the stop timeout. If this process exits, the run is "
-        "cut off. Unless it has been cancelled or closed, it can start again when its lease of %s s expires. "
-        "A web server also stops its workers routinely, "
-        "as with gunicorn's --max-requests. Call ctx.checkpoint() and ctx.check() regularly so that the run is handed "
-        "over, raise stop_timeout, or run long jobs in a dedicated worker.",
-        record.job,
-        clock.from_ms(record.slot_ms),
-        record.lease_ms / 1000,
-    )

@@ -29,6 +29,8 @@ class Health:
             Restart a process that stays stalled. A store outage or busy workers are not a stall.
         oldest_unstarted_age: Seconds for which the oldest claimed attempt has been waiting for a thread, or 0.
         blocked_jobs: An alias of `hung_jobs`.
+        store_misconfigured: Whether the store has not worked since the start, and `store_error` is one that waiting
+            will not fix, such as a wrong password or an unknown database.
     """
 
     started: bool = False
@@ -47,6 +49,7 @@ class Health:
     stalled: bool = False
     oldest_unstarted_age: float = 0.0
     blocked_jobs: tuple[str, ...] = ()
+    store_misconfigured: bool = False
 
     @property
     def hung_jobs(self) -> tuple[str, ...]:

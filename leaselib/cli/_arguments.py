@@ -125,7 +125,8 @@ def add_health_port(parser: ArgumentParser) -> None:
         type=port,
         metavar="PORT",
         help="Serve a liveness probe over HTTP on this port of all interfaces. It responds with 503 if the scheduler "
-        "is stalled or hung calls block a job, and otherwise with 200, even while the store is unavailable.",
+        "is stalled, hung calls block a job, or the store has rejected this process from the start. Otherwise it "
+        "responds with 200, even while the store is unavailable.",
     )
 
 

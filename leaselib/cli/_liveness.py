@@ -20,11 +20,13 @@ SHUTDOWN_POLL_INTERVAL_S = 0.1
 
 
 def _judge(health: Health) -> tuple[HTTPStatus, str]:
-    """Return the probe's response. It fails only if a restart would help, and names no job, because it has no login."""
+    """Return the probe's response. An outage does not fail it. It gives no details, because it has no login."""
     if health.stalled:
         return HTTPStatus.SERVICE_UNAVAILABLE, "stalled"
     if health.hung_jobs:
         return HTTPStatus.SERVICE_UNAVAILABLE, "hung"
+    if health.store_misconfigured:
+        return HTTPStatus.SERVICE_UNAVAILABLE, "misconfigured"
     return HTTPStatus.OK, "ok"
 
 
@@ -34,7 +36,8 @@ def liveness_probe(port: int, read_health: Callable[[], Health]) -> Iterator[Non
     try:
         server = _Server(port, read_health)
     except OSError as error:
-        raise StoreError(f"Cannot listen on port {port}: {error.strerror}. Choose another --health-port.") from error
+        advice = "Choose another --health-port. If a stopping worker still uses this one, wait until it has exited."
+        raise StoreError(f"Cannot listen on port {port}: {error.strerror}. {advice}") from error
     with server:
         if hasattr(os, "register_at_fork"):  # A child that outlives this process must not keep the port.
             os.register_at_fork(after_in_child=server.socket.close)

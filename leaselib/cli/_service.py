@@ -44,12 +44,14 @@ def service(health_port: int | None, default_stop_timeout_ms: int | None = None)
 
 
 def _announce_wait(scheduler: Scheduler) -> None:
-    names = sorted({run.job for run in scheduler.running})
+    runtime = scheduler._launcher.runtime
+    attempts = [] if runtime is None else runtime.attempts()
+    names = sorted({attempt.job.name for attempt in attempts if not attempt.abort.hung})
     if not names:
         return
     more = f" and {len(names) - MAX_ANNOUNCED_JOBS} more" if len(names) > MAX_ANNOUNCED_JOBS else ""
     with suppress(OSError):  # After SIGHUP, the terminal is gone.
         print_error(
             f"Stopping. Waiting up to {scheduler._stop_timeout_ms / 1000:g} s (stop_timeout) for running jobs: "
-            f"{', '.join(names[:MAX_ANNOUNCED_JOBS])}{more}."
+            f"{', '.join(names[:MAX_ANNOUNCED_JOBS])}{more}. Press Ctrl-C to cut them off."
         )

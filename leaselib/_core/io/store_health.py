@@ -23,6 +23,7 @@ class StoreHealth:
         failing_since_ms: When the current outage began.
         outage_reported: Whether it was reported for the whole store. The outage of a shard is reported by its jobs.
         error: The latest error of the current outage.
+        error_is_permanent: Whether waiting will not fix that error.
         recovered_ms: When the main channel last came back.
     """
 
@@ -36,6 +37,7 @@ class StoreHealth:
         self.failing_since_ms: int | None = None
         self.outage_reported = False
         self.error: str | None = None
+        self.error_is_permanent = False
         self.recovered_ms: int | None = None
         # The last response before the latest outage, and the time from there to the recovery. Both are None if the
         # store was already down when the instance started.
@@ -51,6 +53,7 @@ class StoreHealth:
     ) -> None:
         """Mark a channel as down after a whole batch failed. `max_backoff_ms` lowers the usual backoff limit."""
         self.error = str(error)
+        self.error_is_permanent = not error.transient
         if self.failing_since_ms is None:
             self.failing_since_ms = now_ms
         if not self.outage_reported and error.job is None:

@@ -6,12 +6,16 @@ import socket
 import subprocess
 from contextlib import closing
 from http.client import HTTPConnection
+from types import SimpleNamespace
 
 import pytest
 
 from leaselib import Health
+from leaselib._process import signals
 from leaselib.cli._liveness import liveness_probe
 from tests.support.ports import free_port
+from tests.support.postgres_servers import postgres_server
+from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
 from tests.support.web import Project, responds
 
@@ -63,6 +67,7 @@ def probe(port, method="GET", timeout_s=20):
     [
         ({"store_unreachable_for": 600, "store_error": "refused"}, 200, "ok\n"),
         ({"handlers_hung": 1}, 200, "ok\n"),
+        ({"store_misconfigured": True}, 503, "misconfigured\n"),
         ({"stalled": True}, 503, "stalled\n"),
         ({"blocked_jobs": ("report",)}, 503, "hung\n"),
     ],
@@ -164,3 +169,66 @@ def test_forked_child_does_not_keep_the_port(project):
         process.wait()
         with liveness_probe(port, lambda: Health(stalled=True)):
             assert probe(port) == (503, "stalled\n")
+
+
+@pytest.fixture(params=["not a database file", "unknown Redis user", "unknown PostgreSQL database"])
+def wrong_url(request, project):
+    if "Redis" in request.param:
+        with RedisServer() as server:
+            yield server.url().replace("://", "://nobody:secret@")
+    elif "PostgreSQL" in request.param:
+        with postgres_server() as server:
+            yield server.url().rpartition("/")[0] + "/typo"
+    else:
+        yield f"sqlite:///{project.folder}/plain.py"
+
+
+@pytest.mark.system
+@pytest.mark.long
+def test_probe_fails_if_the_store_rejects_the_worker(project, wrong_url):
+    port = free_port()
+    project.environment["LEASELIB_URL"] = wrong_url
+    with project.running("leaselib", "worker", "plain", f"--health-port={port}"):
+        until(lambda: "store_error" in project.output(), "the error", 60)
+        assert probe(port) == (503, "misconfigured\n")
+
+
+@pytest.mark.system
+@pytest.mark.extended
+@pytest.mark.long_except(command=["leaselib worker plain"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        "leaselib worker plain",
+        "leaselib worker script",
+        "flask leaselib worker",
+        "django leaselib worker --settings settings",
+        "leaselib cron crontab --tz=UTC --stop-timeout=60",
+        "patient.py",
+    ],
+)
+def test_second_ctrl_c_ends_the_wait_but_sigterm_does_not(project, command):
+    project.write("patient.py", FILES["impatient.py"].replace("=10", "=60") + "scheduler.run_forever()")
+    project.environment["PYTHONUNBUFFERED"] = "1"
+    with project.running(*command.split()) as process:
+        until(lambda: "half done" in project.output(), "the job", 60)
+        for number in (signal.SIGINT, signal.SIGTERM):
+            process.send_signal(number)
+            with pytest.raises(subprocess.TimeoutExpired):
+                process.wait(0.5)
+        assert "attempt 1 of" not in project.output()
+        process.send_signal(signal.SIGINT)
+        assert process.wait(15) == 0
+    assert "uses up attempt 1 of" in project.output()
+    assert "Traceback" not in project.output()
+
+
+def test_forwarded_ctrl_c_counts_once(monkeypatch):
+    now_ms, calls = 0, []
+    monkeypatch.setattr(signals, "clock", SimpleNamespace(SYSTEM=SimpleNamespace(boot_ms=lambda: now_ms)))
+    monkeypatch.setattr(signals.threads, "spawn_without_waiting", lambda _, function: function())
+    with signals.catch_stop_signals(lambda: calls.append(now_ms)):
+        for delay_ms in (0, 20, 280):
+            now_ms += delay_ms
+            signal.raise_signal(signal.SIGINT)
+    assert calls == [300]

@@ -130,3 +130,27 @@ def test_waiting_time_of_an_attempt_without_a_thread_is_reported_in_seconds(skip
         health = app.scheduler.health()
         assert 100 <= health.oldest_unstarted_age <= (SYSTEM.boot_ms() - start_ms) / 1000
         assert health.attempts_running == 0
+
+
+@pytest.mark.parametrize("transient", [False, True])
+def test_store_is_misconfigured_only_until_it_has_worked(transient):
+    class RefusingStore(MemoryStore):
+        refuses = True
+
+        def execute(self, requests, timeout):
+            if self.refuses:
+                return [StoreError("refused", transient=transient)] * len(requests)
+            return super().execute(requests, timeout)
+
+    store = RefusingStore()
+    with started(store, jitter=0, settings={"timing": Timing(permanent_backoff_ms=20)}) as app:
+        app.scheduler.add(lambda: None, Every(0.05), name="job")
+        until(lambda: app.scheduler.health().store_error, "the first error")
+        assert app.scheduler.health().store_misconfigured is not transient
+        store.refuses = False
+        until(lambda: app.scheduler.health().store_reachable, "the recovery")
+        assert not app.scheduler.health().store_misconfigured
+        store.refuses = True
+        until(lambda: app.scheduler.health().store_error, "the later error")
+        assert not app.scheduler.health().store_misconfigured
+        store.refuses = False
