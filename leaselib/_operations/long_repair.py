@@ -5,6 +5,7 @@ The position is kept only in memory. After an interruption, the queued reruns st
 
 from __future__ import annotations
 
+import heapq
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -56,24 +57,34 @@ class RepairProgress:
     errors: JobErrors = field(default_factory=JobErrors)
 
 
-class _JobRepair:
+class JobRepair:
     """The position in one job's lost slots. Those after `until_ms` are left alone, so that the repair ends."""
 
     def __init__(self, state: JobState, until_ms: int, progress: RepairProgress) -> None:
         self.state = state
         self.is_finished = False
-        self._until_ms = until_ms
+        self.failures_ms: set[int] = set()
+        self._started_ms = self._until_ms = until_ms
         self._progress = progress
         self._queued_until_ms = MIN_TIME_MS
         self._planned_ms: list[int] = []
         self._awaited_ms: set[int] = set()
         self._failed_ms: set[int] = set()
 
+    def limit_to(self, after_ms: int, until_ms: int, failures_ms: list[int]) -> None:
+        """Repair only the slots of a period, including these failed ones."""
+        self._queued_until_ms, self._until_ms = after_ms, until_ms
+        self.failures_ms = set(failures_ms)
+
+    def _is_missing(self, slot_ms: int) -> bool:
+        return slot_ms in self.failures_ms or lost_slots.is_lost(self.state, slot_ms)
+
     @property
     def remaining(self) -> int:
         """The number of slots that are still to be tried."""
         after_ms, until_ms = self._queued_until_ms, self._until_ms
         untried = lost_slots.count_between(self.state, after_ms + 1, until_ms)
+        untried += sum(slot_ms > after_ms for slot_ms in self.failures_ms)
         return untried + sum(not after_ms < slot_ms <= until_ms for slot_ms in self._awaited_ms)
 
     def plan(self, state: JobState, now_ms: int) -> Change | None:
@@ -85,15 +96,16 @@ class _JobRepair:
             return None
         active_ms = run_requests.slots_being_rerun(state, now_ms)
         ended_ms = self._awaited_ms - active_ms
-        failed_ms = {slot_ms for slot_ms in ended_ms if lost_slots.is_lost(state, slot_ms)}
+        failed_ms = set(filter(self._is_missing, ended_ms))
         self._failed_ms |= failed_ms
         self._progress.failed += len(failed_ms)
         self._progress.done += len(ended_ms) - len(failed_ms)
         # Reruns that an earlier command has queued count as this one's.
-        adopted_ms = {slot_ms for slot_ms in active_ms - self._awaited_ms if lost_slots.is_lost(state, slot_ms)}
+        adopted_ms = set(filter(self._is_missing, active_ms - self._awaited_ms))
         self._awaited_ms = (self._awaited_ms - ended_ms) | (adopted_ms - self._failed_ms)
 
-        later_ms = repairs.lost_slots_to_rerun(state, self._queued_until_ms)
+        failures_ms = sorted(slot_ms for slot_ms in self.failures_ms if slot_ms > self._queued_until_ms)
+        later_ms = heapq.merge(failures_ms, repairs.lost_slots_to_rerun(state, self._queued_until_ms))
         in_scope_ms = takewhile(lambda slot_ms: slot_ms <= self._until_ms, later_ms)
         untried_ms = (slot_ms for slot_ms in in_scope_ms if slot_ms not in self._failed_ms)
         choice = fill_queue(state, untried_ms, now_ms)
@@ -111,7 +123,7 @@ class _JobRepair:
             slots_ms.discard(previous.slot_ms)  # The slot has started or been rerun after all.
         if skip is None or skip.reason != "overlap":
             return
-        seen_ms = self._until_ms if previous is None else previous.slot_ms
+        seen_ms = self._started_ms if previous is None else previous.slot_ms
         schedule = schedule_of(state)
         slot_ms: int | None = skip.slot_ms
         for _ in range(skip.streak):
@@ -131,7 +143,11 @@ class LongRepair(Action):
 
     def run(self, selection: Selection, progress: RepairProgress, on_round: Callable[[], None]) -> None:
         """Update `progress` until no slot is left, and call `on_round` after each look at the jobs."""
-        jobs = self._select(selection, progress)
+        self._follow(self._select(selection, progress), selection, progress, on_round)
+
+    def _follow(
+        self, jobs: dict[str, JobRepair], selection: Selection, progress: RepairProgress, on_round: Callable[[], None]
+    ) -> None:
         if jobs:
             self._audit(self._record(ALL_JOBS, "rerun")._replace(selection=selection.describe()))
         interval_s = MIN_POLL_INTERVAL_S
@@ -145,7 +161,7 @@ class LongRepair(Action):
             on_round()
             self._store._wait_for_instances(interval_s)
 
-    def _select(self, selection: Selection, progress: RepairProgress) -> dict[str, _JobRepair]:
+    def _select(self, selection: Selection, progress: RepairProgress) -> dict[str, JobRepair]:
         jobs = {}
         now_ms = self._now_ms()
         for names in batched(selection.candidates(self._store, self._timeout), JOBS_PER_QUERY):
@@ -153,17 +169,15 @@ class LongRepair(Action):
                 if not isinstance(state, JobState):
                     progress.errors.add(name, state)
                 elif selection.matches(state):
-                    jobs[name] = _JobRepair(state, now_ms, progress)
+                    jobs[name] = JobRepair(state, now_ms, progress)
         progress.matched = len(jobs)
         return jobs
 
-    def _refill(self, jobs: dict[str, _JobRepair], progress: RepairProgress) -> None:
+    def _refill(self, jobs: dict[str, JobRepair], progress: RepairProgress) -> None:
         """Refill each job's queue, and forget the jobs that are finished."""
 
         def plan(state: JobState, now_ms: int) -> Change | None:
-            if run_requests.ended(state):  # Otherwise the lost list is up to date.
-                state = read_review(self._store, state, self._timeout).state
-            return jobs[state.job].plan(state, now_ms)
+            return self._plan_refill(jobs[state.job], state, now_ms)
 
         for name, outcome in update_jobs(self._store, dict.fromkeys(jobs, plan), timeout=self._timeout).items():
             if isinstance(outcome, LeaselibError):
@@ -176,7 +190,14 @@ class LongRepair(Action):
                 if (cause := find_obstacle(state)) or lost_slots.has_unknown_slots(state):
                     progress.skipped[cause or "schedule"] += 1
 
-    def _count_waiting(self, jobs: dict[str, _JobRepair]) -> Counter[str]:
+    def _plan_refill(self, job: JobRepair, state: JobState, now_ms: int) -> Change | None:
+        if run_requests.ended(state) or (job.failures_ms and state != job.state):  # Otherwise the lists are up to date.
+            review = read_review(self._store, state, self._timeout)
+            job.failures_ms.intersection_update(review.failed_slots_ms(now_ms))
+            state = review.state
+        return job.plan(state, now_ms)
+
+    def _count_waiting(self, jobs: dict[str, JobRepair]) -> Counter[str]:
         fleet = Fleet(self._store.instances(timeout=self._timeout))
         handler_pauses = read_handler_pauses(self._store, self._timeout)
         now_ms = self._now_ms()

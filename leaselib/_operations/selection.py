@@ -12,7 +12,7 @@ from leaselib._operations.storage import JOBS_PER_QUERY, Storage, names_with_pre
 from leaselib._util.batching import batched
 from leaselib._util.validation import check_name
 
-SelectedState = Literal["failed", "failures", "lost"]
+SelectedState = Literal["failed", "failures", "lost", "missing"]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -59,6 +59,7 @@ class Selection:
             "failed": facts.has_failed,
             "failures": facts.has_failed or bool(facts.failure_slots),
             "lost": bool(facts.lost),
+            "missing": facts.has_failed or bool(facts.failure_slots or facts.lost),
         }[self.state]
         return (
             is_in_state

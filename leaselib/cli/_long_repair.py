@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+from collections.abc import Callable
 from datetime import datetime
 
 from leaselib._monitoring.display import describe_left_out, format_slot_count, pluralize
@@ -21,11 +22,20 @@ _AWAITED = {"pause": "the end of a pause", "instance": "an instance"}
 
 def follow_lost_slots(store: Store, selection: Selection, args: argparse.Namespace) -> ExitCode:
     """Rerun the selected jobs' lost slots, and return the command's exit code."""
-    result = RepairProgress()
     repair = LongRepair(store, actor=args.actor, reason=args.reason, timeout=args.timeout)
+    return follow_repair(repair.run, selection, RepairProgress(), args)
+
+
+def follow_repair(
+    run: Callable[[Selection, RepairProgress, Callable[[], None]], None],
+    selection: Selection,
+    result: RepairProgress,
+    args: argparse.Namespace,
+) -> ExitCode:
+    """Show the progress of a repair, and return the command's exit code."""
     try:
         with Progress() as progress:
-            repair.run(selection, result, lambda: progress.show(_describe_progress(result)))
+            run(selection, result, lambda: progress.show(_describe_progress(result)))
     except BaseException:
         print_error(f"Stopped with {_totals(result)}. Queued reruns still run. Repeat the command to continue.")
         if not args.json:
@@ -37,7 +47,8 @@ def follow_lost_slots(store: Store, selection: Selection, args: argparse.Namespa
     elif not result.matched:
         print_text(describe_no_match(selection))
     else:
-        print_text(f"Reruns: {_totals(result)}." + (" The failed slots stay listed as lost." if result.failed else ""))
+        listed = "listed as lost" if selection.state == "lost" else "listed"
+        print_text(f"Reruns: {_totals(result)}." + (f" The failed slots stay {listed}." if result.failed else ""))
         for text in describe_left_out(result.skipped):
             print_text(text)
         _print_overlaps(result)

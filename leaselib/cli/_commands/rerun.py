@@ -41,6 +41,7 @@ from leaselib.cli._bulk import bulk_actions, describe_no_match, read_selectors, 
 from leaselib.cli._follow import add_follow_arguments, follow_run
 from leaselib.cli._interaction import agrees
 from leaselib.cli._long_repair import follow_lost_slots
+from leaselib.cli._missing_work import repair_missing_work
 from leaselib.cli._output import ExitCode, print_json, print_text, print_warnings
 from leaselib.cli._store import open_existing_store, require_job
 from leaselib.errors import ConfigurationError
@@ -69,6 +70,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     states.add_argument(
         "--lost", dest="state", action="store_const", const="lost", help="Queue a rerun of each slot that nobody ran."
     )
+    states.add_argument(
+        "--missing",
+        dest="state",
+        action="store_const",
+        const="missing",
+        help="Show a plan for all failed and lost slots, ask, and wait until it has been carried out.",
+    )
+    parser.add_argument("--dry-run", action="store_true", help="With --missing, only show the plan.")
     parser.add_argument(
         "--follow", action="store_true", help="With --lost, wait and show progress until every slot has been tried."
     )
@@ -87,6 +96,8 @@ def run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store:
         if args.job is not None:
             require_job(store, args.job, args.timeout)
+        if selection is not None and selection.state == "missing":
+            return repair_missing_work(store, selection, args)
         if selection is not None:
             return _queue_reruns(store, selection, args)
         started = store.rerun(
@@ -139,6 +150,10 @@ def _read_selection(args: argparse.Namespace) -> Selection | None:
     """Return the jobs whose reruns are to be queued, or None for a single rerun that the command waits for."""
     if args.follow and (args.state != "lost" or args.detach):
         raise ConfigurationError("--follow needs --lost, and cannot be combined with --detach.")
+    if args.dry_run and args.state != "missing":
+        raise ConfigurationError("--dry-run needs --missing.")
+    if args.state == "missing" and (args.json or args.detach):
+        raise ConfigurationError("--missing cannot be combined with --json or --detach.")
     selection = read_selectors(args)
     if selection is None and args.state is None and args.error is None:
         if args.job is None:
