@@ -1,4 +1,4 @@
-"""Measure how long work stops, and how much is lost or repeated, when an instance is killed or deployed.
+"""Measure how much later a job finishes, and how much work is repeated, when an instance is killed or deployed.
 
     python benchmarks/bench_failover.py [--libraries leaselib dbos] [--faults deploy] [--rounds 1]
 
@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import os
+import random
 import shutil
 import signal
 import subprocess
@@ -21,7 +22,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from common import require_packages, store_url
-from failover_programs import JOBS, LIBRARIES, STEP_S, record
+from failover_programs import FASTEST_STOP_TIMEOUT_S, JOBS, LIBRARIES, STEP_S, record
 from failover_results import FAULTS, Case, Journal, Results, fault_tables
 
 HERE = Path(__file__).resolve().parent
@@ -32,6 +33,7 @@ RESTART_DELAY_S = 2
 PHASE_SPREAD_S = 5
 """The rounds spread the fault over this period, so that it meets the libraries' timers at different points."""
 STAGGER_S = 6
+STAGGER_HELP = "Start a failover trial every this many seconds."
 TIMEOUT_S = 300
 JOURNALS_HELP = "Keep the journals and logs of failover trials in this folder, and reuse the finished trials in it."
 
@@ -69,13 +71,16 @@ class Trial:
                 self.instances.setdefault(name, []).append(subprocess.Popen([sys.executable, "-c", code], **options))
         self.wait_for(f"instance {name} started", lambda journal: len(journal.times("ready")) > starts)
 
-    def terminate(self, name: str) -> None:
-        """Send SIGTERM, and wait until the instance has exited or the grace period is over."""
-        deadline = time.monotonic() + GRACE_PERIOD_S
-        for process in self.instances[name]:
+    def terminate(self, *names: str) -> None:
+        """Send SIGTERM, and wait until the instances have exited or the grace period is over."""
+        # procrastinate cannot end a plain function, so a short grace period stands in for its stop timeout.
+        is_short = (self.case.library, self.case.settings) == ("procrastinate", "fastest")
+        deadline = time.monotonic() + (FASTEST_STOP_TIMEOUT_S if is_short else GRACE_PERIOD_S)
+        processes = [process for name in names for process in self.instances[name]]
+        for process in processes:
             process.terminate()
         with contextlib.suppress(subprocess.TimeoutExpired):
-            for process in self.instances[name]:
+            for process in processes:
                 process.wait(deadline - time.monotonic())
 
     def kill(self, name: str) -> None:
@@ -94,6 +99,9 @@ class Trial:
         self.start("a")
         self.wait_for("the jobs started", lambda journal: len(journal.times("waiting")) == len(JOBS))
         self.start("b")
+        if self.case.fault == "replace":  # They start now, so that their startup time does not shift the fault.
+            self.start("c")
+            self.start("d")
         self.wait_for("the first tick", lambda journal: journal.times("tick"))
         time.sleep(phase_s)
         (self.folder / "go").touch()
@@ -104,6 +112,10 @@ class Trial:
             self.kill("a")
         elif self.case.fault == "restart":
             self.restart("a")
+        elif self.case.fault == "replace":
+            self.terminate("a", "b")
+            self.kill("a")
+            self.kill("b")
         else:
             for name in ("a", "b"):
                 self.terminate(name)
@@ -118,15 +130,29 @@ class Trial:
 
 
 def run_trial(case: Case, folder: Path, phase_s: float) -> None:
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir(parents=True)
     try:
         with store_url(LIBRARIES[case.library].store) as url, contextlib.closing(Trial(case, folder, url)) as trial:
             trial.run(phase_s)
     except Exception as error:
         print(f"Failed {folder.name}: {error}", file=sys.stderr)  # The other trials continue.
-        raise
-    print(f"Finished {folder.name}", file=sys.stderr)
+    else:
+        print(f"Finished {folder.name}", file=sys.stderr)
+
+
+def all_cases(libraries: Iterable[str] = LIBRARIES, faults: Iterable[str] = FAULTS) -> list[Case]:
+    return [Case(fault, name, each) for fault in faults for name in libraries for each in LIBRARIES[name].settings]
+
+
+def trial_folder(journals: Path, case: Case, index: int) -> Path:
+    return journals / f"{'-'.join(case)}-{index + 1}"
+
+
+def load(rounds: int, journals: Path, cases: Iterable[Case]) -> Results:
+    """Read the saved trials, or exit if any is unfinished."""
+    results = {case: [Journal(trial_folder(journals, case, index)) for index in range(rounds)] for case in cases}
+    if unfinished := sum(not trial.times("end") for trials in results.values() for trial in trials):
+        sys.exit(f"{unfinished} trials in {journals} are unfinished. Measure again with --journals to add only those.")
+    return results
 
 
 def compare(
@@ -137,21 +163,19 @@ def compare(
     stagger_s: float = STAGGER_S,
 ) -> Results:
     """Run each case once per round. Starting a process takes most of a trial's CPU time, so stagger the trials."""
-    cases = [Case(fault, name, each) for fault in faults for name in libraries for each in LIBRARIES[name].settings]
-    with tempfile.TemporaryDirectory() as temporary, ThreadPoolExecutor(len(cases) * rounds) as pool:
-
-        def folder(case: Case, index: int) -> Path:
-            return Path(journals or temporary, f"{'-'.join(case)}-{index + 1}")
-
-        trials = []
-        for index in range(rounds):
-            for case in reversed(cases):  # The longest trials go first.
-                if not Journal(folder(case, index)).times("end"):
-                    trials.append(pool.submit(run_trial, case, folder(case, index), PHASE_SPREAD_S * index / rounds))
-                    time.sleep(stagger_s)
-        for trial in trials:
-            trial.result()
-        return {case: [Journal(folder(case, index)) for index in range(rounds)] for case in cases}
+    cases = all_cases(libraries, faults)
+    with tempfile.TemporaryDirectory() as temporary:
+        journals = journals or Path(temporary)
+        with ThreadPoolExecutor(len(cases) * rounds) as pool:
+            for index in range(rounds):
+                for case in random.Random(index).sample(cases, len(cases)):  # This spreads the costly trials.
+                    folder = trial_folder(journals, case, index)
+                    if not Journal(folder).times("end"):
+                        shutil.rmtree(folder, ignore_errors=True)
+                        folder.mkdir(parents=True)
+                        pool.submit(run_trial, case, folder, PHASE_SPREAD_S * index / rounds)
+                        time.sleep(stagger_s)
+        return load(rounds, journals, cases)
 
 
 def main() -> None:
@@ -159,7 +183,7 @@ def main() -> None:
     parser.add_argument("--libraries", nargs="+", choices=LIBRARIES, default=LIBRARIES)
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--stagger", type=float, default=STAGGER_S, help="Start a trial every this many seconds.")
+    parser.add_argument("--stagger", type=float, default=STAGGER_S, help=STAGGER_HELP)
     parser.add_argument("--journals", type=Path, help=JOURNALS_HELP)
     options = parser.parse_args()
     if options.rounds < 1:

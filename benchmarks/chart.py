@@ -57,32 +57,36 @@ def draw(
     ratios = [_ratio(column, row) for column in columns for rows in stores.values() for row in rows]
     decades = [math.log10(ratio) for ratio in ratios if ratio]
     decade_px = min((LEFT_PX - 14) / max(1.0, -min(decades)), (RIGHT_PX - 14) / max(1.0, max(decades)))
-    parts = [_text(EDGE_PX, 34, title, "title"), _text(EDGE_PX, 57, LEGEND)]
+    parts = [label(EDGE_PX, 34, title, "title"), label(EDGE_PX, 57, LEGEND)]
     for x, kind, text in ((width - 262, "worse", "worse than leaselib"), (width - 92, "better", "better")):
-        parts += [_box(x, 24, 20, 11, kind), _text(x + 26, 34, text)]
+        parts += [box(x, 24, 20, 11, kind), label(x + 26, 34, text)]
     for x, column in zip([*lines, width - EDGE_PX - LAST_PX / 2], [*columns, last], strict=True):
-        parts += [_text(x, HEADS_PX + 8, column.head, "head", "middle")]
-        parts += [_text(x, HEADS_PX + 24, column.unit, "quiet small", "middle")]
+        parts += [label(x, HEADS_PX + 8, column.head, "head", "middle")]
+        parts += [label(x, HEADS_PX + 24, column.unit, "quiet small", "middle")]
     y = TOP_PX
     for store, rows in stores.items():
-        parts += [_box(EDGE_PX - 6, y, width - 2 * EDGE_PX + 12, ROW_PX, "band"), _text(EDGE_PX, y + 16, store, "head")]
+        parts += [box(EDGE_PX - 6, y, width - 2 * EDGE_PX + 12, ROW_PX, "band"), label(EDGE_PX, y + 16, store, "head")]
         for row in rows:
             y += ROW_PX
             ours = row.figures is row.ours
-            parts.append(_text(EDGE_PX, y + 16, row.name, "head" if ours else ""))
-            parts.append(_text(width - EDGE_PX - LAST_PX / 2, y + 16, row.texts[last.key], "", "middle"))
+            parts.append(label(EDGE_PX, y + 16, row.name, "head" if ours else ""))
+            parts.append(label(width - EDGE_PX - LAST_PX / 2, y + 16, row.texts[last.key], "", "middle"))
             for column, line in zip(columns, lines, strict=True):
                 parts += _bar(line, y, _ratio(column, row), row.texts[column.key], decade_px, ours)
         y += ROW_PX
-        parts += [_box(line - 0.75, y - ROW_PX * len(rows), 1.5, ROW_PX * len(rows), "line") for line in lines]
+        parts += [box(line - 0.75, y - ROW_PX * len(rows), 1.5, ROW_PX * len(rows), "line") for line in lines]
         y += 8
     for ratio_px, text in ((-decade_px, "÷10"), (0, "1"), (decade_px, "×10")):
-        parts += [_text(line + ratio_px, y + 8, text, "quiet small", "middle") for line in lines]
-    parts += [_text(EDGE_PX, y + 36 + 18 * number, note, "quiet small") for number, note in enumerate(notes)]
-    height = y + 36 + 18 * len(notes)
+        parts += [label(line + ratio_px, y + 8, text, "quiet small", "middle") for line in lines]
+    parts += [label(EDGE_PX, y + 36 + 18 * number, note, "quiet small") for number, note in enumerate(notes)]
+    return document(title, width, y + 36 + 18 * len(notes), parts)
+
+
+def document(title: str, width: int, height: int, parts: Sequence[str]) -> str:
+    """Return an SVG with these elements on a background that follows the color scheme."""
     size = f'viewBox="0 0 {width} {height}" width="{width}" height="{height}"'
     head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} role="img"><title>{escape(title)}</title>'
-    return "\n".join([head, f"<style>{STYLE}</style>", _box(0, 0, width, height, "page"), *parts, "</svg>\n"])
+    return "\n".join([head, f"<style>{STYLE}</style>", box(0, 0, width, height, "page"), *parts, "</svg>\n"])
 
 
 def _ratio(column: Column, row: Row) -> float:
@@ -97,14 +101,14 @@ def _bar(line: float, y: float, ratio: float, text: str, decade_px: float, ours:
     length = math.log10(ratio) * decade_px if ratio else 6.0 - LEFT_PX
     if not ours:
         x, kind = (line, "better") if length > 0 else (line + length, "worse")
-        yield _box(x, y + 5, abs(length), 12, kind)
+        yield box(x, y + 5, abs(length), 12, kind)
     anchor, side = ("end", -6) if length > 0 else ("start", 6)
-    yield _text(line + side, y + 16, text, "head" if ours else "", anchor)
+    yield label(line + side, y + 16, text, "head" if ours else "", anchor)
 
 
-def _box(x: float, y: float, width: float, height: float, kind: str) -> str:
+def box(x: float, y: float, width: float, height: float, kind: str) -> str:
     return f'<rect class="{kind}" x="{x:.1f}" y="{y}" width="{width:.1f}" height="{height}"/>'
 
 
-def _text(x: float, y: float, text: str, kind: str = "", anchor: str = "start") -> str:
+def label(x: float, y: float, text: str, kind: str = "", anchor: str = "start") -> str:
     return f'<text x="{x:.1f}" y="{y}" class="{kind}" text-anchor="{anchor}">{escape(text)}</text>'

@@ -7,6 +7,7 @@ from the environment, and write the work that they do to the trial's journal.
 from __future__ import annotations
 
 import functools
+import math
 import os
 import signal
 import threading
@@ -16,12 +17,16 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 URL, INSTANCE, SETTINGS = (os.environ.get(f"FAILOVER_{key}", "") for key in ("URL", "INSTANCE", "SETTINGS"))
-TUNED = SETTINGS == "tuned"
+FASTEST = SETTINGS == "fastest"
+TUNED = SETTINGS == "tuned" or FASTEST
 TICK_S = 5
 STEP_S = 1
-STOP_TIMEOUT_S = 25
-TUNED_DETECTION_S = 10
+FASTEST_STOP_TIMEOUT_S = 1
+STOP_TIMEOUT_S = FASTEST_STOP_TIMEOUT_S if FASTEST else 25
+TUNED_DETECTION_S = 3 if FASTEST else 10
 """How long an instance may be silent before a tuned setup treats it as dead."""
+TUNED_POLL_S = 0.5 if FASTEST else 2
+"""The other libraries' interval for heartbeats and polls. leaselib derives a similar one from its lease."""
 
 
 class Job(NamedTuple):
@@ -91,11 +96,17 @@ def leaselib_scheduler() -> Any:
             step(job, number)
             ctx.checkpoint(number + 1, flush=True)
 
+    def plain(ctx: Any, job: str) -> None:
+        if FASTEST:
+            ctx.call(work, job)
+        else:
+            work(job)
+
     daily = time.strftime("%S %M %H * * *", after_trial_start(5))
-    scheduler = Scheduler(URL, **({"lease": TUNED_DETECTION_S} if TUNED else {}))
+    scheduler = Scheduler(URL, **({"lease": TUNED_DETECTION_S, "stop_timeout": STOP_TIMEOUT_S} if TUNED else {}))
     scheduler.every(TICK_S, name="tick")(lambda ctx: record("tick", ctx.slot.timestamp()))
     for name, job in JOBS.items():
-        handler = with_checkpoints if job.has_checkpoints else lambda ctx, job: work(job)
+        handler = with_checkpoints if job.has_checkpoints else plain
         scheduler.cron(daily, tz="UTC", name=name)(functools.partial(handler, job=name))
     record("ready")
     return scheduler
@@ -118,12 +129,12 @@ def celery_app() -> Any:
         app.conf.update(
             broker_transport_options={
                 "visibility_timeout": 60,  # It must exceed the longest task, or healthy tasks run twice.
-                "unacked_restore_interval": 2,
+                "unacked_restore_interval": math.ceil(TUNED_POLL_S),
                 "unacked_restore_throttle": 1,
             },
             worker_soft_shutdown_timeout=STOP_TIMEOUT_S,
             redbeat_lock_timeout=TUNED_DETECTION_S,
-            beat_max_loop_interval=2,
+            beat_max_loop_interval=TUNED_POLL_S,
         )
 
     @app.task(name="tick", bind=True)
@@ -174,7 +185,7 @@ def procrastinate() -> None:
     # Put the fault midway between two runs of this task, so that the time of day does not decide a trial.
     every_ten_minutes = f"{after_trial_start(6 * 60).tm_min % 10}-59/10 * * * *"
 
-    @app.periodic(cron=every_ten_minutes if SETTINGS == "defaults" else "* * * * * */2")
+    @app.periodic(cron=every_ten_minutes if SETTINGS == "defaults" else f"* * * * * */{math.ceil(TUNED_POLL_S)}")
     @app.task(name="retry_stalled", queueing_lock="retry_stalled")
     async def retry_stalled(timestamp: int) -> None:
         threshold = {"seconds_since_heartbeat": TUNED_DETECTION_S} if TUNED else {}
@@ -187,7 +198,11 @@ def procrastinate() -> None:
             for job in jobs:
                 abortable_work.defer(job=job)
     record("ready")
-    tuning = {"update_heartbeat_interval": 2, "fetch_job_polling_interval": 2, "shutdown_graceful_timeout": 0}
+    tuning = {
+        "update_heartbeat_interval": TUNED_POLL_S,
+        "fetch_job_polling_interval": TUNED_POLL_S,
+        "shutdown_graceful_timeout": 0,
+    }
     app.run_worker(concurrency=10, **({} if SETTINGS == "defaults" else tuning))
 
 
@@ -229,14 +244,15 @@ class Library(NamedTuple):
     store: str
     programs: tuple[Callable[[], None], ...]
     packages: tuple[str, ...]
-    settings: tuple[str, ...] = ("defaults", "tuned")
+    settings: tuple[str, ...] = ("defaults", "tuned", "fastest")
 
 
 LIBRARIES = {
     "leaselib": Library("leaselib", "postgres", (leaselib,), ()),
     "celery": Library("Celery + RedBeat", "redis", (celery_worker, celery_beat), ("celery", "celery-redbeat")),
     "procrastinate": Library(
-        "procrastinate", "postgres", (procrastinate,), ("procrastinate",), ("defaults", "cautious", "tuned")
+        "procrastinate", "postgres", (procrastinate,), ("procrastinate",), ("defaults", "cautious", "tuned", "fastest")
     ),
-    "dbos": Library("DBOS", "postgres", (dbos,), ("dbos",)),
+    # DBOS has no timer to shorten, and its defaults stop at once.
+    "dbos": Library("DBOS", "postgres", (dbos,), ("dbos",), ("defaults", "tuned")),
 }

@@ -12,9 +12,16 @@ from typing import NamedTuple
 from common import markdown_table
 from failover_programs import JOBS, LIBRARIES, STEP_S, TICK_S
 
-FAULTS = {"kill": "Killed, no restart", "restart": "Killed and restarted", "deploy": "Rolling deploy"}
+FAULTS = {
+    "kill": "Killed, no restart",
+    "restart": "Killed and restarted",
+    "deploy": "Deploy, same names",
+    "replace": "Deploy, new names",
+}
 MAX_PAUSE_S = 90
 """How long a trial waits for a job to resume."""
+HEADLINE_JOB = "long_plain"
+"""The hardest job: it has no checkpoints, and outlasts a deploy's grace period."""
 
 
 class Case(NamedTuple):
@@ -48,6 +55,17 @@ class Journal:
         """Return whether each job has either finished and is not running again, or has failed to resume in time."""
         return all(now - self.times(job)[-1] > (TICK_S if self.is_complete(job) else MAX_PAUSE_S) for job in JOBS)
 
+    def delay_s(self, job: str) -> float:
+        """Return how much later than without a fault the job first finished, or infinity if it did not resume."""
+        if not self.is_complete(job):
+            return math.inf
+        times, last_step = self.times(job), JOBS[job].steps - 1
+        return max(0, times[self.values(job).index(last_step)] - times[0] - last_step * STEP_S)
+
+    def ran_twice_at_once(self, job: str) -> bool:
+        """Return whether two steps overlapped. One copy of a job cannot finish them less than a step apart."""
+        return any(later - earlier < 0.9 * STEP_S for earlier, later in itertools.pairwise(self.times(job)))
+
     def pause_s(self, job: str) -> float:
         """Return the longest wait between two steps, or infinity if the job did not resume."""
         if not self.is_complete(job):
@@ -68,43 +86,41 @@ class Journal:
 Results = Mapping[Case, Sequence[Journal]]
 
 
-def _median(values: Sequence[float], unit: str = "", *, with_range: bool = True) -> str:
-    low, median, high = (
-        f">{MAX_PAUSE_S}" if math.isinf(value) else f"{value:.0f}"
-        for value in (min(values), statistics.median(values), max(values))
-    )
-    return f"{median}{unit} ({low}–{high})" if with_range and low != high else f"{median}{unit}"
+def format_figure(value: float) -> str:
+    return f">{MAX_PAUSE_S}" if math.isinf(value) else f"{value:.0f}"
 
 
-def _job_cell(trials: Sequence[Journal], job: str, *, with_range: bool = True) -> str:
-    pause = _median([trial.pause_s(job) for trial in trials], " s", with_range=with_range)
+def _median(values: Sequence[float], unit: str = "") -> str:
+    low, median, high = map(format_figure, (min(values), statistics.median(values), max(values)))
+    return f"{median}{unit} ({low}–{high})" if low != high else f"{median}{unit}"
+
+
+def _delay_cell(trials: Sequence[Journal], job: str) -> str:
+    cell = _median([trial.delay_s(job) for trial in trials], " s")
     repeated = [trial.repeated(job) for trial in trials if trial.is_complete(job)]
-    return f"{pause} / {_median(repeated, with_range=with_range)}" if repeated else pause
+    if any(repeated):
+        cell += f", repeats {_median(repeated, ' s')}"
+    if any(trial.ran_twice_at_once(job) for trial in trials):
+        cell += ", **two at once**"
+    return cell
+
+
+def _row(case: Case, trials: Sequence[Journal]) -> list[str]:
+    lost, repeated = zip(*((trial.lost_ticks(), trial.repeated("tick")) for trial in trials), strict=True)
+    pause = _median([trial.pause_s(HEADLINE_JOB) for trial in trials], " s")
+    return [case.label, *(_delay_cell(trials, job) for job in JOBS), pause, f"{_median(lost)} / {_median(repeated)}"]
 
 
 def fault_tables(results: Results) -> str:
-    """Format a table for each fault, with the pause and the repeated steps of each job."""
+    """Format a table for each fault, with the delay and the repeated work of each job."""
     jobs = [f"{'Checkpoints' if job.has_checkpoints else 'Plain'}, {job.steps * STEP_S} s" for job in JOBS.values()]
+    heads = ["Setup", *jobs, "Longest pause", "Ticks lost / repeated"]
     sections = []
     for fault, title in FAULTS.items():
-        rows = []
-        for case, trials in results.items():
-            if case.fault == fault:
-                lost, repeated = zip(*((trial.lost_ticks(), trial.repeated("tick")) for trial in trials), strict=True)
-                ticks = f"{_median(lost)} / {_median(repeated)}"
-                rows.append([case.label, *(_job_cell(trials, job) for job in JOBS), ticks])
-        if rows:
-            sections += [f"### {title}", markdown_table(["Setup", *jobs, "Ticks lost / repeated"], rows)]
+        if rows := [_row(case, trials) for case, trials in results.items() if case.fault == fault]:
+            sections += [f"### {title}", markdown_table(heads, rows)]
     loads = [load for trials in results.values() for trial in trials for load in trial.values("load")]
     sections.append(
         f"The load average during the trials was {statistics.mean(loads):.1f}, and at most {max(loads):.1f}."
     )
     return "\n\n".join(sections)
-
-
-def summary_table(results: Results) -> str:
-    """Format the medians of the long plain job, with a row for each setup."""
-    rows: dict[str, list[str]] = {}
-    for case, trials in results.items():
-        rows.setdefault(case.label, [case.label]).append(_job_cell(trials, "long_plain", with_range=False))
-    return markdown_table(["Setup", *FAULTS.values()], list(rows.values()))

@@ -1,4 +1,4 @@
-"""Measure the published figures, and write them to benchmarks/README.md, peers.svg and the project's README.
+"""Measure the published figures, and write them to benchmarks/README.md, the charts and the project's README.
 
     python benchmarks/publish.py [failover] [idle] [scheduled] [one-offs] [instances] [repair] [storage] [import]
 
@@ -25,7 +25,8 @@ from bench_scaling import scaling_table
 from bench_storage import storage_table
 from bench_ten_jobs import idle_table
 from common import STORES, number, require_packages, store_url, versions
-from failover_results import fault_tables, summary_table
+from failover_chart import TITLE, failover_chart
+from failover_results import Results, fault_tables
 from libraries import LIBRARIES
 
 HERE = Path(__file__).parent
@@ -66,8 +67,13 @@ def headline(results: peers.Results) -> str:
 
 
 def failover(servers: Servers, options: argparse.Namespace) -> str:
-    results = bench_failover.compare(options.rounds, options.journals)
-    write_section("failover", summary_table(results), HERE.parent / "README.md")
+    return render_failover(bench_failover.compare(options.rounds, options.journals, stagger_s=options.stagger))
+
+
+def render_failover(results: Results) -> str:
+    """Write the README's chart, and return the tables."""
+    (HERE / "failover.svg").write_text(failover_chart(results), "utf-8")
+    write_section("failover", f"![{TITLE}](benchmarks/failover.svg)", HERE.parent / "README.md")
     return fault_tables(results)
 
 
@@ -99,11 +105,19 @@ def main() -> None:
     parser.add_argument("parts", nargs="*", default=list(PARTS))
     parser.add_argument("--rounds", type=int, default=MIN_ROUNDS)
     parser.add_argument("--journals", type=Path, help=bench_failover.JOURNALS_HELP)
+    parser.add_argument("--stagger", type=float, default=bench_failover.STAGGER_S, help=bench_failover.STAGGER_HELP)
+    parser.add_argument(
+        "--render", type=Path, metavar="JOURNALS", help="Only redraw the failover chart and tables from this folder."
+    )
     options = parser.parse_args()
     if unknown := set(options.parts) - set(PARTS):
         parser.error(f"Unknown part {min(unknown)!r}. Choose from: {', '.join(PARTS)}.")
     if options.rounds < MIN_ROUNDS:
         parser.error(f"Published figures need at least {MIN_ROUNDS} rounds. For a quick look, run peers.py.")
+    if options.render:
+        results = bench_failover.load(options.rounds, options.render, bench_failover.all_cases())
+        write_section("failover", render_failover(results))
+        return
     require_packages([*(each for name in peers.PEERS for each in LIBRARIES[name].packages), *bench_failover.PACKAGES])
     load = f"The load average before the measurement was {os.getloadavg()[0]:.1f}; an idle machine has 0."
     with contextlib.ExitStack() as stack:

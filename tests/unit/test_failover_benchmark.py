@@ -19,20 +19,50 @@ def make_journal(tmp_path, monkeypatch):
     return make
 
 
+def steps_of(job, calls):
+    return [(start + index, job, step) for start, steps in calls.items() for index, step in enumerate(steps)]
+
+
 @pytest.mark.parametrize(
-    ("calls", "pause_s", "repeated"),
+    ("calls", "delay_s", "pause_s", "repeated", "at_once"),
     [
-        pytest.param({0: range(20)}, 0, 0, id="undisturbed"),
-        pytest.param({0: range(5), 35: range(20)}, 30, 5, id="restarted"),
-        pytest.param({0: range(5), 35: range(5, 20)}, 30, 0, id="resumed"),
-        pytest.param({0: range(20), 10: range(20)}, 0, 20, id="duplicated"),
-        pytest.param({0: range(5)}, math.inf, 0, id="abandoned"),
+        pytest.param({0: range(20)}, 0, 0, 0, False, id="undisturbed"),
+        pytest.param({0: range(5), 35: range(20)}, 35, 30, 5, False, id="restarted"),
+        pytest.param({0: range(15), 17: range(15), 34: range(20)}, 34, 2, 30, False, id="restarted twice"),
+        pytest.param({0: range(5), 35: range(5, 20)}, 30, 30, 0, False, id="resumed"),
+        pytest.param({0: range(20), 10: range(20)}, 0, 0, 20, True, id="duplicated"),
+        pytest.param({0: range(20), 10.5: range(10, 20)}, 0, 0, 10, True, id="duplicated from a checkpoint"),
+        pytest.param({0: range(5)}, math.inf, math.inf, 0, False, id="abandoned"),
     ],
 )
-def test_pause_and_repeated_steps(make_journal, calls, pause_s, repeated):
+def test_figures_of_a_job(make_journal, calls, delay_s, pause_s, repeated, at_once):
     job = "short_plain"
-    journal = make_journal(*((at, job, step) for start, steps in calls.items() for at, step in enumerate(steps, start)))
-    assert (journal.pause_s(job), journal.repeated(job)) == (pause_s, repeated)
+    journal = make_journal(*steps_of(job, calls))
+    assert (journal.delay_s(job), journal.pause_s(job), journal.repeated(job)) == (delay_s, pause_s, repeated)
+    assert journal.ran_twice_at_once(job) is at_once
+
+
+@pytest.mark.parametrize(
+    ("calls", "cell", "label"),
+    [
+        ({0: range(5), 35: range(45)}, "| 35 s, repeats 5 s |", ">35 s<"),
+        ({0: range(30), 15: range(45)}, "| 15 s, repeats 30 s, **two at once** |", ">15 s *<"),
+        ({0: range(5)}, "| >90 s | >90 s | >90 s | >90 s |", ">&gt;90 s<"),
+    ],
+)
+def test_tables_and_chart_agree(make_journal, calls, cell, label):
+    journal = make_journal(
+        (0, "tick", 0), (5, "fault", 0), (5, "load", 1), (99, "end", 0), *steps_of("long_plain", calls)
+    )
+    results = {case: [journal] for case in importlib.import_module("bench_failover").all_cases()}
+    assert cell in importlib.import_module("failover_results").fault_tables(results)
+    assert label in importlib.import_module("failover_chart").failover_chart(results)
+
+
+def test_unfinished_trials_are_not_published(make_journal, tmp_path):
+    benchmark = importlib.import_module("bench_failover")
+    with pytest.raises(SystemExit, match=r"6 trials .* are unfinished"):
+        benchmark.load(3, tmp_path, benchmark.all_cases(["dbos"], ["kill"]))
 
 
 @pytest.mark.parametrize(
