@@ -21,8 +21,6 @@ REGISTRATION_KEY_PREFIX = "registered:"
 STORED_DEFINITION_KEY = "stored"
 IMPORTED_SCHEDULE_KEY = "imported_schedule"
 """The schedule that a job in code had in the store that it was imported from, until an instance registers it."""
-SIMULATED_COVERS_MISSED_KEY = "covers_missed"
-"""Marks a job with that option in a `Simulation`, whose instances register nothing. No real store has this key."""
 LAST_WRITER_KEY = "registrar"
 """Names the instance that last changed the registrations. A removal applies only if no other has done so since."""
 

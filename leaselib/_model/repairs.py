@@ -80,9 +80,7 @@ class Review(NamedTuple):
 def has_covers_missed(state: JobState) -> bool:
     """Return whether the record shows that option. A stored job gets it from its handler, which only instances know."""
     newest = registry.newest_registration(registry.registrations_of(state.metadata).values())
-    if newest is None:
-        return registry.SIMULATED_COVERS_MISSED_KEY in state.metadata
-    return bool(newest.fields().get("covers_missed"))
+    return newest is not None and bool(newest.fields().get("covers_missed"))
 
 
 def is_one_off(state: JobState) -> bool:

@@ -18,8 +18,6 @@ from leaselib._core import (
 )
 from leaselib._model.enums import AbortReason, EventReason
 from leaselib._model.records import Record
-from leaselib._model.registry import IMPORTED_SCHEDULE_KEY, SIMULATED_COVERS_MISSED_KEY
-from leaselib._model.requests import UpdateJobMetadata
 from leaselib._runtime.event_delivery import build_event
 from leaselib._runtime.event_log import EventLog
 from leaselib._runtime.failures import capture_failure
@@ -27,6 +25,7 @@ from leaselib._runtime.health import Health
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.randomness import RandomSource
+from leaselib._version import __version__
 from leaselib.errors import ConfigurationError
 from leaselib.events import Event
 from leaselib.stores import MemoryStore
@@ -35,8 +34,14 @@ from leaselib.testing._executor import VirtualExecutor
 from leaselib.testing._loop import EventLoop
 from leaselib.testing._triggers import Point
 
-TIMING = Timing(poll_interval_ms=3_600_000, stored_poll_interval_ms=3_600_000).without_control()
-"""Frequent polling would make long simulations slow."""
+TIMING = Timing(
+    poll_interval_ms=3_600_000,
+    stored_poll_interval_ms=3_600_000,
+    action_poll_interval_ms=None,
+    overdue_scan_interval_ms=None,
+    presence_debounce_ms=0,
+)
+"""The simulated store announces changes, so instances need not poll for them. Jobs are registered at once."""
 
 _log = get_logger("leaselib.engine")
 
@@ -78,7 +83,8 @@ class SimulatedInstance(CoreDriver):
     def __init__(self, environment: Environment, number: int, max_workers: int) -> None:
         self.runner = f"instance-{number}"
         self.rank = number
-        state = InstanceState(runner=self.runner, capacity=WorkerCapacity(max_workers), timing=TIMING)
+        info = {"version": __version__, "since": environment.clock.now_ms}
+        state = InstanceState(runner=self.runner, capacity=WorkerCapacity(max_workers), timing=TIMING, info=info)
         super().__init__(environment.clock, state, NoJitter())
         self._environment = environment
         self._store = environment.store
@@ -132,12 +138,6 @@ class SimulatedInstance(CoreDriver):
         return self.coordinator.stopping
 
     def add_job(self, job: CodeJob) -> None:
-        # Simulated instances do not register their jobs, but operator actions need these two facts.
-        facts = {
-            IMPORTED_SCHEDULE_KEY: job.schedule_text,
-            SIMULATED_COVERS_MISSED_KEY: job.options.covers_missed or None,
-        }
-        self._store.send_request(UpdateJobMetadata.of(job.name, facts))
         self.decide(lambda _: self.coordinator.add_job(job))
 
     def remove_job(self, name: str) -> None:
