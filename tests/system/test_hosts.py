@@ -16,6 +16,7 @@ from tests.support.host_programs import PROGRAMS
 from tests.support.ports import free_port
 from tests.support.programs import PROJECT_ROOT, require_program
 from tests.support.web import responds
+from tests.system.host_safety.site import FORK_WARNING
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timing]
 
@@ -157,7 +158,9 @@ def test_jobs_run_in_the_serving_processes_through_reload_and_shutdown(cluster, 
         cluster.excuse("S19", why="the reloader kills the serving process")
     else:
         assert [run for run in all_runs(cluster.store) if not run.released and run.status != "success"] == []
-    assert not ERROR_LINE.findall(server.stderr.read_text())
+    errors = ERROR_LINE.findall(server.stderr.read_text())
+    keeps_jobs_and_forks = "prefork" in host.command or host.command == "children.py fork"
+    assert [line for line in errors if not (keeps_jobs_and_forks and FORK_WARNING in line)] == []
     assert len(due - {start["slot"] for start in cluster.facts("start", job="rare")}) <= bool(host.reload)
 
 

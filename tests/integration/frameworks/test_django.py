@@ -580,9 +580,12 @@ LISTENER = """
 from django.db import connection
 
 @scheduler.on("success")
+def disconnect(event):
+    connection.cursor().execute("SELECT pg_terminate_backend(pg_backend_pid())")
+
+@scheduler.on("success")
 def record(event):
-    with connection.cursor() as cursor:
-        cursor.execute("SET application_name = 'listener'")
+    connection.cursor().execute("INSERT INTO events VALUES (1)")
 """
 
 
@@ -590,11 +593,9 @@ def record(event):
 def test_listener_recovers_from_a_lost_database_connection(project, postgres):
     use_postgres(project, postgres, CONN_MAX_AGE=None)
     project.append("shop/jobs.py", LISTENER)
-    terminate = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE application_name = 'listener'"
+    postgres.sql("CREATE TABLE events (id int)")
     with project.running(*WORKER):
-        until(lambda: postgres.sql(terminate)[0][0], "the listener has a connection", 40)
-        assert until(lambda: postgres.sql(terminate)[0][0], "the listener has a new connection") == 1
-        assert until(lambda: postgres.sql(terminate)[0][0], "the listener has a third connection") == 1
+        assert until(lambda: len(postgres.sql("SELECT * FROM events")) >= 3, "the next listener to write", 40)
 
 
 SETTINGS_SCRIPT = """

@@ -9,7 +9,7 @@ from tests.support.cluster import SLACK_S
 
 edit(
     "worker_exits_despite_a_wake_up",
-    "_runtime.worker_pool:WorkerPool._wait_for_task",
+    "_runtime.worker_pool:WorkerPool.wait_for_task",
     "self._idle_workers -= 1\n",
     "self._idle_workers -= 1\n            if timed_out: return False\n",
     Stress("L1", "idle"),

@@ -1,0 +1,1 @@
+"""Jobs do no harm to the requests and tasks of the program that hosts them."""

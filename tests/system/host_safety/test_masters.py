@@ -1,0 +1,109 @@
+"""Programs that ran jobs in a process that forks either keep working, or are told how to change."""
+
+import os
+import signal
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from tests.support.scripts import running_script
+from tests.system.host_safety.site import FORK_WARNING, Site
+from tests.system.host_safety.test_every_host import GUNICORN, UWSGI
+
+pytestmark = [pytest.mark.system, pytest.mark.extended]
+
+RUN_AT_IMPORT = """
+scheduler.every(days=36500, catch_up=0, name="mail")(lambda: probe.record("mail"))
+assert scheduler.run_now("mail") == "won"
+"""
+FORK = """
+def fork():
+    child = forking.Process(target=int)
+    child.start()
+    child.join()
+"""
+
+
+def site_with(folder, name, code):
+    site = Site(folder, "plain")
+    with (folder / name).open("a") as file:
+        file.write(code)
+    return site
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("command", [f"{GUNICORN} --preload web:app", UWSGI], ids=["gunicorn", "uwsgi"])
+@pytest.mark.parametrize("in_memory", [False, True])
+def test_run_now_in_the_master_runs_once_per_store_in_a_worker(tmp_path, command, in_memory):
+    site = site_with(tmp_path, "web.py", RUN_AT_IMPORT)
+    if in_memory:
+        site.environment["STORE"] = "memory://"
+    with site.hosted_by(command) as master:
+        site.request_until(lambda: site.facts("mail") and len(site.facts("exit")) > 2, "the requested run")
+        (first,) = site.pids("request")
+        os.kill(first, signal.SIGKILL)
+        site.request_until(lambda: sum(run["pid"] != first for run in site.facts("exit")) > 2, "the next worker")
+    assert len(site.facts("mail")) == 1 + in_memory
+    assert master.pid not in site.pids("mail") | site.pids("job")
+
+
+@pytest.mark.long
+def test_script_that_ran_jobs_before_it_became_a_master_warns_and_leaves_them_to_its_workers(tmp_path):
+    site = site_with(
+        tmp_path, "web.py", "scheduler.run_now('job')\nscheduler.on('stopped', lambda _: probe.record('stop'))"
+    )
+    with site.hosted_by("{python} own_gunicorn.py") as master:
+        site.request_until(lambda: master.pid in site.pids("stop"), "the master to stop its jobs")
+        old_pids = site.pids("request")
+        master.send_signal(signal.SIGHUP)
+        site.request_until(lambda: site.pids("job") - old_pids - {master.pid}, "a new worker to run jobs")
+    assert site.log().count(FORK_WARNING) == 1
+
+
+@pytest.mark.long
+def test_process_that_a_preloaded_application_starts_for_its_jobs_runs_them(tmp_path):
+    code = "import multiprocessing\nscheduler.stop()\n"
+    code += "multiprocessing.get_context('fork').Process(target=scheduler.run_forever, daemon=True).start()"
+    site = site_with(tmp_path, "web.py", code)
+    with site.hosted_by(f"{GUNICORN} --preload web:app") as master:
+        site.request_until(lambda: site.facts("exit"), "a job")
+    assert site.pids("job").isdisjoint({master.pid, *site.pids("request")})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("hook", ["post_fork(server, worker)", "post_worker_init(worker)"])
+def test_stopping_every_worker_is_reported(tmp_path, hook):
+    site = site_with(tmp_path, "imports_app.py", f"\ndef {hook}: web.scheduler.stop()")
+    with site.hosted_by(f"{GUNICORN} -c imports_app.py --preload web:app"):
+        site.request_until(lambda: "The master runs no jobs either. Remove that call" in site.log(), "the error")
+    assert site.facts("job") == []
+
+
+@pytest.mark.long
+@pytest.mark.skipif(os.getuid() != 0, reason="Only root can change its user.")
+def test_sqlite_file_that_only_the_master_can_open_is_reported():
+    with tempfile.TemporaryDirectory() as name:
+        code = "import encodings.idna\nscheduler.store.jobs()\nlogging.getLogger('leaselib').setLevel('ERROR')"
+        site = site_with(Path(name), "web.py", code)
+        site.folder.chmod(0o755)
+        (site.folder / "facts").chmod(0o666)
+        with site.hosted_by(f"{GUNICORN} --preload --user nobody web:app"):
+            site.request_until(lambda: "use chown" in site.log(), "the error")
+        assert site.facts("job") == []
+
+
+@pytest.mark.parametrize(
+    ("script", "warnings"),
+    [
+        ("start_work(); fork(); fork()", 1),
+        ("start_work(); scheduler.stop(); fork()", 1),
+        ("scheduler.start(); fork()", 0),
+        ("start_work(); subprocess.run(['true'], preexec_fn=os.setsid)", 0),
+        ("work = lambda: fork() or started.set(); start_work()", 0),
+    ],
+)
+def test_unknown_host_warns_once_if_it_forks_after_a_handler_has_run(tmp_path, script, warnings):
+    with running_script(tmp_path, FORK, script) as process:
+        _, errors = process.communicate(timeout=30)
+    assert (process.returncode, errors.count(FORK_WARNING)) == (0, warnings)
