@@ -57,7 +57,7 @@ def dashboard(
         if isinstance(store, MemoryStore):
             raise ConfigurationError("memory:// would open a new, empty store. Pass scheduler.store instead.")
     if not isinstance(store, Store):
-        raise ConfigurationError(f"store must be a Store or a URL, got {store!r:.100}.")
+        raise ConfigurationError(f"store must be a Store or a URL string, got type {type(store).__name__}.")
     if secret is not None and not isinstance(secret, str):
         raise ConfigurationError(f"secret must be a string, got {type(secret).__name__}. For bytes, pass key.hex().")
     if isinstance(hosts, str):

@@ -43,11 +43,20 @@ def _advice(columns: list[str], fields: CronFields) -> Iterator[str]:
         yield "With six fields, the first is the second and the last is the weekday. Move the seconds to the front."
         return
     units = [("second", 60), ("minute", 60), ("hour", 24)][6 - len(columns) :]
-    if columns[0] == "*" and re.fullmatch(r"\d+|\*/0*([2-9]|[1-9]\d)", columns[1]):
-        yield f"The leading * matches every {units[0][0]}. Write 0 to run once, or 0-59 to confirm it."
+    if count := min(_count_forgotten_fields(columns), len(units)):
+        once = " ".join(["0"] * count + columns[count:])
+        yield f"The leading * matches every {units[0][0]}. Write {once!r} to run once, or 0-59 for the * to confirm it."
     for (unit, size), column in zip(units, columns, strict=False):
         if (step := re.fullmatch(r"\*/(\d+)", column)) and size / 2 < int(step[1]) < size:
             yield f"The step {column} restarts at {unit} 0. For equal gaps, use every({unit}s={step[1]})."
+
+
+def _count_forgotten_fields(columns: list[str]) -> int:
+    """Count the leading stars before a value, list or step. A range, such as `9-17`, is a deliberate window."""
+    for count, column in enumerate(columns):
+        if column not in ("*", "?"):
+            return 0 if "-" in column else count
+    return 0
 
 
 def _wants_both_days(fields: CronFields) -> bool:

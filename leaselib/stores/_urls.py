@@ -37,12 +37,16 @@ _PUBLIC_PARAMETER = re.compile(
 
 
 def clean_url(url: Any) -> Any:
-    """Apply `clean_text` to a URL. Any value other than a string is returned for the caller to reject.
+    """Apply `clean_text` to a URL. A value that is no URL at all is returned for the caller to reject.
 
     Raises:
-        ConfigurationError: The URL is too long.
+        ConfigurationError: The URL is too long, or is another library's URL object.
     """
     if not isinstance(url, str):
+        if not isinstance(url, bytes) and re.match(r"[\w+]+://", str(url)):
+            # SQLAlchemy's str() replaces the password with asterisks.
+            fix = "url.render_as_string(hide_password=False)" if hasattr(url, "render_as_string") else "str(url)"
+            raise ConfigurationError(f"A store URL must be a string, got a {type(url).__name__} object. Pass {fix}.")
         return url
     if len(url) > MAX_URL_LENGTH:
         raise ConfigurationError(f"A store URL is limited to {MAX_URL_LENGTH} characters, got {len(url)}.")

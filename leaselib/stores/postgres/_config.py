@@ -25,7 +25,7 @@ from leaselib.stores.postgres._schema import DEFAULT_SCHEMA, check_schema
 _EXAMPLE_URL = "postgresql://user:password@host:5432/database?namespace=myapp"
 _INVALID_URL = (
     f"Cannot parse the PostgreSQL URL (not shown, because it may contain a password). Use the form {_EXAMPLE_URL}, "
-    "and write the characters @ / ? # % in the password as %40 %2F %3F %23 %25."
+    "and write the characters @ / ? # % in the password as %40 %2F %3F %23 %25, and a space as %20."
 )
 _STORE_OPTIONS = ("namespace", "schema", "create", "max_connections", "role")
 _DEFAULT_PARAMETERS = {

@@ -36,6 +36,12 @@ def _is_lock_conflict(error: BaseException) -> bool:
 
 def missing_schema_error(config: PostgresConfig, cause: Error, *, read_only: bool) -> StoreError:
     """Build the error for a missing or outdated schema that this store may not migrate."""
+    is_unused = read_only and cause.sqlstate == _errors.UNDEFINED_SCHEMA
+    if is_unused and config.create:
+        return NotInitializedError(
+            f"No scheduler has used {config.display_url} yet: it has no schema {config.schema!r}. Start your server or "
+            "worker, which creates the schema. If one is already running, check its log and compare its URL."
+        )
     url = config.display_url
     if config.schema != _schema.DEFAULT_SCHEMA:
         url += f"?schema={config.schema}"
@@ -45,6 +51,4 @@ def missing_schema_error(config: PostgresConfig, cause: Error, *, read_only: boo
         f"privileges. In that case, ask the database administrator to run the output of: leaselib schema "
         f"{shlex.quote(url)} --grant ROLE"
     )
-    if read_only and cause.sqlstate == _errors.UNDEFINED_SCHEMA:
-        return NotInitializedError(message)
-    return StoreError(message)
+    return NotInitializedError(message) if is_unused else StoreError(message)

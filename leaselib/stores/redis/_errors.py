@@ -61,6 +61,12 @@ _PERMANENT_ERRORS = {
     r"\bmoved|crossslot|same slot": "is sharded. Use redis+cluster:// in the URL, even if it has only one endpoint",
     "cluster support disabled": "is not a Redis Cluster. Use redis:// in the URL",
     "db index|in cluster mode|invalid database": "has no such database. Use another database number in the URL",
+    "certificate_verify_failed.*(self.signed|local issuer)": (
+        "failed certificate verification, because the certificate is self-signed or its authority is unknown. Pass the "
+        "certificate or its authority as ?ssl_ca_certs=FILE. If your provider offers neither, ?ssl_cert_reqs=none "
+        "turns verification off, at the risk that an attacker on the network impersonates the server and reads the "
+        "password and data"
+    ),
     "certificate_verify_failed": (
         "failed certificate verification. Connect with a host name that is in the certificate, and pass its "
         "authority as ?ssl_ca_certs=FILE. Cluster nodes need cluster-announce-hostname and "

@@ -2,6 +2,7 @@
 
 import threading
 from collections import Counter
+from contextlib import closing
 
 import psycopg
 import pytest
@@ -154,3 +155,9 @@ def test_nothing_is_granted_to_public(server, make_store):
     """)
     assert {f"execute_batch_{VERSION}", "board"} < {name for name, _ in access}
     assert [name for name, allowed in access if allowed] == []
+
+
+@pytest.mark.parametrize(("create", "advice"), [("true", "Start your server or worker"), ("false", "administrator")])
+def test_reading_an_unused_database_says_who_creates_the_schema(server, admin, make_store, create, advice):
+    with closing(make_store(server.url(create=create)).read_only()) as view, raises_permanent(advice):
+        view.jobs()

@@ -50,7 +50,10 @@ def test_authority_can_be_a_folder_or_inline_text(certificates, tls_port, connec
 
 
 def test_unknown_authority_is_rejected_unless_verification_is_disabled(tls_port, connect):
-    assert_permanent(connect(f"rediss://127.0.0.1:{tls_port}").ping, "certificate verification.*ssl_ca_certs")
+    assert_permanent(
+        connect(f"rediss://127.0.0.1:{tls_port}").ping,
+        "certificate verification.*ssl_ca_certs.*ssl_cert_reqs=none.*risk",
+    )
     exercise_store(connect(f"rediss://127.0.0.1:{tls_port}?ssl_cert_reqs=none"), "unverified")
 
 

@@ -95,7 +95,9 @@ def test_coroutine_function_gets_advice_for_the_applications_loop(scheduler):
         ({"hour": "9-9"}, "as one value or as all. Write 9 or *."),
         ({"expression": "0 9 * * 1/2"}, "reaches Sunday. Write 1,3,5, or 1,3,5,7 with Sunday."),
         ({"expression": "0 22-2/2 * * *"}, "wraps around. List the values."),
-        ({"expression": "*/90 * * * *"}, "from 1 to 60. For a longer interval, use every()."),
+        ({"expression": "*/90 * * * *"}, "a longer interval instead, use every()."),
+        ({"hour": "*/30"}, "only the first value, so write 0 "),
+        ({"expression": "0 0 5-20/40 * *"}, "only the first value, so write 5 "),
     ],
 )
 def test_ambiguous_cron_field_says_what_to_write(arguments, advice):

@@ -113,6 +113,11 @@ def test_apscheduler_option_is_refused_with_our_name(theirs: str, ours: str) -> 
         *[(text, "seconds to the front") for text in ("0 6 * * * 0", "*/5 * * * * 0", "* * * * * */5", "30 9 1 * * 0")],
         ("* */2 * * *", "every minute"),
         ("* 5 * * * *", "every second"),
+        ("* */1 * * *", "'0 */1 * * *' to run once"),
+        ("* 6,18 * * *", "'0 6,18 * * *' to run once"),
+        ("* * 15 * *", "'0 0 15 * *' to run once"),
+        ("* * * * sat", "'0 0 * * sat' to run once"),
+        ("* * 6 * * *", "'0 0 6 * * *' to run once"),
         ("*/45 * * * *", "every(minutes=45)"),
     ],
 )
@@ -136,6 +141,8 @@ def test_doubtful_cron_text_gets_one_warning(expression: str, advice: str, caplo
         "0 0 6 * * 0",
         "*/10 * * * * *",
         "0-59 6 * * *",
+        "0-59 * * * sat",
+        "* * * * mon-fri",
     ],
 )
 def test_ordinary_cron_text_gets_no_warning(expression: str, caplog: pytest.LogCaptureFixture) -> None:

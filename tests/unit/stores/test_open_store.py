@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
+import sqlalchemy
 
 from leaselib import Scheduler
 from leaselib.errors import ConfigurationError
@@ -275,3 +276,17 @@ def test_oversized_url_is_rejected_before_parsing(start: str):
     for filling in ("x", "'", " x", "@", "a=b&"):
         url = (start + filling * 1_000_000)[:1_000_000]
         assert error_message(url) == "A store URL is limited to 10000 characters, got 1000000."
+
+
+@pytest.mark.parametrize("create", [open_store, Scheduler, PostgresStore, RedisStore.from_url])
+def test_url_object_error_names_the_conversion_that_keeps_the_password(create):
+    url = sqlalchemy.URL.create("postgresql", "app", "hunter2", "localhost")
+    with pytest.raises(ConfigurationError, match=r"string.*render_as_string\(hide_password=False\)") as caught:
+        create(url)
+    assert "hunter2" not in str(caught.value)
+
+
+def test_postgres_url_error_explains_how_to_write_a_space():
+    message = error_message("postgresql://app:hunter2 100%@localhost/shop")
+    assert "a space as %20" in message
+    assert "hunter2" not in message
