@@ -43,6 +43,10 @@ class Attendance:
         self.note_time(store_ms)
         self._last_contact_ms = store_ms
 
+    def skip_to(self, store_ms: int) -> None:
+        """Count the time that a simulation skips as attended."""
+        self._last_contact_ms = store_ms
+
     def learn(self, entries: Iterable[Entry], own_key: str, store_ms: int) -> None:
         """Remember the presence reports of the instances that are running, or were until recently."""
         reports = skip_invalid(lambda entry: (InstanceInfo.decode(entry), entry.at_ms), entries)

@@ -19,6 +19,7 @@ from leaselib._util.clock import from_ms
 from leaselib.errors import Aborted, StoreError
 from leaselib.events import Event
 from leaselib.stores import MemoryStore
+from leaselib.testing._idle import skip_idle_time
 from leaselib.testing._instance import Killed, SimulatedInstance
 from leaselib.testing._loop import EventLoop
 from leaselib.testing._triggers import Point
@@ -151,6 +152,9 @@ class SimulatedCluster:
         end_ms = self.clock.now_ms + duration_ms
         self._schedule_turns()
         while self.clock.now_ms <= end_ms and not until():
+            if not (self._call_stack or self._undelivered or self.clock.has_due_action()):
+                awake = [instance.coordinator for instance in self.running_instances() if not instance.frozen_until_ms]
+                skip_idle_time(self.clock, self.store, awake, end_ms)
             if not (self._deliver_events() or self.clock.step(end_ms)):
                 break
             self._raise_pending_error()

@@ -24,9 +24,10 @@ class CoreDriver(Effects):
     """
 
     rank = 0
+    coordinator_class = Coordinator
 
     def __init__(self, loop: EventLoop, state: InstanceState, random: RandomSource, shard: str = "") -> None:
-        self.coordinator = Coordinator(state, self, random, shard)
+        self.coordinator = self.coordinator_class(state, self, random, shard)
         self.boot_offset_ms = 0
         self.wall_offset_ms = 0
         self.started = False

@@ -31,6 +31,7 @@ from leaselib.events import Event
 from leaselib.stores import MemoryStore
 from leaselib.testing._driver import CoreDriver
 from leaselib.testing._executor import VirtualExecutor
+from leaselib.testing._idle import SkippingCoordinator
 from leaselib.testing._loop import EventLoop
 from leaselib.testing._triggers import Point
 
@@ -79,6 +80,9 @@ class NoJitter(RandomSource):
 
 class SimulatedInstance(CoreDriver):
     """A `Runtime` without threads. The store responds at once, and instances with a lower number act first."""
+
+    coordinator_class = SkippingCoordinator
+    coordinator: SkippingCoordinator
 
     def __init__(self, environment: Environment, number: int, max_workers: int) -> None:
         self.runner = f"instance-{number}"

@@ -38,6 +38,10 @@ class EventLoop(VirtualClock):
         """Schedule an action. It waits while its owner is frozen, and dies with it."""
         heapq.heappush(self._heap, (at_ms, 0 if owner is None else owner.rank, next(self._sequence), owner, action))
 
+    def has_due_action(self) -> bool:
+        """Return whether the next step would leave the time unchanged."""
+        return bool(self._heap) and self._heap[0][0] <= self.now_ms
+
     def advance(self, duration_ms: int) -> None:
         """Advance the time, running every action that becomes due."""
         end_ms = self.now_ms + duration_ms

@@ -43,6 +43,12 @@ class Presence(InstancePoll[bool]):
         """Return whether claims are waiting because all workers are busy."""
         return not self._instance.capacity.free and any(shard.lane.queues for shard in self._instance.shards)
 
+    def skip_rounds(self, resume_ms: int, until_ms: int) -> None:
+        """Count the skipped reports as sent. Check no registration before the other instances have reported too."""
+        self._skip_to(resume_ms)
+        self._last_report_ms = resume_ms
+        self._registration_due_ms = max(self._registration_due_ms or 0, until_ms)
+
     def stop(self) -> None:
         """Publish that the instance has shut down cleanly."""
         self._shard.outbox.send(self)

@@ -19,6 +19,8 @@ MAX_SLACK_MS = 4_000
 class RecurringRequest(PendingRequest[T]):
     """A request that queues itself when it is due. Subclasses call `schedule_next` when a round is complete."""
 
+    may_start_early = True
+
     def __init__(self, send: Callable[[PendingRequest[T]], None]) -> None:
         self._send = send
         self._due_ms: int | None = None  # None until the first tick.
@@ -67,7 +69,7 @@ class RecurringRequest(PendingRequest[T]):
 
     def join_round_trip(self, now_ms: int) -> None:
         """Start a round if one is almost due, because another periodic request is about to be sent."""
-        if not self.in_progress and is_due(self._almost_due_ms, now_ms):
+        if self.may_start_early and not self.in_progress and is_due(self._almost_due_ms, now_ms):
             self.bring_forward()
         self.tick(now_ms)  # A request that has just joined may also have brought this one forward.
 
@@ -82,6 +84,15 @@ class RecurringRequest(PendingRequest[T]):
         delay_ms = self.next_delay_ms()
         self._due_ms = now_ms + delay_ms
         self._almost_due_ms = self._due_ms - self.slack_ms(delay_ms)
+
+    def skip_rounds(self, resume_ms: int, until_ms: int) -> None:
+        """Leave out all rounds before `until_ms` but the last, because a simulation's clock jumps to `resume_ms`."""
+        self._skip_to(max(resume_ms, until_ms - self.next_delay_ms()))
+
+    def _skip_to(self, time_ms: int) -> None:
+        """Leave out the rounds before a time. With a fixed period, the later rounds keep their times."""
+        if self._due_ms is not None and self._due_ms < time_ms:
+            self._due_ms = time_ms + (self._due_ms - time_ms) % self.next_delay_ms()
 
     def stop(self) -> None:
         """React to the shutdown of the instance. The default does nothing."""
