@@ -64,6 +64,7 @@ if TYPE_CHECKING:
 
     from leaselib._core import CodeJob
 
+A = TypeVar("A", bound=Callable[[str, str], object])
 F = TypeVar("F", bound=Callable[..., Any])
 L = TypeVar("L", bound=Listener)
 S = TypeVar("S")
@@ -402,6 +403,24 @@ class Scheduler(ForeignMethodHints):
             check_event_name(event)  # A bare @scheduler.on would otherwise drop the listener silently.
             return lambda listener: self.on(event, listener)
         self._application.listeners.add(event, func)
+        return func
+
+    def on_problem(self, func: A) -> A:
+        """Call `func(subject, text)` when a job or the store needs attention.
+
+        The text says what happened and what to do, and includes the traceback of a failure. Each instance sends a
+        subject at most once an hour. The function runs on the listeners' thread, and its exceptions are only logged.
+
+        Args:
+            func: A function that takes a one-line subject and a text, such as Django's `mail_admins`.
+
+        Returns:
+            The function, so that this method can be used as a decorator.
+
+        Raises:
+            ConfigurationError: The function is async, or cannot be called with two arguments.
+        """
+        self._application.listeners.add_alert(func)
         return func
 
     # Stored jobs

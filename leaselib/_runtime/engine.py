@@ -40,6 +40,7 @@ from leaselib._model.enums import EventReason
 from leaselib._model.records import Record
 from leaselib._monitoring.overdue import GIVE_UP_MS, find_blocked, find_overdue
 from leaselib._process import registry
+from leaselib._runtime.alerts import ALERT_EVENTS, build_incident
 from leaselib._runtime.event_delivery import EventDelivery, build_event
 from leaselib._runtime.executor import BLOCKED_MESSAGE
 from leaselib._runtime.health import Health
@@ -88,6 +89,7 @@ class Engine:
         self.handlers_ended = False
         self.shards: dict[str, SchedulerThread] = {}
         self.events = EventDelivery(application.listeners, settings, store._invocation)
+        self._listeners = application.listeners
         self._store = store
         self._settings = settings
         self._pings = Pings(settings)
@@ -257,10 +259,14 @@ class Engine:
                 self._ping(name, record)
             elif ends_without_runner(name, reason, details.get("handler")):
                 self._ping_failure(details["job"], details["slot_ms"], details.get("handler"))
-        if self.events.is_wanted(name, reason, details.get("error")):
+        may_alert = self._listeners.alert_functions and name in ALERT_EVENTS
+        if may_alert or self.events.is_wanted(name, reason, details.get("error")):
             failure = details.pop("trace", None)
             at = clock.from_ms(self._store_time_ms() or clock.SYSTEM.wall_ms())
-            self.events.put(build_event(name, record, runner=self.runner, at=at, reason=reason, **details), failure)
+            event = build_event(name, record, runner=self.runner, at=at, reason=reason, **details)
+            self.events.put(event, failure)
+            if may_alert:
+                self.events.put_incident(build_incident(event, failure, record, self._instance))
 
     def _ping(self, event: str, record: Record) -> None:
         """Queue a ping for an attempt of this instance, or for a cancelled run that it closed."""
@@ -444,13 +450,20 @@ class Engine:
         if busy_threads:
             registry.stopped_engines.add(self)
         try:
-            self.events.flush(self._settings.flush_ms)
+            self.events.flush(self._event_timeout_ms())
             self._pings.close(self._settings.flush_ms)
             self._group.join(exclude=busy_threads)
         finally:
             with self.lock:
                 self.phase = Phase.STOPPED
                 self._group.changed.notify_all()
+
+    def _event_timeout_ms(self) -> int:
+        """Return how long `stop` waits for listeners. Alerts may also use what the handlers left of its timeout."""
+        deadline_ms = self._group.stop_deadline_ms
+        if deadline_ms is None or not self._listeners.alert_functions:
+            return self._settings.flush_ms
+        return max(self._settings.flush_ms, deadline_ms - clock.SYSTEM.boot_ms())
 
     def _wait_for_first_stop(self, first_deadline_ms: int, deadline_ms: int) -> bool:
         if deadline_ms >= first_deadline_ms:

@@ -10,12 +10,15 @@ from typing import Any, cast
 
 from leaselib._model.records import Record
 from leaselib._model.registry import handler_name_of
+from leaselib._runtime.alert_texts import Incident
+from leaselib._runtime.alerts import Alerts
 from leaselib._runtime.consumer import Consumer
 from leaselib._runtime.django_connections import close_django_connections, close_stale_django_connections
 from leaselib._runtime.event_log import EventLog, is_logged
 from leaselib._runtime.failures import Failure
 from leaselib._runtime.listeners import Listeners
 from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
+from leaselib._util import clock
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.suggestions import UNKNOWN_STORE, Invocation, invoked_as
@@ -68,6 +71,8 @@ class EventDelivery(Consumer[Callable[[], None]]):
         self._drops_reported = 0
         self._event_log = EventLog()
         self._invocation = invocation
+        self._alerts = Alerts(listeners, clock.SYSTEM.boot_ms)
+        self._is_sending_alert = False
 
     def is_wanted(self, name: str, reason: str | None = None, error: str | None = None) -> bool:
         """Return whether such an event has a listener or would be logged."""
@@ -76,6 +81,10 @@ class EventDelivery(Consumer[Callable[[], None]]):
     def put(self, event: Event, failure: Failure | None = None) -> None:
         """Queue an event without blocking."""
         self.call_soon(partial(self._deliver, event, failure))
+
+    def put_incident(self, incident: Incident) -> None:
+        """Queue an event for the alert functions without blocking."""
+        self.call_soon(lambda: self._send_alerts(self._alerts.receive(incident)))
 
     def call_soon(self, callback: Callable[[], None]) -> None:
         """Queue a call for the event thread. A full queue drops its oldest."""
@@ -90,13 +99,19 @@ class EventDelivery(Consumer[Callable[[], None]]):
         self.close()
         self._consume_if_no_thread()
         self.join(timeout_ms / 1000)
+        if self._is_sending_alert and not self.in_own_thread():
+            _log.warning(
+                "An on_problem function is still running, so alerts are lost if this process exits. Give its network "
+                "calls a timeout, or raise stop_timeout."
+            )
 
     def _run(self) -> None:
         with invoked_as(self._invocation):
             super()._run()
 
     def _take(self) -> Callable[[], None] | None:
-        self._changed.wait_for(lambda: self._queue or self._closed)
+        if not (self._queue or self._changed.wait_for(lambda: self._queue or self._closed, self._alerts.wait_s())):
+            return lambda: self._send_alerts(self._alerts.remind())
         return self._queue.popleft() if self._queue else None
 
     def _consume(self, item: Callable[[], None]) -> None:
@@ -106,6 +121,14 @@ class EventDelivery(Consumer[Callable[[], None]]):
             _log.warning("Listeners are too slow: %d events have been dropped so far.", self._drops_reported)
         if not self._queue:
             close_django_connections()  # Log handlers may have opened some too.
+
+    def _send_alerts(self, calls: list[Callable[[], None]]) -> None:
+        for call in calls:
+            self._is_sending_alert = True
+            with suppress(BaseException):  # It has been logged.
+                call()
+            self._is_sending_alert = False
+            close_stale_django_connections()
 
     def _deliver(self, event: Event, failure: Failure | None) -> None:
         for listener in self._listeners.by_event[event.name].copy():

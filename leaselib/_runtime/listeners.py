@@ -6,12 +6,14 @@ import inspect
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
 
-from leaselib._config.callables import refuse_method, takes
+from leaselib._config.callables import check_runnable, describe, refuse_method, takes
 from leaselib._runtime.flask_contexts import call_and_pop_contexts
 from leaselib._runtime.isolation import call_isolated
 from leaselib._util.logs import get_logger
 from leaselib.errors import ConfigurationError
 from leaselib.events import EVENT_NAMES, Event, Listener
+
+AlertFunction = Callable[[str, str], object]
 
 _log = get_logger("leaselib.scheduler")
 
@@ -27,12 +29,14 @@ class Listeners:
 
     Attributes:
         by_event: Each event's listeners, in the order in which they were added.
+        alert_functions: The functions of `Scheduler.on_problem`.
         context: Returns the context manager in which each listener runs. Framework integrations replace it.
     """
 
     def __init__(self) -> None:
         self.context: Callable[[], AbstractContextManager[object]] = nullcontext
         self.by_event: dict[str, list[Listener]] = {name: [] for name in EVENT_NAMES}
+        self.alert_functions: list[AlertFunction] = []
 
     def add(self, name: str, listener: Listener) -> None:
         """Add a listener, or raise ConfigurationError."""
@@ -41,6 +45,18 @@ class Listeners:
         if not callable(listener) or inspect.iscoroutinefunction(listener) or not takes(listener, None):
             raise ConfigurationError(f"A listener must take one Event and must not be async, got {listener!r:.100}.")
         self.by_event[name].append(listener)
+
+    def add_alert(self, function: AlertFunction) -> None:
+        """Add an alert function, or raise ConfigurationError."""
+        refuse_method(function, "scheduler.on_problem")
+        if not callable(function) or not takes(function, "subject", "text"):
+            raise ConfigurationError(
+                f"on_problem needs a function that takes two arguments, (subject, text), got {describe(function)}. "
+                "To receive an Event instead, use on('failed')."
+            )
+        check_runnable(function)
+        if function not in self.alert_functions:
+            self.alert_functions.append(function)
 
     def call(self, listener: Listener, event: Event) -> None:
         """Call a listener with its own context variables. Log its exception, which also propagates."""
@@ -51,6 +67,15 @@ class Listeners:
                 _log.exception("Listener %r for event %r raised an exception.", listener, event.name)
             raise
 
-    def _call_in_framework(self, listener: Listener, event: Event) -> None:
+    def call_alert(self, function: AlertFunction, subject: str, text: str) -> None:
+        """Call an alert function in the same way as a listener."""
+        try:
+            call_isolated(self._call_in_framework, function, subject, text)
+        except BaseException:
+            with suppress(BaseException):
+                _log.exception("The alert %r was not sent: %s raised an exception.", subject, describe(function))
+            raise
+
+    def _call_in_framework(self, function: Callable[..., object], *arguments: object) -> None:
         with self.context():
-            call_and_pop_contexts(listener, event)
+            call_and_pop_contexts(function, *arguments)

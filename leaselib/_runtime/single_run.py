@@ -16,6 +16,8 @@ from leaselib._runtime.settings import RuntimeSettings
 from leaselib._util import clock
 from leaselib.stores import Store
 
+EVENT_TIMEOUT_MS = 60_000
+"""The command ends right after the run, so the mail about a failure is always still being sent."""
 NOT_CALLED = "The command ended before it had called the handler."
 
 
@@ -67,6 +69,9 @@ class SingleRunEngine(Engine):
             if attempt is not None and attempt.state is AttemptState.WON:
                 self.shards[attempt.shard].coordinator.end_attempt(attempt, clock.SYSTEM.boot_ms(), NOT_CALLED)
         return super().stop(timeout_ms)
+
+    def _event_timeout_ms(self) -> int:
+        return EVENT_TIMEOUT_MS
 
     def _coordinator_of(self, job: str) -> Coordinator | None:  # noqa: ARG002
         return next((shard.coordinator for shard in self.shards.values()), None)

@@ -38,6 +38,7 @@ from leaselib.cli._invocation import mask_application
 from leaselib.events import EventName, Listener
 from leaselib.integrations import _caches, _command, _hosting
 
+A = TypeVar("A", bound=Callable[[str, str], object])
 F = TypeVar("F", bound=Callable[..., Any])
 L = TypeVar("L", bound=Listener)
 P = ParamSpec("P")
@@ -181,6 +182,21 @@ class Jobs(ForeignMethodHints):
         """
         decorator: Callable[[L], L] = self._decorator(lambda scheduler: scheduler.on(event))
         return decorator if func is None else decorator(func)
+
+    def on_problem(self, func: A) -> A:
+        """Add an alert function. It runs in the application context. See `Scheduler.on_problem`.
+
+        Args:
+            func: A function that takes a one-line subject and a text.
+
+        Returns:
+            The function, so that this method can be used as a decorator.
+
+        Raises:
+            ConfigurationError: The function is async, or cannot be called with two arguments.
+        """
+        decorator: Callable[[A], A] = self._decorator(lambda scheduler: scheduler.on_problem)
+        return decorator(func)
 
     def _decorator(self, decorator_for: Callable[[Scheduler], Callable[[Any], object]]) -> Callable[[F], F]:
         """Return a decorator that applies `decorator_for(scheduler)` for every current and future scheduler."""

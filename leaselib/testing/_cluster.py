@@ -14,6 +14,8 @@ from typing import Any, TypeVar
 
 from leaselib._model.metadata import EntryKind
 from leaselib._model.requests import AnyRequest, PutEntry, RawResponse, Request, UpdateJobMetadata
+from leaselib._runtime.alert_texts import Incident
+from leaselib._runtime.alerts import ALERT_EVENTS, Alerts
 from leaselib._runtime.interface import Application
 from leaselib._util.clock import from_ms
 from leaselib.errors import Aborted, StoreError
@@ -81,7 +83,8 @@ class SimulatedCluster:
         self._raise_errors = raise_errors
         self._instances: list[SimulatedInstance] = []
         self._call_stack: list[SimulatedInstance] = []
-        self._undelivered: deque[tuple[SimulatedInstance, Event]] = deque()
+        self._undelivered: deque[tuple[SimulatedInstance, Incident]] = deque()
+        self._alerts = Alerts(application.listeners, lambda: clock.now_ms)
         self._pending_error: BaseException | None = None
 
     @property
@@ -173,9 +176,9 @@ class SimulatedCluster:
             self._schedule_turns()
         return None
 
-    def publish(self, instance: SimulatedInstance, event: Event) -> None:
-        self._record_event(event)
-        self._undelivered.append((instance, event))
+    def publish(self, instance: SimulatedInstance, incident: Incident) -> None:
+        self._record_event(incident.event)
+        self._undelivered.append((instance, incident))
 
     def record_error(self, error: BaseException) -> None:
         if self._pending_error is not None or isinstance(error, (Aborted, Killed)):
@@ -193,9 +196,13 @@ class SimulatedCluster:
         """Call the listeners of queued events, and return whether there were any events."""
         had_events = bool(self._undelivered)
         while self._undelivered:
-            instance, event = self._undelivered.popleft()
+            instance, incident = self._undelivered.popleft()
+            event = incident.event
             for listener in self._application.listeners.by_event[event.name].copy():
                 self.call(instance, partial(self._application.listeners.call, listener, event))
+            if event.name in ALERT_EVENTS:
+                for send in self._alerts.receive(incident):
+                    self.call(instance, send)
         return had_events
 
     def _raise_pending_error(self) -> None:

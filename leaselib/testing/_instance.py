@@ -18,6 +18,8 @@ from leaselib._core import (
 )
 from leaselib._model.enums import AbortReason, EventReason
 from leaselib._model.records import Record
+from leaselib._runtime.alert_texts import Incident
+from leaselib._runtime.alerts import build_incident
 from leaselib._runtime.event_delivery import build_event
 from leaselib._runtime.event_log import EventLog
 from leaselib._runtime.failures import capture_failure
@@ -27,7 +29,6 @@ from leaselib._util.logs import get_logger
 from leaselib._util.randomness import RandomSource
 from leaselib._version import __version__
 from leaselib.errors import ConfigurationError
-from leaselib.events import Event
 from leaselib.stores import MemoryStore
 from leaselib.testing._driver import CoreDriver
 from leaselib.testing._executor import VirtualExecutor
@@ -64,7 +65,7 @@ class Environment(Protocol):
     def call(self, instance: SimulatedInstance, function: Callable[[], object]) -> BaseException | None:
         """Call a handler or listener on behalf of an instance, and return its exception."""
 
-    def publish(self, instance: SimulatedInstance, event: Event) -> None:
+    def publish(self, instance: SimulatedInstance, incident: Incident) -> None:
         """Record an event and queue it for the listeners."""
 
     def record_error(self, error: BaseException) -> None:
@@ -192,7 +193,7 @@ class SimulatedInstance(CoreDriver):
     ) -> None:
         failure = details.pop("trace", None)
         event = build_event(name, record, runner=self.runner, at=from_ms(self._clock.now_ms), reason=reason, **details)
-        self._environment.publish(self, event)
+        self._environment.publish(self, build_incident(event, failure, record, self.coordinator.instance))
         self._event_log.log(event, failure)
 
 

@@ -1,0 +1,260 @@
+"""What `on_problem` reports, what it leaves out, and how often it calls its functions."""
+
+import logging
+import threading
+from datetime import datetime, timezone
+from functools import partial
+
+import pytest
+from flask import Flask, current_app
+
+from leaselib import At, ConfigurationError, Event, Every, Scheduler, StoreError
+from leaselib._runtime import alerts
+from leaselib._runtime.alert_texts import Incident
+from leaselib._runtime.listeners import Listeners
+from leaselib.integrations.flask import Jobs
+from leaselib.stores import MemoryStore
+from leaselib.testing import Simulation
+from tests.support.waiting import until
+
+START = datetime(2026, 3, 1, 2, 59, tzinfo=timezone.utc)
+
+
+class Inbox:
+    def __init__(self):
+        self.subjects, self.texts = [], []
+
+    def __call__(self, subject, text):
+        self.texts.append(text)
+        self.subjects.append(subject)
+
+
+@pytest.fixture
+def inbox():
+    return Inbox()
+
+
+@pytest.fixture
+def scheduler(inbox):
+    scheduler = Scheduler("memory://")
+    assert scheduler.on_problem(inbox) is inbox
+    return scheduler
+
+
+def simulate(scheduler, **options):
+    return Simulation(scheduler, at=START, raise_errors=False, **options)
+
+
+def fail(message="no answer"):
+    raise ConnectionError(message)
+
+
+def test_each_simulation_reports_a_failure_with_its_traceback_and_the_repair(scheduler, inbox):
+    scheduler.add(fail, Every(minutes=1), name="sync")
+    for _ in range(2):
+        with simulate(scheduler) as simulation:
+            simulation.advance(minutes=3)
+    assert inbox.subjects == ["sync failed (ConnectionError)"] * 2
+    assert inbox.texts[0].startswith("The run of job 'sync' for 2026-03-01 03:00:00 UTC failed.")
+    assert "--missing`" in inbox.texts[0]
+    assert "raise ConnectionError(message)" in inbox.texts[0]
+    assert not any(event.token in inbox.texts[1] for event in simulation.events if event.token)
+
+
+def test_failed_extra_run_does_not_suggest_a_repair(scheduler, inbox):
+    scheduler.add(fail, Every(days=1), name="sync")
+    with simulate(scheduler):
+        scheduler.run_now("sync")
+    (text,) = inbox.texts
+    assert "extra run" in text
+    assert "--missing" not in text
+
+
+def test_downtime_is_reported_only_for_work_that_is_missing(scheduler, inbox):
+    scheduler.add(lambda: None, Every(hours=1), name="report")
+    scheduler.add(lambda: None, Every(hours=1), name="sync", covers_missed=True)
+    with simulate(scheduler) as simulation:
+        simulation.advance(minutes=30)
+        scheduler.stop()
+        simulation.advance(hours=3)
+        simulation.start()
+        simulation.advance(minutes=5)
+    assert inbox.subjects == ["report has lost slots"]
+    assert "3 slots, the first at 2026-03-01 04:00:00 UTC" in inbox.texts[0]
+
+
+@pytest.mark.parametrize(
+    ("covers_missed", "minutes_down", "subjects"),
+    [(False, 1, []), (True, 11, []), (False, 11, ["sync did not finish"])],
+)
+def test_deploy_is_reported_only_if_work_is_missing(scheduler, inbox, covers_missed, minutes_down, subjects):
+    deploys = [scheduler.stop]
+
+    @scheduler.every(minutes=10, covers_missed=covers_missed)
+    def sync(ctx):
+        if deploys:
+            deploys.pop()()
+        ctx.check()
+
+    with simulate(scheduler) as simulation:
+        simulation.advance(minutes=1 + minutes_down)
+        simulation.start()
+        simulation.advance(minutes=1)
+    assert any(event.handed_over for event in simulation.events)
+    assert inbox.subjects == subjects
+
+
+def test_many_failures_cause_few_alerts(scheduler, inbox):
+    scheduler.handler("remind")(fail)
+    for number in range(30):
+        scheduler.add(fail, Every(hours=1), name=f"job-{number}")
+    with simulate(scheduler) as simulation:
+        for number in range(30):
+            scheduler.put_job(f"remind:{number}", "remind", At(simulation.now))
+        simulation.advance(seconds=30)
+        assert inbox.subjects == ["remind failed (ConnectionError)"]
+        simulation.advance(minutes=1)
+    assert inbox.subjects[10:] == ["More jobs have problems (failed)"]
+
+
+def test_function_that_raises_affects_no_other_and_its_arguments_are_not_logged(scheduler, inbox, caplog):
+    scheduler.on_problem(partial(lambda key, subject, text: fail(), "hunter2"))
+    last = scheduler.on_problem(Inbox())
+    scheduler.add(fail, Every(minutes=1), name="sync")
+    with simulate(scheduler) as simulation:
+        simulation.advance(seconds=150)
+    assert inbox.subjects == last.subjects == ["sync failed (ConnectionError)"]
+    unsent = [message for message in caplog.messages if "was not sent" in message]
+    assert len(unsent) == 2
+    assert "hunter2" not in unsent[0]
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        "postgresql://shop:p@ss/hunter2@db/shop",
+        "redis://:hunter2@cache",
+        "Max retries exceeded with url: /rates?base=EUR&api_key=hunter2",
+        "host=db password='my hunter2'",
+        "first\r\nsecond\x1b[2J\udcff",
+    ],
+)
+def test_alert_has_no_credentials_or_control_characters(scheduler, inbox, message):
+    @scheduler.every(minutes=1)
+    def sync():
+        raise type("Odd\nError", (Exception,), {})(message)
+
+    with simulate(scheduler) as simulation:
+        simulation.advance(minutes=1)
+    assert inbox.subjects == [r"sync failed (Odd\nError)"]
+    assert "hunter2" not in inbox.texts[0]
+    assert inbox.texts[0].replace("\n", "").isprintable()
+
+
+async def send_async(subject, text):
+    """An alert function whose body would never run."""
+
+
+@pytest.mark.parametrize("function", [lambda event: None, lambda a, b, c: None, "failed", send_async, Inbox.__call__])
+def test_unsuitable_function_is_refused(scheduler, function):
+    for owner in (scheduler, Jobs()):
+        with pytest.raises(ConfigurationError, match=r"\(subject, text\)|is async|not bound"):
+            owner.on_problem(function)
+
+
+def test_flask_alert_has_an_application_context_and_suggests_the_flask_command(inbox):
+    app, jobs = Flask("shop"), Jobs()
+    app.config["LEASELIB_URL"] = "memory://"
+    jobs.on_problem(lambda subject, text: inbox(current_app.name, text))
+    jobs.every(0.1)(fail)
+    jobs.init_app(app)
+    with app.extensions["leaselib"]:
+        until(lambda: inbox.subjects, "the alert")
+    assert inbox.subjects == ["shop"]
+    assert " leaselib rerun --missing`" in inbox.texts[0]
+
+
+class Timeline:
+    """Passes events to `Alerts`, on a clock of its own."""
+
+    def __init__(self, inbox):
+        self.now_ms = 0
+        listeners = Listeners()
+        listeners.add_alert(inbox)
+        self.alerts = alerts.Alerts(listeners, lambda: self.now_ms)
+
+    def emit(self, name, reason=None, job=None, attempt=None):
+        for call in self.alerts.receive(Incident(Event(name, job, START, attempt, None, "web-1", START, reason))):
+            call()
+
+    def wait(self, seconds):
+        for _ in range(seconds):
+            self.now_ms += 1000
+            for call in self.alerts.remind() if self.alerts.wait_s() == 0 else ():
+                call()
+
+
+@pytest.mark.parametrize(
+    ("name", "reason", "subjects"),
+    [
+        ("failed", "cancelled", []),
+        ("skip", "overlap", []),
+        ("skip", "paused", []),
+        ("skip", "busy", ["sync has lost slots"]),
+        ("lost", "timeout", ["sync hangs"]),
+        ("lost", "cancelled", ["sync hangs"]),
+        ("lost", "refused", ["sync lost its lease"]),
+        ("interrupted", "max_attempts", ["sync did not finish"]),
+        ("blocked", None, ["sync is blocked by a long run"]),
+        ("overdue", None, ["sync has not started"]),
+        ("store_error", "malformed", ["The job store has a malformed job"]),
+        ("store_error", "reset", ["The job store has lost data"]),
+    ],
+)
+def test_subject_of_each_event(inbox, name, reason, subjects):
+    Timeline(inbox).emit(name, reason, "sync")
+    assert inbox.subjects == subjects
+
+
+@pytest.mark.parametrize("job", [None, "sync"])
+@pytest.mark.parametrize(("seconds", "count"), [(59, 0), (60, 1), (3659, 1), (3660, 2)])
+def test_outage_is_reported_after_a_minute_and_then_hourly(inbox, job, seconds, count):
+    timeline = Timeline(inbox)
+    timeline.emit("store_error", "unreachable", job)
+    timeline.emit("store_error", "unreachable", "continuing", attempt=1)
+    timeline.wait(seconds)
+    timeline.emit("store_ok", job=job)
+    timeline.wait(4000)
+    assert inbox.subjects == ["The job store is unavailable"] * count
+
+
+@pytest.mark.parametrize(("transient", "subject"), [(True, "is unavailable"), (False, "has an error")])
+def test_instance_reports_a_store_error_even_if_it_is_not_logged(inbox, monkeypatch, caplog, transient, subject):
+    class BrokenStore(MemoryStore):
+        def execute(self, calls, timeout):
+            return [StoreError("The server said no.", transient=transient)] * len(calls)
+
+    caplog.set_level(logging.CRITICAL, "leaselib")
+    if transient:
+        monkeypatch.setattr(alerts, "LASTING_OUTAGE_MS", 50)
+    scheduler = Scheduler(BrokenStore())
+    scheduler.on_problem(inbox)
+    scheduler.every(hours=1)(fail)
+    with scheduler:
+        until(lambda: inbox.subjects, "the alert")
+    assert inbox.subjects == [f"The job store {subject}"]
+    assert "The server said no." in inbox.texts[0]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("stop_timeout", "send_s", "is_sent"), [(30, 3, True), (0, 30, False)])
+def test_stop_waits_for_a_slow_alert_or_warns(scheduler, inbox, caplog, stop_timeout, send_s, is_sent):
+    has_ended, sent = threading.Event(), []
+    scheduler.on_problem(lambda subject, text: sent.append(has_ended.wait(send_s)))
+    scheduler.every(0.1)(fail)
+    scheduler.start()
+    until(lambda: inbox.subjects, "the first function's alert")
+    scheduler.stop(stop_timeout)
+    outcome = (bool(sent), "alerts are lost" in caplog.text)
+    has_ended.set()
+    assert outcome == (is_sent, not is_sent)
