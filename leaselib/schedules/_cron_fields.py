@@ -1,6 +1,6 @@
 """The values that a cron expression matches, and the search for matching local times.
 
-croniter does the search, and its matches are filtered by week and year. It receives only explicit value lists and local
+croniter searches, and its matches are filtered by day, week and year. It receives only explicit value lists and local
 times without a zone, so leaselib's grammar and daylight saving policy do not depend on croniter's. Local times are
 seconds since 1970-01-01 00:00 local time.
 """
@@ -10,7 +10,7 @@ from __future__ import annotations
 import copy
 from calendar import timegm
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import date, timedelta
 from enum import IntEnum
 from functools import lru_cache
@@ -123,42 +123,57 @@ def year_start_s(year: int) -> int:
 
 
 def _search(fields: CronFields, local_s: int, direction: Direction) -> int | None:
-    from croniter import CroniterBadDateError
-
     shift_s = (local_s - _CYCLE_START_S) // _CYCLE_S * _CYCLE_S
-    start_s = float(local_s - shift_s - direction)  # croniter excludes its start time.
-    matches = []
-    for template in _croniters(fields):
-        iterator = copy.copy(template)  # A croniter has state, and threads share the template.
-        search = iterator.get_next if direction is Direction.FORWARD else iterator.get_prev
-        try:
-            matches.append(round(search(float, start_s)) + shift_s)
-        except CroniterBadDateError:  # The date does not exist, like 30 February.
-            continue
+    alternatives = [fields]
+    if fields.either_day:
+        alternatives = [replace(fields, days=ALL_DAYS), replace(fields, weekdays=ALL_WEEKDAYS, nth_weekdays=())]
+    found = [_search_both_day_fields(alternative, local_s - shift_s, direction) for alternative in alternatives]
+    matches = [match_s + shift_s for match_s in found if match_s is not None]
     return min(matches, key=lambda match_s: abs(match_s - local_s), default=None)
 
 
+def _search_both_day_fields(fields: CronFields, local_s: int, direction: Direction) -> int | None:
+    from croniter import CroniterBadDateError
+
+    iterator = copy.copy(_croniter(fields))  # A croniter has state, and threads share the template.
+    search = iterator.get_next if direction is Direction.FORWARD else iterator.get_prev
+    from_s = _skip_excluded_days(fields, local_s, direction)
+    while abs(from_s - local_s) <= _MAX_YEARS_BETWEEN_MATCHES * 366 * _DAY_S:
+        try:
+            match_s = round(search(float, float(from_s - direction)))  # croniter excludes its start time.
+        except CroniterBadDateError:
+            break
+        from_s = _skip_excluded_days(fields, match_s, direction)
+        if from_s == match_s:
+            return from_s
+    return None  # The date does not exist, like 30 February.
+
+
+def _skip_excluded_days(fields: CronFields, local_s: int, direction: Direction) -> int:
+    """Return the nearest time whose day of the month matches. croniter 6.0 and older miss days around 1 March."""
+    while True:
+        day = date(1970, 1, 1) + timedelta(days=local_s // _DAY_S)
+        if day.day in fields.days or (fields.last_day and (day + timedelta(days=1)).day == 1):
+            return local_s
+        midnight_s = local_s - local_s % _DAY_S
+        local_s = midnight_s + _DAY_S if direction is Direction.FORWARD else midnight_s - 1
+
+
 @lru_cache(maxsize=4_096)
-def _croniters(fields: CronFields) -> list[croniter]:
-    """Return croniters that together match the fields. "Either day field" needs one for each of the two."""
+def _croniter(fields: CronFields) -> croniter:
+    """Return a croniter for the time of day, the month and the weekday."""
     # Imported here so that programs without cron jobs start faster. With `-X lazy_imports=all`, the package's
     # attribute of this name is the submodule instead of the class.
     from croniter.croniter import croniter
 
-    days = _value_list([*fields.days, "L"] if fields.last_day else fields.days)
     weekdays = _value_list(fields.weekdays or map(_format_nth_weekday, fields.nth_weekdays))
-    day_fields = [(days, "*"), ("*", weekdays)] if fields.either_day else [(days, weekdays)]
     time_of_day = " ".join(map(_value_list, (fields.seconds, fields.minutes, fields.hours)))
-    return [
-        croniter(
-            f"{time_of_day} {day} {_value_list(fields.months)} {weekday}",
-            start_time=_CYCLE_START_S,
-            day_or=False,
-            second_at_beginning=True,
-            max_years_between_matches=_MAX_YEARS_BETWEEN_MATCHES,
-        )
-        for day, weekday in day_fields
-    ]
+    return croniter(
+        f"{time_of_day} * {_value_list(fields.months)} {weekdays}",
+        start_time=_CYCLE_START_S,
+        second_at_beginning=True,
+        max_years_between_matches=_MAX_YEARS_BETWEEN_MATCHES,
+    )
 
 
 def _value_list(values: Iterable[object]) -> str:
