@@ -5,21 +5,23 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Sequence
+from contextlib import nullcontext
 from pathlib import Path
 
 from leaselib import Scheduler
 from leaselib._process import detection
-from leaselib.cli import run_command
+from leaselib.cli import COMMANDS, run_command
 from leaselib.cli._arguments import URL_VARIABLE
 from leaselib.cli._invocation import find_host_program
 from leaselib.cli._output import ExitCode, print_error
 from leaselib.integrations._hosting import HostedScheduler
+from leaselib.integrations._worker_log import worker_log
 from leaselib.stores import sqlite_url
 
 HELP = (
     "Run or manage scheduled jobs. Use `worker` to run jobs until SIGTERM or Ctrl-C, and `run JOB --here` to run one "
-    "job in this process. Any other `leaselib` subcommand, such as `status`, `runs JOB`, `watch` or `check`, uses this "
-    "application's store."
+    "job in this process. Subcommands use this application's store. For details, add --help after one of them: "
+    f"{', '.join(COMMANDS)}."
 )
 STORE_OBJECT_URL = "application://store"
 """What commands display if the application's setting is a `Store` instead of a URL."""
@@ -44,12 +46,14 @@ def run(
     program = find_host_program(host_options)
     if program:
         scheduler._suggest_program(program)
-    if needs_store and arguments[0] == "worker":
-        logging.basicConfig(level=log_level)  # This has no effect if the application has configured logging.
+    is_worker = needs_store and arguments[0] == "worker"
     if isinstance(url, os.PathLike):
         url = sqlite_url(str(Path(url).expanduser()))
     try:
-        return _run_on_store(scheduler, url if isinstance(url, str) else None, arguments, program)
+        with worker_log(log_level) if is_worker else nullcontext():
+            if is_worker:
+                scheduler._warn_if_empty()
+            return _run_on_store(scheduler, url if isinstance(url, str) else None, arguments, program)
     except SystemExit as exit_request:  # argparse exits after printing the help.
         return int(exit_request.code or 0)
 

@@ -9,11 +9,15 @@ from typing import Any, NoReturn, TypeVar
 
 from leaselib import ConfigurationError, Schedule, Scheduler, Store, open_store
 from leaselib._process import detection
+from leaselib._util import threads
+from leaselib._util.logs import get_logger
 from leaselib._util.validation import check_bool, clean_text
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 _NAME_OPTIONS = ("runner", "namespace")
+
+_log = get_logger("leaselib.scheduler")
 
 
 def read_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
@@ -75,6 +79,7 @@ class HostedScheduler(Scheduler):
         self._framework_context = framework_context
         self._default_around = options.get("around")
         self._application.listeners.context = framework_context
+        self._no_jobs_advice = ""
 
     def start(self) -> Scheduler:
         """Start running jobs. See `Scheduler.start`."""
@@ -83,6 +88,20 @@ class HostedScheduler(Scheduler):
         if not (detection.disabled_reason() or detection.loading_django_command()):
             self._require_store()
         return self
+
+    def _warn_if_empty(self, wait_until_loaded: Callable[[], object] | None = None) -> None:
+        """Warn that there is nothing to run. An application that is still loading may yet register its jobs."""
+        if self.jobs or self._application.handlers or detection.disabled_reason():
+            return
+        if wait_until_loaded is None:
+            _log.warning("leaselib found no jobs or handlers. %s", self._no_jobs_advice)
+            return
+
+        def check_when_loaded() -> None:
+            wait_until_loaded()
+            self._warn_if_empty()
+
+        threads.spawn("job-check", check_when_loaded)
 
     def _require_store(self) -> None:
         """Raise the error in the store's settings, if there is one."""

@@ -48,6 +48,10 @@ _MISSING_URL = (
     "LEASELIB_URL is missing from app.config. Set it before calling init_app(app). "
     "Example: app.config['LEASELIB_URL'] = 'sqlite:///jobs.db'"
 )
+_NO_JOBS_ADVICE = (
+    "It looked in the Jobs object of this application. Import the module that defines your jobs where you create the "
+    "application, and use one Jobs object for both."
+)
 
 _log = get_logger("leaselib.scheduler")
 
@@ -252,6 +256,7 @@ class Jobs(ForeignMethodHints):
         app_context = _app_context_after_loading(app) if is_server else app.app_context
         scheduler = _hosting.HostedScheduler(url, app_context, options)
         scheduler._suggest_program(_flask_program(app))
+        scheduler._no_jobs_advice = _NO_JOBS_ADVICE
         if is_server:
             scheduler._require_store()
         _warn_about_shared_cache(app, scheduler.store)
@@ -266,6 +271,8 @@ class Jobs(ForeignMethodHints):
             _start_on_first_request(app, scheduler)
         elif start is None or start:
             scheduler.start()
+            if is_server:
+                scheduler._warn_if_empty(detection.ApplicationLoad().wait)
 
 
 def _warn_about_shared_cache(app: Flask, store: Store) -> None:
@@ -326,7 +333,7 @@ def _app_context_after_loading(app: Flask) -> Callable[[], AppContext]:
     return app_context
 
 
-def _start_in_app_run(app: Flask, scheduler: Scheduler) -> None:
+def _start_in_app_run(app: Flask, scheduler: _hosting.HostedScheduler) -> None:
     """Run the scheduler while `app.run()` serves. Flask has no signal for that, so wrap the method."""
     original_run = app.run
 
@@ -336,19 +343,23 @@ def _start_in_app_run(app: Flask, scheduler: Scheduler) -> None:
         only_watches_files = uses_reloader and not is_running_from_reloader()
         is_ignored = os.environ.get("FLASK_RUN_FROM_CLI") == "true"  # The `flask` command disables app.run().
         starts_jobs = not (only_watches_files or is_ignored or app.testing or scheduler._is_started())
+        if starts_jobs:
+            scheduler._warn_if_empty()
         with scheduler if starts_jobs else contextlib.nullcontext():
             original_run(host, port, debug, *args, **options)
 
     vars(app)["run"] = run
 
 
-def _start_on_first_request(app: Flask, scheduler: Scheduler) -> None:
+def _start_on_first_request(app: Flask, scheduler: _hosting.HostedScheduler) -> None:
     """Start the scheduler under an unrecognized server. Ignore the test client, even if `TESTING` is not set."""
 
     def on_request(_sender: Flask, **_extra: Any) -> None:
         from_test_client = request.user_agent.string.startswith("Werkzeug/")
         if app.testing or from_test_client:
             return
+        if not scheduler._is_started():
+            scheduler._warn_if_empty()
         scheduler.start()
         request_started.disconnect(on_request, app)
 

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+import django
 from django.conf import settings
 from django.core import checks
 from django.utils.module_loading import import_string
@@ -54,13 +55,19 @@ def check_shared_sqlite_file(**_arguments: Any) -> list[checks.CheckMessage]:
         checks.Warning(
             f"leaselib writes to the SQLite file of database {alias!r}, so any transaction that reads and then writes "
             "can fail with 'database is locked'.",
-            hint=f"Add 'transaction_mode': 'IMMEDIATE' to DATABASES[{alias!r}]['OPTIONS'], or give leaselib its own "
-            "file with LEASELIB = {'URL': 'sqlite:///jobs.db'}.",
+            hint=_shared_file_hint(alias),
             id="leaselib.W002",
         )
         for alias, database in settings.DATABASES.items()
         if _uses_file(database, store.path) and not _locks_at_begin(database)
     ]
+
+
+def _shared_file_hint(alias: str) -> str:
+    own_file = "leaselib its own file with LEASELIB = {'URL': 'sqlite:///jobs.db'}."
+    if django.VERSION < (5, 1):
+        return f"Give {own_file} Sharing a file safely needs Django 5.1 or newer."
+    return f"Add 'transaction_mode': 'IMMEDIATE' to DATABASES[{alias!r}]['OPTIONS'], or give {own_file}"
 
 
 def _uses_file(database: Mapping[str, Any], path: str) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from typing import Any
 
-from django.apps import AppConfig
+from django.apps import AppConfig, apps
 from django.core import checks
 from django.core.signals import request_started
 from django.utils.module_loading import autodiscover_modules
@@ -25,6 +25,7 @@ class LeaselibConfig(AppConfig):
     def ready(self) -> None:
         """Import every application's `jobs.py`. In a server, start the scheduler unless `START` is False."""
         autodiscover_modules("jobs")
+        project_scheduler._no_jobs_advice = _describe_discovery()
         for check in _checks.CHECKS:
             checks.register(check, _checks.TAG)
         is_server = _is_known_server()
@@ -34,8 +35,18 @@ class LeaselibConfig(AppConfig):
             return
         if is_server:
             scheduler.start()
+            project_scheduler._warn_if_empty(apps.ready_event.wait)
         else:
             request_started.connect(_start_on_first_request)
+
+
+def _describe_discovery() -> str:
+    names = [app.name for app in apps.get_app_configs() if not app.name.startswith(("django.", "leaselib."))]
+    return (
+        f"It looked for jobs.py in each app of INSTALLED_APPS ({', '.join(names) or 'none of your own'}). Define your "
+        "jobs in such a file, or import their module, such as tasks.py, there. The folder of settings.py counts only "
+        "if it is an installed app."
+    )
 
 
 def _is_known_server() -> bool:
@@ -53,3 +64,4 @@ def _start_on_first_request(sender: type, **_extra: Any) -> None:
     if issubclass(sender, (ASGIHandler, WSGIHandler)) and not detection.is_django_test():
         scheduler.start()
         request_started.disconnect(_start_on_first_request)
+        project_scheduler._warn_if_empty()

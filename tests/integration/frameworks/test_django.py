@@ -21,8 +21,9 @@ WORKER = ("manage.py", "leaselib", "worker")
 SETTINGS = """
 INSTALLED_APPS += ["shop", "leaselib.integrations.django"]
 LEASELIB = {"URL": f"sqlite:///{BASE_DIR}/db.sqlite3", "LEASE": 60, "JITTER": 0}
-DATABASES["default"]["OPTIONS"] = {"transaction_mode": "IMMEDIATE"}
 """
+if django.VERSION >= (5, 1):
+    SETTINGS += 'DATABASES["default"]["OPTIONS"] = {"transaction_mode": "IMMEDIATE"}'
 # The job only reads. Starting a transaction would make Django replace a lost connection by itself.
 JOBS = """
 from django.contrib.sessions.models import Session
@@ -642,6 +643,7 @@ def warns(**database):
 assert not warns(OPTIONS={"transaction_mode": "immediate"})
 assert warns(OPTIONS={"transaction_mode": "DEFERRED"})
 assert warns(OPTIONS={}, NAME="db.sqlite3")
+print(*checks.run_checks(tags=["leaselib"]))
 assert not warns(NAME="other.sqlite3")
 print("checked")
 """
@@ -649,7 +651,9 @@ print("checked")
 
 @pytest.mark.long
 def test_check_warns_about_deferred_transactions_on_the_stores_file(project):
-    assert "checked" in project.run("manage.py", "shell", "-c", SHARED_FILE_SCRIPT)
+    output = project.run("manage.py", "shell", "-c", SHARED_FILE_SCRIPT)
+    assert "checked" in output
+    assert ("transaction_mode" in output) is (django.VERSION >= (5, 1))
 
 
 WITHOUT_PSYCOPG_SCRIPT = """

@@ -1,0 +1,124 @@
+"""What a new project's worker, server and help print under Django and Flask."""
+
+import logging
+import logging.handlers
+import re
+
+import pytest
+
+from leaselib.cli import COMMANDS
+from leaselib.integrations._worker_log import worker_log
+from tests.support.ports import free_port
+from tests.support.waiting import until
+from tests.support.web import Project
+
+TIME = r"[\d-]+ [\d:,]+"
+DJANGO_SETTINGS = """
+SECRET_KEY = "test"
+USE_TZ = True
+INSTALLED_APPS = ["leaselib.integrations.django", "shop"]
+LEASELIB = {"URL": "sqlite:///jobs.db"}
+"""
+FLASK_APP = """
+from flask import Flask
+from leaselib.integrations.flask import Jobs
+
+app = Flask(__name__)
+app.config["LEASELIB_URL"] = "sqlite:///jobs.db"
+jobs = Jobs(app)
+"""
+LATE_DJANGO_JOB = """
+from django.apps import AppConfig
+from leaselib.integrations.django import scheduler
+
+class ShopConfig(AppConfig):
+    name = "shop"
+
+    def ready(self):
+        scheduler.every(1, name="late")(lambda: None)
+"""
+HOSTS = {
+    "django leaselib worker": "INSTALLED_APPS (shop)",
+    "waitress --listen 127.0.0.1:{port} --call django.core.wsgi:get_wsgi_application": "INSTALLED_APPS (shop)",
+    "flask leaselib worker": "Import the module",
+    "flask run --port {port}": "Import the module",
+}
+
+
+@pytest.fixture
+def project(tmp_path):
+    project = Project(tmp_path)
+    project.environment["DJANGO_SETTINGS_MODULE"] = "settings"
+    project.write("settings.py", DJANGO_SETTINGS)
+    project.write("shop/__init__.py", "")
+    project.write("app.py", FLASK_APP)
+    return project
+
+
+@pytest.mark.system
+@pytest.mark.long
+@pytest.mark.parametrize("command", HOSTS)
+def test_project_without_jobs_gets_one_warning(project, command):
+    with project.running(*command.format(port=free_port()).split()):
+        until(lambda: HOSTS[command] in project.output(), "the warning", 40)
+    assert project.output().count("found no jobs") == 1
+    assert "worker" not in command or re.search(f"{TIME} WARNING leaselib", project.output())
+
+
+@pytest.mark.system
+@pytest.mark.long
+@pytest.mark.parametrize("command", HOSTS)
+def test_job_that_is_registered_late_in_loading_prevents_the_warning(project, command):
+    project.write("shop/apps.py", LATE_DJANGO_JOB)
+    project.append("app.py", "jobs.every(1, name='late')(lambda: None)")
+    with project.running(*command.format(port=free_port()).split()):
+        project.wait_for_success("late")
+    assert "found no jobs" not in project.output()
+
+
+@pytest.mark.system
+@pytest.mark.extended
+@pytest.mark.parametrize("program", ["django", "flask"])
+def test_help_lists_every_subcommand(project, program):
+    assert set(COMMANDS) <= set(re.findall(r"\w+", project.run(program, "leaselib", "--help")))
+
+
+@pytest.fixture
+def log_in_worker(monkeypatch, caplog, capsys):
+    """A function that logs a success and a failure under a root logger at WARNING, and returns what is printed."""
+
+    def log(handler):
+        with monkeypatch.context() as patch, caplog.at_level(logging.WARNING):
+            patch.setattr(logging.root, "handlers", [handler])
+            with worker_log(logging.INFO):
+                logging.getLogger("leaselib.scheduler").info("success")
+                logging.getLogger("leaselib.scheduler").error("failed")
+        return re.sub(rf"{TIME} \w+ leaselib.scheduler:", "ours", capsys.readouterr().err).splitlines()
+
+    return log
+
+
+@pytest.mark.parametrize(
+    ("formatter", "level", "lines"),
+    [
+        (None, logging.NOTSET, ["ours success", "ours failed"]),
+        (logging.Formatter("theirs %(message)s"), logging.NOTSET, ["theirs success", "theirs failed"]),
+        (logging.Formatter("theirs %(message)s"), logging.ERROR, ["ours success", "theirs failed"]),
+    ],
+)
+def test_worker_prints_each_record_once(log_in_worker, formatter, level, lines):
+    console = logging.StreamHandler()
+    console.setFormatter(formatter)
+    console.setLevel(level)
+    assert log_in_worker(console) == lines
+
+
+def test_handler_for_errors_receives_failures_but_no_successes(log_in_worker):
+    mailbox = logging.handlers.BufferingHandler(10)
+    assert log_in_worker(mailbox) == ["ours success", "ours failed"]
+    assert [record.msg for record in mailbox.buffer] == ["failed"]
+
+
+def test_configured_logger_is_left_alone(log_in_worker, caplog):
+    caplog.set_level(logging.ERROR, "leaselib")
+    assert log_in_worker(logging.StreamHandler()) == ["failed"]
