@@ -1,6 +1,7 @@
 """The recipes, combined in one file, do each piece of work once through failures, deploys and repairs."""
 
 import builtins
+import os
 import re
 import shlex
 import symtable
@@ -11,6 +12,7 @@ from contextlib import ExitStack
 from datetime import datetime, timedelta, timezone
 from types import SimpleNamespace
 
+import django
 import pytest
 import requests
 from flask import Flask
@@ -27,6 +29,9 @@ from tests.support.waiting import until
 PAGE = "recipes.md"
 BEFORE_REPORT = datetime(2026, 3, 1, 2, 59, tzinfo=timezone.utc)
 BEFORE_BILLING = BEFORE_REPORT + timedelta(hours=2)
+IS_DJANGO_PROJECT = os.environ.get("DJANGO_SETTINGS_MODULE") == "recipe_settings"
+"""Django's settings are global, so test_recipes_in_django.py runs this file in another process."""
+HOSTS = ["django"] if IS_DJANGO_PROJECT else ["plain", pytest.param("flask", marks=pytest.mark.extended)]
 
 
 class Shop:
@@ -58,6 +63,7 @@ class Shop:
         self.work("rates", rates)
 
     def is_waiting(self, reminder_id):
+        self.work("lookup", reminder_id)
         return reminder_id not in self.done["marked"]
 
     def send_reminder(self, reminder_id):
@@ -101,10 +107,11 @@ class Application:
         self.simulation.start()
         self.simulation.advance(minutes=2)
 
-    def repair(self, job):
-        """Run the page's commands for a job twice, because repeating them must be safe."""
-        for line in 2 * pages.example(PAGE, job, "shell").splitlines():
-            assert run_command(shlex.split(line)[1:], "sqlite:///jobs.db", self.simulation.store) == 0
+    def repair(self, job, exit_codes=(0, 0)):
+        """Run the page's command for a job twice, because repeating it must be safe."""
+        _, *arguments = shlex.split(pages.example(PAGE, job, "shell"))
+        for exit_code in exit_codes:
+            assert run_command(arguments, "sqlite:///jobs.db", self.simulation.store) == exit_code
             self.simulation.advance(seconds=20)
 
 
@@ -141,13 +148,26 @@ def api(monkeypatch):
     return outcomes
 
 
-@pytest.fixture(params=["plain", pytest.param("flask", marks=pytest.mark.extended)])
+def new_django_scheduler(around):
+    django.setup()
+    from django.test import override_settings
+
+    from leaselib.integrations.django._scheduler import ProjectScheduler, read_project_settings
+
+    with override_settings(LEASELIB={"URL": "sqlite:///jobs.db", "AROUND": around}):
+        return ProjectScheduler(read_project_settings())
+
+
+@pytest.fixture(params=HOSTS)
 def app(request, load_example, database, shop, api):
     setup, body = map("".join, recipes())
     with ExitStack() as stack:
         if request.param == "plain":
             code = load_example(setup + body)
             yield Application(code, code["scheduler"], stack)
+        elif request.param == "django":
+            scheduler = new_django_scheduler(around=database.session_scope)
+            yield Application(load_example(body, scheduler=scheduler, shop=shop), scheduler, stack)
         else:
             flask, jobs = Flask(__name__), Jobs()
             body = body.replace("@scheduler.", "@jobs.").replace("scheduler.", "jobs.scheduler.")
@@ -161,7 +181,8 @@ def app(request, load_example, database, shop, api):
 @pytest.mark.parametrize("block", recipes()[1], ids=lambda block: re.findall(r"def (\w+)", block)[-1])
 def test_recipe_needs_no_other_recipe(load_example, shop, block):
     code = load_example(recipes()[0][0] + block)
-    functions = symtable.symtable(block, PAGE, "exec").get_children()
+    tables = symtable.symtable(block, PAGE, "exec").get_children()
+    functions = [table for table in tables if isinstance(table, symtable.Function)]  # Python 3.14 adds annotations.
     assert {name for function in functions for name in function.get_globals()} <= {*code, *dir(builtins)}
 
 
@@ -200,8 +221,8 @@ def test_alert_that_could_not_be_sent_does_not_hold_back_the_next(app, shop):
 def test_failed_rerun_is_mailed_with_its_own_traceback(app, shop):
     shop.faults["report"] = [fail, lambda: 1 / 0]
     app.start("nightly-report").advance(minutes=2)
-    app.repair("nightly-report")
-    assert re.search(r"(?s)Traceback.*ZeroDivisionError", shop.last_alert)
+    app.repair("nightly-report", exit_codes=(1, 0))
+    assert re.search(r"(?s)for 2026-03-01 03:00:00 UTC.*Traceback.*ZeroDivisionError", shop.last_alert)
     assert shop.done["report"] == ["2026-02-28"]
 
 
@@ -219,7 +240,7 @@ def test_hung_report_is_mailed_and_sent_once(load_example, shop, instances, max_
         scheduler, *_ = [stack.enter_context(load_example(program)["scheduler"]) for _ in range(instances)]
         stack.callback(wake_up.set)
         until(lambda: shop.done["alert"], "the alert", 40)
-        assert shop.done["alert"][0] == "nightly-report hangs or lost its lease"
+        assert shop.done["alert"][0] == "nightly-report hangs"
         if instances == 2:
             until(lambda: scheduler.store.runs("nightly-report")[0].status != "running", "the run to end", 40)
         wake_up.set()
@@ -261,7 +282,7 @@ def test_one_success_makes_up_for_an_api_outage_with_a_deploy(app, shop, api):
     simulation.advance(minutes=32)
     assert api == shop.done["rates"] == []
     app.restart()
-    assert run_command(["rerun", "--all-failures"], "sqlite:///jobs.db", simulation.store) == 0
+    assert run_command(["rerun", "--missing"], "sqlite:///jobs.db", simulation.store) == 0
     simulation.advance(minutes=1)
     assert (len(shop.done["rates"]), len(shop.done["alert"])) == (1, 1)
 
@@ -282,6 +303,15 @@ def test_each_reminder_is_sent_once(app, shop, failures, minutes, errors):
     assert sorted(shop.done["reminder"]) == [1, 2]
     assert len(simulation.store.runs("remind:1")) == failures + 1
     assert shop.done["alert"] == [f"remind failed ({error})" for error in errors]
+
+
+@pytest.mark.parametrize("step", ["lookup", "reminder", "marked"])
+def test_reminder_is_sent_once_despite_a_database_error(app, shop, database, step):
+    shop.faults[step] = [lambda: database.Session.execute(text("SELECT * FROM missing_table"))]
+    simulation = app.start()
+    app.code["add_reminder"](1, simulation.now)
+    simulation.advance(minutes=5)
+    assert (shop.done["reminder"], shop.done["alert"]) == ([1], ["remind failed (OperationalError)"])
 
 
 def test_reminder_that_fails_during_a_deploy_is_sent_once(app, shop):
@@ -327,7 +357,7 @@ def test_session_does_not_outlive_its_run(app, shop, database, fault):
     simulation = app.start("book")
     simulation.advance(seconds=70)
     app.restart()
-    assert run_command(["rerun", "--all-failures"], "sqlite:///jobs.db", simulation.store) == 0
+    assert run_command(["rerun", "--missing"], "sqlite:///jobs.db", simulation.store) == 0
     simulation.advance(seconds=20)
     with database.session_scope():
         assert sorted(name[:2] for name in session.scalars(text("SELECT name FROM finished_step"))) == ["00", "02"]

@@ -1,0 +1,90 @@
+"""The recipes work with the installed Django, and use nothing that it deprecates."""
+
+import email
+import email.policy
+import socketserver
+import threading
+import time
+from pathlib import Path
+
+import django
+import pytest
+
+from tests.docs import pages
+
+pytestmark = [pytest.mark.long, pytest.mark.system]
+
+JOBS = """
+from django.core.mail import mail_admins
+from leaselib.integrations.django import scheduler
+
+scheduler.on_problem(mail_admins)
+
+@scheduler.every(days=1)
+def export():
+    raise ConnectionError("no answer\\nfrom the API")
+"""
+
+
+class SlowMailHandler(socketserver.StreamRequestHandler):
+    """An SMTP server whose greeting takes longer than `stop()` waits for ordinary listeners."""
+
+    def handle(self):
+        time.sleep(3)
+        self.wfile.write(b"220 ready\r\n")
+        for command in self.rfile:
+            if command.upper() == b"DATA\r\n":
+                self.wfile.write(b"354 continue\r\n")
+                data = b"".join(iter(self.rfile.readline, b".\r\n"))
+                self.server.messages.append(email.message_from_bytes(data, policy=email.policy.default))
+            self.wfile.write(b"250 ok\r\n")
+
+
+@pytest.fixture
+def mail_server():
+    with socketserver.TCPServer(("127.0.0.1", 0), SlowMailHandler) as server:
+        server.messages = []
+        thread = threading.Thread(target=server.serve_forever)
+        thread.start()
+        yield server
+        server.shutdown()
+        thread.join()
+
+
+def mail_settings(host, port):
+    """Return the page's settings for the installed version."""
+    settings = pages.example("recipes.md", "MAILERS")
+    if django.VERSION >= (6, 1):
+        return f"{settings}MAILERS['default']['OPTIONS'].update(host={host!r}, port={port})"
+    changes = ["EMAIL_TIMEOUT = 10"]
+    if django.VERSION < (6, 0):
+        changes.append('ADMINS = [("Ops", "ops@example.com")]')
+    assert all(change in pages.read("recipes.md") for change in changes)
+    return "\n".join([settings, "del MAILERS", f"EMAIL_HOST, EMAIL_PORT = {host!r}, {port}", *changes])
+
+
+def test_new_project_mails_a_failure_before_run_here_exits(project, mail_server):
+    project.run("django", "startproject", "website", ".")
+    project.write("shop/__init__.py", "")
+    project.write("shop/jobs.py", JOBS)
+    project.append("website/settings.py", "INSTALLED_APPS += ['shop', 'leaselib.integrations.django']")
+    project.append("website/settings.py", f"LEASELIB = {{'URL': {project.url!r}}}")
+    project.append("website/settings.py", mail_settings(*mail_server.server_address))
+    project.environment["PYTHONWARNINGS"] = "error::DeprecationWarning,error::PendingDeprecationWarning"
+    output = project.run("manage.py", "leaselib", "run", "export", "--here", succeeds=False)
+    assert [mail["Subject"] for mail in mail_server.messages] == ["[Django] export failed (ConnectionError)"], output
+    assert "Traceback" in mail_server.messages[0].get_content()
+
+
+def test_recipes_run_on_the_django_scheduler(project):
+    settings = "INSTALLED_APPS = ['leaselib.integrations.django']\nLEASELIB = {'URL': 'memory://'}\nUSE_TZ = True"
+    project.write("recipe_settings.py", settings)
+    project.environment["DJANGO_SETTINGS_MODULE"] = "recipe_settings"
+    options = [
+        "-Werror::DeprecationWarning",
+        "-Werror::PendingDeprecationWarning",
+        "--stores=memory",
+        "-pno:cacheprovider",
+    ]
+    output = project.run("pytest", "-v", *options, str(Path(__file__).with_name("test_recipes.py")))
+    assert "test_each_report_is_sent_once[django] PASSED" in output
