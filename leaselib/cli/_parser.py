@@ -28,7 +28,7 @@ from leaselib.cli._commands import (
     instances,
     pause,
     purge,
-    repair,
+    reindex,
     rerun,
     reschedule,
     resume,
@@ -76,14 +76,14 @@ COMMANDS: dict[str, Command] = {
     "reschedule": reschedule,
     "audit": audit,
     "check": check,
-    "repair": repair,
+    "reindex": reindex,
     "purge": purge,
     "delete": delete,
     "export": export,
     "import": import_,
     "schema": schema,
 }
-ALIASES = {"audit": ["log"]}
+ALIASES = {"audit": ["log"], "reindex": ["repair"]}
 POSITIONALS = ("url", "job", "slot")
 """The positional arguments that commands use, in command-line order."""
 _LITERAL = "\0"  # No argument of a process can contain it.

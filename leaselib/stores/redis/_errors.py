@@ -23,7 +23,7 @@ Older ACLs lack the last four. Reading the due stored jobs needs ZRANGEBYLEX. Ev
 """
 
 REPAIR_ACL_RULES = "+scan +hscan +sscan +zscan"
-"""The permissions that only `leaselib repair` needs."""
+"""The permissions that only `leaselib reindex` needs."""
 
 PROVIDER_FAILURE = "credential_provider failed"
 

@@ -1,4 +1,4 @@
-"""`leaselib repair` rebuilds the indexes of a server or a cluster."""
+"""`leaselib reindex` rebuilds the indexes of a server or a cluster."""
 
 import itertools
 import json

@@ -3,8 +3,8 @@
 Instances find due jobs through indexes, and listings and alerts read them too. Rebuild them after a partial restore,
 after the Redis Cluster node that holds them has lost its data, or after the last instance of leaselib 0.1 has stopped.
 
-The command changes no job and no run. Instances may keep running, and an interrupted repair can be started again.
-To redo failed or lost slots, use `leaselib rerun` instead.
+The command changes no job and no run. Instances may keep running, and you can interrupt and repeat it.
+To redo failed or lost slots, use `leaselib rerun --missing` instead.
 
 Exit codes: 0 on success; 1 if the store is unavailable or some jobs are malformed.
 """
@@ -14,6 +14,7 @@ from __future__ import annotations
 import argparse
 
 from leaselib._monitoring.display import pluralize
+from leaselib._util.suggestions import suggest_command
 from leaselib.cli import _arguments
 from leaselib.cli._interaction import Progress
 from leaselib.cli._output import ExitCode, print_json, print_text
@@ -28,12 +29,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store, Progress() as progress:
         jobs = store.repair(
-            progress=lambda done: progress.show(f"Repairing: {pluralize(done, 'job')} indexed"), timeout=args.timeout
+            progress=lambda done: progress.show(f"Reindexing: {pluralize(done, 'job')} indexed"), timeout=args.timeout
         )
     if args.json:
         print_json({"jobs": jobs})
     elif jobs:
         print_text(f"Rebuilt the indexes of {pluralize(jobs, 'job')}.")
+        print_text(f"This runs no job. To redo failed or lost slots, use {suggest_command('rerun --missing')}.")
     else:
         print_text(f"The namespace {store.namespace!r} has no jobs. Check the URL if you expected some.")
     return ExitCode.SUCCESS
