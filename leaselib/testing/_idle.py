@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from leaselib._core import Coordinator, Effects, InstanceState
+from leaselib._core.fleet.presence import Presence
 from leaselib._core.timing import earliest
 from leaselib._model.requests import FindJobs
 from leaselib._util.randomness import RandomSource
@@ -19,6 +20,14 @@ class SkippingCoordinator(Coordinator):
         super().__init__(instance, effects, random, shard)
         for poll in self._recurring():
             poll.may_start_early = False
+        (self._presence,) = (poll for poll in instance.polls if isinstance(poll, Presence))
+
+    def _tick(self, now_ms: int, wall_ms: int) -> None:
+        super()._tick(now_ms, wall_ms)
+        # These two timers normally count from the tick that finds them due, which may be one of the skipped ticks.
+        period_ms = self._shard.jittered_ms(self._shard.timing.job_refresh_interval_ms)
+        self._loader.refresh_due_ms = now_ms - now_ms % period_ms + period_ms
+        self._presence.load_check_due_ms = now_ms
 
     def idle_until_ms(self, now_ms: int) -> int | None:
         """Return until when the instance only polls if the store does not change, or None if there is no end."""

@@ -115,6 +115,8 @@ class SimulatedInstance(CoreDriver):
         self.emit("stopped")
 
     def _turn(self, channel: Channel) -> None:
+        if self.coordinator.is_drained():
+            return
         if channel is self.coordinator.main:  # Renew the leases first, as after a freeze.
             self.flush(self.coordinator.heartbeat)
         self.flush(channel)

@@ -25,7 +25,7 @@ class Presence(InstancePoll[bool]):
         super().__init__(instance, interval_ms)
         instance.on_report_changed = lambda: self.bring_forward(instance.timing.presence_debounce_ms)
         self._reported_full = False
-        self._load_check_due_ms = 0
+        self.load_check_due_ms = 0
         self._last_report_ms = 0
         self._registration_due_ms: int | None = None
 
@@ -33,8 +33,8 @@ class Presence(InstancePoll[bool]):
         return self._shard.timing.presence_debounce_ms
 
     def tick(self, now_ms: int) -> None:
-        if now_ms >= self._load_check_due_ms:
-            self._load_check_due_ms = now_ms + self._interval_ms // LOAD_CHECKS_PER_REPORT
+        if now_ms >= self.load_check_due_ms:
+            self.load_check_due_ms = now_ms + self._interval_ms // LOAD_CHECKS_PER_REPORT
             if self._is_full() != self._reported_full:
                 self.bring_forward()
         super().tick(now_ms)
@@ -44,10 +44,11 @@ class Presence(InstancePoll[bool]):
         return not self._instance.capacity.free and any(shard.lane.queues for shard in self._instance.shards)
 
     def skip_rounds(self, resume_ms: int, until_ms: int) -> None:
-        """Count the skipped reports as sent. Check no registration before the other instances have reported too."""
+        """Count the skipped reports as sent. Registrations are checked later, when all instances have reported."""
         self._skip_to(resume_ms)
+        if self._registration_due_ms is not None:
+            self._registration_due_ms += until_ms - self._last_report_ms
         self._last_report_ms = resume_ms
-        self._registration_due_ms = max(self._registration_due_ms or 0, until_ms)
 
     def stop(self) -> None:
         """Publish that the instance has shut down cleanly."""

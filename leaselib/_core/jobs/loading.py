@@ -39,7 +39,7 @@ class JobLoader(PendingRequest[list[JobState | StoreError]]):
         self._attach = attach
         self._names: list[str] = []
         self._reported: set[str] = set()
-        self._refresh_due_ms: int | None = None
+        self.refresh_due_ms: int | None = None
         self._sweep_due_ms = 0
 
     def due_ms(self, now_ms: int) -> int | None:
@@ -55,7 +55,7 @@ class JobLoader(PendingRequest[list[JobState | StoreError]]):
         shard = self._shard
         for name in shard.reload_timers.pop_due(now_ms):
             shard.mark_stale([name])
-        if self._refresh_due_ms is None or now_ms >= self._refresh_due_ms:
+        if self.refresh_due_ms is None or now_ms >= self.refresh_due_ms:
             self._refresh_all(now_ms)
         if shard.stored_jobs and now_ms >= self._sweep_due_ms:
             self._sweep_due_ms = now_ms + shard.timing.stored_poll_interval_ms
@@ -70,7 +70,7 @@ class JobLoader(PendingRequest[list[JobState | StoreError]]):
         shard = self._shard
         timing = shard.timing
         interval_ms = timing.shard_job_refresh_interval_ms if shard.is_sharded else timing.job_refresh_interval_ms
-        self._refresh_due_ms = now_ms + shard.jittered_ms(interval_ms)
+        self.refresh_due_ms = now_ms + shard.jittered_ms(interval_ms)
         # A job whose query failed already has a retry planned.
         shard.mark_stale(job.name for job in shard.jobs.values() if ErrorScope.LOADING not in job.store_errors)
 
