@@ -1,5 +1,7 @@
 """Build the state of a minutely job by hand, for tests of pure functions. `M` is a minute, and `NOW` is minute 10.5."""
 
+import json
+
 from leaselib import At, Every
 from leaselib._model.metadata import QUEUED_DEADLINE_MS
 from leaselib._model.records import JobState, Record
@@ -41,3 +43,9 @@ def lost(first, last, reason="missed"):
 def queued(rerun_of_ms, slot_ms=None):
     """Return the metadata of a queued rerun. With `slot_ms`, it has started."""
     return {f"request:{rerun_of_ms}": [QUEUED_DEADLINE_MS, slot_ms, rerun_of_ms]}
+
+
+def registered(holder="group", text="every 1 min", at_ms=0, **options):
+    """Return the metadata of a registration. Without `text`, the holder has removed the job."""
+    definition = text and json.dumps({"schedule": text, **options})
+    return {f"registered:{holder}": [definition, at_ms, at_ms]}

@@ -4,8 +4,9 @@ import pytest
 
 from leaselib._model import rules
 from leaselib._model.records import ClaimRequest, JobRecord, first_attempt
-from leaselib._model.rules.indexes import index_times, run_index_times
-from leaselib._model.rules.jobs import kept_failures
+from leaselib._model.rules.indexes import due_index_times, index_times, run_index_times
+from leaselib._model.rules.jobs import kept_failures, record_due
+from leaselib._model.rules.runs import note_lapse
 
 NOW_MS = 1_700_000_000_000
 HORIZON_MS = NOW_MS + rules.EARLY_MS
@@ -174,3 +175,70 @@ def test_indexes_without_a_time_hold_zero():
     abandoned = dead_run(run_input="{}")
     assert run_index_times([abandoned], NOW_MS) == {"running": 0, "abandoned": 0}
     assert index_times({}) == {"all": 0, "code": 0}
+
+
+def test_hand_over_continues_even_if_the_attempt_limit_was_lowered():
+    run = dead_run(attempt=3, handovers=1, released=True)
+    assert decide(request(takeover_of=3, max_attempts=1), run=run).response.outcome == "won"
+
+
+def test_allowed_overlap_neither_blocks_a_takeover_nor_closes_a_later_run():
+    claim = request(NOW_MS - 1, overlap="allow")
+    assert decide(claim, run=dead_run(NOW_MS - 1), running=[live_run(NOW_MS - 2)]).response.outcome == "won"
+    assert decide(claim, running=[dead_run()]).response.interrupted == ()
+
+
+def test_start_beside_too_many_dead_runs_closes_only_the_earlier_ones():
+    running = [dead_run(NOW_MS - 1), *(dead_run(NOW_MS + 1 + index) for index in range(rules.MAX_RUNNING))]
+    assert decide(request(overlap="allow"), running=running).response.interrupted == (NOW_MS - 1,)
+
+
+def test_blocked_takeover_is_not_a_skipped_slot():
+    decision = decide(request(), job=JobRecord(fence=1), run=dead_run(), running=[live_run(NOW_MS - 1)])
+    assert (decision.response.outcome, decision.job) == ("overlap", None)
+
+
+@pytest.mark.parametrize("metadata", [{}, {"due": NOW_MS + 9}])
+def test_takeover_does_not_set_the_due_time_back(metadata):
+    claim = request(sets_due=True, next_slot_ms=NOW_MS + 1)
+    assert decide(claim, job=JobRecord(metadata=metadata), run=dead_run()).job.metadata == metadata
+
+
+def test_one_off_that_has_run_stops_being_due():
+    job = JobRecord(metadata={"version": "1", "due": NOW_MS})
+    assert "due" not in decide(request(version="1", sets_due=True), job=job, run=live_run()).job.metadata
+
+
+@pytest.mark.parametrize("change", [{}, {"version": None}, {"sets_due": False}, {"next_slot_ms": NOW_MS + 1}])
+def test_only_the_last_slot_of_a_stored_job_starts_its_retention(change):
+    claim = request(version="1", sets_due=True)._replace(**change)
+    job = record_due(JobRecord(metadata={"retention": 5}), claim, NOW_MS)
+    assert job.metadata.get("expires") == (None if change else NOW_MS + 5)
+
+
+def test_start_keeps_the_expiry_of_a_finished_job():
+    assert decide(request(reason="manual"), job=JobRecord(metadata={"expires": 5})).job.metadata["expires"] == 5
+
+
+def test_slot_that_was_refused_as_late_can_be_caught_up():
+    job = JobRecord(metadata={"skipped": [NOW_MS, "late", 1]})
+    assert decide(request(reason="catch-up"), job=job).response.outcome == "won"
+
+
+@pytest.mark.parametrize(("slot_ms", "local"), [(NOW_MS, "2023-11-14T22:13 UTC"), (NOW_MS - 1, "2023-11-14T22:12 UTC")])
+def test_local_times_in_the_order_of_their_slots_are_no_repetition(slot_ms, local):
+    job = JobRecord(metadata={"local": [NOW_MS, "2023-11-14T22:13 UTC"]})
+    assert decide(request(slot_ms, local=local), job=job).response.outcome == "won"
+
+
+def test_repeated_local_time_is_settled_even_during_a_lapse():
+    local = "2023-11-14T22:13 UTC"
+    job = JobRecord(fence=1, metadata={"local": [NOW_MS - 9, local]})
+    lapsed = note_lapse(dead_run(NOW_MS - 9), NOW_MS)
+    assert decide(request(local=local), job=job, running=[lapsed]).job.metadata["skipped"] == [NOW_MS, "repeated", 1]
+
+
+def test_indexes_omit_jobs_that_have_nothing_to_find():
+    assert due_index_times({"due": NOW_MS}) == {}
+    assert due_index_times({"due": NOW_MS, "handler": "send", "removed": NOW_MS}) == {}
+    assert run_index_times([], NOW_MS) == {}

@@ -6,7 +6,8 @@ import pytest
 
 from leaselib._model import rules
 from leaselib._model.records import JobRecord
-from leaselib._model.rules.jobs import may_have_run, record_trimmed, trimmed_ranges
+from leaselib._model.rules.jobs import failures_to_read, may_have_run, record_end, record_trimmed, trimmed_ranges
+from tests.support.job_states import NOW, M, run
 
 HOUR_MS = 3_600_000
 GAP_MS = rules.MIN_GAP_MS
@@ -93,3 +94,24 @@ def test_job_expires_at_its_expiry_time_and_never_without_one(metadata):
     assert not rules.has_expired(job, [], HOUR_MS - 1)
     assert rules.has_expired(job, [], HOUR_MS)
     assert not rules.has_expired(JobRecord(metadata=metadata), [], HOUR_MS)
+
+
+def test_watermark_without_ranges_covers_all_earlier_slots():
+    assert may_have_run(JobRecord(floor_ms=HOUR_MS), 5, now_ms=0)
+
+
+def test_third_range_closes_the_narrower_gap():
+    assert trimmed_ranges(after_trimming([0, HOUR_MS, 9 * HOUR_MS])) == [0, HOUR_MS, 9 * HOUR_MS, 9 * HOUR_MS]
+
+
+def test_job_does_not_expire_while_it_runs():
+    job = JobRecord(metadata={"expires": 0})
+    assert [rules.has_expired(job, runs, NOW) for runs in ([], [run(M, "running")])] == [True, False]
+
+
+def test_successful_rerun_leaves_a_job_failed_if_a_later_slot_has_failed():
+    job, rerun = JobRecord(metadata={"failed": True, "failures": [M, 3 * M]}), run(NOW, rerun_of=2 * M)
+    assert failures_to_read(job, rerun) == [3 * M]
+    assert "failed" in record_end(job, rerun, [run(3 * M, "failed")]).metadata
+    assert failures_to_read(job, run(2 * M)) == failures_to_read(job, rerun._replace(status="failed")) == []
+    assert failures_to_read(JobRecord(metadata={"failures": [3 * M]}), rerun) == []

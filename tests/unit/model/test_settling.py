@@ -36,6 +36,7 @@ WAITING = {
     "malformed": (stored_job(stored="{", due=8 * M), NOW, None),
     "custom": (job(text="Custom()", due=8 * M), 8 * M + JUST_DUE_MS + 1, [span(8, 8)]),
     "custom and just due": (job(text="Custom()", due=8 * M), 8 * M + JUST_DUE_MS, None),
+    "custom after an earlier skip": (job(text="Custom()", due=8 * M, skipped=[M, "missed", 1]), NOW, [span(8, 8)]),
     "custom and settled": (job(text="Custom()", due=8 * M + 1, skipped=[8 * M, "missed", 1]), NOW, None),
 }
 
@@ -129,3 +130,17 @@ def test_count_of_slots_is_capped():
 
 def test_due_time_is_settled_even_if_the_schedule_lacks_it():
     assert settling.give_reasons(MINUTELY, M + 5, M + 9, []) == ((M + 5, M + 5, "missed", 1),)
+
+
+def test_extra_run_settles_a_slot_that_is_just_due():
+    assert spans(settling.settle_before_extra_run(job(due=10 * M), 10 * M, None)) == [span(10, 10)]
+
+
+def test_stored_job_with_more_slots_does_not_expire():
+    assert "expires" not in settling.settle_before_pause(stored_job(due=8 * M), NOW, None).changes
+
+
+def test_operators_settle_nothing_before_a_due_time_that_is_far_ahead():
+    state = job(run(4 * M), due=60 * M, since=M)
+    assert settling.settle_before_pause(state, NOW, None) is None
+    assert settling.settle_before_new_schedule(state, NOW, None, None) is None

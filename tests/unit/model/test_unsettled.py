@@ -6,7 +6,7 @@ import pytest
 
 from leaselib._model.rules import horizon_ms
 from leaselib._model.unsettled import first_unsettled_for_instance_ms, first_unsettled_ms
-from tests.support.job_states import MINUTELY, NOW, M, job, lost, run, stored_job
+from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, run, stored_job
 
 AHEAD = 60 * M
 MANUAL = run(9 * M + 5, reason="manual")
@@ -27,6 +27,7 @@ RECORDS = {
     "overridden with the clock ahead": (job(due=5 * M, schedule=[None, AHEAD, "ann", ""]), 5),
     "due time of an earlier schedule": (job(due=5 * M + 1, since=8 * M), 8),
     "due time after a slot": (job(due=5 * M + 1, since=M), 6),
+    "due time after a slot, and undefined": (job(due=5 * M + 1), 6),
     "ahead without runs": (job(due=AHEAD, since=M), 11),
     "ahead after a run": (job(run(4 * M), due=AHEAD, since=M), 5),
     "ahead and undefined": (job(run(4 * M), due=AHEAD), 11),
@@ -108,3 +109,7 @@ def test_record_and_instance_agree_while_the_due_time_is_right(due):
             state, MINUTELY, NOW, own_due_ms=own_due_ms, changed_ms=changed_ms
         )
         assert of_instance == first_unsettled_ms(state, MINUTELY, NOW) == due * M, (state, own_due_ms)
+
+
+def test_slots_lost_before_a_schedules_first_slot_do_not_settle_it():
+    assert first_unsettled_ms(job(due=8 * M, lost=[lost(1, 2)]), ONE_OFF, NOW) == 8 * M

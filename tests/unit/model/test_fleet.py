@@ -1,0 +1,67 @@
+"""Presence reports, and which instances have a job."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from leaselib._model.fleet import Fleet
+from leaselib._model.metadata import Entry, InstanceInfo, Pause, short_digest
+from leaselib._model.views import Instance
+from leaselib._util.clock import from_ms
+from tests.support.job_states import NOW, M, registered
+
+NO_JOBS = short_digest("[]")
+
+
+def instance(since_ms=0, *, alive=True, group="group", **fields):
+    report = InstanceInfo("web", "1.0", 4, since_ms, group=group, **fields)
+    return Instance("web", "1.0", 4, from_ms(since_ms), from_ms(NOW), alive, {"job": {}}, report=report)
+
+
+def test_report_stores_every_value_that_is_not_a_default():
+    fields = {"related_groups": ("old",), "handlers": ("send",), "blocked": ("job",), "attended_since_ms": {"send": 1}}
+    report = instance(interval_ms=M, registering=True, **fields).report
+    assert InstanceInfo.decode(Entry("web", NOW, report.encode())) == report
+    assert set(json.loads(instance().report.encode())) == {"name", "version", "workers", "since", "group"}
+
+
+def test_workers_and_hung_calls_count_only_on_running_instances():
+    busy = instance(busy_workers=3, blocked=("job", "handler:send"))
+    fleet = Fleet([busy, instance(1), instance(2, alive=False, busy_workers=1, blocked=("other",))])
+    assert (fleet.workers, fleet.hung()) == ((3, 8), (["job"], ["send"]))
+
+
+def test_ended_pause_of_a_handler_is_not_listed():
+    pauses = {"send": Pause(None, 0, "ann", ""), "sync": Pause(M, 0, "ann", "")}
+    assert list(Fleet([], pauses).paused_handlers(NOW)) == ["send"]
+    assert Fleet([]).paused_handlers(NOW) == {}
+
+
+def test_own_registration_overrides_that_of_the_group():
+    member, changed, removed, old = instance(handlers=("send",)), instance(1), instance(2), instance(3, group=None)
+    metadata = registered() | registered(changed.report.key, at_ms=1) | registered(removed.report.key, None)
+    fleet = Fleet([member, changed, removed, old])
+    assert fleet.with_job(metadata | registered(old.report.key)) == [member, changed]
+    assert fleet.with_job({"handler": "send"}) == [member]
+
+
+def test_instance_without_a_report_has_defaults():
+    bare = replace(instance(), report=None)
+    assert (bare.job_count, bare.handlers, bare.busy_workers, bare.hung, bare.supported) == (1, (), None, (), True)
+    assert instance().job_count == 1
+
+
+@pytest.mark.parametrize(
+    ("earlier", "later", "expected"),
+    [
+        (instance(), instance(1), True),
+        (instance(1), instance(), False),
+        (instance(), instance(1, registering=True), False),
+        (instance(group=NO_JOBS), instance(1, group=NO_JOBS), False),
+        (replace(instance(), report=None), instance(1), False),
+        (instance(), replace(instance(1), report=None), False),
+    ],
+)
+def test_successor_is_a_newer_instance_that_has_registered_the_same_jobs(earlier, later, expected):
+    assert Fleet([later]).has_successor(earlier) == expected

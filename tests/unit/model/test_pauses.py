@@ -1,0 +1,44 @@
+"""Which times the pause of a job or of its handler covers."""
+
+import pytest
+
+from leaselib._model.metadata import Pause
+from leaselib._model.pauses import covered_from_ms, is_paused, pause_end_ms, paused_periods
+from leaselib._model.rules import MIN_TIME_MS
+from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job
+
+AHEAD = 60 * M
+
+
+def pause(since_ms, until_ms):
+    return Pause(until_ms, since_ms, "ann", "")
+
+
+@pytest.mark.parametrize(
+    ("last", "is_active", "end_ms"),
+    [
+        (pause(M, 2 * M), False, 2 * M),
+        (pause(M, M), False, M),
+        (pause(AHEAD, AHEAD + M), True, AHEAD + M),
+        (pause(AHEAD, AHEAD), False, MIN_TIME_MS),
+    ],
+    ids=["ended", "resumed", "paused with the clock ahead", "resumed with the clock ahead"],
+)
+def test_end_of_a_pause(last, is_active, end_ms):
+    assert (is_paused(job().facts, last, NOW), pause_end_ms([last], NOW)) == (is_active, end_ms)
+
+
+def test_pause_before_the_first_slot_covers_nothing_earlier():
+    assert covered_from_ms(ONE_OFF, M) == M
+
+
+@pytest.mark.parametrize(("paused_from", "start_ms"), [(M, M), (None, MIN_TIME_MS), ("malformed", MIN_TIME_MS)])
+def test_resumed_pause_covers_all_earlier_slots_if_its_start_is_unknown(paused_from, start_ms):
+    facts = job(paused=list(pause(5 * M, 5 * M)), paused_from=paused_from).facts
+    assert paused_periods(facts, None, MINUTELY, NOW) == [range(start_ms, 5 * M)]
+
+
+@pytest.mark.parametrize("schedule", [MINUTELY, ONE_OFF])
+@pytest.mark.parametrize("last", [pause(M + 1, 2 * M), pause(AHEAD, AHEAD)])
+def test_pause_of_a_handler_without_a_slot_in_it_skips_nothing(schedule, last):
+    assert paused_periods(job().facts, last, schedule, NOW) == []
