@@ -51,10 +51,16 @@ def test_missing_docker_daemon_leaves_no_open_socket(monkeypatch, tmp_path):
     gc.collect()  # An unclosed socket would warn now, and warnings are errors.
 
 
+def test_refused_image_pull_skips_with_its_cause():
+    with mock.patch("tests.support.containers.docker_is_running"), mock.patch("docker.from_env") as from_env:
+        from_env().containers.run.side_effect = docker.errors.APIError("pull rate limit")
+        with pytest.raises(pytest.skip.Exception, match=r"cannot pull or start redis:8: pull rate limit.*conda_forge"):
+            container_port("redis:8", 6379, program="redis-server").__enter__()
+
+
 def test_missing_docker_skips_with_install_command():
     with (
-        mock.patch("tests.support.containers.docker_is_running"),
-        mock.patch("docker.from_env", side_effect=docker.errors.DockerException),
+        mock.patch("tests.support.containers.docker_is_running", return_value=False),
         pytest.raises(pytest.skip.Exception, match="conda_forge"),
     ):
         container_port("redis:8", 6379, program="redis-server").__enter__()

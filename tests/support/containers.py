@@ -6,8 +6,10 @@ import gc
 import warnings
 from collections.abc import Iterator
 
+import pytest
+
 from tests.support.ports import free_port
-from tests.support.programs import skip_missing
+from tests.support.programs import INSTALL_HINTS, skip_missing
 
 
 @functools.cache
@@ -47,7 +49,9 @@ def container_port(image: str, port: int, *, program: str, environment: dict[str
                 environment=environment,
                 ports={f"{port}/tcp": ("127.0.0.1", host_port)},
             )
-        except (docker.errors.DockerException, OSError):
-            skip_missing(program)
+        except (docker.errors.DockerException, OSError) as error:
+            pytest.skip(
+                f"Docker cannot pull or start {image}: {error}. To install {program} instead: {INSTALL_HINTS[program]}"
+            )
         cleanup.callback(container.kill)
         yield host_port

@@ -52,14 +52,6 @@ class Proxy:
         """Act like `drop_answer`, but on no other connection. Call this from `requests.rewrite`."""
         self._unanswered.add(self._current.sink)
 
-    def cut_request_after(self, count: int) -> None:
-        """Close the connection after `count` more bytes have reached the server."""
-        self.requests.cut_after(count)
-
-    def cut_answer_after(self, count: int) -> None:
-        """Close the connection after `count` more bytes have reached the client."""
-        self.answers.cut_after(count)
-
     def hold(self) -> None:
         """Stop forwarding in both directions, but keep connections open."""
         self.requests.hold()
