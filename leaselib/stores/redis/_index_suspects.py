@@ -18,7 +18,7 @@ from typing import Any
 from leaselib._model.enums import IndexName
 from leaselib.errors import StoreError
 from leaselib.stores.redis._codec import Operation
-from leaselib.stores.redis._executor import Result, ScriptExecutor, value_of
+from leaselib.stores.redis._executor import Result, ScriptExecutor
 
 WINDOW_SIZES = {"watched": 200, "marks": 1000}
 """How many members of each source one read inspects. The next read continues after them."""
@@ -71,8 +71,10 @@ class Suspects:
     def collect(self, results: Sequence[Result | StoreError]) -> None:
         """Take the suspects from the results, or raise the error that prevented reading the indexes."""
         for source, result in zip(self.operations, results, strict=True):
-            members = list(value_of(result))
-            if source == "marks" and isinstance(result, Result):
+            if isinstance(result, StoreError):
+                raise result
+            members = list(result.value)
+            if source == "marks":
                 members = self._collect_marked(members, result.now_ms)
             self.jobs.update(members)
             if source == "unindexed":

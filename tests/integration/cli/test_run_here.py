@@ -306,8 +306,11 @@ def test_run_that_was_taken_over_is_no_success(shop, db):
 
 
 def test_simulation_runs_the_job(shop):
-    with Simulation(shop.scheduler):
+    with Simulation(shop.scheduler) as simulation:
         assert (shop.run().code, shop.calls) == (0, ["report"])
+    assert [(event.runner, event.at) for event in simulation.events if event.name == "success"] == [
+        ("instance-1", simulation.now)
+    ]
 
 
 JOBS = """

@@ -1,5 +1,6 @@
 """Recognition of web servers and of the threads that keep a program alive."""
 
+import runpy
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -49,3 +50,12 @@ def test_only_a_users_script_waits_for_a_reloader(tmp_path, monkeypatch, python,
     monkeypatch.setitem(sys.modules, "__main__", SimpleNamespace(__file__=str(tmp_path / script)))
     monkeypatch.setitem(sys.modules, "uvicorn", SimpleNamespace())
     assert (detection.start_delay_s() > 0) is is_delayed
+
+
+@pytest.mark.parametrize(("module", "may_run_jobs"), [("__main__", True), ("shop.jobs", False)])
+def test_child_of_a_handler_may_start_jobs_except_during_an_import(module, may_run_jobs, monkeypatch, tmp_path):
+    monkeypatch.setenv("LEASELIB_ATTEMPT", "1")
+    script = tmp_path / "child.py"
+    script.write_text("reason = detection.disabled_reason()")
+    reason = runpy.run_path(str(script), {"detection": detection}, run_name=module)["reason"]
+    assert (reason is None) == may_run_jobs

@@ -5,6 +5,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Scheduler
+from leaselib.testing._clock import VirtualClock
 from tests.support.store_registry import ManualClock
 
 FAR = At("2040-01-01T09:00:00Z")
@@ -80,3 +81,12 @@ def test_job_in_code_cannot_get_a_time_that_would_never_run(store):
     with pytest.raises(ConfigurationError, match="must be in the future"):
         store.reschedule("sync", At(store.now() - timedelta(seconds=1)))
     assert store.preview_reschedule("sync", None).new == "every 5 min"
+
+
+@pytest.mark.parametrize("paused", [False, True])
+def test_preview_begins_with_a_waiting_slot_unless_a_pause_skips_it(paused):
+    clock = VirtualClock(0)
+    store = MemoryStore(clock=clock)
+    store.put_job("sync", "sync", Every(hours=1), paused=paused)
+    clock.now_ms = 3_610_000
+    assert store.preview_reschedule("sync", "every 1h").next_runs[0].hour == (2 if paused else 1)
