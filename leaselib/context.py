@@ -58,6 +58,9 @@ class AttemptHandle(CommandOwner, Protocol):
     def should_stop(self) -> bool:
         """Return whether the handler should stop."""
 
+    def outcome_of_return(self) -> str:
+        """Name the event that follows if the handler returns now. Asking does not count as seeing an abort."""
+
     def is_final(self, error: BaseException) -> bool:
         """Return whether an exception of the handler fails the run although the scheduler is stopping."""
 

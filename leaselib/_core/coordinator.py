@@ -71,7 +71,11 @@ class Coordinator:
         recorder, repairs = Recorder(state), RepairRecorder(state)
         self._leases = LeaseKeeper(state)
         self._lifecycle = AttemptLifecycle(
-            state, self._leases, on_unfinished=self._takeovers.watch_own_run, on_repair=repairs.after_run
+            state,
+            self._leases,
+            on_unfinished=self._takeovers.watch_own_run,
+            on_repair=repairs.after_run,
+            on_late_success=repairs.after_late_success,
         )
         self._claims = ClaimSender(state, self._clock_sync, self._lifecycle, self._takeovers)
         self._loader = JobLoader(state, Planning(state, self._takeovers, recorder, repairs), attach=self._attach)

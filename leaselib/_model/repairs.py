@@ -277,6 +277,15 @@ def dismiss_failures(state: JobState, failures: Sequence[Record], slots_ms: set[
     return _drop_failures(state, runs, slots_ms, extra_runs_before_ms=rules.MAX_TIME_MS)
 
 
+def record_late_success(state: JobState, run: Record, custom: Schedule | None) -> dict[str, object]:
+    """Return the changes that take a closed run's slot off the lists, because its handler has finished after all."""
+    done_ms = {run.original_ms}
+    changes = _drop_failures(state, {run.slot_ms: run}, done_ms, extra_runs_before_ms=rules.MIN_TIME_MS)
+    queued = run_requests.queued(state, run.slot_ms)
+    changes |= {key: None for key, request in queued.items() if request.rerun_of_ms in done_ms}
+    return changes | lost_slots.remove(state, done_ms, custom)
+
+
 def counts_as_failed(state: JobState) -> bool:
     """Return whether a one-off was missed, or a run failed and none for that slot or a later one has succeeded."""
     return state.facts.has_failed or has_unrecorded_failure(state)

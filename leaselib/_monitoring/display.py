@@ -27,9 +27,8 @@ SKIP_REASONS = {
     "repeated": "an instance with different time zone data had already run it",
 }
 CANCEL_WARNING = (
-    "A function that does not call ctx.check() or ctx.sleep() keeps running, and can finish its work although the run "
-    "counts as failed. If that work is done or unwanted, dismiss the slot after the run has ended, or a repair "
-    "reruns it."
+    "A function that does not call ctx.check() or ctx.sleep() keeps running. If the run fails and its work is "
+    "unwanted, dismiss the slot, or a repair reruns it."
 )
 UNLISTED_FAILURES = "If a recurring stored job has succeeded again, its earlier failures are not listed here."
 LEFT_OUT = {

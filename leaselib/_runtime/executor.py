@@ -114,8 +114,8 @@ class Executor(ABC):
         try:
             result = call(context)
         except SystemExit as request:
-            # A script ends like this when it is done. After an abort, it may have ended early.
-            if exit_status(request) != 0 or self._must_stop():
+            # A script ends like this when it is done. If it has seen an abort, it may have ended early.
+            if exit_status(request) != 0 or self.attempt.abort.seen:
                 raise
             return
         if result is not None:
@@ -137,14 +137,20 @@ class Executor(ABC):
         return detection.is_django_test()
 
     def abort_reason(self) -> AbortReason | None:
-        self._must_stop()  # This aborts the attempt if its deadline has passed.
-        return self.attempt.abort.reason
+        return self.attempt.abort.reason if self._show_abort() else None
 
     def should_stop(self) -> bool:
-        return self._must_stop()
+        return self._show_abort()
+
+    def outcome_of_return(self) -> str:
+        abort = self.attempt.abort
+        if abort.reason == "cancelled" and abort.seen:
+            return "failed"
+        return "lost" if abort.reason == "refused" else "success"
 
     def aborted_error(self) -> Aborted:
         """Create the exception that the caller is about to raise."""
+        self.attempt.abort.seen = True
         if threading.current_thread() is self.thread:
             is_cleaning_up = sys.exc_info()[1] is not None  # In an `except` or `finally` block.
             if self._abort_raised and not is_cleaning_up:
@@ -303,6 +309,12 @@ class Executor(ABC):
             self._lose("unreachable")
             return True
         return False
+
+    def _show_abort(self) -> bool:
+        """Return whether the handler must stop, to a caller that passes the answer on to the handler."""
+        if must_stop := self._must_stop():
+            self.attempt.abort.seen = True
+        return must_stop
 
     def _write_success(self, connection: Any) -> bool:
         record = self.record

@@ -58,7 +58,7 @@ class ThreadedExecutor(Executor):
         waiter = threading.Event()
         self._waiters.append(waiter)
         try:
-            while not (self._must_stop() or until()):
+            while not (self._show_abort() or until()):
                 remaining_s = (end_ns - clock.SYSTEM.boot_ns()) / 1e9
                 if remaining_s <= 0:
                     return False

@@ -15,7 +15,6 @@ from leaselib._util.observers import Observation, observer
 
 # The outcome of an aborted attempt, by abort reason. Outcomes are named after the corresponding events.
 _OUTCOME_IF_RAISED: dict[str | None, str] = {"stopping": "interrupted", "refused": "lost", "unreachable": "lost"}
-_OUTCOME_IF_RETURNED: dict[str | None, str] = {"refused": "lost", "cancelled": "failed"}
 
 
 @observer
@@ -44,8 +43,9 @@ def span(ctx: RunContext) -> Observation:
     with tracer.start_as_current_span(name, context=Context(), attributes=attributes) as attempt_span:
         error = yield
         if error is None:
-            attempt_span.set_attribute("leaselib.outcome", _OUTCOME_IF_RETURNED.get(ctx.abort_reason, "success"))
-            if ctx.abort_reason == "cancelled":
+            outcome = ctx._handle.outcome_of_return()
+            attempt_span.set_attribute("leaselib.outcome", outcome)
+            if outcome == "failed":
                 attempt_span.set_attribute("error.type", "cancelled")
                 attempt_span.set_status(trace.StatusCode.ERROR, "The run was cancelled.")
         else:

@@ -146,7 +146,7 @@ def test_slots_missed_during_a_freeze_are_reported_in_one_event(cluster):
     skip = cluster.wait_event("skip", reason="missed", t=lambda t: t > thawed_at)
     assert skip["t"] - thawed_at < SLACK_S
     assert skip["count"] >= (thawed_ms - frozen_ms) // 300 - 2
-    resumed = cluster.wait("start", slot=lambda slot: slot > frozen_ms)
+    resumed = cluster.wait("start", slot=lambda slot: slot > frozen_ms, t=lambda t: t > thawed_at)
     assert resumed["slot"] > thawed_ms - 350, "only the latest slot may be caught up"
     assert resumed["reason"] in ("catch-up", "scheduled")
 

@@ -94,10 +94,10 @@ class LeaseKeeper:
         message = HUNG
         if instance.is_hung(attempt.job):
             message = f"{HUNG} {TOO_MANY_HUNG}"
-        if attempt.abort.cancel_message is None:
-            self.report_lost(attempt, "timeout", message)
-        else:
-            self.report_lost(attempt, "cancelled", message)
+        # A hang needs an operator, so it is reported even if the attempt has lost its lease before.
+        attempt.lease.lost = True
+        reason: EventReason = "timeout" if attempt.abort.cancel_message is None else "cancelled"
+        self.emit("lost", attempt, reason=reason, error=message)
 
     def abort(self, attempt: ActiveAttempt, reason: AbortReason) -> None:
         """Signal the handler to stop. The first reason is kept."""
@@ -121,7 +121,7 @@ class LeaseKeeper:
             self.report_lost(attempt, reason, attempt.ending.error)
 
     def report_lost(self, attempt: ActiveAttempt, reason: AbortReason | None, error: str | None) -> None:
-        """Emit `lost`, at most once per attempt."""
+        """Emit `lost`, unless the attempt has done so already."""
         if not attempt.lease.lost:
             attempt.lease.lost = True
             attempt.lease.deadline_check_ms = None

@@ -15,8 +15,6 @@ from leaselib._model.enums import EventReason
 from leaselib._model.records import Record, truncate_error
 from leaselib._model.requests import AnyRequest, Finish, GetRun, HeartbeatResponse, Release
 from leaselib._model.run_input import RERUN_INPUT_PREFIX
-from leaselib._util.clock import from_ms
-from leaselib._util.formatting import format_iso
 from leaselib.errors import StoreError
 from leaselib.schedules import At
 
@@ -38,11 +36,12 @@ class Completion(Enum):
 
 def choose_completion(attempt: ActiveAttempt, *, ran: bool) -> tuple[Completion, str | None]:
     """Return how an attempt ends, and its error text. `ran` says whether the handler was called."""
-    if attempt.abort.cancel_message is not None:
+    has_returned = ran and attempt.ending.error is None
+    if attempt.abort.cancel_message is not None and (attempt.abort.seen or not has_returned):
         # The failure of a hung run is recorded and reported by the claim that finds its lease expired.
         completion = Completion.EXPIRE if attempt.abort.hung else Completion.FAILURE
         return completion, attempt.abort.cancel_message
-    if ran and attempt.ending.error is None:
+    if has_returned:
         if attempt.in_transaction:
             # The store refuses this failure if the handler's transaction did commit.
             return Completion.FAILURE, NOT_COMMITTED
@@ -56,21 +55,12 @@ def choose_completion(attempt: ActiveAttempt, *, ran: bool) -> tuple[Completion,
     return Completion.FAILURE, attempt.ending.error
 
 
-def _describe_late_return(attempt: ActiveAttempt) -> str:
-    """Say that a handler has returned, which the run's record may not show."""
-    slot = format_iso(from_ms(attempt.record.original_ms))
-    cause = "hanging" if attempt.abort.cancel_message is None else "its cancellation"
-    return (
-        f"Job {attempt.job.name!r}: The handler for slot {slot} returned without an error after {cause}. If it has "
-        "done its work and the slot is listed as failed, dismiss the slot instead of rerunning it."
-    )
-
-
 class AttemptLifecycle:
     """Moves attempts through the states of `AttemptState`.
 
     `on_unfinished(attempt, now_ms)` is called when an attempt closes without having finished its run.
     `on_repair(job, run)` is called after a run that may have done the work of other slots.
+    `on_late_success(job, run)` is called if the store refuses the outcome of a handler that has done its work.
     """
 
     def __init__(
@@ -79,11 +69,13 @@ class AttemptLifecycle:
         leases: LeaseKeeper,
         on_unfinished: Callable[[ActiveAttempt, int], None],
         on_repair: Callable[[LoadedJob, Record], None],
+        on_late_success: Callable[[LoadedJob, Record], None],
     ) -> None:
         self._shard = shard
         self._leases = leases
         self._on_unfinished = on_unfinished
         self._on_repair = on_repair
+        self._on_late_success = on_late_success
 
     def create(self, claim: Claim, job: LoadedJob, record: Record, sent_ms: int, now_ms: int) -> ActiveAttempt:
         """Create the attempt for a won claim, and transfer the claim's worker to it."""
@@ -130,8 +122,7 @@ class AttemptLifecycle:
             attempt.job.last_duration_ms = attempt.ending.duration_ms
         attempt.ending.error = None if error is None else truncate_error(error)
         attempt.ending.trace = trace
-        if ran and error is None and (attempt.abort.hung or attempt.abort.cancel_message is not None):
-            self._shard.effects.warn(_describe_late_return(attempt))
+        attempt.ending.work_is_done = ran and error is None and not (attempt.abort.seen or attempt.in_transaction)
         if attempt.abort.reason == "refused" and attempt.lease.lost:
             self.close(attempt, now_ms, run_finished=False)
             return
@@ -153,6 +144,8 @@ class AttemptLifecycle:
         self._shard.health.clear_job_error(attempt.job, attempt.record.token)
         if not run_finished:
             self._on_unfinished(attempt, now_ms)
+            if attempt.ending.work_is_done:
+                self._on_late_success(attempt.job, attempt.record)
             return
         if (job := self._shard.jobs.get(attempt.job.name)) is not None:
             self._shard.end_wait(job, now_ms)

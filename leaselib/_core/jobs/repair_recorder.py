@@ -12,8 +12,10 @@ from leaselib._core.state.job import LoadedJob
 from leaselib._model import repairs, run_requests
 from leaselib._model.records import JobState, Record
 from leaselib._model.repairs import REVIEWED_RUNS
-from leaselib._model.requests import GetJobStates, UpdateJobMetadata
+from leaselib._model.requests import GetJobStates, GetRun, UpdateJobMetadata
 from leaselib._model.rules import is_original_success
+from leaselib._util.clock import from_ms
+from leaselib._util.formatting import format_iso
 from leaselib.errors import StoreError
 
 REFILL_CHECK_MS = 500
@@ -39,6 +41,15 @@ class RepairRecorder:
         if run.status == "success":
             self._own_reruns.append(run)
         self._look_for_ended_reruns(job)
+
+    def after_late_success(self, job: LoadedJob, run: Record) -> None:
+        """Unlist a slot whose handler has finished after its run was closed. After a takeover, that attempt decides."""
+
+        def on_response(stored: Record | None, now_ms: int) -> None:
+            if stored is not None and stored.token == run.token:
+                self._read(job, partial(self._unlist, job, run))
+
+        self._shard.outbox.send(Query(GetRun(job.name, run.slot_ms), on_response))
 
     def on_requests(self, job: LoadedJob, state: JobState) -> None:
         """Record what the ended runs mean for a job that was loaded with run requests."""
@@ -97,6 +108,19 @@ class RepairRecorder:
                 self._read(job, partial(self._cover, job, run))
 
         if changes := repairs.cover(state, run, covers_missed=job.options.covers_missed):
+            self._update(state, changes, on_response)
+
+    # Successes that the run's record cannot show
+
+    def _unlist(self, job: LoadedJob, run: Record, state: JobState) -> None:
+        def on_response(updated: bool, now_ms: int) -> None:
+            if updated:
+                slot = format_iso(from_ms(run.original_ms))
+                self._shard.effects.warn(f"Job {job.name!r} has finished slot {slot} after all. It needs no rerun.")
+            else:
+                self._read(job, partial(self._unlist, job, run))
+
+        if changes := repairs.record_late_success(state, run, job.schedule):
             self._update(state, changes, on_response)
 
     # Requests

@@ -68,6 +68,8 @@ class Abort:
 
     reason: AbortReason | None = None
     """The first reason, or None if the handler may continue."""
+    seen: bool = False
+    """Whether the handler has learned of the abort. Only then can it have returned before its work was done."""
     cancel_message: str | None = None
     """Who cancelled the run, and why."""
     timeout_ms: int | None = None
@@ -105,6 +107,8 @@ class Ending:
     result: str | None = None
     """The handler's return value as JSON."""
     error: str | None = None
+    work_is_done: bool = False
+    """Whether the handler has returned without having seen an abort. After `ctx.finish`, only the store can tell."""
     error_is_final: bool = False
     """Whether the error fails the run even if the instance is stopping, as a command's own exit status does."""
     trace: object = None

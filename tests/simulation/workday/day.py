@@ -101,6 +101,11 @@ class Day:
         """Return the journal's entries of one kind, for one job or for all."""
         return self._entries[kind if job is None else (kind, job)]
 
+    def work_done_ms(self, attempt):
+        """Return when an attempt's handler returned from its work, whatever the store recorded, or infinity."""
+        calls = (call for call in self.entries("call", attempt.job) if call.token == attempt.token)
+        return next((call.ended_ms for call in calls if call.has_returned), math.inf)
+
     def _read_instances(self):
         current = {}
         editions = {call.edition: call.definition for call in self.entries("client") if call.method == "put_job"}

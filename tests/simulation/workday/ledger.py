@@ -147,7 +147,8 @@ class _Ledger:
         for call in self._day.entries("client", self._job):
             if call.name == after.sender and call.method == "dismiss" and call.slot_ms in (None, slot_ms):
                 return True
-        return self._was_repaired(slot_ms, after.at_ms)
+        reruns = [attempt for attempt in self._day.entries("attempt", self._job) if attempt.rerun_of_ms == slot_ms]
+        return any(self._day.work_done_ms(rerun) <= after.at_ms for rerun in reruns)
 
     def _was_repaired(self, slot_ms, by_ms):
         reruns = [attempt for attempt in self._day.entries("attempt", self._job) if attempt.rerun_of_ms == slot_ms]

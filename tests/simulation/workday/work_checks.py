@@ -1,6 +1,6 @@
 """Judge the work done, by the `ctx.slot` of each handler call: repairs do the missing work, and do it once.
 
-A slot has succeeded once a handler has returned from it and the store has accepted that outcome.
+A slot's work is done once a handler has returned from it, whatever the store has recorded.
 """
 
 import math
@@ -8,6 +8,7 @@ from collections import defaultdict
 from itertools import combinations, pairwise
 
 from tests.simulation.workday.ledger import listed_slots
+from tests.simulation.workday.plan import RECORDING_MS
 from tests.support.history import Violation
 
 
@@ -18,7 +19,7 @@ def check_work(day, job):
     for call in day.entries("call", job):
         attempt = attempts[call.token]
         tries[call.seen_slot_ms].append(attempt)
-        if call.has_returned and attempt.status == "success" and attempt.ended_ms <= repaired.at_ms:
+        if call.has_returned and call.ended_ms <= repaired.at_ms:
             done.add(call.seen_slot_ms)
     for slot_ms, of_slot in tries.items():
         yield from _check_repeats(day, f"slot {slot_ms} of {job}", of_slot)
@@ -30,12 +31,22 @@ def _check_repeats(day, subject, attempts):
     for earlier, later in combinations(sorted(attempts, key=lambda attempt: attempt.at_ms), 2):
         if any(since_ms <= later.at_ms < until_ms for since_ms, until_ms in earlier.leases):
             yield Violation("S44", f"{subject} ran twice at once, from {earlier.at_ms} and from {later.at_ms}")
-        elif earlier.status == "success":
+        elif earlier.status == "success" or _could_report_its_work(day, earlier, later.at_ms):
             client = _client_of(day, later)
             if client is None or client.method != "run":  # Otherwise an operator has named the slot.
                 cause = " ".join(getattr(client, "arguments", [client.method])) if client else "no client"
                 repeat = f"ran again at {later.at_ms} for {cause}"
                 yield Violation("S44", f"{subject} succeeded at {earlier.ended_ms}, and {repeat}")
+
+
+def _could_report_its_work(day, attempt, by_ms):
+    """Return whether a handler has returned from a run that nobody took over, and its instance had time to say so."""
+    reported_ms = day.work_done_ms(attempt) + RECORDING_MS
+    others = day.entries("attempt", attempt.job)
+    if reported_ms > by_ms or any(one.slot_ms == attempt.slot_ms and one.at_ms > attempt.at_ms for one in others):
+        return False
+    call = next(call for call in day.entries("call", attempt.job) if call.token == attempt.token)
+    return day.instances[call.instance].until_ms > reported_ms
 
 
 def _client_of(day, attempt):

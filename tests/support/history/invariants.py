@@ -32,7 +32,7 @@ INVARIANTS = {
     "S17": "No check passes after a later attempt of the run has begun, unless `on_store_loss` is `continue`.",
     "S18": "After a heartbeat is refused, the store accepts no change with that token, and the handler is aborted.",
     "S19": "If a process exits normally, each of its attempts has exactly one final event, except that the stored "
-    "outcome may follow `lost`. The events `success` and `failed` agree with the store.",
+    "outcome and one hang may follow `lost`. The events `success` and `failed` agree with the store.",
     "S20": "Each start of a job has a higher fence than all earlier ones. The fence never changes otherwise, and the "
     "handler receives it. After data loss combined with a backward clock step, only surviving fences count.",
     "S21": "A run holds its last accepted checkpoint until it ends, and the next attempt resumes from it.",
@@ -64,8 +64,8 @@ INVARIANTS = {
     "S40": "A `skip` event follows from the store's record. A lost slot never ran, and only one instance reports it.",
     "S41": "Housekeeping and other programs neither delete a job's runs nor change whether it is paused.",
     "S42": "A write that moves a job's due time past a slot holds its run, skip or loss, or is a named exemption.",
-    "S43": "A slot leaves the list of lost slots only when its rerun has succeeded or an operator has dismissed it.",
-    "S44": "A slot never runs twice at once, and does not run again after its success unless an operator names it.",
+    "S43": "A slot leaves the list of lost slots only when a rerun has done its work or an operator has dismissed it.",
+    "S44": "A slot never runs twice at once, and is not rerun after its work is done unless an operator names it.",
     "L1": "Every due slot promptly gets a run or a reported reason, and that reason is true.",
     "L2": "A run is taken over or closed within two heartbeats, plus request time, after its lease ends.",
     "L6": "Without the store, a handler is aborted within 250 ms after its local deadline or its process resumes.",

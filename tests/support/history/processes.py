@@ -216,6 +216,9 @@ def _holders(attempts: Sequence[Attempt], history: History, period: int) -> Iter
 
 def _check_final_events(attempt: Attempt, exited_normally: bool) -> Iterator[Violation]:
     names = [fact["event"] for fact in attempt.final_events]
+    are_hangs = [fact.get("reason") in ("timeout", "cancelled") for fact in attempt.final_events[:2]]
+    if names[:2] == ["lost", "lost"] and are_hangs == [False, True]:  # The handler hung after the loss of its lease.
+        del names[0]
     outcome_follows_lost = len(names) == 2 and names[0] == "lost" and names[1] != "lost"
     if len(names) > 1 and not outcome_follows_lost:
         yield Violation("S19", f"{attempt} has the final events {names}")

@@ -42,16 +42,27 @@ def test_store_decides_whether_a_hung_handler_may_still_finish(others: int, repo
     assert a.free_workers == 4
 
 
-@pytest.mark.parametrize("error", [None, "boom"])
-@pytest.mark.parametrize(("cause", "duration_ms"), [("hang", 90_000), ("cancel", 10_000), ("cancel", 90_000)])
-def test_return_that_the_record_does_not_show_is_logged(cause, duration_ms, error):
-    world, a, _ = running_attempt(Work(duration_ms, error), max_runtime=15)
+@pytest.mark.parametrize(("error", "seen"), [(None, False), (None, True), ("boom", False)])
+@pytest.mark.parametrize("cause", ["hang", "cancel"])
+def test_closed_run_needs_no_rerun_once_its_handler_has_done_the_work(cause, error, seen):
+    world, a, attempt = running_attempt(Work(90_000, error), max_runtime=15)
+    attempt.abort.seen = seen
     world.instance(spec(every=3_600, max_attempts=1), name="b")
     if cause == "cancel":
         world.store.cancel("job")
     world.advance(100_000)
+    is_done = error is None and not seen
     assert world.run(START_MS).status in ("failed", "interrupted")
-    assert sum("returned without an error" in warning for warning in a.warnings) == (error is None)
+    assert world.metadata().keys().isdisjoint({"failed", "failures"}) == is_done
+    assert sum("needs no rerun" in warning for warning in a.warnings) == is_done
+
+
+def test_late_return_does_not_hide_the_failure_of_a_takeover():
+    world, _, _ = running_attempt(Work(90_000), max_runtime=10)
+    world.work = lambda instance, attempt: Work(0, "boom")
+    world.instance(spec(every=3_600), name="b")
+    world.advance(100_000)
+    assert world.metadata()["failures"] == [START_MS]
 
 
 def test_next_slot_runs_on_an_instance_with_a_hung_handler():
@@ -64,7 +75,7 @@ def test_next_slot_runs_on_an_instance_with_a_hung_handler():
 
 @pytest.mark.parametrize("duration_ms", [50_000, 100_000, 600_000])
 def test_handler_that_ignores_a_cancellation_loses_its_run_and_worker(duration_ms):
-    world, a, _ = running_attempt(Work(duration_ms))
+    world, a, _ = running_attempt(Work(duration_ms, "Aborted"))
     world.store.cancel("job")
     world.advance(HEARTBEAT_MS + LEASE_MS - 1)
     assert a.free_workers == 3
