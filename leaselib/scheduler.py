@@ -23,6 +23,7 @@ from leaselib._config.options import (
     StoredOptionsDict,
     default_workers,
     job_options,
+    may_merge_slots,
 )
 from leaselib._config.stored import DEFAULT_RETENTION_S, StoredHandler
 from leaselib._config.stored_job import PutArguments, StoredJob, put_arguments
@@ -972,4 +973,5 @@ def _to_code_job(validated: ValidatedJob) -> CodeJob:
         options=options,
         handler=handler,
         function=qualified_name(job.func),
+        ignores_slot=not handler.takes_context and may_merge_slots(job.options),
     )

@@ -103,6 +103,18 @@ def place_among(func: Callable[..., Any], arg_count: int, keywords: Collection[s
     return placement
 
 
+def asks_for_context(func: Callable[..., Any]) -> bool:
+    """Return whether a function has a parameter that is named or annotated for the context."""
+    signature = _deciding_signature(func)
+    return signature is not None and any(map(_is_context, signature.parameters.values()))
+
+
+def has_required_parameters(func: Callable[..., Any]) -> bool:
+    """Return whether a function needs arguments. If its job has none, the context is passed instead."""
+    signature = _deciding_signature(func)
+    return signature is not None and any(map(_is_required, signature.parameters.values()))
+
+
 def _as_first_argument(first: Parameter) -> Placement:
     is_intended = _is_context(first) or first.name.startswith("_")
     return Placement(position=0, guessed_parameter=None if is_intended else first.name)

@@ -213,6 +213,17 @@ def job_options(given: Mapping[str, Any], caller: Callable[..., Any] | None = No
     )
 
 
+def may_merge_slots(given: Mapping[str, Any]) -> bool:
+    """Return whether a job's options let a repair treat all calls of a function without `ctx` as alike.
+
+    They do not if the user has set `covers_missed`, or has an `around` of their own that can pass the slot on.
+    """
+    own = (
+        one for one in _flatten(given.get("around")) if not str(getattr(one, "__module__", "")).startswith("leaselib.")
+    )
+    return "covers_missed" not in given and not any(handler_of(one).takes_context for one in own)
+
+
 _DEFAULTS = job_options({})
 _PUBLISHED_FIELDS = tuple(field_name(option) for option in OPTION_NAMES if option not in ("around", "ping"))
 """What a job in code shows to monitoring. `around` is code, and the URLs in `ping` are secret."""

@@ -6,8 +6,17 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
+from leaselib._config.context_placement import asks_for_context, has_required_parameters
 from leaselib._config.handlers import Handler, UnboundHandler
-from leaselib._config.options import OPTION_NAMES, STORABLE_OPTIONS, Around, JobOptions, field_name, job_options
+from leaselib._config.options import (
+    OPTION_NAMES,
+    STORABLE_OPTIONS,
+    Around,
+    JobOptions,
+    field_name,
+    job_options,
+    may_merge_slots,
+)
 from leaselib._model.arguments import check_arguments
 from leaselib._model.registry import StoredDefinition
 from leaselib._util.foreign_options import unknown_option
@@ -50,6 +59,7 @@ class StoredHandler:
         given: The job options that were registered with the handler.
         options: The two combined.
         max_workers: How many of one instance's workers the handler's jobs may use at once. None sets no limit.
+        kind: Why one call can repair several slots of the handler's jobs, or None if each slot needs its own.
     """
 
     name: str
@@ -58,7 +68,18 @@ class StoredHandler:
     given: Mapping[str, Any]
     options: JobOptions
     max_workers: int | None = None
+    kind: str | None = field(init=False)
     _combined: dict[str, JobOptions] = field(default_factory=dict, init=False, repr=False, compare=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "kind", self._find_kind())
+
+    def _find_kind(self) -> str | None:
+        if self.options.covers_missed:
+            return "covers-missed"
+        if asks_for_context(self.handler.func) or not may_merge_slots({**self.defaults, **self.given}):
+            return None
+        return "no-context-with-kwargs" if has_required_parameters(self.handler.func) else "no-context"
 
     def bind(self, definition: StoredDefinition) -> BoundHandler:
         """Return the call that runs a job, or raise ConfigurationError if its arguments do not fit."""

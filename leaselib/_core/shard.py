@@ -148,6 +148,7 @@ class InstanceState:
             busy_workers=self.capacity.reserved,
             blocked=tuple(sorted(self.hung_keys())),
             attended_since_ms=self.attendance.report(self.handlers),
+            handler_kinds={name: handler.kind for name, handler in self.handlers.items() if handler.kind},
         )
 
 

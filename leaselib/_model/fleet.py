@@ -80,6 +80,11 @@ class Fleet:
         """Return the instances that have a handler for stored jobs."""
         return self._by_handler.get(handler, [])
 
+    def kind_of_handler(self, handler: str) -> str | None:
+        """Return the `StoredHandler.kind` that the newest instance reports. Running instances take precedence."""
+        newest = max(self.with_handler(handler), key=lambda instance: (instance.alive, instance.since), default=None)
+        return None if newest is None or newest.report is None else newest.report.handler_kinds.get(handler)
+
     def with_job(self, metadata: Mapping[str, Any]) -> list[Instance]:
         """Return the instances that have a job or, for a stored job, its handler."""
         if "handler" in metadata:

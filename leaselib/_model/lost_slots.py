@@ -111,6 +111,13 @@ def count_between(state: JobState, first_ms: int, last_ms: int) -> int:
     return count
 
 
+def count_known(state: JobState) -> int:
+    """Return the number of slots in the ranges that `oldest_first` covers, up to `MAX_SKIP_COUNT` for each."""
+    return sum(
+        lost.slot_count for lost, schedule in _ranges(state) if schedule is not None or not _has_inner_slots(lost)
+    )
+
+
 def has_unknown_slots(state: JobState) -> bool:
     """Return whether `oldest_first` leaves out a range, because its schedule is unknown or custom."""
     return any(schedule is None and _has_inner_slots(lost) for lost, schedule in _ranges(state))

@@ -64,6 +64,8 @@ class JobMetadata(TypedDict, total=False):
         lost: The fields of the most recent `LostSlots`, oldest first.
         lost_at: When `lost` last got an entry, plus a millisecond for each removal. Present only while it has one.
         unrunnable: The fields of an `Unrunnable`.
+        ignores_slot: Set if the function that was registered last cannot tell its slots apart. It is no part of the
+            definition, which would then differ from that of release 0.6.
 
     Each `RunRequest` has a key of its own. No store interprets any other key.
     """
@@ -91,6 +93,7 @@ class JobMetadata(TypedDict, total=False):
     lost: list[list[Any]]
     lost_at: int
     unrunnable: list[Any]
+    ignores_slot: bool
 
 
 class Pause(NamedTuple):
@@ -188,6 +191,8 @@ class LastLocalTime(NamedTuple):
 REQUEST_KEY_PREFIX = "request:"
 REPETITION_ID_PREFIX = "again-"
 """Starts the ID of a request to repeat a slot that has succeeded. Release 0.5 would reject a new field for this."""
+SINGLE_CALL_ID_PREFIX = "once-"
+"""Starts the ID of the request that repairs a function without `ctx`. Any success of the job serves it."""
 QUEUED_DEADLINE_MS = 9_000_000_000_000
 """The deadline of a run request that never expires."""
 LAST_REQUEST_KEY = "last_request"
@@ -357,6 +362,7 @@ class InstanceInfo(NamedTuple):
             their calls are hung.
         attended_since_ms: By handler, since when this instance or its predecessors have run the handler's jobs
             without downtime.
+        handler_kinds: The `StoredHandler.kind` of each handler that has one.
     """
 
     name: str
@@ -373,6 +379,7 @@ class InstanceInfo(NamedTuple):
     busy_workers: int | None = None
     blocked: tuple[str, ...] = ()
     attended_since_ms: Mapping[str, int] = {}
+    handler_kinds: Mapping[str, str] = {}
 
     @property
     def entry_name(self) -> str:
@@ -412,6 +419,7 @@ class InstanceInfo(NamedTuple):
             "busy": self.busy_workers,
             "blocked": self.blocked or None,
             "attended": self.attended_since_ms or None,
+            "kinds": self.handler_kinds or None,
         }
         present = {key: value for key, value in optional.items() if value is not None}
         return json.dumps({**required, **present})
@@ -435,6 +443,7 @@ class InstanceInfo(NamedTuple):
             busy_workers=_optional(fields.get("busy"), int),
             blocked=tuple(_required(name, str) for name in fields.get("blocked", ())),
             attended_since_ms={name: _required(at_ms, int) for name, at_ms in fields.get("attended", {}).items()},
+            handler_kinds={name: _required(kind, str) for name, kind in fields.get("kinds", {}).items()},
         )
 
 

@@ -23,6 +23,8 @@ from leaselib._model.views import Attempt, JobStatus, Override, Run, Skip
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 
+CANCELLED_PREFIX = "cancelled by "
+"""Starts the error of a cancelled run. It is part of the stored format, and the only mark that every release sets."""
 IMPORT_RUNNER = "import"
 """The runner of the runs that `leaselib import` records."""
 MAX_ERROR_BYTES = 4096
@@ -79,6 +81,11 @@ class Record(NamedTuple):
     def cancel_request(self) -> str | None:
         """Who cancelled this unfinished run and why, or None if no cancellation is pending."""
         return self.error if self.status == "running" else None
+
+    @property
+    def was_cancelled(self) -> bool:
+        """Whether an operator ended this run. The error of a handler begins with its exception's class instead."""
+        return self.status == "failed" and (self.error or "").startswith(CANCELLED_PREFIX)
 
     @property
     def resume_checkpoint(self) -> str | None:

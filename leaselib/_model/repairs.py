@@ -4,9 +4,10 @@
 | --- | --- | --- |
 | recurring | a slot | reruns each lost or failed slot |
 | with `covers_missed` | everything since the last success | is one extra run |
+| without `ctx` | a slot, but all calls are alike | with a plan is one rerun, which any success serves |
 | one-off | the job, however often it has put itself again | reruns the last try |
 
-An extra run stands for no slot. A failed one is repeated only if no slot is missing, and any later success closes it.
+An extra run stands for no slot. A failed one is therefore no missing work, and neither is a cancelled run.
 
 The record lags behind between the end of a run and the update that records its effect. `review` computes that update.
 An instance stores it, and code that shows, reruns or exports the job applies it to its own copy.
@@ -18,7 +19,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from leaselib._model import lost_slots, registry, rules, run_requests
-from leaselib._model.metadata import LAST_REQUEST_KEY, REPAIRED, REPETITION_ID_PREFIX, RunRequest
+from leaselib._model.metadata import LAST_REQUEST_KEY, REPAIRED, REPETITION_ID_PREFIX, SINGLE_CALL_ID_PREFIX, RunRequest
 from leaselib._model.records import IMPORT_RUNNER, JobState, Record
 from leaselib._model.requests import GetRun, ListRuns, Request
 from leaselib._model.rules.jobs import with_changes
@@ -61,11 +62,20 @@ class Review(NamedTuple):
 
     def needs(self, slot_ms: int, now_ms: int) -> bool:
         """Return whether a slot needs a rerun."""
-        return lost_slots.is_lost(self.state, slot_ms) or slot_ms in self.failed_slots_ms(now_ms)
+        failed_ms = self.failed_slots_ms(now_ms) or (self.last_error_slot_ms(),)
+        return lost_slots.is_lost(self.state, slot_ms) or slot_ms in failed_ms
 
     def latest_slot_ms(self, now_ms: int) -> int | None:
         """Return the latest slot that needs a rerun, whether it failed or was lost."""
         return max([*self.failed_slots_ms(now_ms), *lost_slots.removable_ends_ms(self.state)], default=None)
+
+    def last_error_slot_ms(self) -> int | None:
+        """Return the slot that makes the job count as failed. A caller who names the job may repeat it."""
+        if not self.failures or not counts_as_failed(self.state):
+            return None
+        if is_one_off(self.state) and not self.failures[-1].was_cancelled:
+            return None
+        return self.failures[-1].original_ms
 
     def portable_state(self) -> JobState:
         """Return the job without the failures whose work is done. An export lacks the history that shows this."""
@@ -106,6 +116,21 @@ def as_served(request_id: str, request: RunRequest, *, covers_missed: bool) -> R
     return request._replace(rerun_of_ms=None) if covers_missed and is_repair else request
 
 
+def single_call_slots_ms(state: JobState) -> list[int]:
+    """Return the slots of the requests that repair a function without `ctx`."""
+    requests = state.facts.run_requests.items()
+    return [one.rerun_of_ms for key, one in requests if key.startswith(SINGLE_CALL_ID_PREFIX) and one.rerun_of_ms]
+
+
+def _serves_single_call(state: JobState, run: Record) -> bool:
+    return run.status == "success" and any(slot_ms < run.slot_ms for slot_ms in single_call_slots_ms(state))
+
+
+def guard(state: JobState, changes: Mapping[str, object]) -> dict[str, object]:
+    """Return the values that an update with these changes must expect."""
+    return state.facts.expected(*(key for key in changes if key != "lost"))  # `lost_at` stands for that list.
+
+
 # Reviews
 
 
@@ -135,6 +160,8 @@ def review(state: JobState, responses: Iterable[RunsResponse], custom: Schedule 
     last_success = successes[-1] if successes else None
 
     changes = _record_reruns(state, runs, successes, custom)
+    if last_success is not None and _serves_single_call(state, last_success):  # The changes may delete its request.
+        changes |= cover_all_before(with_changes(state, changes), last_success)
     changes |= cover(with_changes(state, changes), last_success, covers_missed=has_covers_missed(state))
     after = with_changes(state, changes)
     failures = [runs[slot_ms] for slot_ms in kept_failures_ms(after) if slot_ms in runs]
@@ -165,11 +192,24 @@ def _ended_reruns_ms(state: JobState) -> dict[int, int]:
 
 def cover(state: JobState, run: Record | None, *, covers_missed: bool) -> dict[str, object]:
     """Return the changes that drop the lost slots and queued reruns whose work a run has done besides its own."""
+    if run is not None and _serves_single_call(state, run):
+        return cover_all_before(state, run)
     covered = _covered_times(state, run, covers_missed=covers_missed)
-    if not covered:
-        return {}
     # A one-off that is put for a past time can precede slots that were lost while the job recurred.
-    changes = lost_slots.remove_within(state.facts, covered if covers_missed else covered[:1])
+    return _drop_covered(state, covered, covered if covers_missed else covered[:1]) if covered else {}
+
+
+def cover_all_before(state: JobState, success: Record) -> dict[str, object]:
+    """Return the changes that drop all missing work before a success, even if that was a rerun."""
+    covered = range(rules.MIN_TIME_MS, success.slot_ms)
+    changes = _drop_covered(state, covered, covered)
+    if state.facts.has_failed and not with_changes(state, changes).facts.failure_slots:
+        changes["failed"] = None
+    return changes
+
+
+def _drop_covered(state: JobState, covered: range, lost_times: range) -> dict[str, object]:
+    changes = lost_slots.remove_within(state.facts, lost_times)
     after = with_changes(state, changes)
     for key, request in run_requests.queued(state, covered.stop).items():
         slot_ms = request.rerun_of_ms
@@ -205,16 +245,18 @@ def may_have_open_failures(state: JobState) -> bool:
 def _open_failures(state: JobState, failures: list[Record], last_success: Record | None) -> list[Record]:
     if not may_have_open_failures(state):
         return []
-    if has_covers_missed(state):
-        return failures[-1:]
     extra_ms = _extra_slots_ms(state, failures)
     of_slots = [run for run in failures if run.original_ms not in extra_ms]
+    if is_repaired_by_one_run(state) and of_slots and of_slots[-1].was_cancelled:
+        return []  # An earlier try of the same work must not take its place.
+    of_slots = [run for run in of_slots if not run.was_cancelled]  # A cancelled rerun leaves its slot as it was.
+    if has_covers_missed(state):
+        covered = _covered_times(state, last_success, covers_missed=True)
+        return [run for run in of_slots[-1:] if run.slot_ms not in covered]
     schedule = schedule_of(state)
     if isinstance(schedule, At) and last_success is not None and last_success.slot_ms >= schedule.slot_ms:
         return [run for run in of_slots if run.original_ms > last_success.slot_ms]  # It was put again for a past time.
-    if of_slots or state.facts.lost or not counts_as_failed(state):
-        return of_slots
-    return failures[-1:]  # Only extra runs have failed, and no success has followed them.
+    return of_slots
 
 
 def _extra_slots_ms(state: JobState, runs: Iterable[Record]) -> set[int]:
@@ -230,6 +272,8 @@ def _is_extra(state: JobState, run: Record) -> bool:
     # A takeover or an import has replaced the reason, so only a schedule that was already in force can tell.
     facts, schedule = state.facts, schedule_of(state)
     if schedule is None or isinstance(schedule, At) or facts.since_ms is None:  # A one-off's slot can move.
+        return False
+    if facts.changed_ms is not None:  # An instance with the former schedule may have started it.
         return False
     since_ms = max(facts.since_ms, 0 if facts.override is None else facts.override.since_ms)
     return run.slot_ms >= since_ms and not has_slot(schedule, run.slot_ms)
@@ -257,7 +301,7 @@ def _drop_failures(
         )
         if slot_ms == last_rerun_ms or not is_redundant:
             kept_ms.append(slot_ms)
-            if slot_ms in runs:
+            if slot_ms in runs and not runs[slot_ms].was_cancelled:
                 represented_ms.add(original_ms)
     if kept_ms == listed_ms:
         return {}
@@ -273,7 +317,7 @@ def dismiss_failures(state: JobState, failures: Sequence[Record], slots_ms: set[
     if not slots_ms:
         return {}
     runs = {run.slot_ms: run for run in failures}
-    # Failed extra runs go too, or a repair would repeat one of them in place of the dismissed slots.
+    # Failed extra runs go too, or the job would still count as failed.
     return _drop_failures(state, runs, slots_ms, extra_runs_before_ms=rules.MAX_TIME_MS)
 
 

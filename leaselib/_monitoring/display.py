@@ -27,8 +27,9 @@ SKIP_REASONS = {
     "repeated": "an instance with different time zone data had already run it",
 }
 CANCEL_WARNING = (
-    "A function that does not call ctx.check() or ctx.sleep() keeps running. If the run fails and its work is "
-    "unwanted, dismiss the slot, or a repair reruns it."
+    "A function that does not call ctx.check() or ctx.sleep() keeps running, and succeeds if it finishes. A repair "
+    "leaves a cancelled run out, unless its slot was already failed or lost. If you still need the work, rerun "
+    "the slot."
 )
 UNLISTED_FAILURES = "If a recurring stored job has succeeded again, its earlier failures are not listed here."
 LEFT_OUT = {
@@ -36,14 +37,11 @@ LEFT_OUT = {
     "running": "a run has not finished",
     "waiting": "the one-off has a new time, at which it runs anyway",
     "deleted": "the failed run has been deleted, or its work is done",
-    "extra": "only an extra run has failed. Rerun the job's lost slots instead",
+    "extra": "the failed run was an extra run, or was cancelled. To repeat it, name its slot",
     "removed": "the job has been removed",
-    "earlier": "earlier failed slots. Rerun them with --all-failures, or from the job's page in the dashboard",
+    "earlier": "earlier failed slots. Rerun them with --missing, or from the job's page in the dashboard",
     "older": f"any failures before the kept ones, of which there are up to {MAX_KEPT_FAILURES}. Rerun those by slot",
-    "limit": (
-        f"only {MAX_QUEUED_RERUNS} reruns of a job can wait. Repeat the action later. For lost slots, the command "
-        "rerun --lost --follow has no such limit"
-    ),
+    "limit": (f"only {MAX_QUEUED_RERUNS} reruns of a job can wait. Repeat the action later, or use rerun --missing"),
     "schedule": (
         "some slots cannot be determined, because the schedule is unknown, custom or has changed. They stay listed as "
         "lost. After an import, start the application and repeat the action"
@@ -142,7 +140,14 @@ def has_earlier_failures(job: JobView) -> bool:
 
 def describe_failed_slots(slots: Sized) -> str:
     """Return text such as `2 failed slots still need a rerun`."""
-    return f"{pluralize(len(slots), 'failed slot')} still {'needs' if len(slots) == 1 else 'need'} a rerun"
+    if len(slots) == 1:
+        return "1 failed slot still needs a rerun"
+    return f"{format_failed_count(slots)} failed slots still need a rerun"
+
+
+def format_failed_count(slots: Sized) -> str:
+    """Return the number of failed slots, with a plus if it is as many as a job keeps."""
+    return f"{len(slots)}{'+' if len(slots) >= MAX_KEPT_FAILURES else ''}"
 
 
 def describe_left_out(counts: Mapping[str, int]) -> list[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
+from leaselib._model.records import CANCELLED_PREFIX
 from leaselib._model.views import Attempt, Run
 from leaselib._monitoring.views import JobView
 from leaselib._util.formatting import format_duration
@@ -19,10 +20,17 @@ def describe_timeouts(job: JobView, run: Run, now: datetime) -> list[str]:
         alive_until, has_ended = _last_known_state(run, attempt, now)
         if (alive_until - attempt.started_at).total_seconds() * 1000 > limit_ms:
             sentence = f"Timeout: attempt {attempt.number} exceeded max_runtime ({format_duration(limit_ms / 1000)})."
-            if not has_ended:
+            if not has_ended and _may_still_run(job, run, attempt):
                 sentence += f" Its handler may still be running on {attempt.runner}, until that process restarts."
             sentences.append(sentence)
     return sentences
+
+
+def _may_still_run(job: JobView, run: Run, attempt: Attempt) -> bool:
+    """Return whether an attempt's process may be alive. A runner that has taken its own run over has restarted."""
+    if any(later.number > attempt.number and later.runner == attempt.runner for later in run.attempts):
+        return False
+    return any(attempt.runner in definition.running_instances for definition in job.versions)
 
 
 def _max_runtime_ms(job: JobView, runner: str) -> int | None:
@@ -41,6 +49,7 @@ def _last_known_state(run: Run, attempt: Attempt, now: datetime) -> tuple[dateti
     lease = timedelta(seconds=run.lease)
     if attempt.outcome == "expired":
         return end - lease, False
-    if attempt.outcome in (None, "interrupted") and end >= run.lease_end:
+    was_cancelled = attempt.outcome == "failed" and (run.error or "").startswith(CANCELLED_PREFIX)
+    if (was_cancelled or attempt.outcome in (None, "interrupted")) and end >= run.lease_end:
         return (run.lease_end, True) if run.released else (run.lease_end - lease, False)
     return end, attempt.outcome is not None

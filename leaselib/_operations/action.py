@@ -15,7 +15,7 @@ from leaselib._model import rules
 from leaselib._model.metadata import ActionRecord, EntryKind, Pause
 from leaselib._model.records import JobRecord, JobState
 from leaselib._model.requests import MAX_AUDIT_ENTRIES, FindJobs, GetJobStates, Ping, PutEntry, Request
-from leaselib._operations.storage import Storage, send_all
+from leaselib._operations.storage import Storage, read_state, send_all
 from leaselib._process.detection import current_user
 from leaselib._util import randomness
 from leaselib._util.clock import from_ms, to_ms
@@ -107,10 +107,7 @@ class Action:
             self._send(Ping(write=True, job=job))
 
     def _read(self, job: str) -> JobState:
-        state = self._store.job_states([job], 1, self._timeout)[job]
-        if isinstance(state, StoreError):
-            raise state
-        return state
+        return read_state(self._store, job, 1, self._timeout)
 
     def _is_in_this_process(self, job: str) -> bool:
         return self._store._local_jobs.get(job) is not None

@@ -6,7 +6,7 @@ from datetime import datetime
 
 from leaselib._model import registry
 from leaselib._model.fleet import Fleet
-from leaselib._model.records import JobState
+from leaselib._model.records import CANCELLED_PREFIX, JobState
 from leaselib._model.requests import Cancel, FindJobs, Purge
 from leaselib._model.views import Run
 from leaselib._operations.action import ALL_JOBS, Action
@@ -68,7 +68,7 @@ class CancelAndPurge(Action):
         return sum(one is True for one in results), [one for one in results if isinstance(one, LeaselibError)]
 
     def _cancel(self, runs: list[Run]) -> list[Run]:
-        error = f"cancelled by {self._actor}: {self._reason}" if self._reason else f"cancelled by {self._actor}"
+        error = CANCELLED_PREFIX + (f"{self._actor}: {self._reason}" if self._reason else self._actor)
         requests = [Cancel(job=run.job, slot_ms=to_ms(run.slot), error=error) for run in runs]
         results = send_all(self._store, requests, self._timeout, None)
         return [run for run, was_unfinished in zip(runs, results, strict=True) if was_unfinished]

@@ -5,24 +5,22 @@ The position is kept only in memory. After an interruption, the queued reruns st
 
 from __future__ import annotations
 
-import heapq
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import takewhile
 
 from leaselib._model import lost_slots, repairs, run_requests
-from leaselib._model.fleet import Fleet
-from leaselib._model.pauses import is_paused
 from leaselib._model.records import JobState
 from leaselib._model.rules import MIN_TIME_MS
 from leaselib._model.slots import schedule_of
 from leaselib._operations.action import ALL_JOBS, Action
+from leaselib._operations.missing_work import find_wait
 from leaselib._operations.queued_reruns import fill_queue, find_obstacle, plan_queue
 from leaselib._operations.rerun_targets import read_review
 from leaselib._operations.results import JobErrors
 from leaselib._operations.selection import Selection
-from leaselib._operations.storage import JOBS_PER_QUERY, read_handler_pauses
+from leaselib._operations.storage import JOBS_PER_QUERY, read_fleet
 from leaselib._operations.updates import Change, update_jobs
 from leaselib._util.batching import batched
 from leaselib.errors import LeaselibError
@@ -41,7 +39,7 @@ class RepairProgress:
         done: The slots that have left the list after their reruns were queued.
         failed: The slots that are still listed, because their reruns failed or were cancelled.
         remaining: The slots that are still to be tried. A long range is counted only up to `MAX_SKIP_COUNT`.
-        waiting: How many jobs are held up, by cause: `pause` or `instance`.
+        waiting: How many jobs are held up, by the result of `find_wait`.
         skipped: How many jobs were left out entirely or in part, by cause.
         overlapped: By job, the current slots that were skipped during the repair because the job was running.
         errors: The jobs that could not be read or changed.
@@ -57,34 +55,24 @@ class RepairProgress:
     errors: JobErrors = field(default_factory=JobErrors)
 
 
-class JobRepair:
+class _JobRepair:
     """The position in one job's lost slots. Those after `until_ms` are left alone, so that the repair ends."""
 
     def __init__(self, state: JobState, until_ms: int, progress: RepairProgress) -> None:
         self.state = state
         self.is_finished = False
-        self.failures_ms: set[int] = set()
-        self._started_ms = self._until_ms = until_ms
+        self._until_ms = until_ms
         self._progress = progress
         self._queued_until_ms = MIN_TIME_MS
         self._planned_ms: list[int] = []
         self._awaited_ms: set[int] = set()
         self._failed_ms: set[int] = set()
 
-    def limit_to(self, after_ms: int, until_ms: int, failures_ms: list[int]) -> None:
-        """Repair only the slots of a period, including these failed ones."""
-        self._queued_until_ms, self._until_ms = after_ms, until_ms
-        self.failures_ms = set(failures_ms)
-
-    def _is_missing(self, slot_ms: int) -> bool:
-        return slot_ms in self.failures_ms or lost_slots.is_lost(self.state, slot_ms)
-
     @property
     def remaining(self) -> int:
         """The number of slots that are still to be tried."""
         after_ms, until_ms = self._queued_until_ms, self._until_ms
         untried = lost_slots.count_between(self.state, after_ms + 1, until_ms)
-        untried += sum(slot_ms > after_ms for slot_ms in self.failures_ms)
         return untried + sum(not after_ms < slot_ms <= until_ms for slot_ms in self._awaited_ms)
 
     def plan(self, state: JobState, now_ms: int) -> Change | None:
@@ -96,16 +84,15 @@ class JobRepair:
             return None
         active_ms = run_requests.slots_being_rerun(state, now_ms)
         ended_ms = self._awaited_ms - active_ms
-        failed_ms = set(filter(self._is_missing, ended_ms))
+        failed_ms = {slot_ms for slot_ms in ended_ms if lost_slots.is_lost(state, slot_ms)}
         self._failed_ms |= failed_ms
         self._progress.failed += len(failed_ms)
         self._progress.done += len(ended_ms) - len(failed_ms)
         # Reruns that an earlier command has queued count as this one's.
-        adopted_ms = set(filter(self._is_missing, active_ms - self._awaited_ms))
+        adopted_ms = {slot_ms for slot_ms in active_ms - self._awaited_ms if lost_slots.is_lost(state, slot_ms)}
         self._awaited_ms = (self._awaited_ms - ended_ms) | (adopted_ms - self._failed_ms)
 
-        failures_ms = sorted(slot_ms for slot_ms in self.failures_ms if slot_ms > self._queued_until_ms)
-        later_ms = heapq.merge(failures_ms, repairs.lost_slots_to_rerun(state, self._queued_until_ms))
+        later_ms = repairs.lost_slots_to_rerun(state, self._queued_until_ms)
         in_scope_ms = takewhile(lambda slot_ms: slot_ms <= self._until_ms, later_ms)
         untried_ms = (slot_ms for slot_ms in in_scope_ms if slot_ms not in self._failed_ms)
         choice = fill_queue(state, untried_ms, now_ms)
@@ -123,7 +110,7 @@ class JobRepair:
             slots_ms.discard(previous.slot_ms)  # The slot has started or been rerun after all.
         if skip is None or skip.reason != "overlap":
             return
-        seen_ms = self._started_ms if previous is None else previous.slot_ms
+        seen_ms = self._until_ms if previous is None else previous.slot_ms
         schedule = schedule_of(state)
         slot_ms: int | None = skip.slot_ms
         for _ in range(skip.streak):
@@ -143,11 +130,7 @@ class LongRepair(Action):
 
     def run(self, selection: Selection, progress: RepairProgress, on_round: Callable[[], None]) -> None:
         """Update `progress` until no slot is left, and call `on_round` after each look at the jobs."""
-        self._follow(self._select(selection, progress), selection, progress, on_round)
-
-    def _follow(
-        self, jobs: dict[str, JobRepair], selection: Selection, progress: RepairProgress, on_round: Callable[[], None]
-    ) -> None:
+        jobs = self._select(selection, progress)
         if jobs:
             self._audit(self._record(ALL_JOBS, "rerun")._replace(selection=selection.describe()))
         interval_s = MIN_POLL_INTERVAL_S
@@ -159,9 +142,9 @@ class LongRepair(Action):
             progress.remaining = sum(job.remaining for job in jobs.values())
             progress.waiting = self._count_waiting(jobs) if interval_s == MAX_POLL_INTERVAL_S else Counter()
             on_round()
-            self._store._wait_for_instances(interval_s)
+            self._store._wait_for_reruns(interval_s)
 
-    def _select(self, selection: Selection, progress: RepairProgress) -> dict[str, JobRepair]:
+    def _select(self, selection: Selection, progress: RepairProgress) -> dict[str, _JobRepair]:
         jobs = {}
         now_ms = self._now_ms()
         for names in batched(selection.candidates(self._store, self._timeout), JOBS_PER_QUERY):
@@ -169,15 +152,17 @@ class LongRepair(Action):
                 if not isinstance(state, JobState):
                     progress.errors.add(name, state)
                 elif selection.matches(state):
-                    jobs[name] = JobRepair(state, now_ms, progress)
+                    jobs[name] = _JobRepair(state, now_ms, progress)
         progress.matched = len(jobs)
         return jobs
 
-    def _refill(self, jobs: dict[str, JobRepair], progress: RepairProgress) -> None:
+    def _refill(self, jobs: dict[str, _JobRepair], progress: RepairProgress) -> None:
         """Refill each job's queue, and forget the jobs that are finished."""
 
         def plan(state: JobState, now_ms: int) -> Change | None:
-            return self._plan_refill(jobs[state.job], state, now_ms)
+            if run_requests.ended(state):  # Otherwise the lost list is up to date.
+                state = read_review(self._store, state, self._timeout).state
+            return jobs[state.job].plan(state, now_ms)
 
         for name, outcome in update_jobs(self._store, dict.fromkeys(jobs, plan), timeout=self._timeout).items():
             if isinstance(outcome, LeaselibError):
@@ -190,22 +175,6 @@ class LongRepair(Action):
                 if (cause := find_obstacle(state)) or lost_slots.has_unknown_slots(state):
                     progress.skipped[cause or "schedule"] += 1
 
-    def _plan_refill(self, job: JobRepair, state: JobState, now_ms: int) -> Change | None:
-        if run_requests.ended(state) or (job.failures_ms and state != job.state):  # Otherwise the lists are up to date.
-            review = read_review(self._store, state, self._timeout)
-            job.failures_ms.intersection_update(review.failed_slots_ms(now_ms))
-            state = review.state
-        return job.plan(state, now_ms)
-
-    def _count_waiting(self, jobs: dict[str, JobRepair]) -> Counter[str]:
-        fleet = Fleet(self._store.instances(timeout=self._timeout))
-        handler_pauses = read_handler_pauses(self._store, self._timeout)
-        now_ms = self._now_ms()
-        waiting: Counter[str] = Counter()
-        for job in jobs.values():
-            facts = job.state.facts
-            if is_paused(facts, handler_pauses.get(facts.handler or ""), now_ms):
-                waiting["pause"] += 1
-            elif not any(instance.alive for instance in fleet.with_job(job.state.metadata)):
-                waiting["instance"] += 1
-        return waiting
+    def _count_waiting(self, jobs: dict[str, _JobRepair]) -> Counter[str]:
+        fleet, now_ms = read_fleet(self._store, self._timeout), self._now_ms()
+        return Counter(filter(None, (find_wait(self._store, job.state, fleet, now_ms) for job in jobs.values())))

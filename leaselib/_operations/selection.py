@@ -22,8 +22,8 @@ class Selection:
     Attributes:
         handler: The handler of a stored job.
         prefix: The start of the name.
-        state: `failed` if the job counts as failed, `failures` if it has any kept failure, or `lost` if it has lost
-            slots.
+        state: `failed` if the job counts as failed, `failures` if it has any kept failure, `lost` if it has lost
+            slots, or `missing` for any of these.
         names: The candidates, if the caller knows them.
         where: A further condition. The state includes the newest run.
         label: What the audit log says about `names` and `where`.

@@ -9,6 +9,7 @@ from itertools import dropwhile, takewhile
 from typing import Any, Protocol, TypeVar
 
 from leaselib._model.enums import IndexName
+from leaselib._model.fleet import Fleet
 from leaselib._model.metadata import EntryKind, Pause, handler_pauses
 from leaselib._model.records import JobState
 from leaselib._model.requests import FindJobs, IndexedJob, ListEntries, Request
@@ -61,6 +62,8 @@ class Storage(Protocol):
     def _send_in_transaction(self, connection: Any, request: Request[T]) -> T: ...
 
     def _wait_for_instances(self, seconds: float) -> None: ...
+
+    def _wait_for_reruns(self, seconds: float) -> None: ...
 
 
 def send(store: Storage, requests: Sequence[Request[T]], timeout: float, connection: Any) -> list[T | StoreError]:
@@ -138,3 +141,16 @@ def names_with_prefix(store: Storage, index_name: IndexName, prefix: str, timeou
     names = (member.job for member in walk_index(store, FindJobs(index_name, min_ms=0, min_name=prefix), timeout))
     names_from_prefix = dropwhile(lambda name: name < prefix, names)  # A custom store may ignore `min_name`.
     return takewhile(lambda name: name.startswith(prefix), names_from_prefix)
+
+
+def read_fleet(store: Storage, timeout: float) -> Fleet:
+    """Read the instances and the pauses of handlers."""
+    return Fleet(store.instances(timeout=timeout), read_handler_pauses(store, timeout))
+
+
+def read_state(store: Storage, job: str, counted: int, timeout: float) -> JobState:
+    """Return one job's state, or raise its error."""
+    state = store.job_states([job], counted, timeout)[job]
+    if isinstance(state, StoreError):
+        raise state
+    return state

@@ -152,7 +152,7 @@ def _explain_loss(event: Event) -> str:
         subject = f"These {format_skip_count(event.count)} slots are"
     return (
         f"{subject} lost, because {_LOSS_CAUSES[str(event.reason)]}. Run "
-        f"{pronoun} with {suggest_command('rerun --lost', job)} or drop {pronoun} with "
+        f"{pronoun} with {suggest_command('rerun --missing', job)} or drop {pronoun} with "
         f"{suggest_command('dismiss', job)}."
     )
 

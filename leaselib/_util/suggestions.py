@@ -48,7 +48,7 @@ def invoked_as(invocation: Invocation) -> Iterator[None]:
 
 
 def suggest_command(command: str, *names: str, handler: str | None = None) -> str:
-    """Return a command in backticks, such as `leaselib rerun URL sync --lost` for ("rerun --lost", "sync").
+    """Return a command in backticks, such as `leaselib rerun URL sync --missing` for ("rerun --missing", "sync").
 
     Call this while building the message, not at import: the program and the URL depend on `invoked_as`.
 

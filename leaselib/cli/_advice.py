@@ -9,6 +9,7 @@ from leaselib._model.run_requests import slots_being_rerun
 from leaselib._monitoring.display import describe_failed_slots
 from leaselib._monitoring.failed_slots import FailedSlots
 from leaselib._operations.rerun_targets import read_review
+from leaselib._operations.storage import read_state
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.formatting import format_iso
 from leaselib._util.suggestions import suggest_command
@@ -24,7 +25,7 @@ def advise_on_failed_slots(job: str, *, is_only_job: bool = False, handler: str 
 
     A dismissal of all jobs could drop work that the output does not show, so it is never suggested.
     """
-    rerun = suggest_command("rerun --all-failures", *([job] if is_only_job else []), handler=handler)
+    rerun = suggest_command("rerun --missing", *([job] if is_only_job else []), handler=handler)
     dismiss = suggest_command("dismiss --all-failures", job)
     return f"Fix the cause, then use {rerun}. To drop all failed slots of one job instead, name it, as in {dismiss}."
 
@@ -53,9 +54,7 @@ def warn_after_extra_run(store: Store, job: str, timeout: float) -> None:
 
 
 def _describe_missing_slot(store: Store, job: str, timeout: float) -> str | None:
-    state = store.job_states([job], 0, timeout)[job]
-    if isinstance(state, StoreError):
-        raise state
+    state = read_state(store, job, 0, timeout)
     now_ms = to_ms(store.now(timeout=timeout))
     slot_ms = None if is_repaired_by_one_run(state) else read_review(store, state, timeout).latest_slot_ms(now_ms)
     if slot_ms is None:
@@ -65,5 +64,5 @@ def _describe_missing_slot(store: Store, job: str, timeout: float) -> str | None
         return f"Besides this extra run, a rerun of slot {slot} is queued or running."
     return (
         f"This is an extra run, and slot {slot} still needs a rerun. If this run has succeeded and done that slot's "
-        f"work, use {suggest_command('dismiss', job, slot)}, or the next repair repeats it."
+        f"work, use {suggest_command('dismiss', job, slot)}, or a repair may repeat it."
     )

@@ -31,18 +31,18 @@ class JobNames:
         if was_changed is not None and (self._keep_all or len(names) < MAX_LISTED_JOBS):
             names.append(job)
 
-    def print_changed(self, verb: str, result: BulkResult, suffix: str = "") -> None:
+    def print_changed(self, verb: str, result: BulkResult, suffix: str = "", *, json_has_names: bool = True) -> None:
         """Print a line such as `Paused sync.` for each changed job, or only the total if there are many."""
-        _print_names(verb, self.changed, result.changed, suffix)
+        _print_names(verb, self.changed, result.changed, suffix, json_has_names=json_has_names)
 
     def print_unchanged(self, verb: str, result: BulkResult) -> None:
         """Do the same for the jobs that needed no change."""
         _print_names(verb, self.unchanged, result.matched - result.changed, "")
 
 
-def _print_names(verb: str, names: list[str], total: int, suffix: str) -> None:
+def _print_names(verb: str, names: list[str], total: int, suffix: str, *, json_has_names: bool = True) -> None:
     if total > MAX_LISTED_JOBS:
-        print_text(f"{verb} {total:,} jobs{suffix}. Use --json to list them.")
+        print_text(f"{verb} {total:,} jobs{suffix}." + (" Use --json to list them." if json_has_names else ""))
         return
     for job in sorted(names):
         print_text(f"{verb} {job}{suffix}.")

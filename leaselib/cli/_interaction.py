@@ -49,6 +49,10 @@ class Progress:
         return self
 
     def __exit__(self, *exception: object) -> None:
+        self.clear()
+
+    def clear(self) -> None:
+        """Remove the text from a terminal, so that other output can follow."""
         if self._must_clear:
             print(_CLEAR_LINE, end="", file=sys.stderr, flush=True)
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Callable
 from datetime import datetime
 
 from leaselib._monitoring.display import describe_left_out, format_slot_count, pluralize
+from leaselib._monitoring.repair_report import AWAITED
 from leaselib._operations.long_repair import LongRepair, RepairProgress
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
@@ -17,51 +17,44 @@ from leaselib.cli._interaction import Progress
 from leaselib.cli._output import ExitCode, print_error, print_json, print_text
 from leaselib.stores import Store
 
-_AWAITED = {"pause": "the end of a pause", "instance": "an instance"}
-
 
 def follow_lost_slots(store: Store, selection: Selection, args: argparse.Namespace) -> ExitCode:
     """Rerun the selected jobs' lost slots, and return the command's exit code."""
+    result = RepairProgress()
     repair = LongRepair(store, actor=args.actor, reason=args.reason, timeout=args.timeout)
-    return follow_repair(repair.run, selection, RepairProgress(), args)
-
-
-def follow_repair(
-    run: Callable[[Selection, RepairProgress, Callable[[], None]], None],
-    selection: Selection,
-    result: RepairProgress,
-    args: argparse.Namespace,
-) -> ExitCode:
-    """Show the progress of a repair, and return the command's exit code."""
     try:
         with Progress() as progress:
-            run(selection, result, lambda: progress.show(_describe_progress(result)))
+            repair.run(selection, result, lambda: progress.show(_describe_progress(result)))
     except BaseException:
         print_error(f"Stopped with {_totals(result)}. Queued reruns still run. Repeat the command to continue.")
         if not args.json:
-            _print_overlaps(result)
+            print_overlaps(result.overlapped)
         raise
     if args.json:
         counts = {"matched": result.matched, "done": result.done, "failed": result.failed}
-        print_json(counts | {"overlapped": _overlaps(result), "skipped": result.skipped, "errors": result.errors.count})
+        print_json(
+            counts
+            | {"overlapped": slots_by_job(result.overlapped), "skipped": result.skipped, "errors": result.errors.count}
+        )
     elif not result.matched:
         print_text(describe_no_match(selection))
     else:
-        listed = "listed as lost" if selection.state == "lost" else "listed"
-        print_text(f"Reruns: {_totals(result)}." + (f" The failed slots stay {listed}." if result.failed else ""))
+        print_text(f"Reruns: {_totals(result)}." + (" The failed slots stay listed as lost." if result.failed else ""))
         for text in describe_left_out(result.skipped):
             print_text(text)
-        _print_overlaps(result)
+        print_overlaps(result.overlapped)
     code = report_errors(result.errors)
     return ExitCode.FAILURE if result.failed or result.skipped else code
 
 
-def _overlaps(result: RepairProgress) -> dict[str, list[datetime]]:
-    return {job: sorted(map(from_ms, slots_ms)) for job, slots_ms in result.overlapped.items() if slots_ms}
+def slots_by_job(slots_ms: dict[str, set[int]]) -> dict[str, list[datetime]]:
+    """Convert and sort each job's slots. Leave out the jobs without any."""
+    return {job: sorted(map(from_ms, own_ms)) for job, own_ms in slots_ms.items() if own_ms}
 
 
-def _print_overlaps(result: RepairProgress) -> None:
-    for job, slots in _overlaps(result).items():
+def print_overlaps(overlapped: dict[str, set[int]]) -> None:
+    """Print a command for each slot that was skipped during a repair."""
+    for job, slots in slots_by_job(overlapped).items():
         print_text(
             f"Job {job} skipped {pluralize(len(slots), 'current slot')} while its reruns were running. Skipped slots "
             "are not listed as lost. If you need them, rerun each by its time:"
@@ -75,5 +68,5 @@ def _totals(result: RepairProgress) -> str:
 
 
 def _describe_progress(result: RepairProgress) -> str:
-    waits = [f"{pluralize(count, 'job')} waiting for {_AWAITED[cause]}" for cause, count in result.waiting.items()]
+    waits = [f"{pluralize(count, 'job')} waiting for {AWAITED[cause]}" for cause, count in result.waiting.items()]
     return "; ".join([f"{_totals(result)}, {format_slot_count(result.remaining)} left", *waits])

@@ -13,6 +13,7 @@ from leaselib._model.records import JobState
 from leaselib._model.slots import is_waiting_one_off
 from leaselib._operations.manual_runs import ManualRuns
 from leaselib._operations.settling import describe_losses
+from leaselib._operations.storage import read_state
 from leaselib._process import signals
 from leaselib._runtime.failures import Failure
 from leaselib._runtime.single_run import SingleRunEngine, load_job
@@ -36,9 +37,7 @@ _REDUNDANT_EVENTS = ("success", "failed", "stopped")
 def run_here(scheduler: Scheduler, args: argparse.Namespace) -> ExitCode:
     """Run the job in the current thread, and return the command's exit code."""
     store = scheduler.store
-    state = store.job_states([args.job], 0, args.timeout)[args.job]
-    if isinstance(state, StoreError):
-        raise state
+    state = read_state(store, args.job, 0, args.timeout)
     job = load_job(scheduler._application, state)
     if job is None:
         raise _missing_job(store, state, args.timeout)
@@ -95,8 +94,8 @@ def _clear_the_way(store: Store, job: LoadedJob, args: argparse.Namespace) -> No
     if settlement is None or "lost" not in settlement.changes or job.options.covers_missed:
         return
     warning = (
-        f"Job {job.name!r} {describe_losses(settlement)} Run them with {suggest_command('rerun --lost', job.name)} or, "
-        f"if this run does their work, drop them with {suggest_command('dismiss', job.name)}."
+        f"Job {job.name!r} {describe_losses(settlement)} Run them with {suggest_command('rerun --missing', job.name)} "
+        f"or, if this run does their work, drop them with {suggest_command('dismiss', job.name)}."
     )
     print_warnings([warning, describe_dropped(settlement.dropped)] if settlement.dropped else [warning])
 

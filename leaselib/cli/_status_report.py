@@ -50,12 +50,15 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
     }
     if jobs := snapshot.jobs_with_failed_slots:
         others = " and other jobs" if len(jobs) > 1 else ""
-        fields["failed"] = f"slots of {jobs[0]}{others} still need a rerun. {advise_on_failed_slots(jobs[0])}"
+        advice = f"Fix the cause, then use {suggest_command('rerun --missing')}."
+        if any(job.name == jobs[0] for job in snapshot.jobs):  # Never suggest dismissing what the report omits.
+            advice = advise_on_failed_slots(jobs[0])
+        fields["failed"] = f"slots of {jobs[0]}{others} still need a rerun. {advice}"
     if snapshot.lost_slots.value:
         slots = snapshot.lost_slots.of("slot")
         fields["lost"] = (
             f"{slots} that nobody ran; see {suggest_command('status --lost')}, then use "
-            f"{suggest_command('rerun --lost')} or {suggest_command('dismiss --all')}"
+            f"{suggest_command('rerun --missing')} or {suggest_command('dismiss --all')}"
         )
     if snapshot.paused_handlers:
         fields["paused"] = f"handlers {', '.join(snapshot.paused_handlers):.500}"

@@ -37,7 +37,7 @@ class Snapshot(NamedTuple):
         has_more: Whether the limit has cut off the selection.
         search_incomplete: Whether the search gave up before it had examined every job.
         lost_slots: The number of lost slots.
-        jobs_with_failed_slots: Those of the selected jobs and of the jobs in code that have `JobView.failed_slots`.
+        jobs_with_failed_slots: The selected jobs, then the other jobs in code, that have `JobView.failed_slots`.
     """
 
     clock: ClockReading
@@ -120,8 +120,8 @@ def read_selection(store: Store, args: argparse.Namespace) -> Snapshot:
     counts = listing.counts()
     clock = read_clock(store, timeout)
     jobs = overview(store, page.names, instances, clock.now, timeout=timeout)
-    with_failed_slots = [job.name for job in jobs if job.failed_slots]
-    with_failed_slots += failed_slots_in_code(listing, except_jobs=set(page.names))
+    with_failed_slots = sorted(job.name for job in jobs if job.failed_slots)
+    with_failed_slots += sorted(failed_slots_in_code(listing, except_jobs=set(page.names)))
     return Snapshot(
         clock=clock,
         jobs=jobs,
@@ -131,7 +131,7 @@ def read_selection(store: Store, args: argparse.Namespace) -> Snapshot:
         search_incomplete=page.truncated,
         lost_slots=listing.count_lost_slots(),
         paused_handlers=tuple(sorted(listing.fleet.paused_handlers(listing.now_ms))),
-        jobs_with_failed_slots=tuple(sorted(with_failed_slots)),
+        jobs_with_failed_slots=tuple(with_failed_slots),
     )
 
 

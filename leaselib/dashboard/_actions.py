@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
 from leaselib._model.records import JobState
@@ -11,8 +11,11 @@ from leaselib._model.views import Run
 from leaselib._monitoring.display import describe_left_out, pluralize
 from leaselib._monitoring.failures import cause_key, read_failure
 from leaselib._monitoring.overview import overview
+from leaselib._monitoring.repair_report import describe_displaced, describe_result
 from leaselib._operations.bulk import BulkActions, BulkResult
 from leaselib._operations.dismissing import Dismissing
+from leaselib._operations.missing_work import RepairPlan, plan_repair
+from leaselib._operations.planned_repair import PlannedRepair
 from leaselib._operations.rescheduling import Rescheduling
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
@@ -28,6 +31,9 @@ PAUSE_HOURS = {"": "Until resumed", "1": "1 hour", "8": "8 hours", "24": "1 day"
 """The values and labels of the pause form's duration field."""
 RUN_WAIT_S = 10.0
 """How long "Run now" waits for an instance to start the run. Instances poll for requests several times meanwhile."""
+REPAIR_WAIT_S = 10.0
+"""How long a request follows a repair. It then queues what fits, so that the web server does not time it out."""
+REPAIR_SCOPE_FIELDS = ("handler", "cause", "q", "lost")
 HANDLER_PREFIX = "handler:"
 """An action on a handler is authorized for this prefix and the handler's name, in place of a job."""
 RERUN_PERMISSIONS = ("run", "rerun")
@@ -60,13 +66,14 @@ class Action:
     """An action's implementation and its texts.
 
     Attributes:
-        perform: Carries out the action. The user is taken to the page of a run that it returns, or shown a text.
+        perform: Carries out the action. The user is taken to the page of a run that it returns, or shown a text
+            or a plan to confirm.
         permissions: What `authorize` must allow. A policy that denies `run` or `purge` thus covers related actions.
         page: The page that shows the result, unless it is that of the job.
         is_bulk: Whether it changes many jobs. It is then authorized for `ALL_JOBS`, whichever job the form names.
     """
 
-    perform: Callable[[Store, Submission], Run | str | None]
+    perform: Callable[[Store, Submission], Run | RepairPlan | str | None]
     permissions: tuple[str, ...]
     title: str
     button: str
@@ -105,6 +112,37 @@ def _slot(form: Submission) -> datetime:
     return from_ms(slot_ms)
 
 
+def _repair(store: Store, form: Submission) -> RepairPlan | str:
+    return _plan_or_repair(store, form, Selection(names=[form.job], label=f"job {form.job}"))
+
+
+def _repair_all(store: Store, form: Submission) -> RepairPlan | str:
+    return _plan_or_repair(store, form, _listed_as_lost(form) if "lost" in form.fields else _failed_jobs(store, form))
+
+
+def _plan_or_repair(store: Store, form: Submission, selection: Selection) -> RepairPlan | str:
+    """Carry out the plan if it is the one that the user has confirmed. Otherwise return it."""
+    if selection.state != "lost" and not form.fields.get("cause"):
+        selection = replace(selection, state="missing")
+    plan = plan_repair(store, selection, DEFAULT_TIMEOUT_S)
+    if form.fields.get("plan") != plan.digest:
+        return plan
+    repair = PlannedRepair(store, plan, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S)
+    repair.run(REPAIR_WAIT_S)
+    result = repair.result
+    sentences = [describe_displaced(job, len(slots_ms)) for job, slots_ms in result.displaced.items()]
+    sentences += describe_result(result)
+    if result.queued or result.overlapped:
+        sentences.append("If a job has to skip a slot during a rerun, you can rerun that slot from its history.")
+    if result.errors.count:
+        _log.warning("A repair could not read or change some jobs. %s", " ".join(result.errors.messages))
+        sentences.append("Some jobs could not be read or changed. The server log names them.")
+    return " ".join(sentences)
+
+
+# No page offers the bulk reruns without a plan, but scripts and the pages of earlier releases submit them.
+
+
 def _rerun_lost(store: Store, form: Submission) -> str | None:
     return _queue_reruns(store, form, Selection(state="lost", names=[form.job], label=f"job {form.job}"))
 
@@ -114,7 +152,11 @@ def _rerun_failures(store: Store, form: Submission) -> str | None:
 
 
 def _rerun_failed(store: Store, form: Submission) -> str | None:
-    """Rerun the failed jobs that the user may rerun one by one, and that have the form's handler and cause, if any."""
+    return _queue_reruns(store, form, _failed_jobs(store, form))
+
+
+def _failed_jobs(store: Store, form: Submission) -> Selection:
+    """Select the failed jobs that the user may rerun one by one, and have the form's handler and cause, if any."""
     handler = form.fields.get("handler") or None
     key = form.fields.get("cause")
 
@@ -126,7 +168,7 @@ def _rerun_failed(store: Store, form: Submission) -> str | None:
 
     # The audit log is shown without `details` too, so it does not quote the error.
     label = "with one cause" if key else ""
-    return _queue_reruns(store, form, Selection(state="failed", handler=handler, where=is_selected, label=label))
+    return Selection(state="failed", handler=handler, where=is_selected, label=label)
 
 
 def _rerun_all_lost(store: Store, form: Submission) -> str | None:
@@ -305,6 +347,22 @@ ACTIONS = {
         title="Move to now",
         button="Move the one-off",
         confirmation="One-off moved to now.",
+    ),
+    "repair": Action(
+        perform=_repair,
+        permissions=RERUN_PERMISSIONS,
+        title="Rerun missing work",
+        button="Show the plan",
+        confirmation="Plan carried out.",
+    ),
+    "repair_all": Action(
+        perform=_repair_all,
+        permissions=RERUN_PERMISSIONS,
+        title="Rerun missing work",
+        button="Show the plan",
+        confirmation="Plan carried out.",
+        page="failures",
+        is_bulk=True,
     ),
     "rerun_lost": Action(
         perform=_rerun_lost,

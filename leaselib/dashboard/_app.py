@@ -12,6 +12,7 @@ from typing import Any, Literal
 from leaselib._model.views import Run
 from leaselib._monitoring.listing import JOB_FILTERS
 from leaselib._monitoring.views import JobView
+from leaselib._operations.missing_work import RepairPlan
 from leaselib._util import clock
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
@@ -32,6 +33,7 @@ from leaselib.dashboard._views.job import JobRuns, job_page
 from leaselib.dashboard._views.jobs import jobs_page
 from leaselib.dashboard._views.layout import Page, message_page, render_document
 from leaselib.dashboard._views.preview import preview_page
+from leaselib.dashboard._views.repair import plan_page
 from leaselib.dashboard._views.run import run_page
 from leaselib.dashboard._views.store import store_page
 from leaselib.dashboard._views.upcoming import upcoming_page
@@ -239,6 +241,9 @@ class Dashboard:
             result = ACTIONS[action].perform(self._store, submission)
         except (ActionRejectedError, ConfigurationError, RunRefusedError) as error:
             raise HttpError(HTTPStatus.CONFLICT, str(error), job_to_link) from error
+        if isinstance(result, RepairPlan):
+            now = self._queries.now()
+            return self._render(plan_page(result, submission, now, self._form_factory(request)(job)), now)
         self._queries = Queries(self._store)  # A cached count would hide what the action has done.
         if isinstance(result, str):
             return self._render(message_page(ACTIONS[action].title, result, job_to_link))

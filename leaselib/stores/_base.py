@@ -484,7 +484,8 @@ class Store:
     ) -> list[Run]:
         """Cancel a job's unfinished runs.
 
-        Their handlers are aborted with the reason `cancelled`. The runs end as `failed` and are not taken over.
+        Their handlers are aborted with the reason `cancelled`. The runs are not taken over. They end as `failed`,
+        unless a handler returns without having seen the abort.
 
         Args:
             job: The job's name.
@@ -686,6 +687,10 @@ class Store:
     def _wait_for_instances(self, seconds: float) -> None:
         """Give the instances time to act on a request. A simulated store runs them instead."""
         clock.sleep(seconds)
+
+    def _wait_for_reruns(self, seconds: float) -> None:
+        """Give the instances time to work through their queues. A simulated store also advances its clock."""
+        self._wait_for_instances(seconds)
 
     def _metadata(self, jobs: Iterable[str], timeout: float) -> dict[str, JobMetadata]:
         states = self.job_states(jobs, 0, timeout)

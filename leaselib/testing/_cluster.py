@@ -39,6 +39,10 @@ class SimulatedStore(MemoryStore):
     def _wait_for_instances(self, seconds: float) -> None:  # noqa: ARG002
         self._cluster.advance(0)
 
+    def _wait_for_reruns(self, seconds: float) -> None:
+        self._cluster.poll_stored_jobs()
+        self._cluster.advance(round(seconds * 1000))
+
     def execute(self, calls: Sequence[AnyRequest], timeout: float) -> list[RawResponse | StoreError]:
         """Execute a batch, and notify the instances of changed jobs, because they do not poll for changes."""
         responses = super().execute(calls, timeout)

@@ -43,6 +43,7 @@ class Application:
         self.reminders = {}
         self.is_broken = False
         self.jobs_to_cancel = set()
+        self.cancelled = set()
         self._failed_reports = 0
         self._contexts = {}
         self._stored = stored
@@ -66,6 +67,7 @@ class Application:
     def _call_service(self, ctx):
         if ctx.job in self.jobs_to_cancel:
             self.jobs_to_cancel.remove(ctx.job)
+            self.cancelled.add((ctx.job, ctx.slot))
             self.scheduler.store.cancel(ctx.job)
             ctx.sleep(20)
         if self.is_broken:
@@ -104,9 +106,11 @@ class Application:
 class Day:
     """What happens to the application, and what its operator does."""
 
+    application = Application
+
     def __init__(self, seed):
         self.random = random.Random(seed)
-        self.app = Application(stored=seed % 2 == 1)
+        self.app = self.application(stored=seed % 2 == 1)
         self._instance_count = self.random.choice([1, 2])
         self._runners = (f"instance-{number}" for number in itertools.count(1))
         self.simulation = Simulation(self.app.scheduler, instances=self._instance_count, raise_errors=False)
@@ -156,14 +160,17 @@ class Day:
             output = "".join(self.command("rerun", *shlex.split(words)) for words in dict.fromkeys(suggestions))
         return False
 
+    def steps(self):
+        common = [self.switch_service, self.new_reminder, self.extra_run, self.early_repair]
+        return [*common, *common, self.downtime, self.cancellation]
+
     def play(self):
         """Return what was done too often or not at all."""
         app = self.app
-        common = [self.switch_service, self.new_reminder, self.extra_run, self.early_repair]
         with self.simulation as simulation:
             app.put_recurring_jobs()
             simulation.advance(seconds=70)
-            for step in self.random.choices([*common, *common, self.downtime, self.cancellation], k=STEPS):
+            for step in self.random.choices(self.steps(), k=STEPS):
                 step()
                 simulation.advance(seconds=self.random.choice([0, 1, 7, 45, 200]))
             app.is_broken = False
@@ -175,10 +182,14 @@ class Day:
             has_ended &= self.follow_advice()
             problems = self._count_work() | {
                 "advice without end": not has_ended,
-                "several extra runs repeated": self._extra_reports() > extra_reports + 1,
-                "still failed": [job.name for job in overview(simulation.store) if job.failed or job.lost],
+                "extra run repeated": self._extra_reports() > extra_reports,
+                "still failed": {job.name for job in overview(simulation.store) if job.failed or job.lost}
+                - self._cancelled_reminders(),
             }
         return {problem: details for problem, details in problems.items() if details}
+
+    def _cancelled_reminders(self):
+        return {job for job, _ in self.app.cancelled if job in self.app.reminders}
 
     def _extra_reports(self):
         return sum(count for slot, count in self.app.reports.items() if Every(INTERVAL).latest(slot) != slot)
@@ -187,15 +198,17 @@ class Day:
         app = self.app
         first = min(app.reports)
         slots = [first + number * INTERVAL for number in range((self.simulation.now - first) // INTERVAL)]
+        cancelled = {slot for job, slot in app.cancelled if job == "report"}
         skips = [event for event in self.simulation.events if (event.job, event.reason) == ("report", "overlap")]
         return {
             "report repeated": [slot for slot, count in app.reports.items() if count > 1],
-            "report missing": set(slots) - set(app.reports) - {event.slot for event in skips},
+            "report missing": set(slots) - set(app.reports) - {event.slot for event in skips} - cancelled,
             "period repeated": [new for old, new in itertools.pairwise(app.periods) if not new[0] or new[0] < old[1]],
             "period missing": app.periods[-1][1] < slots[-1]
             or [new for old, new in itertools.pairwise(app.periods) if new[0] and new[0] > old[1]],
             "reminder repeated": [name for name, count in app.reminders.items() if count > 1],
-            "reminder missing": [name for name, count in app.reminders.items() if count == 0],
+            "reminder missing": {name for name, count in app.reminders.items() if count == 0}
+            - self._cancelled_reminders(),
         }
 
 

@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from tests.simulation import bad_day
+from tests.simulation.planned_day import PlannedDay
 from tests.support.programs import PROJECT_ROOT
 from tests.support.releases import extract_release
 
@@ -15,6 +16,28 @@ from tests.support.releases import extract_release
 @pytest.mark.parametrize("seed", range(20))
 def test_all_work_is_done_once(seed):
     assert bad_day.Day(seed).play() == {}
+
+
+@pytest.mark.long_except(seed=[0, 1])
+@pytest.mark.extended
+@pytest.mark.parametrize("seed", range(20))
+def test_each_call_is_in_the_plan_and_a_second_repair_makes_none(seed):
+    assert PlannedDay(seed).play() == {}
+
+
+@pytest.mark.long
+@pytest.mark.system
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("backend", ["sqlite", "redis", "postgres"])
+def test_planned_repairs_on_each_store(new_store, effort):
+    seen = set()
+    for seed in range(4 * effort):
+        day = PlannedDay(seed)
+        with day.on_store(*new_store()) as store:
+            assert day.play() == {}, f"seed {seed}"
+            assert store.runs("report")
+        seen.update(+day.seen)
+    assert seen >= {"late return", "interrupted extra run", "two repairs", "displaced", "no-context", "succeeded-since"}
 
 
 @pytest.mark.long
@@ -56,4 +79,4 @@ def test_log_suggests_a_rerun_only_for_the_job_that_needs_one(seed, caplog):
         day.downtime()
         simulation.advance(seconds=1)
     messages = {record.job: record.getMessage() for record in caplog.records if getattr(record, "event", "") == "skip"}
-    assert {job: "--lost" in text for job, text in messages.items()} == {"report": True, "export": False}
+    assert {job: "--missing" in text for job, text in messages.items()} == {"report": True, "export": False}

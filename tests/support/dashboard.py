@@ -86,6 +86,11 @@ def hidden_fields(markup, action):
     return dict(re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)">', form))
 
 
+def confirm_plan(app, plan):
+    """Submit the form on a page that shows the plan of a repair."""
+    return fetch(app, "/act", dict(plan.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)">')))
+
+
 def allow_all(environ, action, job):
     """Authorize every action for the user in the X-User header, or else for "ann"."""
     return environ.get("HTTP_X_USER", "ann")

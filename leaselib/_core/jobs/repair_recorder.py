@@ -90,11 +90,12 @@ class RepairRecorder:
         own = [run for run in self._own_reruns if run.job == job.name and run.slot_ms in ended_ms]
         review = repairs.review(state, [own, *responses], custom=job.schedule)
         after = review.state
+        has_more = bool(after.facts.lost or review.open_failures)
 
         def on_response(updated: bool, now_ms: int) -> None:
             if not updated:
                 self._look_for_ended_reruns(job)
-            elif after.facts.lost and not after.facts.run_requests and not self._shard.stopping:
+            elif has_more and not after.facts.run_requests and not self._shard.stopping:
                 self._shard.reload_timers.push(job.name, now_ms + REFILL_CHECK_MS)
 
         if review.changes:
@@ -133,6 +134,5 @@ class RepairRecorder:
         self._shard.outbox.send(Query(GetJobStates((job.name,), counted=1), on_response))
 
     def _update(self, state: JobState, changes: dict[str, object], on_response: Callable[[bool, int], None]) -> None:
-        expected = state.facts.expected(*(key for key in changes if key != "lost"))  # `lost_at` stands for that list.
-        update = UpdateJobMetadata.of(state.job, changes, expected)
+        update = UpdateJobMetadata.of(state.job, changes, repairs.guard(state, changes))
         self._shard.outbox.send(Query(update, on_response, uses_metadata_table=True))

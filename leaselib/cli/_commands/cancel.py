@@ -1,6 +1,7 @@
 """Cancel a running job.
 
-The handler is signalled to stop at its next heartbeat. The run ends as failed, and no other instance takes it over.
+The handler is signalled to stop at its next heartbeat. The run fails, unless the handler returns without having
+seen that signal. No other instance takes it over.
 
 Exit codes: 0 on success, even if the job was not running; 1 if SLOT has no unfinished run, the store is unavailable or
 read-only, or the job is unknown.
@@ -47,7 +48,7 @@ def run(args: argparse.Namespace) -> ExitCode:
     else:
         for run in cancelled:
             print_text(f"Cancelled {run.job} (slot {format_time(run.slot, now)}) on {run.runner}.")
-        example = suggest_command("dismiss", cancelled[0].job, format_iso(cancelled[0].slot))
+        example = suggest_command("rerun", cancelled[0].job, format_iso(cancelled[0].slot))
         print_warnings([f"{CANCEL_WARNING} For example, use {example}."])
     return ExitCode.SUCCESS
 

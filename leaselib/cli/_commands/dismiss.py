@@ -98,12 +98,10 @@ def _dismiss_many(store: Store, args: argparse.Namespace, selection: Selection) 
         result = bulk.dismiss(selection)
     if args.json:
         print_json({"jobs": result.changed, "errors": result.errors.count})
+    elif result.changed:
+        names.print_changed(f"Dismissed the {_noun(args)}s of", result, json_has_names=False)
     elif result.matched:
-        print_text(f"Dismissed the {_noun(args)}s of {pluralize(result.changed, 'job')}.")
-        for job in sorted(names.changed):
-            print_text(f"  {job}")
-        if unnamed := result.changed - len(names.changed):
-            print_text(f"  and {unnamed:,} more")
+        print_text(f"No selected job has {_noun(args)}s.")
     else:
         print_text(describe_no_match(selection))
     return report_errors(result.errors)

@@ -2,7 +2,7 @@
 
 Errors that differ only in numbers, addresses or quoted values form one group, and a * marks what differs. Each HTTP
 status has its own group. QUEUED counts the jobs that wait for a rerun. To rerun a group, pass its error or a part of it
-to `leaselib rerun --error`.
+to `leaselib rerun --missing --error`.
 
 Below the table are the jobs in code whose failed slots still need a rerun, even if a later run has succeeded.
 
@@ -60,7 +60,7 @@ def run(args: argparse.Namespace) -> ExitCode:
     if omitted:
         print_text(f"{omitted:,} more not shown. Increase --limit to see all.")
     if report.capped:
-        rerun = suggest_command("rerun --failed")
+        rerun = suggest_command("rerun --missing")
         print_text(f"This covers the first {report.examined:,} of {total} failed jobs. {rerun} covers all.")
     to_rerun = [group.jobs[0] for group in report.groups if group.handler and group.queued < len(group.jobs)]
     print_failed_slots(failed_slots, to_rerun, args.handler)

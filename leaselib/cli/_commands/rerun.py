@@ -1,4 +1,9 @@
-"""Run a job again for an earlier slot, or queue reruns of many jobs.
+"""Repair the failed and lost slots, or run a job again for one slot.
+
+With --missing, the command prints a plan with a row for each job or handler, asks on a terminal unless you pass --yes,
+and waits for the outcomes. JOB, --handler, --prefix and --error narrow the plan. It leaves out extra runs and cancelled
+runs, calls a function without ctx at most once, and leaves a job after three failures in a row. For a paused job, a job
+without an instance, or with --detach, it queues up to 40 reruns and does not wait. It is safe to interrupt and repeat.
 
 The handler receives the original scheduled time as `ctx.slot`. The original run stays unchanged, and
 `leaselib runs URL JOB SLOT` shows the link between the two. Ctrl-C stops waiting but does not cancel the run.
@@ -6,7 +11,7 @@ The handler receives the original scheduled time as `ctx.slot`. The original run
 A job with covers_missed=True gets one extra run instead, which does all of its missing work. Only the last try
 of a one-off is rerun, and only if no further try is waiting.
 
-With --failed, --all-failures, --lost, --handler, --prefix or --error, the command queues the reruns in the store and
+With --failed, --all-failures, --lost or only a selector, the command shows no plan. It queues a rerun for each slot and
 exits. A job's reruns start oldest first as workers become free, also after a restart, but not while the job or its
 handler is paused. Repeating the command does not queue a slot twice, nor one that has succeeded. Unless a recurring
 job has overlap="allow", it skips the slots that come due while one of its reruns is running. The command warns about
@@ -17,8 +22,8 @@ safe to interrupt and repeat that command. A slot whose rerun fails stays listed
 slots that were skipped meanwhile.
 
 Exit codes: 0 if the reruns were queued, or the rerun succeeded or, with --detach, is running; 1 if it failed or did not
-start in time, if --follow could not repair a slot, if SLOT is not a past slot of the job, if the store is unavailable
-or read-only, if the job is unknown, or if you declined.
+start in time, if --missing or --follow could not repair or queue a slot, if SLOT is not a past slot of the job, if the
+store is unavailable or read-only, if the job is unknown, or if you declined.
 """
 
 from __future__ import annotations
@@ -32,7 +37,6 @@ from leaselib._monitoring.failed_slots import failed_slots_in_code
 from leaselib._monitoring.failures import has_error, read_failure
 from leaselib._monitoring.listing import JobListing
 from leaselib._operations.bulk import BulkResult
-from leaselib._operations.queued_reruns import INCREMENTAL_WARNING, OVERLAP_WARNING
 from leaselib._operations.selection import Selection
 from leaselib._util.formatting import format_time
 from leaselib.cli import _arguments
@@ -47,12 +51,28 @@ from leaselib.cli._store import open_existing_store, require_job
 from leaselib.errors import ConfigurationError
 from leaselib.stores import Store
 
+OVERLAP_WARNING = (
+    'Unless a recurring job has overlap="allow", it skips the slots that come due while one of its reruns is running. '
+    "The history shows those slots as skipped, not as lost."
+)
+INCREMENTAL_WARNING = (
+    "Each slot gets its own run, unless the job has covers_missed=True. That repeats the work of an incremental job. "
+    "Use --missing instead to see a plan first."
+)
+
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     _arguments.add_store(parser)
     parser.add_argument("job", metavar="JOB", nargs="?", help="The job name.")
     _arguments.add_slot(parser, default="the latest failed or lost slot that still needs a rerun")
     states = parser.add_mutually_exclusive_group()
+    states.add_argument(
+        "--missing",
+        dest="state",
+        action="store_const",
+        const="missing",
+        help="Show a plan for all failed and lost slots, ask, and wait until it has been carried out.",
+    )
     states.add_argument(
         "--failed",
         dest="state",
@@ -69,13 +89,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     states.add_argument(
         "--lost", dest="state", action="store_const", const="lost", help="Queue a rerun of each slot that nobody ran."
-    )
-    states.add_argument(
-        "--missing",
-        dest="state",
-        action="store_const",
-        const="missing",
-        help="Show a plan for all failed and lost slots, ask, and wait until it has been carried out.",
     )
     parser.add_argument("--dry-run", action="store_true", help="With --missing, only show the plan.")
     parser.add_argument(
@@ -96,6 +109,10 @@ def run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store:
         if args.job is not None:
             require_job(store, args.job, args.timeout)
+        if selection is not None and args.error is not None:
+            selection = replace(
+                selection, where=lambda job: has_error(read_failure(store, job, args.timeout), args.error)
+            )
         if selection is not None and selection.state == "missing":
             return repair_missing_work(store, selection, args)
         if selection is not None:
@@ -112,8 +129,6 @@ def run(args: argparse.Namespace) -> ExitCode:
 
 
 def _queue_reruns(store: Store, selection: Selection, args: argparse.Namespace) -> ExitCode:
-    if args.error is not None:
-        selection = replace(selection, where=lambda job: has_error(read_failure(store, job, args.timeout), args.error))
     listing = JobListing(store, None, args.timeout)
     if warnings := _find_warnings(listing, selection):
         print_warnings(warnings)
@@ -129,7 +144,7 @@ def _queue_reruns(store: Store, selection: Selection, args: argparse.Namespace) 
     if selection == Selection(state="failed") and not args.json:
         print_failed_slots(failed_slots_in_code(listing))
     elif selection.state == "failed" and not result.matched and not args.json:
-        print_text("To rerun the failed slots of a job that has succeeded since, use --all-failures instead.")
+        print_text("To rerun the failed slots of a job that has succeeded since, use --missing instead.")
     if result.runs and not listing.fleet.running:
         print_warnings(["No instance is running. The reruns wait until one starts."])
     return report_errors(result.errors)
@@ -148,27 +163,26 @@ def _find_warnings(listing: JobListing, selection: Selection) -> list[str]:
 
 def _read_selection(args: argparse.Namespace) -> Selection | None:
     """Return the jobs whose reruns are to be queued, or None for a single rerun that the command waits for."""
-    if args.follow and (args.state != "lost" or args.detach):
-        raise ConfigurationError("--follow needs --lost, and cannot be combined with --detach.")
+    if args.follow and (args.state not in ("lost", "missing") or args.detach):
+        raise ConfigurationError("--follow needs --lost or --missing, and cannot be combined with --detach.")
     if args.dry_run and args.state != "missing":
         raise ConfigurationError("--dry-run needs --missing.")
-    if args.state == "missing" and (args.json or args.detach):
-        raise ConfigurationError("--missing cannot be combined with --json or --detach.")
     selection = read_selectors(args)
     if selection is None and args.state is None and args.error is None:
         if args.job is None:
-            raise ConfigurationError("Give JOB, or select jobs with --failed, --lost, --handler, --prefix or --error.")
+            raise ConfigurationError("Give JOB, or use --missing to repair the failed and lost slots of all jobs.")
         return None
     if args.slot is not None:
         raise ConfigurationError(
-            "SLOT selects one run, so it cannot be combined with --failed, --all-failures, --lost or --error."
+            "SLOT selects one run, so it cannot be combined with --missing, --failed, --all-failures, --lost or "
+            "--error."
         )
     selection = replace(selection or Selection(), state=args.state or "failed")
     if args.job is not None:
         selection = replace(selection, names=[args.job], label=f"job {args.job}")
     if args.error is None:
         return selection
-    if selection.state != "failed" or not args.error.strip():
+    if selection.state not in ("failed", "missing") or not args.error.strip():
         raise ConfigurationError("--error needs some text, and cannot be combined with --lost or --all-failures.")
     label = ", ".join(filter(None, (selection.label, f"error {args.error!r:.100}")))
     return replace(selection, label=label)

@@ -85,7 +85,7 @@ def run(args: argparse.Namespace) -> ExitCode:
 def _gap_hint(job: JobView, gap: Gap) -> str:
     hint = f"To run a slot that has no run, name it, as in {suggest_command('rerun', job.name, format_iso(gap.last))}."
     if job.lost:
-        rerun, dismiss = suggest_command("rerun --lost", job.name), suggest_command("dismiss", job.name)
+        rerun, dismiss = suggest_command("rerun --missing", job.name), suggest_command("dismiss", job.name)
         hint += f" For all lost slots, use {rerun} or {dismiss}."
     return hint
 

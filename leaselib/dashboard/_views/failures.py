@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from leaselib._monitoring.display import UNLISTED_FAILURES, pluralize
+from leaselib._monitoring.display import UNLISTED_FAILURES, format_failed_count, pluralize
 from leaselib._monitoring.failed_slots import FailedSlots
 from leaselib._monitoring.failures import FailureGroup, FailureReport
-from leaselib._operations.queued_reruns import OVERLAP_WARNING
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._views.components import Row, heading, job_link, note, relative_time, table, with_actions
 from leaselib.dashboard._views.forms import Forms, hidden, toolbar
@@ -16,7 +15,6 @@ from leaselib.dashboard._views.layout import Page
 COLUMNS = ("Error", "Handler", "Jobs", "Last failure")
 MAX_GROUPS = 100
 MAX_NAMED_JOBS = 3
-RERUN_NOTE = f"The reruns are queued and take turns with other jobs. {OVERLAP_WARNING}"
 
 
 def failures_page(
@@ -26,8 +24,8 @@ def failures_page(
     groups = [group for group in report.groups if not handler or group.handler == handler]
     total = sum(len(group.jobs) for group in groups)
     rows = [_row(group, now, forms, details=details) for group in groups[:MAX_GROUPS]]
-    scope = note(f"This covers every failed job{' of this handler' if handler else ''}. {RERUN_NOTE}")
-    rerun_all = forms.form("rerun_failed", scope, hidden("handler", handler), title="Rerun all failed jobs")
+    scope = note(f"This covers the failed and lost slots of every job{' of this handler' if handler else ''}.")
+    rerun_all = forms.form("repair_all", scope, hidden("handler", handler))
     capped = f"Only the first {report.examined:,} failed jobs were examined. A rerun also covers the others."
     empty = "No job's latest run has failed." if failed_slots else "No failed jobs found."
     content = join(
@@ -35,7 +33,7 @@ def failures_page(
             join("Failures of ", element("bdi", handler)) if handler else "Failures",
             count=f"{'at least ' if report.capped else ''}{pluralize(total, 'job')}",
         ),
-        toolbar(rerun_all) if rows or report.capped else None,
+        toolbar(rerun_all) if rows or failed_slots or report.capped else None,
         table("Failures", with_actions(COLUMNS, rows), rows, "failures", empty),
         note(f"Showing the {MAX_GROUPS} most common of {len(groups):,} causes.") if len(groups) > MAX_GROUPS else None,
         note(capped) if report.capped else None,
@@ -47,7 +45,7 @@ def failures_page(
 
 def _failed_slots(failed_slots: FailedSlots, now: datetime) -> Html:
     rows = [
-        Row(job, [job_link(job), f"{len(slots):,}", relative_time(slots[-1], now)])
+        Row(job, [job_link(job), format_failed_count(slots), relative_time(slots[-1], now)])
         for job, slots in failed_slots.items()
     ]
     return join(
@@ -63,12 +61,14 @@ def _row(group: FailureGroup, now: datetime, forms: Forms, *, details: bool) -> 
     more = element("li", f"and {others:,} more", class_="muted") if others else None
     error = element("samp", group.error) if details else "This dashboard hides errors."
     queued = element("small", f"{group.queued:,} queued for a rerun") if group.queued else None
-    scope = note(f"This covers every job that has failed with this cause. {RERUN_NOTE}")
+    scope = note("This covers every job that has failed with this cause.")
     cells = [
         join(error, element("ul", *links, more, class_="slots")),
         element("span", "in code", class_="muted") if group.handler is None else element("bdi", group.handler),
         join(f"{len(group.jobs):,}", queued),
         relative_time(group.latest, now),
-        forms.form("rerun_failed", scope, hidden("handler", group.handler or ""), hidden("cause", group.key)),
+        forms.form(
+            "repair_all", scope, hidden("handler", group.handler or ""), hidden("cause", group.key), title="Rerun all"
+        ),
     ]
     return Row(group.key, cells)

@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from leaselib._model.records import CANCELLED_PREFIX
 from leaselib._model.slots import read_schedule
 from leaselib._model.views import Run
-from leaselib._monitoring.display import CANCEL_WARNING, format_slot_count, pluralize
+from leaselib._monitoring.display import CANCEL_WARNING
 from leaselib._monitoring.gaps import Gap
 from leaselib._monitoring.views import JobView
-from leaselib._operations.queued_reruns import INCREMENTAL_WARNING, OVERLAP_WARNING
 from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_iso
 from leaselib.dashboard._actions import ACTIONS, PAUSE_HOURS
@@ -27,7 +27,6 @@ TIME_LABEL = "New time, such as “in 2h” or “tomorrow 09:00 Europe/Paris”
 RESET_HINT = "Leave empty to use the schedule in code."
 NO_REPAIR_NOTE = "This is an extra run. It repairs no failed or lost slot, so rerun those instead."
 REPETITION_NOTE = "This slot is not listed as failed. If its work has been done, a rerun repeats it."
-RERUN_NOTE = f"{OVERLAP_WARNING} {INCREMENTAL_WARNING}"
 DISMISS_NOTE = "The slots do not run, and are no longer listed. Reruns that are already queued still run."
 EXTRA_RUN_NOTE = "This is an extra run: the one-off will still run at its time. To run it only once, use “Move to now”."
 
@@ -100,20 +99,16 @@ class JobForms(Forms):
             fields = hidden("slot", to_ms(max(missing))), hidden("if_needed", 1)
             button = element("button", "Start 1 run")
             return [self.form("rerun", *fields, title="Rerun (1 run)", button=button) or self.form("run")]
-        failed = pluralize(len(job.failed_slots), "failed slot")
-        lost = format_slot_count(sum(lost.count for lost in job.lost), "lost slot")
-        return [
-            self.form("run", note(NO_REPAIR_NOTE) if missing else None),
-            self.form("rerun_failures", note(RERUN_NOTE), title=f"Rerun {failed}") if job.failed_slots else None,
-            self.form("rerun_lost", note(RERUN_NOTE), title=f"Rerun {lost}") if job.lost else None,
-        ]
+        return [self.form("run", note(NO_REPAIR_NOTE)), self.form("repair")] if missing else [self.form("run")]
 
     def run_toolbar(self, run: Run) -> Html | None:
         """Return the forms that apply to a finished run."""
         job = self.job
         needs_rerun = (run.rerun_of or run.slot) in job.failed_slots
         is_replaced_try = _is_one_off(job) and run.status != "success" and not needs_rerun
-        if job.removed or is_replaced_try:
+        is_last_try = job.last is not None and job.last.slot == run.slot and not job.waiting_one_off
+        is_cancelled_try = is_last_try and (run.error or "").startswith(CANCELLED_PREFIX)
+        if job.removed or (is_replaced_try and not is_cancelled_try):
             return None
         slot = hidden("slot", to_ms(run.slot))
         dismiss = self.form("dismiss_failure", slot, note(DISMISS_NOTE)) if needs_rerun else None

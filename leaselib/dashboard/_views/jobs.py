@@ -34,7 +34,7 @@ from leaselib.dashboard._views.components import (
     table,
     worker_summary,
 )
-from leaselib.dashboard._views.forms import DISMISS_NOTE, RERUN_NOTE, Forms, hidden, toolbar
+from leaselib.dashboard._views.forms import DISMISS_NOTE, Forms, hidden, toolbar
 from leaselib.dashboard._views.layout import Page
 
 COLUMNS = ("Job", "State", "Next run", "Recent runs", "Success rate", "Runner")
@@ -81,7 +81,7 @@ def _lost_slot_actions(listing: JobList, forms: Forms) -> Html | None:
     return join(
         element("p", total, data_key="lost"),
         toolbar(
-            forms.form("rerun_all_lost", scope, note(RERUN_NOTE)),
+            forms.form("repair_all", scope, hidden("lost", 1)),
             forms.form("dismiss_all", scope, note(DISMISS_NOTE)),
         ),
     )

@@ -33,7 +33,9 @@ def preview_page(preview: SchedulePreview, submission: Submission, now: datetime
     if preview.was_one_off and not preview.is_one_off:
         warning = alert("kind", "This job was to run once. After this change it repeats.")
     elif preview.is_one_off and not preview.was_one_off:
-        warning = alert("kind", "After this change the job runs once and no longer repeats.")
+        warning = alert(
+            "kind", "After this change the job runs once and no longer repeats. Repair any failed slots first."
+        )
     form = forms.bare_form("reschedule", hidden("schedule", "" if is_reset else preview.new), reason=submission.reason)
     content = join(
         heading(join("Change the schedule of ", job_link(submission.job))),

@@ -26,7 +26,7 @@ def test_commands_point_to_failed_slots_but_not_to_covered_ones(cli, db, slots, 
     name, *arguments = command.split()
     result = cli(name, db.url, *arguments)
     assert (result.code, result.out.count("2 failed slots still need a rerun")) == (0, 1)
-    assert result.out.count("--all-failures`") == 2
+    assert result.out.count("--missing`") == result.out.count("--all-failures`") == 1
 
 
 def test_queued_reruns_are_not_suggested_again(cli, db, slots):
@@ -53,7 +53,7 @@ def test_failures_of_a_handler_suggest_a_repair_of_only_its_jobs(cli, db, slots,
     db.store.put_job("mail:1", handler, At(db.store.now()))
     run(db.store, "mail:1", "failed")
     output = cli("failures", db.url, f"--handler={handler}").out
-    assert cli(*suggested("rerun", output)).out == "Queued 1 rerun of 1 job.\n"
+    assert [row["job"] for row in cli(*suggested("rerun", output), "--json").json()["plan"]] == ["mail:1"]
 
 
 @pytest.mark.parametrize("command", ["status", "status report", "failures", "failures --handler mail"])
@@ -65,8 +65,15 @@ def test_suggested_dismissal_drops_the_work_of_only_one_job(cli, db, slots, comm
     assert cli(*suggested("dismiss", cli(name, db.url, *arguments).out)).code == 0
     remaining = [job.name for job in overview(db.store) if job.failed_slots]
     assert len(remaining) == 2
-    _total, *names = cli("dismiss", db.url, "--all-failures").out.splitlines()
-    assert [name.strip() for name in names] == remaining
+    lines = cli("dismiss", db.url, "--all-failures").out.splitlines()
+    assert lines == [f"Dismissed the failed slots of {job}." for job in remaining]
+
+
+def test_status_of_one_job_suggests_no_dismissal_of_another(cli, db, slots):
+    db.store.put_job("welcome", "mail", At(db.store.now()))
+    assert "leaselib dismiss" not in cli("status", db.url, "welcome").out
+    run(db.store, "welcome", "failed")
+    assert "welcome" in suggested("dismiss", cli("status", db.url, "welcome").out)
 
 
 def test_failures_points_to_the_failed_slots_of_a_stored_job_that_has_recovered(cli, db):
@@ -77,13 +84,13 @@ def test_failures_points_to_the_failed_slots_of_a_stored_job_that_has_recovered(
     assert "1 failed slot still needs a rerun" in cli(*suggested("status", cli("failures", db.url).out)).out
 
 
-def test_cancel_says_how_to_keep_a_repair_from_repeating_the_run(cli, db):
+def test_cancel_says_how_to_repeat_the_run_that_a_repair_leaves_out(cli, db):
     db.add_instance("api-1", {"sync": {"schedule": "every 1 h"}})
     slot = db.add_run("sync", "running")
     warning = cli("cancel", db.url, "sync").err
-    assert db.store.finish("sync", slot, "secret-token-1", "failed", error="cancelled")
-    assert overview(db.store)[0].failed_slots == (slot,)
-    assert cli(*suggested("dismiss", warning)).code == 0
+    assert db.store.finish("sync", slot, "secret-token-1", "failed", error=db.store.get("sync", slot).error)
+    assert overview(db.store)[0].failed_slots == ()
+    assert suggested("rerun", warning)[-2:] == ["sync", format_iso(slot)]
     assert cli("rerun", db.url, "--all-failures", "--json").json()["queued"] == 0
 
 

@@ -73,7 +73,7 @@ def test_runs_shows_each_gap_in_its_place(cli, db):
         f"skipped 2 slots from {shown[1]} to {shown[2]}: the previous run was still running",
         shown[0],
     ]
-    assert f"`leaselib rerun {db.url} sync --lost`" in hint
+    assert f"`leaselib rerun {db.url} sync --missing`" in hint
     for limit, kinds in (("20", ["lost", "skipped", "overlap"]), ("2", ["lost", "skipped"]), ("1", ["lost"])):
         assert [gap["kind"] for gap in cli("runs", db.url, "sync", "--json", "--limit", limit).json()["gaps"]] == kinds
 

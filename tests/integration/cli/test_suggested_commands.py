@@ -108,7 +108,7 @@ def test_commands_in_the_log_work_in_another_directory(cli, tmp_path, monkeypatc
         until(lambda: "slots are lost" in caplog.text, "the warning")
     monkeypatch.chdir(tmp_path.parent)
     rerun, dismiss = (cli(*shlex.split(command)[1:]) for command in suggested(caplog.text))
-    assert "Queued 3 reruns" in rerun.out
+    assert "3 lost" in rerun.out
     assert dismiss.code == 0
 
 

@@ -23,7 +23,7 @@ def test_failed_slots_stay_in_view_until_they_are_dismissed(store, url):
     app = dashboard(store, authorize=allow_all)
     assert "still need a rerun" in fetch(app, url).text
     page = fetch(app, "/job?name=sync")
-    assert "Rerun 2 failed slots" in page.text
+    assert "Rerun missing work" in page.text
     assert [fetch(app, "/act", hidden_fields(page.body, "dismiss_failures")).status for _ in range(2)] == [303, 409]
     assert "still need" not in fetch(app, url).text
 
@@ -45,3 +45,10 @@ def test_failed_one_off_has_one_repair_button_that_repeats_no_success(store):
     assert page.findall(r"<summary>(R\w*un[^<]*)") == ["Rerun (1 run)"]
     run(store, "mail", slot_ms=to_ms(store.now()), reason="manual", sets_due=False)
     assert "needs no rerun any more" in fetch(app, "/act", hidden_fields(page.body, "rerun")).text
+
+
+def test_cancelled_one_off_can_be_rerun_from_its_run():
+    store = SampleStore()
+    store.add_failed_one_off("mail", "cancelled by ann")
+    url = f"/run?job=mail&slot={to_ms(store.runs('mail')[0].slot)}"
+    assert "act rerun" in fetch(dashboard(store, authorize=allow_all), url).body

@@ -9,7 +9,7 @@ from leaselib import Every, Scheduler, overview
 from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_iso
 from leaselib.dashboard import dashboard
-from tests.support.dashboard import allow_all, fetch, hidden_fields
+from tests.support.dashboard import allow_all, confirm_plan, fetch, hidden_fields
 from tests.support.fast_polling import override_timing
 from tests.support.job_records import HOUR, START, Records
 from tests.support.stored_runs import queued_slots, run
@@ -34,11 +34,22 @@ def repaired(store):
     return [job.name for job in overview(store) if job.queued_reruns == 3 or not job.lost]
 
 
-def test_list_counts_jobs_and_slots_and_warns_before_a_rerun(store):
+def test_list_counts_jobs_and_slots(store):
     text = fetch(dashboard(store, authorize=allow_all), "/?filter=lost").text
     assert "With lost slots 3" in text
     assert "9 lost slots in total" in text
-    assert re.search("Rerun all lost slots .* it skips the slots .* Queue the reruns", text)
+
+
+def test_only_the_plan_that_was_shown_is_carried_out(store):
+    app = dashboard(store, authorize=allow_all)
+    plan = fetch(app, "/act", hidden_fields(fetch(app, "/?filter=lost&q=sync").body, "repair_all"))
+    assert "work (2 jobs) 6 6 lost" in plan.text
+    store.delete_job("sync:2")
+    plan = confirm_plan(app, plan)
+    assert re.search("The plan has changed.* sync:1 3 3 lost", plan.text)
+    assert repaired(store) == []
+    assert "wait for an instance" in confirm_plan(app, plan).text
+    assert repaired(store) == ["sync:1"]
 
 
 @pytest.mark.parametrize("action", ["rerun_all_lost", "dismiss_all"])
@@ -47,7 +58,7 @@ def test_list_counts_jobs_and_slots_and_warns_before_a_rerun(store):
 )
 def test_bulk_action_covers_the_listed_jobs_that_the_user_may_change(store, action, search, denied, expected):
     app = dashboard(store, authorize=lambda environ, action, job: job != denied and "ann")
-    form = hidden_fields(fetch(app, f"/?filter=lost&q={search}").body, action)
+    form = hidden_fields(fetch(app, f"/?filter=lost&q={search}").body, "dismiss_all") | {"act": action}
     location = fetch(app, "/act", form).headers["Location"]
     assert 'class="confirmation"' in fetch(app, location.removeprefix(".")).body
     assert repaired(store) == expected
@@ -59,13 +70,13 @@ def test_lost_slots_of_one_job_can_be_rerun_or_dismissed(store, action):
     app = dashboard(store, authorize=allow_all)
     page = fetch(app, "/job?name=sync:1")
     assert "3 slots since 01:00:00 UTC lost no instance started it in time" in page.text
-    assert fetch(app, "/act", hidden_fields(page.body, action)).status == 303
+    assert fetch(app, "/act", hidden_fields(page.body, "dismiss") | {"act": action}).status == 303
     assert repaired(store) == ["sync:1"]
 
 
 def test_repeated_rerun_queues_nothing_and_says_so(store):
     app = dashboard(store, authorize=allow_all)
-    form = hidden_fields(fetch(app, "/?filter=lost").body, "rerun_all_lost")
+    form = hidden_fields(fetch(app, "/?filter=lost").body, "repair_all") | {"act": "rerun_all_lost"}
     fetch(app, "/act", form)
     assert "Queued 0 reruns." in fetch(app, "/act", form).text
     assert queued_slots(store, "sync:1") == [to_ms(START + hours * HOUR) for hours in (1, 2, 3)]
@@ -89,11 +100,10 @@ def test_any_slot_of_a_gap_can_be_rerun(tmp_path):
         until(lambda: slots[-1] == wanted, "the rerun")
 
 
-def test_one_button_reruns_all_failures_of_a_job(store):
+def test_form_of_an_earlier_release_reruns_all_failures_of_a_job(store):
     app = dashboard(store, authorize=allow_all)
-    assert "Rerun failed slots" not in fetch(app, "/job?name=sync:1").text
     slots_ms = [to_ms(store.now()) + number for number in range(3)]
     for slot_ms, status in zip(slots_ms, ["failed", "failed", "success"], strict=True):
         run(store, "sync:1", status, slot_ms=slot_ms)
-    fetch(app, "/act", hidden_fields(fetch(app, "/job?name=sync:1").body, "rerun_failures"))
+    fetch(app, "/act", hidden_fields(fetch(app, "/job?name=sync:1").body, "repair") | {"act": "rerun_failures"})
     assert queued_slots(store, "sync:1") == slots_ms[:2]

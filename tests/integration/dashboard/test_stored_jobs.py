@@ -8,7 +8,7 @@ from leaselib import At, Every
 from leaselib._monitoring import listing
 from leaselib.dashboard import dashboard
 from leaselib.dashboard._actions import ACTIONS
-from tests.support.dashboard import allow_all, fetch, hidden_fields
+from tests.support.dashboard import allow_all, confirm_plan, fetch, hidden_fields
 from tests.support.job_records import HOUR, START, Records
 
 
@@ -31,8 +31,8 @@ def queued(store):
 
 def rerun_forms(app, url="/failures"):
     """Return the form for all failed jobs, followed by that of each cause."""
-    forms = fetch(app, url).findall(r'<details class="act rerun_failed".*?</form>')
-    return [hidden_fields(form, "rerun_failed") for form in forms]
+    forms = fetch(app, url).findall(r'<details class="act repair_all".*?</form>')
+    return [hidden_fields(form, "repair_all") for form in forms]
 
 
 @pytest.mark.usefixtures("failures")
@@ -54,7 +54,7 @@ def test_lists_show_errors_unless_details_are_hidden(store, url):
     ],
 )
 def test_rerun_all_queues_its_jobs_once_with_one_audit_entry(app, store, url, position, expected):
-    form = rerun_forms(app, url)[position]
+    form = rerun_forms(app, url)[position] | {"act": "rerun_failed"}
     assert fetch(app, "/act", form).headers["Location"] == "failures?done=rerun_failed"
     assert queued(store) == expected
     assert "Queued 0 reruns. Left out for " in fetch(app, "/act", form).text
@@ -66,14 +66,14 @@ def test_rerun_all_queues_its_jobs_once_with_one_audit_entry(app, store, url, po
 def test_rerun_of_a_cause_also_covers_the_jobs_that_were_not_examined(app, store, monkeypatch):
     monkeypatch.setattr(listing, "SAMPLE_LIMIT", 3)
     assert "Only the first 3 failed jobs were examined" in fetch(app, "/failures").text
-    fetch(app, "/act", rerun_forms(app)[1])
+    confirm_plan(app, fetch(app, "/act", rerun_forms(app)[1]))
     assert queued(store) == ["mail:0", "mail:1", "mail:2", "mail:3"]
 
 
 @pytest.mark.usefixtures("failures")
 def test_rerun_all_leaves_out_the_jobs_that_the_user_may_not_rerun(store):
     app = dashboard(store, authorize=lambda environ, action, job: not job.startswith("mail") and "bob")
-    fetch(app, "/act", rerun_forms(app)[0])
+    confirm_plan(app, fetch(app, "/act", rerun_forms(app)[0]))
     assert queued(store) == ["bill", "typo"]
 
 

@@ -46,7 +46,8 @@ def _kept_failures_ms(world, job):
     """Return the slots of the failures that the manual promises to keep, whether or not they have been repaired."""
     runs = world.shared.store.runs(job, FULL_HISTORY, timeout=REAL_TIMEOUT_S)
     failed = [run for run in runs if run.status in ("failed", "interrupted")]
-    return [to_ms(run.rerun_of or run.slot) for run in failed[: min(KEPT_FAILURES, world.plan.history_size)]]
+    kept = failed[: min(KEPT_FAILURES, world.plan.history_size)]
+    return [to_ms(run.rerun_of or run.slot) for run in kept if not (run.error or "").startswith("cancelled by ")]
 
 
 def _follow_lost_slots(world, clients):

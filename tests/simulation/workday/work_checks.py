@@ -67,14 +67,14 @@ def _check_repairs(day, listed, done):
     if listed.lost_count < len(lost):
         yield Violation("L23", f"{job} had {len(lost)} lost slots at {listed.at_ms}, but showed {listed.lost_count}")
     failed = {slot_ms for slot_ms in listed.failed_ms if not _was_withdrawn(day, job, slot_ms)}
-    failed -= _closed_by_success(day, job, records[-1].schedule)
+    failed -= _needing_no_repair(day, job, records[-1].schedule)
     for kind, slots_ms in (("lost", lost), ("failed", failed - _dismissed_slots(day, job))):
         if missing := sorted(slots_ms - done):
             yield Violation("L23", f"the {kind} slots {missing[:5]} of {job} have not succeeded after the bulk repairs")
 
 
-def _closed_by_success(day, job, schedule):
-    """Return the times of the extra runs, and of a one-off's try, whose work another successful run has done."""
+def _needing_no_repair(day, job, schedule):
+    """Return the times of the extra runs, and of a one-off's try whose work another successful run has done."""
     interval_ms, start_ms = schedule
     attempts = day.entries("attempt", job)
     successes = [attempt for attempt in attempts if attempt.status == "success"]
@@ -83,7 +83,7 @@ def _closed_by_success(day, job, schedule):
 
     def is_closed(slot_ms):
         if day.first_win(job, slot_ms).reason == "manual":
-            return is_done_one_off or any(success.slot_ms > slot_ms for success in successes)
+            return True
         return is_done_one_off and start_ms <= slot_ms <= done_until_ms
 
     return {attempt.slot_ms for attempt in attempts if attempt.rerun_of_ms is None and is_closed(attempt.slot_ms)}

@@ -89,6 +89,6 @@ INVARIANTS = {
     "L22": "In the end, each slot has run, was skipped, is listed as lost, or was repaired or dismissed. A past slot "
     "can be rerun, and a successful rerun takes it off the list.",
     "L23": "Once handlers work again, the bulk reruns make each lost slot and each kept failure succeed. A failed "
-    "extra run needs only a later success of its job, and a one-off needs one success after its time. Once a "
+    "extra run and a cancelled run need nothing, and a one-off needs one success after its time. Once a "
     "recurring job has become a one-off, its earlier failures need no rerun.",
 }

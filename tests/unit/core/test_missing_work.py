@@ -50,16 +50,15 @@ def test_failed_extra_runs_add_no_work_to_a_failed_slot(kind, then, repair):
 
 
 @both_kinds
-@pytest.mark.parametrize(("wait_ms", "reruns"), [(0, 1), (MINUTE_MS, 0)])
-def test_failed_extra_runs_alone_are_repeated_once_unless_a_success_follows(kind, wait_ms, reruns):
+def test_failed_extra_runs_alone_are_no_missing_work(kind):
     job = Incident(kind, 0)
     job.broken.add(0)
     extra_run(job)
     extra_run(job)
     job.rerun()
     job.broken.clear()
-    job.world.advance(wait_ms)
-    assert job.queue("failures") == reruns
+    assert (job.queue("failures"), job.view.failed, job.view.failed_slots) == (0, True, ())
+    job.world.advance(MINUTE_MS)
     assert_is_healthy(job)
 
 

@@ -180,7 +180,7 @@ def test_record_has_every_field_but_the_message_omits_the_token(listeners, recor
 def test_only_lost_slots_are_explained(listeners, records, reason, count, subject):
     emit(EventDelivery(listeners), event("skip", job="my report", reason=reason, count=count))
     (record,) = records
-    advice = ("`leaselib rerun URL 'my report' --lost`", "`leaselib dismiss URL 'my report'`")
+    advice = ("`leaselib rerun URL 'my report' --missing`", "`leaselib dismiss URL 'my report'`")
     for text in (f"{subject} lost, because", *advice):
         assert (text in record.getMessage()) == (reason in LOST_REASONS)
 

@@ -1,0 +1,148 @@
+"""The texts in which the CLI and the dashboard show a repair's plan and its result."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from datetime import datetime
+from typing import NamedTuple
+
+from leaselib._model.metadata import MAX_SKIP_COUNT
+from leaselib._monitoring.display import LEFT_OUT, pluralize
+from leaselib._operations.job_repair import MAX_FAILURES_IN_A_ROW
+from leaselib._operations.missing_work import JobPlan, RepairPlan, Rule, Wait
+from leaselib._operations.planned_repair import RepairResult
+from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS, lacks_older_failures
+from leaselib._util.clock import from_ms
+
+MAX_NAMED_JOBS = 10
+NOTHING_MISSING = "No failed or lost slots are listed."
+AWAITED = {"pause": "the end of a pause", "instance": "an instance", "takeover": "the takeover of an unfinished run"}
+_RULES: dict[Rule, str] = {
+    "each-slot": "One call for each slot. If one call does the work of all, set covers_missed=True first.",
+    "one-off": "One call for each one-off.",
+    "covers-missed": "It has covers_missed=True, so one call does all missing work.",
+    "no-context": "It takes no ctx, so it is called at most once. A success dismisses the other slots.",
+    "succeeded-since": "It takes no ctx and has succeeded since, so these slots are dismissed.",
+    "not-missing": "Its failed run was cancelled, was an extra run or is no longer kept. To repeat it, rerun its slot.",
+}
+
+
+class PlanRow(NamedTuple):
+    """One job in code, or the jobs of one handler that are treated alike. The fields are also the keys of the JSON.
+
+    Attributes:
+        job: The job's name, if there is only one.
+        capped: Whether more slots are lost than were counted.
+        failed_capped: Whether more slots may have failed than are kept.
+    """
+
+    job: str | None
+    handler: str | None
+    jobs: int
+    calls: int
+    failed: int
+    lost: int
+    capped: bool
+    failed_capped: bool
+    first: datetime | None
+    last: datetime | None
+    rule: Rule
+    waits_for: Wait | None
+    left_out: list[str]
+
+    @property
+    def label(self) -> str:
+        return self.job or f"{self.handler} ({pluralize(self.jobs, 'job')})"
+
+    @property
+    def calls_text(self) -> str:
+        return _count(self.calls, self.capped and self.rule == "each-slot")
+
+    @property
+    def missing_text(self) -> str:
+        counts = (self.failed, self.failed_capped, "failed"), (self.lost, self.capped, "lost")
+        return ", ".join(f"{_count(count, capped)} {kind}" for count, capped, kind in counts if count) or "-"
+
+    @property
+    def period(self) -> list[datetime]:
+        """The first missing slot and, if it is another, the last."""
+        return sorted({slot for slot in (self.first, self.last) if slot is not None})
+
+    @property
+    def notes(self) -> list[str]:
+        waits = [f"The calls are queued, and wait for {AWAITED[self.waits_for]}."] if self.waits_for else []
+        return [_RULES[self.rule], *waits, *(f"Left out: {LEFT_OUT[cause]}." for cause in self.left_out)]
+
+
+def _count(count: int, capped: bool) -> str:
+    return f"{count:,}{'+' if capped else ''}"
+
+
+def plan_rows(plan: RepairPlan) -> list[PlanRow]:
+    """Return the rows of a plan, with the jobs in code first."""
+    return [_row(group) for group in plan.groups()]
+
+
+def _row(jobs: list[JobPlan]) -> PlanRow:
+    first = jobs[0]
+    ends_ms = [end_ms for job in jobs for end_ms in job.ends_ms]
+    lost_counts = [lost.slot_count for job in jobs for lost in job.state.facts.lost]
+    return PlanRow(
+        job=first.state.job if len(jobs) == 1 else None,
+        handler=first.state.facts.handler,
+        jobs=len(jobs),
+        calls=sum(job.calls for job in jobs),
+        failed=sum(len(job.failed_ms) for job in jobs),
+        lost=sum(lost_counts),
+        capped=any(count >= MAX_SKIP_COUNT for count in lost_counts),
+        failed_capped=any(lacks_older_failures(job.review) for job in jobs),
+        first=from_ms(min(ends_ms)) if ends_ms else None,
+        last=from_ms(max(ends_ms)) if ends_ms else None,
+        rule=first.rule,
+        waits_for=first.waits_for,
+        left_out=sorted({cause for job in jobs for cause in job.left_out}),
+    )
+
+
+def plan_footnotes(rows: list[PlanRow]) -> list[str]:
+    """Return what applies to several rows of a plan."""
+    rules = {row.rule for row in rows}
+    notes = []
+    if rules & {"no-context", "succeeded-since"}:
+        notes.append("If a function without ctx needs one call for each slot, set covers_missed=False first.")
+    if "each-slot" in rules:
+        notes.append("If a job skips a slot because one of these calls is running, that slot is rerun too.")
+    if any(row.waits_for == "instance" for row in rows):
+        notes.append("The slots of a current downtime are not listed as lost until an instance starts.")
+    return notes
+
+
+def describe_totals(result: RepairResult) -> str:
+    """Return text such as `3 done, 1 failed`."""
+    queued = f", {result.queued:,} queued or running" if result.queued else ""
+    return f"{result.done:,} done, {result.failed.total():,} failed{queued}"
+
+
+def describe_result(result: RepairResult) -> list[str]:
+    """Return the sentences that sum up a repair, except for its displaced slots and errors."""
+    sentences: dict[str, Collection[str]] = {
+        "Dismissed the slots before the last success of {}.": result.dismissed,
+        "The work of {} is still missing.": result.failed,
+        f"Left {{}} after {MAX_FAILURES_IN_A_ROW} failures in a row. The cause is not fixed.": result.given_up,
+    }
+    for cause, text in AWAITED.items():
+        jobs = [job for job, wait in result.waiting.items() if wait == cause]
+        sentences[f"The reruns of {{}} wait for {text}."] = jobs
+    sentences[f"Only {MAX_QUEUED_RERUNS} reruns of {{}} can wait. Repeat the repair for the rest."] = result.unqueued
+    details = [template.format(_names(jobs)) for template, jobs in sentences.items() if jobs]
+    return [f"Reruns: {describe_totals(result)}.", *details]
+
+
+def _names(jobs: Collection[str]) -> str:
+    others = f" and {len(jobs) - MAX_NAMED_JOBS:,} more" if len(jobs) > MAX_NAMED_JOBS else ""
+    return ", ".join(sorted(jobs)[:MAX_NAMED_JOBS]) + others
+
+
+def describe_displaced(job: str, count: int) -> str:
+    """Announce the slots that a repair adds to its plan."""
+    return f"Also rerunning {pluralize(count, 'slot')} of {job} that the repair has displaced."
