@@ -5,6 +5,7 @@ applies.
 """
 
 import bisect
+import math
 from collections import Counter, defaultdict
 
 from leaselib._monitoring.overdue import find_overdue
@@ -123,7 +124,24 @@ def _holds(cluster, job):
     for entry in _claims(cluster.entries[cluster.settled_index :]):
         is_new_run = entry.job == job.name and entry.response.outcome == "won" and entry.response.record.attempt == 1
         if is_new_run and entry.request.overlap == "skip" and entry.now_ms >= entry.slot_ms + job.interval_ms:
-            yield entry.slot_ms, entry.now_ms + min(job.interval_ms, MAX_HOLD_MS)
+            limit_ms = entry.now_ms + min(job.interval_ms, MAX_HOLD_MS)
+            yield entry.slot_ms, min(limit_ms, _freed_ms(cluster, job, entry.response.record))
+
+
+def _freed_ms(cluster, job, run):
+    """Return the store time at which a run finished, if its runner could then claim the next slot, or else infinity.
+
+    Only the runner learns of the end at once. Other instances may wait for their timers.
+    """
+    allowed_ms = job.option_ms("jitter") + REQUEST_ALLOWANCE_MS
+    runner = next(member for member in cluster.members if member.name == run.runner)
+    for at_ms, entry in zip(cluster.entry_times, cluster.entries, strict=True):
+        if entry.op == "finish" and entry.token == run.token and entry.puts:
+            until_ms = at_ms + allowed_ms + 1
+            is_disturbed = cluster.faults_between(at_ms, until_ms)
+            if not is_disturbed and runner.monitor.could_claim(job.name, at_ms, until_ms, allowed_ms):
+                return entry.now_ms
+    return math.inf
 
 
 def _check_skip_reasons(cluster):
@@ -171,7 +189,7 @@ def _check_catch_ups(cluster):
                 and claimed_ms.get((job.name, slot_ms), cluster.now_ms) > deadline_ms
                 and not _was_skipped_as_overlap(cluster, job.name, slot_ms)
                 and not _was_rightly_lost(cluster, job, slot_ms, deadline_ms)
-                and not _was_held_briefly(cluster, job.name, slot_ms, member.started_ms)
+                and not _was_held_briefly(cluster, job, slot_ms, member.started_ms)
             ):
                 subject = f"{member.name} started, and slot {slot_ms} of {job.name} was still unclaimed"
                 at_ms = claimed_ms.get((job.name, slot_ms), cluster.now_ms)
@@ -205,12 +223,14 @@ def _was_rightly_lost(cluster, job, slot_ms, by_ms):
 
 def _was_held_briefly(cluster, job, slot_ms, since_ms):
     """Return whether a slot waited no longer than it may for an earlier slot's run, which started after it was due."""
-    for run in _unfinished_runs(cluster, job, since_ms + REQUEST_ALLOWANCE_MS):
+    for run in _unfinished_runs(cluster, job.name, since_ms + REQUEST_ALLOWANCE_MS):
         started_ms = (*run.past, run)[0].started_ms
         if run.live(since_ms) and run.slot_ms < slot_ms <= started_ms:
-            until_ms = started_ms + min(slot_ms - run.slot_ms, MAX_HOLD_MS) + REQUEST_ALLOWANCE_MS
+            limit_ms = started_ms + min(slot_ms - run.slot_ms, MAX_HOLD_MS)
+            until_ms = min(limit_ms, _freed_ms(cluster, job, run) + job.option_ms("jitter")) + REQUEST_ALLOWANCE_MS
             claims = [((entry.job, entry.slot_ms), entry.now_ms) for entry in _claims(cluster.entries)]
-            return any(key == (job, slot_ms) and ms <= until_ms for key, ms in (*claims, *_reported_skips(cluster)))
+            handled = (*claims, *_reported_skips(cluster))
+            return any(key == (job.name, slot_ms) and ms <= until_ms for key, ms in handled)
     return False
 
 

@@ -197,6 +197,21 @@ def test_slot_may_wait_for_a_late_run_for_only_one_interval(monkeypatch):
     assert any("too late" in violation.text for violation in simulate(plan)[1])
 
 
+@pytest.mark.parametrize("invariant", ["L1", "L8"])
+def test_slot_may_not_wait_for_a_late_run_that_has_ended(invariant, monkeypatch):
+    plan = pairs.base_plan()
+    job = replace(plan.jobs[0], interval_ms=4_000, min_duration_ms=1_000, max_duration_ms=1_000)
+    faults = [
+        Fault("freeze", 3_900, target="i0", duration_ms=4_110),
+        Fault("crash", 3_900, target="i1", duration_ms=4_400),
+    ]
+    plan = replace(plan, jobs=(job,), settled_ms=8_000, end_ms=20_000).adding(faults)
+    assert simulate(plan)[1] == []
+
+    monkeypatch.setattr(ShardState, "end_wait", lambda *_: None)
+    assert invariant in [violation.id for violation in simulate(plan)[1]]
+
+
 def test_exception_is_reported_with_a_replay_command(monkeypatch):
     monkeypatch.setattr(Coordinator, "begin_attempt", lambda *args: 1 // 0)
     result = runner.run_seed(0)
