@@ -163,7 +163,7 @@ def _format_fields(event: Event) -> str:
     for field in _MESSAGE_FIELDS:
         value = getattr(event, field)
         if value is not None:
-            is_explanation = field == "error" and event.name == "skip"
+            is_explanation = field == "error" and event.name in ("skip", "rescheduled")
             key = "why" if is_explanation else field
             pairs.append(f" {key}={value!s:.300}")
     return escape("".join(pairs))

@@ -162,6 +162,11 @@ def test_takeovers_and_hand_overs_are_logged_at_info(given, listeners, records):
     assert records[0].levelno == logging.INFO
 
 
+def test_new_schedule_is_not_logged_as_an_error(listeners, records):
+    emit(EventDelivery(listeners), event("rescheduled", error="Now hourly."))
+    assert records[0].getMessage().endswith(" why=Now hourly.")
+
+
 def test_record_has_every_field_but_the_message_omits_the_token(listeners, records):
     given = event("skip", reason="missed", count=7, error="why")
     emit(EventDelivery(listeners), given)
