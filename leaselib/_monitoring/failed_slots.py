@@ -8,7 +8,7 @@ from datetime import datetime
 from leaselib._model import repairs
 from leaselib._model.records import JobState
 from leaselib._monitoring.listing import JobListing
-from leaselib._operations.rerun_targets import read_reviews
+from leaselib._monitoring.review_cache import read_cached_reviews
 from leaselib._util.batching import batched
 from leaselib._util.clock import from_ms
 from leaselib.stores import Store
@@ -25,7 +25,7 @@ def read_failed_slots(store: Store, states: Iterable[JobState], now_ms: int, tim
     """Return the failed slots of some jobs. Jobs without any are left out."""
     found = {}
     for batch in batched(filter(repairs.may_have_open_failures, states), _JOBS_PER_BATCH):
-        for review in read_reviews(store, batch, repairs.REVIEWED_RUNS, timeout):
+        for review in read_cached_reviews(store, batch, timeout):
             if slots_ms := review.slots_to_report_ms(now_ms):
                 found[review.state.job] = tuple(map(from_ms, slots_ms))
     return found

@@ -39,6 +39,7 @@ JOBS_PER_PAGE = 30
 SPARKLINE_RUNS = 24
 HISTORY_RUNS = 50
 MAX_CACHED_HISTORIES = 3000
+MAX_CACHED_JOB_PAGES = 10
 LATENCY_SAMPLES = 5
 MAX_PAGES = math.ceil(COUNT_LIMIT / JOBS_PER_PAGE)
 """Reaching a page costs as much as listing the names before it, so later jobs must be searched for."""
@@ -163,6 +164,20 @@ class _CachedQuery(Generic[T]):
         return value
 
 
+class _JobQuery(Generic[T]):
+    """Keeps what was read for a few jobs' own pages until their fingerprints change."""
+
+    def __init__(self) -> None:
+        self._results: dict[str, tuple[object, T]] = {}
+
+    def __call__(self, job: str, fingerprint: object, query: Callable[[], T]) -> T:
+        results = self._results
+        if job not in results or results[job][0] != fingerprint:
+            kept = results if job in results or len(results) < MAX_CACHED_JOB_PAGES else {}
+            results = self._results = kept | {job: (fingerprint, query())}
+        return results[job][1]
+
+
 class Queries:
     """Reads the data that pages show. No query writes to the store or initializes it."""
 
@@ -175,6 +190,9 @@ class Queries:
         self.failed_slots = _CachedQuery(lambda: failed_slots_in_code(self._new_listing()), ttl_ms=0)
         self._findings = _CachedQuery(lambda: self._store.diagnose(timeout=TIMEOUT_S), ttl_ms=30_000)
         self._histories: dict[str, _CachedHistory] = {}
+        self._history: _JobQuery[History] = _JobQuery()
+        self._failures: _JobQuery[list[Run]] = _JobQuery()
+        self._reruns: _JobQuery[dict[datetime, list[Run]]] = _JobQuery()
 
     def now(self) -> datetime:
         return self._store.now(timeout=TIMEOUT_S)
@@ -209,15 +227,19 @@ class Queries:
 
     def history(self, job: JobView, now: datetime) -> History:
         """Return a job's latest runs and gaps. A job with malformed records has none."""
+        fingerprint = job, job.paused and to_ms(now) // 60_000  # The last gap of a paused job grows with time.
         try:
-            return read_history(self._store, job, HISTORY_RUNS, now, TIMEOUT_S)
+            return self._history(
+                job.name, fingerprint, lambda: read_history(self._store, job, HISTORY_RUNS, now, TIMEOUT_S)
+            )
         except StoreError as error:
             if error.job is None:
                 raise
             return History(runs=())
 
     def failures(self, job: JobView, recent: Iterable[Run]) -> list[Run]:
-        return failed_runs(self._store, job, recent, TIMEOUT_S)
+        fingerprint = _fingerprint(job), job.failures
+        return self._failures(job.name, fingerprint, lambda: failed_runs(self._store, job, recent, TIMEOUT_S))
 
     def run_report(self, job: JobView, slot: datetime) -> RunReport | None:
         found = runs_at(self._store, job.name, [slot], TIMEOUT_S)
@@ -225,8 +247,7 @@ class Queries:
             return None
         (run,) = found
         originals = runs_at(self._store, job.name, [run.rerun_of] if run.rerun_of else [], TIMEOUT_S)
-        recent = run_histories(self._store, [job.name], RERUN_SEARCH_RUNS, timeout=TIMEOUT_S)[job.name]
-        reruns = reruns_by_slot([*recent, *self.failures(job, recent)])[slot]
+        reruns = self._reruns(job.name, _fingerprint(job), lambda: self._read_reruns(job)).get(slot, [])
         return RunReport(run=run, original=next(iter(originals), None), reruns=reruns)
 
     def job_list(self, selection: Selection, now: datetime) -> JobList:
@@ -261,6 +282,10 @@ class Queries:
             latency_ms=latency_s * 1000, clock=read_clock(self._store, TIMEOUT_S), findings=self._findings()
         )
 
+    def _read_reruns(self, job: JobView) -> dict[datetime, list[Run]]:
+        recent = run_histories(self._store, [job.name], RERUN_SEARCH_RUNS, timeout=TIMEOUT_S)[job.name]
+        return reruns_by_slot([*recent, *failed_runs(self._store, job, recent, TIMEOUT_S)])
+
     def _new_listing(self) -> JobListing:
         return JobListing(self._store, self.instances(), TIMEOUT_S)
 
@@ -282,4 +307,4 @@ class Queries:
 
 def _fingerprint(job: JobView) -> object:
     """Return a value that changes whenever a run of the job starts or ends."""
-    return [(run.slot, run.status, run.attempt) for run in current_runs(job).values()], job.counts
+    return [(run.slot, run.status, run.token) for run in current_runs(job).values()], job.counts

@@ -951,6 +951,7 @@ class Store:
 
     def _init_process_state(self) -> None:
         """Create the locks and caches that must not be shared with a forked child or a read-only view."""
+        self._review_cache: dict[str, dict[object, Any]] = {}  # See `_monitoring.review_cache`.
         self._request_pool = ConnectionPool(self.max_connections)
 
     def _after_fork(self) -> None:
