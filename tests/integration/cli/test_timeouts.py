@@ -58,3 +58,27 @@ def test_limit_is_that_of_the_runner(cli, db):
     slot = start_run(db, ago=70, renewed_for=65)
     db.add_instance("api-2", {"sync": {"max_runtime_ms": 600_000}}, started_ago=10)
     assert all(TIMEOUT in text for text in run_views(cli, db, slot))
+
+
+@pytest.mark.parametrize("is_released", [False, True])
+def test_wait_before_a_cancellation_is_no_timeout(cli, db, is_released):
+    slot = start_run(db, ago=500, renewed_for=10)
+    if is_released:
+        with db.clock.frozen(ago=480):
+            assert db.store.release("sync", slot, "secret-token-1")
+    assert db.store.cancel("sync")
+    assert not any(TIMEOUT in text for text in run_views(cli, db, slot))
+
+
+def test_restart_under_the_same_name_ends_the_advice_to_restart(cli, db):
+    slot = start_run(db, ago=500, renewed_for=90)
+    db.add_run(state="success", ago=5, slot=slot, lease=100, runner="api-1")
+    for text in run_views(cli, db, slot):
+        assert (TIMEOUT in text, STILL_RUNNING in text) == (True, False)
+
+
+def test_runner_that_is_gone_needs_no_restart(cli, db):
+    db.add_instance("api-2", {"sync": {"max_runtime_ms": 60_000}})
+    slot = db.add_run(state="running", ago=70, lease=100)
+    for text in run_views(cli, db, slot):
+        assert (TIMEOUT in text, STILL_RUNNING in text) == (True, False)

@@ -47,8 +47,11 @@ def test_failed_one_off_has_one_repair_button_that_repeats_no_success(store):
     assert "needs no rerun any more" in fetch(app, "/act", hidden_fields(page.body, "rerun")).text
 
 
-def test_cancelled_one_off_can_be_rerun_from_its_run():
+@pytest.mark.parametrize("error", ["cancelled by ann", "OSError"])
+def test_last_try_can_be_rerun_with_a_warning_if_it_is_no_missing_work(error):
     store = SampleStore()
-    store.add_failed_one_off("mail", "cancelled by ann")
+    store.add_failed_one_off("mail", error)
     url = f"/run?job=mail&slot={to_ms(store.runs('mail')[0].slot)}"
-    assert "act rerun" in fetch(dashboard(store, authorize=allow_all), url).body
+    page = fetch(dashboard(store, authorize=allow_all), url)
+    assert "act rerun" in page.body
+    assert ("a rerun repeats it" in page.text) == (error != "OSError")

@@ -132,7 +132,6 @@ def test_rerun_is_audited_and_linked_both_ways(failed_store):
     (original,) = failed_store.runs("invoices")
     original_url = f"/run?job=invoices&slot={to_ms(original.slot)}"
     app = dashboard(failed_store, authorize=allow_all)
-    assert "a rerun repeats it" not in fetch(app, original_url).text
     page = submit(app, fetch(app, original_url), "rerun")
     assert "a rerun repeats it" in fetch(app, original_url).text
     assert "Rerun started." in page.text

@@ -6,6 +6,7 @@ from leaselib import At, StoreError
 from leaselib._operations.dismissing import Dismissing
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import MINUTE_MS
+from tests.support.harness import spec
 from tests.unit.core.test_queued_reruns import both_kinds, lost, queue_reruns, start
 from tests.unit.core.test_repairs import Incident, slot
 
@@ -76,6 +77,18 @@ def test_closing_an_extra_run_leaves_the_latest_slot_failed():
     extra_run(job)
     job.rerun(0)
     assert (job.view.failed, job.view.failed_slots) == (True, (from_ms(slot(1)),))
+
+
+def test_slot_of_the_former_schedule_is_no_extra_run_after_a_takeover():
+    job = Incident("code", 0)
+    job.broken.add(1)
+    job.duration_ms = 20_000
+    job.world.advance(slot(1) - 5_000 - job.world.store_ms)
+    job.world.polling_instance(spec(every=86_400), name="new")
+    job.world.advance(8_000)
+    job.instance.kill()
+    job.world.advance(2 * MINUTE_MS)
+    assert (job.view.last.attempt, job.view.failed_slots) == (2, (from_ms(slot(1)),))
 
 
 # covers_missed
