@@ -95,8 +95,8 @@ class Scheduler(ForeignMethodHints):
         store: A `Store`, a URL for `open_store`, or the `Path` of a SQLite file.
         runner: This instance's name. The default combines the host name, the process ID and a random suffix.
         max_workers: The most handlers that run at once on this instance. The default is `min(32, cpus + 4)`.
-        stop_timeout: How long `stop()` waits for handlers. The default is 25 seconds under the `worker` commands, 1
-            under a debug reloader, and 2 under mod_wsgi.
+        stop_timeout: How long `stop()` waits for handlers. The default is 10 seconds. It is 25 under the `worker`
+            commands, 1 under a debug reloader, and 2 under mod_wsgi.
         handle_sigterm: Whether to hand runs over on SIGTERM, if the application does not handle that signal.
         tz: The time zone of schedules that do not name one, such as `Europe/Paris`, or `local` for this machine's.
         poll_interval: How often to check the store for run requests, operator actions and stored jobs. The default
