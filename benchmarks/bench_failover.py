@@ -71,12 +71,12 @@ class Trial:
                 self.instances.setdefault(name, []).append(subprocess.Popen([sys.executable, "-c", code], **options))
         self.wait_for(f"instance {name} started", lambda journal: len(journal.times("ready")) > starts)
 
-    def terminate(self, *names: str) -> None:
-        """Send SIGTERM, and wait until the instances have exited or the grace period is over."""
+    def terminate(self, name: str) -> None:
+        """Send SIGTERM, and wait until the instance has exited or the grace period is over."""
         # procrastinate cannot end a plain function, so a short grace period stands in for its stop timeout.
         is_short = (self.case.library, self.case.settings) == ("procrastinate", "fastest")
         deadline = time.monotonic() + (FASTEST_STOP_TIMEOUT_S if is_short else GRACE_PERIOD_S)
-        processes = [process for name in names for process in self.instances[name]]
+        processes = self.instances[name]
         for process in processes:
             process.terminate()
         with contextlib.suppress(subprocess.TimeoutExpired):
@@ -99,11 +99,12 @@ class Trial:
         self.start("a")
         self.wait_for("the jobs started", lambda journal: len(journal.times("waiting")) == len(JOBS))
         self.start("b")
-        if self.case.fault == "replace":  # They start now, so that their startup time does not shift the fault.
+        if self.case.fault == "replace":  # Here, b and c are the new instances. An idle old one would just exit.
             self.start("c")
-            self.start("d")
         self.wait_for("the first tick", lambda journal: journal.times("tick"))
         time.sleep(phase_s)
+        if len(Journal(self.folder).times("waiting")) > len(JOBS):
+            raise RuntimeError("A job started again before the fault. The machine is too busy: raise --stagger.")
         (self.folder / "go").touch()
         time.sleep((STEPS_BEFORE_FAULT + 0.5) * STEP_S)
         record("load", os.getloadavg()[0], self.folder)
@@ -113,9 +114,8 @@ class Trial:
         elif self.case.fault == "restart":
             self.restart("a")
         elif self.case.fault == "replace":
-            self.terminate("a", "b")
+            self.terminate("a")
             self.kill("a")
-            self.kill("b")
         else:
             for name in ("a", "b"):
                 self.terminate(name)

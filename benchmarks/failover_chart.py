@@ -30,8 +30,8 @@ def failover_chart(results: Results) -> str:
     width = 2 * EDGE_PX + NAMES_PX + PANEL_PX * len(FAULTS)
     panels = {fault: EDGE_PX + NAMES_PX + PANEL_PX * number for number, fault in enumerate(FAULTS)}
     subtitle = (
-        f"A plain function that takes {JOBS[HEADLINE_JOB].steps * STEP_S} seconds is interrupted on one of two "
-        f"instances. Median of {min(map(len, results.values()))} trials; shorter is better."
+        f"A plain function that takes {JOBS[HEADLINE_JOB].steps * STEP_S} seconds is interrupted soon after its start. "
+        f"Median of {min(map(len, results.values()))} trials; shorter is better."
     )
     parts = [label(EDGE_PX, 34, TITLE, "title"), label(EDGE_PX, 57, subtitle)]
     parts += [label(x, HEADS_PX, FAULTS[fault], "head") for fault, x in panels.items()]

@@ -48,12 +48,16 @@ def record(event: str, value: float = 0, folder: Path = Path()) -> None:
         journal.write(f"{time.time()} {INSTANCE or '-'} {event} {value}\n")
 
 
-def step(job: str, number: int) -> None:
-    """Do one unit of work. The first waits for the second instance, so that all jobs meet the fault equally far in."""
+def wait_for_other_instances() -> None:
+    """Hold a job back, so that all jobs meet the fault equally far in."""
     if not Path("go").exists():
         record("waiting")
     while not Path("go").exists():
         time.sleep(0.1)
+
+
+def step(job: str, number: int) -> None:
+    wait_for_other_instances()
     time.sleep(STEP_S)
     record(job, number)
 
@@ -118,6 +122,14 @@ def leaselib() -> None:
     main(["worker", f"{__name__}:leaselib_scheduler"])
 
 
+def restart_visibility_timeouts() -> None:
+    """Keep the wait for other instances from counting as a task's running time, which would duplicate healthy tasks."""
+    from redis import Redis
+
+    with Redis.from_url(URL) as broker:
+        broker.zadd("unacked_index", dict.fromkeys(broker.zrange("unacked_index", 0, -1), time.time()), xx=True)
+
+
 def celery_app() -> Any:
     from celery import Celery
 
@@ -128,7 +140,7 @@ def celery_app() -> Any:
     if TUNED:
         app.conf.update(
             broker_transport_options={
-                "visibility_timeout": 60,  # It must exceed the longest task, or healthy tasks run twice.
+                "visibility_timeout": 50 if FASTEST else 60,  # A healthy task that takes longer runs twice.
                 "unacked_restore_interval": math.ceil(TUNED_POLL_S),
                 "unacked_restore_throttle": 1,
             },
@@ -141,7 +153,13 @@ def celery_app() -> Any:
     def tick(task: Any) -> None:
         record("tick", task.request.sent_at)
 
-    app.task(name="work")(work)
+    @app.task(name="work")
+    def timed_work(job: str) -> None:
+        if not Path("go").exists():
+            wait_for_other_instances()
+            restart_visibility_timeouts()
+        work(job)
+
     return app
 
 
