@@ -348,14 +348,14 @@ ACTIONS = {
         button="Move the one-off",
         confirmation="One-off moved to now.",
     ),
-    "repair": Action(
+    "rerun_missing": Action(
         perform=_repair,
         permissions=RERUN_PERMISSIONS,
         title="Rerun missing work",
         button="Show the plan",
         confirmation="Plan carried out.",
     ),
-    "repair_all": Action(
+    "rerun_all_missing": Action(
         perform=_repair_all,
         permissions=RERUN_PERMISSIONS,
         title="Rerun missing work",

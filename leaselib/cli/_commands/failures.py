@@ -18,6 +18,8 @@ from leaselib._monitoring.display import UNLISTED_FAILURES
 from leaselib._monitoring.failed_slots import failed_slots_in_code
 from leaselib._monitoring.failures import FailureGroup, failure_groups
 from leaselib._monitoring.listing import JobListing
+from leaselib._operations.missing_work import plan_repair
+from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
 from leaselib._util.suggestions import suggest_command
@@ -29,6 +31,7 @@ from leaselib.cli._store import open_existing_store
 from leaselib.cli._table import Row, format_table
 
 COLUMNS = ("FAILED", "QUEUED", "HANDLER", "LATEST", "JOB")
+SAMPLED_JOBS_PER_GROUP = 10
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -44,6 +47,7 @@ def run(args: argparse.Namespace) -> ExitCode:
         report = failure_groups(listing, handler=args.handler)
         total = listing.count("failed") if report.capped else report.examined
         failed_slots = failed_slots_in_code(listing) if args.handler is None else {}
+        to_rerun = _stored_jobs_to_repair(listing, report.groups[: args.limit])
         has_stored_jobs = listing.count("all") != listing.count("code")
     now = from_ms(listing.now_ms)
     shown = report.groups[: args.limit]
@@ -62,11 +66,18 @@ def run(args: argparse.Namespace) -> ExitCode:
     if report.capped:
         rerun = suggest_command("rerun --missing")
         print_text(f"This covers the first {report.examined:,} of {total} failed jobs. {rerun} covers all.")
-    to_rerun = [group.jobs[0] for group in report.groups if group.handler and group.queued < len(group.jobs)]
     print_failed_slots(failed_slots, to_rerun, args.handler)
     if has_stored_jobs:
         print_text(f"{UNLISTED_FAILURES} Its row in {suggest_command('status', handler=args.handler)} shows them.")
     return ExitCode.SUCCESS
+
+
+def _stored_jobs_to_repair(listing: JobListing, groups: list[FailureGroup]) -> list[str]:
+    """Return some of the jobs for which a repair would do anything. It would not after a cancelled or an extra run."""
+    unqueued = (group for group in groups if group.handler and group.queued < len(group.jobs))
+    names = [job for group in unqueued for job in group.jobs[:SAMPLED_JOBS_PER_GROUP]]
+    plan = plan_repair(listing.store, Selection(state="missing", names=names), listing.timeout)
+    return [job.state.job for job in plan.jobs if job.rule != "not-missing"]
 
 
 def _row(group: FailureGroup, now: datetime) -> Row:

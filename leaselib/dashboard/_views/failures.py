@@ -25,7 +25,7 @@ def failures_page(
     total = sum(len(group.jobs) for group in groups)
     rows = [_row(group, now, forms, details=details) for group in groups[:MAX_GROUPS]]
     scope = note(f"This covers the failed and lost slots of every job{' of this handler' if handler else ''}.")
-    rerun_all = forms.form("repair_all", scope, hidden("handler", handler))
+    rerun_all = forms.form("rerun_all_missing", scope, hidden("handler", handler))
     capped = f"Only the first {report.examined:,} failed jobs were examined. A rerun also covers the others."
     empty = "No job's latest run has failed." if failed_slots else "No failed jobs found."
     content = join(
@@ -68,7 +68,11 @@ def _row(group: FailureGroup, now: datetime, forms: Forms, *, details: bool) -> 
         join(f"{len(group.jobs):,}", queued),
         relative_time(group.latest, now),
         forms.form(
-            "repair_all", scope, hidden("handler", group.handler or ""), hidden("cause", group.key), title="Rerun all"
+            "rerun_all_missing",
+            scope,
+            hidden("handler", group.handler or ""),
+            hidden("cause", group.key),
+            title="Rerun all",
         ),
     ]
     return Row(group.key, cells)

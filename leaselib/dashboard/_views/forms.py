@@ -99,7 +99,7 @@ class JobForms(Forms):
             fields = hidden("slot", to_ms(max(missing))), hidden("if_needed", 1)
             button = element("button", "Start 1 run")
             return [self.form("rerun", *fields, title="Rerun (1 run)", button=button) or self.form("run")]
-        return [self.form("run", note(NO_REPAIR_NOTE)), self.form("repair")] if missing else [self.form("run")]
+        return [self.form("run", note(NO_REPAIR_NOTE)), self.form("rerun_missing")] if missing else [self.form("run")]
 
     def run_toolbar(self, run: Run) -> Html | None:
         """Return the forms that apply to a finished run."""

@@ -81,7 +81,7 @@ def _lost_slot_actions(listing: JobList, forms: Forms) -> Html | None:
     return join(
         element("p", total, data_key="lost"),
         toolbar(
-            forms.form("repair_all", scope, hidden("lost", 1)),
+            forms.form("rerun_all_missing", scope, hidden("lost", 1)),
             forms.form("dismiss_all", scope, note(DISMISS_NOTE)),
         ),
     )

@@ -300,7 +300,7 @@ def test_time_zone_choice_survives_refresh_and_navigation(browser, store, url):
         expect(page.get_by_label("Time zone")).to_be_hidden()
 
 
-@pytest.mark.parametrize("action", [name for name in ACTIONS if not name.startswith("rerun_")])
+@pytest.mark.parametrize("action", [name for name in ACTIONS if "missing" in name or not name.startswith("rerun_")])
 def test_action_is_refused_once_permission_is_withdrawn(page, store, action):
     if action in ("delete", "move", "pause_handler", "resume_handler"):
         store.put_job("sync", "remind", At("2090-01-01T09:00Z"))
@@ -369,7 +369,7 @@ def test_handler_is_paused_and_its_failures_are_rerun_by_cause(page, store, url)
     expect(page.get_by_text("Handler resumed.")).to_be_visible()
     page.get_by_role("link", name="6 failed jobs of remind").click()
     row = page.get_by_role("row", name="SMTPError")
-    submit(row, "repair_all")
+    submit(row, "rerun_all_missing")
     expect(page.get_by_role("row", name="remind (5 jobs)")).to_contain_text("5 failed")
     assert not any(job.queued_reruns for job in overview(store))
     assert_accessible(page)
@@ -398,7 +398,7 @@ def store_after_a_bad_night():
     return store
 
 
-@pytest.mark.parametrize(("viewport", "action"), [(DESKTOP, "repair_all"), (PHONE, "dismiss_all")])
+@pytest.mark.parametrize(("viewport", "action"), [(DESKTOP, "rerun_all_missing"), (PHONE, "dismiss_all")])
 def test_first_screen_shows_each_problem_and_one_form_repairs_all_lost_slots(page, viewport, action, monkeypatch):
     monkeypatch.setattr("leaselib.dashboard._actions.REPAIR_WAIT_S", 0)  # The instance only seems to run.
     store = store_after_a_bad_night()
@@ -412,8 +412,8 @@ def test_first_screen_shows_each_problem_and_one_form_repairs_all_lost_slots(pag
         assert_accessible(page)
         page.reload()
         submit(page, action)
-        if action == "repair_all":
+        if action == "rerun_all_missing":
             page.get_by_role("button", name="Carry out this plan").click()
-        result = "900 queued" if action == "repair_all" else ACTIONS[action].confirmation
+        result = "900 queued" if action == "rerun_all_missing" else ACTIONS[action].confirmation
         expect(page.get_by_text(result)).to_be_in_viewport(timeout=60_000)
     assert [job.name for job in overview(store) if sum(lost.count for lost in job.lost) != job.queued_reruns] == []

@@ -42,7 +42,7 @@ def test_list_counts_jobs_and_slots(store):
 
 def test_only_the_plan_that_was_shown_is_carried_out(store):
     app = dashboard(store, authorize=allow_all)
-    plan = fetch(app, "/act", hidden_fields(fetch(app, "/?filter=lost&q=sync").body, "repair_all"))
+    plan = fetch(app, "/act", hidden_fields(fetch(app, "/?filter=lost&q=sync").body, "rerun_all_missing"))
     assert "work (2 jobs) 6 6 lost" in plan.text
     store.delete_job("sync:2")
     plan = confirm_plan(app, plan)
@@ -76,7 +76,7 @@ def test_lost_slots_of_one_job_can_be_rerun_or_dismissed(store, action):
 
 def test_repeated_rerun_queues_nothing_and_says_so(store):
     app = dashboard(store, authorize=allow_all)
-    form = hidden_fields(fetch(app, "/?filter=lost").body, "repair_all") | {"act": "rerun_all_lost"}
+    form = hidden_fields(fetch(app, "/?filter=lost").body, "rerun_all_missing") | {"act": "rerun_all_lost"}
     fetch(app, "/act", form)
     assert "Queued 0 reruns." in fetch(app, "/act", form).text
     assert queued_slots(store, "sync:1") == [to_ms(START + hours * HOUR) for hours in (1, 2, 3)]
@@ -105,5 +105,5 @@ def test_form_of_an_earlier_release_reruns_all_failures_of_a_job(store):
     slots_ms = [to_ms(store.now()) + number for number in range(3)]
     for slot_ms, status in zip(slots_ms, ["failed", "failed", "success"], strict=True):
         run(store, "sync:1", status, slot_ms=slot_ms)
-    fetch(app, "/act", hidden_fields(fetch(app, "/job?name=sync:1").body, "repair") | {"act": "rerun_failures"})
+    fetch(app, "/act", hidden_fields(fetch(app, "/job?name=sync:1").body, "rerun_missing") | {"act": "rerun_failures"})
     assert queued_slots(store, "sync:1") == slots_ms[:2]

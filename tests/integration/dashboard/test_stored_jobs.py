@@ -31,8 +31,8 @@ def queued(store):
 
 def rerun_forms(app, url="/failures"):
     """Return the form for all failed jobs, followed by that of each cause."""
-    forms = fetch(app, url).findall(r'<details class="act repair_all".*?</form>')
-    return [hidden_fields(form, "repair_all") for form in forms]
+    forms = fetch(app, url).findall(r'<details class="act rerun_all_missing".*?</form>')
+    return [hidden_fields(form, "rerun_all_missing") for form in forms]
 
 
 @pytest.mark.usefixtures("failures")
