@@ -57,12 +57,16 @@ def test_only_instance_continues_its_run_unless_the_next_slot_is_due(crashes, ho
 
 
 @pytest.mark.parametrize(
-    ("example", "error", "tries", "waited"),
-    [("retrying()", KeyError, 3, 3), ("retry=", TimeoutError, 5, 15), ("retry=", KeyError, 1, 0)],
+    ("page", "error", "tries", "waited"),
+    [
+        ("handlers.md", KeyError, 3, 3),
+        ("advanced-handlers.md", TimeoutError, 5, 15),
+        ("advanced-handlers.md", KeyError, 1, 0),
+    ],
 )
-def test_retries(load_example, example, error, tries, waited):
+def test_retries(load_example, page, error, tries, waited):
     fetch, ctx = Mock(side_effect=error), FakeContext()
-    sync = load_example(pages.example("handlers.md", example), print=fetch)["sync"]
+    sync = load_example(pages.example(page, "ctx.retrying("), print=fetch)["sync"]
     with pytest.raises(error):
         sync(ctx)
     assert (fetch.call_count, ctx.slept) == (tries, waited)

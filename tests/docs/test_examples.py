@@ -47,8 +47,8 @@ def test_example_runs_as_a_script(project, block):
 
 @pytest.mark.system
 @pytest.mark.long
-def test_quickstart_runs_as_a_script(project):
-    project.write("example.py", pages.example("quickstart.md", "worker.py"))
+def test_long_job_runs_as_a_script(project):
+    project.write("example.py", pages.example("long-jobs.md", "worker.py"))
     assert "Importing order 9 in attempt 1" in project.run(*RUN_EXAMPLE)
 
 
@@ -62,7 +62,7 @@ def test_pytest_example_passes(project):
 
 
 def test_asyncio_recipe_uses_a_connection_of_the_applications_loop(load_example):
-    example = load_example(pages.example("handlers.md", "run_coroutine_threadsafe"))
+    example = load_example(pages.example("advanced-handlers.md", "run_coroutine_threadsafe"))
     scheduler = example["scheduler"]
 
     async def run_application():

@@ -71,7 +71,7 @@ def test_default_takeover_time():
     ("page", "column", "values"),
     [
         ("leases.md", "Outcome", enums.Outcome),
-        ("handlers.md", "`ctx.abort_reason`", enums.AbortReason),
+        ("long-jobs.md", "`ctx.abort_reason`", enums.AbortReason),
         ("troubleshooting.md", "Reason", enums.SkipReason),
     ],
 )
@@ -138,7 +138,8 @@ def test_store_url_is_accepted(url, tmp_path, monkeypatch):
 
 
 def test_suggested_cron_expressions_are_valid():
-    strings = re.findall(r'`"([^`"]+)"`', "".join(map(pages.read, ["migrating.md", "schedules.md", "limits.md"])))
+    names = ["migrating.md", "schedules.md", "advanced-schedules.md", "limits.md"]
+    strings = re.findall(r'`"([^`"]+)"`', "".join(map(pages.read, names)))
     expressions = [text for text in strings if len(text.split()) >= 5]
     assert len(expressions) > 10
     for expression in expressions:

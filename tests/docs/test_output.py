@@ -128,14 +128,14 @@ def test_store_check(tmp_path, monkeypatch, cli_on):
         check_page("deployment.md", cli_on(store))
 
 
-def test_quickstart_hand_over(load_example, capsys):
-    scheduler = load_example(pages.example("quickstart.md", "# worker.py").replace("logging.basic", "# "))["scheduler"]
+def test_long_job_hand_over(load_example, capsys):
+    scheduler = load_example(pages.example("long-jobs.md", "# worker.py").replace("logging.basic", "# "))["scheduler"]
     with Simulation(scheduler) as simulation:
         simulation.after_checkpoint(4, scheduler.stop)
         simulation.advance(seconds=65)
         simulation.start()
         simulation.advance(seconds=15)
-    assert "3 in attempt 1\n" + pages.example("quickstart.md", "attempt 2", "text") in capsys.readouterr().out
+    assert "3 in attempt 1\n" + pages.example("long-jobs.md", "attempt 2", "text") in capsys.readouterr().out
 
 
 WAITING_JOB = """

@@ -30,14 +30,16 @@ def run_checks(project, script):
 @pytest.mark.long
 def test_readme_example_prints_each_run_once_under_gunicorn(project):
     project.write("app.py", pages.example(pages.README, "Scheduler"))
+    project.append("app.py", pages.example(pages.README, "ctx.slot").replace("0 6 * * *", "*/5 * * * * *"))
     project.environment["PYTHONUNBUFFERED"] = "1"
     (command,) = re.findall(r"`(gunicorn .*?)`", pages.read(pages.README))
     with project.running(*command.split(), "--bind", f"127.0.0.1:{free_port()}"):
         until(lambda: len(project.started_pids()) == 3, "three workers", 40)
-        earlier_runs = project.output().count("Run of")
-        until(lambda: project.output().count("Run of") >= earlier_runs + 2, "two more runs", 40)
-    slots = re.findall(r"Run of (.*) on", project.output())
-    assert len(slots) == len(set(slots))
+        earlier_runs = project.output().count("Sales up to")
+        until(lambda: project.output().count("Sales up to") >= earlier_runs + 2, "two more runs", 40)
+    slots = re.findall(r"Sales up to ([\d :+-]+)", project.output())
+    assert len(slots) == len(set(slots)) > 0
+    assert "Refreshing prices" in project.output()
     assert "Traceback" not in project.output()
 
 
@@ -180,7 +182,7 @@ assert client.get("/readyz").status_code == 503
 
 
 def test_health_routes_succeed_only_while_the_scheduler_runs(project):
-    add_example(project, "deployment.md", "/healthz")
+    add_example(project, "health-checks.md", "/healthz")
     run_checks(project, HEALTH_CHECKS)
 
 
@@ -211,7 +213,7 @@ until(lambda: client.get("/healthz").status_code == 200, "liveness to recover", 
 
 @pytest.mark.long
 def test_stalled_scheduler_fails_liveness(project):
-    add_example(project, "deployment.md", "/healthz")
+    add_example(project, "health-checks.md", "/healthz")
     run_checks(project, STALL_CHECKS)
 
 
@@ -234,7 +236,7 @@ until(lambda: client.get("/readyz").status_code == 200, "readiness to recover", 
 
 @pytest.mark.long
 def test_store_outage_fails_only_readiness(project):
-    add_example(project, "deployment.md", "/healthz")
+    add_example(project, "health-checks.md", "/healthz")
     run_checks(project, OUTAGE_CHECKS)
 
 
