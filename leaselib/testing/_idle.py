@@ -9,6 +9,7 @@ from leaselib._core.fleet.presence import Presence
 from leaselib._core.timing import earliest
 from leaselib._model.requests import FindJobs
 from leaselib._util.randomness import RandomSource
+from leaselib.errors import StoreError
 from leaselib.stores import MemoryStore
 from leaselib.testing._clock import VirtualClock
 
@@ -32,7 +33,7 @@ class SkippingCoordinator(Coordinator):
     def idle_until_ms(self, now_ms: int) -> int | None:
         """Return until when the instance only polls if the store does not change, or None if there is no end."""
         shard = self._shard
-        if self.attempts or shard.lane.queues or self._has_work_for_main(now_ms):
+        if self.attempts or shard.lane.queues or not self.main.is_healthy or self._has_work_for_main(now_ms):
             return now_ms
         parts = (self._claims, self._loader, self._registrar, self._startup)
         return earliest(shard.outbox.delayed.due_ms(), *(part.due_ms(now_ms) for part in parts))
@@ -76,8 +77,10 @@ def _times_of_work(
     """Yield when each instance, and then the store, next has work."""
     for coordinator in coordinators:
         yield coordinator.idle_until_ms(now_ms)
-    if store.send_request(FindJobs("running", limit=1)).jobs:
-        yield now_ms
-    for handler in {name for coordinator in coordinators for name in coordinator.instance.handlers}:
-        for due_ms, _ in store.send_request(FindJobs("due", handler, limit=1)).jobs:
-            yield due_ms
+    handlers = {name for coordinator in coordinators for name in coordinator.instance.handlers}
+    requests = [FindJobs("running", limit=1), *(FindJobs("due", handler, limit=1) for handler in handlers)]
+    for request, found in zip(requests, store.send_batch(requests), strict=True):
+        if isinstance(found, StoreError):  # The test has made the store fail, and the next poll must notice that.
+            yield now_ms
+        elif found.jobs:
+            yield now_ms if request.index_name == "running" else found.jobs[0].time_ms

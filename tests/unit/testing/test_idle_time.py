@@ -117,3 +117,15 @@ def test_downtime_is_not_mistaken_for_idle_time():
             (began, False),
             (began + timedelta(hours=3), True),
         }
+
+
+def test_outage_and_recovery_are_noticed_at_the_next_poll(monkeypatch):
+    scheduler = Scheduler("memory://")
+    scheduler.add(lambda: None, Cron(hour=4), name="report")
+    with Simulation(scheduler) as simulation:
+        error = StoreError("Connection refused.", transient=True)
+        monkeypatch.setattr(simulation.store, "execute", lambda requests, _: [error] * len(requests))
+        simulation.advance(minutes=2)
+        monkeypatch.undo()
+        simulation.advance(hours=1)
+    assert [event.at.strftime("%H:%M") for event in simulation.events] == ["00:00", "00:02"]
