@@ -21,7 +21,7 @@ def instance(since_ms=0, *, alive=True, group="group", **fields):
 
 def test_report_stores_every_value_that_is_not_a_default():
     fields = {"related_groups": ("old",), "handlers": ("send",), "blocked": ("job",), "attended_since_ms": {"send": 1}}
-    report = instance(interval_ms=M, registering=True, **fields).report
+    report = instance(interval_ms=M, handler_kinds={"send": "plain"}, registering=True, **fields).report
     assert InstanceInfo.decode(Entry("web", NOW, report.encode())) == report
     assert set(json.loads(instance().report.encode())) == {"name", "version", "workers", "since", "group"}
 
@@ -65,3 +65,8 @@ def test_instance_without_a_report_has_defaults():
 )
 def test_successor_is_a_newer_instance_that_has_registered_the_same_jobs(earlier, later, expected):
     assert Fleet([later]).has_successor(earlier) == expected
+
+
+def test_kind_of_a_handler_comes_from_its_instance():
+    fleet = Fleet([instance(handlers=("send",), handler_kinds={"send": "plain"})])
+    assert [fleet.kind_of_handler(name) for name in ("send", "unknown")] == ["plain", None]

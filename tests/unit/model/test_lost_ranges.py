@@ -37,6 +37,7 @@ def test_inner_slots_are_known_only_from_a_schedule_that_fits(entry, text, is_re
     state = job(text=text, lost=[entry])
     assert list(lost_slots.removable_ends_ms(state)) == ([3 * M] if is_removable else [])
     assert lost_slots.has_unknown_slots(state) == has_unknown
+    assert lost_slots.count_known(state) == (0 if has_unknown else entry[3])
 
 
 def test_removal_uses_the_schedule_of_the_range_and_changes_the_guard():

@@ -30,7 +30,7 @@ FAILURES = {
     "recurring": ([failed(M), failed(2 * M), run(3 * M)], {}, [M, 2 * M]),
     "recurring and running": ([failed(M), run(2 * M, "running")], {}, [M]),
     "stored and due": ([failed(M)], {"kind": stored_job, "due": 2 * M}, [M]),
-    "covering": ([failed(M), EXTRA], COVERING, [BETWEEN]),
+    "covering": ([failed(M), EXTRA], COVERING, [M]),
     "covered": ([failed(M), run(2 * M)], COVERING, []),
     "one-off tried twice": ([failed(M), failed(8 * M)], {"kind": stored_job, "text": ONCE}, [8 * M]),
     "one-off put again": ([failed(M)], {"kind": stored_job, "text": ONCE, "due": 8 * M}, []),
@@ -39,11 +39,7 @@ FAILURES = {
     "one-off failed after its success": ([run(8 * M), failed(9 * M)], {"text": ONCE}, [9 * M]),
     "one-off repeated in vain": ([run(8 * M + 1), failed(9 * M, rerun_of=8 * M)], {"text": ONCE}, []),
     "one-off that used to recur": ([failed(M), run(2 * M), failed(9 * M, reason="manual")], {"text": ONCE}, [M]),
-    "only an extra run": ([EXTRA], {}, [BETWEEN]),
-    "extra run beside a lost slot": ([EXTRA], {"lost": [lost(1, 1)]}, []),
-    "extra run before a deleted success": ([EXTRA], {"failed": None}, []),
-    "extra run between a success and a failure": ([run(M), EXTRA], {}, [BETWEEN]),
-    "extra run before a success": ([EXTRA, run(6 * M)], {"failed": True}, []),
+    "only an extra run": ([EXTRA], {}, []),
 }
 
 

@@ -9,7 +9,7 @@ from leaselib import ConfigurationError, StoreError
 from leaselib._model import checkpoints
 from leaselib._model.arguments import MAX_ARGUMENT_BYTES, check_arguments
 from leaselib._model.diagnostics import MAX_LOG_TAIL_LENGTH, MAX_TRACEBACK_LENGTH, LogLine
-from leaselib._model.metadata import DECODE_ERRORS, MAX_SKIP_COUNT, REPAIRED, Progress, format_skip_count
+from leaselib._model.metadata import DECODE_ERRORS, MAX_SKIP_COUNT, REPAIRED, ActionRecord, Progress, format_skip_count
 from leaselib._model.records import ClaimResponse, Pong
 from leaselib._util.clock import from_ms
 from tests.support.job_states import NOW, M, job
@@ -70,3 +70,7 @@ def test_status_omits_a_repaired_skip_and_a_reset_schedule():
 
 def test_count_at_the_limit_is_a_lower_bound():
     assert [format_skip_count(count) for count in (5, MAX_SKIP_COUNT)] == ["5", "1,000+"]
+
+
+def test_audit_entry_omits_unset_fields():
+    assert list(json.loads(ActionRecord("job", "pause", "ann").encode())) == ["job", "verb", "by", "why"]
