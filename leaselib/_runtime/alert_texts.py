@@ -57,7 +57,8 @@ def format_text(problem: Problem, incident: Incident) -> str:
     """Return an alert's text, without control characters and recognizable credentials."""
     event = incident.event
     origin = f"Reported by instance {event.runner}. This subject is held back for the next hour."
-    paragraphs = (problem.summary, event.error, problem.advice, incident.failure and incident.failure.traceback, origin)
+    traceback = None if incident.failure is None else incident.failure.traceback
+    paragraphs = (problem.summary, event.error, problem.advice, traceback, origin)
     return "\n".join(map(_clean_line, "\n\n".join(filter(None, paragraphs)).split("\n")))
 
 

@@ -463,7 +463,7 @@ class Engine:
         deadline_ms = self._group.stop_deadline_ms
         if deadline_ms is None or not self._listeners.alert_functions:
             return self._settings.flush_ms
-        return max(self._settings.flush_ms, deadline_ms - clock.SYSTEM.boot_ms())
+        return max(self._settings.flush_ms, min(self._settings.alert_flush_ms, deadline_ms - clock.SYSTEM.boot_ms()))
 
     def _wait_for_first_stop(self, first_deadline_ms: int, deadline_ms: int) -> bool:
         if deadline_ms >= first_deadline_ms:

@@ -110,7 +110,7 @@ class EventDelivery(Consumer[Callable[[], None]]):
             super()._run()
 
     def _take(self) -> Callable[[], None] | None:
-        if not (self._queue or self._changed.wait_for(lambda: self._queue or self._closed, self._alerts.wait_s())):
+        if not self._queue and not self._changed.wait_for(lambda: self._queue or self._closed, self._alerts.wait_s()):
             return lambda: self._send_alerts(self._alerts.remind())
         return self._queue.popleft() if self._queue else None
 

@@ -32,6 +32,7 @@ class RuntimeSettings:
         run_now_ms: Longest wait of `run_now()` for its claim. Store timeouts normally end the wait sooner.
         checkpoint_grace_ms: Time that a checkpoint flush may take in addition to two heartbeat requests.
         flush_ms: Time that `stop()` allows for each of: pending store requests, events and pings.
+        alert_flush_ms: Longest wait for events if an alert may be among them.
         join_ms: Time that `stop()` waits for idle threads to exit.
         ping_timeout_s: Timeout of one ping request.
         ping_retry_delays_s: Delay before each retry of a ping.
@@ -50,6 +51,7 @@ class RuntimeSettings:
     run_now_ms: int = 30_000
     checkpoint_grace_ms: int = 1_000
     flush_ms: int = 2_000
+    alert_flush_ms: int = 60_000
     join_ms: int = 500
     ping_timeout_s: float = 10.0
     ping_retry_delays_s: tuple[float, ...] = (0.5, 2.0, 8.0)

@@ -16,8 +16,6 @@ from leaselib._runtime.settings import RuntimeSettings
 from leaselib._util import clock
 from leaselib.stores import Store
 
-EVENT_TIMEOUT_MS = 60_000
-"""The command ends right after the run, so the mail about a failure is always still being sent."""
 NOT_CALLED = "The command ended before it had called the handler."
 
 
@@ -71,7 +69,8 @@ class SingleRunEngine(Engine):
         return super().stop(timeout_ms)
 
     def _event_timeout_ms(self) -> int:
-        return EVENT_TIMEOUT_MS
+        """Wait for any listener, because the command ends just when the mail about a failure is being sent."""
+        return self._settings.alert_flush_ms
 
     def _coordinator_of(self, job: str) -> Coordinator | None:  # noqa: ARG002
         return next((shard.coordinator for shard in self.shards.values()), None)

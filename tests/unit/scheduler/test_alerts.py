@@ -70,6 +70,19 @@ def test_failed_extra_run_does_not_suggest_a_repair(scheduler, inbox):
     assert "--missing" not in text
 
 
+def test_ctrl_c_in_an_extra_run_is_not_reported(scheduler, inbox):
+    @scheduler.every(days=1)
+    def sync():
+        raise KeyboardInterrupt
+
+    with simulate(scheduler) as simulation:
+        with pytest.raises(KeyboardInterrupt):
+            scheduler.run_now("sync")
+        simulation.advance(seconds=5)
+    assert "failed" in [event.name for event in simulation.events]
+    assert inbox.subjects == []
+
+
 def test_downtime_is_reported_only_for_work_that_is_missing(scheduler, inbox):
     scheduler.add(lambda: None, Every(hours=1), name="report")
     scheduler.add(lambda: None, Every(hours=1), name="sync", covers_missed=True)
