@@ -4,12 +4,16 @@ This script describes the leaselib on PYTHONPATH, so it must also work with the 
 """
 
 import argparse
+import contextlib
 import inspect
+
+from django.conf import settings
+from flask import Flask
 
 import leaselib
 import leaselib.stores.protocol
 import leaselib.testing
-from leaselib._config.options import JobOptionsDict, StoredOptionsDict
+from leaselib._config.options import JobOptionsDict, StoredOptionsDict, field_name, job_options
 from leaselib._runtime.pings import PING_EVENTS
 from leaselib.cli import build_parser
 from leaselib.events import EVENT_NAMES
@@ -26,6 +30,16 @@ KEYS = {
     "PostgreSQL URL parameter": _STORE_OPTIONS,
     "Redis URL parameter": (*_COMMON_PARAMETERS, *_SENTINEL_PARAMETERS, *PARAMETERS, *TLS_PARAMETERS),
 }
+# The settings that are not keyword arguments of `Scheduler`.
+DJANGO_SETTINGS = {
+    "URL": {"URL": "memory://"},
+    "DATABASE": {"DATABASE": "default"},
+    "NAMESPACE": {"DATABASE": "default", "NAMESPACE": "shop"},
+    "TEST_URL": {"URL": "memory://", "TEST_URL": "sqlite:///test.db"},
+    "START": {"URL": "memory://", "START": False},
+    "TIME_ZONE": {"URL": "memory://", "TIME_ZONE": "Europe/Paris"},
+}
+FLASK_SETTINGS = {"LEASELIB_URL": "memory://", "LEASELIB_START": False}
 
 
 def describe_object(path, value):
@@ -35,6 +49,8 @@ def describe_object(path, value):
         for name, parameter in inspect.signature(value).parameters.items():
             if parameter.kind in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY) and name[0] != "_":
                 yield f"{path}({name}=)"
+                if isinstance(parameter.default, (int, float, str)):  # griffe sees only the name of a constant.
+                    yield f"default {parameter.default} of {path}({name}=)"
     elif inspect.isclass(value):
         for base in value.__mro__[1:]:
             if base.__module__ == "builtins" or base.__name__ in leaselib.__all__:
@@ -53,6 +69,30 @@ def describe_command(command, parser):
                 yield from describe_command(f"{command} {name}", subparser)
 
 
+def describe_job_defaults():
+    defaults = job_options({})
+    for option in JobOptionsDict.__annotations__:
+        yield f"default {getattr(defaults, field_name(option))} of job option {option}"
+
+
+def describe_settings():
+    """Yield the effect of each framework setting."""
+    settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "/srv/shop.db"}})
+    from leaselib.integrations.django._settings import read_project_settings
+
+    for name, config in DJANGO_SETTINGS.items():
+        settings.LEASELIB = config
+        found = read_project_settings()
+        yield f"effect {found.url, found.test_url, found.start, found.options} of Django setting {name}"
+    for name, value in FLASK_SETTINGS.items():
+        app = Flask("shop")
+        app.config[name] = value
+        with contextlib.suppress(leaselib.ConfigurationError):
+            Jobs().init_app(app, start=False)
+            is_configured = isinstance(app.extensions["leaselib"].store, leaselib.MemoryStore)
+            yield f"effect {is_configured=} of Flask setting {name}"
+
+
 def describe():
     for module in (leaselib, leaselib.schedules, leaselib.stores, leaselib.stores.protocol, leaselib.testing):
         for name in module.__all__:
@@ -60,6 +100,8 @@ def describe():
                 yield from describe_object(f"{module.__name__}.{name}", getattr(module, name))
     yield from describe_object("leaselib.integrations.flask.Jobs", Jobs)
     yield from (f"{kind} {key}" for kind, keys in KEYS.items() for key in keys)
+    yield from describe_job_defaults()
+    yield from describe_settings()
     yield from describe_command("leaselib", build_parser())
 
 
