@@ -255,9 +255,18 @@ def is_gunicorn_worker_exiting() -> bool:
 def gunicorn_start_hook() -> str | None:
     """Return the name of the hook with which gunicorn is setting up a new worker in this thread, if any."""
     for frame, caller in itertools.pairwise(_current_stack()):
-        if _package(caller) == "gunicorn" and frame.f_code.co_name in ("post_fork", "post_worker_init"):
-            return frame.f_code.co_name
+        if _package(caller) == "gunicorn":
+            config = getattr(caller.f_locals.get("self"), "cfg", None)
+            for name in ("post_fork", "post_worker_init"):
+                if getattr(getattr(config, name, None), "__code__", None) is frame.f_code:
+                    return name
     return None
+
+
+def has_gunicorn_forked_already() -> bool:
+    """In a master, return whether the caller comes too late for the workers. The main thread's hooks precede a fork."""
+    arbiter = getattr(loaded_module("gunicorn.arbiter"), "Arbiter", None)
+    return bool(getattr(arbiter, "WORKERS", None)) and threading.current_thread() is not threading.main_thread()
 
 
 def _is_gunicorn_master() -> bool:

@@ -131,9 +131,9 @@ def _stop_and_warn_about_pools() -> None:
     if detection.pool_threads():
         for job, _ in cut_off_jobs():
             _log.warning(
-                "Job %r keeps running while Python waits for a concurrent.futures pool. The worker commands exit when "
-                "its lease ends, but in any other program it can then run beside its next attempt. Call ctx.check() "
-                "in the pool's tasks.",
+                "If a concurrent.futures pool has unfinished tasks, Python now waits for them, and job %r keeps "
+                "running. The worker commands exit when its lease ends, but in any other program it can then run "
+                "beside its next attempt. Call ctx.check() in the job and in its tasks.",
                 job,
             )
 

@@ -32,7 +32,7 @@ MAX_JOBS_FOR_NEXT_SLOT = 1000
 """With more jobs, the start message omits the next slot because it takes too long to compute."""
 MAX_RUNNER_PREFIX_LENGTH = 150
 MASTER_STOP_TIMEOUT_MS = 86_400_000
-"""A master stays alive, so a handler that has already begun in it keeps its lease and finishes."""
+"""A master stays alive, so a handler that has already begun in it keeps its lease until it ends."""
 
 _log = get_logger("leaselib.scheduler")
 
@@ -81,6 +81,8 @@ class ProcessLauncher:
             _log.info("No jobs run in process %d: %s.", os.getpid(), reason)
             return
         delay_s = detection.start_delay_s()
+        if delay_s == math.inf and not self.start_pending:
+            _log_start_in_master()
         if command := detection.loading_django_command():
             _log.info("No jobs run in the Django command %r unless it calls start() or run_now() itself.", command)
             delay_s = math.inf
@@ -111,12 +113,8 @@ class ProcessLauncher:
 
     def stop(self, timeout_ms: int) -> bool:
         self._early_exit_hint.disable()
-        if self.start_pending and (hook := detection.gunicorn_start_hook()):
-            _log.error(
-                "No jobs run in this worker, because gunicorn's %s hook calls stop(). The master runs no jobs either. "
-                "Remove that call: only one worker starts each run.",
-                hook,
-            )
+        if self.start_pending or self._is_running():
+            self._report_reliance_on_master()
         with self.lock:
             engine = self.runtime
             self.start_pending = False
@@ -134,6 +132,20 @@ class ProcessLauncher:
                     shutdown.cancel_stop_at_exit(self._stop_at_exit)
                     if self.owns_store:
                         self.store.close()
+
+    def _report_reliance_on_master(self) -> None:
+        """Log an error about a `stop()` that makes sense only if a server's master runs jobs."""
+        if hook := detection.gunicorn_start_hook():
+            _log.error(
+                "gunicorn's %s hook stops the jobs of this worker, and the master runs no jobs either. Remove that "
+                "call of stop(). Jobs are not duplicated when all workers have them.",
+                hook,
+            )
+        elif self._runs_for_workers and detection.importing_module():
+            _log.error(
+                "The run that run_now() has requested will not start: the server's master left it to a worker, but "
+                "the scheduler was stopped first. Leave it started, or use the command `run JOB --here`."
+            )
 
     def after_fork(self) -> None:
         """In a forked child, discard the parent's engine. If it was started, start a new one after a short delay."""
@@ -220,6 +232,16 @@ class ProcessLauncher:
         """Return a name that no other instance has, even if they all have the same configured name."""
         prefix = self._runner or socket.gethostname() or "host"
         return f"{prefix[:MAX_RUNNER_PREFIX_LENGTH]}-{os.getpid()}-{randomness.SYSTEM.token()[:6]}"
+
+
+def _log_start_in_master() -> None:
+    if detection.has_gunicorn_forked_already():
+        _log.error(
+            "start() was called in a thread of gunicorn's master, which runs no jobs, after it had forked its workers. "
+            "They run none either. Call start() while the application loads, or use a dedicated worker."
+        )
+    else:
+        _log.info("No jobs run in process %d itself. The workers that it forks run them.", os.getpid())
 
 
 def _import_engine() -> type[Engine]:

@@ -140,7 +140,7 @@ class Workers:
         try:
             with self._group.unlocked:
                 failure = executor.run()
-                if "django.db" in sys.modules:
+                if "django.db" in sys.modules:  # Other programs save a call per run.
                     close_stale_django_connections()
                 return failure
         finally:

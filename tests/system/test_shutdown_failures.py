@@ -192,4 +192,4 @@ def test_other_programs_are_warned_and_exit_by_themselves(tmp_path):
     with running_script(tmp_path, IMPORT_POOLS, outlasting_job("ThreadPoolExecutor(1)", 5), program) as process:
         output, errors = process.communicate(timeout=30)
     assert (process.returncode, output) == (0, "clean exit\n")
-    assert "Job 'work' keeps running while Python waits for a concurrent.futures pool" in errors
+    assert "Python now waits for them, and job 'work' keeps running" in errors

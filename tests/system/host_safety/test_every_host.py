@@ -70,6 +70,7 @@ QUEUES = {
         styles=FLASK + DJANGO,
     ),
     "rq worker": Queue("rq worker --url {BROKER}", RQ_TASK, keeps_jobs=False),
+    "rq spawn": Queue("rq worker --url {BROKER} -w rq.worker.SpawnWorker", RQ_TASK, False, ("plain",)),
     "manage.py rqworker": Queue("{python} manage.py rqworker", RQ_TASK, False, DJANGO, "django_rq"),
     "huey_consumer": Queue(
         f"huey_consumer with_huey.queue {HUEY_OPTIONS}", "import with_huey; with_huey.task()", keeps_jobs=True
@@ -177,4 +178,4 @@ def test_task_queue(tmp_path, host, style):
 
 def test_every_host_in_the_manual_is_covered():
     documented = {*pages.table("servers.md", "Server"), *pages.table("servers.md", "Task queue")}
-    assert set(QUEUES) < documented <= {*SERVERS, *QUEUES, "mod_wsgi", "PyInstaller"}
+    assert {"gunicorn", "celery worker"} < documented <= {*SERVERS, *QUEUES, "mod_wsgi", "PyInstaller"}

@@ -17,6 +17,14 @@ RUN_AT_IMPORT = """
 scheduler.every(days=36500, catch_up=0, name="mail")(lambda: probe.record("mail"))
 assert scheduler.run_now("mail") == "won"
 """
+LATE_START = """
+import threading
+from tests.support.waiting import until
+web.scheduler.stop()
+
+def when_ready(server):
+    threading.Thread(target=lambda: until(lambda: server.WORKERS) and web.scheduler.start()).start()
+"""
 FORK = """
 def fork():
     child = forking.Process(target=int)
@@ -72,12 +80,21 @@ def test_process_that_a_preloaded_application_starts_for_its_jobs_runs_them(tmp_
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("hook", ["post_fork(server, worker)", "post_worker_init(worker)"])
-def test_stopping_every_worker_is_reported(tmp_path, hook):
-    site = site_with(tmp_path, "imports_app.py", f"\ndef {hook}: web.scheduler.stop()")
+@pytest.mark.parametrize(
+    ("config", "advice"),
+    [
+        ("post_fork = lambda server, worker: web.scheduler.stop()", "Remove that call of stop()"),
+        ("def post_worker_init(worker): web.scheduler.start().stop()", "Remove that call of stop()"),
+        ("with web.scheduler: web.scheduler.run_now('job')", "Leave it started"),
+        (LATE_START, "Call start() while the application loads"),
+    ],
+    ids=["post_fork", "post_worker_init", "run_now", "late start"],
+)
+def test_setup_that_relied_on_the_master_is_reported(tmp_path, config, advice):
+    site = site_with(tmp_path, "imports_app.py", f"\n{config}")
     with site.hosted_by(f"{GUNICORN} -c imports_app.py --preload web:app"):
-        site.request_until(lambda: "The master runs no jobs either. Remove that call" in site.log(), "the error")
-    assert site.facts("job") == []
+        site.request_until(lambda: advice in site.log(), "the error")
+    assert site.pids("job") <= site.pids("request")
 
 
 @pytest.mark.long
