@@ -25,6 +25,8 @@ from leaselib._monitoring.overdue import find_overdue
 from leaselib._operations import manual_runs
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.dismissing import Dismissing
+from leaselib._operations.missing_work import plan_repair
+from leaselib._operations.planned_repair import PlannedRepair
 from leaselib._operations.selection import Selection
 from leaselib._operations.transfer.importing import Importer
 from leaselib._operations.transfer.reading import read_export
@@ -160,6 +162,11 @@ def bulk(store, name):
     return BulkActions(store, actor=name, reason="", timeout=10)
 
 
+def repair(store, name):
+    plan = plan_repair(store, Selection(state="missing"), 10)
+    PlannedRepair(store, plan, actor=name, reason="", timeout=10).run(wait_s=0)
+
+
 def start_due_slot(store, _):
     due_ms = state_of(store, JOB).facts.due_ms
     return due_ms and claim(store, JOB).outcome
@@ -227,6 +234,7 @@ ACTORS = {
 RARE_ACTORS = {
     "dismiss failures": lambda store, name: Dismissing(store, actor=name, reason="", timeout=10).dismiss_failures(JOB),
     "dismiss failure": lambda store, name: store.dismiss(JOB, from_ms(START_MS + 60_000), actor=name),
+    "repair": repair,
     "wait": lambda store, _: store.clock.advance(61),
     "put now": lambda store, _: one_off(store),
     "put unread": put_after_another_job,
@@ -273,6 +281,10 @@ def deploy_without_the_job(store):
     old.world.advance(2_000)
 
 
+def without_context(store):
+    update(store, ignores_slot=True)
+
+
 def hide(store):
     update(store, **registry.dropped({}, store.clock.wall_ms()))
 
@@ -310,6 +322,9 @@ RARE_HISTORIES = {
     "finished one-off": [does("put a time"), lambda store: store.clock.advance(3_600), lambda store: run(store, JOB)],
     "failed": [stored, does("wait"), lambda store: run(store, JOB, "failed"), does("wait")],
     "failure repaired": [stored, does("wait"), does("fail slot"), does("rerun failed"), does("claim rerun")],
+    "lost in code": [in_code, downtime, does("instance")],
+    "queued without ctx": [in_code, downtime, does("instance"), without_context, does("rerun lost")],
+    "succeeded without ctx": [in_code, downtime, does("instance"), without_context, does("succeed")],
     "undefined": [run_without_definition],
     "undefined and paused": [lambda store: update(store, paused=[None, START_MS, "first", ""])],
     "due too late": [
@@ -460,6 +475,10 @@ RARE_RACES = [
     Race("failed", "dismiss failures", "fail slot"),
     Race("finished one-off", "put a time paused", "delete"),
     Race("in code", "run now and give up", "claim request"),
+    Race("lost in code", "repair", "repair"),
+    Race("lost in code", "repair", "repair, claim rerun"),
+    Race("queued without ctx", "repair", "repair"),
+    Race("succeeded without ctx", "repair", "dismiss"),
     Race("lost one-off", "put unread", "delete"),
     Race("one-off", "put denser", "claim"),
     Race("overdue", "put replicated", "put"),
@@ -486,7 +505,7 @@ RARE_RACES = [
 
 SPARE_KEYS = {
     "CancelAndPurge._unlist_if_unused": {"since", "version"},
-    "RepairRecorder._update": {"failed", "request"},
+    "guard": {"failed", "request"},
     "Rescheduling._plan_override": {"since"},
     "_conditional_update": {"expires", "registered", "removed", "schedule", "since", "version"},
     "_try_once": {"removed"},
