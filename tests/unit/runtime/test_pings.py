@@ -415,11 +415,12 @@ assert set(sys.modules) == before, set(sys.modules) - before
 """
 
 
-def run_program(program, monitor):
+def run_program(program, monitor, log=""):
     environment = {**os.environ, "PYTHONPATH": str(PROJECT_ROOT)}
     command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program, monitor.url]
     ended = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60, check=False)
-    assert (ended.returncode, ended.stderr) == (0, "")
+    assert ended.returncode == 0, ended.stderr
+    assert re.fullmatch(log, ended.stderr)
 
 
 @pytest.mark.system
@@ -438,7 +439,7 @@ def test_sending_imports_nothing_and_creates_no_ssl_context(monitor):
 @pytest.mark.system
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
 def test_forked_child_sends_only_its_own_pings(monitor):
-    run_program(FORKING_PROGRAM, monitor)
+    run_program(FORKING_PROGRAM, monitor, log=r"Process \d+ runs jobs and also forks .*\n")
     assert Counter(monitor.received) == dict.fromkeys(("/parent/start", "/parent", "/child/start", "/child"), 1)
 
 
