@@ -6,6 +6,7 @@ import os
 import sqlite3
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
@@ -15,7 +16,7 @@ from leaselib.errors import StoreError
 from leaselib.stores._repair import RepairedJob
 from leaselib.stores.sqlite import _locking, _repair
 from leaselib.stores.sqlite._config import SQLiteConfig
-from leaselib.stores.sqlite._errors import is_full, is_locked, store_error
+from leaselib.stores.sqlite._errors import is_full, is_locked, needs_reopening, store_error
 from leaselib.stores.sqlite._file import DatabaseFile
 from leaselib.stores.sqlite._handle import FileHandle
 from leaselib.stores.sqlite._locking import WriteGate, now_s
@@ -79,7 +80,7 @@ class SQLiteConnection:
         try:
             return self._try_transaction(work, write=write, use_advisory_lock=write)
         except sqlite3.Error as error:
-            if not is_locked(error):
+            if not (is_locked(error) or needs_reopening(error)):
                 raise
         # The advisory lock goes to an arbitrary process. Retries bypass it, which favors the longest waiter.
         retry = partial(self._try_transaction, work, write=write, use_advisory_lock=False)
@@ -151,6 +152,8 @@ class SQLiteConnection:
                 file.db.execute("ROLLBACK")
             _locking.release_advisory_lock(file.wal_fd)
         else:
+            with suppress(sqlite3.Error):  # Closing keeps the write lock for as long as a traceback holds a cursor.
+                file.db.execute("ROLLBACK")
             self._handle.close()
 
 

@@ -57,6 +57,15 @@ def is_full(error: BaseException) -> bool:
     return isinstance(error, sqlite3.Error) and str(error).startswith(_FULL)
 
 
+def needs_reopening(error: BaseException) -> bool:
+    """Return whether SQLite has refused to reload the schema after a change by the application.
+
+    With `trusted_schema` off, older versions reject the `json_valid()` constraint of Django's JSONField. A new
+    connection loads the schema before it sets that pragma.
+    """
+    return str(error).startswith("malformed database schema") and "unsafe use of" in str(error)
+
+
 def is_malformed_data(error: Exception) -> bool:
     """Return whether an error was caused by invalid values in a row."""
     if isinstance(error, sqlite3.OperationalError):

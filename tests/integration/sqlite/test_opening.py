@@ -48,6 +48,25 @@ def test_upgrade_works_beside_tables_with_json_constraints(path, store):
     assert store.claim("job", store.now().replace(microsecond=0), "token", "runner").outcome == "won"
 
 
+def test_open_store_survives_each_migration_beside_json_constraints(path, store):
+    slot = store.now().replace(microsecond=0)
+    for name in ("first", "second"):
+        edit(path, f"CREATE TABLE {name} (data TEXT CHECK (json_valid(data)))")
+        assert store.claim(name, slot, "token", "runner").outcome == "won"
+        edit(path, f"ALTER TABLE {name} ADD COLUMN title TEXT")
+        assert name in store.jobs()
+
+
+def test_failed_write_releases_the_file_while_its_error_is_kept(path, store):
+    slot = store.now().replace(microsecond=0)
+    store.claim("first", slot, "token", "runner")
+    edit(path, "CREATE TRIGGER refuse BEFORE INSERT ON leaselib_jobs BEGIN SELECT RAISE(ABORT, 'refused'); END")
+    with pytest.raises(StoreError) as kept:
+        store.claim("second", slot, "token", "runner")
+    edit(path, "DROP TRIGGER refuse")
+    assert kept.match("refused")
+
+
 @pytest.mark.parametrize(
     ("given", "hint"),
     [
