@@ -1,179 +1,29 @@
 """The example projects start as their pages say, and their jobs survive a project's chores."""
 
 import asyncio
-import base64
 import email
-import json
 import os
 import re
 import shlex
-import shutil
 import signal
 import subprocess
 import threading
-import urllib.error
-import urllib.request
 from collections import Counter
-from contextlib import ExitStack, closing, contextmanager
 from datetime import timedelta
-from unittest import mock
-from uuid import uuid4
 
 import pytest
 
-from leaselib import At, Scheduler, open_store
+from leaselib import At, Scheduler
 from leaselib.testing import Simulation
 from tests.docs import pages
+from tests.support.example_projects import DjangoExample, FlaskExample
 from tests.support.ports import free_port
-from tests.support.postgres_servers import postgres_server
-from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
-from tests.support.web import Project, responds
+from tests.support.web import responds
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 
 DAY_S = 86400
-# This is appended to a project's jobs. It records successes, and adds runs for the chores to disturb.
-OBSERVERS = """
-import os, pathlib
-
-@jobs.on("success")
-def record(event):
-    if event.runner.startswith("instance-"):
-        return  # A simulation in the project's tests has its own store.
-    with open("successes.txt", "a") as file:
-        file.write(f"{event.job} {event.slot}\\n")
-
-@jobs.every(seconds=0.5, lease=4)
-def tick():
-    pass
-
-@jobs.handler("hold", lease=4)
-def hold(ctx):
-    pathlib.Path(f"{ctx.job}.{os.getpid()}").touch()
-    while not os.path.exists(f"{ctx.job}-may-end"):
-        ctx.sleep(0.05)
-"""
-
-
-class Example(Project):
-    """A copy of an example project. Subclasses define its chores."""
-
-    def __init__(self, folder):
-        shutil.copytree(pages.MANUAL / "examples" / self.name, folder, ignore=shutil.ignore_patterns("db.sqlite3*"))
-        super().__init__(folder)
-        self.url = f"sqlite:///{folder}/db.sqlite3"
-        self.port = free_port()
-        for name in (*pages.table(f"examples/{self.name}/README.md", "Variable"), "PYTEST_ADDOPTS"):
-            self.environment.pop(name, None)
-        self.environment.update(PORT=str(self.port), PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
-        self.reminders = {}
-
-    def request(self, path, form=None, password=""):
-        headers = {"Authorization": b"Basic " + base64.b64encode(f"admin:{password}".encode())} if password else {}
-        request = urllib.request.Request(f"http://127.0.0.1:{self.port}{path}", form and form.encode(), headers)
-        try:
-            response = urllib.request.urlopen(request, timeout=30)
-        except urllib.error.HTTPError as error:
-            response = error
-        with response:
-            return response.status, response.read().decode()
-
-    def remind(self, seconds):
-        """Create a reminder through the view, and return the name of its job."""
-        text = uuid4().hex
-        status, body = self.request("/reminders", f"text={text}&seconds={seconds}")
-        assert status == 201, body
-        job = json.loads(body)["job"]
-        self.reminders[job] = text
-        return job
-
-    @contextmanager
-    def process(self, kind):
-        """Run a line of the Procfile in the background."""
-        lines = dict(line.split(": ") for line in (self.folder / "Procfile").read_text().splitlines())
-        words = [word for word in shlex.split(lines[kind]) if word not in ("env", "python")]
-        variables = dict(word.split("=") for word in words if "=" in word)
-        with ExitStack() as stack:
-            with mock.patch.dict(self.environment, variables, GUNICORN_CMD_ARGS=f"--bind 127.0.0.1:{self.port}"):
-                process = stack.enter_context(self.running(*words[len(variables) :]))
-            yield process
-
-    def wait_until_sent(self, job):
-        self.wait_for_success(job)
-        assert f"Reminder: {self.reminders[job]!r}" in self._output_file.read_text()
-
-
-class FlaskExample(Example):
-    name = "flask"
-    program, jobs_file = "flask", "app.py"
-    application = "app:create_app()"
-
-    def install(self):
-        self.append(self.jobs_file, OBSERVERS)
-        self.run("flask", "db", "upgrade")
-
-    def build(self):
-        with mock.patch.dict(self.environment, DATABASE_URL="sqlite:///:memory:", LEASELIB_URL=""):
-            assert "/reminders" in self.run("flask", "routes")
-
-    def migrate(self):
-        self.run("flask", "db", "migrate")
-        assert len(list(self.folder.glob("migrations/versions/*.py"))) == 1, "an empty migration was generated"
-        self.append("app.py", "class Tag(db.Model):\n    id = db.Column(db.Integer, primary_key=True)")
-        assert "Detected added table 'tag'" in self.run("flask", "db", "migrate")
-        assert "Running upgrade 0001" in self.run("flask", "db", "upgrade")
-
-    def flush(self):
-        self.run_in_application("db.drop_all(); db.create_all(); assert Reminder.query.count() == 0")
-
-    def clear_cache(self):
-        """Use Flask-Caching, whose key prefix makes even the store's own database safe."""
-        url = self.environment.get("LEASELIB_URL") or self.environment["CACHE_URL"]
-        config = {"CACHE_TYPE": "RedisCache", "CACHE_REDIS_URL": url}
-        self.run_in_application(
-            f"from flask_caching import Cache; cache = Cache(app, config={config})\n"
-            "assert cache.set('a', 1) and cache.clear() and cache.get('a') is None"
-        )
-
-    def run_tests(self):
-        assert "3 passed" in self.run("pytest")
-
-    def run_in_application(self, code):
-        self.write("chore.py", f"from app import *\napp = create_app()\napp.app_context().push()\n{code}")
-        self.run("chore.py")
-
-
-class DjangoExample(Example):
-    name = "django"
-    program, jobs_file = "manage.py", "reminders/jobs.py"
-    application = "website.wsgi"
-
-    def install(self):
-        self.append(self.jobs_file, f"jobs = scheduler\n{OBSERVERS}")
-        assert "leaselib.W" not in self.run("manage.py", "migrate")
-
-    def build(self):
-        with mock.patch.dict(self.environment, DATABASE_URL="", LEASELIB_URL="", CACHE_URL=""):
-            assert "static files copied" in self.run("manage.py", "collectstatic", "--noinput")
-
-    def migrate(self):
-        self.append("reminders/models.py", "class Tag(models.Model):\n    id = models.IntegerField(primary_key=True)")
-        self.run("manage.py", "makemigrations")
-        assert "0002_tag... OK" in self.run("manage.py", "migrate")
-
-    def flush(self):
-        self.run("manage.py", "dumpdata", "--output", "data.json")
-        self.run("manage.py", "flush", "--noinput")
-        assert "Installed" in self.run("manage.py", "loaddata", "data.json")
-
-    def clear_cache(self):
-        assert self.request("/")[0] == 200
-        self.run("manage.py", "shell", "-c", "from django.core.cache import cache; assert cache.clear()")
-
-    def run_tests(self):
-        assert "Ran 3 tests" in self.run("manage.py", "test")
-        assert "3 passed" in self.run("pytest", "-p", "django", "--ds", "website.settings", "reminders/tests.py")
 
 
 @pytest.fixture(params=[FlaskExample, DjangoExample], ids=lambda example: example.name)
@@ -183,17 +33,14 @@ def example(request, tmp_path):
 
 @pytest.fixture(params=["sqlite", "redis", "postgres"])
 def example_store(request, example):
-    """The example's store. The cache is always on Redis, and a store on PostgreSQL shares the project's database."""
-    with ExitStack() as stack:
-        redis_url = f"redis://127.0.0.1:{stack.enter_context(RedisServer()).port}"
-        example.environment.update(CACHE_URL=f"{redis_url}/1", SECRET_KEY="secret", DASHBOARD_PASSWORD="sesame")
-        if request.param == "redis":
-            example.url = example.environment["LEASELIB_URL"] = f"{redis_url}/0"
-        elif request.param == "postgres":
-            example.url = stack.enter_context(postgres_server()).url()
-            scheme = "postgresql+psycopg:" if example.name == "flask" else "postgresql:"
-            example.environment["DATABASE_URL"] = example.url.replace("postgresql:", scheme)
-        yield stack.enter_context(closing(open_store(example.url)))
+    example.environment.update(SECRET_KEY="secret", DASHBOARD_PASSWORD="sesame")
+    with example.using_store(request.param) as store:
+        yield store
+
+
+def assert_successes_are_logged_once_with_times(example):
+    (line,) = (line for line in example.log().splitlines() if f"success job={next(iter(example.reminders))}" in line)
+    assert re.search(r"\d\d:\d\d:\d\d\S* INFO .*success job=", line)
 
 
 def test_example_starts_with_one_command(example):
@@ -204,13 +51,14 @@ def test_example_starts_with_one_command(example):
         example.wait_for_success("delete_sent_reminders")
         assert "delete_sent_reminders" in example.request("/jobs/")[1]
         assert example.request("/reminders", "seconds=1")[0] == 400
+    assert_successes_are_logged_once_with_times(example)
 
 
 def test_manuals_test_of_a_view_passes(tmp_path):
     example = FlaskExample(tmp_path / "project")
     example.write("conftest.py", pages.example("testing.md", "# conftest.py"))
     example.append("test_app.py", pages.example("testing.md", "# test_app.py"))
-    assert "4 passed" in example.run("pytest")
+    assert "5 passed" in example.run("pytest")
     assert f"starts on {Simulation(Scheduler('memory://')).now.date()}" in pages.read("testing.md")
 
 
@@ -343,10 +191,15 @@ def test_work_is_done_once_through_a_failure_a_deploy_and_a_repair(example, exam
             example.wait_until_sent(between_workers)
             assert mailbox.work == [example.reminders[in_flight], example.reminders[between_workers]]
             repair = suggested_repairs()[0]
+            assert repair.endswith("leaselib rerun --missing")
+            assert "leaselib rerun --missing`" in pages.read(f"examples/{example.name}/README.md")
+            plan = paste(f"{repair} --dry-run")
+            assert all(name in plan for name in ("remind", "nightly-report"))
+            assert statuses("nightly-report") == ["failed"]
             paste(repair)
-            until(lambda: all(statuses(job)[0] == "success" for job in [*failing, "nightly-report"]), "the repair", 60)
+            assert {statuses(job)[0] for job in [*failing, "nightly-report"]} == {"success"}
             assert suggested_repairs() == []
-            assert "Queued 0 reruns" in paste(repair)
+            paste(repair)  # The mailbox shows below that this repeats nothing.
 
     report = f"Report for {report_slot.date() - timedelta(days=1)}"
     assert Counter(mailbox.work) == Counter([report, *example.reminders.values()])
@@ -357,4 +210,5 @@ def test_work_is_done_once_through_a_failure_a_deploy_and_a_repair(example, exam
         "remind failed (RuntimeError)",
         "remind failed (SMTPDataError)",
     ]
+    assert_successes_are_logged_once_with_times(example)
     assert all("Traceback" in body for _, body in mailbox.alerts)

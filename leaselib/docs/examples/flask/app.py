@@ -4,7 +4,6 @@ import logging
 import os
 import secrets
 import smtplib
-from contextlib import suppress
 from datetime import date, datetime, timedelta, timezone
 from email.message import EmailMessage
 from uuid import uuid4
@@ -15,13 +14,13 @@ from flask_migrate import Migrate, upgrade
 from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy.orm import Mapped, mapped_column
 
-from leaselib import At, Event, RunContext, StoreError
+from leaselib import At, RunContext
 from leaselib.dashboard import dashboard
 from leaselib.integrations.flask import Jobs
 
 MAX_TRIES = 5
 
-logging.basicConfig(level=logging.INFO)
+logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
 db = SQLAlchemy()
 jobs = Jobs()
 views = Blueprint("views", __name__)
@@ -74,12 +73,12 @@ def add_reminder(reminder_id: str, when: datetime, tries: int = 0, connection: o
 @jobs.handler("remind", max_runtime="2min")
 def remind(reminder_id: str, tries: int = 0) -> None:
     """Send a reminder. If that fails, try again after 1, 2, 4 and 8 minutes."""
-    reminder = db.session.get(Reminder, reminder_id)
-    if reminder is None or reminder.sent_on:  # It has been deleted or sent.
-        return
     try:
+        reminder = db.session.get(Reminder, reminder_id)
+        if reminder is None or reminder.sent_on:  # It has been deleted or sent.
+            return
         mail("Reminder", reminder.text)
-    except OSError as error:
+    except Exception as error:
         if tries + 1 >= MAX_TRIES:
             raise RuntimeError(f"Gave up after {MAX_TRIES} tries: {error}") from error
         add_reminder(reminder_id, jobs.scheduler.store.now() + timedelta(minutes=2**tries), tries + 1)
@@ -89,39 +88,9 @@ def remind(reminder_id: str, tries: int = 0) -> None:
     current_app.logger.info("Reminder: %r", reminder.text)
 
 
-PROBLEMS = {
-    "failed": "failed",
-    "lost": "hangs or lost its lease",
-    "interrupted": "did not finish",
-    "blocked": "is blocked by a long run",
-    "overdue": "has not started",
-    "skip": "has lost slots",
-}
-quiet_until: dict[str, datetime] = {}
-
-
-@jobs.on("failed")
-@jobs.on("lost")
-@jobs.on("interrupted")
-@jobs.on("blocked")
-@jobs.on("overdue")
-@jobs.on("skip")
-def mail_problem(event: Event) -> None:
-    """Mail each kind of problem at most once an hour."""
-    if event.handed_over or (event.name == "skip" and event.reason not in ("missed", "busy", "late")):
-        return  # A deploy, or a slot that was skipped on purpose.
-    subject = f"{event.handler or event.job} {PROBLEMS[event.name]}"
-    details = event.error or event.reason or ""
-    if event.name == "failed":
-        subject += f" ({details.partition(':')[0]})"  # The exception's class.
-    if event.at < quiet_until.get(subject, event.at):
-        return
-    if event.name == "failed" and event.job and event.slot:
-        with suppress(StoreError):
-            run = jobs.scheduler.store.get(event.job, event.slot)
-            details = (run and run.traceback) or details
-    mail(subject, f"{event.job} at {event.slot}\n\n{details}\n\n`leaselib status` lists all problems.")
-    quiet_until[subject] = event.at + timedelta(hours=1)
+@jobs.on_problem
+def mail_problem(subject: str, text: str) -> None:
+    mail(subject, text)
 
 
 @views.post("/reminders")
@@ -164,9 +133,9 @@ def create_app(**config: object) -> Flask:
     app.config.update(config)
     db.init_app(app)
     Migrate(app, db)
-    jobs.init_app(app)
-    app.extensions["dashboard"] = dashboard(app.extensions["leaselib"].store)
     app.register_blueprint(views)
+    jobs.init_app(app)  # Jobs can start at once, so set up what they use first.
+    app.extensions["dashboard"] = dashboard(app.extensions["leaselib"].store)
     return app
 
 

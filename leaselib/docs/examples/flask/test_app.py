@@ -5,6 +5,7 @@ from unittest.mock import patch
 import pytest
 from app import Reminder, create_app, db, jobs, today
 from flask.testing import FlaskClient
+from sqlalchemy.exc import DisconnectionError
 
 from leaselib.testing import Simulation
 
@@ -25,6 +26,17 @@ def test_reminder_is_sent_when_due(client: FlaskClient) -> None:
         assert not db.session.scalar(db.select(Reminder.sent_on))
         simulation.advance(minutes=2)
         assert db.session.scalar(db.select(Reminder.sent_on))
+
+
+def test_database_error_is_reported_and_retried(client: FlaskClient) -> None:
+    now = datetime.now(timezone.utc)
+    with patch("app.mail") as mail, Simulation(jobs.scheduler, at=now, raise_errors=False) as simulation:
+        client.post("/reminders", data={"text": "Tea", "seconds": 60})
+        with patch.object(db.session, "get", side_effect=DisconnectionError):
+            simulation.advance(seconds=100)
+        simulation.advance(minutes=2)
+    assert "remind failed (DisconnectionError)" in [call.args[0] for call in mail.call_args_list]
+    assert db.session.scalar(db.select(Reminder.sent_on))
 
 
 @pytest.mark.usefixtures("client")

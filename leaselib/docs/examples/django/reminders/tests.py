@@ -1,6 +1,8 @@
 from datetime import date, datetime, timedelta
+from unittest.mock import patch
 
 from django.core import mail
+from django.db import OperationalError
 from django.test import TransactionTestCase
 from django.utils import timezone
 
@@ -18,6 +20,15 @@ class JobTests(TransactionTestCase):
             assert not Reminder.objects.get().sent_on
             simulation.advance(minutes=2)
             assert Reminder.objects.get().sent_on
+
+    def test_database_error_is_reported_and_retried(self) -> None:
+        with Simulation(scheduler, at=timezone.now(), raise_errors=False) as simulation:
+            self.client.post("/reminders", {"text": "Tea", "seconds": 60})
+            with patch("django.db.models.QuerySet.first", side_effect=OperationalError):
+                simulation.advance(seconds=100)
+            simulation.advance(minutes=2)
+        assert "remind failed (OperationalError)" in [sent.subject for sent in mail.outbox]
+        assert Reminder.objects.get().sent_on
 
     def test_only_old_reminders_are_deleted(self) -> None:
         Reminder.objects.create(text="Tea", sent_on=timezone.localdate() - timedelta(days=31))

@@ -9,6 +9,7 @@ from django.db import connection, transaction
 from django.http import HttpRequest, HttpResponse, JsonResponse
 from django.utils import timezone
 from django.utils.crypto import constant_time_compare
+from django.views.decorators.csrf import csrf_exempt
 
 from leaselib.integrations.django.dashboard import dashboard
 from reminders.jobs import add_reminder
@@ -26,6 +27,7 @@ def count_reminders(_request: HttpRequest) -> HttpResponse:
     return JsonResponse({"waiting": cache.get_or_set("waiting", Reminder.objects.filter(sent_on=None).count, 10)})
 
 
+@csrf_exempt
 @transaction.atomic
 def create_reminder(request: HttpRequest) -> HttpResponse:
     form = ReminderForm(request.POST)
@@ -41,7 +43,7 @@ def create_reminder(request: HttpRequest) -> HttpResponse:
 
 
 def jobs_dashboard(request: HttpRequest) -> HttpResponse:
-    """Ask for a password. In a project with logins, use `staff_member_required(dashboard())` instead."""
+    """Ask for a password. To use the admin's login, route to `staff_member_required(dashboard())` instead."""
     password = os.environ.get("DASHBOARD_PASSWORD")
     expected = "Basic " + base64.b64encode(f"admin:{password}".encode()).decode()
     if settings.DEBUG or (password and constant_time_compare(request.headers.get("Authorization", ""), expected)):

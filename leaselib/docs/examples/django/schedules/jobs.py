@@ -1,0 +1,19 @@
+from django.conf import settings
+from django.core.mail import send_mail
+from django.core.management import call_command
+
+from leaselib.integrations.django import scheduler
+
+
+def send_message(subject: str, body: str = "") -> None:
+    send_mail(subject, body, None, [settings.DEFAULT_FROM_EMAIL])
+
+
+def clear_sessions() -> None:
+    call_command("clearsessions")
+
+
+# Staff can schedule only these functions.
+HANDLERS = {"send_message": send_message, "clear_sessions": clear_sessions}
+for name, function in HANDLERS.items():
+    scheduler.handler(name, max_runtime="10min")(function)
