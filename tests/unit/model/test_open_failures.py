@@ -91,6 +91,7 @@ def test_export_omits_closed_failures_except_those_of_a_waiting_one_off():
 
 def test_history_is_read_after_an_extra_run_without_a_request():
     assert repairs.reads(job(EXTRA, failures=[BETWEEN]), 50) == [ListRuns("job", 50)]
+    assert repairs.reads(job(failed(BETWEEN, rerun_of=M), failures=[BETWEEN]), 50) == repairs.reads(job(), 50) == []
 
 
 def test_job_without_failures_needs_no_review():
@@ -99,6 +100,7 @@ def test_job_without_failures_needs_no_review():
 
 def test_failure_under_an_old_release_counts():
     assert repairs.counts_as_failed(job(failed(M), text=None))
+    assert not repairs.counts_as_failed(job(text=None))
 
 
 def test_dismissing_a_slot_also_dismisses_failed_extra_runs():
@@ -146,3 +148,11 @@ def test_run_that_covers_nothing_changes_nothing(state, last):
 
 def test_later_success_covers_the_lost_slot_of_a_one_off():
     assert not review(run(9 * M, reason="manual"), text=ONCE, lost=[lost(8, 8)]).needs(8 * M, NOW)
+
+
+def test_each_lost_slot_of_an_ordinary_job_needs_a_rerun():
+    assert list(repairs.lost_slots_to_rerun(job(lost=[lost(1, 2)], **registered()))) == [M, 2 * M]
+
+
+def test_later_success_drops_a_failed_extra_run():
+    assert review(EXTRA, run(6 * M)).failures == []

@@ -113,3 +113,7 @@ def test_record_and_instance_agree_while_the_due_time_is_right(due):
 
 def test_slots_lost_before_a_schedules_first_slot_do_not_settle_it():
     assert first_unsettled_ms(job(due=8 * M, lost=[lost(1, 2)]), ONE_OFF, NOW) == 8 * M
+
+
+def test_first_slot_of_a_schedule_may_be_far_ahead():
+    assert first_unsettled_ms(stored_job(due=8 * M), ONE_OFF, 0) == 8 * M
