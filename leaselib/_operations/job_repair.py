@@ -23,7 +23,6 @@ class DisplacedSlots:
 
     def __init__(self, started_ms: int) -> None:
         self.settled_ms = started_ms
-        self.succeeded_ms: set[int] = set()
         self._started_ms = self._skipped_until_ms = started_ms
         self._candidates_ms: set[int] = set()
         self._ran_ms: set[int] = set()
@@ -34,7 +33,6 @@ class DisplacedSlots:
         if skip is not None and skip.reason in ("overlap", REPAIRED):
             self._skipped_until_ms = max(self._skipped_until_ms, skip.slot_ms)
         self._ran_ms.update(run.original_ms for run in runs)
-        self.succeeded_ms.update(run.original_ms for run in runs if run.status == "success")
         for run in runs:
             is_ended_rerun = run.rerun_of_ms is not None and run.ended_ms is not None
             if is_ended_rerun and (slots_ms := set(self._slots_during(state, run)) - self._ran_ms):
@@ -96,7 +94,8 @@ class JobRepair:
         active_ms = run_requests.slots_being_rerun(state, now_ms)
         failed_ms = set(review.failed_slots_ms(now_ms))
         self._chosen_ms = []
-        self._count_outcomes(active_ms, failed_ms)
+        unsuccessful_ms = {run.original_ms for run in review.failures}  # Cancelled reruns are among these.
+        self._count_outcomes(active_ms, failed_ms | (unsuccessful_ms & self.added_ms))
         if self.has_given_up:
             self.is_finished = True
             self.awaited_ms = []
@@ -147,8 +146,8 @@ class JobRepair:
                 self._successes_in_a_row += 1
 
     def _has_failed(self, slot_ms: int, failed_ms: set[int]) -> bool:
-        if slot_ms in self.added_ms:
-            return slot_ms not in self.displaced.succeeded_ms
+        if slot_ms in self.added_ms and not self.displaced.has_run(slot_ms):
+            return True  # Its queued rerun was dropped.
         if repairs.is_repaired_by_one_run(self.state) and self.state.facts.has_failed:
             return True  # Another try may have taken the place of this slot.
         return slot_ms in failed_ms or lost_slots.is_lost(self.state, slot_ms)
