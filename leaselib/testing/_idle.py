@@ -27,7 +27,7 @@ class SkippingCoordinator(Coordinator):
         super()._tick(now_ms, wall_ms)
         # These two timers normally count from the tick that finds them due, which may be one of the skipped ticks.
         period_ms = self._shard.jittered_ms(self._shard.timing.job_refresh_interval_ms)
-        self._loader.refresh_due_ms = now_ms - now_ms % period_ms + period_ms
+        self._loader.refresh_due_ms = now_ms + (-now_ms % period_ms) + 1  # Just after the usual slots, not with them.
         self._presence.load_check_due_ms = now_ms
 
     def idle_until_ms(self, now_ms: int) -> int | None:

@@ -39,11 +39,12 @@ from leaselib.testing._triggers import Point
 TIMING = Timing(
     poll_interval_ms=3_600_000,
     stored_poll_interval_ms=3_600_000,
+    min_clock_sync_interval_ms=Timing.max_clock_sync_interval_ms,
     action_poll_interval_ms=None,
     overdue_scan_interval_ms=None,
     presence_debounce_ms=0,
 )
-"""The simulated store announces changes, so instances need not poll for them. Jobs are registered at once."""
+"""The simulated store announces changes and shares its clock, so instances need not poll for either."""
 
 _log = get_logger("leaselib.engine")
 
