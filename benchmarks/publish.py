@@ -1,6 +1,7 @@
 """Measure the published figures, and write them to benchmarks/README.md, the charts and the project's README.
 
     python benchmarks/publish.py [failover] [idle] [scheduled] [one-offs] [instances] [repair] [storage] [import]
+                                 [simulation]
 
 Run it on an idle Linux machine. Each part is saved as soon as it has been measured.
 """
@@ -22,6 +23,7 @@ import peers
 from bench_import import import_table
 from bench_repair import repair_table
 from bench_scaling import scaling_table
+from bench_simulation import simulation_table
 from bench_storage import storage_table
 from bench_ten_jobs import idle_table
 from common import STORES, number, require_packages, store_url, versions
@@ -97,6 +99,7 @@ PARTS: dict[str, Callable[[Servers, argparse.Namespace], str]] = {
     "repair": lambda servers, options: repair_table(),
     "storage": lambda servers, options: storage_table(),
     "import": lambda servers, options: import_table(),
+    "simulation": lambda servers, options: simulation_table(options.rounds),
 }
 
 
