@@ -30,7 +30,7 @@ class Simulation(Triggers):
 
     Args:
         scheduler: A scheduler that is not started.
-        *jobs: The names of the jobs to run. By default all jobs run.
+        *jobs: The jobs in code to run, by name. By default all run. Stored jobs run if you put them in the block.
         at: The initial time. Slots up to this time are not caught up.
         instances: The number of instances, which are named `instance-1`, `instance-2` and so on.
         raise_errors: Whether exceptions from handlers, listeners and schedules propagate to the test. Those from
