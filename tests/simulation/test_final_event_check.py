@@ -19,5 +19,7 @@ from tests.support.history.processes import _check_final_events
     ],
 )
 def test_repeated_lost_event(reasons, is_allowed):
-    attempt = SimpleNamespace(final_events=[{"event": "lost", "reason": reason} for reason in reasons.split()])
+    attempt = SimpleNamespace(
+        began=True, final_events=[{"event": "lost", "reason": reason} for reason in reasons.split()]
+    )
     assert (list(_check_final_events(attempt, exited_normally=True)) == []) is is_allowed
