@@ -86,18 +86,15 @@ class Executor(ABC):
 
     def call_handler(self) -> None:
         """Call the handler inside its `around` context managers, and keep its result. Exceptions propagate."""
-        call_isolated(self._call_with_log_tail)
-
-    def _call_with_log_tail(self) -> None:
-        if self.attempt.job.options.log_tail == 0:
-            self._call_inside_around()
-        else:
-            tail: deque[LogLine] = deque(maxlen=self.attempt.job.options.log_tail)
-            self.attempt.ending.logs = tail
-            with capture_logs(tail):
-                self._call_inside_around()
+        call_isolated(self._call_with_log_tail if self.attempt.job.options.log_tail else self._call_inside_around)
         if self._abort_raised:
             self._report_swallowed_abort()
+
+    def _call_with_log_tail(self) -> None:
+        tail: deque[LogLine] = deque(maxlen=self.attempt.job.options.log_tail)
+        self.attempt.ending.logs = tail
+        with capture_logs(tail):
+            self._call_inside_around()
 
     def _call_inside_around(self) -> None:
         job = self.attempt.job

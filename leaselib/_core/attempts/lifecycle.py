@@ -122,7 +122,8 @@ class AttemptLifecycle:
             attempt.job.last_duration_ms = attempt.ending.duration_ms
         attempt.ending.error = None if error is None else truncate_error(error)
         attempt.ending.trace = trace
-        attempt.ending.work_is_done = ran and error is None and not (attempt.abort.seen or attempt.in_transaction)
+        if ran and error is None and attempt.transaction.state is TransactionState.NONE:
+            attempt.ending.work_is_done = not attempt.abort.seen
         if attempt.abort.reason == "refused" and attempt.lease.lost:
             self.close(attempt, now_ms, run_finished=False)
             return
