@@ -49,6 +49,7 @@ class PlanRow(NamedTuple):
     rule: Rule
     waits_for: Wait | None
     left_out: list[str]
+    may_still_run_on: list[str]
 
     @property
     def label(self) -> str:
@@ -70,8 +71,15 @@ class PlanRow(NamedTuple):
 
     @property
     def notes(self) -> list[str]:
-        waits = [f"The calls are queued, and wait for {AWAITED[self.waits_for]}."] if self.waits_for else []
-        return [_RULES[self.rule], *waits, *(f"Left out: {LEFT_OUT[cause]}." for cause in self.left_out)]
+        notes = [_RULES[self.rule]]
+        if self.may_still_run_on:
+            notes.append(
+                f"Warning: an earlier call may still be running on {_names(self.may_still_run_on)}. Restart that "
+                "process first, or the work may be done twice."
+            )
+        if self.waits_for:
+            notes.append(f"The calls are queued, and wait for {AWAITED[self.waits_for]}.")
+        return [*notes, *(f"Left out: {LEFT_OUT[cause]}." for cause in self.left_out)]
 
 
 def _count(count: int, capped: bool) -> str:
@@ -101,6 +109,7 @@ def _row(jobs: list[JobPlan]) -> PlanRow:
         rule=first.rule,
         waits_for=first.waits_for,
         left_out=sorted({cause for job in jobs for cause in job.left_out}),
+        may_still_run_on=sorted({runner for job in jobs for runner in job.may_still_run_on}),
     )
 
 

@@ -37,12 +37,14 @@ class JobPlan(NamedTuple):
     Attributes:
         review: The job when the plan was made. Slots that fail or are lost later are not part of the plan.
         failed_ms: The failed slots that are not also lost, oldest first.
+        may_still_run_on: The running instances that began one of those slots and never reported its end.
     """
 
     review: repairs.Review
     failed_ms: list[int]
     rule: Rule
     waits_for: Wait | None = None
+    may_still_run_on: frozenset[str] = frozenset()
 
     @property
     def state(self) -> JobState:
@@ -141,7 +143,19 @@ def _plan_job(store: Storage, review: repairs.Review, fleet: Fleet, now_ms: int,
         success = read_last_success(store, state, timeout)
         if success is not None and success.slot_ms > max(plan.ends_ms):
             return plan._replace(rule="succeeded-since")
-    return plan._replace(waits_for=find_wait(store, state, fleet, now_ms))
+    wait = find_wait(store, state, fleet, now_ms)
+    return plan._replace(waits_for=wait, may_still_run_on=_surviving_runners(review, fleet))
+
+
+def _surviving_runners(review: repairs.Review, fleet: Fleet) -> frozenset[str]:
+    """Return the instances that have outlived their interrupted runs, as after a hang. A restart may keep the name."""
+    return frozenset(
+        instance.name
+        for run in review.open_failures
+        if run.status == "interrupted"
+        for instance in fleet.running
+        if instance.name == run.runner and to_ms(instance.since) < run.lease_end_ms - run.lease_ms
+    )
 
 
 def _choose_rule(state: JobState, fleet: Fleet) -> Rule:

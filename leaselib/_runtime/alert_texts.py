@@ -108,7 +108,8 @@ def _describe_job_problem(incident: Incident) -> tuple[str, str, str]:
             if event.reason == "superseded"
             else "Each attempt hung or ended with its process. Check for restarts and a lack of memory."
         )
-        return "did not finish", f"{run} did not finish. {cause}", _advise_on_run(incident)
+        restart = "If the function hung, restart its process first, because that call may still do the work."
+        return "did not finish", f"{run} did not finish. {cause}", f"{restart} {_advise_on_run(incident)}"
     if event.name == "lost":
         return _describe_lost_lease(event, run)
     if event.name == "skip":

@@ -206,3 +206,19 @@ def test_plan_has_a_row_for_each_handler_and_a_linear_cost(count):
     with at_most_calls(1_000 * count):
         rows = plan_rows(plan_repair(store, Selection(state="missing"), 10))
     assert [(row.handler, row.calls) for row in rows] == [("handler-0", count // 2), ("handler-1", count // 2)]
+
+
+@both_kinds
+def test_plan_warns_of_a_hung_call_until_its_process_restarts(open_shop, kind):
+    shop = open_shop(0, kind, max_runtime=10, max_attempts=1)
+    shop.simulation.start()  # The backup closes the run.
+    plans = []
+    shop.duration = 200
+    shop.fails = lambda slot: plans.append(shop.repair("--dry-run")) or True
+    shop.simulation.advance(minutes=8)
+    assert f"may still be running on {shop.store.runs('job')[0].runner}" in plans[0]
+    shop.scheduler.stop()
+    shop.simulation.start()
+    plan = shop.repair("--dry-run")
+    assert "1 failed" in plan
+    assert "may still be running" not in plan
