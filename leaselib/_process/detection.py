@@ -508,7 +508,10 @@ def _current_stack() -> Iterator[FrameType]:
 
 
 def _thread_stack(thread: threading.Thread) -> Iterator[FrameType]:
-    return _walk(None if thread.ident is None else sys._current_frames().get(thread.ident))
+    # A uWSGI worker keeps the states of its master's threads, but not their stacks. Reading those crashes the process.
+    if thread.ident is None or "uwsgi" in sys.modules:
+        return iter(())
+    return _walk(sys._current_frames().get(thread.ident))
 
 
 def _walk(frame: FrameType | None) -> Iterator[FrameType]:

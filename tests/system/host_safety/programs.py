@@ -68,6 +68,16 @@ PROGRAMS = {
     "web.py": WEB,
     "patched.py": "from gevent import monkey; monkey.patch_all()\nfrom web import app",
     "asgi.py": "import web\nfrom asgiref.wsgi import WsgiToAsgi\napp = WsgiToAsgi(web.app)",
+    "with_thread.py": """
+import threading, time
+from web import app
+
+def wait(depth):  # The worker's threads overwrite different parts of these stacks.
+    return list(map(wait, [depth - 1])) if depth else time.sleep(600)
+
+for depth in range(3):
+    threading.Thread(target=wait, args=(depth,), daemon=True).start()  # As monitoring agents do.
+""",
     "imports_app.py": "import web",
     "settings.py": SETTINGS,
     "manage.py": "from django.core.management import execute_from_command_line\nexecute_from_command_line()",

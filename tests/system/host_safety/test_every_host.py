@@ -39,6 +39,7 @@ SERVERS = {
     "gevent": Server(f"{GUNICORN} --preload -k gevent patched:app", "SIGHUP"),
     "gevent patched late": Server(f"{GUNICORN} --preload -k gevent web:app", "SIGHUP", FLASK),
     "uwsgi": Server(UWSGI, "kill"),
+    "uwsgi with threads": Server(UWSGI.replace("web:", "with_thread:") + " --threads 4", "kill"),
     "uvicorn": Server("uvicorn asgi:app --port {PORT} --workers 2", "SIGHUP"),
     "hypercorn": Server("hypercorn web:app --bind 127.0.0.1:{PORT}", "SIGHUP"),
     "granian": Server("granian --interface wsgi --port {PORT} --respawn-interval 0.1 web:app", "SIGHUP"),
@@ -117,6 +118,7 @@ def check_server(site, command, replacement):
     assert site.harmed_requests() == []
     assert site.exit_statuses() == {3}
     assert server.pid not in site.pids("job") - site.pids("request")
+    assert "Segmentation Fault" not in site.log()
     assert FORK_WARNING not in site.log()
 
 
