@@ -50,7 +50,7 @@ def _failed_slots(failed_slots: FailedSlots, now: datetime) -> Html:
     ]
     return join(
         element("h2", "Failed slots that still need a rerun"),
-        note("A later success does not repair an earlier slot. Rerun or dismiss these slots on each job's page."),
+        note("A later success does not repair an earlier slot. Rerun them all above, or dismiss them on a job's page."),
         table("Failed slots", ("Job", "Failed slots", "Latest"), rows, "failed-slots"),
     )
 

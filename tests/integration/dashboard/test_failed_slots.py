@@ -55,3 +55,9 @@ def test_last_try_can_be_rerun_with_a_warning_if_it_is_no_missing_work(error):
     page = fetch(dashboard(store, authorize=allow_all), url)
     assert "act rerun" in page.body
     assert ("a rerun repeats it" in page.text) == (error != "OSError")
+
+
+def test_the_failures_page_points_to_its_own_repair_button(store):
+    page = fetch(dashboard(store, authorize=allow_all), "/failures")
+    assert "Rerun them all above" in page.text
+    assert hidden_fields(page.body, "rerun_all_missing")
