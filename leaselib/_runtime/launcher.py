@@ -49,6 +49,7 @@ class ProcessLauncher:
         lock: Guards this object and the scheduler's jobs, so that a starting engine receives each job exactly once.
         was_stopped: Whether a running engine has ever been stopped.
         runtime_factory: Creates an engine. Tests replace it to pass other `RuntimeSettings`.
+        after_delayed_start: Called after a delayed start, such as that of a server's forked worker.
     """
 
     def __init__(
@@ -64,6 +65,7 @@ class ProcessLauncher:
         self.owns_store = self.store is not store
         self.lock = threading.RLock()
         self.runtime_factory: Callable[[Store, str, Application], Engine] = _create_engine
+        self.after_delayed_start: Callable[[], None] = lambda: None
         self.runtime: Engine | None = None
         self.start_pending = False
         self.was_stopped = False
@@ -197,6 +199,8 @@ class ProcessLauncher:
             self.start_if_pending()
         else:
             self.start_pending = False
+        if self._is_running():
+            self.after_delayed_start()
         self._start_runs_left_by_master()
         fork.exit_after_application_threads()
 

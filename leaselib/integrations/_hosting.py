@@ -96,6 +96,9 @@ class HostedScheduler(Scheduler):
         if wait_until_loaded is None:
             _log.warning("leaselib found no jobs or handlers. %s", self._no_jobs_advice)
             return
+        if detection.is_master():  # It must have no threads when it forks, so its workers check.
+            self._process.after_delayed_start = self._warn_if_empty
+            return
 
         def check_when_loaded() -> None:
             wait_until_loaded()

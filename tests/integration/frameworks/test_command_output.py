@@ -37,11 +37,17 @@ class ShopConfig(AppConfig):
     def ready(self):
         scheduler.every(1, name="late")(lambda: None)
 """
+THREAD_REPORT = """
+import threading
+print("Threads:", [thread.name for thread in threading.enumerate() if "leaselib" in thread.name], flush=True)
+"""
 HOSTS = {
     "django leaselib worker": "INSTALLED_APPS (shop)",
     "waitress --listen 127.0.0.1:{port} --call django.core.wsgi:get_wsgi_application": "INSTALLED_APPS (shop)",
     "flask leaselib worker": "Import the module",
     "flask run --port {port}": "Import the module",
+    "gunicorn --preload --bind 127.0.0.1:{port} app:app": "Import the module",
+    "gunicorn --preload --bind 127.0.0.1:{port} django.core.wsgi:get_wsgi_application()": "INSTALLED_APPS (shop)",
 }
 
 
@@ -74,6 +80,15 @@ def test_job_that_is_registered_late_in_loading_prevents_the_warning(project, co
     with project.running(*command.format(port=free_port()).split()):
         project.wait_for_success("late")
     assert "found no jobs" not in project.output()
+
+
+@pytest.mark.system
+@pytest.mark.extended
+def test_check_for_jobs_starts_no_thread_in_a_servers_master(project):
+    project.append("app.py", THREAD_REPORT)
+    with project.running("gunicorn", "--preload", "--bind", f"127.0.0.1:{free_port()}", "app:app"):
+        until(lambda: "found no jobs" in project.output(), "the worker's warning", 40)
+    assert "Threads: []" in project.output()
 
 
 @pytest.mark.system
