@@ -54,7 +54,7 @@ _ADVICE = {
 _REJECTION_MESSAGE = re.compile(
     "authentication failed|no password supplied|no pg_hba|not permitted to log in|does not exist|no such user|"
     "no such database|does not support ssl|certificate|private key file|does not match host name|invalid .* value: |"
-    "unsupported startup parameter",
+    "unsupported startup parameter|permission denied for database",
     re.IGNORECASE,
 )
 _REJECTION_ADVICE = {
@@ -63,6 +63,7 @@ _REJECTION_ADVICE = {
     ),
     "role .* does not exist|no such user": "Correct the user name in the URL, or run CREATE USER.",
     "authentication failed|no password supplied": "Check the user name and the password.",
+    "permission denied for database": "Correct the database name in the URL, or run GRANT CONNECT ON DATABASE.",
 }
 
 

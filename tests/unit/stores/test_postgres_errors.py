@@ -22,6 +22,7 @@ def test_sqlstate_determines_transience_and_the_affected_job(sqlstate):
         ("FATAL:  sorry, too many clients already", True),
         ('FATAL:  password authentication failed for user "x"', False),
         ('FATAL:  no pg_hba.conf entry for host "::1", user "x"', False),
+        ('FATAL:  permission denied for database "x"', False),
         ('FATAL:  role "x" does not exist', False),
         ('FATAL:  database "x" does not exist', False),
         ("server does not support SSL, but SSL was required", False),
