@@ -408,6 +408,7 @@ class Engine:
         with self.lock:
             self._wait_cancelled = True
             self._group.changed.notify_all()
+        self.events.cancel_extra_wait()
 
     def cut_off_jobs(self) -> list[tuple[str, int]]:
         """Return the job and the lease deadline of each handler that is still running."""
@@ -450,7 +451,7 @@ class Engine:
         if busy_threads:
             registry.stopped_engines.add(self)
         try:
-            self.events.flush(self._event_timeout_ms())
+            self.events.flush(self._settings.flush_ms, self._event_timeout_ms() - self._settings.flush_ms)
             self._pings.close(self._settings.flush_ms)
             self._group.join(exclude=busy_threads)
         finally:

@@ -69,6 +69,7 @@ class EventDelivery(Consumer[Callable[[], None]]):
         self._listeners = listeners
         self._queue: deque[Callable[[], None]] = deque(maxlen=QUEUE_SIZE)
         self._drops_reported = 0
+        self._extra_wait_cancelled = False
         self._event_log = EventLog()
         self._invocation = invocation
         self._alerts = Alerts(listeners, clock.SYSTEM.boot_ms)
@@ -94,16 +95,29 @@ class EventDelivery(Consumer[Callable[[], None]]):
             self._queue.append(callback)
             self.wake()
 
-    def flush(self, timeout_ms: int) -> None:
-        """Close the queue and wait for its events to be delivered. Return at once when called from a listener."""
+    def flush(self, timeout_ms: int, extra_ms: int = 0) -> None:
+        """Close the queue and wait for its events to be delivered. Return at once when called from a listener.
+
+        The wait continues for `extra_ms` after the timeout, unless `cancel_extra_wait` is called.
+        """
         self.close()
         self._consume_if_no_thread()
         self.join(timeout_ms / 1000)
-        if self._is_sending_alert and not self.in_own_thread():
+        if self.in_own_thread():
+            return
+        with self._changed:
+            self._changed.wait_for(lambda: self._thread is None or self._extra_wait_cancelled, extra_ms / 1000)
+        if self._is_sending_alert:
             _log.warning(
                 "An on_problem function is still running, so alerts are lost if this process exits. Give its network "
                 "calls a timeout, or raise stop_timeout."
             )
+
+    def cancel_extra_wait(self) -> None:
+        """Limit the current or coming `flush` to its timeout."""
+        with self._changed:
+            self._extra_wait_cancelled = True
+            self._changed.notify_all()
 
     def _run(self) -> None:
         with invoked_as(self._invocation):

@@ -1,6 +1,7 @@
 """What a shutdown waits for, and what it says about the runs that it leaves unfinished."""
 
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -53,3 +54,21 @@ def test_unsaved_success_is_reported(caplog, store_stops_first):
         assert finished.wait(WAIT_S)
         assert app.scheduler.stop(timeout=0 if store_stops_first else WAIT_S) is True
     assert ("finished work may be repeated" in caplog.text) is store_stops_first
+
+
+@pytest.mark.parametrize("is_waiting_already", [True, False])
+def test_second_ctrl_c_ends_the_wait_for_an_alert(caplog, release, is_waiting_already):
+    sending = threading.Event()
+    with started(settings={"flush_ms": 50, "join_ms": 0}) as app, ThreadPoolExecutor() as pool:
+        app.scheduler.on_problem(lambda subject, text: (sending.set(), release.wait(WAIT_S)))
+        app.run(lambda: 1 / 0)
+        assert sending.wait(WAIT_S)
+        events = app.scheduler._process.runtime.events
+        if not is_waiting_already:
+            app.scheduler._cancel_wait()
+        stop = pool.submit(app.scheduler.stop, timeout=2 * WAIT_S)
+        if is_waiting_already:
+            until(lambda: events._closed, "the wait for the alert")
+            app.scheduler._cancel_wait()
+        stop.result()
+        assert "An on_problem function is still running" in caplog.text
