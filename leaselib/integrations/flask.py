@@ -355,7 +355,7 @@ def _start_on_first_request(app: Flask, scheduler: _hosting.HostedScheduler) -> 
     """Start the scheduler under an unrecognized server. Ignore the test client, even if `TESTING` is not set."""
 
     def on_request(_sender: Flask, **_extra: Any) -> None:
-        from_test_client = request.user_agent.string.startswith("Werkzeug/")
+        from_test_client = request.user_agent.string.lower().startswith("werkzeug/")
         if app.testing or from_test_client:
             return
         if not scheduler._is_started():
