@@ -73,6 +73,13 @@ class JobPlan(NamedTuple):
         causes = {"older": lacks_older_failures(self.review), "schedule": lost_slots.has_unknown_slots(self.state)}
         return [cause for cause, applies in causes.items() if applies and self.is_per_slot]
 
+    @property
+    def repeats_cancelled_rerun(self) -> bool:
+        """Whether an operator has cancelled an earlier rerun of a planned slot, which left that slot listed."""
+        cancelled_ms = (run.original_ms for run in self.review.failures if run.was_cancelled)
+        is_listed = any(one in self.failed_ms or lost_slots.is_lost(self.state, one) for one in cancelled_ms)
+        return is_listed and self.calls > 0
+
     def slots_ms(self) -> Iterator[int]:
         """Yield the slots to rerun, oldest first. Begin after the last failed rerun, so that it blocks no others."""
         if not self.is_per_slot:

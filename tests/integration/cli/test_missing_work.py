@@ -184,6 +184,13 @@ def test_cancelled_run_is_repeated_only_by_name(open_shop):
     assert shop.calls == shop.calls[:1] * 2
 
 
+def test_plan_points_out_a_slot_whose_rerun_was_cancelled(open_shop):
+    shop = open_shop(1)
+    shop.fails = lambda slot: shop.store.cancel("job") and not shop.simulation.advance(10)
+    assert "rerun was cancelled" not in shop.repair(code=1)
+    assert "rerun was cancelled" in shop.repair("--dry-run")
+
+
 def test_reschedule_names_the_failed_slots_that_it_hides(open_shop):
     shop = open_shop(0)
     shop.fails = lambda slot: True
