@@ -411,11 +411,12 @@ class Engine:
         self.events.cancel_extra_wait()
 
     def cut_off_jobs(self) -> list[tuple[str, int]]:
-        """Return the job and the lease deadline of each handler that is still running."""
+        """Return the job and the lease deadline of each handler that is still running. `cancel_wait` makes it 0."""
         if self._group.in_forked_child():
             return []
         with self.lock:
-            return [(attempt.job.name, attempt.lease.deadline_ms) for attempt in self._workers.busy_threads().values()]
+            running = self._workers.busy_threads().values()
+            return [(one.job.name, 0 if self._wait_cancelled else one.lease.deadline_ms) for one in running]
 
     def _wait_for_handlers(self, deadline_ms: int) -> list[ActiveAttempt]:
         """Wait for the handlers that are not hung, and then a little longer for pending requests.

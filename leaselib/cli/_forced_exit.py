@@ -38,7 +38,7 @@ def _watch_leases(exiting: threading.Event) -> None:
 
 def _exit_now(job: str) -> NoReturn:
     try:
-        print_error(f"Exiting without waiting for threads and pools, because the lease of job {job!r} has ended.")
+        print_error(f"Exiting without waiting for threads and pools, because they keep job {job!r} running.")
         sys.stdout.flush()
     finally:
         for child in import_module("multiprocessing").active_children():

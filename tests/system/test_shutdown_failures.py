@@ -11,6 +11,7 @@ pytestmark = [pytest.mark.extended, pytest.mark.system]
 
 HANDED_OVER = Outcome(status=0, output="", runs=["handed-over"])
 IMPORT_POOLS = "from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor"
+WORKER_COMMAND = "from leaselib.cli import main; main(['worker', '__main__'])"
 POOL_HANDLERS = {
     "submits continually": """
         def work(ctx):
@@ -180,11 +181,16 @@ def outlasting_job(pool, seconds):
 
 @pytest.mark.parametrize("pool", ["ThreadPoolExecutor(1)", "ProcessPoolExecutor(1, mp_context=forking)"])
 def test_worker_command_does_not_let_a_pool_keep_a_handler_running_past_its_lease(tmp_path, pool):
-    worker = "from leaselib.cli import main; main(['worker', '__main__'])"
-    with running_script(tmp_path, IMPORT_POOLS, outlasting_job(pool, 300), worker) as process:
+    with running_script(tmp_path, IMPORT_POOLS, outlasting_job(pool, 300), WORKER_COMMAND) as process:
         _, errors = process.communicate(timeout=30)  # This also waits for the pool's process, which shares the pipe.
     assert process.returncode == 1
-    assert "because the lease of job 'work' has ended" in errors
+    assert "because they keep job 'work' running" in errors
+
+
+def test_cancelled_wait_ends_the_worker_command_before_the_lease_does(tmp_path):
+    job = outlasting_job("ThreadPoolExecutor(1)", 300).replace("lease=3, stop_timeout=0", "lease=300")
+    job = job.replace("send_sigterm()", "send_sigterm(); scheduler._cancel_wait()  # As a second Ctrl-C does.")
+    assert run_script(tmp_path, IMPORT_POOLS, job, WORKER_COMMAND) == Outcome(status=1, output="", runs=["running"])
 
 
 def test_other_programs_are_warned_and_exit_by_themselves(tmp_path):
