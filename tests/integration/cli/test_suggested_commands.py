@@ -190,9 +190,9 @@ def test_log_of_a_project_suggests_its_own_command(tmp_path, overdue_url, starte
     with project.running(*started.split()):
         until(lambda: "slots are lost" in project.output(), "the warning", 60)
     command = suggested(project.output())[0]
-    assert command.endswith(f"{program} rerun sync --lost")
+    assert command.endswith(f"{program} rerun sync --missing")
     options = {"cwd": tmp_path, "env": project.environment, "stdin": subprocess.DEVNULL}
-    assert b"Queued 3 reruns" in subprocess.check_output(["/bin/sh", "-c", command], **options)
+    assert b"1 queued or running" in subprocess.check_output(["/bin/sh", "-c", command], **options)
 
 
 @pytest.mark.long_except(job=["sync"])
@@ -268,7 +268,7 @@ def test_commands_work_in_the_shell_that_printed_them(tmp_path, url, typed, is_a
 
     folder = "" if is_activated else f"{shlex.quote(str(SCRIPTS))}/"
     commands = suggested(shell(folder + typed.format(url=shlex.quote(url))))
-    assert "Queued 3 reruns" in shell(next(command for command in commands if " rerun " in command))
+    assert "3 queued or running" in shell(next(command for command in commands if " rerun " in command))
 
 
 def test_every_command_in_the_source_is_complete():
