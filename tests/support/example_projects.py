@@ -21,7 +21,7 @@ from tests.support.web import Project
 
 # This is appended to a project's jobs. It records successes, and adds runs for the chores to disturb.
 OBSERVERS = """
-import os, pathlib
+import os, pathlib, sys
 
 @jobs.on("success")
 def record(event):
@@ -30,9 +30,8 @@ def record(event):
     with open("successes.txt", "a") as file:
         file.write(f"{event.job} {event.slot}\\n")
 
-@jobs.every(seconds=0.5, lease=4)
-def tick():
-    pass
+if "test" not in sys.argv and "pytest" not in sys.modules:  # The project's tests would simulate thousands of ticks.
+    jobs.every(seconds=0.5, lease=4, name="tick")(lambda: None)
 
 @jobs.handler("hold", lease=4)
 def hold(ctx):
