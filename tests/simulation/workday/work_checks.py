@@ -41,12 +41,14 @@ def _check_repeats(day, subject, attempts):
 
 def _could_report_its_work(day, attempt, by_ms):
     """Return whether a handler has returned from a run that nobody took over, and its instance had time to say so."""
-    reported_ms = day.work_done_ms(attempt) + RECORDING_MS
+    done_ms = day.work_done_ms(attempt)
     others = day.entries("attempt", attempt.job)
-    if reported_ms > by_ms or any(one.slot_ms == attempt.slot_ms and one.at_ms > attempt.at_ms for one in others):
+    if done_ms > by_ms or any(one.slot_ms == attempt.slot_ms and one.at_ms > attempt.at_ms for one in others):
         return False
     call = next(call for call in day.entries("call", attempt.job) if call.token == attempt.token)
-    return day.instances[call.instance].until_ms > reported_ms
+    instance = day.instances[call.instance]
+    periods = day.healthy_parts(done_ms, min(by_ms, instance.until_ms), instance=instance)
+    return any(until_ms - since_ms >= RECORDING_MS for since_ms, until_ms in periods)
 
 
 def _client_of(day, attempt):
