@@ -84,6 +84,7 @@ def test_job_that_is_registered_late_in_loading_prevents_the_warning(project, co
 
 @pytest.mark.system
 @pytest.mark.extended
+@pytest.mark.long  # It needs gunicorn.
 def test_check_for_jobs_starts_no_thread_in_a_servers_master(project):
     project.append("app.py", THREAD_REPORT)
     with project.running("gunicorn", "--preload", "--bind", f"127.0.0.1:{free_port()}", "app:app"):
