@@ -21,8 +21,8 @@ from psycopg.conninfo import conninfo_to_dict
 from leaselib import At, Scheduler
 from leaselib._runtime import workers
 
-ONE_OFFS = 2_000
-ROUNDS = 5
+ONE_OFFS = 1_000
+ROUNDS = 3
 BASELINE = "Never"
 POLICIES = {
     BASELINE: {"uses_django": lambda: False},
@@ -32,7 +32,7 @@ POLICIES = {
 
 
 def run_backlog(url: str, policy: dict[str, object]) -> dict[str, float]:
-    scheduler = Scheduler(url, namespace=uuid.uuid4().hex)
+    scheduler = Scheduler(f"{url}{'&' if '?' in url else '?'}namespace={uuid.uuid4().hex}")
     count, done, starts = itertools.count(1), threading.Event(), []
 
     @scheduler.handler("query")
