@@ -154,7 +154,7 @@ class Dispatcher:
             return False
         self.discard(lane, claim)
         claim.is_short = claim.expects_short_run()
-        self._reserve(claim, source)
+        claim.reservation = Reservation(self._capacity, source, is_short=claim.is_short, is_extra_turn=False)
         lane.granted.append(claim)
         return True
 
@@ -185,7 +185,9 @@ class Dispatcher:
         is_extra_turn = queue.has_short_turn() and not self._has_regular_turn(queue, now_ms)
         claim = next(iter(queue.short)) if is_extra_turn else queue.first()
         self.discard(lane, claim)
-        self._reserve(claim, queue.source, is_extra_turn=is_extra_turn)
+        claim.reservation = Reservation(
+            self._capacity, queue.source, is_short=claim.is_short, is_extra_turn=is_extra_turn
+        )
         return claim
 
     def _has_regular_turn(self, queue: _Queue, now_ms: int) -> bool:
@@ -217,10 +219,11 @@ class Dispatcher:
     def _has_worker_for(self, source: Source) -> bool:
         return self._capacity.free > 0 and source.running < source.limit
 
-    def _reserve(self, claim: Claim, source: Source, *, is_extra_turn: bool = False) -> None:
-        claim.reservation = Reservation(self._capacity, source, is_short=is_extra_turn or claim.is_short)
+    def count_turn(self, reservation: Reservation) -> None:
+        """Count the turn of a claim that is being sent. One that expires or is deferred instead uses no turn."""
+        source = reservation.source
         source.last_reservation = next(self._serials)
-        if not is_extra_turn:
+        if not reservation.is_extra_turn:
             source.last_turn = source.last_reservation
         elif source is self._code:
             return  # A short job's turn must not use up the one that the other jobs in code are owed.

@@ -47,21 +47,22 @@ class Source:
 class Reservation:
     """The right to one worker. It passes from a claim to the attempt that the claim wins."""
 
-    __slots__ = ("_capacity", "_is_held", "_is_short", "_source")
+    __slots__ = ("_capacity", "_is_held", "_is_short", "is_extra_turn", "source")
 
-    def __init__(self, capacity: WorkerCapacity, source: Source, *, is_short: bool) -> None:
+    def __init__(self, capacity: WorkerCapacity, source: Source, *, is_short: bool, is_extra_turn: bool) -> None:
+        self.source = source
+        self.is_extra_turn = is_extra_turn
         self._capacity = capacity
-        self._source = source
         self._is_held = True
-        self._is_short = is_short
+        self._is_short = is_short or is_extra_turn
         capacity.reserved += 1
         source.running += 1
-        source.running_short += is_short
+        source.running_short += self._is_short
 
     def release(self) -> None:
         """Free the worker. Further calls have no effect."""
         if self._is_held:
             self._is_held = False
             self._capacity.reserved -= 1
-            self._source.running -= 1
-            self._source.running_short -= self._is_short
+            self.source.running -= 1
+            self.source.running_short -= self._is_short

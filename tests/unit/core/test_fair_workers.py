@@ -46,6 +46,20 @@ def test_sources_take_turns_and_each_starts_its_oldest_slot_first():
     assert started(a) == [f"{handler}:{number}" for number in range(5) for handler in "xy"]
 
 
+@pytest.mark.parametrize("expiring_count", [0, 1, 3])
+def test_claim_that_expires_unsent_does_not_use_up_its_sources_turn(expiring_count):
+    world = busy_world()
+    world.store.put_job("x:first", "x", At(from_ms(START_MS - 20_000)))
+    for number in range(expiring_count):  # These become too late during the first run.
+        world.store.put_job(f"y:late-{number}", "y", At(from_ms(START_MS - 10_000)), max_late=1, catch_up=10.3)
+    a = world.polling_instance(workers=1)
+    for handler in "xy":
+        put_batch(world, handler, 5)
+        a.add_handler(handler)
+    world.advance(2_400)
+    assert started(a) == ["x:first", "y:0", "x:0", "y:1", "x:1"]
+
+
 def test_source_with_long_runs_does_not_end_up_with_all_workers():
     world = World()
     world.work = lambda instance, attempt: Work(MINUTE_MS if attempt.job.name.startswith("slow") else 1_000)
