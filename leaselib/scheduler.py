@@ -619,7 +619,7 @@ class Scheduler(ForeignMethodHints):
         self._launcher.start_if_pending()
         if self._launcher.start_pending:  # Only a server's master still waits.
             self._check_runnable(name)
-            self._process.leave_run_to_workers(partial(self.run_now, name))
+            self._process.defer_run_now(partial(self.run_now, name))
             return "won"
         runtime = self._launcher.runtime
         if runtime is not None and name in self._jobs:

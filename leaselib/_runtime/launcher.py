@@ -101,7 +101,7 @@ class ProcessLauncher:
             if self.start_pending and not detection.is_master():
                 self._start_engine()
 
-    def leave_run_to_workers(self, run_now: Callable[[], object]) -> None:
+    def defer_run_now(self, run_now: Callable[[], object]) -> None:
         """In a server's master, let the first worker call `run_now`. With a memory store, each worker has its own."""
         is_shared = not isinstance(self.store, MemoryStore)
         self._runs_for_workers.append(once_among_children(run_now) if is_shared else run_now)
