@@ -159,7 +159,9 @@ def test_guide_works_in_a_new_project_and_bad_input_is_a_form_error(tmp_path):
             assert admin.add("Greeting", **fields) == 200
             expect(admin.page.locator(".errorlist").last).to_contain_text(message)
         assert (admin.column("name"), definitions(store)) == ([], {})
-        admin.add("Greeting")
+        admin.add("Greeting", cron="* 9 1 7 *")
+        expect(admin.page.locator(".messagelist")).to_contain_text("every minute")
+        admin.edit("Greeting", cron=YEARLY)
         store.delete_job("schedule:1")
         assert admin.column("next_run") == ["-"]
         project.run(*shlex.split(pages.example("django-admin.md", "row.save()", "shell"))[1:])

@@ -1,15 +1,21 @@
 from django.contrib import admin, messages
 from django.contrib.admin.views.main import ChangeList
+from django.forms import ModelForm
 from django.http import HttpRequest
 
 from leaselib import Cron, StoreError, overview
 from leaselib.integrations.django import scheduler
+from leaselib.schedules import explain_schedule
 from schedules.models import Schedule
 
 
 @admin.register(Schedule)
 class ScheduleAdmin(admin.ModelAdmin):
     list_display = ("name", "handler", "cron", "time_zone", "enabled", "next_run", "last_outcome")
+
+    def save_model(self, request: HttpRequest, obj: Schedule, form: ModelForm, change: bool) -> None:
+        super().save_model(request, obj, form, change)
+        messages.info(request, f"{obj.cron} means: {explain_schedule(Cron(obj.cron, obj.time_zone))}.")
 
     def get_changelist_instance(self, request: HttpRequest) -> ChangeList:
         """Read the jobs of the whole page at once."""
