@@ -60,7 +60,7 @@ def place_alone(func: Callable[..., Any]) -> Placement:
     )
     if named:
         placement = Placement(keywords=named)
-    elif any(_is_required(parameter) for parameter in parameters):
+    elif any(_is_required(parameter) and parameter.kind in _POSITIONAL_KINDS for parameter in parameters):
         placement = _as_first_argument(parameters[0])
     else:
         placement = Placement()

@@ -98,7 +98,9 @@ def _describe_job_problem(incident: Incident) -> tuple[str, str, str]:
     """Return the end of the subject, the summary and the advice."""
     event, failure, record, _ = incident
     slot = format_utc((event.slot or event.at) if record is None else from_ms(record.original_ms))
-    run = f"The run of job {event.job!r} for {slot}"
+    # Without its record, a rerun is known only by the time of its request, and not by the slot that it repeats.
+    may_be_rerun = record is None and event.name in ("interrupted", "blocked")
+    run = f"The run of job {event.job!r} {'that was due or requested at' if may_be_rerun else 'for'} {slot}"
     if event.name == "failed":
         predicate = "failed" if failure is None else f"failed ({type(failure.exception).__name__})"
         return predicate, f"{run} failed.", f"Fix the cause first. {_advise_on_run(incident)}"

@@ -261,6 +261,8 @@ def _create_engine(store: Store, runner: str, application: Application) -> Engin
 
 def _summarize(jobs: list[CodeJob]) -> str:
     """Describe the number of jobs and their next slot."""
+    if not jobs:
+        return "jobs are scheduled as they are added"  # Decorators often follow start(), so a count would mislead.
     count = "1 job" if len(jobs) == 1 else f"{len(jobs)} jobs"
     if len(jobs) > MAX_JOBS_FOR_NEXT_SLOT:
         return count

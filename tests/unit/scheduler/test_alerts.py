@@ -114,6 +114,7 @@ def test_deploy_is_reported_only_if_work_is_missing(scheduler, inbox, covers_mis
         simulation.start()
         simulation.advance(minutes=1)
     assert any(event.handed_over for event in simulation.events)
+    assert all("that was due or requested at" in text for text in inbox.texts)
     assert inbox.subjects == subjects
 
 

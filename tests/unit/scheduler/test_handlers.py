@@ -205,3 +205,9 @@ def test_listener_decorator_requires_a_valid_event_name():
     for name in (print, "fail"):
         with pytest.raises(ConfigurationError, match=r"Unknown event .* Choose from: start"):
             Scheduler(MemoryStore()).on(name)
+
+
+@pytest.mark.parametrize("function", [lambda *, shop: None, lambda limit=5, *, shop: None, lambda run, *, shop: None])
+def test_missing_keyword_only_argument_is_named(function):
+    with pytest.raises(ConfigurationError, match=r"missing a required .*'shop'"):
+        Scheduler("memory://").every(minutes=5, name="sync")(function)

@@ -181,6 +181,11 @@ def test_start_logs_one_record_with_the_next_slot(caplog):
     assert record.getMessage() == f"Started api-1 on {scheduler.store!r}: 2 jobs, the next slot is {slot}"
 
 
+def test_start_before_the_decorators_logs_no_count_of_jobs(caplog):
+    with caplog.at_level(logging.INFO, "leaselib"), Scheduler(MemoryStore(), runner="api-1") as scheduler:
+        assert caplog.messages == [f"Started api-1 on {scheduler.store!r}: jobs are scheduled as they are added"]
+
+
 def test_start_accepts_a_schedule_without_future_slots(caplog):
     caplog.set_level("INFO")
     scheduler = Scheduler(MemoryStore())
