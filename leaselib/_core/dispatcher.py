@@ -63,12 +63,12 @@ class _Queue:
         rank = self.regular_rank()
         if not self.has_short_turn():
             return rank
-        return min(rank, (Urgency.IN_TURN, 0, self.source.last_reservation, rank[-1]))
+        return min(rank, (Urgency.IN_TURN, 0, self.source.last_any_turn, rank[-1]))
 
     def regular_rank(self) -> _Rank:
         claim = self.first()
         source = self.source
-        running = -1 if source.is_owed_turn else source.running
+        running = -1 if source.is_owed_turn and source.running < source.limit - 1 else source.running
         return claim.urgency, running, source.last_turn, claim.slot_ms // SAME_AGE_MS
 
     def has_short_turn(self) -> bool:
@@ -175,7 +175,10 @@ class Dispatcher:
         return _first_granted(lane) is not None or self._next_queue(lane, now_ms) is not None
 
     def take(self, lane: Lane, now_ms: int) -> Claim | None:
-        """Return the shard's next claim with a worker reserved, unless no worker is free or it is another shard's."""
+        """Return the shard's next claim with a worker reserved, unless no worker is free or it is another shard's.
+
+        Call `count_turn` if the claim is then sent.
+        """
         if lane.granted and (claim := _first_granted(lane)) is not None:
             lane.granted.remove(claim)
             return claim
@@ -222,15 +225,14 @@ class Dispatcher:
     def count_turn(self, reservation: Reservation) -> None:
         """Count the turn of a claim that is being sent. One that expires or is deferred instead uses no turn."""
         source = reservation.source
-        source.last_reservation = next(self._serials)
+        source.last_any_turn = next(self._serials)
         if not reservation.is_extra_turn:
-            source.last_turn = source.last_reservation
+            source.last_turn = source.last_any_turn
         elif source is self._code:
             return  # A short job's turn must not use up the one that the other jobs in code are owed.
         is_code_waiting = source is not self._code and any(CODE_SOURCE in lane.queues for lane in self.lanes)
         self._code_passed_over = self._code_passed_over + 1 if is_code_waiting else 0
-        size = self._capacity.size
-        self._code.is_owed_turn = self._code_passed_over >= size and self._code.running < size - 1
+        self._code.is_owed_turn = self._code_passed_over >= self._capacity.size
 
     # Inspection
 

@@ -30,8 +30,8 @@ class Source:
         running: The workers that it has, for running attempts and for claims in flight.
         running_short: How many of them it has for runs that were expected to be short.
         last_turn: The serial number of its latest regular turn.
-        last_reservation: The serial number of its latest turn, including the extra ones for short jobs.
-        is_owed_turn: Whether it goes first, however many workers it has.
+        last_any_turn: The serial number of its latest turn, including the extra ones for short jobs.
+        is_owed_turn: Whether it goes first, unless that would give it every worker.
         shortage_ms: When one of its claims was last seen waiting for a worker.
     """
 
@@ -39,7 +39,7 @@ class Source:
     running: int = 0
     running_short: int = 0
     last_turn: int = 0
-    last_reservation: int = 0
+    last_any_turn: int = 0
     is_owed_turn: bool = False
     shortage_ms: int | None = None
 
