@@ -23,7 +23,8 @@ STATEMENTS = [
 
 
 def time_statement(statement: str) -> dict[str, float]:
-    code = f"import time; began = time.perf_counter(); {statement}; print(time.perf_counter() - began)"
+    setup = "import sys, time; sys.modules['tornado'] = None"  # tenacity would import it, and inflate the baseline.
+    code = f"{setup}; began = time.perf_counter(); {statement}; print(time.perf_counter() - began)"
     output = subprocess.check_output([sys.executable, "-c", code], cwd=Path(__file__).parents[1])
     return {"ms": float(output) * 1000}
 
