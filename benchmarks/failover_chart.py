@@ -11,7 +11,7 @@ from failover_programs import JOBS, LIBRARIES, STEP_S
 from failover_results import FAULTS, HEADLINE_JOB, MAX_PAUSE_S, Case, Journal, Results, format_figure
 
 TITLE = "How much later a job finishes after a crash or a deploy"
-GROUPS = {"defaults": "Default timers", "tuned": "Tuned"}
+GROUPS = {"defaults": "Default timers", "cautious": "Default timeout, checked more often", "tuned": "Tuned"}
 """The fastest settings appear only in the tables, beside their cost."""
 NAMES_PX = 136
 PANEL_PX = 170
@@ -42,13 +42,15 @@ def failover_chart(results: Results) -> str:
             label(EDGE_PX, y + 16, heading, "head"),
         ]
         for name, library in LIBRARIES.items():
+            if not any(Case(fault, name, settings) in results for fault in FAULTS):
+                continue
             y += ROW_PX
             parts.append(label(EDGE_PX, y + 16, library.label))
             for fault, x in panels.items():
                 case = Case(fault, name, settings)
                 parts += _bar(x, y, delays[case], second_px, results[case], ours=name == "leaselib")
         y += ROW_PX + 8
-    note = f"A pale bar means that the job was still waiting after {MAX_PAUSE_S} seconds, not that it was lost."
+    note = f"A pale bar means that the job had not resumed after {MAX_PAUSE_S} seconds, when the trial ended."
     if any(_ran_twice(results[case]) for case in delays):
         note += " * Two copies of the job ran at once."
     return document(TITLE, width, y + 28, [*parts, label(EDGE_PX, y + 12, note, "quiet small")])
