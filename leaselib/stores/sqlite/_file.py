@@ -16,7 +16,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from leaselib.stores._connection import NotInitializedError
-from leaselib.stores.sqlite import _filesystem, _schema
+from leaselib.stores.sqlite import _filesystem, _pins, _schema
 from leaselib.stores.sqlite._config import SQLiteConfig
 from leaselib.stores.sqlite._errors import file_error, require_supported_library
 
@@ -35,12 +35,14 @@ class DatabaseFile:
         wal_fd: A descriptor of the -wal file. None on Windows, where it would stop SQLite from deleting the file.
         file_id: The identity of the database file when it was opened.
         side_files: The identities of the -wal and -shm files, by path.
+        pins: The descriptors that keep the file marked as in use. See `_pins`.
     """
 
     db: sqlite3.Connection
     wal_fd: int | None
     file_id: FileId | None
     side_files: dict[str, FileId | None]
+    pins: list[int]
 
     def is_at(self, path: str) -> bool:
         """Return whether the path still refers to this file."""
@@ -62,6 +64,7 @@ class DatabaseFile:
 
     def close(self) -> None:
         """Close the connection and the -wal descriptor."""
+        _pins.unpin(self.pins)
         self.db.close()
         if self.wal_fd is not None:
             os.close(self.wal_fd)
@@ -89,7 +92,7 @@ def open_file(config: SQLiteConfig) -> DatabaseFile:
     except BaseException:
         db.close()
         raise
-    return DatabaseFile(db=db, wal_fd=wal_fd, file_id=file_id, side_files=side_files)
+    return DatabaseFile(db=db, wal_fd=wal_fd, file_id=file_id, side_files=side_files, pins=_pins.pin(path))
 
 
 def _identify(path: str) -> FileId | None:
