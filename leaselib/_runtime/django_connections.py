@@ -30,7 +30,15 @@ def close_stale_django_connections() -> None:
     if close is not None:
         with _logging_errors():
             if uses_django() and not _is_thread_of_test():
+                _leave_tenants()
                 close()
+
+
+def _leave_tenants() -> None:
+    """Return to the public schema. django-tenants keeps its tenant on the thread's connection, even a closed one."""
+    for connection in sys.modules["django.db"].connections.all(initialized_only=True):
+        if hasattr(connection, "set_schema_to_public"):
+            connection.set_schema_to_public()
 
 
 def close_django_connections() -> None:
