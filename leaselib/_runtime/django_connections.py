@@ -31,6 +31,7 @@ def close_stale_django_connections() -> None:
         with _logging_errors():
             if uses_django() and not _is_thread_of_test():
                 _leave_tenants()
+                sys.modules["django.db"].reset_queries()  # Under DEBUG, each connection keeps its last 9,000 queries.
                 close()
 
 
