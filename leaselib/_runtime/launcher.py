@@ -35,6 +35,7 @@ MASTER_STOP_TIMEOUT_MS = 86_400_000
 """A master stays alive, so a handler that has already begun in it keeps its lease until it ends."""
 
 _log = get_logger("leaselib.scheduler")
+_pending_starts: set[ProcessLauncher] = set()  # Without an engine, nothing else may refer to a started scheduler.
 
 
 class ProcessLauncher:
@@ -67,7 +68,6 @@ class ProcessLauncher:
         self.runtime_factory: Callable[[Store, str, Application], Engine] = _create_engine
         self.after_delayed_start: Callable[[], None] = lambda: None
         self.runtime: Engine | None = None
-        self.start_pending = False
         self.was_stopped = False
         self._application = application
         self._runner = runner
@@ -77,6 +77,17 @@ class ProcessLauncher:
         self._forked = False
         self._runs_for_workers: list[Callable[[], object]] = []
         self._early_exit_hint = shutdown.EarlyExitHint()
+
+    @property
+    def start_pending(self) -> bool:
+        return self in _pending_starts
+
+    @start_pending.setter
+    def start_pending(self, is_pending: bool) -> None:
+        if is_pending:
+            _pending_starts.add(self)
+        else:
+            _pending_starts.discard(self)
 
     def start(self) -> None:
         if reason := detection.disabled_reason():
