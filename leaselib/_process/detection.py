@@ -424,8 +424,8 @@ def is_reloader_parent() -> bool:
         return False
     if sys.argv[1:2] in (["runserver"], ["runserver_plus"]) and "django" in sys.modules:
         return "--noreload" not in sys.argv
-    click = loaded_module("click")
-    context = None if click is None else click.get_current_context(silent=True)
+    get_context = getattr(loaded_module("click"), "get_current_context", None)  # Another thread may be importing it.
+    context = None if get_context is None else get_context(silent=True)
     if context is not None and getattr(context.command.callback, "__module__", "") in ("flask.cli", "fastapi_cli.cli"):
         reload = context.params.get("reload", False)
         if reload is None:  # By default, `flask run` reloads in debug mode.
