@@ -50,6 +50,7 @@ _FORK_SERVER = ("multiprocessing.forkserver", "main")
 _SPAWNED_CHILD = ("multiprocessing.spawn", "_main")  # Also in the children of a fork server.
 _HYPERCORN_PARENT = ("hypercorn.run", "run")
 _GUNICORN_WORKER = ("gunicorn.workers.base", "init_process")
+_GUNICORN_FORK = ("gunicorn.arbiter", "spawn_worker")
 _GUNICORN_MASTER_SETUP = {("gunicorn.app.base", "__init__"), ("gunicorn.app.base", "run")}
 _GUNICORN_MASTER_LOOP = ("gunicorn.arbiter", "run")
 _PROCESS_FORK = ("multiprocessing.popen_fork", "_launch")
@@ -242,6 +243,15 @@ def gevent_spawner() -> Callable[[Callable[[], None]], object] | None:
     """Return `gevent.spawn` under gunicorn's gevent worker, which patches threading after it forks."""
     worker_module = loaded_module("gunicorn.workers.ggevent")
     return None if worker_module is None else worker_module.gevent.spawn
+
+
+def gunicorn_worker() -> Any:
+    """Return gunicorn's `Worker` object for this process, or None. Its `pid` is a text until the fork has returned."""
+    for frame in (*_current_stack(), *_thread_stack(threading.main_thread())):
+        if _function(frame) == _GUNICORN_FORK:
+            worker = frame.f_locals.get("worker")
+            return worker if getattr(worker, "pid", None) in (os.getpid(), "[booting]") else None
+    return None
 
 
 def is_gunicorn_worker_exiting() -> bool:

@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from leaselib._process import detection, fork, imports, shutdown, signals
+from leaselib._process import detection, fork, gunicorn_hooks, imports, shutdown, signals
 from leaselib._process.once import once_among_children
 from leaselib._runtime.interface import Application
 from leaselib._util import clock, randomness, threads
@@ -184,6 +184,7 @@ class ProcessLauncher:
             return
         if self._handle_sigterm:
             signals.install_sigterm_handler()
+            gunicorn_hooks.after_worker_init(signals.install_sigterm_handler)  # A booting worker resets all signals.
         if delay_s == 0:
             self._start_engine()
             return
