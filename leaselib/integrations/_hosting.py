@@ -80,6 +80,7 @@ class HostedScheduler(Scheduler):
         self._default_around = options.get("around")
         self._application.listeners.context = framework_context
         self._no_jobs_advice = ""
+        self._describe_small_pools: Callable[[], list[str]] = list
 
     def start(self) -> Scheduler:
         """Start running jobs. See `Scheduler.start`."""
@@ -89,22 +90,31 @@ class HostedScheduler(Scheduler):
             self._require_store()
         return self
 
-    def _warn_if_empty(self, wait_until_loaded: Callable[[], object] | None = None) -> None:
-        """Warn that there is nothing to run. An application that is still loading may yet register its jobs."""
-        if self.jobs or self._application.handlers or detection.disabled_reason():
+    def _warn_if_empty(self) -> None:
+        if not (self.jobs or self._application.handlers or detection.disabled_reason()):
+            _log.warning("leaselib found no jobs or handlers. %s", self._no_jobs_advice)
+
+    def _check_in_server(self, wait_until_loaded: Callable[[], object] | None = None) -> None:
+        """Warn about a web server's setup. An application that is still loading may yet register jobs and databases."""
+        if detection.disabled_reason():
             return
         if wait_until_loaded is None:
-            _log.warning("leaselib found no jobs or handlers. %s", self._no_jobs_advice)
+            self._warn_if_empty()
+            for description in self._describe_small_pools():
+                _log.warning("%s", description)
             return
         if detection.is_master():  # It must have no threads when it forks, so its workers check.
-            self._process.after_delayed_start = self._warn_if_empty
+            self._process.after_delayed_start = self._check_in_server
             return
 
         def check_when_loaded() -> None:
             wait_until_loaded()
-            self._warn_if_empty()
+            self._check_in_server()
 
         threads.spawn("job-check", check_when_loaded)
+
+    def _jobs_at_once(self) -> int:
+        return self.max_workers if self._application.handlers else min(self.max_workers, len(self.jobs))
 
     def _require_store(self) -> None:
         """Raise the error in the store's settings, if there is one."""

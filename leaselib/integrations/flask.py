@@ -257,6 +257,7 @@ class Jobs(ForeignMethodHints):
         scheduler = _hosting.HostedScheduler(url, app_context, options)
         scheduler._suggest_program(_flask_program(app))
         scheduler._no_jobs_advice = _NO_JOBS_ADVICE
+        scheduler._describe_small_pools = lambda: _describe_small_pools(app, scheduler._jobs_at_once())
         if is_server:
             scheduler._require_store()
         _warn_about_shared_cache(app, scheduler.store)
@@ -272,7 +273,23 @@ class Jobs(ForeignMethodHints):
         elif start is None or start:
             scheduler.start()
             if is_server:
-                scheduler._warn_if_empty(detection.ApplicationLoad().wait)
+                scheduler._check_in_server(detection.ApplicationLoad().wait)
+
+
+def _describe_small_pools(app: Flask, at_once: int) -> list[str]:
+    """Describe each pool of Flask-SQLAlchemy that jobs can empty. Only a `QueuePool` with both limits has a size."""
+    if "sqlalchemy" not in app.extensions:
+        return []
+    with app.app_context():
+        engines = getattr(app.extensions["sqlalchemy"], "engines", {})  # Flask-SQLAlchemy 2 has no such attribute.
+    pools = {key: engine.pool for key, engine in engines.items() if getattr(engine.pool, "_max_overflow", -1) >= 0}
+    return [
+        f"The pool of database {key or 'default'!r} has {size} connections, and {at_once} jobs can run at once. Each "
+        "keeps its connection until it commits or ends, so web requests may have to wait. Raise the engine's pool_size "
+        "or max_overflow, or set LEASELIB_MAX_WORKERS below their sum."
+        for key, pool in pools.items()
+        if (size := pool.size() + pool._max_overflow) <= at_once
+    ]
 
 
 def _warn_about_shared_cache(app: Flask, store: Store) -> None:
@@ -344,7 +361,7 @@ def _start_in_app_run(app: Flask, scheduler: _hosting.HostedScheduler) -> None:
         is_ignored = os.environ.get("FLASK_RUN_FROM_CLI") == "true"  # The `flask` command disables app.run().
         starts_jobs = not (only_watches_files or is_ignored or app.testing or scheduler._is_started())
         if starts_jobs:
-            scheduler._warn_if_empty()
+            scheduler._check_in_server()
         with scheduler if starts_jobs else contextlib.nullcontext():
             original_run(host, port, debug, *args, **options)
 
@@ -359,7 +376,7 @@ def _start_on_first_request(app: Flask, scheduler: _hosting.HostedScheduler) -> 
         if app.testing or from_test_client:
             return
         if not scheduler._is_started():
-            scheduler._warn_if_empty()
+            scheduler._check_in_server()
         scheduler.start()
         request_started.disconnect(on_request, app)
 

@@ -124,9 +124,7 @@ def check_store_settings(**_arguments: Any) -> list[checks.CheckMessage]:
 
 def check_connection_pools(**_arguments: Any) -> list[checks.CheckMessage]:
     """Warn if the jobs in a web server can hold all connections of a pool. Each keeps one until it ends."""
-    at_once = project_scheduler.max_workers
-    if not project_scheduler._application.handlers:
-        at_once = min(at_once, len(project_scheduler.jobs))
+    at_once = project_scheduler._jobs_at_once()
     return [
         checks.Warning(
             f"The pool of database {alias!r} has {size} connections, and {at_once} jobs can run at once. Each keeps "

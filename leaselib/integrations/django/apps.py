@@ -26,6 +26,7 @@ class LeaselibConfig(AppConfig):
         """Import every application's `jobs.py`. In a server, start the scheduler unless `START` is False."""
         autodiscover_modules("jobs")
         project_scheduler._no_jobs_advice = _describe_discovery()
+        project_scheduler._describe_small_pools = _describe_small_pools
         for check in _checks.CHECKS:
             checks.register(check, _checks.TAG)
         is_server = _is_known_server()
@@ -35,7 +36,7 @@ class LeaselibConfig(AppConfig):
             return
         if is_server:
             scheduler.start()
-            project_scheduler._warn_if_empty(apps.ready_event.wait)
+            project_scheduler._check_in_server(apps.ready_event.wait)
         else:
             request_started.connect(_start_on_first_request)
 
@@ -47,6 +48,11 @@ def _describe_discovery() -> str:
         "jobs in such a file, or import their module, such as tasks.py, there. The folder of settings.py counts only "
         "if it is an installed app."
     )
+
+
+def _describe_small_pools() -> list[str]:
+    """Production servers run no system checks."""
+    return [f"{warning.msg} {warning.hint}" for warning in _checks.check_connection_pools()]
 
 
 def _is_known_server() -> bool:
@@ -64,4 +70,4 @@ def _start_on_first_request(sender: type, **_extra: Any) -> None:
     if issubclass(sender, (ASGIHandler, WSGIHandler)) and not detection.is_django_test():
         scheduler.start()
         request_started.disconnect(_start_on_first_request)
-        project_scheduler._warn_if_empty()
+        project_scheduler._check_in_server()
