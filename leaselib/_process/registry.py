@@ -19,6 +19,10 @@ class ManagedStore(Protocol):
 class ManagedScheduler(Protocol):
     """The part of `Scheduler` that lower layers may use."""
 
+    @property
+    def running(self) -> tuple[object, ...]:
+        """The attempts whose handlers are running."""
+
     def stop(self) -> bool:
         """Stop the scheduler and hand its runs over."""
 

@@ -182,6 +182,7 @@ class ProcessLauncher:
         if delay_s == math.inf:
             self.start_pending = True
             return
+        gunicorn_hooks.recycle_between_jobs()
         if self._handle_sigterm:
             signals.install_sigterm_handler()
             gunicorn_hooks.after_worker_init(signals.install_sigterm_handler)  # A booting worker resets all signals.
