@@ -6,7 +6,6 @@ All inspection of call stacks and `sys.modules` is confined to this module. Any 
 from __future__ import annotations
 
 import getpass
-import itertools
 import math
 import os
 import sys
@@ -127,7 +126,7 @@ def is_master() -> bool:
 
     The workers would inherit a job's connections and locks, and the server would reap a job's child processes.
     """
-    return _master_pid == os.getpid() or _is_gunicorn_master() or _is_uwsgi_master() or _is_fork_server()
+    return _master_pid == os.getpid() or _is_gunicorn_master() or _is_uwsgi_master() or is_fork_server()
 
 
 def mark_master() -> None:
@@ -262,23 +261,6 @@ def is_gunicorn_worker_exiting() -> bool:
     return False
 
 
-def gunicorn_start_hook() -> str | None:
-    """Return the name of the hook with which gunicorn is setting up a new worker in this thread, if any."""
-    for frame, caller in itertools.pairwise(_current_stack()):
-        if _package(caller) == "gunicorn":
-            config = getattr(caller.f_locals.get("self"), "cfg", None)
-            for name in ("post_fork", "post_worker_init"):
-                if getattr(getattr(config, name, None), "__code__", None) is frame.f_code:
-                    return name
-    return None
-
-
-def has_gunicorn_forked_already() -> bool:
-    """In a master, return whether the caller comes too late for the workers. The main thread's hooks precede a fork."""
-    arbiter = getattr(loaded_module("gunicorn.arbiter"), "Arbiter", None)
-    return bool(getattr(arbiter, "WORKERS", None)) and threading.current_thread() is not threading.main_thread()
-
-
 def _is_gunicorn_master() -> bool:
     for frame in (*_current_stack(), *_thread_stack(threading.main_thread())):  # gevent hides the second stack.
         # The stack of a forked child begins with a copy of the master's.
@@ -367,7 +349,7 @@ def is_loading_process_target() -> bool:
     return is_spawned and multiprocessing_process() is None
 
 
-def _is_fork_server() -> bool:
+def is_fork_server() -> bool:
     """Return whether this is multiprocessing's fork server, which imports the main script for its children."""
     functions = set(map(_function, _current_stack()))
     return _FORK_SERVER in functions and _SPAWNED_CHILD not in functions

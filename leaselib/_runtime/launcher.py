@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 from leaselib._process import detection, fork, gunicorn_hooks, imports, shutdown, signals
 from leaselib._process.once import once_among_children
+from leaselib._process.receipt import StartReceipt
 from leaselib._runtime.interface import Application
 from leaselib._util import clock, randomness, threads
 from leaselib._util.logs import get_logger
@@ -76,6 +77,7 @@ class ProcessLauncher:
         self._last_stop_result = True
         self._forked = False
         self._runs_for_workers: list[Callable[[], object]] = []
+        self._receipt: StartReceipt | None = None
         self._early_exit_hint = shutdown.EarlyExitHint()
 
     @property
@@ -95,7 +97,9 @@ class ProcessLauncher:
             return
         delay_s = detection.start_delay_s()
         if delay_s == math.inf and not self.start_pending:
-            _log_start_in_master()
+            _log.info("No jobs run in process %d itself. The workers that it forks run them.", os.getpid())
+            if not detection.is_fork_server():  # Its parent runs the jobs.
+                self._receipt = StartReceipt()
         if command := detection.loading_django_command():
             _log.info("No jobs run in the Django command %r unless it calls start() or run_now() itself.", command)
             delay_s = math.inf
@@ -126,8 +130,8 @@ class ProcessLauncher:
 
     def stop(self, timeout_ms: int) -> bool:
         self._early_exit_hint.disable()
-        if self.start_pending or self._is_running():
-            self._report_reliance_on_master()
+        if self._receipt is not None and self._receipt.is_own() and not self._runs_for_workers:
+            self._receipt.sign()
         with self.lock:
             engine = self.runtime
             self.start_pending = False
@@ -145,20 +149,6 @@ class ProcessLauncher:
                     shutdown.cancel_stop_at_exit(self._stop_at_exit)
                     if self.owns_store:
                         self.store.close()
-
-    def _report_reliance_on_master(self) -> None:
-        """Log an error about a `stop()` that makes sense only if a server's master runs jobs."""
-        if hook := detection.gunicorn_start_hook():
-            _log.error(
-                "gunicorn's %s hook stops the jobs of this worker, and the master runs no jobs either. Remove that "
-                "call of stop(). Jobs are not duplicated when all workers have them.",
-                hook,
-            )
-        elif self._runs_for_workers and detection.importing_module():
-            _log.error(
-                "The run that run_now() has requested will not start: the server's master left it to a worker, but "
-                "the scheduler was stopped first. Leave it started, or use the command `run JOB --here`."
-            )
 
     def after_fork(self) -> None:
         """In a forked child, discard the parent's engine. If it was started, start a new one after a short delay."""
@@ -213,6 +203,8 @@ class ProcessLauncher:
         else:
             self.start_pending = False
         if self._is_running():
+            if self._receipt is not None:
+                self._receipt.sign()
             self.after_delayed_start()
         self._start_runs_left_by_master()
         fork.exit_after_application_threads()
@@ -249,16 +241,6 @@ class ProcessLauncher:
         """Return a name that no other instance has, even if they all have the same configured name."""
         prefix = self._runner or socket.gethostname() or "host"
         return f"{prefix[:MAX_RUNNER_PREFIX_LENGTH]}-{os.getpid()}-{randomness.SYSTEM.token()[:6]}"
-
-
-def _log_start_in_master() -> None:
-    if detection.has_gunicorn_forked_already():
-        _log.error(
-            "start() was called in a thread of gunicorn's master, which runs no jobs, after it had forked its workers. "
-            "They run none either. Call start() while the application loads, or use a dedicated worker."
-        )
-    else:
-        _log.info("No jobs run in process %d itself. The workers that it forks run them.", os.getpid())
 
 
 def _import_engine() -> type[Engine]:

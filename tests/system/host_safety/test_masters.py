@@ -81,19 +81,20 @@ def test_process_that_a_preloaded_application_starts_for_its_jobs_runs_them(tmp_
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("config", "advice"),
+    "config",
     [
-        ("post_fork = lambda server, worker: web.scheduler.stop()", "Remove that call of stop()"),
-        ("def post_worker_init(worker): web.scheduler.start().stop()", "Remove that call of stop()"),
-        ("with web.scheduler: web.scheduler.run_now('job')", "Leave it started"),
-        (LATE_START, "Call start() while the application loads"),
+        "post_fork = lambda server, worker: web.scheduler.stop()",
+        "def post_worker_init(worker): web.scheduler.start().stop()",
+        "import os\npost_fork = lambda server, worker: os.environ.update(LEASELIB_DISABLED='1')",
+        "with web.scheduler: web.scheduler.run_now('job')",
+        LATE_START,
     ],
-    ids=["post_fork", "post_worker_init", "run_now", "late start"],
+    ids=["post_fork", "post_worker_init", "disabled", "run_now", "late start"],
 )
-def test_setup_that_relied_on_the_master_is_reported(tmp_path, config, advice):
+def test_setup_that_relied_on_the_master_is_reported(tmp_path, config):
     site = site_with(tmp_path, "imports_app.py", f"\n{config}")
     with site.hosted_by(f"{GUNICORN} -c imports_app.py --preload web:app"):
-        site.request_until(lambda: advice in site.log(), "the error")
+        site.request_until(lambda: "No jobs run yet" in site.log(), "the error")
     assert site.pids("job") <= site.pids("request")
 
 
