@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from leaselib._process import detection
@@ -52,6 +52,27 @@ def close_django_connections() -> None:
         with _logging_errors():
             cache.close()
             _disconnect_redis(cache)
+
+
+@contextmanager
+def own_thread_for_async_queries() -> Iterator[None]:
+    """Give the block its own thread for `sync_to_async`, as Django gives each request, and close its connections.
+
+    Under `asyncio.run()`, the async ORM otherwise uses one thread of the process, whose connection nobody ever closes.
+    """
+    sync: Any = sys.modules.get("asgiref.sync")
+    if not hasattr(sync, "SyncToAsync") or not uses_django():
+        yield
+        return
+    scope = sync.ThreadSensitiveContext()
+    sync.SyncToAsync.thread_sensitive_context.set(scope)
+    try:
+        yield
+    finally:
+        if executor := sync.SyncToAsync.context_to_thread_executor.pop(scope, None):
+            with suppress(RuntimeError):  # The interpreter is exiting.
+                executor.submit(close_django_connections)
+            executor.shutdown(wait=False)
 
 
 def cache_clients() -> dict[str, Any]:

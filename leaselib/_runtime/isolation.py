@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable
 from contextvars import Context
 
-from leaselib._runtime.django_connections import cache_clients, use_cache_clients
+from leaselib._runtime.django_connections import cache_clients, own_thread_for_async_queries, use_cache_clients
 from leaselib._runtime.flask_contexts import call_and_pop_contexts
 
 
@@ -20,7 +20,12 @@ def call_isolated(function: Callable[..., object], *arguments: object) -> None:
     if "django.core.cache" in sys.modules:
         context.run(use_cache_clients, cache_clients())
     try:
-        context.run(call_and_pop_contexts, function, *arguments)
+        context.run(_call_in_django if "django.db" in sys.modules else call_and_pop_contexts, function, *arguments)
     finally:
         if "django.core.cache" in sys.modules:
             use_cache_clients(context.run(cache_clients))
+
+
+def _call_in_django(function: Callable[..., object], *arguments: object) -> None:
+    with own_thread_for_async_queries():
+        call_and_pop_contexts(function, *arguments)
