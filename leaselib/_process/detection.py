@@ -48,6 +48,7 @@ _HANDLER_CALL = ("leaselib._runtime.executor", "call_handler")
 _FORK_SERVER = ("multiprocessing.forkserver", "main")
 _SPAWNED_CHILD = ("multiprocessing.spawn", "_main")  # Also in the children of a fork server.
 _HYPERCORN_PARENT = ("hypercorn.run", "run")
+_FASTAPI_COMMAND = ("fastapi_cli.cli", "_run")  # Typer has its own copy of Click, so Click's context is empty.
 _GUNICORN_WORKER = ("gunicorn.workers.base", "init_process")
 _GUNICORN_FORK = ("gunicorn.arbiter", "spawn_worker")
 _GUNICORN_MASTER_SETUP = {("gunicorn.app.base", "__init__"), ("gunicorn.app.base", "run")}
@@ -429,6 +430,8 @@ def is_reloader_parent() -> bool:
 def _runs_reloader(frame: FrameType) -> bool:
     if _function(frame) == _HYPERCORN_PARENT:  # With `--workers 0`, the same function serves.
         return _enables_reloader(frame.f_locals.get("config"))
+    if _function(frame) == _FASTAPI_COMMAND:
+        return bool(frame.f_locals.get("reload"))
     return _function(frame) in _RELOADER_LOOPS
 
 
