@@ -139,7 +139,8 @@ def mark_master() -> None:
 def fork_purpose() -> Literal["command", "server", "celery", "unknown"]:
     """In a fork hook, return whether the child will execute a command, or be a worker of a web server or of Celery."""
     for frame in _current_stack():
-        if frame.f_code.co_name == "_execute_child":  # subprocess runs the hooks with `preexec_fn`, and under gevent.
+        # subprocess runs the hooks with `preexec_fn`, and under gevent. uvloop always does.
+        if frame.f_code.co_name in ("_execute_child", "create_subprocess_exec", "create_subprocess_shell"):
             return "command"
         package = _package(frame)
         if package in _WEB_SERVERS or package == "tornado":
