@@ -92,7 +92,8 @@ def use_cache_clients(clients: dict[str, Any]) -> None:
 
 def _disconnect_redis(cache: object) -> None:
     """Close the sockets of Django's own Redis backend, whose `close()` leaves them to the garbage collector."""
-    for pool in getattr(vars(cache).get("_cache"), "_pools", {}).values():
+    client = vars(cache).get("_cache")  # The `__getattr__` of another backend's client can raise anything.
+    for pool in getattr(client, "__dict__", {}).get("_pools", {}).values():
         try:
             pool.disconnect(inuse_connections=False)  # A subclass may share its pools with the threads of requests.
         except TypeError:  # The blocking pool of older versions of redis-py lacks that parameter.
