@@ -89,6 +89,8 @@ def disabled_reason() -> str | None:
         return "this process is a pool worker; call start() from a task or initializer to run jobs in it"
     if _is_rq_work_horse():
         return "RQ ends this process after one task; run jobs in the web server or in a dedicated worker"
+    if _is_gunicorn_dirty_worker():
+        return "gunicorn ends its dirty workers without waiting for jobs, so its web workers run them"
     if is_reloader_parent():
         return "this process only watches files for a debug reloader"
     if _is_run_here_command():
@@ -152,7 +154,7 @@ def fork_purpose() -> Literal["command", "server", "celery", "unknown"]:
 
 def is_task_process() -> bool:
     """Return whether this process exists for someone else's task, and would cut off any run when that task ends."""
-    return is_pool_worker() or is_handler_child() or _is_rq_work_horse()
+    return is_pool_worker() or is_handler_child() or _is_rq_work_horse() or _is_gunicorn_dirty_worker()
 
 
 def _is_loading_application() -> bool:
@@ -273,6 +275,11 @@ def _is_gunicorn_master() -> bool:
         if _function(frame) in _GUNICORN_MASTER_SETUP:
             return True
     return False
+
+
+def _is_gunicorn_dirty_worker() -> bool:
+    """Return whether this process descends from gunicorn's dirty arbiter, which ends its workers with `os._exit`."""
+    return ("gunicorn.arbiter", "spawn_dirty_arbiter") in map(_function, _current_stack())
 
 
 def _is_uwsgi_master() -> bool:
