@@ -416,7 +416,10 @@ class Engine:
             return []
         with self.lock:
             running = self._workers.busy_threads().values()
-            return [(one.job.name, 0 if self._wait_cancelled else one.lease.deadline_ms) for one in running]
+            stop_ms = self._group.stop_deadline_ms or 0  # A hung handler's lease has ended long before.
+            return [
+                (one.job.name, 0 if self._wait_cancelled else max(stop_ms, one.lease.deadline_ms)) for one in running
+            ]
 
     def _wait_for_handlers(self, deadline_ms: int) -> list[ActiveAttempt]:
         """Wait for the handlers that are not hung, and then a little longer for pending requests.
