@@ -50,7 +50,8 @@ def close_django_connections() -> None:
             databases.close_all()
     for cache in cache_clients().values():
         with _logging_errors():
-            cache.close()
+            if not type(cache).__module__.startswith("django_redis."):  # Its pools belong to the whole process.
+                cache.close()
             _disconnect_redis(cache)
 
 
