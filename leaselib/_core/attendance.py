@@ -21,12 +21,13 @@ class Attendance:
     """What one instance knows about attendance. All times are on the store's clock.
 
     Attributes:
+        since_ms: When this instance started, or came back from downtime.
         needs_reports: Whether to read the other instances' reports, because this one is new or has been away.
     """
 
     def __init__(self) -> None:
         self.needs_reports = True
-        self._since_ms = 0
+        self.since_ms = 0
         self._last_contact_ms: int | None = None
         self._others: list[InstanceInfo] = []
         self._watching_since_ms: dict[str, int] = {}
@@ -34,7 +35,7 @@ class Attendance:
     def note_time(self, store_ms: int) -> None:
         """Start the count again if this process has been suspended or cut off for too long."""
         if self._last_contact_ms is None or abs(store_ms - self._last_contact_ms) >= DOWNTIME_MS:
-            self._since_ms = store_ms
+            self.since_ms = store_ms
             self._others = []
             self.needs_reports = True
 
@@ -73,7 +74,7 @@ class Attendance:
         return self._earliest(watching_since_ms, CODE_SOURCE, holders)
 
     def _earliest(self, watching_since_ms: int, source: str, others: Iterable[InstanceInfo]) -> int:
-        own_ms = max(self._since_ms, watching_since_ms)
+        own_ms = max(self.since_ms, watching_since_ms)
         return min([own_ms, *(other.attended_since_ms.get(source, own_ms) for other in others)])
 
     def report(self, handlers: Iterable[str]) -> Mapping[str, int]:
@@ -81,4 +82,4 @@ class Attendance:
         store_ms = self._last_contact_ms
         if store_ms is None:
             return {}
-        return {CODE_SOURCE: self._since_ms} | {handler: self.of_handler(handler, store_ms) for handler in handlers}
+        return {CODE_SOURCE: self.since_ms} | {handler: self.of_handler(handler, store_ms) for handler in handlers}

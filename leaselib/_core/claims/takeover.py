@@ -161,7 +161,7 @@ class Takeovers:
             record: The run as last seen.
             now_ms: The current time.
             due_ms: When to claim the run. By default a dead run is claimed in one to two heartbeats, and a live run
-                is left to the scan.
+                is left to the scan, unless this instance is newer than its attempt.
             refused_claim: The claim whose response contained the record, if any.
         """
         shard = self._shard
@@ -170,6 +170,10 @@ class Takeovers:
         planned = job.takeovers.get(record.slot_ms)
         if record.live(shard.store_ms(now_ms)):
             self.remember_live_run(job, record.slot_ms)
+            if due_ms is None and job.stays_loaded and record.started_ms < shard.instance.attendance.since_ms:
+                # A rolling deploy is about to stop the older backups too, so get ahead of their scans.
+                remaining_ms = min(record.lease_end_ms - shard.store_ms(now_ms), record.lease_ms)
+                due_ms = now_ms + remaining_ms + shard.head_start_ms(original.options.heartbeat_ms)
             if due_ms is None:
                 if planned is not None and not planned.unconfirmed:
                     _drop(self._shard, job, record.slot_ms)

@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from leaselib._util.clock import from_ms
+from leaselib._util.clock import from_ms, to_ms
 from tests.support.core_scenarios import (
     HEARTBEAT_MS,
     LEASE_MS,
@@ -35,6 +35,27 @@ def test_losing_backup_watches_the_new_attempt():
     runner.kill()
     world.advance(TAKEOVER_BOUND_MS + HEARTBEAT_MS)
     assert backup.attempt().record.attempt == 3
+
+
+@pytest.mark.parametrize("alive_ms", [0, 12_000, 100_000])
+def test_instance_that_is_newer_than_the_attempt_takes_over_first(alive_ms):
+    """A rolling deploy would stop the older backup next, and so use up another attempt."""
+    world, a, old = runner_and_backup()
+    world.advance(TAKEOVER_BOUND_MS)
+    new = world.instance(hourly(), name="new", share=1.0)
+    world.advance(alive_ms)
+    a.kill()
+    world.advance(to_ms(world.run(START_MS).lease_end) - world.now_ms + HEARTBEAT_MS // 10 + 1)
+    assert (old.summary("start"), new.summary("start")) == ([], [("start", "takeover")])
+
+
+def test_newer_instance_checks_a_healthy_run_about_once_per_lease():
+    world, _, _ = runner_and_backup()
+    world.advance(1_000)
+    world.instance(hourly(), name="new")
+    world.advance(10 * LEASE_MS)
+    assert len(takeover_times(world, "b")) <= 1
+    assert 9 <= len(takeover_times(world, "new")) <= 12
 
 
 def test_exhausted_run_is_reported_interrupted_once():
