@@ -42,6 +42,9 @@ class StoppedEngine(Protocol):
     def cut_off_jobs(self) -> list[tuple[str, int]]:
         """Return the job and the lease deadline, on the boot clock, of each handler that is still running."""
 
+    def await_late_outcomes(self) -> None:
+        """Let the handlers that are just ending store their outcomes."""
+
 
 class WeakRegistry(Generic[T]):
     """A weak collection that any thread may add to or iterate without a lock.

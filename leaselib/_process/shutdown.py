@@ -129,6 +129,8 @@ def _stop_when_serving_ends() -> None:
 def _stop_and_warn_about_pools() -> None:
     stop_all_schedulers()
     if detection.pool_threads():
+        for engine in registry.stopped_engines:
+            atexit.register(engine.await_late_outcomes)  # Otherwise a job that Python has waited for would be repeated.
         for job, _ in cut_off_jobs():
             _log.warning(
                 "If a concurrent.futures pool has unfinished tasks, Python now waits for them, and job %r keeps "

@@ -60,6 +60,8 @@ from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import Store
 
 ONLY_SHARD = ""
+LATE_RETURN_MS = 500
+"""How long a handler may take to return after the last task of its pool."""
 NO_RESPONSE = "The store did not respond in time. The run may still start."
 
 _log = get_logger("leaselib.engine")
@@ -420,6 +422,19 @@ class Engine:
             return [
                 (one.job.name, 0 if self._wait_cancelled else max(stop_ms, one.lease.deadline_ms)) for one in running
             ]
+
+    def await_late_outcomes(self) -> None:
+        """Let the handlers that are just ending store their outcomes. Call this after Python has waited for pools."""
+        if self._group.in_forked_child():
+            return
+
+        def none_is(state: AttemptState) -> bool:
+            return all(attempt.state is not state for attempt in self.attempts())
+
+        with self.lock:
+            self._group.wait_for(partial(none_is, AttemptState.RUNNING), clock.SYSTEM.boot_ms() + LATE_RETURN_MS)
+            flush_end_ms = clock.SYSTEM.boot_ms() + self._settings.flush_ms
+            self._group.wait_for(partial(none_is, AttemptState.COMPLETING), flush_end_ms)
 
     def _wait_for_handlers(self, deadline_ms: int) -> list[ActiveAttempt]:
         """Wait for the handlers that are not hung, and then a little longer for pending requests.
