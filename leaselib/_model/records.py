@@ -18,7 +18,7 @@ from leaselib._model.checkpoints import RunPayload, decode_payload
 from leaselib._model.enums import Outcome, Overlap, Reason, Status
 from leaselib._model.job_facts import JobFacts
 from leaselib._model.metadata import REPAIRED, JobMetadata, Pause, last_skip_of, schedule_override_of
-from leaselib._model.run_input import RERUN_INPUT_PREFIX, RunInput
+from leaselib._model.run_input import EXTRA_INPUT_PREFIX, RERUN_INPUT_PREFIX, RunInput
 from leaselib._model.views import Attempt, JobStatus, Override, Run, Skip
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
@@ -107,6 +107,11 @@ class Record(NamedTuple):
         if self.run_input is None or not self.run_input.startswith(RERUN_INPUT_PREFIX):
             return None
         return RunInput.decode(self.run_input).rerun_of_ms
+
+    @property
+    def was_requested(self) -> bool:
+        """Whether this is a rerun or an extra run. Unlike `reason`, this outlasts a takeover."""
+        return (self.run_input or "").startswith((RERUN_INPUT_PREFIX, EXTRA_INPUT_PREFIX))
 
     @property
     def original_ms(self) -> int:

@@ -267,9 +267,10 @@ def _is_extra(state: JobState, run: Record) -> bool:
     """Return whether a run is known to stand for no slot."""
     if run.rerun_of_ms is not None or run.reason in ("scheduled", "catch-up"):
         return False
-    if run.reason == "manual" and run.runner != IMPORT_RUNNER:
+    if run.was_requested or (run.reason == "manual" and run.runner != IMPORT_RUNNER):
         return True
-    # A takeover or an import has replaced the reason, so only a schedule that was already in force can tell.
+    # The run is from `run_on_start`, an import or release 0.7. Its takeover or import has
+    # replaced the reason, so only a schedule that was already in force can tell.
     facts, schedule = state.facts, schedule_of(state)
     if schedule is None or isinstance(schedule, At) or facts.since_ms is None:  # A one-off's slot can move.
         return False

@@ -8,6 +8,9 @@ from typing import NamedTuple
 RERUN_INPUT_PREFIX = '{"rerun_of":'
 """How the encoded input of a rerun begins. Stores compare the text, so that they need not parse a definition."""
 
+EXTRA_INPUT_PREFIX = '{"extra":'
+"""How the encoded input of an extra run begins."""
+
 _COMPACT_JSON = json.JSONEncoder(separators=(",", ":"))
 
 
@@ -17,14 +20,16 @@ class RunInput(NamedTuple):
     Attributes:
         rerun_of_ms: For a rerun, the slot of the original run.
         definition: For a stored job, the encoded definition under which the run started.
+        is_extra: Whether somebody asked for the run, so that it stands for no slot. Release 0.7 did not store this.
     """
 
     rerun_of_ms: int | None = None
     definition: str | None = None
+    is_extra: bool = False
 
     def encode(self) -> str | None:
         """Return the text to store, or None if there is nothing to store."""
-        fields = {"rerun_of": self.rerun_of_ms, "definition": self.definition}
+        fields = {"rerun_of": self.rerun_of_ms, "extra": self.is_extra or None, "definition": self.definition}
         present = {key: value for key, value in fields.items() if value is not None}
         return _COMPACT_JSON.encode(present) if present else None
 
@@ -34,7 +39,7 @@ class RunInput(NamedTuple):
         if text is None:
             return _NO_INPUT
         fields = json.loads(text)
-        return cls(rerun_of_ms=fields.get("rerun_of"), definition=fields.get("definition"))
+        return cls(fields.get("rerun_of"), fields.get("definition"), "extra" in fields)
 
 
 _NO_INPUT = RunInput()

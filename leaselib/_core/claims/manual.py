@@ -13,6 +13,7 @@ from leaselib._core.shard import ShardState
 from leaselib._core.state.job import Claim, LoadedJob, Urgency
 from leaselib._model.metadata import RunRequest
 from leaselib._model.records import ClaimRequest, ClaimResponse
+from leaselib._model.run_input import RunInput
 from leaselib.errors import StoreError
 
 SLOT_IS_DUE = "A scheduled run is about to start."
@@ -95,7 +96,8 @@ class RunNowClaim(ManualClaim):
         return not self.job.is_loading  # Only then is the job's due slot known.
 
     def build_request(self, token: str, runner: str, store_ms: int) -> ClaimRequest:
-        return self._request(token, runner, self.job.options.max_late_ms, **self.job.claim_fields(is_new_run=True))
+        fields = self.job.claim_fields(is_new_run=True, origin=RunInput(is_extra=True))
+        return self._request(token, runner, self.job.options.max_late_ms, **fields)
 
     def yield_to_slot(self, now_ms: int) -> None:
         self.shard.emit_skip(self, "overlap", SLOT_IS_DUE)
@@ -145,7 +147,8 @@ class RequestedClaim(ManualClaim):
         return ManualClaim.admit(self, store_ms, now_ms)
 
     def build_request(self, token: str, runner: str, store_ms: int) -> ClaimRequest:
-        fields = self.job.claim_fields(is_new_run=True, rerun_of_ms=self.run_request.rerun_of_ms)
+        rerun_of_ms = self.run_request.rerun_of_ms
+        fields = self.job.claim_fields(is_new_run=True, origin=RunInput(rerun_of_ms, is_extra=rerun_of_ms is None))
         return self._request(token, runner, self.job.options.max_late_ms, request_id=self.request_id, **fields)
 
     def resolve(self, outcome: str | StoreError, now_ms: int) -> None:

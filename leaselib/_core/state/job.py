@@ -12,6 +12,7 @@ from leaselib._config.stored import BoundHandler
 from leaselib._core.state.capacity import CODE_SOURCE, Reservation
 from leaselib._model.enums import Reason
 from leaselib._model.records import ClaimRequest, ClaimResponse, Record
+from leaselib._model.run_input import RunInput
 from leaselib.errors import StoreError
 from leaselib.schedules import Schedule
 
@@ -95,7 +96,7 @@ class LoadedJob(abc.ABC):
         """Return the fields that identify the job in an event."""
 
     @abc.abstractmethod
-    def claim_fields(self, *, is_new_run: bool, rerun_of_ms: int | None = None) -> dict[str, Any]:
+    def claim_fields(self, *, is_new_run: bool, origin: RunInput | None = None) -> dict[str, Any]:
         """Return the fields by which a `ClaimRequest` names the job's definition."""
 
     @abc.abstractmethod
