@@ -23,7 +23,7 @@ SKIP_REASONS = {
     "superseded": "this slot or a newer one had already started",
     "paused": "the job was paused",
     "missed": "no instance started it in time",
-    "busy": "no worker was free in time",
+    "busy": "no worker was free in time, or a rerun or an extra run was in the way",
     "repeated": "an instance with different time zone data had already run it",
 }
 CANCEL_WARNING = (

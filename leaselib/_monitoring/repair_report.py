@@ -123,11 +123,6 @@ def plan_footnotes(rows: list[PlanRow]) -> list[str]:
     notes = []
     if rules & {"no-context", "succeeded-since"}:
         notes.append("If a function without ctx needs one call for each slot, set covers_missed=False first.")
-    if "each-slot" in rules:
-        notes.append(
-            "If a job skips a slot because one of these calls is running, that slot is rerun too. This does not apply "
-            "to calls that are left queued: rerun such a slot yourself, from the job's history."
-        )
     if any(row.waits_for == "instance" for row in rows):
         notes.append("The slots of a current downtime are not listed as lost until an instance starts.")
     return notes

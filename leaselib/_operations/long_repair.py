@@ -13,7 +13,6 @@ from itertools import takewhile
 from leaselib._model import lost_slots, repairs, run_requests
 from leaselib._model.records import JobState
 from leaselib._model.rules import MIN_TIME_MS
-from leaselib._model.slots import schedule_of
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.missing_work import find_wait
 from leaselib._operations.queued_reruns import fill_queue, find_obstacle, plan_queue
@@ -41,7 +40,7 @@ class RepairProgress:
         remaining: The slots that are still to be tried. A long range is counted only up to `MAX_SKIP_COUNT`.
         waiting: How many jobs are held up, by the result of `find_wait`.
         skipped: How many jobs were left out entirely or in part, by cause.
-        overlapped: By job, the current slots that were skipped during the repair because the job was running.
+        overlapped: By job, the slots that were lost during the repair.
         errors: The jobs that could not be read or changed.
     """
 
@@ -77,8 +76,8 @@ class _JobRepair:
 
     def plan(self, state: JobState, now_ms: int) -> Change | None:
         """Count the reruns that have ended, and return the change that refills the queue. Pass a reviewed state."""
-        self._note_overlaps(self.state, state)
         self.state = state
+        self._progress.overlapped[state.job] = set(lost_slots.oldest_first(state, self._until_ms))
         if find_obstacle(state) is not None:
             self.is_finished = True
             return None
@@ -99,25 +98,6 @@ class _JobRepair:
         self._planned_ms = choice.slots_ms
         self.is_finished = not self._planned_ms and not self._awaited_ms and choice.cause != "limit"
         return plan_queue(state, self._planned_ms, now_ms)
-
-    def _note_overlaps(self, before: JobState, state: JobState) -> None:
-        """Collect the skipped slots as they occur, because a long repair pushes them out of the history."""
-        previous, skip = before.facts.last_skip, state.facts.last_skip
-        if skip == previous or repairs.has_covers_missed(state):
-            return
-        slots_ms = self._progress.overlapped.setdefault(state.job, set())
-        if previous is not None and (skip is None or skip.slot_ms == previous.slot_ms):
-            slots_ms.discard(previous.slot_ms)  # The slot has started or been rerun after all.
-        if skip is None or skip.reason != "overlap":
-            return
-        seen_ms = self._until_ms if previous is None else previous.slot_ms
-        schedule = schedule_of(state)
-        slot_ms: int | None = skip.slot_ms
-        for _ in range(skip.streak):
-            if slot_ms is None or slot_ms <= seen_ms:
-                break
-            slots_ms.add(slot_ms)
-            slot_ms = None if schedule is None else schedule.latest_ms(slot_ms - 1)
 
     def on_queued(self) -> None:
         """Note that the last plan has been stored."""

@@ -29,7 +29,7 @@ _LEVELS = {
 }
 _LOSS_CAUSES = {
     "missed": "no instance started the job in time",
-    "busy": "no worker was free in time",
+    "busy": "no worker was free in time, or a rerun or an extra run was in the way",
     "late": "the claim reached the store too late",
 }
 _SUMMARY_PERIOD = timedelta(minutes=1)

@@ -58,6 +58,8 @@ class LoadedJob(abc.ABC):
     """A slot that the store will never let start, although it has left the slot due."""
     outdated_slot_ms: int | None = field(default=None, init=False)
     """The slot of the last claim whose refusal led to a new plan."""
+    displaced_slot_ms: int | None = field(default=None, init=False)
+    """A slot that the store has skipped because of a rerun or an extra run. It has yet to be listed as lost."""
     waits_for_one_off: bool = field(default=False, init=False)
     """Whether the run of a one-off that this definition has replaced was unfinished when the job was last loaded."""
     has_waited: bool = field(default=False, init=False)
@@ -94,6 +96,11 @@ class LoadedJob(abc.ABC):
     @abc.abstractmethod
     def event_fields(self) -> dict[str, Any]:
         """Return the fields that identify the job in an event."""
+
+    @property
+    @abc.abstractmethod
+    def needs_each_slot(self) -> bool:
+        """Whether each slot has work of its own, which no other call of the handler does."""
 
     @abc.abstractmethod
     def claim_fields(self, *, is_new_run: bool, origin: RunInput | None = None) -> dict[str, Any]:

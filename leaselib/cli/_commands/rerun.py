@@ -53,7 +53,7 @@ from leaselib.stores import Store
 
 OVERLAP_WARNING = (
     'Unless a recurring job has overlap="allow", it skips the slots that come due while one of its reruns is running. '
-    "The history shows those slots as skipped, not as lost."
+    "If each of its slots counts, those are listed as lost."
 )
 INCREMENTAL_WARNING = (
     "Each slot gets its own run, unless the job has covers_missed=True. That repeats the work of an incremental job. "

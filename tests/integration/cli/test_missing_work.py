@@ -158,19 +158,19 @@ def test_displaced_slots_are_announced_and_rerun(open_shop, kind):
     assert len(set(shop.calls)) == len(shop.calls) == 6
 
 
-def test_plan_does_not_promise_the_slots_that_queued_calls_displace(open_shop):
+def test_slots_that_queued_calls_displace_are_listed(open_shop):
     shop = open_shop(1)
     shop.duration = 400
-    assert "left queued: rerun such a slot yourself" in shop.repair("--detach")
+    shop.repair("--detach")
     shop.simulation.advance(minutes=8)
-    assert (len(shop.calls), shop.missing) == (1, 0)
-    assert "skipped" in shop.command("runs", "job")
+    assert (len(shop.calls), shop.missing) == (1, 1)
+    assert "a rerun or an extra run was in the way" in shop.command("runs", "job")
 
 
 def test_displaced_slots_are_printed_once_their_number_stops_shrinking(open_shop):
     shop = open_shop(1)
     shop.duration = 590
-    assert "skipped 1 current slot" in shop.repair()
+    assert "lost 1 current slot" in shop.repair()
     assert len(shop.calls) == 2
 
 
