@@ -11,8 +11,6 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple, TypedDict, TypeVar
 
-from leaselib._model.enums import SkipReason
-
 T = TypeVar("T")
 Row = TypeVar("Row")
 
@@ -149,6 +147,8 @@ REPAIRED = "repaired"
 """Replaces the reason of a `LastSkip` once a rerun has succeeded. The entry stays, because it rules out a catch-up."""
 LOST_REASONS = ("busy", "missed", "late")
 """The reasons for a skip that nobody intended."""
+FAILED: Final = "failed"
+"""The reason of `LostSlots` that have run and failed, and whose runs the job no longer keeps."""
 MAX_LOST_ENTRIES = 100
 """How many separate ranges of lost slots a job lists. The oldest are dropped first."""
 MAX_SKIP_COUNT = 1_000
@@ -156,7 +156,7 @@ MAX_SKIP_COUNT = 1_000
 
 
 class LostSlots(NamedTuple):
-    """Consecutive slots that were due but never started, for the reason `busy`, `missed` or `late`.
+    """Consecutive slots that were due but never started, for the reason `busy`, `missed` or `late`, or `FAILED`.
 
     `schedule` is the `Schedule.describe()` text from which the slots between the two ends follow. Without it, they are
     assumed to follow the job's current schedule.
@@ -164,7 +164,7 @@ class LostSlots(NamedTuple):
 
     first_ms: int
     last_ms: int
-    reason: SkipReason
+    reason: str
     slot_count: int
     schedule: str | None = None
 

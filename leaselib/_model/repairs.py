@@ -19,7 +19,14 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from leaselib._model import lost_slots, registry, rules, run_requests
-from leaselib._model.metadata import LAST_REQUEST_KEY, REPAIRED, REPETITION_ID_PREFIX, SINGLE_CALL_ID_PREFIX, RunRequest
+from leaselib._model.metadata import (
+    LAST_REQUEST_KEY,
+    REPAIRED,
+    REPETITION_ID_PREFIX,
+    SINGLE_CALL_ID_PREFIX,
+    LostSlots,
+    RunRequest,
+)
 from leaselib._model.records import IMPORT_RUNNER, JobState, Record
 from leaselib._model.requests import GetRun, ListRuns, Request
 from leaselib._model.rules.jobs import with_changes
@@ -311,6 +318,30 @@ def _drop_failures(
     if listed_ms[-1] not in open_ms and all(originals_ms[slot_ms] < max(done_ms) for slot_ms in kept_ms):
         changes["failed"] = None  # The last failure is closed, and no slot after the last done one is still failed.
     return changes
+
+
+def is_running_out_of_room(state: JobState, history_size: int) -> bool:
+    """Return whether the store will soon forget a failure. The margin covers runs that fail together."""
+    return len(state.facts.failure_slots) > _share_of_room(history_size, 0.9)
+
+
+def _share_of_room(history_size: int, share: float) -> int:
+    return max(int(share * min(history_size, rules.MAX_KEPT_FAILURES)), min(history_size, 1))
+
+
+def move_old_failures(
+    review: Review, history_size: int, schedule: Schedule, now_ms: int
+) -> tuple[dict[str, object], list[LostSlots]]:
+    """Return the changes that move the oldest failures to the lost list, and the ranges that they push off it."""
+    state = review.state
+    listed_ms = state.facts.failure_slots
+    old_ms = listed_ms[: max(0, len(listed_ms) - _share_of_room(history_size, 0.8))]
+    kept_ms = {run.slot_ms for run in review.failures}
+    slots_ms = {run.original_ms for run in review.open_failures if run.slot_ms in old_ms}
+    slots_ms |= {slot_ms for slot_ms in old_ms if slot_ms not in kept_ms and has_slot(schedule, slot_ms)}
+    unlisted_ms = [slot_ms for slot_ms in slots_ms if not lost_slots.is_lost(state, slot_ms)]
+    changes, dropped = lost_slots.add_failed(state.facts, unlisted_ms, schedule, now_ms) if unlisted_ms else ({}, [])
+    return changes | {"failures": listed_ms[len(old_ms) :] or None}, dropped
 
 
 def dismiss_failures(state: JobState, failures: Sequence[Record], slots_ms: set[int]) -> dict[str, object]:

@@ -22,6 +22,7 @@ SKIP_REASONS = {
     "late": "the claim arrived too late",
     "superseded": "this slot or a newer one had already started",
     "paused": "the job was paused",
+    "failed": "the run failed, and the history no longer keeps it",
     "missed": "no instance started it in time",
     "busy": "no worker was free in time, or a rerun or an extra run was in the way",
     "repeated": "an instance with different time zone data had already run it",
@@ -142,7 +143,8 @@ def describe_failed_slots(slots: Sized) -> str:
     """Return text such as `2 failed slots still need a rerun`."""
     if len(slots) == 1:
         return "1 failed slot still needs a rerun"
-    return f"{format_failed_count(slots)} failed slots still need a rerun"
+    older = ", besides any older ones that are listed as lost" if len(slots) >= MAX_KEPT_FAILURES * 4 // 5 else ""
+    return f"{format_failed_count(slots)} failed slots still need a rerun{older}"
 
 
 def format_failed_count(slots: Sized) -> str:

@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import Literal, NamedTuple
 
 from leaselib._model import lost_slots, repairs
+from leaselib._model.metadata import FAILED
 from leaselib._model.records import JobState
 from leaselib._operations.action import Action
 from leaselib._operations.rerun_targets import read_review
@@ -32,7 +33,11 @@ def plan_dismissal(state: JobState, review: repairs.Review, target: Target, now_
     if target == "failures":
         has_failures = bool(needed_ms) or facts.has_failed
         changes = _NO_FAILURES if has_failures else {}
-        return _dismissal(state, changes, len(needed_ms) or 1)  # A job can count as failed without needing a rerun.
+        older_count = sum(lost.slot_count for lost in facts.lost if lost.reason == FAILED)
+        if older_count:
+            changes = changes | lost_slots.replace_all(facts, [lost for lost in facts.lost if lost.reason != FAILED])
+        count = len(needed_ms) + older_count
+        return _dismissal(state, changes, count or 1)  # A job can count as failed without needing a rerun.
 
     failed_ms = needed_ms | {run.original_ms for run in review.failures}
     if target == "lost":

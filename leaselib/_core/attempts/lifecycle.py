@@ -152,7 +152,8 @@ class AttemptLifecycle:
             self._shard.end_wait(job, now_ms)
         is_rerun = (attempt.record.run_input or "").startswith(RERUN_INPUT_PREFIX)
         may_complete_one_off = attempt.record.reason != "scheduled" and isinstance(attempt.job.schedule, At)
-        if is_rerun or may_complete_one_off or attempt.job.options.covers_missed:
+        adds_failure = not succeeded and attempt.job.lists_failed_slots
+        if is_rerun or may_complete_one_off or adds_failure or attempt.job.options.covers_missed:
             self._on_repair(attempt.job, attempt.record._replace(status="success" if succeeded else "failed"))
 
     def report_hand_over(self, attempt: ActiveAttempt) -> None:

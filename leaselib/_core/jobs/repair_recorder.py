@@ -10,6 +10,8 @@ from leaselib._core.io.outbox import Query
 from leaselib._core.shard import ShardState
 from leaselib._core.state.job import LoadedJob
 from leaselib._model import repairs, run_requests
+from leaselib._model.lost_slots import describe_dropped
+from leaselib._model.metadata import LostSlots
 from leaselib._model.records import JobState, Record
 from leaselib._model.repairs import REVIEWED_RUNS
 from leaselib._model.requests import GetJobStates, GetRun, UpdateJobMetadata
@@ -20,6 +22,10 @@ from leaselib.errors import StoreError
 
 REFILL_CHECK_MS = 500
 """A job that runs out of queued reruns is read once more after this time, because its queue may be refilled."""
+
+
+def _is_short_of_room(job: LoadedJob, state: JobState) -> bool:
+    return repairs.is_running_out_of_room(state, job.options.history_size) and job.lists_failed_slots
 
 
 class RepairRecorder:
@@ -56,6 +62,11 @@ class RepairRecorder:
         self._cover(job, state.newest, state)
         self._record_ended_reruns(job, state)
 
+    def on_loaded(self, job: LoadedJob, state: JobState) -> None:
+        """Make room for further failures, because the store forgets the oldest."""
+        if _is_short_of_room(job, state):
+            self._review(job, state)
+
     # Reruns
 
     def _look_for_ended_reruns(self, job: LoadedJob) -> None:
@@ -68,6 +79,9 @@ class RepairRecorder:
         """Record the outcomes of the reruns that a state shows to have ended, in one update."""
         if not any(one.is_queued or one.rerun_of_ms is not None for one in run_requests.ended(state).values()):
             return
+        self._review(job, state)
+
+    def _review(self, job: LoadedJob, state: JobState) -> None:
         reads = repairs.reads(state, REVIEWED_RUNS)
         responses: list[repairs.RunsResponse] = []
 
@@ -91,15 +105,23 @@ class RepairRecorder:
         review = repairs.review(state, [own, *responses], custom=job.schedule)
         after = review.state
         has_more = bool(after.facts.lost or review.open_failures)
+        changes = review.changes
+        dropped: list[LostSlots] = []
+        if _is_short_of_room(job, after):
+            last_ms = after.facts.failure_slots[-1]
+            moved, dropped = repairs.move_old_failures(review, job.options.history_size, job.schedule, last_ms)
+            changes = changes | moved
 
         def on_response(updated: bool, now_ms: int) -> None:
+            if updated and dropped:
+                self._shard.effects.warn(f"Job {job.name!r}: {describe_dropped(dropped)}")
             if not updated:
                 self._look_for_ended_reruns(job)
             elif has_more and not after.facts.run_requests and not self._shard.stopping:
                 self._shard.reload_timers.push(job.name, now_ms + REFILL_CHECK_MS)
 
-        if review.changes:
-            self._update(state, review.changes, on_response)
+        if changes:
+            self._update(state, changes, on_response)
 
     # Successes that cover other slots
 

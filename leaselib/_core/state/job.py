@@ -14,7 +14,7 @@ from leaselib._model.enums import Reason
 from leaselib._model.records import ClaimRequest, ClaimResponse, Record
 from leaselib._model.run_input import RunInput
 from leaselib.errors import StoreError
-from leaselib.schedules import Schedule
+from leaselib.schedules import At, Schedule
 
 
 class ErrorScope(Enum):
@@ -77,6 +77,11 @@ class LoadedJob(abc.ABC):
     """What is failing for this job: kinds of request, and the tokens of attempts."""
     retry_delay_ms: int | None = field(default=None, init=False)
     """The current backoff, while the job cannot be planned."""
+
+    @property
+    def lists_failed_slots(self) -> bool:
+        """Whether each failure must stay listed, however many follow."""
+        return not isinstance(self.schedule, At) and self.needs_each_slot
 
     @property
     def is_loading(self) -> bool:

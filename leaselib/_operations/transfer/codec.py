@@ -8,7 +8,7 @@ from typing import Any, NoReturn, get_args
 from leaselib._config.stored import validate_definition
 from leaselib._model.checkpoints import MAX_RESULT_BYTES, encode_checkpoint, encode_result
 from leaselib._model.enums import SkipReason
-from leaselib._model.metadata import MAX_LOST_ENTRIES, REPAIRED, LastSkip, LostSlots, Pause, ScheduleOverride
+from leaselib._model.metadata import FAILED, MAX_LOST_ENTRIES, REPAIRED, LastSkip, LostSlots, Pause, ScheduleOverride
 from leaselib._model.records import truncate_error
 from leaselib._model.registry import StoredDefinition
 from leaselib._operations.action import clean_reason
@@ -284,7 +284,7 @@ def _decode_skip(parent: Fields) -> LastSkip:
 
 
 def _decode_lost(fields: Fields) -> LostSlots:
-    reason = fields.choice("reason", get_args(SkipReason))
+    reason = fields.choice("reason", (*get_args(SkipReason), FAILED))
     first_ms, last_ms = fields.time_ms("first"), fields.time_ms("last")
     if last_ms < first_ms:
         raise ConfigurationError('A range of lost slots has "last" before "first". Swap them.')
