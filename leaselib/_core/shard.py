@@ -19,7 +19,7 @@ from leaselib._core.io.recurring import RecurringRequest
 from leaselib._core.io.store_health import StoreHealth
 from leaselib._core.io.timers import Backoffs, TimerQueue
 from leaselib._core.ports import Effects
-from leaselib._core.state.attempt import ActiveAttempt
+from leaselib._core.state.attempt import ActiveAttempt, AttemptState
 from leaselib._core.state.capacity import WorkerCapacity
 from leaselib._core.state.job import Claim, LoadedJob
 from leaselib._core.timing import Timing
@@ -109,12 +109,10 @@ class InstanceState:
 
     def count_hung(self, job: LoadedJob, change: int) -> None:
         """Record that one of a job's handlers has hung or has returned."""
-        was_hung = self.is_hung(job)
         self.hung_handlers[job.hang_key] += change
         if self.hung_handlers[job.hang_key] == 0:
             del self.hung_handlers[job.hang_key]
-        if self.is_hung(job) != was_hung:
-            self.on_report_changed()
+        self.on_report_changed()
 
     def find_job(self, name: str) -> LoadedJob | None:
         """Return a job of any shard."""
@@ -133,6 +131,8 @@ class InstanceState:
 
     def report(self, *, stopped: bool = False) -> InstanceInfo:
         """Return the instance's presence report."""
+        attempts = (one for shard in self.shards for one in shard.attempts.values() if one.abort.hung)
+        hung = [attempt.record for attempt in attempts if attempt.state is AttemptState.RUNNING]
         return InstanceInfo(
             name=self.runner,
             version=self.info.get("version", ""),
@@ -149,6 +149,7 @@ class InstanceState:
             blocked=tuple(sorted(self.hung_keys())),
             attended_since_ms=self.attendance.report(self.handlers),
             handler_kinds={name: handler.kind for name, handler in self.handlers.items() if handler.kind},
+            hung_calls=tuple((run.job, run.original_ms) for run in hung),
         )
 
 

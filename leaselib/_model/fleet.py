@@ -72,6 +72,14 @@ class Fleet:
         handlers = [key.removeprefix(HANDLER_PREFIX) for key in keys if key.startswith(HANDLER_PREFIX)]
         return [key for key in keys if not key.startswith(HANDLER_PREFIX)], handlers
 
+    def hung_calls(self) -> list[tuple[str, int]]:
+        """Return the job and the slot of each call that a running instance reports as hung."""
+        return [call for instance in self.running if instance.report for call in instance.report.hung_calls]
+
+    def hung_slots_ms(self, job: str) -> set[int]:
+        """Return the slots of a job whose work a hung call may still do."""
+        return {slot_ms for name, slot_ms in self.hung_calls() if name == job}
+
     def with_holder(self, holder: str) -> list[Instance]:
         """Return the instances that a holder stands for."""
         return self._by_holder.get(holder, [])

@@ -363,6 +363,7 @@ class InstanceInfo(NamedTuple):
         attended_since_ms: By handler, since when this instance or its predecessors have run the handler's jobs
             without downtime.
         handler_kinds: The `StoredHandler.kind` of each handler that has one.
+        hung_calls: The job and the `Record.original_ms` of each call that is hung.
     """
 
     name: str
@@ -380,6 +381,7 @@ class InstanceInfo(NamedTuple):
     blocked: tuple[str, ...] = ()
     attended_since_ms: Mapping[str, int] = {}
     handler_kinds: Mapping[str, str] = {}
+    hung_calls: tuple[tuple[str, int], ...] = ()
 
     @property
     def entry_name(self) -> str:
@@ -420,6 +422,7 @@ class InstanceInfo(NamedTuple):
             "blocked": self.blocked or None,
             "attended": self.attended_since_ms or None,
             "kinds": self.handler_kinds or None,
+            "hung": self.hung_calls or None,
         }
         present = {key: value for key, value in optional.items() if value is not None}
         return json.dumps({**required, **present})
@@ -444,6 +447,7 @@ class InstanceInfo(NamedTuple):
             blocked=tuple(_required(name, str) for name in fields.get("blocked", ())),
             attended_since_ms={name: _required(at_ms, int) for name, at_ms in fields.get("attended", {}).items()},
             handler_kinds={name: _required(kind, str) for name, kind in fields.get("kinds", {}).items()},
+            hung_calls=tuple((_required(job, str), _required(ms, int)) for job, ms in fields.get("hung", ())),
         )
 
 

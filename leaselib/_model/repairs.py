@@ -67,6 +67,11 @@ class Review(NamedTuple):
         slots_ms -= run_requests.slots_being_rerun(self.state, now_ms)
         return sorted(slot_ms for slot_ms in slots_ms if not lost_slots.is_lost(self.state, slot_ms))
 
+    def cancelled_ms(self) -> set[int]:
+        """Return the slots whose last rerun was cancelled. They stay listed, but are rerun only by name."""
+        last_tries = {run.original_ms: run for run in self.failures}
+        return {slot_ms for slot_ms, run in last_tries.items() if run.was_cancelled and run.slot_ms != slot_ms}
+
     def needs(self, slot_ms: int, now_ms: int) -> bool:
         """Return whether a slot needs a rerun."""
         failed_ms = self.failed_slots_ms(now_ms) or (self.last_error_slot_ms(),)
@@ -300,6 +305,8 @@ def _drop_failures(
     # A failed rerun is redundant if its slot is listed anyway, and it could push another slot off the bounded list.
     # Only the last failed rerun is kept, because it has the job's latest error, and a bulk rerun continues after it.
     last_rerun_ms = max((slot_ms for slot_ms in open_ms if originals_ms[slot_ms] != slot_ms), default=None)
+    last_tries_ms = {originals_ms[slot_ms]: slot_ms for slot_ms in open_ms}.values()
+    cancelled_ms = {slot_ms for slot_ms in last_tries_ms if slot_ms in runs and runs[slot_ms].was_cancelled}
     kept_ms: list[int] = []
     represented_ms: set[int] = set()
     for slot_ms in open_ms:
@@ -307,7 +314,7 @@ def _drop_failures(
         is_redundant = original_ms != slot_ms and (
             original_ms in represented_ms or lost_slots.is_lost(state, original_ms)
         )
-        if slot_ms == last_rerun_ms or not is_redundant:
+        if slot_ms == last_rerun_ms or slot_ms in cancelled_ms or not is_redundant:
             kept_ms.append(slot_ms)
             if slot_ms in runs and not runs[slot_ms].was_cancelled:
                 represented_ms.add(original_ms)

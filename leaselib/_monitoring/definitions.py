@@ -63,6 +63,12 @@ class DefinedJob(NamedTuple):
         return [instance for instance in self.instances if instance.alive]
 
     @property
+    def has_hung_call(self) -> bool:
+        """Whether a running instance reports that one of the job's calls is hung."""
+        reports = (instance.report for instance in self.running_instances if instance.report)
+        return any(job == self.state.job for report in reports for job, _ in report.hung_calls)
+
+    @property
     def hung_instances(self) -> list[Instance]:
         """The running instances that do not start the job, because too many of its calls are hung."""
         if self.handler is not None and self.state.facts.due_ms is None and not self.state.unfinished:

@@ -39,6 +39,7 @@ LEFT_OUT = {
     "waiting": "the one-off has a new time, at which it runs anyway",
     "deleted": "the failed run has been deleted, or its work is done",
     "extra": "the failed run was an extra run, or was cancelled. To repeat it, name its slot",
+    "held": "a slot whose rerun was cancelled, or whose earlier call is still hung. To rerun it anyway, name it",
     "removed": "the job has been removed",
     "earlier": "earlier failed slots. Rerun them with --missing, or from the job's page in the dashboard",
     "older": f"any failures before the kept ones, of which there are up to {MAX_KEPT_FAILURES}. Rerun those by slot",

@@ -43,7 +43,7 @@ _MATCHES: dict[JobFilter, Callable[[DefinedJob, int], object]] = {
     "overdue": conditions.missed_slots,
     "lost": lambda job, _: job.state.facts.lost,
     "blocked": conditions.blockage,
-    "hung": lambda job, _: job.hung_instances,
+    "hung": lambda job, _: job.hung_instances or job.has_hung_call,
     "running": lambda job, _: job.state.unfinished,
     "paused": conditions.is_paused,
 }
@@ -227,7 +227,9 @@ class JobListing:
 
     def _reported_names(self, job_filter: JobFilter) -> list[str]:
         """Return the candidates that instances name in their reports. The filter's indexes may lack them."""
-        return self.fleet.hung()[0] if job_filter == "hung" else []
+        if job_filter != "hung":
+            return []
+        return sorted({*self.fleet.hung()[0], *(job for job, _ in self.fleet.hung_calls())})
 
     def _filter_candidates(self, job_filter: JobFilter, budget: int) -> Iterator[str]:
         """Yield the distinct names that may pass a filter, examining at most `budget` members of each index."""

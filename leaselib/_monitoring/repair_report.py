@@ -50,7 +50,7 @@ class PlanRow(NamedTuple):
     waits_for: Wait | None
     left_out: list[str]
     may_still_run_on: list[str]
-    repeats_cancelled_rerun: bool
+    repeats_cancelled_rerun: bool = False  # Release 0.7 had this key.
 
     @property
     def label(self) -> str:
@@ -78,8 +78,6 @@ class PlanRow(NamedTuple):
                 f"Warning: an earlier call may still be running on {_names(self.may_still_run_on)}. Restart that "
                 "process first, or the work may be done twice."
             )
-        if self.repeats_cancelled_rerun:
-            notes.append("Warning: an earlier rerun was cancelled. If you do not want that work, dismiss its slot.")
         if self.waits_for:
             notes.append(f"The calls are queued, and wait for {AWAITED[self.waits_for]}.")
         return [*notes, *(f"Left out: {LEFT_OUT[cause]}." for cause in self.left_out)]
@@ -113,7 +111,6 @@ def _row(jobs: list[JobPlan]) -> PlanRow:
         waits_for=first.waits_for,
         left_out=sorted({cause for job in jobs for cause in job.left_out}),
         may_still_run_on=sorted({runner for job in jobs for runner in job.may_still_run_on}),
-        repeats_cancelled_rerun=any(job.repeats_cancelled_rerun for job in jobs),
     )
 
 

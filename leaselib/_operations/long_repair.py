@@ -15,7 +15,7 @@ from leaselib._model.records import JobState
 from leaselib._model.rules import MIN_TIME_MS
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.missing_work import find_wait
-from leaselib._operations.queued_reruns import fill_queue, find_obstacle, plan_queue
+from leaselib._operations.queued_reruns import fill_queue, find_held_ms, find_obstacle, plan_queue
 from leaselib._operations.rerun_targets import read_review
 from leaselib._operations.results import JobErrors
 from leaselib._operations.selection import Selection
@@ -57,7 +57,7 @@ class RepairProgress:
 class _JobRepair:
     """The position in one job's lost slots. Those after `until_ms` are left alone, so that the repair ends."""
 
-    def __init__(self, state: JobState, until_ms: int, progress: RepairProgress) -> None:
+    def __init__(self, state: JobState, until_ms: int, held_ms: set[int], progress: RepairProgress) -> None:
         self.state = state
         self.is_finished = False
         self._until_ms = until_ms
@@ -65,7 +65,7 @@ class _JobRepair:
         self._queued_until_ms = MIN_TIME_MS
         self._planned_ms: list[int] = []
         self._awaited_ms: set[int] = set()
-        self._failed_ms: set[int] = set()
+        self._failed_ms = held_ms  # No further rerun is queued for these.
 
     @property
     def remaining(self) -> int:
@@ -126,13 +126,15 @@ class LongRepair(Action):
 
     def _select(self, selection: Selection, progress: RepairProgress) -> dict[str, _JobRepair]:
         jobs = {}
-        now_ms = self._now_ms()
+        fleet, now_ms = read_fleet(self._store, self._timeout), self._now_ms()
         for names in batched(selection.candidates(self._store, self._timeout), JOBS_PER_QUERY):
             for name, state in self._store.job_states(names, 1, self._timeout).items():
                 if not isinstance(state, JobState):
                     progress.errors.add(name, state)
                 elif selection.matches(state):
-                    jobs[name] = _JobRepair(state, now_ms, progress)
+                    held_ms = find_held_ms(read_review(self._store, state, self._timeout), fleet)
+                    progress.skipped.update(["held"] if any(lost_slots.is_lost(state, ms) for ms in held_ms) else [])
+                    jobs[name] = _JobRepair(state, now_ms, held_ms, progress)
         progress.matched = len(jobs)
         return jobs
 

@@ -21,7 +21,7 @@ STATE_FILTERS = {
     "paused": "that are paused",
     "lost": "with lost slots that are neither rerun nor dismissed",
     "blocked": "whose slots a long run keeps from starting",
-    "hung": "that an instance does not start because too many calls are hung",
+    "hung": "with a hung call, or that an instance does not start because of such calls",
     "code": "that are defined in code",
 }
 
