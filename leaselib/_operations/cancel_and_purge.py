@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import datetime
 
 from leaselib._model import registry
@@ -11,10 +12,12 @@ from leaselib._model.requests import Cancel, FindJobs, Purge
 from leaselib._model.views import Run
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.queued_reruns import plan_drop
+from leaselib._operations.rerun_targets import read_review
 from leaselib._operations.storage import JOBS_PER_QUERY, send_all, walk_index
 from leaselib._operations.updates import Change, update_job, update_jobs
 from leaselib._util.batching import batched
 from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.formatting import format_iso
 from leaselib._util.logs import get_logger
 from leaselib._util.timeparse import to_datetime
 from leaselib._util.validation import check_bool, check_name
@@ -74,7 +77,14 @@ class CancelAndPurge(Action):
         return [run for run, was_unfinished in zip(runs, results, strict=True) if was_unfinished]
 
     def purge(self, job: str, force: bool) -> int:
-        deleted = self._send(Purge(check_name("job", job), check_bool("force", force)))
+        request = Purge(check_name("job", job), check_bool("force", force))
+        failed_ms: list[int] = []
+        with suppress(StoreError):  # A purge is also the remedy for a record that cannot be read.
+            failed_ms = read_review(self._store, self._read(job), self._timeout).slots_to_report_ms(self._now_ms())
+        deleted = self._send(request)
+        if failed_ms:
+            first, last = (format_iso(from_ms(slot_ms)) for slot_ms in (failed_ms[0], failed_ms[-1]))
+            _log.warning("The purge dismissed %d failed slots of job %r, %s to %s.", len(failed_ms), job, first, last)
         if not deleted:
             self._await_replicas(job)
         self._unlist_if_unused(job)
@@ -94,13 +104,15 @@ class CancelAndPurge(Action):
                 return None
             # An instance that registers, starts or hides the job meanwhile changes one of these keys.
             expected = state.facts.expected("version", "since", "due", "removed", registry.LAST_WRITER_KEY)
-            return Change(registry.removal(state.metadata, now_ms), expected)
+            # Its program may only be stopped. A hidden job keeps its due time and its lost slots.
+            hiding = registry.dropped(state.metadata, now_ms) if was_defined else {}
+            return Change(hiding or registry.removal(state.metadata, now_ms), expected)
 
         try:
             if update_job(self._store, job, plan, timeout=self._timeout) and was_defined:
                 _log.warning(
                     "No running instance has job %r, so the purge has also removed it. Until an instance registers it "
-                    "again, it is not reported as overdue, and its slots are not listed as lost.",
+                    "again, it is not reported as overdue.",
                     job,
                 )
         except StoreError as error:
