@@ -134,8 +134,13 @@ def single_call_slots_ms(state: JobState) -> list[int]:
     return [one.rerun_of_ms for key, one in requests if key.startswith(SINGLE_CALL_ID_PREFIX) and one.rerun_of_ms]
 
 
+def done_until_ms(success: Record) -> int:
+    """Return the time before which a function without `ctx` has done the work of all slots. A takeover starts late."""
+    return max(success.slot_ms, success.started_ms)
+
+
 def _serves_single_call(state: JobState, run: Record) -> bool:
-    return run.status == "success" and any(slot_ms < run.slot_ms for slot_ms in single_call_slots_ms(state))
+    return run.status == "success" and any(slot_ms < done_until_ms(run) for slot_ms in single_call_slots_ms(state))
 
 
 def guard(state: JobState, changes: Mapping[str, object]) -> dict[str, object]:
@@ -213,7 +218,7 @@ def cover(state: JobState, run: Record | None, *, covers_missed: bool) -> dict[s
 
 def cover_all_before(state: JobState, success: Record) -> dict[str, object]:
     """Return the changes that drop all missing work before a success, even if that was a rerun."""
-    covered = range(rules.MIN_TIME_MS, success.slot_ms)
+    covered = range(rules.MIN_TIME_MS, done_until_ms(success))
     changes = _drop_covered(state, covered, covered)
     if state.facts.has_failed and not with_changes(state, changes).facts.failure_slots:
         changes["failed"] = None
