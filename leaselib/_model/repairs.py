@@ -264,7 +264,8 @@ def _open_failures(state: JobState, failures: list[Record], last_success: Record
         return []
     extra_ms = _extra_slots_ms(state, failures)
     of_slots = [run for run in failures if run.original_ms not in extra_ms]
-    if is_repaired_by_one_run(state) and of_slots and of_slots[-1].was_cancelled:
+    tries = [run for run in of_slots if run.rerun_of_ms is None]
+    if is_repaired_by_one_run(state) and tries and tries[-1].was_cancelled:
         return []  # An earlier try of the same work must not take its place.
     of_slots = [run for run in of_slots if not run.was_cancelled]  # A cancelled rerun leaves its slot as it was.
     if has_covers_missed(state):
