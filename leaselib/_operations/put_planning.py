@@ -116,7 +116,7 @@ def put_warnings(state: JobState, definition: StoredDefinition, schedule: Schedu
         )
         return [message]
     messages = schedule_warnings(schedule)
-    if isinstance(schedule, At) and state.newest is not None and schedule.slot_ms == state.newest.slot_ms:
+    if isinstance(schedule, At) and state.newest is not None and _names_slot(schedule, state.newest.slot_ms):
         messages.append(
             f"The schedule ({definition.schedule}) will not run, because the job has already run for that time. Give "
             "it the current time, or use another name."
@@ -143,12 +143,19 @@ def current_definition(state: JobState) -> StoredDefinition | None:
         return None
 
 
+def _names_slot(schedule: At, slot_ms: int) -> bool:
+    """Return whether a one-off's time is this slot. Forms and database columns often drop the fraction of a second."""
+    return schedule.slot_ms in (slot_ms, slot_ms - slot_ms % 1000)
+
+
 def _first_slot_ms(schedule: Schedule, state: JobState, now_ms: int) -> int:
     """Return the first slot of a new schedule.
 
     It is in the past only for a one-off, and for a schedule that has just begun, as with `Every(start=now)`.
     """
     if isinstance(schedule, At):
+        if state.newest is not None and _names_slot(schedule, state.newest.slot_ms):
+            return state.newest.slot_ms
         if state.newest is not None and schedule.slot_ms < state.newest.slot_ms:
             return state.newest.slot_ms + 1  # The lease rules refuse a slot that a newer run has overtaken.
         return schedule.slot_ms
