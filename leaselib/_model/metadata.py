@@ -274,6 +274,7 @@ class EntryKind:
     HANDLER_PAUSES: Final = "handler-pauses"  # The last Pause of a handler, under its name.
     IMPORTS: Final = "imports"  # Which items of a file have been imported, under the digest of its content.
     UNLISTED_JOBS: Final = "unlisted"  # A marker under a job's name. Only stores without indexes write these.
+    ALERTS: Final = "alerts"  # A marker for each alert function and subject, written after the function has returned.
     DASHBOARD: Final = "dashboard"  # The secret that dashboard processes share.
 
 

@@ -90,7 +90,7 @@ class Engine:
         self.phase = Phase.RUNNING
         self.handlers_ended = False
         self.shards: dict[str, SchedulerThread] = {}
-        self.events = EventDelivery(application.listeners, settings, store._invocation)
+        self.events = EventDelivery(application.listeners, settings, store)
         self._listeners = application.listeners
         self._store = store
         self._settings = settings

@@ -21,8 +21,9 @@ from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
 from leaselib._util import clock
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
-from leaselib._util.suggestions import UNKNOWN_STORE, Invocation, invoked_as
+from leaselib._util.suggestions import UNKNOWN_STORE, invoked_as
 from leaselib.events import Event, EventName
+from leaselib.stores import Store
 
 QUEUE_SIZE = 10_000
 
@@ -62,7 +63,7 @@ class EventDelivery(Consumer[Callable[[], None]]):
     """
 
     def __init__(
-        self, listeners: Listeners, settings: RuntimeSettings = DEFAULT_SETTINGS, invocation: Invocation = UNKNOWN_STORE
+        self, listeners: Listeners, settings: RuntimeSettings = DEFAULT_SETTINGS, store: Store | None = None
     ) -> None:
         super().__init__("events", settings)
         self.dropped = 0
@@ -71,8 +72,8 @@ class EventDelivery(Consumer[Callable[[], None]]):
         self._drops_reported = 0
         self._extra_wait_cancelled = False
         self._event_log = EventLog()
-        self._invocation = invocation
-        self._alerts = Alerts(listeners, clock.SYSTEM.boot_ms)
+        self._invocation = UNKNOWN_STORE if store is None else store._invocation
+        self._alerts = Alerts(listeners, clock.SYSTEM.boot_ms, store)
         self._is_sending_alert = False
 
     def is_wanted(self, name: str, reason: str | None = None, error: str | None = None) -> bool:

@@ -88,7 +88,7 @@ class SimulatedCluster:
         self._instances: list[SimulatedInstance] = []
         self._call_stack: list[SimulatedInstance] = []
         self._undelivered: deque[tuple[SimulatedInstance, Incident]] = deque()
-        self._alerts = Alerts(application.listeners, lambda: clock.now_ms)
+        self._alerts = Alerts(application.listeners, lambda: clock.now_ms, self.store)
         self._pending_error: BaseException | None = None
 
     @property
@@ -161,7 +161,9 @@ class SimulatedCluster:
         while self.clock.now_ms <= end_ms and not until():
             if not (self._call_stack or self._undelivered or self.clock.has_due_action()):
                 awake = [instance.coordinator for instance in self.running_instances() if not instance.frozen_until_ms]
-                skip_idle_time(self.clock, self.store, awake, end_ms)
+                wait_s = self._alerts.wait_s()
+                until_ms = end_ms if wait_s is None else min(end_ms, self.clock.now_ms + round(wait_s * 1000))
+                skip_idle_time(self.clock, self.store, awake, until_ms)
             if not (self._deliver_events() or self.clock.step(end_ms)):
                 break
             self._raise_pending_error()
@@ -207,6 +209,9 @@ class SimulatedCluster:
             if event.name in ALERT_EVENTS:
                 for send in self._alerts.receive(incident):
                     self.call(instance, send)
+        while self._alerts.wait_s() == 0 and self.running_instances():
+            for send in self._alerts.remind():
+                self.call(self.running_instances()[0], send)
         return had_events
 
     def _raise_pending_error(self) -> None:
