@@ -69,6 +69,7 @@ class EventDelivery(Consumer[Callable[[], None]]):
         self.dropped = 0
         self._listeners = listeners
         self._queue: deque[Callable[[], None]] = deque(maxlen=QUEUE_SIZE)
+        self._incidents: deque[Incident] = deque(maxlen=QUEUE_SIZE)
         self._drops_reported = 0
         self._extra_wait_cancelled = False
         self._event_log = EventLog()
@@ -85,8 +86,10 @@ class EventDelivery(Consumer[Callable[[], None]]):
         self.call_soon(partial(self._deliver, event, failure))
 
     def put_incident(self, incident: Incident) -> None:
-        """Queue an event for the alert functions without blocking."""
-        self.call_soon(lambda: self._send_alerts(self._alerts.receive(incident)))
+        """Queue an event for the alert functions without blocking. Events go first, because alerts may all time out."""
+        with self._changed:
+            self._incidents.append(incident)
+            self.wake()
 
     def call_soon(self, callback: Callable[[], None]) -> None:
         """Queue a call for the event thread. A full queue drops its oldest."""
@@ -125,9 +128,14 @@ class EventDelivery(Consumer[Callable[[], None]]):
             super()._run()
 
     def _take(self) -> Callable[[], None] | None:
-        if not self._queue and not self._changed.wait_for(lambda: self._queue or self._closed, self._alerts.wait_s()):
+        if not self._changed.wait_for(lambda: self._queue or self._incidents or self._closed, self._alerts.wait_s()):
             return lambda: self._send_alerts(self._alerts.remind())
-        return self._queue.popleft() if self._queue else None
+        if self._queue:
+            return self._queue.popleft()
+        if self._incidents:
+            incident = self._incidents.popleft()
+            return lambda: self._send_alerts(self._alerts.receive(incident))
+        return None
 
     def _consume(self, item: Callable[[], None]) -> None:
         item()
