@@ -19,7 +19,7 @@ from leaselib.events import Event
 TRANSIENT_STORE_ERRORS = ("unreachable", "locked")
 
 _SECRETS = (
-    re.compile(r"(://[^\s:/]*:)\S+(?=@)"),
+    re.compile(r"(://[^\s:/]*:)(?!\d+/)\S+(?=@)"),  # Digits before a slash are a port.
     re.compile(r"([?&][\w-]*(?:key|secret|sig|signature|token)=)[^\s&'\"]+", re.IGNORECASE),
     re.compile(r"""(password=)(?:'[^'\n]*'|"[^"\n]*"|[^\s&'"]+)""", re.IGNORECASE),
 )
