@@ -15,7 +15,7 @@ def worker_log(level: int) -> Iterator[None]:
     """Print leaselib's records of at least this level, unless the project configures the `leaselib` logger."""
     logging.basicConfig(level=level, format=LOG_FORMAT)  # This has no effect if the root logger has a handler.
     logger = logging.getLogger("leaselib")
-    if _is_configured(logger):
+    if _is_configured(logger) or _root_accepts(level):
         yield
         return
     handler = _Router(level)
@@ -32,6 +32,11 @@ def worker_log(level: int) -> Iterator[None]:
 
 def _is_configured(logger: logging.Logger) -> bool:
     return bool(logger.level or logger.handlers or not logger.propagate)
+
+
+def _root_accepts(level: int) -> bool:
+    """Return whether the project already logs such records, through whichever handlers and filters it has chosen."""
+    return logging.root.level <= level and any(handler.level <= level for handler in logging.root.handlers)
 
 
 class _Router(logging.NullHandler):
