@@ -67,7 +67,8 @@ class Alerts:
 
     def wait_s(self) -> float | None:
         """Return the time until `remind` must be called, or None if nothing is waiting."""
-        due_ms = min((waiting[0] for waiting in (*self._store_errors.values(), *self._unsent.values())), default=None)
+        times_ms = [due_ms for due_ms, _ in self._store_errors.values()] + [due[0] for due in self._unsent.values()]
+        due_ms = min(times_ms, default=None)
         return None if due_ms is None else max(0, due_ms - self._now_ms()) / 1000
 
     def remind(self) -> list[Callable[[], None]]:
