@@ -11,7 +11,7 @@ from leaselib._model.metadata import LOST_REASONS, format_skip_count
 from leaselib._model.rules import MAX_KEPT_FAILURES
 from leaselib._model.views import Attempt, Run, Skip
 from leaselib._monitoring.views import JobView, LostSlotsView, ProgressView
-from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS
+from leaselib._operations.repair.queueing import MAX_QUEUED_RERUNS
 from leaselib._util.formatting import format_duration, format_time
 from leaselib.stores import ERROR, OK, WARNING, WORST_FIRST, Finding
 

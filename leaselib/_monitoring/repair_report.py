@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 from leaselib._model.metadata import MAX_SKIP_COUNT
 from leaselib._monitoring.display import LEFT_OUT, pluralize
-from leaselib._operations.job_repair import MAX_FAILURES_IN_A_ROW
-from leaselib._operations.missing_work import JobPlan, RepairPlan, Rule, Wait
-from leaselib._operations.planned_repair import RepairResult
-from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS, lacks_older_failures
+from leaselib._operations.repair.engine import RepairResult
+from leaselib._operations.repair.job_repair import MAX_FAILURES_IN_A_ROW
+from leaselib._operations.repair.plan import JobPlan, RepairPlan, Rule, Wait
+from leaselib._operations.repair.queueing import MAX_QUEUED_RERUNS, lacks_older_failures
 from leaselib._util.clock import from_ms
 
 MAX_NAMED_JOBS = 10

@@ -11,7 +11,7 @@ from leaselib._model.records import CANCELLED_PREFIX, JobState
 from leaselib._model.requests import Cancel, FindJobs, Purge
 from leaselib._model.views import Run
 from leaselib._operations.action import ALL_JOBS, Action
-from leaselib._operations.queued_reruns import plan_drop
+from leaselib._operations.repair.queueing import plan_drop
 from leaselib._operations.rerun_targets import read_review
 from leaselib._operations.storage import JOBS_PER_QUERY, send_all, walk_index
 from leaselib._operations.updates import Change, update_job, update_jobs

@@ -18,8 +18,8 @@ from leaselib._monitoring.repair_report import (
     plan_footnotes,
     plan_rows,
 )
-from leaselib._operations.missing_work import plan_repair
-from leaselib._operations.planned_repair import PlannedRepair, RepairResult
+from leaselib._operations.repair.engine import PlannedRepair, RepairResult
+from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.selection import Selection
 from leaselib._util.formatting import format_time
 from leaselib.cli._bulk import describe_no_match, report_errors

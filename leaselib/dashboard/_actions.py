@@ -14,8 +14,8 @@ from leaselib._monitoring.overview import overview
 from leaselib._monitoring.repair_report import describe_displaced, describe_result
 from leaselib._operations.bulk import BulkActions, BulkResult
 from leaselib._operations.dismissing import Dismissing
-from leaselib._operations.missing_work import RepairPlan, plan_repair
-from leaselib._operations.planned_repair import PlannedRepair
+from leaselib._operations.repair.engine import PlannedRepair
+from leaselib._operations.repair.plan import RepairPlan, plan_repair
 from leaselib._operations.rescheduling import Rescheduling
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms

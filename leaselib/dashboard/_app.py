@@ -12,7 +12,7 @@ from typing import Any, Literal
 from leaselib._model.views import Run
 from leaselib._monitoring.listing import JOB_FILTERS
 from leaselib._monitoring.views import JobView
-from leaselib._operations.missing_work import RepairPlan
+from leaselib._operations.repair.plan import RepairPlan
 from leaselib._util import clock
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger

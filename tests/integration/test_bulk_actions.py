@@ -9,7 +9,7 @@ from leaselib._model.requests import UpdateJobMetadata
 from leaselib._model.run_input import RunInput
 from leaselib._operations import put_planning, rescheduling
 from leaselib._operations.bulk import BulkActions
-from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS
+from leaselib._operations.repair.queueing import MAX_QUEUED_RERUNS
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import JOBS_PER_QUERY
 from leaselib._util.clock import from_ms, to_ms

@@ -25,8 +25,8 @@ from leaselib._monitoring.overdue import find_overdue
 from leaselib._operations import manual_runs
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.dismissing import Dismissing
-from leaselib._operations.missing_work import plan_repair
-from leaselib._operations.planned_repair import PlannedRepair
+from leaselib._operations.repair.engine import PlannedRepair
+from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.selection import Selection
 from leaselib._operations.transfer.importing import Importer
 from leaselib._operations.transfer.reading import read_export

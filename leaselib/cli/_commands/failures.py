@@ -18,7 +18,7 @@ from leaselib._monitoring.display import UNLISTED_FAILURES
 from leaselib._monitoring.failed_slots import failed_slots_in_code
 from leaselib._monitoring.failures import FailureGroup, failure_groups
 from leaselib._monitoring.listing import JobListing
-from leaselib._operations.missing_work import plan_repair
+from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time

@@ -6,8 +6,8 @@ from datetime import datetime
 
 from leaselib._monitoring.display import pluralize
 from leaselib._monitoring.repair_report import NOTHING_MISSING, PlanRow, plan_footnotes, plan_rows
-from leaselib._operations.missing_work import RepairPlan
-from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS
+from leaselib._operations.repair.plan import RepairPlan
+from leaselib._operations.repair.queueing import MAX_QUEUED_RERUNS
 from leaselib.dashboard._actions import REPAIR_SCOPE_FIELDS, REPAIR_WAIT_S, Submission
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._views.components import Row, absolute_time, alert, heading, job_link, note, table

@@ -9,7 +9,7 @@ import pytest
 
 from leaselib import Every, Scheduler, overview
 from leaselib._monitoring.repair_report import plan_rows
-from leaselib._operations.missing_work import plan_repair
+from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.selection import Selection
 from leaselib.cli import run_command
 from leaselib.testing import Simulation

@@ -67,7 +67,7 @@ RACE = "integration/test_conditional_updates.py::test_rival_in_between_acts_as_i
 
 edit(
     "bulk_rerun_does_not_expect_the_last_request",
-    "_operations.queued_reruns:plan_queue",
+    "_operations.repair.queueing:plan_queue",
     ", LAST_REQUEST_KEY",
     "",
     FailingTest(f"{RACE}[rerun lost]"),

@@ -4,8 +4,14 @@ import pytest
 
 from leaselib._model import repairs
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, run_requests_of
-from leaselib._operations import queued_reruns
-from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS, MIN_RETENTION_MS, RerunPlanner, plan_drop, plan_queue
+from leaselib._operations.repair import queueing
+from leaselib._operations.repair.queueing import (
+    MAX_QUEUED_RERUNS,
+    MIN_RETENTION_MS,
+    RerunPlanner,
+    plan_drop,
+    plan_queue,
+)
 from tests.support.job_states import NOW, ONE_OFF, M, job, lost, queued, run, stored_job
 
 HISTORY = [run(M, "failed"), run(2 * M, "failed"), run(9 * M, "failed", rerun_of=4 * M)]
@@ -40,7 +46,7 @@ FULL_QUEUE = {key: request for slot_ms in FULL for key, request in queued(slot_m
     ],
 )
 def test_planner_queues_the_slots_that_need_a_rerun(monkeypatch, selected, state, minutes, cause):
-    monkeypatch.setattr(queued_reruns, "read_review", lambda store, state, timeout: repairs.review(state, HISTORY))
+    monkeypatch.setattr(queueing, "read_review", lambda store, state, timeout: repairs.review(state, HISTORY))
     planner = RerunPlanner(None, 1, selected)
     change = planner.plan(state, NOW)
     slots_ms = [minute * M for minute in minutes]

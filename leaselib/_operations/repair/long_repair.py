@@ -14,8 +14,8 @@ from leaselib._model import lost_slots, repairs, run_requests
 from leaselib._model.records import JobState
 from leaselib._model.rules import MIN_TIME_MS
 from leaselib._operations.action import ALL_JOBS, Action
-from leaselib._operations.missing_work import find_wait
-from leaselib._operations.queued_reruns import fill_queue, find_held_ms, find_obstacle, plan_queue
+from leaselib._operations.repair.plan import find_wait
+from leaselib._operations.repair.queueing import fill_queue, find_held_ms, find_obstacle, plan_queue
 from leaselib._operations.rerun_targets import read_review
 from leaselib._operations.results import JobErrors
 from leaselib._operations.selection import Selection

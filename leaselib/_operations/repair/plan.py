@@ -17,7 +17,7 @@ from leaselib._model.records import JobState, Record
 from leaselib._model.requests import ListRuns
 from leaselib._model.rules import MIN_TIME_MS
 from leaselib._operations.put_planning import current_definition
-from leaselib._operations.queued_reruns import find_held_ms, find_obstacle, lacks_older_failures, last_tried_ms
+from leaselib._operations.repair.queueing import find_held_ms, find_obstacle, lacks_older_failures, last_tried_ms
 from leaselib._operations.rerun_targets import SEARCHED_RUNS, read_reviews, unless_malformed
 from leaselib._operations.results import JobErrors
 from leaselib._operations.selection import Selection

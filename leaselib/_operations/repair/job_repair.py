@@ -6,8 +6,8 @@ from itertools import chain, islice
 
 from leaselib._model import lost_slots, repairs, run_requests
 from leaselib._model.metadata import SINGLE_CALL_ID_PREFIX
-from leaselib._operations.missing_work import JobPlan
-from leaselib._operations.queued_reruns import MAX_QUEUED_RERUNS, fill_queue, find_obstacle, plan_drop, plan_queue
+from leaselib._operations.repair.plan import JobPlan
+from leaselib._operations.repair.queueing import MAX_QUEUED_RERUNS, fill_queue, find_obstacle, plan_drop, plan_queue
 from leaselib._operations.updates import Change
 
 MAX_FAILURES_IN_A_ROW = 3

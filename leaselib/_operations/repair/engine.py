@@ -15,9 +15,9 @@ from leaselib._model import repairs
 from leaselib._model.fleet import Fleet
 from leaselib._model.records import JobState
 from leaselib._operations.action import ALL_JOBS, Action
-from leaselib._operations.job_repair import JobRepair
-from leaselib._operations.long_repair import MAX_POLL_INTERVAL_S, MIN_POLL_INTERVAL_S
-from leaselib._operations.missing_work import RepairPlan, Wait, find_wait, read_last_success
+from leaselib._operations.repair.job_repair import JobRepair
+from leaselib._operations.repair.long_repair import MAX_POLL_INTERVAL_S, MIN_POLL_INTERVAL_S
+from leaselib._operations.repair.plan import RepairPlan, Wait, find_wait, read_last_success
 from leaselib._operations.rerun_targets import read_review
 from leaselib._operations.results import JobErrors
 from leaselib._operations.storage import Storage, read_fleet
