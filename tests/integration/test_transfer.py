@@ -1,6 +1,5 @@
 """Export and import between all pairs of stores."""
 
-import io
 import json
 from concurrent.futures import ThreadPoolExecutor
 from itertools import count, product
@@ -16,30 +15,20 @@ from leaselib._model.run_input import RunInput
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import JOBS_PER_QUERY
-from leaselib._operations.transfer.codec import encode_line
 from leaselib._operations.transfer.exporting import STILL_RUNNING, ExportResult, export_lines
-from leaselib._operations.transfer.importing import TURN_MS, Importer
-from leaselib._operations.transfer.reading import read_export
+from leaselib._operations.transfer.importing import TURN_MS
 from leaselib._util.clock import from_ms, to_ms
 from tests.support.core_scenarios import SLOT_MS
 from tests.support.harness import Work, World, spec
+from tests.support.incidents import rerun_of_a_lost_slot
 from tests.support.instance_info import register_instance
 from tests.support.store_registry import DEFAULT_STORES, STORES, ManualClock, chosen_stores
 from tests.support.stored_runs import claim, queued_slots, run, state_of
+from tests.support.transfer import export, load
 from tests.support.waiting import until
-from tests.unit.core.test_queued_reruns import rerun_of_a_lost_slot
 
 FUTURE = At("2040-01-01T00:00:00Z")
 HOUR_MS = 3_600_000
-
-
-def export(store):
-    return "".join(f"{encode_line(line)}\n" for line in export_lines(store, ExportResult(), 10))
-
-
-def load(store, text, **options):
-    with read_export(io.BufferedReader(io.BytesIO(text.encode()))) as checked:
-        return Importer(store, actor="ann", reason="", timeout=10).run(checked, **options)
 
 
 def jobs_in(text):

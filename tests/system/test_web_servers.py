@@ -18,27 +18,12 @@ from tests.docs import pages
 from tests.support.dashboard import hidden_fields
 from tests.support.ports import free_port
 from tests.support.programs import PROJECT_ROOT, require_program, skip_missing
+from tests.support.server_commands import APACHE_CONFIG, APACHE_MODULES
 from tests.support.waiting import until
 from tests.support.web import Project, responds
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 
-APACHE_MODULES = Path("/usr/lib/apache2/modules")
-APACHE_CONFIG = """
-ServerRoot {folder}
-ServerName localhost
-Listen 127.0.0.1:{port}
-PidFile pid
-ErrorLog log
-User www-data
-Group www-data
-LoadModule mpm_event_module {modules}/mod_mpm_event.so
-LoadModule authz_core_module {modules}/mod_authz_core.so
-LoadModule wsgi_module {modules}/mod_wsgi.so
-WSGISocketPrefix {folder}/socket
-WSGIDaemonProcess shop home={folder} python-path={folder}
-WSGIImportScript {folder}/shop.wsgi process-group=shop application-group=%{{GLOBAL}}
-"""
 JOBS = """
 from leaselib import Scheduler
 

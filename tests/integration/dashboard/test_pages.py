@@ -10,17 +10,11 @@ from leaselib._util.clock import to_ms
 from leaselib.dashboard import dashboard
 from leaselib.dashboard._views.forms import JobForms
 from leaselib.dashboard._views.job import active_run
-from tests.support.dashboard import PageParser, fetch
+from tests.support.dashboard import fetch
 from tests.support.instance_info import report_progress
+from tests.support.markup import CONTROL_CHARACTERS, HOSTILE_MARKUP, assert_no_injected_markup
 from tests.support.waiting import until
 
-HOSTILE_MARKUP = "</td><script>alert(1)</script><img src=x onerror='alert(2)'>\"'&amp;"
-CONTROL_CHARACTERS = "\x1b[2J\u202e\x00\x9b31m"
-EXPECTED_TAGS = (
-    "html head meta title link script body a header nav ul li p main footer button time small div h1 h2 span form "
-    "label input table caption thead tbody tr th td bdi svg path rect dl dt dd strong section details summary pre ol "
-    "select option samp"
-)
 TABLE_ROW = r'<tr role="row" data-key.*?</tr>'
 
 
@@ -131,15 +125,6 @@ def test_unknown_page_and_job_are_not_found(store):
     response = fetch(dashboard(store), "/job?name=sycn")
     assert response.status == 404
     assert "Did you mean 'sync'?" in response.text
-
-
-def assert_no_injected_markup(body):
-    for tag, attributes in PageParser(body).elements:
-        assert tag in EXPECTED_TAGS.split()
-        assert not [name for name in attributes if name.startswith("on") or name == "style"]
-        assert tag != "script" or attributes["src"].startswith(("live.js?", "timezone.js?"))
-        assert not attributes.get("href", "").lower().startswith(("javascript", "//", "http"))
-    assert not re.search("[\x00-\x09\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]", body)
 
 
 @pytest.mark.parametrize(

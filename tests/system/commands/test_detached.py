@@ -9,8 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.programs import require_program
-from tests.system.commands.helpers import ended_run, existing, read, started_pids
-from tests.system.commands.test_supervision import INSTANCE, shell, wait_until_gone
+from tests.system.commands.helpers import INSTANCE, ended_run, existing, read, shell, started_pids, wait_until_gone
 
 pytestmark = [
     pytest.mark.extended,

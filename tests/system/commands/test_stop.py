@@ -12,8 +12,17 @@ import pytest
 
 from leaselib import CommandError, SQLiteStore
 from tests.support.waiting import until
-from tests.system.commands.helpers import FAMILY, POSIX_ONLY, existing, read, started_pids
-from tests.system.commands.test_supervision import STUBBORN, blocked_store, shell, wait_until_gone
+from tests.system.commands.helpers import (
+    FAMILY,
+    POSIX_ONLY,
+    STUBBORN,
+    blocked_store,
+    existing,
+    read,
+    shell,
+    started_pids,
+    wait_until_gone,
+)
 
 pytestmark = [pytest.mark.extended, pytest.mark.system, POSIX_ONLY]
 

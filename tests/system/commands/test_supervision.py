@@ -3,54 +3,34 @@
 import os
 import shlex
 import signal
-import sqlite3
 import sys
 import threading
 import time
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 
 from leaselib import Aborted, SQLiteStore
-from tests.support.cluster import has_exited
 from tests.support.programs import require_program
 from tests.support.waiting import until
-from tests.system.commands.helpers import FAMILY, POSIX_ONLY, ended_run, existing, read, started_pids
+from tests.system.commands.helpers import (
+    FAMILY,
+    INSTANCE,
+    POSIX_ONLY,
+    STUBBORN,
+    blocked_store,
+    ended_run,
+    existing,
+    read,
+    shell,
+    started_pids,
+    wait_until_gone,
+)
 
 pytestmark = [pytest.mark.extended, pytest.mark.system, POSIX_ONLY]
 
 LINUX_ONLY = pytest.mark.skipif(sys.platform != "linux", reason="This needs Linux.")
-STUBBORN = f"trap '' TERM; {FAMILY}"
-INSTANCE = """
-import os, sys, time
-from leaselib import Scheduler
-scheduler = Scheduler("sqlite:///jobs.db", lease=sys.argv[2], on_store_loss=sys.argv[3], catch_up=0)
-scheduler.every(days=3000, name="work")(lambda ctx: ctx.run(sys.argv[1], shell=True))
-scheduler.start().run_now("work")
-while "fork" in sys.argv and not os.path.exists("pids"):
-    time.sleep(0.01)
-if "fork" in sys.argv and os.fork() == 0:
-    open("forked", "w").write(str(os.getpid()))
-    time.sleep(60)
-    os._exit(0)
-scheduler.run_forever()
-"""
-
-
-def shell(command):
-    return lambda ctx: ctx.run(command, shell=True)
-
-
-def wait_until_gone(pids):
-    until(lambda: all(map(has_exited, pids)), "all processes have exited")
-
-
-@contextmanager
-def blocked_store():
-    with closing(sqlite3.connect("jobs.db", timeout=20)) as connection:
-        connection.execute("BEGIN IMMEDIATE")
-        yield
 
 
 def test_failure_is_stored_with_its_output_and_not_retried(start_job):

@@ -13,15 +13,13 @@ import pytest
 from tests.docs import pages
 from tests.support.programs import PROJECT_ROOT, require_program, skip_missing
 from tests.support.redis_servers import RedisServer
+from tests.support.server_commands import APACHE_CONFIG, APACHE_MODULES, GUNICORN, UWSGI
 from tests.support.waiting import until
 from tests.system.host_safety.site import FORK_WARNING, Site
-from tests.system.test_web_servers import APACHE_CONFIG, APACHE_MODULES
 
 pytestmark = pytest.mark.system
 
 FLASK, DJANGO = ("plain", "flask"), ("plain django", "django")
-GUNICORN = "gunicorn --bind 127.0.0.1:{PORT} --no-control-socket"
-UWSGI = "uwsgi --http-socket 127.0.0.1:{PORT} --master --die-on-term --binary-path {python} --module web:app"
 
 
 class Server(NamedTuple):

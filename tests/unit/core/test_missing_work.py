@@ -7,8 +7,7 @@ from leaselib._operations.dismissing import Dismissing
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import spec
-from tests.unit.core.test_queued_reruns import both_kinds, lost, queue_reruns, start
-from tests.unit.core.test_repairs import Incident, slot
+from tests.support.incidents import Incident, both_kinds, lost, queue_reruns, slot, start
 
 
 def extra_run(job):

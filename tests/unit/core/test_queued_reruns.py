@@ -2,55 +2,11 @@
 
 import pytest
 
-from leaselib import Every
-from leaselib._model.lost_slots import oldest_first
-from leaselib._operations.bulk import BulkActions
-from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import MINUTE_MS, SLOT_MS
-from tests.support.harness import Work, World, spec
+from tests.support.harness import Work, spec
+from tests.support.incidents import after_downtime, both_kinds, lost, queue_reruns, rerun_of_a_lost_slot, start
 from tests.support.stored_runs import state_of
-
-both_kinds = pytest.mark.parametrize("kind", ["code", "stored"])
-
-
-def start(world, kind, name, **options):
-    instance = world.polling_instance(*[spec(**options)] * (kind == "code"), name=name)
-    instance.add_handler(**options)
-    return instance
-
-
-def queue_reruns(world, state):
-    return BulkActions(world.store, actor="ann", reason="", timeout=1).rerun(Selection(state=state)).runs
-
-
-def lost(world):
-    return sorted(oldest_first(state_of(world.store, "job")))
-
-
-def after_downtime(kind, minutes, work=None, **options):
-    """Return a world and a new instance. The slots from `SLOT_MS` on are lost, except for the last."""
-    world = World()
-    if kind == "stored":
-        world.store.put_job("job", "send", Every(60))
-    first = start(world, kind, "first")
-    world.advance(5_000)
-    first.kill()
-    world.advance(minutes * MINUTE_MS)
-    world.work = work or world.work
-    a = start(world, kind, "a", **options)
-    world.advance(5_000)
-    return world, a
-
-
-def rerun_of_a_lost_slot(kind, work):
-    """Return a world and an instance that has just started the rerun of `SLOT_MS`."""
-    world, a = after_downtime(kind, 2)
-    world.work = lambda instance, attempt: work if instance is a else Work()
-    assert queue_reruns(world, "lost") == 1
-    world.advance(10_000)
-    assert a.summary("start")[-1] == ("start", "manual")
-    return world, a
 
 
 @both_kinds

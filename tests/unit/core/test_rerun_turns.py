@@ -4,8 +4,8 @@ import pytest
 
 from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import Work
+from tests.support.incidents import after_downtime, lost, queue_reruns
 from tests.support.stored_runs import state_of
-from tests.unit.core.test_queued_reruns import after_downtime, lost, queue_reruns
 
 
 def with_queued_reruns(count, overlap):

@@ -5,8 +5,8 @@ import pytest
 from leaselib._model import repairs
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, SINGLE_CALL_ID_PREFIX
 from leaselib._model.records import CANCELLED_PREFIX
+from tests.support.failed_runs import BETWEEN, COVERING, EXTRA, ONCE, TAKEN_OVER, failed, review
 from tests.support.job_states import NOW, M, job, lost, queued, run
-from tests.unit.model.test_open_failures import BETWEEN, COVERING, EXTRA, ONCE, TAKEN_OVER, failed, review
 
 SINGLE_CALL = f"request:{SINGLE_CALL_ID_PREFIX}a"
 

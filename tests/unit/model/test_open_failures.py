@@ -6,26 +6,9 @@ from leaselib._model import repairs, run_requests
 from leaselib._model.metadata import REPETITION_ID_PREFIX, RunRequest
 from leaselib._model.records import IMPORT_RUNNER
 from leaselib._model.requests import ListRuns
-from tests.support.job_states import NOW, ONE_OFF, M, job, lost, queued, registered, run, stored_job
+from tests.support.failed_runs import BETWEEN, COVERING, EXTRA, ONCE, TAKEN_OVER, failed, review
+from tests.support.job_states import NOW, M, job, lost, queued, registered, run, stored_job
 
-ONCE = ONE_OFF.describe()
-COVERING = registered(covers_missed=True)
-BETWEEN = 5 * M + 7
-
-
-def failed(slot_ms, **fields):
-    return run(slot_ms, "failed", **fields)
-
-
-def review(*runs, kind=job, **metadata):
-    """Review a job whose record lists the failures among these runs."""
-    failures = [each.slot_ms for each in runs if each.status == "failed"]
-    defaults = {"since": 0, "failures": failures, "failed": runs[-1].status != "success" or None}
-    return repairs.review(kind(*runs, **defaults | metadata), [list(runs)])
-
-
-EXTRA = failed(BETWEEN, reason="manual")
-TAKEN_OVER = failed(BETWEEN, reason="takeover")
 FAILURES = {
     "recurring": ([failed(M), failed(2 * M), run(3 * M)], {}, [M, 2 * M]),
     "recurring and running": ([failed(M), run(2 * M, "running")], {}, [M]),
