@@ -34,7 +34,7 @@ def test_no_example_is_missed_because_of_its_language_tag():
 
 
 def test_readme_example_has_at_most_ten_lines():
-    assert len(pages.example(pages.README, "Scheduler").splitlines()) <= 10
+    assert len(pages.example(pages.README, "Jobs(app)").splitlines()) <= 10
 
 
 @pytest.mark.extended

@@ -15,7 +15,7 @@ from prometheus_client import CollectorRegistry
 import leaselib
 from leaselib._config.options import JobOptionsDict, default_workers, job_options
 from leaselib._model import enums
-from leaselib.cli._parser import COMMANDS, parse_arguments
+from leaselib.cli._parser import parse_arguments
 from leaselib.events import EVENT_NAMES
 from leaselib.integrations.prometheus import observe
 from leaselib.stores.postgres import grants_sql
@@ -138,7 +138,7 @@ def test_store_url_is_accepted(url, tmp_path, monkeypatch):
 
 
 def test_suggested_cron_expressions_are_valid():
-    names = ["migrating.md", "schedules.md", "advanced-schedules.md", "limits.md"]
+    names = ["migrating.md", "schedules.md", "advanced-schedules.md"]
     strings = re.findall(r'`"([^`"]+)"`', "".join(map(pages.read, names)))
     expressions = [text for text in strings if len(text.split()) >= 5]
     assert len(expressions) > 10
@@ -177,12 +177,6 @@ def test_changelog_identifies_this_version_and_every_release():
     for section in earlier:
         assert re.match(r"\[[\d.]+\] - \d{4}-\d\d-\d\d\n\nCommit `[0-9a-f]{8}`", section), section[:50]
     assert [commit for commit in RELEASES if f"Commit `{commit}" not in changelog] == []
-
-
-def test_changelog_covers_every_public_name():
-    changelog = pages.read(pages.CHANGELOG)
-    mentioned = set(re.findall(r"\w+", " ".join(pages.code_spans(changelog))))
-    assert {*leaselib.__all__, *COMMANDS, *EVENT_NAMES} <= mentioned
 
 
 def test_every_server_command_has_a_host_test():

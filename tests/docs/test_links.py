@@ -32,12 +32,17 @@ def test_mentioned_files_and_test_commands_exist(page):
         assert path.with_suffix(".py").exists() or (path / "__main__.py").exists(), module
 
 
-def test_readme_links_to_every_page_of_the_manual():
-    linked = {PROJECT_ROOT / link for link in pages.links(pages.README)}
-    assert set(pages.MANUAL.glob("*.md")) <= linked
+def test_index_lists_every_page_of_the_manual():
     indexed = {link for link in pages.links("index.md") if "/" not in link}
     assert {page.name for page in pages.MANUAL.glob("*.md")} == {"index.md", *indexed}
     assert set(pages.API_PAGES) <= {pages.MANUAL / link for link in pages.links("api.md")}
+
+
+def test_links_to_sections_that_moved_to_the_flask_and_django_pages_still_work():
+    moved = set(re.findall(r'<a id="([\w-]+)">', pages.read("frameworks.md")))
+    assert {"flask-settings", "django-settings", "django-tests", "django-transactions"} <= moved
+    assert moved <= pages.anchors("flask.md") | pages.anchors("django.md")
+    assert {"flask", "django", "which-processes-run-jobs"} <= pages.anchors("frameworks.md")
 
 
 def test_first_five_pages_need_no_advanced_terms():

@@ -29,7 +29,7 @@ def run_checks(project, script):
 
 @pytest.mark.long
 def test_readme_example_prints_each_run_once_under_gunicorn(project):
-    project.write("app.py", pages.example(pages.README, "Scheduler"))
+    project.write("app.py", pages.example(pages.README, "Jobs(app)"))
     project.append("app.py", pages.example(pages.README, "ctx.slot").replace("0 6 * * *", "*/5 * * * * *"))
     project.environment["PYTHONUNBUFFERED"] = "1"
     (command,) = re.findall(r"`(gunicorn .*?)`", pages.read(pages.README))
@@ -44,7 +44,7 @@ def test_readme_example_prints_each_run_once_under_gunicorn(project):
 
 
 def test_flask_example_runs_its_job(project):
-    add_example(project, "frameworks.md", "Jobs()")
+    add_example(project, "flask.md", "Jobs()")
     with project.running("flask", "--app", "shop", "run", "--port", str(free_port())):
         project.wait_for_success("refresh_prices")
 
@@ -63,8 +63,8 @@ def django_project(project):
     project.url = f"sqlite:///{project.folder}/db.sqlite3"
     project.run("django", "startproject", "website", ".")
     project.write("shop/__init__.py", "")
-    project.append(SETTINGS_FILE, pages.example("frameworks.md", "INSTALLED_APPS"))
-    project.append(SETTINGS_FILE, pages.example("frameworks.md", "transaction_mode"))
+    project.append(SETTINGS_FILE, pages.example("django.md", "INSTALLED_APPS"))
+    project.append(SETTINGS_FILE, pages.example("django.md", "transaction_mode"))
     project.run("manage.py", "migrate")
     return project
 
@@ -72,9 +72,9 @@ def django_project(project):
 @pytest.mark.long
 @pytest.mark.parametrize(("position", "job"), list(enumerate([*["clear_sessions"] * 3, "report"])))
 def test_django_example_runs_its_job(django_project, position, job):
-    job_modules = [block for block in pages.code_blocks("frameworks.md") if pages.file_name(block) == "shop/jobs.py"]
+    job_modules = [block for block in pages.code_blocks("django.md") if pages.file_name(block) == "shop/jobs.py"]
     django_project.write("shop/jobs.py", job_modules[position])
-    tasks = pages.example("frameworks.md", "@task")
+    tasks = pages.example("django.md", "@task")
     if django.VERSION < (6,):
         tasks = tasks.replace("django.tasks", "django_tasks")
     django_project.write("shop/tasks.py", tasks)

@@ -132,8 +132,8 @@ PAGES = [
     Page(
         "integrations.md",
         "Integrations",
-        "See [Web frameworks](../frameworks.md), [Dashboard](../dashboard.md) and [Metrics](../metrics.md) for "
-        "examples. `leaselib.integrations.django.scheduler` is the Django project's `Scheduler`.",
+        "See [Flask](../flask.md), [Django](../django.md), [Dashboard](../dashboard.md) and [Metrics](../metrics.md) "
+        "for examples. `leaselib.integrations.django.scheduler` is the Django project's `Scheduler`.",
         [
             Item("leaselib.integrations.flask.Jobs"),
             Item("leaselib.dashboard.dashboard"),

@@ -147,7 +147,7 @@ def test_guide_works_in_a_new_project_and_bad_input_is_a_form_error(tmp_path):
     project = Project(tmp_path)
     project.run("django", "startproject", "website", ".")
     project.run("manage.py", "startapp", "schedules")
-    project.append("website/settings.py", pages.example("frameworks.md", "transaction_mode"))
+    project.append("website/settings.py", pages.example("django.md", "transaction_mode"))
     project.append("website/settings.py", pages.example("django-admin.md", "INSTALLED_APPS"))
     for name in ("schedules/jobs.py", "schedules/models.py", "schedules/admin.py"):
         block = pages.example("django-admin.md", f"# {name}")
