@@ -2,8 +2,11 @@
 
 SQLite marks a database as in use with POSIX read locks on the file and on its -shm file. A process loses those when it
 closes any descriptor of the file, as a job does that copies it. Another process then takes itself for the only user,
-and the two go on to write separate logs, which corrupts the database. Linux has locks that belong to one descriptor
-instead, so we repeat SQLite's two read locks with those.
+and the two go on to write separate logs, which corrupts the database. Linux also has locks that belong to one
+descriptor, so a *pin* repeats one of SQLite's two locks with those.
+
+Closing a pin's descriptor would itself drop the locks of the application's connections. It is therefore only unlocked,
+and kept for reuse until no connection has the database open.
 """
 
 from __future__ import annotations
@@ -11,63 +14,90 @@ from __future__ import annotations
 import os
 import struct
 import sys
+from collections import deque
 from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
 
 if sys.platform == "linux":
     import fcntl
 
 _IN_USE_BYTES = {"": (0x40000002, 510), "-shm": (128, 1)}
 """The start and length of SQLite's lock, by the file's suffix. Both are part of its file format."""
+_F_OFD_SETLK = 37
+"""`fcntl` lacks this name if Python was built with old headers, as portable builds are."""
 
-_spare: dict[tuple[int, int, int], list[int]] = {}
-"""Unlocked descriptors by process, device and inode. Closing one would drop the locks of other connections."""
+
+@dataclass(frozen=True)
+class Pin:
+    """A descriptor of a database or of its -shm file, with that file's identity and the process that opened it."""
+
+    database: str
+    descriptor: int
+    status: os.stat_result
+    pid: int
+
+    def can_lock(self, path: str) -> bool:
+        """Return whether this is a descriptor of that file. A forked child would share its lock with the parent."""
+        return self.pid == os.getpid() and os.path.samestat(self.status, Path(path).stat())
+
+    def is_open(self) -> bool:
+        """Return False if the program has closed all descriptors, as a daemon does. The number may be in use again."""
+        return os.path.samestat(self.status, os.fstat(self.descriptor))
+
+    def can_close(self) -> bool:
+        """Return whether the file is deleted, or no process has the database open."""
+        return os.fstat(self.descriptor).st_nlink == 0 or not Path(f"{self.database}-shm").exists()
 
 
-def pin(path: str) -> list[int]:
-    """Lock a database that is open in WAL mode, where the system can. Return the descriptors for `unpin`."""
-    descriptors: list[int] = []
+_unlocked: deque[Pin] = deque()  # It has no lock, because the garbage collector can call `unpin` in any thread.
+
+
+def pin(database: str) -> list[Pin]:
+    """Lock a database that is open in WAL mode, where the system can. Return the pins for `unpin`."""
+    pins: list[Pin] = []
     if sys.platform == "linux":
-        _close_deleted()
         for suffix, (start, length) in _IN_USE_BYTES.items():
-            with suppress(OSError):
-                descriptors.append(_descriptor(path + suffix))
-                _set_lock(descriptors[-1], fcntl.F_RDLCK, start, length)
-    return descriptors
+            path = database + suffix
+            with suppress(OSError):  # The store also works without pins, as it does on other systems.
+                pins.append(_reuse(path) or _open(database, path))
+                _set_lock(pins[-1], fcntl.F_RDLCK, start, length)
+    return pins
 
 
-def unpin(descriptors: list[int]) -> None:
+def unpin(pins: list[Pin]) -> None:
     """Release the locks, so that the last connection to close can remove the -wal and -shm files."""
     if sys.platform == "linux":
-        for descriptor in descriptors:
+        for held in pins:
             with suppress(OSError):
-                _set_lock(descriptor, fcntl.F_UNLCK, 0, 0)
-            _spare.setdefault(_key(os.fstat(descriptor)), []).append(descriptor)
+                _set_lock(held, fcntl.F_UNLCK, 0, 0)
+            _unlocked.append(held)
 
 
-def _descriptor(path: str) -> int:
-    try:
-        return _spare[_key(os.stat(path))].pop()  # noqa: PTH116
-    except LookupError:
-        return os.open(path, os.O_RDONLY)
+def _open(database: str, path: str) -> Pin:
+    descriptor = os.open(path, os.O_RDONLY)
+    return Pin(database, descriptor, os.fstat(descriptor), os.getpid())
 
 
-def _close_deleted() -> None:
-    for key, descriptors in _spare.copy().items():
-        with suppress(IndexError):  # Another thread has taken the last one.
-            while key[0] == os.getpid():
-                descriptor = descriptors.pop()
-                if os.fstat(descriptor).st_nlink:
-                    descriptors.append(descriptor)
-                    break
-                os.close(descriptor)
-                if not descriptors:
-                    _spare.pop(key, None)
+def _reuse(path: str) -> Pin | None:
+    """Take an unlocked descriptor of this file, and close those that are no longer needed on the way."""
+    for _ in range(len(_unlocked)):
+        try:
+            candidate = _unlocked.popleft()
+        except IndexError:  # Another thread has taken the last one.
+            break
+        with suppress(OSError):
+            if not candidate.is_open():
+                continue
+            if candidate.can_lock(path):
+                return candidate
+            if candidate.can_close():
+                os.close(candidate.descriptor)
+            else:
+                _unlocked.append(candidate)
+    return None
 
 
-def _key(status: os.stat_result) -> tuple[int, int, int]:
-    return os.getpid(), status.st_dev, status.st_ino  # A forked child shares its parent's descriptors and their locks.
-
-
-def _set_lock(descriptor: int, kind: int, start: int, length: int) -> None:
+def _set_lock(held: Pin, kind: int, start: int, length: int) -> None:
     if sys.platform == "linux":
-        fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, struct.pack("hhqqi4x", kind, os.SEEK_SET, start, length, 0))
+        fcntl.fcntl(held.descriptor, _F_OFD_SETLK, struct.pack("hhqqi4x", kind, os.SEEK_SET, start, length, 0))
