@@ -1,7 +1,7 @@
 """Open the database file, and detect when it has been deleted or replaced.
 
-Never open an existing database or its -shm file except through SQLite. On POSIX, closing any descriptor of a file drops
-all locks that the process holds on it. The -wal file is safe to open, because SQLite does not lock it.
+Never open an existing database or its -shm file except through SQLite or `_pins`. On POSIX, closing any descriptor of a
+file drops all locks that the process holds on it. The -wal file is safe to open, because SQLite does not lock it.
 """
 
 from __future__ import annotations
@@ -12,11 +12,13 @@ import sys
 import threading
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
 from leaselib.stores._connection import NotInitializedError
 from leaselib.stores.sqlite import _filesystem, _pins, _schema
+from leaselib.stores.sqlite._checkpointer import Checkpointer
 from leaselib.stores.sqlite._config import SQLiteConfig
 from leaselib.stores.sqlite._errors import file_error, require_supported_library
 
@@ -36,13 +38,15 @@ class DatabaseFile:
         file_id: The identity of the database file when it was opened.
         side_files: The identities of the -wal and -shm files, by path.
         pins: The descriptors that keep the file marked as in use. See `_pins`.
+        checkpointer: Keeps the database file up to date, if an application shares it.
     """
 
     db: sqlite3.Connection
     wal_fd: int | None
     file_id: FileId | None
     side_files: dict[str, FileId | None]
-    pins: list[int]
+    pins: list[_pins.Pin]
+    checkpointer: Checkpointer
 
     def is_at(self, path: str) -> bool:
         """Return whether the path still refers to this file."""
@@ -63,7 +67,8 @@ class DatabaseFile:
                 Path(path).unlink()
 
     def close(self) -> None:
-        """Close the connection and the -wal descriptor."""
+        """Close the connections and the -wal descriptor."""
+        self.checkpointer.close()
         _pins.unpin(self.pins)
         self.db.close()
         if self.wal_fd is not None:
@@ -92,7 +97,8 @@ def open_file(config: SQLiteConfig) -> DatabaseFile:
     except BaseException:
         db.close()
         raise
-    return DatabaseFile(db=db, wal_fd=wal_fd, file_id=file_id, side_files=side_files, pins=_pins.pin(path))
+    checkpointer = Checkpointer(db, partial(_connect_again, path, file_id))
+    return DatabaseFile(db, wal_fd, file_id, side_files, _pins.pin(path), checkpointer)
 
 
 def _identify(path: str) -> FileId | None:
@@ -136,6 +142,15 @@ def _connect(path: str) -> sqlite3.Connection:
     if sys.version_info >= (3, 12):
         return sqlite3.Connection(uri, uri=True, timeout=0, check_same_thread=False, autocommit=True)
     return sqlite3.Connection(uri, uri=True, timeout=0, check_same_thread=False, isolation_level=None)
+
+
+def _connect_again(path: str, file_id: FileId | None) -> sqlite3.Connection | None:
+    """Open a second connection to the same file. Return None if it has been replaced."""
+    db = _connect(path)
+    if _identify(path) == file_id:
+        return db
+    db.close()
+    return None
 
 
 def _prepare(db: sqlite3.Connection, config: SQLiteConfig) -> None:

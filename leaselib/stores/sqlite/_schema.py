@@ -112,6 +112,12 @@ def is_current(db: _Executor) -> bool:
     return _has_objects(db, _CORE_OBJECTS | _ADDED_OBJECTS)
 
 
+def has_foreign_tables(db: _Executor) -> bool:
+    """Return whether an application keeps its own tables in the file."""
+    query = "SELECT 1 FROM sqlite_master WHERE tbl_name NOT GLOB 'leaselib_*' AND tbl_name NOT GLOB 'sqlite_*' LIMIT 1"
+    return bool(db.execute(query).fetchall())
+
+
 def migrate(db: sqlite3.Connection, clock: Clock) -> None:
     """Create whatever is missing, in one transaction."""
     db.execute("BEGIN IMMEDIATE")

@@ -1,0 +1,149 @@
+"""An application that shares the store's file, or keeps it in its data folder, can still back it up by copying."""
+
+import shutil
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+
+import psutil
+import pytest
+
+from leaselib import SQLiteStore
+from leaselib.stores.sqlite import _checkpointer
+from tests.support.sqlite_files import check_integrity, claim, pooled_file, slot
+
+linux_only = pytest.mark.skipif(sys.platform != "linux", reason="Only Linux has locks that belong to a descriptor.")
+
+ORDER_FROM_ANOTHER_PROCESS = """
+import sqlite3, sys
+db = sqlite3.connect(sys.argv[1], isolation_level=None)
+db.execute("INSERT INTO orders VALUES ('tea')")
+db.close()
+"""
+CHECKPOINT = "PRAGMA wal_checkpoint(PASSIVE)"
+
+
+@pytest.fixture
+def shop(db, monkeypatch):
+    """The application's connection. Its table is newer than the store's connection, as after a first `migrate`."""
+    monkeypatch.setattr(_checkpointer, "INTERVAL_S", 0)
+    db.execute("CREATE TABLE orders (item)")
+    return db
+
+
+@pytest.fixture
+def checkpoints(store, shop):
+    """For each checkpoint of the store, whether another connection could have written at its start."""
+    seen = []
+
+    def observe(statement):
+        if statement == CHECKPOINT:
+            with closing(sqlite3.connect(store.path, timeout=0, isolation_level=None)) as rival:
+                try:
+                    rival.execute("BEGIN IMMEDIATE")
+                    seen.append("unprotected")
+                except sqlite3.OperationalError:
+                    seen.append("writers excluded")
+
+    file = pooled_file(store)
+    file.checkpointer.due_s = 0
+    file.db.set_trace_callback(observe)
+    return seen
+
+
+def orders_in_copy(path):
+    with closing(sqlite3.connect(shutil.copy(path, path.with_name("copy.db")))) as copy:
+        return copy.execute("SELECT count(*) FROM orders").fetchone()[0]
+
+
+def order(shop, count=1):
+    shop.executemany("INSERT INTO orders VALUES (?)", [("tea",)] * count)
+
+
+@linux_only
+@pytest.mark.system
+@pytest.mark.parametrize("suffixes", [[""], ["-shm"], ["", "-wal", "-shm"]], ids=["database", "shm", "all"])
+@pytest.mark.parametrize("is_reopened", [False, True], ids=["first", "reopened"])
+def test_copying_in_this_process_does_not_cut_it_off_from_the_others(store, shop, path, suffixes, is_reopened):
+    if is_reopened:
+        store.close()
+    for number in range(3):
+        assert claim(store, f"job{number}", slot(number), "token") == "won"
+        for suffix in suffixes:
+            shutil.copy(f"{path}{suffix}", path.with_name(f"backup{suffix}"))
+        subprocess.run([sys.executable, "-S", "-c", ORDER_FROM_ANOTHER_PROCESS, path], check=True)
+        assert path.with_name(f"{path.name}-wal").exists()
+    assert shop.execute("SELECT count(*) FROM orders").fetchall() == [(3,)]
+    store.close()
+    shop.close()
+    check_integrity(path)
+    assert len(store.jobs()) == 3
+
+
+def test_last_connection_still_removes_the_side_files(store, shop, path):
+    order(shop)
+    store.ping()
+    shop.close()
+    store.close()
+    assert [file.name for file in path.parent.iterdir()] == [path.name]
+
+
+@linux_only
+def test_closed_stores_keep_few_descriptors(tmp_path, shop, store):
+    for number in range(30):
+        with closing(SQLiteStore(tmp_path / f"{number}.db", synchronous="NORMAL")) as other:
+            other.ping()
+        store.ping()
+        store.close()
+    mine = [file.path for file in psutil.Process().open_files() if file.path.startswith(str(tmp_path))]
+    assert len(mine) <= 8, mine
+
+
+@pytest.mark.parametrize("operation", [lambda store: store.jobs(), lambda store: claim(store, "job", slot(0), "token")])
+def test_copy_has_the_commits_from_before_a_read_or_a_write(store, shop, path, checkpoints, operation):
+    order(shop, 50)
+    operation(store)
+    assert orders_in_copy(path) == 50
+    assert set(checkpoints) == {"writers excluded"}
+
+
+def test_checkpoint_neither_races_a_writer_nor_waits_for_it(store, shop, path, checkpoints):
+    order(shop)
+    shop.execute("BEGIN IMMEDIATE")
+    store.jobs()
+    assert checkpoints == []
+    shop.execute("ROLLBACK")
+    store.jobs()
+    assert orders_in_copy(path) == 1
+
+
+def test_commits_that_a_reader_held_back_are_copied_later(store, shop, path, checkpoints):
+    with closing(sqlite3.connect(path, isolation_level=None)) as reader:
+        reader.execute("BEGIN")
+        reader.execute("SELECT * FROM orders").fetchall()
+        order(shop)
+        store.jobs()
+    store.jobs()
+    assert orders_in_copy(path) == 1
+
+
+def test_idle_file_is_not_locked_again(store, checkpoints):
+    store.jobs()
+    checkpoints.clear()
+    store.jobs()
+    assert checkpoints == []
+
+
+def test_busy_file_is_checkpointed_only_once_per_interval(store, shop, checkpoints, monkeypatch):
+    monkeypatch.setattr(_checkpointer, "INTERVAL_S", 3600)
+    for _ in range(5):
+        order(shop)
+        store.jobs()
+    assert len(checkpoints) == 1
+
+
+def test_file_of_our_own_is_left_to_sqlite(store, shop, checkpoints):
+    shop.execute("DROP TABLE orders")
+    claim(store, "job", slot(0), "token")
+    assert checkpoints == []
